@@ -8,7 +8,7 @@ use kube::api::{ListParams, VersionMatch};
 use super::wire;
 
 /// The most earlier states of one object that are read.
-const STATES: usize = 32;
+const MAX_STATES: usize = 32;
 
 /// The values of `kubectl delete --cascade`.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -19,7 +19,7 @@ pub(crate) enum Propagation {
 }
 
 impl Propagation {
-    /// What the finalizers of a deleted object still show.
+    /// The propagation that the `finalizers` of a deleted object still show, if any.
     pub(crate) fn shown(finalizers: &[String]) -> Option<Self> {
         finalizers.iter().find_map(|name| match name.as_str() {
             "orphan" => Some(Self::Orphan),
@@ -28,7 +28,8 @@ impl Propagation {
         })
     }
 
-    /// Reads the states before `object`, back to the start of its deletion. `None` if they are gone.
+    /// Finds out how `object` was deleted, by reading its earlier states back to the start of its deletion. Returns
+    /// `None` if the API server no longer has them.
     pub(crate) async fn recall(
         api: &Api,
         resource: &Resource,
@@ -37,8 +38,8 @@ impl Propagation {
         let objects: kube::Api<wire::Watched> =
             informer::dynamic(api.client().clone(), resource, &object.namespace);
         let mut version = object.resource_version.clone();
-        for _ in 0..STATES {
-            // At the version 0, a list has any state.
+        for _ in 0..MAX_STATES {
+            // The resourceVersion 0 would mean any state, so the search ends before it.
             let Some(before) = version.parse::<u64>().ok().filter(|it| 1 < *it).map(|it| it - 1) else {
                 break;
             };
@@ -48,6 +49,7 @@ impl Propagation {
                 Err(error) if matches!(error.code, 400 | 410 | 422) => break,
                 list => list?,
             };
+
             let mut states = list.items.into_iter().map(|item| item.metadata);
             let Some(state) = states.find(|state| state.uid.as_ref() == Some(&object.uid)) else { break };
             if state.deletion_timestamp.is_none() {

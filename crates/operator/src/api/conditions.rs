@@ -3,16 +3,16 @@
 use coffer_model::eso::Condition;
 use coffer_types::time::{Timestamp, rfc3339};
 
-/// Reasons of an ExternalSecret's Ready condition.
+// The reasons and messages of an ExternalSecret's Ready condition that other controllers read.
 pub(crate) const DELETED: &str = "SecretDeleted";
 pub(crate) const SYNCED: &str = "SecretSynced";
 pub(crate) const RETAINED: &str = "secret retained due to DeletionPolicy=Retain";
-/// Ends the message of a refresh that succeeded without some entries.
+/// The text in the Ready message of a refresh that has succeeded without some entries.
 pub(crate) const LACKS_ENTRIES: &str = "entries do not exist at the provider";
 
-/// The characters of a cause in a message. A store or a manifest decides how long the whole one is.
+/// The most characters of a cause in a message. It needs a limit because a store or a manifest controls its length.
 const MAX_CAUSE: usize = 1000;
-/// The characters of any message. Kubernetes' convention for conditions allows 32,768 bytes.
+/// The most characters of any message. Kubernetes' convention for conditions allows 32,768 bytes.
 const MAX_MESSAGE: usize = 4000;
 
 /// `cause` in the form in which it follows ESO's text in a message.
@@ -36,12 +36,11 @@ pub(crate) enum Received {
 }
 
 impl Received {
-    /// ESO's status has one reason for all three and no other field, so their fixed messages are their stored form.
+    /// Reads this from the message of a Ready condition. ESO's status has one reason for all three cases and no
+    /// other field, so the fixed messages are their stored form.
     pub(crate) fn decode(message: &str) -> Self {
-        if [RETAINED, coffer_model::eso::external_secret::IMMUTABLE_KEPT]
-            .iter()
-            .any(|it| message.starts_with(it))
-        {
+        let kept = [RETAINED, coffer_model::eso::external_secret::IMMUTABLE_KEPT];
+        if kept.iter().any(|it| message.starts_with(it)) {
             Self::Nothing
         } else if message.contains(LACKS_ENTRIES) {
             Self::Part
@@ -51,25 +50,26 @@ impl Received {
     }
 }
 
-/// The conditions with `kind` replaced; unchanged when all of it is the same. The time of the last transition
-/// stays while the status does.
+/// Returns `conditions` with the one of type `kind` set to `ready`: its status, reason and message. The time of the
+/// last transition changes only with the status.
 pub(crate) fn set_condition(
     conditions: &[Condition],
     kind: &str,
     ready: (bool, &str, &str),
     now: Timestamp,
 ) -> Vec<Condition> {
-    let message = shortened(ready.2, MAX_MESSAGE);
-    let ready = (ready.0, ready.1, message.as_str());
-    let status = if ready.0 { "True" } else { "False" };
+    let (is_true, reason, message) = ready;
+    let message = shortened(message, MAX_MESSAGE);
+    let status = if is_true { "True" } else { "False" };
     let old = conditions.iter().find(|condition| condition.kind == kind);
     if let Some(old) = old
         && old.status == status
-        && old.reason == ready.1
-        && old.message == ready.2
+        && old.reason == reason
+        && old.message == message
     {
         return conditions.to_vec();
     }
+
     let time = match old {
         Some(old) if old.status == status && !old.last_transition_time.is_empty() => {
             old.last_transition_time.clone()
@@ -78,7 +78,7 @@ pub(crate) fn set_condition(
     };
     let mut out: Vec<Condition> =
         conditions.iter().filter(|condition| condition.kind != kind).cloned().collect();
-    out.push(Condition::new(kind, ready, time));
+    out.push(Condition::new(kind, (is_true, reason, message.as_str()), time));
     out
 }
 

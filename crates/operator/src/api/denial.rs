@@ -6,7 +6,7 @@
 use coffer_runtime::api::ApiError;
 use coffer_runtime::events::{Recorder, Reference, Severity};
 
-/// The reason of the event.
+/// The reason of the event that reports a denial.
 const REQUEST_DENIED: &str = "RequestDenied";
 
 /// Whether the same request would be rejected again. A role or a quota gives 403, a webhook usually 400, an admission

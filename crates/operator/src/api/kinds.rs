@@ -28,6 +28,7 @@ impl Kinds {
         Ok((resource, api.get(&resource, key).await?.map(Tree::into_marked)))
     }
 
+    /// Finds the resource of `kind` through the API server's discovery, and caches it.
     async fn discover(&self, api: &Api, kind: &Manifest) -> Result<Resource, ApiError> {
         let unknown = || ApiError {
             code: 404,
@@ -40,6 +41,7 @@ impl Kinds {
         if !kind.api_version.splitn(2, '/').all(is_path_segment) {
             return Err(unknown());
         }
+
         let (group, version) = kind.api_version.split_once('/').unwrap_or(("", &kind.api_version));
         let root = if group.is_empty() { "api" } else { "apis" };
         let request = http::Request::get(format!("/{root}/{}", kind.api_version)).body(Vec::new());
@@ -49,6 +51,7 @@ impl Kinds {
             .filter(|resource| resource["kind"] == kind.kind && resource["namespaced"] == true)
             .find_map(|resource| resource["name"].as_str().filter(|name| is_path_segment(name)))
             .ok_or_else(unknown)?;
+
         // A `Resource` has static names. This leaks them once for each kind that the cluster really serves.
         let leak = |name: &str| &*name.to_owned().leak();
         let resource = || Resource::namespaced(leak(group), leak(version), leak(plural), leak(&kind.kind));

@@ -42,7 +42,8 @@ pub(crate) fn secret_pages(api: &Api, namespace: &str, selector: &str) -> Pages 
     Pages::new(api.client(), path + "&limit=10")
 }
 
-/// Fills `cache` once, without retrying or watching.
+/// Lists `resource` once and fills `cache` with what `keep` returns for each object. It neither retries nor
+/// watches.
 pub(crate) async fn list<T>(
     view: &View,
     resource: &Resource,

@@ -27,7 +27,7 @@ pub(crate) const ADOPT: &str = "coffer.dev/adopt";
 
 /// Upstream's spelling of `force-sync` for parents.
 pub(crate) const PARENT_FORCE_SYNC: &str = "external-secrets.io/force-sync";
-/// The annotations whose new value asks for new values, and whose removal asks for nothing.
+/// The annotations whose new value requests new values. Their removal requests nothing.
 pub(crate) const FORCE_SYNC: [&str; 2] = [rotation::FORCE_SYNC, PARENT_FORCE_SYNC];
 
 /// Whether an edit of the annotations has set one of [`FORCE_SYNC`] to a new value.
@@ -88,7 +88,7 @@ impl Meta {
             || self.is_deleting() != other.is_deleting()
     }
 
-    /// The subject of an event.
+    /// The reference to this object that its events carry.
     pub(crate) fn reference(&self, resource: &Resource) -> Reference {
         Reference {
             api_version: resource.api_version(),
@@ -138,7 +138,8 @@ impl Meta {
     }
 }
 
-/// The merge patch that adds or removes a finalizer. It replaces the whole list, hence the resource version.
+/// The merge patch that adds or removes a finalizer, or `None` if nothing changes. It replaces the whole list, so
+/// it has the resourceVersion as a precondition.
 pub(crate) fn finalizer_patch(
     current: &[String],
     resource_version: &str,
@@ -147,7 +148,9 @@ pub(crate) fn finalizer_patch(
 ) -> Option<Json> {
     let mut finalizers: Vec<&str> =
         current.iter().map(String::as_str).filter(|name| *name != finalizer).collect();
-    finalizers.extend(wanted.then_some(finalizer));
+    if wanted {
+        finalizers.push(finalizer);
+    }
     (finalizers.len() != current.len())
         .then(|| json!({"metadata": {"resourceVersion": resource_version, "finalizers": finalizers}}))
 }
@@ -159,7 +162,7 @@ pub(crate) fn merge_diff(old: &Json, new: &Json) -> Json {
     changed.filter(|key| old[key] != new[key]).map(|key| (key, merge_diff(&old[key], &new[key]))).collect()
 }
 
-/// The subject of an event. `kubectl describe` finds the event only by the object's `uid`.
+/// The reference to an object that its events carry. `kubectl describe` finds them only by the object's `uid`.
 pub(crate) fn reference(resource: &Resource, key: &ObjectKey, uid: &str) -> Reference {
     Reference {
         api_version: resource.api_version(),
@@ -183,8 +186,8 @@ pub(crate) fn controller_reference(owner: &ExternalSecret) -> OwnerReference {
     }
 }
 
-/// Retries after a failed request for the object `about`. A conflict only means that a cache was behind, so it is
-/// not logged.
+/// Reports a failed request for the object `about`, and returns a retry. A conflict or a 404 only means that a
+/// cache was behind, so it is not reported.
 pub(crate) fn retry(shared: &Shared, about: &Reference, error: &ApiError) -> Outcome {
     if error.is_conflict() || error.is_not_found() {
         return stale();
@@ -206,7 +209,7 @@ pub(crate) fn stale() -> Outcome {
     Outcome::Retry
 }
 
-/// The cache entry for an object.
+/// The cache entry for `object`, with the result of `parse` as its value. Returns `None` for invalid metadata.
 pub(crate) fn kept<T>(object: &Json, parse: impl Fn(Meta, &Json) -> T) -> Option<Kept<T>> {
     let meta = Meta::of(object)?;
     Some(Kept {

@@ -22,9 +22,6 @@ pub(crate) fn may_refresh(spec: &Spec, now: Timestamp) -> bool {
 pub(crate) async fn request_refresh(shared: &Shared, object: &ExternalSecret) -> Result<(), ApiError> {
     let now = shared.clock.now().to_string();
     let patch = json!({"metadata": {"uid": object.uid, "annotations": {NOTIFIED: now}}});
-    shared
-        .api
-        .merge_patch::<IgnoredAny>(&EXTERNAL_SECRETS, &object.key, "", &patch, FIELD_MANAGER)
-        .await
-        .map(drop)
+    let api = &shared.api;
+    api.merge_patch::<IgnoredAny>(&EXTERNAL_SECRETS, &object.key, "", &patch, FIELD_MANAGER).await.map(drop)
 }

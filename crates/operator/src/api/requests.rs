@@ -1,6 +1,6 @@
-//! Whether an edit of an ExternalSecret asks for other values. Pure.
+//! Whether an edit of the annotations requests new values. Pure.
 //!
-//! A manifest that replaces the object removes the `force-sync` that a command has left. That asks for nothing.
+//! A manifest that replaces the object removes the `force-sync` that a command has left. That requests nothing.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use coffer_resolver::bookkeeping::is_bookkeeping;
 
 use super::object::FORCE_SYNC;
 
-/// Whether a new value of the annotation `name` asks for new values.
+/// Whether a new value of the annotation `name` requests new values.
 pub(crate) fn is_request(name: &str) -> bool {
     !is_bookkeeping(name) && names::requests_value(name)
 }
@@ -59,7 +59,8 @@ pub(crate) fn is_of_tool_unknown_in_0_1_0(name: &str) -> bool {
     is_bookkeeping(name) && name.split_once('/').is_some_and(|(domain, _)| !IGNORED_THEN.contains(&domain))
 }
 
-/// The `digest` of the other annotations, followed by one for each `force-sync`, with spaces between them.
+/// Summarizes `annotations` for [`is_served`]. The result is the `digest` of all but the `force-sync` annotations,
+/// followed by a hash of each of those, with spaces between them.
 pub(crate) fn stamp(
     mut annotations: BTreeMap<String, String>,
     digest: impl FnOnce(&BTreeMap<String, String>) -> String,
@@ -71,9 +72,10 @@ pub(crate) fn stamp(
     forced.into_iter().flatten().fold(digest(&annotations), |text, request| format!("{text} {request}"))
 }
 
-/// Whether the `present` stamp asks for nothing that the `recorded` one has not.
+/// Whether the `present` stamp requests nothing beyond the `recorded` one. Both come from [`stamp`].
 pub(crate) fn is_served(present: &str, recorded: &str) -> bool {
-    let (mut present, mut recorded) = (present.split(' '), recorded.split(' '));
+    let mut present = present.split(' ');
+    let mut recorded = recorded.split(' ');
     present.next() == recorded.next() && present.all(|request| recorded.clone().any(|it| it == request))
 }
 

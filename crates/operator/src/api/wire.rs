@@ -21,7 +21,7 @@ const PAGE_SIZE: u32 = 50;
 #[derive(Clone, Deserialize)]
 pub(crate) struct Watched<const METADATA_ONLY: bool = false, T = Object>(pub(crate) T);
 
-/// What can be [`Watched`].
+/// An object with metadata, which [`Watched`] needs in order to implement kube's `Resource`.
 pub(crate) trait HasMetadata {
     fn metadata(&self) -> &ObjectMeta;
     fn metadata_mut(&mut self) -> &mut ObjectMeta;
@@ -54,7 +54,7 @@ pub(crate) enum Detail {
     Metadata,
 }
 
-/// `resource` in `namespace`, or in all namespaces if that is empty.
+/// The list and watch of `resource` in `namespace`, or in all namespaces if that is empty.
 pub(crate) fn source(client: &kube::Client, resource: &Resource, namespace: &str) -> ListWatch {
     ListWatch::new(client.clone(), resource, namespace, Config::default().page_size(PAGE_SIZE))
 }

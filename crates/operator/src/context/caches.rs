@@ -20,7 +20,8 @@ use crate::api::wire;
 use crate::credential::ledger::record::Record;
 use crate::internal::Lifetime;
 
-/// The caches.
+/// The caches that all controllers read. In the operator, watches keep them current. In a plan, one list fills
+/// them.
 #[derive(Default)]
 pub(crate) struct Caches {
     pub(crate) external_secrets: Arc<Informer<ExternalSecret>>,
@@ -41,7 +42,8 @@ pub(crate) struct NamespaceMeta {
     pub(crate) labels: Arc<Labels>,
 }
 
-/// A cache that may lack changes, so that it cannot show that nobody needs something.
+/// The error for a cache that may lack changes, and so cannot prove that nothing needs a value. It names the
+/// resource.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the operator's watch of {0} is interrupted, so it may have missed a change")]
 pub(crate) struct Stale(&'static str);
@@ -78,12 +80,11 @@ impl Caches {
 pub(crate) struct SecretMeta {
     pub(crate) uid: String,
     pub(crate) managed: bool,
-    /// The owner label.
+    /// The value of the label that names the ExternalSecret which created the Secret, or "".
     pub(crate) created_by: String,
     /// The UID of the controller owner, or "".
     pub(crate) controller: String,
-
-    /// If it is one of the operator's own.
+    /// How long the Secret is kept, if it is one that the operator keeps for itself.
     pub(crate) lifetime: Option<Box<Lifetime>>,
     /// Whether it records credentials that expire or get revoked.
     pub(crate) has_credentials: bool,
@@ -126,10 +127,13 @@ impl Caches {
         let mut all = self.before_edits.lock();
         let mut earlier = all.remove(*key).into_iter().chain(old.clone());
         let synced = new.as_ref().and_then(|new| earlier.find(|it| is_last_synced(it, new)));
-        all.extend(synced.map(|it| (it.key.clone(), it)));
+        if let Some(synced) = synced {
+            all.insert(synced.key.clone(), synced);
+        }
     }
 
-    /// Shares the parsed spec with the cached copy, if that has the same generation.
+    /// Converts an ExternalSecret into its cache entry. It shares the parsed spec with the cached copy, if that has
+    /// the same generation.
     pub(crate) fn keep_external_secret(
         &self,
         object: Object,
@@ -160,7 +164,6 @@ pub(crate) fn keep_secret(mut object: Object) -> Option<Kept<SecretMeta>> {
         uid: object.metadata.uid.take().unwrap_or_default(),
         managed: object.label(MANAGED_LABEL) == "true",
         created_by: object.label(OWNER_LABEL).to_owned(),
-
         lifetime: Lifetime::of(&object).map(Box::new),
         has_credentials: Credentials::all(&object.metadata).any(|record| record.expires().is_some()),
         controller: owners

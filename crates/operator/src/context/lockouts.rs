@@ -15,9 +15,9 @@ pub(crate) const QUIET_TIME: Duration = Duration::from_secs(16 * 60);
 /// One attempt to log in, as digests.
 #[derive(Clone, Copy)]
 pub(crate) struct LoginId {
-    /// Covers the namespace, so that no tenant delays the logins of another.
+    /// A digest of the account. It includes the namespace, so that no tenant delays the logins of another.
     pub(crate) account: u64,
-    /// Covers the secret, and the request that it is tried for.
+    /// A digest of the secret, and of the request that it is tried for.
     pub(crate) attempt: u64,
 }
 
@@ -25,7 +25,7 @@ pub(crate) struct LoginId {
 struct Rejections {
     count: usize,
     attempts: BTreeSet<u64>,
-    /// The monotonic time of the last one.
+    /// The monotonic time of the last rejection.
     last: Duration,
     cause: String,
 }
@@ -35,7 +35,7 @@ struct Rejections {
 pub(crate) struct Lockouts(Mutex<HashMap<u64, Rejections>>);
 
 impl Lockouts {
-    /// If `login` must not be repeated yet, the time left and what the server has said.
+    /// If `login` must not be repeated yet, returns the time that is left and the server's last error message.
     pub(crate) fn wait(&self, login: LoginId, now: Duration) -> Option<(Duration, String)> {
         let accounts = self.0.lock();
         let known = accounts.get(&login.account)?;

@@ -1,4 +1,4 @@
-//! Upstream's metrics by their names.
+//! The operator's metrics. Those that upstream has too keep its names.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use crate::credential::report::metrics::Gauges;
 const OBJECT: &[&str] = &["name", "namespace"];
 const CONDITION: &[&str] = &["name", "namespace", "condition", "status"];
 
-/// The metrics of one kind.
+/// The gauges of the conditions and the reconcile duration for the objects of one kind.
 pub(crate) struct KindMetrics {
     condition: Arc<Family>,
     duration: Arc<Family>,
@@ -116,7 +116,7 @@ impl Calls for Metrics {
     }
 }
 
-/// The counters of notifications.
+/// The counters of the notification endpoint: its requests, and the refreshes that they cause.
 pub(crate) struct NotificationMetrics {
     pub(crate) requests: Arc<Family>,
     pub(crate) refreshes: Arc<Family>,

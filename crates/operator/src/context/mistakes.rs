@@ -35,7 +35,8 @@ impl NameWarnings {
 }
 
 impl View {
-    /// Notes the mistakes of `object`. One that stops the refreshes is left to the Ready condition.
+    /// Warns about the labels and annotations of `object` that have no effect. A mistake that stops the refreshes
+    /// is left to the Ready condition.
     pub(crate) fn note_mistakes(&self, resource: &Resource, object: &Object) {
         // A target only repeats the annotations of its ExternalSecret.
         if !object.spec.is_object() {
@@ -77,8 +78,9 @@ fn has_template(spec: &serde_json::Value) -> bool {
     spec["target"]["template"].is_object()
 }
 
-/// The mistakes that the table of names reveals, and the optional entries that `spec` lacks. The settings of a Secret are
-/// valid on an ExternalSecret whose target inherits them.
+/// Finds the mistakes in Coffer's labels and annotations on an object of `kind`. For an ExternalSecret, that
+/// includes optional entries which `spec` lacks, and the settings of a Secret are valid if its target inherits
+/// them.
 pub(crate) fn in_metadata(
     kind: Kind,
     labels: &Labels,

@@ -22,20 +22,22 @@ use tokio_util::sync::CancellationToken;
 /// How long a queue may ignore work that could start. It normally takes microseconds.
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// The health checks of this process, and the outages that it tracks.
 pub(crate) struct Probes {
     pub(crate) health: Arc<Health>,
     pub(crate) registry: Arc<Registry>,
-    /// By the name of the watch.
+    /// The outages of watches, by the name of the watch.
     pub(crate) watches: Outages,
-    /// Requests of a reconcile to the API server, by [`subject`]. Their failure may keep a condition from being written.
+    /// The failing requests of reconciles to the API server, by [`subject`]. They may keep a condition from being
+    /// written.
     pub(crate) updates: Outages,
-    /// Renewals of a credential's lease, by [`subject`].
+    /// The failing renewals of credentials' leases, by [`subject`].
     pub(crate) renewals: Outages,
     /// Failures that an object's condition and its metric show already, by [`subject`].
     pub(crate) syncs: Outages,
 }
 
-/// The name of an object among the outages.
+/// The name under which the outages of an object are tracked.
 pub(crate) fn subject(kind: &str, key: &ObjectKey) -> String {
     format!("{kind}/{key}")
 }
@@ -72,7 +74,8 @@ impl Probes {
         stop: &CancellationToken,
         task: impl Future<Output = ()> + Send + 'static,
     ) -> BoxFuture<'static, ()> {
-        let (ended, stop) = (CancellationToken::new(), stop.clone());
+        let ended = CancellationToken::new();
+        let stop = stop.clone();
         let guard = ended.clone().drop_guard();
         self.health
             .add_liveness(&format!("task/{name}"), move || !ended.is_cancelled() || stop.is_cancelled());

@@ -7,7 +7,8 @@ use coffer_runtime::events::{Recorder, Reference, Severity};
 use parking_lot::Mutex;
 use serde::Serialize;
 
-/// No watch reports the deletion of a generator. With more objects than this, the operator starts to warn again.
+/// The most objects whose warnings are cached. No watch reports the deletion of a generator, so the cache is
+/// cleared when it grows beyond this, and the operator then warns again.
 const MAX_WARNED: usize = 50_000;
 
 /// An object that relies on the trust in its namespace.
@@ -20,7 +21,7 @@ pub struct ReliantObject {
     pub kind: String,
     /// Its name.
     pub name: String,
-    /// The field and the remedy.
+    /// The field that needs the trust, and how to do without it.
     pub detail: String,
     /// Whether its namespace is isolated, so that it does not work.
     pub isolated: bool,
@@ -29,7 +30,7 @@ pub struct ReliantObject {
 /// The [`ReliantObject`]s among the objects that have been read.
 #[derive(Default)]
 pub(crate) struct ReliantObjects {
-    /// Gets the warnings, if they are wanted.
+    /// Records the warning events. It is `None` if no warnings are wanted.
     pub(crate) recorder: Option<Recorder>,
     found: Mutex<BTreeMap<ObjectRef, ReliantObject>>,
 }
@@ -49,7 +50,7 @@ impl ReliantObjects {
         if MAX_WARNED < found.len() {
             found.clear();
         }
-        // In an isolated namespace, the refusal says the same.
+        // In an isolated namespace, the object's error already says this.
         if is_new && !object.isolated {
             let message = format!("it works only while its namespace is trusted: {}", object.detail);
             recorder.record(about, Severity::Warning, "ReliesOnTrust", message);

@@ -33,12 +33,12 @@ pub(crate) fn until_phase(object: &impl Hash, interval: Duration, now: Timestamp
     Duration::from_secs(length - past_phase)
 }
 
-/// No [`period`] of `interval` is shorter.
+/// The lower bound of every [`period`] of `interval`.
 pub(crate) fn shortest_period(interval: Duration) -> Duration {
     interval - interval / EARLY_DIVISOR
 }
 
-/// Zero if `end` is not after `start`.
+/// The time from `start` to `end`, or zero if `end` is not after `start`.
 pub(crate) fn span(start: Timestamp, end: Timestamp) -> Duration {
     Duration::try_from(end.duration_since(start)).unwrap_or_default()
 }

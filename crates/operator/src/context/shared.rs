@@ -31,7 +31,7 @@ pub(crate) struct Shared {
     pub(crate) signer: Signer,
     pub(crate) probes: Probes,
     pub(crate) recorder: Recorder,
-    /// Pauses every queue.
+    /// While this is true, every queue is paused.
     pub(crate) idle: tokio::sync::watch::Sender<bool>,
 }
 
@@ -53,7 +53,7 @@ impl Shared {
         self.queue_for(Controllers::new(name), tenant)
     }
 
-    /// A queue that several controllers may share.
+    /// Like [`Self::queue`], for a queue that several `controllers` share.
     pub(crate) fn queue_for<K, L>(
         &self,
         controllers: Controllers<K>,

@@ -5,7 +5,8 @@ use std::time::Duration;
 use coffer_types::time::Clock;
 use tokio_util::sync::CancellationToken;
 
-/// The kubelet kills a pod 30 seconds after SIGTERM by default. The rest is for the Lease and the logouts.
+/// How long reconciles may continue after SIGTERM. The kubelet kills a pod after 30 seconds by default, and the
+/// rest of that time is for the Lease and the logouts.
 pub(crate) const GRACE: Duration = Duration::from_secs(20);
 
 /// Runs `work` to its end, or until `limit` after `stop`.

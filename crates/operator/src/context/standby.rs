@@ -8,7 +8,7 @@ use coffer_runtime::site::Site;
 
 use super::shared::Shared;
 
-/// Pauses every queue unless the marker permits writes. Never returns.
+/// Watches the Standby's marker, and pauses every queue while that does not permit writes. Never returns.
 pub(crate) async fn follow(shared: Arc<Shared>, api: Api) {
     let help = "1 while the controllers are idle, because the cluster is or may be a Standby.";
     let gauge = shared.probes.registry.gauge("coffer_operator_idle", help, &["reason"]);
@@ -16,7 +16,8 @@ pub(crate) async fn follow(shared: Arc<Shared>, api: Api) {
     let probed = outages.clone();
     shared.probes.health.add("standby-check", move || !probed.lasts(Site::MARKER));
 
-    let (mut last, mut warned) = (None, false);
+    let mut last = None;
+    let mut warned = false;
     let report = |site: &Site| {
         let was_idle = shared.idle.send_replace(!site.permits_writes());
         gauge.set(&["standby"], f64::from(*site == Site::Standby));
@@ -29,7 +30,7 @@ pub(crate) async fn follow(shared: Arc<Shared>, api: Api) {
             return;
         }
 
-        // The lines below log the end.
+        // The outage is dropped silently, because the messages below say how it has ended.
         outages.forget(Site::MARKER);
         match site {
             _ if previous == last => {}

@@ -18,7 +18,7 @@ use crate::api::kinds::Kinds;
 use crate::crd::unknown_fields::UnknownFields;
 use crate::credential::holders::Rotations;
 
-/// The cluster, the stores and the settings.
+/// Access to the cluster, the stores and the settings, without the means to queue work.
 pub(crate) struct View {
     pub(crate) api: Api,
     pub(crate) clock: Arc<dyn Clock>,
@@ -31,13 +31,13 @@ pub(crate) struct View {
     pub(crate) name_warnings: NameWarnings,
 }
 
-/// What the flags set. The public configuration describes each field.
+/// The settings that the controllers read. [`crate::OperatorConfig`] and [`crate::Options`] describe them.
 pub(crate) struct Settings {
     pub(crate) concurrent: usize,
     pub(crate) concurrent_total: usize,
     pub(crate) store_requeue_interval: Duration,
     pub(crate) cluster_stores: bool,
-    /// Whether only `--namespace` turns them off.
+    /// Whether ClusterSecretStores are turned off only because of `--namespace`.
     pub(crate) namespace_hides_cluster_stores: bool,
     pub(crate) secret_stores: bool,
     pub(crate) push_secrets: bool,
@@ -60,7 +60,7 @@ pub(crate) struct Settings {
 }
 
 impl View {
-    /// A store by its key.
+    /// The cached SecretStore or ClusterSecretStore with this key.
     pub(crate) fn store(&self, key: &StoreKey) -> Option<Arc<Store>> {
         self.caches.store(key)
     }
@@ -80,7 +80,7 @@ impl View {
         self.settings.rotations.as_ref().filter(|it| it.covers(namespace, labels.as_deref()))
     }
 
-    /// Whether a store's class lets this controller act.
+    /// Whether the controller class of `store` lets this operator serve it.
     pub(crate) fn is_ours(&self, store: &Store) -> bool {
         self.resolver.accepts_class(&store.class)
     }

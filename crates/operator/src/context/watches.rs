@@ -23,12 +23,13 @@ use crate::api::wire::{self, Detail};
 
 const RETRY: Duration = Duration::from_secs(5);
 
+/// What is needed to start a watch that runs until the operator stops.
 #[derive(Clone)]
 pub(crate) struct Watches {
     pub(crate) shared: Arc<Shared>,
-    /// Not subject to `--client-qps`.
+    /// The client for watches, which is not subject to `--client-qps`.
     pub(crate) client: kube::Client,
-    /// Empty for all namespaces.
+    /// The namespace to watch, or "" for all.
     pub(crate) namespace: String,
     pub(crate) stop: CancellationToken,
 }
@@ -43,7 +44,8 @@ impl Watches {
         self.shared.probes.task(&format!("watch-{plural}"), &self.stop, task)
     }
 
-    /// Keeps `cache` current until the operator stops.
+    /// Returns the task that keeps `cache` current until the operator stops, with its health checks. `keep`
+    /// converts an object into its cache entry, and `changed` is called for each change of the cache.
     pub(crate) fn feed<T: Send + Sync + 'static>(
         &self,
         (resource, detail): (&Resource, Detail),
@@ -51,18 +53,13 @@ impl Watches {
         keep: impl Fn(Object) -> Option<Kept<T>> + Send + 'static,
         changed: impl Fn(Change<'_, T>) + Send + 'static,
     ) -> BoxFuture<'static, ()> {
-        let (watches, resource, cache) = (self.clone(), *resource, cache.clone());
+        let watches = self.clone();
+        let resource = *resource;
+        let cache = cache.clone();
         self.shared.probes.watch(resource.plural.to_owned());
         self.task(resource.plural, async move {
-            watches
-                .follow(
-                    (&watches.shared.probes.watches, resource.plural),
-                    (&resource, detail),
-                    &cache,
-                    keep,
-                    changed,
-                )
-                .await
+            let report = (&watches.shared.probes.watches, resource.plural);
+            watches.follow(report, (&resource, detail), &cache, keep, changed).await
         })
     }
 
@@ -75,17 +72,19 @@ impl Watches {
         keep: impl Fn(Object) -> Option<Kept<T>> + Send + 'static,
         changed: impl Fn(Change<'_, T>) + Send + 'static,
     ) -> BoxFuture<'static, ()> {
-        let (watches, resource, cache) = (self.clone(), *resource, cache.clone());
+        let watches = self.clone();
+        let resource = *resource;
+        let cache = cache.clone();
         let outages = Outages::new("watch", self.shared.clock.clone());
         async move {
-            watches
-                .follow((&outages, resource.plural), (&resource, Detail::Metadata), &cache, keep, changed)
-                .await
+            let report = (&outages, resource.plural);
+            watches.follow(report, (&resource, Detail::Metadata), &cache, keep, changed).await
         }
         .boxed()
     }
 
-    /// Runs a watch until the operator stops. `report` has its outages, and a name that is unique among them.
+    /// Runs a watch that updates `cache` until the operator stops. `report` says where its outages are tracked, and
+    /// under which unique name.
     pub(crate) async fn follow<T>(
         &self,
         report: (&Outages, &str),
@@ -124,7 +123,7 @@ impl Watches {
         updates.take_until(self.stop.cancelled()).boxed()
     }
 
-    /// An object that exceeds a limit, or has an unknown field or a mistyped setting, gets an event.
+    /// Records an event for an object that exceeds a limit, or has an unknown field or a mistyped setting.
     fn inspect(&self, resource: &Resource, object: &Object) {
         self.shared.note_unknown_fields(resource, object);
         self.shared.note_mistakes(resource, object);

@@ -17,7 +17,9 @@ impl View {
         if !object.spec.is_object() {
             return;
         }
-        let (fields, seen) = (Fields::of(resource), &self.unknown_fields);
+
+        let fields = Fields::of(resource);
+        let seen = &self.unknown_fields;
         let is_store = [SECRET_STORES.kind, CLUSTER_SECRET_STORES.kind].contains(&resource.kind);
         let mut paths = Vec::from_iter(fields.unknown(&object.spec));
         if is_store && !paths.is_empty() {
@@ -30,6 +32,7 @@ impl View {
         if paths.is_empty() {
             return seen.forget(resource, object);
         }
+
         if let Some(name) = seen.update(resource, object, &paths)
             && let Some(recorder) = &seen.recorder
             && let Some(meta) = Meta::of(&json!({"metadata": object.metadata}))
@@ -44,7 +47,8 @@ impl View {
         }
     }
 
-    /// A program that embeds the operator can add providers, which have fields of their own.
+    /// Removes from a store's `spec` the providers that a program embedding the operator has added, because the CRD
+    /// does not know their fields.
     fn without_added_providers(&self, mut spec: Json) -> Json {
         if let Some(Json::Object(providers)) = spec.get_mut("provider") {
             let connections = &self.resolver.connections;

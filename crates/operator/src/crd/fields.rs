@@ -7,16 +7,16 @@ use coffer_runtime::api::Resource;
 use serde::Deserialize;
 use serde_json::Value as Json;
 
-/// How many paths are reported for one object.
+/// The most unknown fields that are reported for one object.
 const MAX_PATHS: usize = 20;
 const MAX_NAME: usize = 63;
 
-/// A schema, without anything but the names and defaults.
+/// A schema that is reduced to the names of its fields and their defaults.
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub(crate) struct Fields {
     properties: BTreeMap<Box<str>, Fields>,
-    /// Of a list's items, or a map's values.
+    /// The schema of a list's items, or of a map's values.
     #[serde(alias = "additionalProperties")]
     items: Option<Box<Fields>>,
     #[serde(rename = "x-kubernetes-preserve-unknown-fields")]
@@ -24,7 +24,7 @@ pub(crate) struct Fields {
     default: Option<Box<Json>>,
 }
 
-/// Knows every field.
+/// The schema that accepts every field.
 pub(crate) static ANY: Fields =
     Fields { properties: BTreeMap::new(), items: None, is_open: true, default: None };
 
@@ -62,7 +62,8 @@ impl Fields {
         found
     }
 
-    /// The API server also applies the defaults of the members of a default.
+    /// Whether `value` is this field's default. The API server also applies the defaults of the members of a
+    /// default, so those count too.
     fn is_default(&self, value: &Json) -> bool {
         match (self.default.as_deref(), value) {
             (Some(Json::Object(default)), Json::Object(members)) => {
@@ -76,6 +77,7 @@ impl Fields {
         }
     }
 
+    /// Adds to `found` the unknown fields below `value`, which is at `path`. It leaves `path` as it was.
     fn search(&self, value: &Json, installed: &Self, path: &mut String, found: &mut BTreeSet<String>) {
         let length = path.len();
         for item in value.as_array().into_iter().flatten() {
@@ -99,7 +101,8 @@ impl Fields {
     }
 }
 
-/// YAML reads `{key:value}` without a space as one name, whose value must not be printed.
+/// The start of a field's `name` that is safe to print. YAML reads `{key:value}` without a space as one name, and
+/// that value may be secret.
 fn printable(name: &str) -> &str {
     let end = name.find(|letter: char| !letter.is_ascii_alphanumeric() && !"-_".contains(letter));
     &name[..end.unwrap_or(name.len()).min(MAX_NAME)]

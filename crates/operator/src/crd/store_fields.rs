@@ -19,15 +19,17 @@ use serde_json::Value as Json;
 
 use super::fields::{ANY, Fields};
 
-/// The schemas are large, so they are read again only for a store that is held, and at most this often.
+/// The least time between two reads of the installed schemas. They are large, so they are read only for a store
+/// that would otherwise be held.
 const RELOAD: Duration = Duration::from_secs(60);
 
+/// Compares the unknown fields of stores with their defaults in the installed CRDs.
 pub(crate) struct StoreFields {
     api: Api,
     clock: Arc<dyn Clock>,
-    /// Only of the stores that have an unknown field.
+    /// The specs of the stores that have an unknown field.
     pub(crate) specs: Mutex<BTreeMap<ObjectRef, Json>>,
-    /// Held during a read, so that callers share it.
+    /// The schemas of the installed CRDs. The lock is held during a read, so that callers share its result.
     installed: tokio::sync::Mutex<Installed>,
 }
 
@@ -66,26 +68,33 @@ impl StoreFields {
         Self { api, clock, specs: Mutex::default(), installed: tokio::sync::Mutex::default() }
     }
 
-    /// It sends no request for a store whose fields are all known.
+    /// Why nothing may be pushed or deleted through `store`, if it sets an unknown field. No request is sent for a
+    /// store whose fields are all known.
     pub(crate) async fn hold(&self, store: &ObjectRef) -> Option<Hold> {
         let spec = self.specs.lock().get(store).cloned()?;
         let paths = |Schemas { namespaced, cluster }: &Schemas| {
             let schema = if store.kind == CLUSTER_SECRET_STORES.kind { cluster } else { namespaced };
             Fields::of(&SECRET_STORES).unknown_and_set(&spec, schema.member("spec").unwrap_or(&ANY))
         };
+
         let mut installed = self.installed.lock().await;
         if !paths(&installed.schemas).is_empty() && installed.next_read <= self.clock.monotonic() {
             match self.read_schemas().await {
-                Ok(schemas) => (installed.schemas, installed.failure) = (schemas, None),
+                Ok(schemas) => {
+                    installed.schemas = schemas;
+                    installed.failure = None;
+                }
                 Err(error) => installed.failure = Some(error),
             }
             installed.next_read = self.clock.monotonic() + RELOAD;
         }
+
         let paths = paths(&installed.schemas);
         (!paths.is_empty()).then(|| Hold { store: store.clone(), paths, failure: installed.failure.clone() })
     }
 
-    /// ESO's role may not read CRDs, but every account may read the OpenAPI document.
+    /// Reads the installed schemas of stores from the OpenAPI document. ESO's role may not read CRDs, but every
+    /// account may read that.
     async fn read_schemas(&self) -> Result<Schemas, ApiError> {
         #[derive(Deserialize)]
         struct Document {

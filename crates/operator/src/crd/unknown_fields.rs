@@ -10,9 +10,9 @@ use parking_lot::Mutex;
 
 use super::store_fields::StoreFields;
 
-/// The objects that have been read and have such fields.
+/// The unknown fields of each object that has been read.
 pub(crate) struct UnknownFields {
-    /// A plan has none.
+    /// Records the warning events. It is `None` in a plan.
     pub(crate) recorder: Option<Recorder>,
     pub(crate) stores: Arc<StoreFields>,
     paths: Mutex<BTreeMap<ObjectRef, Vec<String>>>,
@@ -23,7 +23,7 @@ impl UnknownFields {
         Self { recorder: None, stores, paths: Mutex::default() }
     }
 
-    /// Forgets the fields of stores that have their CRD's default.
+    /// Stops listing those unknown fields of stores that merely have their default in the installed CRD.
     pub(crate) async fn forget_defaults(&self) {
         let stores = Vec::from_iter(self.stores.specs.lock().keys().cloned());
         for store in stores {
@@ -42,7 +42,8 @@ impl UnknownFields {
         self.paths.lock().get(object).cloned().unwrap_or_default()
     }
 
-    /// Returns the object's name if `paths` are not the ones that it had before.
+    /// Stores `paths` as the unknown fields of `object`. Returns its name if they differ from the ones that it had
+    /// before.
     pub(crate) fn update(&self, resource: &Resource, object: &Object, paths: &[String]) -> Option<ObjectRef> {
         let name = reference(resource, object);
         (self.paths.lock().insert(name.clone(), paths.to_vec()).as_deref() != Some(paths)).then_some(name)

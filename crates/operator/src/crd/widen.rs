@@ -10,19 +10,13 @@ const OPEN: &str = "x-kubernetes-preserve-unknown-fields";
 /// The API server drops from each object the fields that its CRD lacks, so a narrower CRD would lose data.
 pub fn widen(crd: &mut Json, installed: &Json) {
     let is_served = |version: &Json| version["served"] == true;
+    let installed_versions = || installed["spec"]["versions"].as_array().into_iter().flatten();
     for ours in crd["spec"]["versions"].as_array_mut().into_iter().flatten().filter(|it| is_served(it)) {
-        // ESO 0.16 depends on its defaults, and may return.
-        let mut same = installed["spec"]["versions"]
-            .as_array()
-            .into_iter()
-            .flatten()
-            .filter(|it| it["name"] == ours["name"]);
-        if same.any(has_old_default) {
+        // ESO 0.16 depends on its defaults, and the cluster may switch back to it.
+        if installed_versions().filter(|it| it["name"] == ours["name"]).any(has_old_default) {
             super::add_v1beta1_defaults(&mut ours["schema"]);
         }
-        for theirs in
-            installed["spec"]["versions"].as_array().into_iter().flatten().filter(|it| is_served(it))
-        {
+        for theirs in installed_versions().filter(|it| is_served(it)) {
             for part in ["spec", "status"] {
                 if let Some(schema) = ours.pointer_mut(&format!("/schema/openAPIV3Schema/properties/{part}"))
                 {
@@ -32,8 +26,9 @@ pub fn widen(crd: &mut Json, installed: &Json) {
             }
         }
     }
+
     let Some(versions) = crd["spec"]["versions"].as_array_mut() else { return };
-    for theirs in installed["spec"]["versions"].as_array().into_iter().flatten().filter(|it| is_served(it)) {
+    for theirs in installed_versions().filter(|it| is_served(it)) {
         if theirs["name"].is_string() && versions.iter().all(|ours| ours["name"] != theirs["name"]) {
             let mut kept = theirs.clone();
             kept["storage"] = false.into();
@@ -47,7 +42,8 @@ fn has_old_default(schema: &Json) -> bool {
         || schema.as_object().is_some_and(|it| it.values().any(has_old_default))
 }
 
-/// `theirs` is a part of `parent`. A parent that keeps unknown fields accepts anything in a part that it lacks.
+/// Widens `ours` by `theirs`, which is the same part in the installed schema `parent`. If `parent` lacks that part
+/// but keeps unknown fields, it accepts anything there.
 fn widen_part(ours: &mut Json, theirs: Option<&Json>, parent: &Json) {
     match theirs {
         Some(theirs) => widen_schema(ours, theirs),
@@ -69,6 +65,7 @@ fn widen_schema(ours: &mut Json, theirs: &Json) {
             return widen_part(inner, theirs.get(keyword), theirs);
         }
     }
+
     if ours["type"] != "object" {
         return;
     }

@@ -11,36 +11,39 @@ use coffer_types::time::Timestamp;
 
 use crate::context::view::View;
 
-/// The suffix of a record's name, and the value of its label.
+/// The name suffix and the label value of a record of generated values.
 pub(crate) const GENERATED: &str = "generated";
-/// Likewise for a copy.
+/// The name suffix and the label value of a copy of replaced values.
 pub(crate) const REPLACED: &str = "replaced";
-/// Likewise for what is saved for the end of a credential.
+/// The name suffix and the label value of a Secret with what is needed to revoke a credential.
 pub(crate) const CREDENTIAL: &str = "credential";
-/// On a Secret with the values of one credential, the name of its GeneratorState.
+/// The annotation on a Secret with the values of one credential that names its GeneratorState.
 pub(crate) const STATE: &str = "coffer.dev/generator-state";
-/// On the record of ExternalSecrets, the name of their target.
+/// The annotation on a record of generated values that names the target of its ExternalSecrets.
 pub(crate) const SUBJECT: &str = "coffer.dev/target";
-/// On a copy, and on a record without a target and a writer, the time of its deletion.
+/// The annotation with the time of deletion, on a copy and on a record that has neither a target nor a writer.
 pub(crate) const DELETE_AFTER: &str = "coffer.dev/delete-after";
 pub(crate) const FIELD_MANAGER: &str = "coffer";
 const MAX_NAME: usize = 253;
 
-/// How long such a Secret is kept.
+/// How long one of the operator's own Secrets is kept.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Lifetime {
+    /// The Secret is kept until this time.
     Until(Timestamp),
-    /// While the target of this name exists, or an ExternalSecret names it. With the time of its own creation,
-    /// and the time until which it keeps the passwords of deleted ExternalSecrets.
+    /// The Secret is kept while the target of this name exists, or an ExternalSecret names it. The first time is
+    /// that of its own creation. The second is that until which it keeps the passwords of deleted ExternalSecrets.
     OfTarget(String, Timestamp, Option<Timestamp>),
-    /// While the GeneratorState of this name exists.
+    /// The Secret is kept while the GeneratorState of this name exists.
     OfState(String),
 }
 
 impl Lifetime {
-    /// `None` for any other Secret, and for one that a person has copied to another name.
+    /// The lifetime of `object`. Returns `None` unless it is one of the operator's own Secrets, and also if a
+    /// person has copied one to another name.
     pub(crate) fn of(object: &Object) -> Option<Self> {
-        let (name, annotations) = (object.metadata.name.as_ref()?, object.metadata.annotations.as_ref()?);
+        let name = object.metadata.name.as_ref()?;
+        let annotations = object.metadata.annotations.as_ref()?;
         match object.label(INTERNAL_LABEL) {
             REPLACED if name.rsplit('.').take(2).any(|it| it == REPLACED) => {
                 annotations.get(DELETE_AFTER)?.parse().ok().map(Self::Until)
@@ -56,7 +59,7 @@ impl Lifetime {
     }
 }
 
-/// Why such a Secret cannot be used.
+/// Why one of the operator's own Secrets cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Error {
     #[error("could not use secret {0}: {1}")]
@@ -74,7 +77,8 @@ impl Error {
     }
 }
 
-/// `NAME.SUFFIX`. If that is too long, a hash replaces the end of the name.
+/// The key of the operator's own Secret for the object `of`, which is named `NAME.SUFFIX`. If that is too long, a
+/// hash replaces the end of `NAME`.
 pub(crate) fn key(of: &ObjectKey, suffix: &str) -> ObjectKey {
     let mut name = format!("{}.{suffix}", of.name);
     if MAX_NAME < name.len() {
@@ -84,7 +88,7 @@ pub(crate) fn key(of: &ObjectKey, suffix: &str) -> ObjectKey {
     ObjectKey::new(&of.namespace, name)
 }
 
-/// It has none of ESO's labels, or ESO would delete it.
+/// An empty Secret with the internal label for `purpose`. It has none of ESO's labels, or ESO would delete it.
 pub(crate) fn new(key: &ObjectKey, purpose: &str) -> Secret {
     let mut secret = Secret::new(&key.namespace, &key.name);
     secret.metadata.labels = Some([(INTERNAL_LABEL.to_owned(), purpose.to_owned())].into());
@@ -92,13 +96,14 @@ pub(crate) fn new(key: &ObjectKey, purpose: &str) -> Secret {
 }
 
 impl View {
-    /// Those of an owner's `labels` that its own Secrets get. Other tools load Secrets by label, so a setting lists them.
+    /// The subset of an owner's `labels` that the operator's own Secrets get. Other tools load Secrets by label, so
+    /// only those that `--internal-secret-labels` lists are passed on.
     pub(crate) fn own_labels(&self, labels: &Labels) -> Labels {
         let listed = labels.iter().filter(|(name, _)| self.settings.internal_secret_labels.contains(name));
         listed.map(|(name, value)| (name.clone(), value.clone())).collect()
     }
 
-    /// [`Self::own_labels`] from an ExternalSecret and from the constant labels of its template.
+    /// Like [`Self::own_labels`], from the labels of an ExternalSecret and the constant labels of its template.
     pub(crate) fn own_labels_for(&self, owner: &ExternalSecret) -> Labels {
         let mut labels = self.own_labels(&owner.labels);
         if let Some(template) = owner.spec.as_deref().ok().and_then(|spec| spec.target.template.as_ref()) {
@@ -112,13 +117,14 @@ impl View {
     }
 }
 
-/// Adds the result of [`View::own_labels`].
+/// Adds `labels`, which come from [`View::own_labels`], to `secret`.
 pub(crate) fn label(secret: &mut Secret, labels: &Labels) {
     if !labels.is_empty() {
         secret.metadata.labels.get_or_insert_default().extend(labels.clone());
     }
 }
 
+/// Reads one of the operator's own Secrets. Fails if a Secret of that name lacks the label for `purpose`.
 pub(crate) async fn read(api: &Api, key: &ObjectKey, purpose: &str) -> Result<Option<Secret>, Error> {
     match api.get::<Secret>(&SECRETS, key).await.map_err(|error| Error::Api(key.name.clone(), error))? {
         Some(secret) if secret.label(INTERNAL_LABEL) != Some(purpose) => {

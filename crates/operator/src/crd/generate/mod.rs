@@ -32,6 +32,7 @@ struct Kind<'a> {
     selectable: &'a [&'a str],
 }
 
+/// The CRDs of the kinds that are served as `v1`.
 fn stable_kinds() -> [Json; 4] {
     let store = |kind, short_name, description| Kind {
         kind,
@@ -71,6 +72,7 @@ fn stable_kinds() -> [Json; 4] {
         ],
         selectable: &[],
     };
+
     [
         external_secret,
         store("SecretStore", "ss", "A connection to a provider, for one namespace."),
@@ -122,6 +124,7 @@ fn generator_kinds() -> Vec<Json> {
         ..Kind::default()
     });
     state["spec"]["versions"][0]["subresources"] = json!({});
+
     let description = "A generator for ExternalSecrets and PushSecrets in its namespace.";
     let generators = schemas
         .into_iter()
@@ -164,6 +167,7 @@ impl Kind<'_> {
         if group != GROUP && group != rotation_status::GROUP {
             names["categories"] = json!(["external-secrets", "external-secrets-generators"]);
         }
+
         let mut versions = vec![self.version(version)];
         if version == "v1" {
             // Only there to read stored objects. A second full schema would be too large for `kubectl apply`.
@@ -173,6 +177,7 @@ impl Kind<'_> {
                 "subresources": {"status": {}},
             }));
         }
+
         let scope = if self.kind.starts_with("Cluster") { "Cluster" } else { "Namespaced" };
         json!({
             "apiVersion": "apiextensions.k8s.io/v1",
@@ -267,7 +272,9 @@ fn every_field_has_a_description() {
         for (name, field) in schema["properties"].as_object().into_iter().flatten() {
             let path = format!("{path}.{name}");
             collect(&path, field, missing);
-            missing.extend(field["description"].is_null().then_some(path));
+            if field["description"].is_null() {
+                missing.push(path);
+            }
         }
     }
     let mut missing = Vec::new();

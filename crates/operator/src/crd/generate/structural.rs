@@ -12,6 +12,7 @@ pub(super) fn convert(root: &Json) -> Json {
     node(root, root)
 }
 
+/// Converts one schema and everything below it. `root` is the document in which references are resolved.
 fn node(schema: &Json, root: &Json) -> Json {
     let mut out = resolve(schema, root);
     for keyword in ["$schema", "$defs", "definitions", "title", "writeOnly", "readOnly", "deprecated"] {
@@ -26,6 +27,7 @@ fn node(schema: &Json, root: &Json) -> Json {
         "additionalProperties" => *value != false,
         _ => true,
     });
+
     for (keyword, value) in &mut out {
         match (keyword.as_str(), value) {
             ("properties", Json::Object(fields)) => {
@@ -39,6 +41,7 @@ fn node(schema: &Json, root: &Json) -> Json {
             _ => {}
         }
     }
+
     if out.contains_key("x-kubernetes-int-or-string") {
         out.remove("type");
         out.insert("anyOf".to_owned(), json!([{"type": "integer"}, {"type": "string"}]));
@@ -58,6 +61,7 @@ fn resolve(schema: &Json, root: &Json) -> Node {
     if let Some(value) = own.remove("const") {
         own.insert("enum".to_owned(), json!([value]));
     }
+
     for keyword in ["allOf", "anyOf", "oneOf"] {
         let Some(Json::Array(choices)) = own.remove(keyword) else { continue };
         let mut choices: Vec<Node> = choices
@@ -85,6 +89,7 @@ fn resolve(schema: &Json, root: &Json) -> Node {
             out.insert("type".to_owned(), "string".into());
         }
     }
+
     out.append(&mut own);
     out
 }
@@ -107,7 +112,8 @@ fn is_zero(value: &Json) -> bool {
     }
 }
 
-/// The last step, after converted schemas have been nested in each other.
+/// Removes the [`KEEP_DEFAULT`] markers. This is the last step, after converted schemas have been nested in each
+/// other.
 pub(super) fn remove_markers(value: &mut Json) {
     if let Json::Object(fields) = value {
         fields.remove(KEEP_DEFAULT);

@@ -22,11 +22,11 @@ const STS: &str = "STSSessionToken";
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub enum Feature {
-    /// `coffer.dev/optional`.
+    /// Entries that may be absent from their store, as listed in `coffer.dev/optional`.
     OptionalEntries,
-    /// `coffer.dev/login-namespace`.
+    /// A generator that reads its login from the namespace in `coffer.dev/login-namespace`.
     CentralLogin,
-    /// `coffer.dev/identity`, `coffer.dev/expires`, or the session of an IAM role.
+    /// A short-lived token through `coffer.dev/identity`, `coffer.dev/expires`, or the session of an IAM role.
     ShortLivedToken,
 }
 
@@ -40,13 +40,13 @@ pub struct Extension {
     pub namespace: String,
     /// Its name.
     pub name: String,
-    /// What it uses.
+    /// The feature that the object uses.
     pub feature: Feature,
-    /// What ESO would do instead. It names the generator, if the feature is one of that.
+    /// What ESO would do instead. If the feature belongs to a generator, this names that generator.
     pub detail: String,
 }
 
-/// The object whose features are wanted.
+/// An ExternalSecret or a PushSecret that is checked for features which ESO lacks.
 #[derive(Clone, Copy)]
 pub(crate) struct User<'a> {
     pub(crate) kind: &'a str,
@@ -54,7 +54,8 @@ pub(crate) struct User<'a> {
 }
 
 impl User<'_> {
-    /// What it uses through one generator. A generator that does not exist has no features.
+    /// The feature that this object uses through the generator `kind`/`name`, if any. A generator that does not
+    /// exist has none.
     pub(crate) async fn through_generator(
         self,
         api: &Api,

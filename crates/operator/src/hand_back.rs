@@ -50,7 +50,7 @@ const DAMAGED: &str = "its Secret is gone or may have lost a value, so ESO would
 pub enum Outcome {
     /// The hash of its Secret was renewed.
     Prepared,
-    /// It would have been, without a dry run.
+    /// The hash of its Secret would have been renewed, but this was a dry run.
     WouldPrepare,
     /// ESO may still replace a value.
     AtRisk,
@@ -69,17 +69,17 @@ impl std::fmt::Display for Outcome {
     }
 }
 
-/// One such object.
+/// An ExternalSecret or a PushSecret that ESO would not leave alone.
 #[derive(Debug, Clone, Serialize)]
 #[non_exhaustive]
 pub struct Entry {
     /// Its namespace.
     pub namespace: String,
-    /// `KIND/NAME`.
+    /// The object, as `KIND/NAME`.
     pub object: String,
-    /// What became of it.
+    /// Whether the object was prepared, or remains at risk.
     pub result: Outcome,
-    /// The cause.
+    /// Why ESO would not leave the object alone.
     pub detail: String,
 }
 
@@ -100,7 +100,7 @@ impl Entry {
 pub struct Report {
     /// The number of ExternalSecrets and PushSecrets.
     pub examined: usize,
-    /// Those that needed preparation, are at risk or could not be checked.
+    /// The objects that needed preparation, are at risk or could not be checked.
     pub items: Vec<Entry>,
 }
 
@@ -118,14 +118,17 @@ pub fn run(
     let api = Api::new(config.client.clone());
     let view = options::view(&config, &options, api, Arc::new(Metrics::new(&config.metrics)));
     async move {
-        let (caches, namespace) = (&view.caches, &config.namespace);
+        let caches = &view.caches;
+        let namespace = &config.namespace;
         let keep = |object| caches.keep_external_secret(object, &view.resolver.engine);
         list(&view, &EXTERNAL_SECRETS, namespace, &caches.external_secrets, keep).await?;
         list(&view, &SECRETS, namespace, &caches.secrets, keep_secret).await?;
         if !dry_run {
             release_saved_credentials(&view).await?;
         }
-        let (pushes, mut findings) = (push_secrets(&view, namespace).await?, Vec::new());
+
+        let pushes = push_secrets(&view, namespace).await?;
+        let mut findings = Vec::new();
         for object in caches.external_secrets.select("", |_, it| Some(it.clone())) {
             let finding = async {
                 if !dry_run {
@@ -137,10 +140,12 @@ pub fn run(
             let finding = finding.await.unwrap_or_else(|error| Finding::Risk(failed(&error)));
             findings.push((object, finding));
         }
+
         // One hash covers all writers of a Secret, and a new one would hide the damage of another.
-        let damaged = findings.iter().filter(|it| matches!(it.1, Finding::Damaged));
-        let mut results = BTreeMap::from_iter(damaged.map(|it| (it.0.target(), at_risk(DAMAGED))));
-        let (examined, mut items) = (findings.len() + pushes.len(), Vec::new());
+        let damaged = findings.iter().filter(|(_, finding)| matches!(finding, Finding::Damaged));
+        let mut results = BTreeMap::from_iter(damaged.map(|(object, _)| (object.target(), at_risk(DAMAGED))));
+        let examined = findings.len() + pushes.len();
+        let mut items = Vec::new();
         for (object, finding) in findings {
             let extensions = extensions::of_external_secret(&view.api, &object).await;
             let entry = |extension| Entry::new(&EXTERNAL_SECRETS, &object.key, extension_risk(extension));
@@ -165,7 +170,8 @@ pub fn run(
     .boxed()
 }
 
-/// ESO would never remove their finalizer. Without it, each goes with its GeneratorState.
+/// Removes the finalizer from the Secrets with saved credentials, because ESO never would. Without it, each is
+/// deleted with its GeneratorState.
 async fn release_saved_credentials(view: &View) -> Result<(), ApiError> {
     let keys = view.caches.secrets.select("", |key, secret| {
         matches!(secret.lifetime.as_deref(), Some(Lifetime::OfState(_))).then(|| key.clone())
@@ -176,7 +182,8 @@ async fn release_saved_credentials(view: &View) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// ESO would leave it Ready for ever. The permission is optional, like the CRD.
+/// Deletes the Rotation object of `object`, which ESO would leave Ready forever. The permission is optional, like
+/// the CRD.
 async fn delete_rotation(api: &Api, object: &ExternalSecret) -> Result<(), ApiError> {
     if !is_annotated(object) {
         return Ok(());
@@ -187,16 +194,19 @@ async fn delete_rotation(api: &Api, object: &ExternalSecret) -> Result<(), ApiEr
     }
 }
 
-/// ESO deletes neither a record nor a copy, so they get the target as their owner, or else the ExternalSecret.
+/// Gives the record and the copies of `object` an owner, because ESO would never delete them. That is the target,
+/// or else the ExternalSecret.
 async fn attach_own_secrets(view: &View, object: &ExternalSecret) -> Result<(), ApiError> {
-    let (secrets, subject) = (&view.caches.secrets, writer::subject(object));
+    let secrets = &view.caches.secrets;
+    let subject = writer::subject(object);
     let owner = match secrets.get(&subject) {
         Some(target) => {
             json!({"apiVersion": "v1", "kind": "Secret", "name": subject.name, "uid": target.uid})
         }
-        None => {
-            json!({"apiVersion": EXTERNAL_SECRETS.api_version(), "kind": EXTERNAL_SECRETS.kind, "name": object.key.name, "uid": object.uid})
-        }
+        None => json!({
+            "apiVersion": EXTERNAL_SECRETS.api_version(), "kind": EXTERNAL_SECRETS.kind,
+            "name": object.key.name, "uid": object.uid,
+        }),
     };
     let mut keys = replaced::earlier_keys(&subject);
     keys.extend([GENERATED, REPLACED].map(|suffix| internal::key(&subject, suffix)));
@@ -209,11 +219,12 @@ async fn attach_own_secrets(view: &View, object: &ExternalSecret) -> Result<(), 
     Ok(())
 }
 
-/// What ESO would make of one ExternalSecret.
+/// What ESO would do with one ExternalSecret.
 enum Finding {
-    /// The same as this operator.
+    /// ESO would do the same as this operator.
     InOrder,
-    /// Only the hash of its Secret would cause a refresh. With the Secret's resource version and present hash.
+    /// Only the hash annotation of the Secret would cause a refresh. This has the Secret's resourceVersion and the
+    /// hash of its present data.
     Outdated {
         version: String,
         hash: String,
@@ -223,6 +234,7 @@ enum Finding {
     Risk(String),
 }
 
+/// Finds out whether ESO would refresh `object` right after the switch, and whether that could replace a value.
 async fn examine(api: &Api, object: &ExternalSecret) -> Result<Finding, ApiError> {
     let risk = |why: &str| Ok(Finding::Risk(why.to_owned()));
     if object.deleting {
@@ -234,6 +246,7 @@ async fn examine(api: &Api, object: &ExternalSecret) -> Result<Finding, ApiError
             return risk(&why);
         }
     }
+
     if spec.target.creation == CreationPolicy::None {
         return Ok(Finding::InOrder);
     }
@@ -256,19 +269,20 @@ async fn examine(api: &Api, object: &ExternalSecret) -> Result<Finding, ApiError
     if spec.target.manifest.is_some() {
         return risk("its target is no Secret and was not checked; ESO syncs it if its hash differs");
     }
+
     // Without a record, this operator also reads the store again once it has restarted.
     let may_have_record = provenance::is_needed(spec)
         || spec.unsearched_template().is_some()
         || secret.as_ref().is_some_and(|it| Provenance::of(it, object).is_some());
-    let doubt = if may_have_record { Finding::Damaged } else { Finding::InOrder };
-    let Some(secret) = secret else { return Ok(doubt) };
+    let unless_intact = if may_have_record { Finding::Damaged } else { Finding::InOrder };
+    let Some(secret) = secret else { return Ok(unless_intact) };
     let hash = hash::data_hash(&secret.data);
     Ok(if secret.label(MANAGED_LABEL) == Some("true") && secret.annotation(HASH_ANNOTATION) == Some(&hash) {
         Finding::InOrder
     } else if target::is_intact(object, spec, &secret, None) {
         Finding::Outdated { version: secret.resource_version().to_owned(), hash }
     } else {
-        doubt
+        unless_intact
     })
 }
 
@@ -302,6 +316,7 @@ fn extension_risk(extension: Result<Extension, ApiError>) -> (Outcome, String) {
     }
 }
 
+/// Writes `hash` into the annotation of the Secret `key`, unless that has changed since `version`.
 async fn renew(
     api: &Api,
     key: &ObjectKey,
@@ -341,6 +356,7 @@ async fn push_secrets(view: &View, namespace: &str) -> Result<Vec<Vec<Entry>>, A
         Err(error) if error.is_not_found() => {}
         result => result?,
     }
+
     let mut entries = Vec::new();
     for (key, risk, [kind, name]) in risks.select("", |key, it| Some((key.clone(), it.0, it.1.clone()))) {
         let risk = generator_risk(&view.api, &kind, &name).await.or(risk.map(str::to_owned));

@@ -94,6 +94,7 @@ pub fn run_with(
     operate(config, options, stop).boxed()
 }
 
+/// Builds the shared state, starts the watches, runs the controllers while this process leads, and then shuts down.
 async fn operate(config: OperatorConfig, options: Options, stop: CancellationToken) -> Ended {
     let clock = config.clock.clone();
     // A stop lifts the limit, so that the calls in flight can be recorded in time.
@@ -103,6 +104,7 @@ async fn operate(config: OperatorConfig, options: Options, stop: CancellationTok
     });
     let (recorder, writer) = events::channel("external-secrets", api.clone(), clock.clone());
     writer.export(&config.metrics);
+
     let metrics = Arc::new(metrics::Metrics::new(&config.metrics));
     let health = options.health.clone().unwrap_or_default();
     let mut view = options::view(&config, &options, api, metrics.clone());
@@ -121,6 +123,7 @@ async fn operate(config: OperatorConfig, options: Options, stop: CancellationTok
         signer: signer::Signer::new(config.random.clone(), key_namespace),
         idle: tokio::sync::watch::Sender::new(options.idle_on_standby),
     });
+
     let probes = &shared.probes;
     probes.health.export(&config.metrics);
     let election = config.leader_election.map(|election| {
@@ -131,7 +134,8 @@ async fn operate(config: OperatorConfig, options: Options, stop: CancellationTok
     });
 
     // The watches and the event writer outlast `stop`, because draining controllers need them.
-    let (end, notifications_end) = (CancellationToken::new(), stop.child_token());
+    let end = CancellationToken::new();
+    let notifications_end = stop.child_token();
     let end_guards = [end.clone().drop_guard(), notifications_end.clone().drop_guard()];
     let mut tasks = JoinSet::new();
     tasks.spawn(probes.task("events", &end, writer.run(end.clone())));
@@ -141,6 +145,7 @@ async fn operate(config: OperatorConfig, options: Options, stop: CancellationTok
         let follow = standby::follow(shared.clone(), Api::new(config.client.clone()));
         tasks.spawn(probes.task("standby", &end, end.clone().run_until_cancelled_owned(follow).map(drop)));
     }
+
     let watches =
         Watches { shared: shared.clone(), client: config.client, namespace: config.namespace, stop: end };
     let reconcile = controllers(&watches, &mut tasks, &config.metrics, options.leader_task);
@@ -163,6 +168,8 @@ async fn operate(config: OperatorConfig, options: Options, stop: CancellationTok
         tracing::warn!("abandoning the reconciles that did not finish before the shutdown");
         Ended::Shutdown
     });
+
+    // Stop the background tasks, and give them and the connections a limited time to finish.
     drop(end_guards);
     let cleanup = async {
         shared.resolver.connections.close().await;
@@ -191,10 +198,9 @@ fn controllers(
     let states_queue = shared.queue("generatorstate", namespace);
     let secrets = external_secret::controller::Controller::new(watches.clone(), secrets_queue.clone());
     let stores = Arc::new(store::controller::Controller::new(shared.clone(), stores_queue.clone()));
-    let pushes = shared
-        .settings
-        .push_secrets
-        .then(|| push_secret::controller::Controller::new(shared.clone(), registry));
+    let has_pushes = shared.settings.push_secrets;
+    let pushes = has_pushes.then(|| push_secret::controller::Controller::new(shared.clone(), registry));
+
     let parents = cluster::controllers(watches, registry);
     watches.spawn(tasks, &secrets, &stores, pushes.as_ref());
     for controller in &parents {
@@ -209,37 +215,31 @@ fn controllers(
         let first_look = stop.clone().run_until_cancelled_owned(secrets.clone().first_look());
         let reconciled = secrets.clone();
         let syncs = secrets_queue.run(stop.clone(), move |work| reconciled.clone().reconcile(work));
+        let sweeps =
+            secrets.sweeps.clone().run(stop.clone(), move |work| sweeper::reconcile(swept.clone(), work));
+        let generators = stop.clone().run_until_cancelled_owned(credentials.clone().follow_generators());
+        let rotations = secrets.mirror.clone().run(stop.clone());
+        let validations = stores_queue.run(stop.clone(), move |work| stores.clone().reconcile(work));
+        let states = states_queue.run(stop.clone(), move |work| credentials.clone().reconcile(work));
+
         let mut controllers = vec![
-            (
-                "sweeper",
-                secrets
-                    .sweeps
-                    .clone()
-                    .run(stop.clone(), move |work| sweeper::reconcile(swept.clone(), work))
-                    .boxed(),
-            ),
-            (
-                "generators",
-                stop.clone()
-                    .run_until_cancelled_owned(credentials.clone().follow_generators())
-                    .map(drop)
-                    .boxed(),
-            ),
-            ("rotation", secrets.mirror.clone().run(stop.clone()).boxed()),
-            (
-                "secretstore",
-                stores_queue.run(stop.clone(), move |work| stores.clone().reconcile(work)).boxed(),
-            ),
+            ("sweeper", sweeps.boxed()),
+            ("generators", generators.map(drop).boxed()),
+            ("rotation", rotations.boxed()),
+            ("secretstore", validations.boxed()),
             ("externalsecret", join(first_look, syncs).map(drop).boxed()),
-            (
-                "generatorstate",
-                states_queue.run(stop.clone(), move |work| credentials.clone().reconcile(work)).boxed(),
-            ),
+            ("generatorstate", states.boxed()),
         ];
-        controllers.extend(pushes.map(|controller| ("pushsecret", controller.run(stop.clone()).boxed())));
-        controllers
-            .extend(parents.into_iter().map(|parent| (parent.name(), parent.run(stop.clone()).boxed())));
-        controllers.extend(leader_task.map(|task| ("leader", task(stop.clone()))));
+        if let Some(pushes) = pushes {
+            controllers.push(("pushsecret", pushes.run(stop.clone()).boxed()));
+        }
+        for parent in parents {
+            controllers.push((parent.name(), parent.run(stop.clone()).boxed()));
+        }
+        if let Some(task) = leader_task {
+            controllers.push(("leader", task(stop.clone())));
+        }
+
         let probed =
             controllers.into_iter().map(|(name, controller)| shared.probes.task(name, &stop, controller));
         // In one task, the work of any queue would poll all the others, and delay the renewal of the Lease.

@@ -29,27 +29,27 @@ use crate::store;
 pub struct OperatorConfig {
     /// The API server, over HTTPS or in the same process.
     pub client: kube::Client,
-    /// Time.
+    /// The source of time for schedules, timeouts and timestamps.
     pub clock: Arc<dyn Clock>,
-    /// Randomness.
+    /// The source of randomness for generators, templates and keys.
     pub random: Arc<dyn Random>,
-    /// Where metrics go.
+    /// The registry in which the operator creates its metrics.
     pub metrics: Arc<Registry>,
     /// The external stores; [`coffer_providers::all`] for every one that is built in.
     pub providers: Vec<Arc<dyn Provider>>,
-    /// `--namespace`: "" for all.
+    /// `--namespace`: the only namespace to serve, or "" for all.
     pub namespace: String,
-    /// `--controller-class`.
+    /// `--controller-class`: a store that names another class is left to another operator.
     pub controller_class: String,
     /// `--concurrent`: how many ExternalSecrets of one store run at once.
     pub concurrent: usize,
-    /// `--store-requeue-interval`.
+    /// `--store-requeue-interval`: the time between two validations of a store that sets no interval of its own.
     pub store_requeue_interval: Duration,
-    /// `--enable-flood-gate`.
+    /// `--enable-flood-gate`: whether a store is used only while it is Ready.
     pub enable_flood_gate: bool,
-    /// `--enable-cluster-store-reconciler`.
+    /// `--enable-cluster-store-reconciler`: whether ClusterSecretStores are validated and served.
     pub enable_cluster_store_reconciler: bool,
-    /// `--enable-secret-store-reconciler`.
+    /// `--enable-secret-store-reconciler`: whether SecretStores are validated.
     pub enable_secret_store_reconciler: bool,
     /// `--refuse-foreign-keys`: never drop keys of others from a Secret, even with the annotation `coffer.dev/adopt`.
     pub refuse_foreign_keys: bool,
@@ -63,7 +63,7 @@ pub struct OperatorConfig {
 }
 
 impl OperatorConfig {
-    /// Upstream's defaults.
+    /// Creates a configuration with upstream's defaults and every built-in provider.
     pub fn new(client: kube::Client, clock: Arc<dyn Clock>, random: Arc<dyn Random>) -> Self {
         Self {
             client,
@@ -98,21 +98,22 @@ pub struct Options {
     pub ambient: Option<Ambient>,
     /// The generators; by default, all that are built in.
     pub generators: Vec<Arc<dyn Generator>>,
-    /// `--enable-push-secret-reconciler`.
+    /// `--enable-push-secret-reconciler`: whether PushSecrets are served.
     pub push_secrets: bool,
-    /// `--enable-cluster-push-secret-reconciler`.
+    /// `--enable-cluster-push-secret-reconciler`: whether ClusterPushSecrets are served.
     pub cluster_push_secrets: bool,
-    /// `--enable-cluster-external-secret-reconciler`.
+    /// `--enable-cluster-external-secret-reconciler`: whether ClusterExternalSecrets are served.
     pub cluster_external_secrets: bool,
     /// `--unsafe-allow-generic-targets`: let `spec.target.manifest` write objects of any kind.
     pub generic_targets: bool,
-    /// `--enable-generator-state`.
+    /// `--enable-generator-state`: whether generated credentials are tracked in GeneratorStates, so that they can
+    /// be revoked.
     pub generator_state: bool,
     /// `--generator-gc-grace-period`: how long a superseded generated credential stays valid.
     pub generator_gc_grace_period: Duration,
-    /// `--template-left-delimiter`.
+    /// `--template-left-delimiter`: the text that opens an action in a template.
     pub template_left_delimiter: String,
-    /// `--template-right-delimiter`.
+    /// `--template-right-delimiter`: the text that closes an action in a template.
     pub template_right_delimiter: String,
     /// Whether updates of a Secret record when each key changed; see [`coffer_model::annotations::key_changes`].
     pub record_key_changes: bool,
@@ -128,7 +129,8 @@ pub struct Options {
     pub health: Option<Arc<Health>>,
     /// Whether the built-in controllers idle while the ConfigMap `kube-public/etcd-sync` exists.
     pub idle_on_standby: bool,
-    /// With `None`, an ExternalSecret that asks for `coffer.dev/retire` has nothing restarted or retired.
+    /// The settings of rotations. With `None`, an ExternalSecret with `coffer.dev/retire` has nothing restarted or
+    /// retired.
     pub rotations: Option<Rotations>,
     /// `--login-check-interval`: the time between two checks of a current credential. Zero turns them off.
     pub login_check_interval: Duration,
@@ -178,7 +180,7 @@ impl Default for Options {
     }
 }
 
-/// A view with empty caches. `calls` counts the calls to stores.
+/// Builds the [`View`] for a configuration, with empty caches. `calls` counts the calls to stores.
 pub(crate) fn view(config: &OperatorConfig, options: &Options, api: Api, calls: Arc<dyn Calls>) -> View {
     let mut resolver = coffer_resolver::Config::new(api.clone(), config.clock.clone(), config.random.clone());
     resolver.providers.clone_from(&config.providers);
@@ -192,6 +194,7 @@ pub(crate) fn view(config: &OperatorConfig, options: &Options, api: Api, calls: 
     resolver.trusted_namespaces = options.trusted_namespaces.clone();
     let store_fields = Arc::new(StoreFields::new(api.clone(), config.clock.clone()));
     resolver.write_check = Some(store_fields.clone());
+
     let settings = Settings {
         concurrent: config.concurrent,
         concurrent_total: options.concurrent_total,
@@ -220,6 +223,7 @@ pub(crate) fn view(config: &OperatorConfig, options: &Options, api: Api, calls: 
         generator_state: options.generator_state,
         generator_gc_grace_period: options.generator_gc_grace_period,
     };
+
     let caches = Arc::new(Caches::default());
     let resolver = Resolver::new(resolver, caches.clone());
     View {

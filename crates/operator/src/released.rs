@@ -50,9 +50,11 @@ pub mod compare {
         (metadata, data): (&ObjectMeta, &SecretMap),
     ) -> BoxFuture<'a, Result<Comparison, String>> {
         let mut settings = Config::new(Api::new(config.client), config.clock, config.random);
-        (settings.providers, settings.ambient) = (config.providers, ambient);
+        settings.providers = config.providers;
+        settings.ambient = ambient;
         settings.calls = Arc::new(Metrics::new(&config.metrics));
-        let (metadata, data) = (metadata.clone(), data.clone());
+        let metadata = metadata.clone();
+        let data = data.clone();
         async move {
             let owner = ExternalSecret::parse(external).ok_or("the ExternalSecret cannot be decoded")?;
             Ok(compare::run(settings, &owner, (&metadata, &data)).await?)

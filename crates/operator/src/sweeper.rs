@@ -17,10 +17,10 @@ use crate::credential::ledger::{self, saved};
 use crate::generated::{Record, writer};
 use crate::internal::{self, Lifetime, replaced};
 
-/// How often a record without a target is looked at.
-const POLL: Duration = Duration::from_secs(600);
-/// How long a restore may take between a record and its target.
-const RESTORE: Duration = Duration::from_secs(3600);
+/// How often a Secret is checked again while no watch would show that it is no longer needed.
+const POLL_INTERVAL: Duration = Duration::from_secs(600);
+/// How long a restore from a backup may take between a record and its target.
+const RESTORE_TIMEOUT: Duration = Duration::from_secs(3600);
 
 pub(crate) async fn reconcile(shared: Arc<Shared>, work: Work<ObjectKey>) -> Outcome {
     let result = work.cancelled.run_until_cancelled(sweep(&shared, &work)).await;
@@ -33,10 +33,12 @@ pub(crate) async fn reconcile(shared: Arc<Shared>, work: Work<ObjectKey>) -> Out
         })
 }
 
+/// Deletes one of the operator's own Secrets if its lifetime is over, and otherwise returns when to check again.
 async fn sweep(shared: &Shared, work: &Work<ObjectKey>) -> Result<Outcome, ApiError> {
     let key = &work.key;
     let Some((version, meta)) = shared.caches.secrets.get_versioned(key) else { return Ok(Outcome::Done) };
     let now = shared.clock.now();
+
     match meta.lifetime.as_deref() {
         None => return Ok(Outcome::Done),
         Some(Lifetime::Until(end) | Lifetime::OfTarget(_, _, Some(end))) if now < *end => {
@@ -49,7 +51,7 @@ async fn sweep(shared: &Shared, work: &Work<ObjectKey>) -> Result<Outcome, ApiEr
                 return Ok(Outcome::Done);
             }
             if ledger::get(shared, &state).await?.is_some() {
-                return Ok(Outcome::After(POLL));
+                return Ok(Outcome::After(POLL_INTERVAL));
             }
             saved::remove_finalizer(&shared.api, key).await?;
             return internal::delete(&shared.api, key, "").await.map(|()| Outcome::Done);
@@ -59,10 +61,12 @@ async fn sweep(shared: &Shared, work: &Work<ObjectKey>) -> Result<Outcome, ApiEr
             if shared.caches.secrets.get(&target).is_some() {
                 return Ok(Outcome::Done);
             }
+
             // Only the deletion of its target or its writer makes the work fresh.
-            let may_await_restore = work.urgency != Urgency::Fresh && schedule::span(*created, now) < RESTORE;
+            let may_await_restore =
+                work.urgency != Urgency::Fresh && schedule::span(*created, now) < RESTORE_TIMEOUT;
             if may_await_restore || is_needed(shared, &target).await? {
-                return Ok(Outcome::After(POLL));
+                return Ok(Outcome::After(POLL_INTERVAL));
             }
             if end.is_none() {
                 match keep_passwords(shared, &target, &version).await {
@@ -73,6 +77,7 @@ async fn sweep(shared: &Shared, work: &Work<ObjectKey>) -> Result<Outcome, ApiEr
             }
         }
     }
+
     internal::delete(&shared.api, key, &version).await.map(|()| Outcome::Done)
 }
 
@@ -85,7 +90,7 @@ async fn keep_passwords(
     let mut record = Record::read(&shared.api, target).await?;
     // A successor may have written it since the check.
     if record.version() != version {
-        return Ok(Outcome::After(POLL));
+        return Ok(Outcome::After(POLL_INTERVAL));
     }
     let living = shared.caches.external_secrets.select(&target.namespace, |_, it| Some(it.uid.clone()));
     let end = shared.clock.now().checked_add(replaced::LIFETIME).unwrap_or(Timestamp::MAX);
@@ -93,17 +98,19 @@ async fn keep_passwords(
     Ok(Outcome::Done)
 }
 
-/// Only the API server can say no, because the caches may lack a successor.
+/// Whether `target` exists, or an ExternalSecret names it. A no has to come from the API server, because the caches
+/// may lack a successor.
 async fn is_needed(shared: &Shared, target: &ObjectKey) -> Result<bool, ApiError> {
     // An invalid spec does not show the kind of its target.
-    let names = |it: &ExternalSecret| {
-        writer::subject(it) == *target
-            || it.status.binding == target.name
-            || it.spec.is_err() && target.name.starts_with(&it.target().name)
+    let names = |object: &ExternalSecret| {
+        writer::subject(object) == *target
+            || object.status.binding == target.name
+            || object.spec.is_err() && target.name.starts_with(&object.target().name)
     };
     if !shared.caches.external_secrets.select(&target.namespace, |_, it| names(it).then_some(())).is_empty() {
         return Ok(true);
     }
+
     let listed = shared.list(EXTERNAL_SECRETS.path(&target.namespace, "", "")).await?;
     let is_named =
         listed.into_iter().filter_map(|it| ExternalSecret::new(it, None, None)).any(|it| names(&it));

@@ -18,7 +18,7 @@ use serde_json::{Value as Json, json};
 use crate::context::mistakes::MAX_MISTAKES;
 use crate::validation::{Problem, admit_store, check_names};
 
-/// Room for two objects of the API server's largest size, as in controller-runtime.
+/// The largest request body. It fits two objects of the API server's largest size, as in controller-runtime.
 const BODY_LIMIT: usize = 7 * 1024 * 1024;
 const KINDS: [&str; 3] = ["ExternalSecret", "SecretStore", "ClusterSecretStore"];
 /// The versions whose objects have the same fields.
@@ -80,6 +80,7 @@ impl Handler for Webhook {
         if kind.is_none() && path != "/convert" {
             return status_reply(StatusCode::NOT_FOUND);
         }
+
         let started = self.clock.as_ref().map(|clock| (clock, clock.monotonic()));
         self.in_flight.add(&[path], 1.0);
         let response = match kind {
@@ -104,19 +105,20 @@ fn validated_kind(path: &str) -> Option<&'static str> {
     KINDS.into_iter().find(|kind| matches!(version, "v1" | "v1beta1") && kind.to_lowercase() == name)
 }
 
-/// The parts of both kinds of review. Each object is decoded alone, so that none can fail the whole review.
+/// An AdmissionReview or a ConversionReview. Each object in it is decoded alone, so that none can fail the whole
+/// review.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Review<'a> {
     api_version: Option<String>,
     kind: String,
     #[serde(borrow)]
-    request: Question<'a>,
+    request: ReviewRequest<'a>,
 }
 
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-struct Question<'a> {
+struct ReviewRequest<'a> {
     uid: Option<String>,
     operation: String,
     object: Tree,
@@ -130,21 +132,26 @@ struct Question<'a> {
 /// The fields of a response. Converted objects stay undecoded.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Decision {
+struct ReviewResponse {
     #[serde(flatten)]
     fields: Json,
     #[serde(skip_serializing_if = "Option::is_none")]
     converted_objects: Option<Vec<Box<RawValue>>>,
 }
 
-impl From<Json> for Decision {
+impl From<Json> for ReviewResponse {
     fn from(fields: Json) -> Self {
         Self { fields, converted_objects: None }
     }
 }
 
-/// Unwraps a review, and wraps the decision in one of the same version.
-fn review(request: &Request<Bytes>, kind: &str, decide: impl Fn(Question<'_>) -> Decision) -> Reply {
+/// Decodes a review of `kind`, lets `decide` respond to its request, and returns that in a review of the same
+/// version.
+fn review(
+    request: &Request<Bytes>,
+    kind: &str,
+    decide: impl Fn(ReviewRequest<'_>) -> ReviewResponse,
+) -> Reply {
     if request.method() != Method::POST {
         return status_reply(StatusCode::METHOD_NOT_ALLOWED);
     }
@@ -156,6 +163,7 @@ fn review(request: &Request<Bytes>, kind: &str, decide: impl Fn(Question<'_>) ->
             format!("expected JSON of kind {kind} with a request\n"),
         );
     };
+
     let uid = json!(request.uid);
     let mut decision = decide(request);
     decision.fields["uid"] = uid;
@@ -166,7 +174,8 @@ fn review(request: &Request<Bytes>, kind: &str, decide: impl Fn(Question<'_>) ->
     reply(StatusCode::OK, "application/json", review)
 }
 
-fn admit(kind: &str, request: Question<'_>) -> Json {
+/// Validates the object of an admission request, and returns the fields of the response.
+fn admit(kind: &str, request: ReviewRequest<'_>) -> Json {
     let object = &request.object.into_marked();
     let result = match kind {
         _ if request.operation == "DELETE" => Ok(Vec::new()),
@@ -180,6 +189,7 @@ fn admit(kind: &str, request: Question<'_>) -> Json {
         && object.is_object()
         && (request.old_object.json["spec"] == object["spec"]
             || request.old_object.problem.is_some() && tree::check(object).is_err());
+
     let mut warnings = match result {
         Ok(warnings) => warnings,
         Err(error) if same_spec => error.to_string().lines().map(str::to_owned).collect(),
@@ -197,7 +207,8 @@ fn invalid(message: impl Into<String>) -> Error {
     Error::new(ErrorKind::InvalidSpec, message)
 }
 
-fn convert(request: Question<'_>) -> Decision {
+/// Converts objects between the [`VERSIONS`], which changes only their `apiVersion`.
+fn convert(request: ReviewRequest<'_>) -> ReviewResponse {
     let desired = request.desired_api_version.as_str();
     let convert_one = |object: &RawValue| -> Result<Box<RawValue>, Error> {
         let mut members: BTreeMap<String, &RawValue> = serde_json::from_str(object.get()).unwrap_or_default();
@@ -212,9 +223,10 @@ fn convert(request: Question<'_>) -> Decision {
         to_raw_value(&members).map_err(|_| failure())
     };
     match request.objects.iter().flatten().copied().map(convert_one).collect::<Result<Vec<_>, _>>() {
-        Ok(objects) => {
-            Decision { fields: json!({"result": {"status": "Success"}}), converted_objects: Some(objects) }
-        }
+        Ok(objects) => ReviewResponse {
+            fields: json!({"result": {"status": "Success"}}),
+            converted_objects: Some(objects),
+        },
         Err(error) => json!({"result": {"status": "Failure", "message": error.to_string()}}).into(),
     }
 }
@@ -251,7 +263,7 @@ mod tests {
         ] {
             let request = json!({"operation": operation, "object": object, "oldObject": store("unknown")});
             assert_eq!(
-                admit("SecretStore", Question::deserialize(&request).unwrap())["allowed"],
+                admit("SecretStore", ReviewRequest::deserialize(&request).unwrap())["allowed"],
                 allowed,
                 "{request}"
             );

@@ -15,6 +15,8 @@ use crate::credential::ledger::record::{self, GENERATOR_STATES, Record};
 use crate::{external_secret, push_secret, store};
 
 impl Watches {
+    /// Starts the watches of PushSecrets, ExternalSecrets, stores, Secrets and namespaces. Each passes its changes
+    /// to the controllers that they concern.
     pub(crate) fn spawn(
         &self,
         tasks: &mut JoinSet<()>,
@@ -25,8 +27,10 @@ impl Watches {
         if let Some(pushes) = pushes {
             tasks.spawn(self.task("pushsecrets", pushes.clone().watch(self.clone())));
         }
+
         let caches = &self.shared.caches;
-        let (controller, shared) = (secrets.clone(), self.shared.clone());
+        let controller = secrets.clone();
+        let shared = self.shared.clone();
         let validations = stores.clone();
         let keep = move |object| shared.caches.keep_external_secret(object, &shared.resolver.engine);
         tasks.spawn(self.feed(
@@ -46,7 +50,9 @@ impl Watches {
             if !resource.namespaced && !self.namespace.is_empty() {
                 continue;
             }
-            let (secrets, stores, pushes) = (secrets.clone(), stores.clone(), pushes.cloned());
+            let secrets = secrets.clone();
+            let stores = stores.clone();
+            let pushes = pushes.cloned();
             let changed = move |change: Change<'_, Store>| {
                 if let Some(pushes) = &pushes {
                     pushes.store_changed(&change);
@@ -70,7 +76,9 @@ impl Watches {
         }
 
         let controller = secrets.clone();
-        let (secrets, stores, pushes) = (secrets.clone(), stores.clone(), pushes.cloned());
+        let secrets = secrets.clone();
+        let stores = stores.clone();
+        let pushes = pushes.cloned();
         let changed = move |change: Change<'_, SecretMeta>| {
             if let Some(pushes) = &pushes {
                 pushes.secret_changed(&change);
@@ -89,7 +97,8 @@ impl Watches {
         }
     }
 
-    /// Each namespace is a lane of `queue`. Nothing waits for this watch, because the CRD is optional.
+    /// Starts the watch of GeneratorStates, if they are enabled. Nothing waits for its first list, because the CRD
+    /// is optional.
     pub(crate) fn spawn_generator_states(
         &self,
         tasks: &mut JoinSet<()>,

@@ -13,17 +13,16 @@ const MANAGER: &str = "external-secrets";
 impl Controller {
     /// Renews the certificates if needed, and returns the CA in base64.
     pub(super) async fn renew_secret(&self) -> Result<String, Error> {
-        let (key, service) = (&self.settings.secret, &self.settings.service);
-        let secret: Json = self
-            .api
-            .get(&SECRETS, key)
-            .await?
-            .ok_or_else(|| format!("Secret {key} does not exist; create it empty"))?;
+        let key = &self.settings.secret;
+        let service = &self.settings.service;
+        let secret: Option<Json> = self.api.get(&SECRETS, key).await?;
+        let secret = secret.ok_or_else(|| format!("Secret {key} does not exist; create it empty"))?;
         let value = |name| BASE64_STANDARD.decode(secret["data"][name].as_str().unwrap_or_default());
         let old = Material {
             ca: Pair { chain: value("ca.crt")?, key: value("ca.key")?.into() },
             server: Pair { chain: value("tls.crt")?, key: value("tls.key")?.into() },
         };
+
         let new = old.renewed(&format!("{}.{}.svc", service.name, service.namespace), self.clock.now())?;
         let [ca, ca_key, chain, key] =
             [&new.ca.chain, new.ca.key.expose(), &new.server.chain, new.server.key.expose()]
@@ -58,11 +57,8 @@ impl Controller {
     }
 
     pub(super) async fn inject_crd(&self, name: &str, ca: &str) -> Result<(), Error> {
-        let crd: Json = self
-            .api
-            .get(&CRDS, &ObjectKey::new("", name))
-            .await?
-            .ok_or_else(|| format!("resource not ready: {name}"))?;
+        let crd: Option<Json> = self.api.get(&CRDS, &ObjectKey::new("", name)).await?;
+        let crd = crd.ok_or_else(|| format!("resource not ready: {name}"))?;
         let Some(old) = crd.pointer("/spec/conversion/webhook/clientConfig") else { return Ok(()) };
         let new = self.client_config(old, ca);
         if new == *old {

@@ -20,7 +20,7 @@ const CA_NAME: &str = "external-secrets";
 const VALIDITY: Duration = Duration::from_hours(10 * 365 * 24);
 /// Certificates are replaced this long before they expire.
 const LOOKAHEAD: Duration = Duration::from_hours(90 * 24);
-/// Allows for clocks that differ.
+/// How long before its creation a certificate is valid, to allow for clocks that differ.
 const BACKDATE: Duration = Duration::from_hours(1);
 
 /// The cause of a failure. Never contains a key.
@@ -62,12 +62,8 @@ pub fn check_directory(
     ahead: Duration,
 ) -> Result<(), Error> {
     let read = |name| std::fs::read(directory.join(name)).map_err(|error| format!("{name}: {error}"));
-    Pair { chain: read("tls.crt")?, key: read("tls.key")?.into() }.check(
-        &read("ca.crt")?,
-        dns_name,
-        now,
-        ahead,
-    )
+    let server = Pair { chain: read("tls.crt")?, key: read("tls.key")?.into() };
+    server.check(&read("ca.crt")?, dns_name, now, ahead)
 }
 
 /// Creates a self-signed certificate for `localhost`.
@@ -81,6 +77,7 @@ fn since_epoch(time: Timestamp) -> Duration {
 }
 
 impl Pair {
+    /// Checks that the key fits the chain, and that `ca` makes the chain valid for `name` at `now + ahead`.
     fn check(&self, ca: &[u8], name: &str, now: Timestamp, ahead: Duration) -> Result<(), Error> {
         let pair = key_pair(&self.chain, self.key.expose())?;
         let (leaf, intermediates) = pair.cert.split_first().ok_or("empty cert")?;
@@ -100,9 +97,11 @@ impl Pair {
         let key = KeyPair::generate_rsa_for(&rcgen::PKCS_RSA_SHA256, rcgen::RsaKeySize::_2048)?;
         let now = rcgen::date_time_ymd(1970, 1, 1) + since_epoch(now);
         let mut parameters = CertificateParams::new([name.to_owned()])?;
-        (parameters.not_before, parameters.not_after) = (now - BACKDATE, now + VALIDITY);
+        parameters.not_before = now - BACKDATE;
+        parameters.not_after = now + VALIDITY;
         parameters.distinguished_name.push(DnType::CommonName, name);
         parameters.key_usages = vec![KeyUsagePurpose::DigitalSignature, KeyUsagePurpose::KeyEncipherment];
+
         let certificate = match issuer {
             Some(ca) => {
                 parameters.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
@@ -116,6 +115,7 @@ impl Pair {
                 parameters.self_signed(&key)?
             }
         };
+
         let info = pkcs8::PrivateKeyInfoRef::try_from(key.serialized_der())?;
         let block = pem::Pem::new("RSA PRIVATE KEY", info.private_key.as_bytes());
         let key = pem::encode_config(&block, pem::EncodeConfig::new().set_line_ending(pem::LineEnding::LF));
@@ -135,6 +135,7 @@ mod tests {
         let wrong_key =
             Material { server: Pair { key: first.ca.key.clone(), ..first.server.clone() }, ..first.clone() };
         let due = start + (VALIDITY - LOOKAHEAD);
+        // The old material, the DNS name, the time, and whether the CA and the serving certificate are kept.
         for (old, name, now, kept) in [
             (&first, "a.ns.svc", due, (true, true)),
             (&first, "a.ns.svc", due + Duration::from_secs(1), (false, false)),

@@ -49,7 +49,7 @@ pub struct Settings {
     pub interval: Duration,
 }
 
-/// The controller.
+/// Renews the webhook's certificates, and injects their CA into webhook configurations and CRDs.
 pub struct Controller {
     settings: Settings,
     api: Api,
@@ -68,7 +68,7 @@ impl Controller {
         Self { settings, api, clock, changed: Notify::new(), is_ready: true.into(), watches, passes }
     }
 
-    /// Reports what keeps failing.
+    /// Registers the metrics of failing watches and passes.
     pub fn export(&self, registry: &Registry) {
         self.watches.export(registry);
         self.passes.export(registry);
@@ -110,6 +110,7 @@ impl Controller {
         }
     }
 
+    /// Runs a pass after each change and at the interval, with a back-off while passes fail. Never returns.
     async fn work(&self) {
         let mut failures = 0_u32;
         loop {
@@ -117,6 +118,7 @@ impl Controller {
             let wait =
                 if problem.is_some() { backoff(PAUSE, RETRY_MAX, failures) } else { self.settings.interval };
             failures = if problem.is_some() { failures.saturating_add(1) } else { 0 };
+
             let service = self.settings.service.to_string();
             let was_ready = self.is_ready.swap(problem.is_none(), Ordering::Relaxed);
             match problem {
@@ -129,6 +131,7 @@ impl Controller {
                 }
                 _ => {}
             }
+
             self.clock.sleep(PAUSE).await;
             tokio::select! {
                 () = self.changed.notified() => {}
@@ -137,6 +140,7 @@ impl Controller {
         }
     }
 
+    /// Renews the certificates, injects the CA, and checks that the webhook has a ready endpoint.
     async fn pass(&self) -> Result<(), Error> {
         let ca = self.renew_secret().await?;
         // One failing object does not hold up the others.

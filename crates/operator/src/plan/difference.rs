@@ -20,9 +20,21 @@ const BOOKKEEPING: [&str; 7] = [
     "coffer.dev/handed-to",
 ];
 
-/// Every field that was added, changed or removed.
+/// The prefixes of further names that only the operator reads.
+const BOOKKEEPING_PREFIXES: [&str; 7] = [
+    UNMATCHED_PREFIX,
+    SKIPPED_PREFIX,
+    STORES_PREFIX,
+    TEMPLATES_PREFIX,
+    "coffer.dev/merged-",
+    coffer_model::annotations::PROVENANCE_PREFIX,
+    coffer_model::annotations::credentials::PREFIX,
+];
+
+/// The names of all fields that were added, changed or removed from `old` to `new`.
 pub(super) fn between(old: &Json, new: &Json) -> BTreeSet<String> {
-    let (old, new) = (fields(old), fields(new));
+    let old = fields(old);
+    let new = fields(new);
     old.keys().chain(new.keys()).filter(|name| old.get(*name) != new.get(*name)).cloned().collect()
 }
 
@@ -35,7 +47,8 @@ pub(super) fn has_other_controller(old: &Json, new: &Json) -> bool {
     controller(old) != controller(new)
 }
 
-/// A key cannot contain a slash, so the names of other fields cannot collide with one.
+/// Flattens `object` into its keys, `labels/NAME`, `annotations/NAME` and `/FIELD`, without bookkeeping. A key
+/// cannot contain a slash, so these names cannot collide.
 fn fields(object: &Json) -> BTreeMap<String, &Json> {
     let mut fields = BTreeMap::new();
     let metadata = &object["metadata"];
@@ -46,20 +59,11 @@ fn fields(object: &Json) -> BTreeMap<String, &Json> {
             let is_of_tool = prefix == "annotations/" && is_bookkeeping(key);
             !is_of_tool
                 && !BOOKKEEPING.contains(&key.as_str())
-                && ![
-                    UNMATCHED_PREFIX,
-                    SKIPPED_PREFIX,
-                    STORES_PREFIX,
-                    TEMPLATES_PREFIX,
-                    "coffer.dev/merged-",
-                    coffer_model::annotations::PROVENANCE_PREFIX,
-                    coffer_model::annotations::credentials::PREFIX,
-                ]
-                .iter()
-                .any(|it| key.starts_with(it))
+                && !BOOKKEEPING_PREFIXES.iter().any(|it| key.starts_with(it))
         });
         fields.extend(entries.map(|(key, value)| (format!("{prefix}{key}"), value)));
     }
+
     let others = object.as_object().into_iter().flatten();
     let others = others
         .filter(|(name, _)| !matches!(name.as_str(), "apiVersion" | "kind" | "metadata" | "data" | "status"));

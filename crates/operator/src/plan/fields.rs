@@ -19,11 +19,11 @@ pub struct UnknownField {
     pub namespace: String,
     /// Its name.
     pub name: String,
-    /// Such as `spec.data[].remoteRef.later`.
+    /// The path of the field, such as `spec.data[].remoteRef.later`.
     pub path: String,
 }
 
-/// Those of every object that the plan has read.
+/// The unknown fields of every object that the plan has read.
 pub(super) fn all(view: &View) -> Vec<UnknownField> {
     let fields = view.unknown_fields.all().into_iter().flat_map(|(object, paths)| {
         paths.into_iter().map(move |path| UnknownField {
@@ -37,7 +37,7 @@ pub(super) fn all(view: &View) -> Vec<UnknownField> {
 }
 
 /// Makes `entry` unsupported if `object`, one of its stores or one of its generators has an unknown field.
-pub(super) fn judge(view: &View, object: &ExternalSecret, entry: &mut Entry) {
+pub(super) fn mark_unsupported(view: &View, object: &ExternalSecret, entry: &mut Entry) {
     let namespace = object.key.namespace.as_str();
     let mut paths =
         view.unknown_fields.of(&ObjectRef::new(EXTERNAL_SECRETS.kind, namespace, &object.key.name));
@@ -45,8 +45,9 @@ pub(super) fn judge(view: &View, object: &ExternalSecret, entry: &mut Entry) {
         let resource = if key.cluster { CLUSTER_SECRET_STORES } else { SECRET_STORES };
         ObjectRef::new(resource.kind, &key.namespace, key.name)
     });
-    let generators = object.spec.iter().flat_map(|spec| spec.generators()).map(|(_, it)| {
-        ObjectRef::new(&it.kind, if it.kind == CLUSTER_GENERATORS.kind { "" } else { namespace }, &it.name)
+    let generators = object.spec.iter().flat_map(|spec| spec.generators()).map(|(_, generator)| {
+        let namespace = if generator.kind == CLUSTER_GENERATORS.kind { "" } else { namespace };
+        ObjectRef::new(&generator.kind, namespace, &generator.name)
     });
     for used in stores.chain(generators) {
         paths.extend(view.unknown_fields.of(&used).iter().map(|path| format!("{path} of {used}")));

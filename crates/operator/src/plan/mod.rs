@@ -104,7 +104,7 @@ pub struct Report {
     /// The namespaces that reject the operator's own Secrets, or could not be checked.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub own_secrets: Vec<OwnSecrets>,
-    /// The namespaces in which the caller may not check that, and the switch writes no such Secret.
+    /// The namespaces in which the caller may not check the operator's own Secrets, and the switch writes none.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub own_secrets_not_checked: Vec<OwnSecrets>,
     /// The objects that work only in a trusted namespace, sorted by namespace.
@@ -172,7 +172,7 @@ pub fn run(config: OperatorConfig, options: Options) -> BoxFuture<'static, Resul
 /// Like [`run`]. Without `consent`, the result for a SecretStore that needs the caller's identity is unknown.
 ///
 /// # Errors
-/// Those of [`run`].
+/// If ExternalSecrets, stores or Secrets cannot be listed.
 pub fn run_with_consent(
     mut config: OperatorConfig,
     options: Options,
@@ -183,35 +183,43 @@ pub fn run_with_consent(
     let validate_stores = std::mem::take(&mut config.enable_flood_gate);
     let api = Api::new(config.client.clone());
     let view = options::view(&config, &options, api, Arc::new(Metrics::new(&config.metrics)));
+
     async move {
         list_all(&view, &namespace).await?;
         let borrowers = note_stores(&view).await;
         if !consent(borrowers).await {
             view.resolver.connections.withhold_identity();
         }
+
         let objects = view.caches.external_secrets.select("", |_, object| Some(object.clone()));
         let rehearsal = rehearse::Rehearsal::new(&view, validate_stores);
         let entries = futures::stream::iter(0..objects.len()).map(|index| rehearsal.entry(&objects[index]));
         let mut items: Vec<Entry> = entries.buffered(config.concurrent.max(1)).collect().await;
-        objects.iter().zip(&mut items).for_each(|(object, entry)| fields::judge(&view, object, entry));
+        for (object, entry) in objects.iter().zip(&mut items) {
+            fields::mark_unsupported(&view, object, entry);
+        }
+
         let mut extensions = Vec::new();
         for object in &objects {
             if view.manages(object) {
                 login::rehearse(&view, object).await;
                 // The verdict already names a generator that cannot be read.
-                extensions
-                    .extend(extensions::of_external_secret(&view.api, object).await.into_iter().flatten());
+                let used = extensions::of_external_secret(&view.api, object).await;
+                extensions.extend(used.into_iter().flatten());
             }
         }
+
         let mut demands = Demands::default();
         objects.iter().for_each(|object| demands.add_external_secret(&view, object));
         let pushes =
             push::run(&view, &namespace, config.concurrent.max(1), &mut demands, &mut extensions).await;
         view.resolver.connections.close().await;
         let push_secrets_unknown = pushes.as_ref().err().map(|error| error.message.clone());
-        let children = match has_cluster_stores(&view, &namespace) {
-            true => cluster::pending::changes(&view, &namespace).await,
-            false => Ok(Vec::new()),
+
+        let children = if has_cluster_stores(&view, &namespace) {
+            cluster::pending::changes(&view, &namespace).await
+        } else {
+            Ok(Vec::new())
         };
         let (own_secrets, own_secrets_not_checked) = demands.check(&view).await;
         Ok(Report {
@@ -244,6 +252,7 @@ fn warnings(view: &View) -> Vec<Warning> {
     warnings
 }
 
+/// Notes which SecretStores rely on trust, and returns those that would send the caller's identity elsewhere.
 async fn note_stores(view: &View) -> Vec<Borrower> {
     let mut borrowers = Vec::new();
     for store in view.caches.secret_stores.select("", |_, store| view.is_ours(store).then(|| store.clone())) {
@@ -258,11 +267,12 @@ async fn note_stores(view: &View) -> Vec<Borrower> {
     borrowers
 }
 
-/// False for the rehearsal of an operator that is limited to `namespace`.
+/// Whether the rehearsed operator uses cluster-scoped objects. One that is limited to `namespace` does not.
 fn has_cluster_stores(view: &View, namespace: &str) -> bool {
     namespace.is_empty() || view.settings.cluster_stores
 }
 
+/// Fills the caches with what the ExternalSecrets in `namespace` need.
 async fn list_all(view: &View, namespace: &str) -> Result<(), ApiError> {
     let caches = &view.caches;
     let keep = |object| caches.keep_external_secret(object, &view.resolver.engine);
@@ -284,7 +294,8 @@ async fn list_all(view: &View, namespace: &str) -> Result<(), ApiError> {
     list(view, &SECRETS, "", &caches.secrets, keep_secret).await
 }
 
-/// Only a ClusterGenerator with `conditions` needs the namespaces. Without that permission, its users are unknown.
+/// Lists the namespaces, which only a ClusterGenerator with `conditions` needs. A denial is no error: the results
+/// for the users of such a generator are then unknown.
 async fn list_namespaces_for_generators(view: &View) -> Result<(), ApiError> {
     match list(view, &NAMESPACES, "", &view.caches.namespaces, keep_namespace).await {
         Err(error) if error.code == 403 => Ok(()),

@@ -24,13 +24,13 @@ const WITHOUT_COPIES: &str = ", or go without copies of replaced values with --o
 #[derive(Debug, Clone, Serialize)]
 #[non_exhaustive]
 pub struct OwnSecrets {
-    /// Its name.
+    /// The name of the namespace.
     pub namespace: String,
     /// The cause and the remedy.
     pub detail: String,
 }
 
-/// What the objects of each namespace need.
+/// The Secrets that the operator would have to create, by namespace.
 #[derive(Default)]
 pub(super) struct Demands(BTreeMap<String, Demand>);
 
@@ -40,7 +40,7 @@ struct Demand {
     missing: BTreeSet<String>,
     /// The name of one Secret for each purpose and set of labels.
     samples: BTreeMap<(&'static str, Labels), ObjectKey>,
-    /// Whether the switch itself writes one of them.
+    /// Whether the operator would write one of its own Secrets right after the switch.
     is_immediate: bool,
 }
 
@@ -86,7 +86,8 @@ impl Demands {
         self.0.entry(namespace.to_owned()).or_default().is_immediate = true;
     }
 
-    /// Returns the obstacles, and the namespaces that need nothing now and that the caller may not check.
+    /// Checks each namespace. Returns those with an obstacle, and those that the caller may not check but that need
+    /// no such Secret right away.
     pub(super) async fn check(self, view: &View) -> (Vec<OwnSecrets>, Vec<OwnSecrets>) {
         let mut found = Vec::new();
         let mut not_checked = Vec::new();
@@ -110,11 +111,12 @@ impl Demands {
 }
 
 impl Demand {
+    /// Why `namespace` would reject the Secrets, if its quota or a dry run shows that.
     async fn obstacle(&self, view: &View, namespace: &str) -> Result<Option<String>, ApiError> {
         let missing = self.missing.len();
         let needed = missing + usize::from(!view.settings.optional_copies);
-        let room = room(view, namespace).await;
-        if let Ok(Some((free, quota))) = &room
+        let quota = tightest_quota(view, namespace).await;
+        if let Ok(Some((free, quota))) = &quota
             && *free < needed
         {
             let alternative = if missing <= *free { WITHOUT_COPIES } else { "" };
@@ -125,7 +127,7 @@ impl Demand {
 
         for ((purpose, labels), key) in &self.samples {
             match dry_run(view, key, purpose, labels).await {
-                // A role, a quota and a policy all give 403, so only the authorizer's text tells them apart.
+                // A role, a quota and a policy all give 403, so only the authorizer's message distinguishes them.
                 Err(error) if is_denial(&error) && !error.message.contains("cannot create resource") => {
                     let alternative = if *purpose == REPLACED { WITHOUT_COPIES } else { "" };
                     return Ok(Some(format!(
@@ -137,13 +139,14 @@ impl Demand {
                 _ => {}
             }
         }
-        // A dry run has shown that one fits.
-        if missing <= 1 { Ok(None) } else { room.map(|_| None) }
+        // A dry run has shown that one Secret fits, so quotas that cannot be listed matter only if more are
+        // missing.
+        if missing <= 1 { Ok(None) } else { quota.map(|_| None) }
     }
 }
 
 /// How many more Secrets the tightest quota allows, and its name.
-async fn room(view: &View, namespace: &str) -> Result<Option<(usize, String)>, ApiError> {
+async fn tightest_quota(view: &View, namespace: &str) -> Result<Option<(usize, String)>, ApiError> {
     let mut all = Vec::new();
     for quota in view.list(QUOTAS.path(namespace, "", "")).await? {
         for resource in ["secrets", "count/secrets"] {
@@ -155,7 +158,8 @@ async fn room(view: &View, namespace: &str) -> Result<Option<(usize, String)>, A
     Ok(all.into_iter().min())
 }
 
-/// The API server writes 2000 as `2k`. A larger unit is no limit in practice.
+/// Parses the count in a quota, where the API server writes 2000 as `2k`. A larger unit gives `None`, because it is
+/// no limit in practice.
 fn count(quantity: &Json) -> Option<usize> {
     quantity.as_str()?.replace('k', "000").parse().ok()
 }

@@ -17,6 +17,7 @@ use crate::push_record::object::{PUSH_SECRETS, PushSecret};
 use crate::push_secret::planned::PushEntry;
 use crate::push_secret::rehearse;
 
+/// Rehearses the PushSecrets in `namespace`, and adds what they need and use to `demands` and `extensions`.
 pub(super) async fn run(
     view: &View,
     namespace: &str,
@@ -34,7 +35,9 @@ pub(super) async fn run(
         Err(error) if error.is_not_found() => return Ok(Vec::new()),
         result => result?,
     }
-    let (objects, caches) = (cache.select("", |_, object| Some(object.clone())), &view.caches);
+
+    let objects = cache.select("", |_, object| Some(object.clone()));
+    let caches = &view.caches;
     if caches.cluster_stores.is_empty()
         && super::has_cluster_stores(view, namespace)
         && objects.iter().any(|object| object.uses_cluster_stores())
@@ -43,6 +46,7 @@ pub(super) async fn run(
         list(view, &NAMESPACES, "", &caches.namespaces, keep_namespace).await?;
         list(view, &SECRETS, "", &caches.secrets, keep_secret).await?;
     }
+
     for object in &objects {
         let Some(generator) = object.spec.as_ref().ok().and_then(|it| it.selector.generator_ref.as_ref())
         else {
@@ -58,6 +62,7 @@ pub(super) async fn run(
             user.through_generator(&view.api, &generator.kind, &generator.name).await.unwrap_or_default(),
         );
     }
+
     objects.iter().for_each(|object| demands.add_push_secret(view, object));
     let entries =
         futures::stream::iter(0..objects.len()).map(|index| rehearse(view, &cache, &objects[index]));

@@ -37,6 +37,7 @@ const MIXED: &str = "the store's values are rendered together with a generator's
 
 const OPAQUE: &str = "a generated value is known only in its rendered form, so an edit of its template needs a new one; coffer.dev/adopt allows that";
 
+/// The result of a rehearsal. An early result travels as the `Err` of a step, so that `?` ends the rehearsal.
 #[derive(Clone)]
 struct Finding {
     verdict: Verdict,
@@ -58,6 +59,7 @@ fn unsupported(why: impl ToString) -> Finding {
 
 type StoreCheck = Arc<OnceCell<Result<(), Finding>>>;
 
+/// Rehearses ExternalSecrets, and checks each of their stores only once.
 pub(super) struct Rehearsal<'a> {
     view: &'a View,
     validate_stores: bool,
@@ -72,14 +74,13 @@ impl<'a> Rehearsal<'a> {
     pub(super) async fn entry(&self, object: &ExternalSecret) -> Entry {
         let found = async {
             let random = self.view.resolver.with_random_texts(object).await;
-            Box::pin(self.judge(random.as_ref().unwrap_or(object))).await
+            Box::pin(self.evaluate(random.as_ref().unwrap_or(object))).await
         };
         let found = self.view.resolver.pool.budget(&object.key.namespace).scope(found).await;
         let Finding { verdict, keys, detail } = found.unwrap_or_else(|finding| finding);
-        let (namespace, name) = (object.key.namespace.clone(), object.key.name.clone());
         Entry {
-            namespace,
-            name,
+            namespace: object.key.namespace.clone(),
+            name: object.key.name.clone(),
             target: object.target().name,
             verdict,
             keys: keys.into_iter().collect(),
@@ -87,8 +88,10 @@ impl<'a> Rehearsal<'a> {
         }
     }
 
-    async fn judge(&self, object: &ExternalSecret) -> Result<Finding, Finding> {
-        let (view, spec) = (self.view, object.spec.as_deref().map_err(unsupported)?);
+    /// Checks that `object` is supported, reads its target, and rehearses its next refresh.
+    async fn evaluate(&self, object: &ExternalSecret) -> Result<Finding, Finding> {
+        let view = self.view;
+        let spec = object.spec.as_deref().map_err(unsupported)?;
         let is_controlled =
             view.caches.secrets.get(&object.target()).is_some_and(|it| it.controller == object.uid);
         if object.deleting {
@@ -99,10 +102,12 @@ impl<'a> Rehearsal<'a> {
             };
             return Ok(finding(verdict, "the ExternalSecret is being deleted"));
         }
+
         let generators = self.check_support(object, spec).await?;
         if let Some(error) = settings::errors(object, spec).first() {
             return Err(unknown(error));
         }
+
         let stored = observe::stored(view, object, spec).await.map_err(unknown)?;
         let target = Target::read(view, object, spec).await.map_err(unknown)?;
         let earlier = Vec::from_iter(object.previous_target().filter(|_| spec.target.manifest.is_none()));
@@ -111,6 +116,7 @@ impl<'a> Rehearsal<'a> {
             Observed::read(view, (object, spec), &stored, target, &earlier).await.map_err(unknown)?;
         observed.undone = undone.as_ref();
         let mut found = self.rehearse(&observed, StandIns(generators)).await?;
+
         // A Secret whose policy is no longer Owner is released without a refresh.
         if is_controlled
             && spec.target.creation != CreationPolicy::Owner
@@ -122,6 +128,7 @@ impl<'a> Rehearsal<'a> {
         Ok(found)
     }
 
+    /// The values that an undo keeps from being delivered again, if one is in force.
     async fn undone(&self, object: &ExternalSecret, target: &Target) -> Result<Option<Undone>, ApiError> {
         let Some(target) = &target.secret else { return Ok(None) };
         let key = companion::key(object);
@@ -132,14 +139,14 @@ impl<'a> Rehearsal<'a> {
         Ok(companion.and_then(|it| companion::undo_in_force(object, &it, target)))
     }
 
-    /// The next refresh, with the generated values that are stored. Their replacement at the interval is no change.
+    /// Rehearses the next refresh with the generated values that are stored. Their replacement at the interval does
+    /// not count as a change.
     async fn rehearse(&self, observed: &Observed<'_>, mut stand_ins: StandIns) -> Result<Finding, Finding> {
-        let (view, Observed { object, spec, stored, now, .. }) = (self.view, observed);
-        let sources = view
-            .resolver
-            .template_sources(&object.key.namespace, spec.target.template.as_deref())
-            .await
-            .map_err(unknown)?;
+        let view = self.view;
+        let Observed { object, spec, stored, now, .. } = observed;
+        let template = spec.target.template.as_deref();
+        let sources =
+            view.resolver.template_sources(&object.key.namespace, template).await.map_err(unknown)?;
         if let Some(template) = &spec.target.template {
             template
                 .check(spec.target.manifest.as_ref().is_none_or(|kind| kind.is_secret()))
@@ -147,9 +154,11 @@ impl<'a> Rehearsal<'a> {
             check_syntax(template, &view.resolver.engine.with_meter(&Meter::default()), &sources)
                 .map_err(unknown)?;
         }
+
         let mut next = NextGeneration::new((object, spec), stored, &BTreeSet::new(), false, *now);
         next.follow_edits(spec, &stand_ins.0);
         let is_out_of_date = is_out_of_date(observed);
+        // Like a real refresh, this starts over if opaque values are given up.
         loop {
             let values =
                 produce::fetch(view, (object, spec), &next, Freshness::within(WINDOW), &mut stand_ins)
@@ -158,17 +167,24 @@ impl<'a> Rehearsal<'a> {
             if let Some(found) = at_rest(observed, &next).filter(|_| !is_out_of_date) {
                 return Ok(found);
             }
+
             match &observed.target.secret {
                 Some(secret) if next.issues(spec) && spec.target.creation != CreationPolicy::None => {
                     target::check_controller(object, spec, secret).map_err(unknown)?
                 }
                 Some(_) => {}
-                None => restored::obstacle(view, object, spec, stored)
-                    .await
-                    .map_err(unknown)?
-                    .map_or(Ok(()), |it| Err(unknown(it)))?,
+                None => {
+                    if let Some(hold) =
+                        restored::obstacle(view, object, spec, stored).await.map_err(unknown)?
+                    {
+                        return Err(unknown(hold));
+                    }
+                }
             }
-            if next.generation.entries.len() + values.1.len() < spec.generators().count() {
+
+            let (_, issued) = &values;
+            let needs_generator = next.generation.entries.len() + issued.len() < spec.generators().count();
+            if needs_generator {
                 return Ok(match observed.target.secret {
                     _ if spec.target.creation == CreationPolicy::None => finding(Verdict::Unchanged, ""),
                     Some(_) if stored.delivered().is_none() => unknown(
@@ -177,16 +193,9 @@ impl<'a> Rehearsal<'a> {
                     _ => finding(Verdict::WouldChange, "its generator would run"),
                 });
             }
-            match produce::render(
-                view,
-                (object, spec),
-                next.clone(),
-                values,
-                &sources,
-                observed.target.object(),
-            )
-            .await
-            {
+
+            let existing = observed.target.object();
+            match produce::render(view, (object, spec), next.clone(), values, &sources, existing).await {
                 Ok(product) => return Ok(describe(observed, &product, decide(observed, &product))),
                 Err(_) if next.give_up_opaque(writer::is_adopted(object)) => {}
                 Err(hold) => return Err(unknown(hold)),
@@ -194,6 +203,7 @@ impl<'a> Rehearsal<'a> {
         }
     }
 
+    /// Checks that this operator would serve `object`, its generators and its stores. Returns the generators.
     async fn check_support(&self, object: &ExternalSecret, spec: &Spec) -> Result<Generators, Finding> {
         if spec.target.manifest.is_some() && !self.view.settings.generic_targets {
             return Err(unsupported(generic::DISABLED));
@@ -229,7 +239,7 @@ impl<'a> Rehearsal<'a> {
     }
 }
 
-/// Takes the place of the generators whose keys are known.
+/// Returns placeholder values instead of running a generator, if that generator's keys are known.
 struct StandIns(Generators);
 
 #[async_trait]
@@ -284,6 +294,8 @@ fn at_rest(Observed { object, spec, target, .. }: &Observed<'_>, next: &NextGene
     })
 }
 
+/// Turns the `decision` of a rehearsed refresh into its verdict, the keys that would change, and notes for the
+/// reader.
 fn describe(observed: &Observed<'_>, product: &Product, decision: Result<Decision, Refusal>) -> Finding {
     let Decision { actions, ending } = match decision {
         Ok(decision) => decision,
@@ -291,24 +303,33 @@ fn describe(observed: &Observed<'_>, product: &Product, decision: Result<Decisio
         Err(Refusal::Held(hold)) => return unknown(format!("the target would be left as it is: {hold}")),
         Err(refusal) => return unknown(refusal),
     };
+
     let existing = observed.target.object().cloned().unwrap_or_else(|| json!(observed.target.secret));
-    let mut notes = Vec::from_iter(match ending {
-        Ending::NothingToWrite => return unknown("the target does not exist, and the store returned no values"),
-        Ending::MergeTargetMissing => Some("the target does not exist and creationPolicy=Merge does not create it, so nothing is written"),
+    let note = match ending {
+        Ending::NothingToWrite => {
+            return unknown("the target does not exist, and the store returned no values");
+        }
+        Ending::MergeTargetMissing => Some(
+            "the target does not exist and creationPolicy=Merge does not create it, so nothing is written",
+        ),
         Ending::Synced if existing.is_null() && !actions.is_empty() => Some("it would be created"),
         _ if existing.is_null() => None,
         Ending::Retained => Some("retained: the store returned no values"),
         Ending::Deleted => Some("the store returned no values"),
-        Ending::ImmutableKept => Some("immutable: it keeps other values, and must be deleted to get the new ones"),
+        Ending::ImmutableKept => {
+            Some("immutable: it keeps other values, and must be deleted to get the new ones")
+        }
         _ => observed.spec.target.immutable.then_some("immutable"),
-    }.map(str::to_owned));
-    let (mut verdict, mut keys) = (Verdict::Unchanged, BTreeSet::new());
+    };
+    let mut notes = Vec::from_iter(note.map(str::to_owned));
+
+    let mut verdict = Verdict::Unchanged;
+    let mut keys = BTreeSet::new();
     let mut compare = |wanted: &Json| {
         keys = difference::between(&existing, wanted);
-        keys.extend(
-            (!existing.is_null() && difference::has_other_controller(&existing, wanted))
-                .then(|| "/ownerReferences".to_owned()),
-        );
+        if !existing.is_null() && difference::has_other_controller(&existing, wanted) {
+            keys.insert("/ownerReferences".to_owned());
+        }
         if keys.is_empty() && !existing.is_null() { Verdict::Unchanged } else { Verdict::WouldChange }
     };
     for action in actions {
@@ -325,7 +346,8 @@ fn describe(observed: &Observed<'_>, product: &Product, decision: Result<Decisio
             Action::Store(_) | Action::Confirm { .. } => {}
         }
     }
-    if !product.generation.as_ref().is_none_or(|it| it.imported.values.is_empty()) {
+
+    if product.generation.as_ref().is_some_and(|it| !it.imported.values.is_empty()) {
         notes.push(OPAQUE.to_owned());
     }
     if product.is_random && !keys.is_empty() && !existing.is_null() {

@@ -1,4 +1,4 @@
-//! Validation of stores: the same for both kinds.
+//! Validates SecretStores and ClusterSecretStores, and reports the result in their status.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -30,22 +30,23 @@ const IGNORE_MAINTENANCE: &str = "external-secrets.io/ignore-maintenance-checks"
 /// The queue of stores; each is a lane of its own, so that a slow one delays no other.
 pub(crate) type Queue = WorkQueue<StoreKey, StoreKey>;
 
-/// The controller.
+/// The controller of both SecretStores and ClusterSecretStores.
 pub(crate) struct Controller {
     shared: Arc<Shared>,
     queue: Arc<Queue>,
-    /// Which stores use a Secret.
+    /// For each Secret, the stores that have their credentials in it.
     users: Mutex<HashMap<ObjectKey, BTreeSet<StoreKey>>>,
 }
 
-/// How a validation ended: one row of upstream's table.
+/// The result of validating a store, with upstream's condition and event.
 #[derive(Debug, PartialEq, Eq)]
 struct Verdict {
+    /// The status, the reason and the message of the Ready condition.
     ready: (bool, &'static str, &'static str),
     /// The event's severity and text.
     event: (Severity, String),
     capabilities: Option<Capabilities>,
-    /// Whether it is tried again after a back-off.
+    /// Whether the validation has failed, and so is retried after a back-off.
     failed: bool,
     /// The Cargo feature that would add the store's provider.
     feature: Option<String>,
@@ -62,7 +63,7 @@ impl Controller {
         Self { shared, queue, users: Mutex::default() }
     }
 
-    /// A store changed. Its own status does not count.
+    /// Queues a store that has changed and expires its connections, unless only its status has changed.
     pub(crate) fn changed(&self, change: &Change<'_, Store>) {
         let urgency = match (&change.old, &change.new) {
             (_, None) => Urgency::Deletion,
@@ -87,7 +88,7 @@ impl Controller {
         }
     }
 
-    /// A Secret changed: the stores whose credentials are in it are validated again.
+    /// Queues the stores whose credentials are in a Secret that has changed.
     pub(crate) fn secret_changed(&self, change: &Change<'_, SecretMeta>) {
         let users = self.users.lock().get(change.key).cloned().unwrap_or_default();
         for user in users {
@@ -111,7 +112,7 @@ impl Controller {
         }
     }
 
-    /// One reconciliation.
+    /// Reconciles one store within its namespace's budget, and records how long that took.
     pub(crate) async fn reconcile(self: Arc<Self>, work: Work<StoreKey>) -> Outcome {
         let started = self.shared.clock.monotonic();
         let outcome = tokio::select! {
@@ -132,6 +133,8 @@ impl Controller {
         if key.cluster { &metrics.cluster_secret_store } else { &metrics.secret_store }
     }
 
+    /// Validates the cached store, and reports the result in events and in its status. If the store is gone, drops
+    /// what is cached about it.
     async fn pass(&self, key: &StoreKey) -> Outcome {
         let kind = if key.cluster { CLUSTER_SECRET_STORES.kind } else { SECRET_STORES.kind };
         let object = ObjectKey::new(&key.namespace, &key.name);
@@ -155,13 +158,15 @@ impl Controller {
                 return Outcome::Retry;
             }
         };
+
         self.shared.note_store(&store).await;
         let verdict = self.validate(&store).await;
         for secret in self.shared.resolver.connections.credentials_of(key).await {
             self.users.lock().entry(secret).or_default().insert(key.clone());
         }
+
         self.event(&store, verdict.event.0, verdict.ready.1, &verdict.event.1);
-        self.maintenance(&store);
+        self.warn_about_maintenance(&store);
         if let Some(warning) = &store.retry_warning {
             self.event(&store, Severity::Warning, "InvalidRetrySettings", warning);
         }
@@ -170,11 +175,9 @@ impl Controller {
         } else if self.shared.probes.sync_failed(kind, &object, &verdict.event.1) {
             tracing::warn!(store = %key, error = verdict.event.1, "a store could not be validated");
         }
-        match self
-            .write(&store, &verdict)
-            .await
-            .inspect(|()| crate::api::object::updated(&self.shared, kind, &object))
-        {
+
+        let written = self.write(&store, &verdict).await;
+        match written.inspect(|()| crate::api::object::updated(&self.shared, kind, &object)) {
             Ok(()) if verdict.failed => Outcome::Retry,
             Ok(()) => {
                 Outcome::After(crate::context::schedule::period(key, interval, self.shared.clock.now()))
@@ -183,6 +186,7 @@ impl Controller {
         }
     }
 
+    /// Checks the store's spec, and then its login.
     async fn validate(&self, store: &Store) -> Verdict {
         let (provider, spec) = match self.shared.resolver.connections.provider(store) {
             Ok(found) => found,
@@ -206,7 +210,7 @@ impl Controller {
             return verdict(Err(Failed::Validate(error)), capabilities);
         }
         if is_referent {
-            // Its credentials lie with who uses it: there is nothing to connect with yet.
+            // Its credentials are in the namespace of whoever uses it, so there is nothing to log in with yet.
             return verdict(Ok(Validation::Unknown), capabilities);
         }
         let validation = self.validate_login(store).await.and_then(|validation| {
@@ -224,7 +228,8 @@ impl Controller {
         Some(ProviderError::Config(format!("{address} is a local address of the operator; {advice}")))
     }
 
-    /// Keeps a client that works, with its cache. Only a new login can make the store fail.
+    /// Validates the store with its cached client, which is kept if it works. Otherwise it logs in again, and only
+    /// that result can fail the store.
     async fn validate_login(&self, store: &Store) -> Result<Validation, Failed> {
         let connections = &self.shared.resolver.connections;
         let mut failed = None;
@@ -241,7 +246,8 @@ impl Controller {
         }
     }
 
-    fn maintenance(&self, store: &Store) {
+    /// Records an event if the store's provider is unmaintained or deprecated, unless an annotation turns that off.
+    fn warn_about_maintenance(&self, store: &Store) {
         if store.annotations.contains_key(IGNORE_MAINTENANCE) {
             return;
         }
@@ -260,6 +266,8 @@ impl Controller {
         self.event(store, Severity::Warning, reason, text);
     }
 
+    /// Patches the store's status with `verdict`, unless it has that already. The error is the outcome of the
+    /// reconcile.
     async fn write(&self, store: &Store, verdict: &Verdict) -> Result<(), Outcome> {
         let (ready, reason, message) = verdict.ready;
         let message = match &verdict.feature {
@@ -275,6 +283,7 @@ impl Controller {
         for condition in &conditions {
             self.metrics(&store.key).condition(name, namespace, condition);
         }
+
         let mut status = json!({});
         if conditions != store.conditions {
             status["conditions"] = json!(conditions);
@@ -287,13 +296,14 @@ impl Controller {
         if status.as_object().is_none_or(serde_json::Map::is_empty) {
             return Ok(());
         }
+
         let resource = if store.key.cluster { &CLUSTER_SECRET_STORES } else { &SECRET_STORES };
         let key = ObjectKey::new(namespace.clone(), name.clone());
         let body = json!({"metadata": {"uid": store.uid}, "status": status});
-        let answer: Result<serde::de::IgnoredAny, _> =
+        let response: Result<serde::de::IgnoredAny, _> =
             self.shared.api.merge_patch(resource, &key, "status", &body, FIELD_MANAGER).await;
-        match answer {
-            // The watch brings it back, and with it the ExternalSecrets that waited.
+        match response {
+            // The watch delivers the new status, which queues the ExternalSecrets that waited for it.
             Ok(_) => Ok(()),
             Err(error) if error.is_not_found() => Err(Outcome::Done),
             Err(error) => {
@@ -316,12 +326,13 @@ impl Controller {
     }
 }
 
+/// The step at which the validation of a store has failed.
 enum Failed {
     Connect(ProviderError),
     Validate(ProviderError),
 }
 
-/// Upstream's table of outcomes.
+/// Maps the `result` of a validation to the condition and the event that upstream reports for it.
 fn verdict(result: Result<Validation, Failed>, capabilities: Option<Capabilities>) -> Verdict {
     let failed = |message, error: ProviderError| Verdict {
         ready: (false, "InvalidProviderConfig", message),

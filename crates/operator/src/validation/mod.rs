@@ -38,9 +38,9 @@ pub enum Severity {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Problem {
-    /// What it means for the object.
+    /// Whether the object fails because of the problem, or only probably does not do what was meant.
     pub severity: Severity,
-    /// The keys and list indexes that lead to it.
+    /// The keys and list indexes that lead from the top of the manifest to the problem.
     pub path: Vec<String>,
     /// What is wrong.
     pub message: String,
@@ -60,14 +60,14 @@ impl Problem {
         Self { severity: Severity::Warning, ..Self::error(path, message) }
     }
 
-    /// The same problem, for the manifest in which `parents` lead to the start of its path.
+    /// Prepends `parents` to the path, for a problem that was found in a nested part of a manifest.
     #[must_use]
     pub fn under(mut self, parents: &[&str]) -> Self {
         self.path.splice(..0, parents.iter().map(|step| (*step).to_owned()));
         self
     }
 
-    /// Adds what to do.
+    /// Sets the advice on how to fix the problem.
     #[must_use]
     pub fn with_remedy(self, remedy: impl fmt::Display) -> Self {
         Self { remedy: Some(remedy.to_string()), ..self }

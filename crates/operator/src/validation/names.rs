@@ -46,7 +46,8 @@ pub fn check_names(manifest: &Json) -> Vec<Problem> {
     problems
 }
 
-/// The paths lead to the metadata and the spec of an ExternalSecret, which may be the child of `manifest`.
+/// Checks the names on an ExternalSecret and in its target's template. The paths lead to its metadata and its spec
+/// within `manifest`, which is the ExternalSecret itself or its parent.
 fn of_external_secret(manifest: &Json, metadata_path: &[&str], spec_path: &[&str]) -> Vec<Problem> {
     let spec = at(manifest, spec_path);
     let (labels, annotations) = maps(at(manifest, metadata_path));
@@ -95,7 +96,8 @@ fn of_metadata(manifest: &Json, kind: Kind, path: &[&str]) -> Vec<Problem> {
     names::mistakes(kind, &labels, &annotations).into_iter().map(|mistake| located(mistake, path)).collect()
 }
 
-/// A parent does not pass its own annotations to its children, whose metadata is in `field`.
+/// For each problem about a setting of the `child` kind, advises moving it to the children's metadata in `field`. A
+/// parent does not pass its own annotations to its children.
 fn point_to_children(problems: &mut [Problem], child: Kind, field: &str) {
     for problem in problems {
         let row = problem.path.last().and_then(|name| names::find(name));
@@ -116,7 +118,7 @@ fn at<'a>(manifest: &'a Json, path: &[&str]) -> &'a Json {
     path.iter().fold(manifest, |value, key| &value[key])
 }
 
-/// The labels and the annotations. A value that is no string is left to the check of the schema.
+/// The labels and the annotations in `metadata`. A value that is not a string is left to the check of the schema.
 fn maps(metadata: &Json) -> (Labels, Labels) {
     let strings = |field: &str| {
         let entries = metadata[field].as_object().into_iter().flatten();

@@ -112,7 +112,8 @@ fn of_push_secret(spec: &Json, engine: &Engine) -> Vec<Problem> {
     }
 }
 
-/// The spec of the children is in `field`.
+/// Checks the spec of a ClusterExternalSecret or ClusterPushSecret. `of_child` checks the children's spec in
+/// `field`.
 fn of_parent(spec: &Json, field: &str, of_child: impl Fn(&Json) -> Vec<Problem>) -> Vec<Problem> {
     let of_children = of_child(&spec[field]).into_iter().map(|problem| problem.under(&[field]));
     invalid_duration(spec, "refreshTime").into_iter().chain(of_children).collect()

@@ -1,4 +1,5 @@
-//! The texts that a template has in its own manifest. The paths begin below the template.
+//! Checks the template texts that are written in the manifest itself. The paths of the problems begin below the
+//! template.
 
 use std::collections::BTreeSet;
 
@@ -8,7 +9,7 @@ use coffer_template::{Data, Engine, MissingKey};
 
 use super::Problem;
 
-/// Parses each text. If the fetched `keys` are known, it also finds the use of another key.
+/// Parses each text of `template`. If the fetched `keys` are known, it also warns about the use of any other key.
 pub(super) fn check_template(
     template: &Template,
     keys: Option<&BTreeSet<&str>>,
@@ -32,6 +33,8 @@ pub(super) fn check_template(
     problems
 }
 
+/// Parses one text and, if there are `placeholders` for the fetched values, renders it with them to find missing
+/// keys.
 fn check_text(
     path: &[&str],
     text: &str,
@@ -65,7 +68,7 @@ fn check_text(
 
 /// The keys that `text` reads as `index . "KEY"`, which does not fail for a missing key.
 ///
-/// A text that provides for a missing key, or in which the dot can be another value, has none.
+/// It yields none for a text that handles a missing key, or in which the dot can be another value.
 fn indexed_keys(text: &str) -> impl Iterator<Item = &str> {
     const PROVISIONS: [&str; 7] = ["coalesce", "default", "empty", "if", "or", "range", "with"];
     let mut words = text.split(|character: char| !character.is_ascii_alphabetic());
@@ -75,7 +78,8 @@ fn indexed_keys(text: &str) -> impl Iterator<Item = &str> {
     arguments.filter_map(|rest| Some(rest.split_once('"')?.0))
 }
 
-/// The keys that the API server requires for the template's type of Secret, and that the template does not write.
+/// Warns about each key that the API server requires for the template's type of Secret, and that the template does
+/// not write.
 pub(super) fn check_required_keys(template: &Template) -> Vec<Problem> {
     let writes_only_data =
         !template.data.is_empty() && template.template_from.is_empty() && template.merge_policy != "Merge";

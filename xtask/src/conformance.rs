@@ -177,9 +177,9 @@ pub(crate) fn seeds() -> anyhow::Result<()> {
         "server/coffer_server::gzip",
         "lang/peers::differential",
         "keys/it::rotation",
-        "operator/field::simulation::every_",
-        "operator/field::simulation::life_cycle::no_seed",
-        "operator/field::simulation::rotation::no_seed",
+        "operator/controllers::simulation::every_",
+        "operator/controllers::simulation::life_cycle::no_seed",
+        "operator/controllers::simulation::rotation::no_seed",
         "restart/simulation::the_invariants",
     ];
     run(Command::new(std::env::current_exe()?).args(["test", "--only"]).args(tests).envs([
@@ -192,7 +192,7 @@ pub(crate) fn seeds() -> anyhow::Result<()> {
 /// The operator's controllers among foreign objects, edits, rejected writes, outages and kills.
 pub(crate) fn simulation(seeds: u32) -> anyhow::Result<()> {
     let packages = ["coffer-model", "coffer-operator", "coffer-resolver", "coffer-runtime", "kube-client"];
-    Suite::optimized("operator/field", &["simulation::"], &packages)?.env("COFFER_SEEDS", seeds).run()
+    Suite::optimized("operator/controllers", &["simulation::"], &packages)?.env("COFFER_SEEDS", seeds).run()
 }
 
 fn new_seed() -> u64 {

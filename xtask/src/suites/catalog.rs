@@ -231,7 +231,7 @@ pub(super) const SUITES: &[Suite] = &[
         arguments: "simulation",
         method: "the operator's controllers on stateful mocks, with foreign objects, edits, outages and kills",
         package: Some("coffer-operator"),
-        paths: &["deploy", "crates/operator/tests/field"],
+        paths: &["deploy", "crates/operator/tests/controllers"],
     },
     Suite {
         arguments: "switch",

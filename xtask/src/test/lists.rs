@@ -61,11 +61,11 @@ pub(super) const LONG: Selection = &[
     ("coffer/peers", "audit::k41_"),
     // CI runs the same code with 10 swaps.
     ("coffer/peers", "access::reload::fifty_swaps_"),
-    // operator/field checks what the operator requests and keeps of other Secrets.
+    // operator/controllers checks what the operator requests and keeps of other Secrets.
     ("coffer/peers", "memory::"),
-    // operator/field checks each limit, cancellation and undecodable objects.
+    // operator/controllers checks each limit, cancellation and undecodable objects.
     ("coffer/peers", "isolation::"),
-    // CI exchanges one token with OpenBao. operator/field has the expiries, the outage and the restart.
+    // CI exchanges one token with OpenBao. operator/controllers has the expiries, the outage and the restart.
     ("coffer/peers", "guides::tokens::a_client_works_"),
     // CI has a few scenarios of each kind, and the simulation of restarts checks the rules.
     ("coffer/peers", "restart::the_remaining_scenarios_"),
@@ -73,7 +73,7 @@ pub(super) const LONG: Selection = &[
     ("coffer/peers", "release::earlier_releases_"),
     // CI takes over each issuer and each state of the latest release once.
     ("coffer/peers", "release::credentials::every_"),
-    // CI rotates logins and a lease on PostgreSQL, and takes over MariaDB's accounts. operator/field has the rules.
+    // CI rotates logins and a lease on PostgreSQL, and takes over MariaDB's accounts. operator/controllers has the rules.
     ("coffer/peers", "restart::database_login::logins_outlast_"),
     ("coffer/peers", "restart::database_login::sessions_testify_"),
     ("coffer/peers", "restart::database_login::two_passwords_"),

@@ -12,7 +12,7 @@ const NO_PEERS: &str = "/nonexistent/add-this-test-to-WITH_PEERS-in-xtask";
 /// The tests of this binary start their own servers, so each is a job. The runner then limits and measures them.
 const SPLIT: &str = "coffer/peers";
 /// This job starts first, because it would otherwise run alone at the end.
-const LONGEST: &str = "operator/field";
+const LONGEST: &str = "operator/controllers";
 /// Tests at a time in one job.
 const THREADS: usize = 3;
 

@@ -1,1 +1,1 @@
-../../../operator/tests/field/costly/cases.rs
+../../../operator/tests/controllers/costly/cases.rs

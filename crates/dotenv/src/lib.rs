@@ -153,7 +153,7 @@ fn is_blank_or_comment(text: &str) -> bool {
     text.trim_start().chars().next().is_none_or(|first| first == '#')
 }
 
-/// The name in the text before `=`.
+/// Extracts the variable's name from `left`, the text before `=`, which may start with `export`.
 fn name(left: &str) -> Result<&str, Problem> {
     let left = left.trim_start_matches(BLANKS);
     let after_export = left.strip_prefix("export").filter(|rest| rest.starts_with(BLANKS));

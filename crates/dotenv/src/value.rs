@@ -1,12 +1,13 @@
-//! The three ways to write a value, each with the spellings on which the readers disagree.
+//! Decodes unquoted, single-quoted and double-quoted values, and rejects the spellings that Compose, Node.js and
+//! python-dotenv read differently.
 
 use coffer_types::SecretBytes;
 
 use crate::{BLANKS, Problem, Warning};
 
-/// After a backslash in double quotes, some readers decode these characters and others do not. All decode `\n`.
+/// The characters that some readers decode after a backslash in double quotes, and others do not. All decode `\n`.
 const DISPUTED_IN_DOUBLE_QUOTES: &str = "abfrtv0$\\\"'";
-/// The same for single quotes.
+/// The characters that some readers decode after a backslash in single quotes, and others do not.
 const DISPUTED_IN_SINGLE_QUOTES: &str = "\\'";
 
 /// A decoded value.
@@ -15,7 +16,8 @@ pub(crate) struct Value {
     pub(crate) warnings: Vec<Warning>,
 }
 
-/// Decodes the rest of a line, which starts after the blanks that follow `=`.
+/// Decodes a value without quotes. `line` runs from the first non-blank character after `=` to the end of the line,
+/// so it can include a comment.
 pub(crate) fn unquoted(line: &str) -> Result<Value, Problem> {
     let text = match line.split_once('#') {
         None => line,
@@ -62,7 +64,8 @@ pub(crate) fn double_quoted(text: &str) -> Result<Value, Problem> {
     quoted(text, true)
 }
 
-/// Turns Windows' line ends into line feeds, and with `decodes_newlines` also `\n`.
+/// Decodes the text between either kind of quotes. CRLF becomes LF, with a warning. With `decodes_newlines`, the
+/// escape `\n` becomes LF too.
 fn quoted(text: &str, decodes_newlines: bool) -> Result<Value, Problem> {
     if text.contains("\r\r") {
         return Err(Problem::CarriageReturn);
@@ -83,6 +86,7 @@ fn quoted(text: &str, decodes_newlines: bool) -> Result<Value, Problem> {
     Ok(Value { bytes: decoded.into(), warnings })
 }
 
+/// Whether `text` has a backslash before one of the `escaped` characters.
 fn has_escape(text: &str, escaped: &str) -> bool {
     is_followed_by(text, '\\', |next| escaped.contains(next))
 }
@@ -96,7 +100,8 @@ fn is_followed_by(text: &str, marker: char, matches: impl Fn(char) -> bool) -> b
     text.match_indices(marker).any(|(offset, _)| text[offset + 1..].starts_with(&matches))
 }
 
-/// Python's white space is that of Unicode, and four separators. Node.js trims none of these besides the blanks.
+/// Whether python-dotenv strips `character` from the ends of an unquoted value. It strips Unicode's white space and
+/// four ASCII separators, whereas Node.js strips only spaces and tabs.
 fn is_trimmed_by_python(character: char) -> bool {
     character.is_whitespace() || ('\u{1c}'..='\u{1f}').contains(&character)
 }

@@ -3,7 +3,7 @@
 //! Because of its padding, the last line looks like an assignment. Every reader would cut the value short, and
 //! turn its end into a name, which is then printed.
 
-/// The widths at which OpenSSL and GNU `base64` wrap.
+/// The line widths at which OpenSSL and GNU `base64` wrap their output.
 const WIDTHS: [usize; 2] = [64, 76];
 
 /// Whether `line` is the padded end of a value that begins or continues in `previous`.

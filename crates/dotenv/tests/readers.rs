@@ -30,7 +30,7 @@ impl Case {
 
     /// Whether the file has something that Node.js misreads in a way that no author can intend.
     fn trips_node(&self) -> bool {
-        // The mark becomes part of the first name.
+        // Node.js takes a byte order mark for a part of the first name.
         let has_marked_name = self.text.starts_with("\u{feff}FIRST");
         let trips = |line: &str| {
             // After `NAME= `, the next line becomes the value. After `export NAME=`, `export` stays in the name.
@@ -40,12 +40,12 @@ impl Case {
         has_marked_name || self.text.lines().any(trips)
     }
 
-    /// The line that a message has to name. All other assignments of a file are plain.
+    /// The number of the line that a problem has to be reported for. All other assignments of a file are plain.
     fn suspect_line(&self) -> usize {
-        let is_plain =
-            |line: &&str| !line.trim_start().trim_start_matches("export").trim_start().starts_with('A');
+        let assigns_tested_name =
+            |line: &&str| line.trim_start().trim_start_matches("export").trim_start().starts_with('A');
         let lines = Vec::from_iter(self.text.lines());
-        let index = lines.iter().position(|line| !is_plain(line));
+        let index = lines.iter().position(assigns_tested_name);
         // A few written lines have another name, and directly follow the first assignment.
         1 + index.unwrap_or_else(|| 1 + lines.iter().position(|line| line.contains("FIRST")).expect("a line"))
     }

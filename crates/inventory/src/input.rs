@@ -21,10 +21,10 @@ pub enum InputKind {
 }
 
 impl InputKind {
-    /// Those whose values the API server has.
+    /// The kinds whose values are stored in the API server.
     #[doc(hidden)]
     pub const ALL: [Self; 2] = [Self::Secret, Self::ConfigMap];
-    /// Those, and the kind that only automatic restarts follow.
+    /// The kinds in [`Self::ALL`], and SecretProviderClasses, which only automatic restarts watch.
     #[doc(hidden)]
     pub const WITH_CLASSES: [Self; 3] = [Self::Secret, Self::ConfigMap, Self::ProviderClass];
 
@@ -38,7 +38,7 @@ impl InputKind {
         }
     }
 
-    /// As kubectl prints it.
+    /// The kind in lower case, as kubectl prints it before a name.
     #[doc(hidden)]
     pub fn lowercase(self) -> &'static str {
         match self {
@@ -49,7 +49,7 @@ impl InputKind {
     }
 }
 
-/// As in a manifest.
+/// Displays the kind as a manifest spells it, such as `ConfigMap`.
 impl fmt::Display for InputKind {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str(self.resource().kind)
@@ -98,7 +98,7 @@ impl TryFrom<String> for Input {
     }
 }
 
-/// Whether it can be the name of an object, and so a segment of a path.
+/// Whether `name` can be the name of an object, and so is safe as a segment of a URL's path.
 pub fn is_name(name: &str) -> bool {
     name.starts_with(|first: char| first.is_ascii_alphanumeric())
         && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte))

@@ -37,7 +37,7 @@ pub const WORKLOADS: &[Resource] = &[PODS, DEPLOYMENTS, STATEFUL_SETS, DAEMON_SE
 /// The kinds that can be restarted.
 pub const CONTROLLERS: [Resource; 4] = [DEPLOYMENTS, STATEFUL_SETS, DAEMON_SETS, ROLLOUTS];
 
-/// What a restart reads.
+/// The kinds that a restart lists.
 pub const RESTARTABLE: &[Resource] = WORKLOADS;
 
 /// Pods and the objects whose templates start them.
@@ -94,22 +94,23 @@ pub fn owner_kind(resource: &Resource) -> &'static str {
     if *resource == ROLLOUTS { "Rollout.argoproj.io" } else { resource.kind }
 }
 
+/// The kinds that a trace of a Secret lists.
 pub fn all() -> Vec<Resource> {
     [WORKLOADS, HEALTH, REFERRERS].concat()
 }
 
-/// What a trace of a ConfigMap reads.
+/// The kinds that a trace of a ConfigMap lists.
 pub fn for_config_maps() -> Vec<Resource> {
     [WORKLOADS, HEALTH, &[JOBS, CRON_JOBS, REPLICATION_CONTROLLERS]].concat()
 }
 
-/// Whether objects outside a Secret's namespace can name it or share its source.
+/// Whether an object of this kind can name a Secret in another namespace, or share its source.
 pub(crate) fn crosses_namespaces(resource: &Resource) -> bool {
     !resource.namespaced
         || matches!(resource.kind, "Ingress" | "Gateway" | "ExternalSecret" | "PushSecret" | "SecretStore")
 }
 
-/// The version to try on a cluster with older CRDs.
+/// The older API version of `resource` to try if the cluster's CRDs lack the present one.
 pub fn older(resource: &Resource) -> Option<Resource> {
     matches!(resource.kind, "Gateway" | "ExternalSecret" | "SecretStore" | "ClusterSecretStore")
         .then_some(Resource { version: "v1beta1", ..*resource })

@@ -19,13 +19,13 @@ pub struct Object {
     pub metadata: Metadata,
     pub spec: Json,
     pub status: Json,
-    // Of a ServiceAccount.
+    // The next two fields are a ServiceAccount's.
     pub secrets: Json,
     pub(crate) image_pull_secrets: Json,
-    // Of a StorageClass.
+    // The next two fields are a StorageClass's.
     pub parameters: Json,
     pub mount_options: Json,
-    // Of an Event.
+    // The remaining fields are an Event's.
     pub(crate) involved_object: Json,
     pub message: Json,
     pub(crate) last_timestamp: Json,
@@ -60,6 +60,7 @@ impl Object {
         ObjectRef::new(kind, &self.metadata.namespace, &self.metadata.name)
     }
 
+    /// The owner that controls this object. A kind from a group with a dot in its name is spelled `KIND.GROUP`.
     pub fn controller(&self) -> Option<ObjectRef> {
         let owner =
             items(&self.metadata.owner_references).iter().find(|owner| owner["controller"] == true)?;
@@ -82,7 +83,8 @@ impl Object {
         ["Complete", "Failed"].iter().any(|end| self.condition(end)["status"] == "True")
     }
 
-    /// The spec of a pod or of a workload's pods, unless it has ended or its CronJob stands for it.
+    /// The spec of a pod, or that in a workload's template. Returns `None` for a pod or Job that has ended, and for
+    /// a Job that a CronJob owns, because the CronJob represents it.
     pub fn live_pod_spec(&self, resource: &Resource) -> Option<&Json> {
         let has_ended =
             matches!(string(&self.status["phase"]), "Succeeded" | "Failed") || self.has_finished();
@@ -125,33 +127,33 @@ impl<'a> Condition<'a> {
     }
 }
 
-/// A string, or "".
+/// The value of a JSON string, or "" for any other type.
 pub fn string(json: &Json) -> &str {
     json.as_str().unwrap_or_default()
 }
 
-/// A string that is not empty.
+/// The value of a JSON string that is not empty, or `None` for anything else.
 pub fn filled(json: &Json) -> Option<&str> {
     json.as_str().filter(|text| !text.is_empty())
 }
 
-/// An array's items, or none.
+/// The items of a JSON array. Any other type has none.
 pub fn items(json: &Json) -> &[Json] {
     json.as_array().map(Vec::as_slice).unwrap_or_default()
 }
 
-/// An object's members, or none.
+/// The members of a JSON object. Any other type has none.
 pub fn members(json: &Json) -> impl Iterator<Item = (&String, &Json)> {
     json.as_object().into_iter().flatten()
 }
 
-/// The string members whose names contain `part`.
+/// The members of a JSON object whose names contain `part`. A value that is no string becomes "".
 pub(crate) fn strings_with(json: &Json, part: &str) -> BTreeMap<String, String> {
     let found = members(json).filter(|(name, _)| name.contains(part));
     found.map(|(name, value)| (name.clone(), string(value).to_owned())).collect()
 }
 
-/// An RFC 3339 time in Unix seconds.
+/// Parses a JSON string with an RFC 3339 time into Unix seconds.
 pub fn second(json: &Json) -> Option<i64> {
     json.as_str()?.parse().ok().map(Timestamp::as_second)
 }

@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 /// The start of a read, and the comparison with the stores or the reason why they could not be read.
 pub type Outcome = Arc<(Timestamp, Result<Comparison, String>)>;
 
-/// The unreadable versions that are remembered.
+/// The number of paths of unreadable versions that are cached. The cache is cleared when it is full.
 const MAX_UNREADABLE: usize = 1024;
 
 /// Recent comparisons with external stores. They contain no values.
@@ -19,7 +19,7 @@ const MAX_UNREADABLE: usize = 1024;
 /// A comparison, or its failure, is reused until it expires or the Secret or the ExternalSecret's spec changes.
 pub struct RecentReads {
     lifetime: Duration,
-    /// Each with the monotonic time of its end.
+    /// The outcomes by the versions of the compared objects, each with the monotonic time at which its read ended.
     outcomes: Mutex<HashMap<String, (Duration, Outcome)>>,
     /// The paths of earlier Secret versions that the server cannot decrypt, usually because their key was pruned.
     /// It logs an error for each request.
@@ -53,12 +53,14 @@ impl RecentReads {
         read: impl Future<Output = Outcome>,
     ) -> Outcome {
         {
-            let (mut outcomes, now) = (self.outcomes.lock(), clock.monotonic());
+            let mut outcomes = self.outcomes.lock();
+            let now = clock.monotonic();
             outcomes.retain(|_, (at, _)| now.saturating_sub(*at) < self.lifetime);
             if let Some((_, outcome)) = outcomes.get(&versions) {
                 return outcome.clone();
             }
         }
+
         let outcome = read.await;
         self.outcomes.lock().insert(versions, (clock.monotonic(), outcome.clone()));
         outcome
@@ -76,7 +78,9 @@ mod tests {
     #[tokio::test]
     async fn a_store_is_read_again_only_after_a_change_or_the_lifetime() {
         for (lifetime, expected) in [(Duration::MAX, 2), (Duration::ZERO, 4)] {
-            let (recent, clock, reads) = (RecentReads::new(lifetime), SystemClock::new(), Cell::new(0));
+            let recent = RecentReads::new(lifetime);
+            let clock = SystemClock::new();
+            let reads = Cell::new(0);
             for versions in ["1", "1", "2", "2"] {
                 let read = async {
                     reads.set(reads.get() + 1);

@@ -48,7 +48,8 @@ pub struct Referrer<'a> {
 }
 
 impl Referrer<'_> {
-    /// Whether it works without the Secret for now: a workload without replicas, or a pull credential.
+    /// Whether the object works without the Secret for now, because it is a workload that is scaled to zero or uses
+    /// the Secret only as a pull credential.
     pub fn can_do_without(&self) -> bool {
         match self.usage {
             Usage::PullCredential => true,
@@ -75,6 +76,7 @@ impl From<&Referrer<'_>> for Reference {
 /// What an object uses a Secret for.
 #[derive(Clone, PartialEq, Eq)]
 pub enum Usage {
+    /// A workload's pod template uses it.
     PodTemplate(Box<Stated>),
     /// A ServiceAccount's `imagePullSecrets`.
     PullCredential,
@@ -100,11 +102,13 @@ pub struct Stated {
     pub kind: UseKind,
     /// The container or volume, which a pull credential lacks.
     pub place: String,
-    /// Its [`uses::Use::named_keys`].
+    /// The keys that the template names, each with its variable or file.
     pub keys: Box<[(String, String)]>,
+    /// Whether it also receives keys that the template does not name.
     pub takes_any_key: bool,
     pub mounts: Box<[uses::Mount]>,
-    /// Its [`uses::Use::later_parts`], while the workload has pods of another template.
+    /// The definitions that can override it (see [`uses::Use::later_parts`]). It is `Some` only while the workload
+    /// may have pods of another template.
     pub later: Option<Box<[uses::Part]>>,
 }
 
@@ -112,7 +116,7 @@ pub struct Stated {
 #[derive(PartialEq, Eq)]
 pub struct Push {
     pub ready: bool,
-    /// One that was never tried is neither ready nor failed.
+    /// Whether its last push has failed. A PushSecret that was never tried is neither ready nor failed.
     pub failed: bool,
     /// Whether it overwrites a remote value that exists.
     pub replaces: bool,
@@ -120,15 +124,17 @@ pub struct Push {
     pub refreshed: Option<i64>,
     /// Whether a template can put any key of the Secret into what it pushes.
     has_template: bool,
-    /// Zero if it pushes only once.
+    /// Its `refreshInterval`, which is zero if it pushes only once.
     interval: Duration,
     pub destinations: Vec<Destination>,
-    /// The Secrets that Coffer's records name.
+    /// The names of the Secrets that it has pushed, according to Coffer's records in its status.
     sources: BTreeSet<String>,
-    /// The name and the resource version of the Secret behind each value at an address that it no longer wants.
+    /// The name and resource version of the Secret behind each value that remains at an address to which it no
+    /// longer pushes.
     left: BTreeSet<(String, String)>,
 }
 
+/// One remote value that a PushSecret has written.
 #[derive(PartialEq, Eq)]
 pub struct Destination {
     pub store: ObjectRef,
@@ -142,17 +148,22 @@ impl Push {
     fn new(object: &Object) -> Self {
         let status: push_secret::Status = eso::decode_partly(&object.status);
         let entries = status.synced_push_secrets.values().flat_map(BTreeMap::values);
-        let records = entries.filter_map(|it| it.metadata.as_ref()).flat_map(|it| {
-            let left = items(&it[push_secret::SHELF]).iter().map(|it| (&it["receipt"], true));
-            items(&it[push_secret::RECORDS]).iter().map(|it| (it, it["stale"] == true)).chain(left)
+        // Each record is paired with whether its address is no longer written.
+        let records = entries.filter_map(|entry| entry.metadata.as_ref()).flat_map(|metadata| {
+            let left = items(&metadata[push_secret::SHELF]).iter().map(|it| (&it["receipt"], true));
+            items(&metadata[push_secret::RECORDS]).iter().map(|it| (it, it["stale"] == true)).chain(left)
         });
-        let (mut sources, mut left) = (BTreeSet::new(), BTreeSet::new());
+
+        let mut sources = BTreeSet::new();
+        let mut left = BTreeSet::new();
         for (record, is_left) in records {
             let Some(secret) = filled(&record["input"]["secret"]) else { continue };
             sources.insert(secret.to_owned());
-            let version = filled(&record["input"]["version"]).filter(|_| is_left);
-            left.extend(version.map(|it| (secret.to_owned(), it.to_owned())));
+            if is_left && let Some(version) = filled(&record["input"]["version"]) {
+                left.insert((secret.to_owned(), version.to_owned()));
+            }
         }
+
         let mut destinations = Vec::new();
         for (store, entries) in status.synced_push_secrets {
             let (kind, name) = store.split_once('/').unwrap_or_default();
@@ -164,6 +175,7 @@ impl Push {
                 source_key: entry.route.secret_key,
             }));
         }
+
         Self {
             ready: object.condition("Ready")["status"] == "True",
             failed: object.condition("Ready")["status"] == "False",
@@ -177,12 +189,14 @@ impl Push {
         }
     }
 
-    /// Whether it has left a value from another version of the Secret `name` in a store.
+    /// Whether an address that it no longer writes keeps a value from the Secret `name` at another resource version
+    /// than `version`.
     pub fn has_left_earlier(&self, name: &str, version: &str) -> bool {
         self.left.iter().any(|it| it.0 == name && it.1 != version)
     }
 
-    /// Whether a key that it replaces was written after its last push, and only a request causes another.
+    /// Whether a pushed key of `source` has changed since the last push, and no periodic push will follow. A
+    /// PushSecret that never overwrites does not count.
     pub fn may_be_behind(&self, source: &Timeline) -> bool {
         let is_pushed = |key: &str| self.destinations.iter().any(|it| ["", key].contains(&&*it.source_key));
         let is_later = |time: i64| self.refreshed.is_some_and(|last| last < time);
@@ -218,7 +232,8 @@ impl fmt::Display for Usage {
 #[derive(Clone)]
 pub(crate) struct Mention {
     pub kind: InputKind,
-    /// An empty namespace matches every namespace. An empty name matches by `selector`.
+    /// The object that is named. An empty namespace matches every namespace, and an empty name matches by
+    /// `selector`.
     pub secret: ObjectKey,
     pub selector: Json,
     object: ObjectRef,
@@ -227,7 +242,7 @@ pub(crate) struct Mention {
     pub required: Option<Vec<String>>,
     /// The number of pods that the object should have.
     wanted: usize,
-    /// Whether only the record of a push names the Secret.
+    /// Whether only the record of an earlier push names the Secret, and the PushSecret's spec no longer does.
     is_former: bool,
 }
 
@@ -243,16 +258,17 @@ impl Mention {
         matches!(&self.usage, Usage::Pushed(push) if push.sources.contains(name))
     }
 
-    /// Whether the name is the text of an annotation that can also be a value or a digest.
+    /// Whether the name is only guessed from an Ingress annotation, whose text can also be a value or a digest.
     pub(crate) fn is_guess(&self) -> bool {
         self.object.kind == "Ingress" && self.required.is_none()
     }
 
-    /// The workload whose template it is in.
+    /// The workload whose pod template has this mention, if it is in one.
     pub(crate) fn workload(&self) -> Option<&ObjectRef> {
         matches!(self.usage, Usage::PodTemplate(..)).then_some(&self.object)
     }
 
+    /// Whether its label selector matches a Secret with these `labels`.
     pub(crate) fn selects(&self, labels: &BTreeMap<String, String>) -> bool {
         let label = |key: &str| labels.get(key).map(String::as_str);
         members(&self.selector["matchLabels"]).all(|(key, value)| label(key) == value.as_str())
@@ -269,7 +285,7 @@ impl Mention {
     }
 }
 
-/// Every mention in `object`. Of a pod template, only those of `inputs`.
+/// Finds every mention of a Secret in `object`. For a pod template, it finds those of the kinds in `inputs`.
 pub(crate) fn of(resource: &Resource, object: &Object, inputs: &[InputKind]) -> Vec<Mention> {
     let mut found = Finder { kind: owner_kind(resource), object, mentions: Vec::new() };
     let spec = &object.spec;
@@ -300,6 +316,7 @@ pub(crate) fn of(resource: &Resource, object: &Object, inputs: &[InputKind]) -> 
     found.mentions
 }
 
+/// Collects the mentions in one object.
 struct Finder<'a> {
     kind: &'static str,
     object: &'a Object,
@@ -321,6 +338,8 @@ impl Finder<'_> {
         }
     }
 
+    /// Adds a mention of the Secret `name`, unless that is empty. `namespace` defaults to the object's own. A
+    /// mention without any namespace requires nothing.
     fn add(&mut self, namespace: Option<&str>, name: &Json, usage: Usage, required: Option<Vec<String>>) {
         let Some(name) = filled(name) else { return };
         let mention = self.mention(namespace, name, usage);
@@ -350,22 +369,20 @@ impl Finder<'_> {
         if is_covered || object.has_finished() {
             return;
         }
+
         let replicas = replicas::Replicas::of(self.kind, object);
         let wanted = replicas.wanted;
         let is_updating =
             CONTROLLERS.iter().any(|it| owner_kind(it) == self.kind) && replicas.may_be_outdated();
         let all = uses::of_template(&object.template()["spec"], inputs);
         for usage in all.iter().filter(|usage| !usage.is_only_in_sub_paths(&all)) {
-            let keys = usage.named_keys().collect();
-            let later = is_updating.then(|| usage.later_parts().cloned().collect());
-            let mounts = usage.mounts.clone();
             let stated = Stated {
                 kind: usage.kind,
                 place: usage.place(),
-                keys,
+                keys: usage.named_keys().collect(),
                 takes_any_key: usage.takes_any_key(),
-                mounts,
-                later,
+                mounts: usage.mounts.clone(),
+                later: is_updating.then(|| usage.later_parts().cloned().collect()),
             };
             let stated = Usage::PodTemplate(Box::new(stated));
             let mention = self.mention(None, &usage.secret, stated);
@@ -378,13 +395,15 @@ impl Finder<'_> {
         for tls in items(&object.spec["tls"]) {
             self.add(None, &tls["secretName"], Usage::Certificate, Some(Vec::new()));
         }
+
         for (annotation, value) in members(&object.metadata.annotations) {
             let (prefix, field) = annotation.split_once('/').unwrap_or(("", annotation));
             let Some(confidence) = words::of_annotation(field) else { continue };
             let (namespace, name) = string(value).split_once('/').unzip();
             let name = name.unwrap_or(string(value));
             if words::is_name(name) && namespace.is_none_or(words::is_name) {
-                // The name of a required Secret is reported even if no Secret has it.
+                // A required Secret's name is reported even if no such Secret exists, so it must not be a literal
+                // value.
                 let is_known = Confidence::Likely <= confidence && INGRESS_CONTROLLERS.contains(&prefix);
                 let required = is_known.then(Vec::new);
                 self.add(namespace, &name.into(), Usage::Field(field.to_owned()), required);
@@ -433,7 +452,8 @@ impl Finder<'_> {
         }
     }
 
-    /// Finds references by their shape, so that providers which Coffer does not implement are covered too.
+    /// Adds the references to Secrets anywhere in `json`, which is the value of `field` in a store or generator.
+    /// They are recognized by their shape, so that providers which Coffer does not implement are covered too.
     fn credentials(&mut self, field: &str, json: &Json) {
         let is_selector = json["key"].is_string() || field.to_ascii_lowercase().ends_with("secretref");
         if is_selector && json["type"] != "ConfigMap" && field != "credConfig" {
@@ -452,8 +472,10 @@ impl Finder<'_> {
     fn push(&mut self) {
         let object = self.object;
         let push = Arc::new(Push::new(object));
-        let (usage, source) = (Usage::Pushed(push.clone()), &object.spec["selector"]["secret"]);
+        let usage = Usage::Pushed(push.clone());
+        let source = &object.spec["selector"]["secret"];
         self.named(source, usage.clone());
+
         if filled(&source["name"]).is_none() && source["selector"].is_object() {
             self.mentions
                 .push(Mention { selector: source["selector"].clone(), ..self.mention(None, "", usage) });
@@ -475,6 +497,6 @@ pub struct Reference {
     pub namespace: String,
     /// What it uses the Secret for.
     pub usage: String,
-    /// The required Secret or keys that do not exist, or "".
+    /// Names the required Secret or keys that do not exist, or is "".
     pub missing: String,
 }

@@ -45,7 +45,7 @@ impl fmt::Display for Target {
 }
 
 impl Target {
-    /// The Secret or ConfigMap that it names directly.
+    /// The Secret or ConfigMap that the target names, or `None` if it is of another kind.
     pub fn input(&self) -> Option<Input> {
         let kind = InputKind::ALL.into_iter().find(|kind| *kind.resource() == self.resource)?;
         Some(Input::new(kind, &self.name))
@@ -56,13 +56,13 @@ impl Target {
         (self.resource == kinds::EXTERNAL_SECRETS).then_some(&self.name)
     }
 
-    /// As a workload that a restart excludes, it then stands for the one in this namespace only.
+    /// Limits the target to `namespace`. A workload that a restart excludes otherwise matches in every namespace.
     #[must_use]
     pub fn within(self, namespace: &str) -> Self {
         Self { namespace: Some(namespace.to_owned()), ..self }
     }
 
-    /// Whether it names this workload. Without a namespace of its own, it does so in all.
+    /// Whether the target names `workload`. A target without a namespace matches in all of them.
     #[doc(hidden)]
     pub fn is(&self, workload: &ObjectRef) -> bool {
         workload.kind == kinds::owner_kind(&self.resource)
@@ -88,7 +88,10 @@ impl Target {
         }
         let mut specs = vec![object.template()["spec"].clone()];
         let path = |resource: &Resource| format!("{}?{}", resource.path(namespace, "", ""), list::PAGED);
-        let (between, mut is_own) = (self.intermediate(), BTreeMap::new());
+
+        // Add the templates of its active ReplicaSets or Jobs, and note by name which ones are its own.
+        let between = self.intermediate();
+        let mut is_own = BTreeMap::new();
         if let Some(resource) = &between {
             let mut visit = |child: Object| {
                 let is_child = child.controller().is_some_and(|owner| self.is(&owner));
@@ -102,7 +105,9 @@ impl Target {
                 listed => listed?,
             }
         }
-        // The name decides for a ReplicaSet or Job that is deleted or may not be listed.
+
+        // Add the specs of its live pods. If a pod's ReplicaSet or Job is deleted or may not be listed, its name
+        // decides whether it belongs to this workload.
         let is_child = |owner: &ObjectRef| {
             let is_named = || owner.name.rsplit_once('-').is_some_and(|(name, _)| name == self.name);
             between.is_some_and(|it| it.kind == owner.kind)
@@ -116,7 +121,7 @@ impl Target {
             }
         };
         match list::each(client, &path(&kinds::PODS), &mut visit).await {
-            // The report on any of its Secrets is unknown for the same reason.
+            // The report on any of its Secrets cannot list pods either, and will say so.
             Err(Error::Api(status)) if status.code == 403 && !uses::of(&specs[0]).is_empty() => Ok(specs),
             Err(Error::Api(mut status)) => {
                 status.message = format!("the Secrets of {self} are unknown: {}", status.message);
@@ -126,7 +131,7 @@ impl Target {
         }
     }
 
-    /// The names of the Secrets that it is, writes or uses. A workload has one group for each pod spec.
+    /// The names of the Secrets that the target is, writes or uses. A workload has one group for each pod spec.
     #[doc(hidden)]
     pub async fn secret_groups(
         &self,
@@ -146,7 +151,7 @@ impl Target {
         })
     }
 
-    /// The kind through which it controls its pods.
+    /// The kind through which the target controls its pods, such as a Deployment's ReplicaSets.
     fn intermediate(&self) -> Option<Resource> {
         match self.resource.kind {
             "Deployment" | "Rollout" => Some(kinds::REPLICA_SETS),
@@ -173,7 +178,7 @@ pub fn parse(arguments: &[String]) -> Result<Vec<Target>, String> {
     names.map(|name| target(name).ok_or_else(|| format!("{name:?} does not name a Secret"))).collect()
 }
 
-/// `TYPE`, `TYPE.GROUP` or `TYPE.VERSION.GROUP`, in any case.
+/// Resolves a resource that is spelled `TYPE`, `TYPE.GROUP` or `TYPE.VERSION.GROUP`. The type can be in any case.
 fn resource(spelling: &str) -> Option<Resource> {
     let (name, rest) = spelling.split_once('.').unwrap_or((spelling, ""));
     let group = rest.strip_prefix("v1").map_or(rest, |rest| rest.trim_start_matches('.'));

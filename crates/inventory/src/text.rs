@@ -8,28 +8,28 @@ fn is_unsafe(character: char) -> bool {
         || matches!(character, '\u{61c}' | '\u{200b}'..='\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
-/// One line, with a space for each control character.
+/// Replaces each control character of `text` with a space, so that it is one line and safe for a terminal.
 pub fn printable(text: &str) -> String {
     text.replace(is_unsafe, " ")
 }
 
-/// One shell word.
+/// Makes `word` printable, and quotes it as one argument for a shell.
 pub fn quote(word: &str) -> String {
     // Quoting fails only for NUL, which is not printable.
     shlex::try_quote(&printable(word)).unwrap_or_default().into_owned()
 }
 
-/// `1 pod` or `2 pods`.
+/// A number with its noun, such as `1 pod` or `2 pods`.
 pub fn count(number: usize, noun: &str) -> String {
     format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
 }
 
-/// `key a` or `keys a, b`.
+/// A list of key names for a message, such as `key a` or `keys a, b`.
 pub fn keys<T: std::borrow::Borrow<str>>(names: &[T]) -> String {
     format!("{} {}", if names.len() == 1 { "key" } else { "keys" }, names.join(", "))
 }
 
-/// A number of seconds in the largest unit of which it has two.
+/// Formats a duration in the largest unit of which it has at least two, such as `90 s` or `3 h`.
 pub fn span(seconds: i64) -> String {
     match seconds {
         ..120 => format!("{} s", seconds.max(0)),
@@ -39,7 +39,7 @@ pub fn span(seconds: i64) -> String {
     }
 }
 
-/// Unix seconds in RFC 3339.
+/// Formats Unix seconds in RFC 3339.
 pub fn time(second: i64) -> String {
     Timestamp::from_second(second).map(rfc3339).unwrap_or_default()
 }

@@ -16,7 +16,7 @@ pub enum Verdict {
 }
 
 impl Verdict {
-    /// The word for people. An uncertain verdict is qualified.
+    /// The verdict as reports print it. Unless it is `certain`, it is qualified with "presumed" or "possibly".
     pub fn label(self, certain: bool) -> &'static str {
         match (self, certain) {
             (Self::Current, true) => "current",
@@ -28,7 +28,7 @@ impl Verdict {
     }
 }
 
-/// What a consumer holds.
+/// Which value a consumer holds.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub enum State {
@@ -38,7 +38,7 @@ pub enum State {
     Stale,
     /// The Secret or a key that it requires does not exist.
     Missing,
-    /// The pod's node reports no more: the message says why.
+    /// The pod's node no longer reports, so the pod's status may be out of date.
     Silent,
     /// The evidence does not decide.
     #[default]

@@ -14,11 +14,12 @@ use kube::Client;
 use crate::kinds;
 use crate::list::Discovery;
 
-/// The interval at which a missing CRD is looked for, and at which a role that may not watch lists.
+/// The interval at which a missing CRD is checked again, and at which a caller who may not watch lists instead.
 const POLL: Duration = Duration::from_secs(30);
 /// The time for which a watch can be interrupted before that counts as a gap.
 const GRACE: Duration = Duration::from_secs(5);
-/// The server encodes a page as a whole, and one object may have 1 MiB.
+/// The number of objects in a page of a list. It is small, because the server encodes a page as a whole and one
+/// object may have 1 MiB.
 const PAGE: u32 = 150;
 
 /// How a watch is doing.
@@ -48,23 +49,25 @@ impl Phase {
     }
 }
 
-/// The API server's time, if it responds and reports one.
+/// Reads the API server's time. The outer `None` means that the request has failed, and the inner one that the
+/// response has no date.
 pub async fn server_time(client: &Client) -> Option<Option<Timestamp>> {
     Discovery::read(client).await.map(|discovery| discovery.now)
 }
 
-/// What a watch keeps of an object.
+/// Builds a cache entry from `object` with `reduce`. Returns `None` if it lacks a name or a resource version.
 pub fn kept<K: kube::Resource, T>(object: K, reduce: impl FnOnce(K) -> T) -> Option<Kept<T>> {
     let metadata = object.meta();
     let key = ObjectKey::new(metadata.namespace.clone().unwrap_or_default(), metadata.name.clone()?);
     Some(Kept { key, resource_version: metadata.resource_version.clone()?, object: reduce(object) })
 }
 
+/// The settings of a watch of one resource.
 pub struct Watch<'a> {
     pub client: &'a Client,
     pub clock: &'a dyn Clock,
     pub outages: &'a Outages,
-    /// "" for all.
+    /// The namespace to watch, or "" for all.
     pub namespace: &'a str,
     pub resource: Resource,
     /// Whether a caller who may only list gets a new list every 30 s, instead of a failure.
@@ -72,7 +75,8 @@ pub struct Watch<'a> {
 }
 
 impl Watch<'_> {
-    /// Never ends. `report` receives each phase, and [`Phase::Watching`] again after each list.
+    /// Watches the resource for ever. `keep` reduces each object for the cache, and `changed` receives each change
+    /// of the cache. `report` receives each phase, and [`Phase::Watching`] again after each list.
     pub async fn run<K: Watchable, T>(
         self,
         keep: impl Fn(K) -> Option<Kept<T>>,
@@ -103,6 +107,8 @@ impl Watch<'_> {
             for version in [self.resource].into_iter().chain(kinds::older(&self.resource)) {
                 self.follow(&version, &apply, &mut progress).await;
             }
+
+            // The cluster serves no version of the resource, so the cache is emptied.
             apply(Event::Init);
             apply(Event::InitDone);
             self.outages.succeeded(self.resource.plural);
@@ -111,7 +117,8 @@ impl Watch<'_> {
         }
     }
 
-    /// Returns if the cluster does not serve `version`.
+    /// Lists and watches one API `version` of the resource. It returns only if the cluster does not serve that
+    /// version.
     async fn follow<K: Watchable>(
         &self,
         version: &Resource,
@@ -153,6 +160,7 @@ impl Watch<'_> {
         }
     }
 
+    /// Whether `error` means that the cluster does not have the resource.
     async fn is_absent(&self, error: &ApiError) -> bool {
         match error.code {
             404 => ![SECRETS, kinds::PODS].contains(&self.resource),
@@ -166,6 +174,7 @@ impl Watch<'_> {
 struct Progress<'a> {
     clock: &'a dyn Clock,
     report: &'a (dyn Fn(Phase) + Sync),
+    /// The monotonic time at which the present interruption starts to count as a gap.
     grace_ends: Option<Duration>,
     /// Whether the last report was [`Phase::Watching`], and no list has begun since.
     is_reported: bool,
@@ -178,6 +187,7 @@ impl Progress<'_> {
         (self.report)(phase);
     }
 
+    /// Waits for the next update, and reports the phase that it or the end of the grace period implies.
     async fn next<K>(&mut self, updates: &mut BoxStream<'_, Update<K>>) -> Option<Update<K>> {
         let update = loop {
             let Some(end) = self.grace_ends else { break updates.next().await? };
@@ -211,11 +221,11 @@ mod tests {
 
     use super::*;
 
-    /// Wakes nobody, so its sleepers have to be polled.
+    /// A clock that the test sets. It wakes no task, so its sleepers have to be polled.
     #[derive(Clone, Default)]
-    struct Hand(Arc<Mutex<Duration>>);
+    struct ManualClock(Arc<Mutex<Duration>>);
 
-    impl Clock for Hand {
+    impl Clock for ManualClock {
         fn now(&self) -> Timestamp {
             Timestamp::UNIX_EPOCH
         }
@@ -236,7 +246,7 @@ mod tests {
         for (seconds, lists, expected) in
             [(4, false, "watching"), (4, true, "watching watching"), (5, false, "watching listing watching")]
         {
-            let clock = Hand::default();
+            let clock = ManualClock::default();
             let reports = Mutex::new(Vec::new());
             let report = |phase: Phase| reports.lock().push(phase.name());
             let mut progress =

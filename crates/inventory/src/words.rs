@@ -7,7 +7,7 @@ use serde::Serialize;
 /// Words that can follow "secret" without changing what is meant.
 const POINTERS: [&str; 7] = ["name", "names", "ref", "refs", "reference", "references", "selector"];
 
-/// The lower-case words of camelCase, snake_case, kebab-case or prose.
+/// Splits camelCase, snake_case, kebab-case or prose into lower-case words.
 pub fn split(text: &str) -> Vec<String> {
     let characters: Vec<char> = text.chars().collect();
     let mut words = vec![String::new()];
@@ -42,7 +42,8 @@ pub fn mention_config_map(words: &[String]) -> bool {
         || words.windows(2).any(|pair| pair[0] == "config" && pair[1].starts_with("map"))
 }
 
-/// How sure it is that a string under this name is the name of a Secret.
+/// How likely it is that a string field whose name consists of `words` holds the name of a Secret. Returns `None`
+/// if the name does not suggest that.
 pub fn of_string(words: &[String]) -> Option<Confidence> {
     let stem = words.iter().rposition(|word| !POINTERS.contains(&word.as_str()))?;
     match words[stem].as_str() {
@@ -59,14 +60,14 @@ pub fn is_name(text: &str) -> bool {
         && text.bytes().all(|it| it.is_ascii_lowercase() || it.is_ascii_digit() || b"-.".contains(&it))
 }
 
-/// The whole paths in a text, such as `NAMESPACE/NAME`.
+/// The words of `text` that contain a slash, such as `NAMESPACE/NAME`.
 pub fn paths(text: &str) -> impl Iterator<Item = &str> {
     let tokens = text.split(|it: char| !it.is_alphanumeric() && !"-_./".contains(it));
     tokens.map(|it| it.trim_matches(['/', '.'])).filter(|it| it.contains('/'))
 }
 
-/// How sure it is that an annotation of this name, without its prefix, names a Secret. Unlike a `client-secret`,
-/// an `auth-secret` or a `tls-secret` is no literal value.
+/// How likely it is that the annotation `name`, without its prefix, holds the name of a Secret. An `auth-secret` or
+/// a `tls-secret` usually does, whereas a `client-secret` can be a literal value.
 pub(crate) fn of_annotation(name: &str) -> Option<Confidence> {
     let words = split(name);
     let has_purpose = matches!(&words[..], [.., purpose, _] if ["auth", "tls", "ssl"].contains(&&**purpose));
@@ -129,7 +130,8 @@ pub fn names_credential(key: &str) -> bool {
     })
 }
 
-/// Like [`names_credential`] for a field of a file, where most keys are no credentials.
+/// Whether `name`, a field inside a configuration file, suggests a credential. It is stricter than
+/// [`names_credential`], because most fields there that end in "key" are none.
 pub(crate) fn names_inner_credential(name: &str) -> bool {
     match split(name).as_slice() {
         [.., kind, last] if last == "key" => {

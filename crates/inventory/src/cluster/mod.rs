@@ -22,33 +22,37 @@ use crate::references::{Mention, Push, Reference, Referrer, Usage};
 use crate::secret::Timeline;
 use crate::workload::Controller;
 
-/// Lists that run at once.
+/// The number of list requests that run at once.
 const CONCURRENT: usize = 6;
 
-/// Objects are reduced as they arrive.
+/// The pods, workloads, ExternalSecrets and other referrers of a cluster, indexed by the Secrets that they concern.
+///
+/// Each object is reduced to the fields that verdicts need as it arrives, so no list is held in memory.
 #[derive(Default)]
 pub struct Inventory {
-    /// The API server's time before the lists.
+    /// The API server's time before the lists were read.
     pub now: Timestamp,
     pub pods: Vec<Pod>,
-    /// The kinds whose uses pods and the templates of controllers have. Without any, pods have those of Secrets.
+    /// The kinds of input whose uses are recorded for pods and for the templates of controllers. If it is empty,
+    /// only the uses of Secrets by pods are recorded.
     inputs: &'static [InputKind],
-    /// The only namespaces that are listed, or none for all.
+    /// The only namespaces that are listed. If it is empty, all are.
     limit: Vec<String>,
-    /// Indexes into `pods`.
+    /// The pods that use each input, as indexes into `pods`.
     users: HashMap<(InputKind, ObjectKey), BTreeSet<usize>>,
-    /// The same by workload. The pods of a Job are also under its CronJob.
+    /// The pods of each workload, as indexes into `pods`. The pods of a Job are also listed under its CronJob.
     members: HashMap<ObjectRef, Vec<usize>>,
     /// The Argo Rollouts that use the template of each workload.
     borrowers: HashMap<ObjectRef, Vec<ObjectRef>>,
+    /// The references to each Secret or ConfigMap from objects other than pods.
     mentions: HashMap<ObjectKey, Vec<Mention>>,
-    /// By target Secret.
+    /// The ExternalSecrets that write each Secret.
     pub externals: BTreeMap<ObjectKey, Vec<External>>,
     /// The ExternalSecret that writes each ConfigMap.
     pub config_map_writers: HashMap<ObjectKey, ObjectRef>,
     pub stores: HashMap<ObjectRef, Store>,
     pub controllers: HashMap<ObjectRef, Controller>,
-    /// The inputs that a restart has marked on each workload.
+    /// For each workload, the inputs of which a restart may have delivered a node's cached predecessor.
     pub unverified: HashMap<ObjectRef, BTreeSet<Input>>,
     /// The Secrets whose new values each workload does not need.
     ignored_secrets: HashMap<ObjectRef, Vec<String>>,
@@ -57,13 +61,15 @@ pub struct Inventory {
     nodes: HashMap<String, Option<String>>,
     /// The time of the last FailedMount event, by pod UID and volume.
     pub(crate) failed_mounts: HashMap<(String, String), i64>,
-    /// The time by which a Secret was deleted. Only a watch can know it.
+    /// For each deleted Secret, the Unix time by which it was gone. Only a watch can know it.
     pub deletions: HashMap<ObjectKey, i64>,
-    /// The nodes on which pods have used a Secret ever since its immutable predecessor. Only a watch can know them.
+    /// For each Secret, the nodes whose kubelet may still cache an immutable predecessor, because their pods have
+    /// used the name without a break. Only a watch can know them.
     pub frozen_nodes: HashMap<ObjectKey, BTreeSet<String>>,
     /// Whether a changed key is taken to reach a container although a later object in `envFrom` could have its name.
     /// That is rare, and the monitor would otherwise never alert for a container that imports several objects.
     pub presumes_no_overrides: bool,
+    /// The outcome of each list request.
     pub searched: Vec<Search>,
 }
 
@@ -78,17 +84,19 @@ impl Inventory {
         Self { limit: namespaces.to_vec(), ..Self::default() }
     }
 
-    /// An empty inventory that will keep the uses of ConfigMaps and of templates too.
+    /// An empty inventory that will record the uses of Secrets and ConfigMaps, by pods and by controllers'
+    /// templates.
     pub fn with_all_uses() -> Self {
         Self { inputs: &InputKind::ALL, ..Self::default() }
     }
 
-    /// The same, with those of SecretProviderClasses.
+    /// Like [`Self::with_all_uses`], and it also records the uses of SecretProviderClasses.
     pub fn with_classes() -> Self {
         Self { inputs: &InputKind::WITH_CLASSES, ..Self::default() }
     }
 
-    /// Reads each list with its query parameter, if it has one, and keeps the uses of `inputs`.
+    /// Builds an inventory from `lists` in `namespace`, and records the uses of `inputs`. Each list is a resource
+    /// with an optional query parameter, such as a selector. Unlike [`Self::read`], it fails if any list does.
     pub async fn read_lists(
         client: &Client,
         clock: &dyn Clock,
@@ -96,15 +104,17 @@ impl Inventory {
         lists: &[(Resource, Option<(&str, String)>)],
         inputs: &'static [InputKind],
     ) -> Result<Self, ApiError> {
-        let (mut inventory, mut seen) = (Self { inputs, ..Self::default() }, HashSet::new());
+        let mut inventory = Self { inputs, ..Self::default() };
         inventory.now = Discovery::read(client).await.and_then(|it| it.now).unwrap_or_else(|| clock.now());
+
+        let mut seen = HashSet::new();
         for (resource, parameter) in lists {
             let mut path = format!("{}?{}", resource.path(namespace, "", ""), list::PAGED);
             if let Some((name, value)) = parameter {
                 path += &format!("&{name}=");
                 percent_encode(value, &mut path);
             }
-            // Selectors can overlap.
+            // Selectors can overlap, so an object can be in several lists.
             let mut add = |object: Object| {
                 if seen.insert(object.metadata.uid.clone()) {
                     inventory.add(resource, &object);
@@ -112,11 +122,12 @@ impl Inventory {
             };
             list::each(client, &path, &mut add).await?;
         }
+
         inventory.link_pods(false);
         Ok(inventory)
     }
 
-    /// Does the work of [`Self::read`] for an empty inventory.
+    /// Lists `resources` into this inventory, which must be empty, as [`Self::read`] does.
     pub async fn fill(
         self,
         client: &Client,
@@ -128,9 +139,11 @@ impl Inventory {
         let limit = self.limit.clone();
         let inventory = Mutex::new(Self { now: discovery.now.unwrap_or_else(|| clock.now()), ..self });
         let lister = Lister { client, scope: Scope::new([namespace], &limit), discovery, inventory };
+
         let searches =
             futures::stream::iter(0..resources.len()).map(|at| lister.search(resources[at], namespace));
         let searched: Vec<Search> = searches.buffered(CONCURRENT).concat().await;
+
         let has_nodes = searched
             .iter()
             .any(|it| it.resource == kinds::NODES.plural && it.result == SearchResult::Searched);
@@ -139,20 +152,23 @@ impl Inventory {
         inventory
     }
 
-    /// The inventory of one Secret, from the objects that concern it. Without `has_nodes`, a node that is not
-    /// among them may still exist.
+    /// The inventory of one Secret, from the objects that concern it. `has_nodes` says that nodes are known
+    /// completely, so that a node which is not among `objects` does not exist.
     pub fn of<'a>(secret: &ObjectKey, objects: impl Iterator<Item = &'a Reduced>, has_nodes: bool) -> Self {
         let mut inventory = Self::default();
-        objects.for_each(|object| inventory.insert(object.about(secret)));
-        // The order of a list.
-        inventory
-            .externals
-            .values_mut()
-            .for_each(|all| all.sort_by(|one, other| one.object.cmp(&other.object)));
+        for object in objects {
+            inventory.insert(object.about(secret));
+        }
+
+        // Sort the ExternalSecrets as a list from the API server would be.
+        for writers in inventory.externals.values_mut() {
+            writers.sort_by(|one, other| one.object.cmp(&other.object));
+        }
         inventory.link_pods(has_nodes);
         inventory
     }
 
+    /// Reduces one listed `object`, which is of the kind `resource`, and indexes it.
     pub fn add(&mut self, resource: &Resource, object: &Object) {
         let key = || object.reference(resource.kind);
         match resource.kind {
@@ -166,6 +182,7 @@ impl Inventory {
             "SecretStore" | "ClusterSecretStore" => self.stores.extend([(key(), Store::new(object))]),
             _ => {}
         }
+
         let inputs = if self.inputs.is_empty() { &[InputKind::Secret] } else { self.inputs };
         self.insert(Reduced::with_uses(inputs, resource, object, self.now));
     }
@@ -221,7 +238,8 @@ impl Inventory {
         }
     }
 
-    /// The workload under which the pods of `controller` are listed.
+    /// The workload under which the pods of `controller` are listed: the owner of a ReplicaSet, or else
+    /// `controller`.
     pub fn workload<'a>(&'a self, controller: &'a ObjectRef) -> &'a ObjectRef {
         self.replica_set_owners.get(controller).and_then(Option::as_ref).unwrap_or(controller)
     }
@@ -231,7 +249,7 @@ impl Inventory {
         self.members.get(workload).into_iter().flatten().map(|index| &self.pods[*index])
     }
 
-    /// The pods that are meant to have the template of a workload.
+    /// The pods that are meant to have a workload's template: its own, and those of Argo Rollouts that refer to it.
     pub fn instances(&self, workload: &ObjectRef) -> impl Iterator<Item = &Pod> {
         let borrowers = self.borrowers.get(workload).into_iter().flatten();
         self.members(workload).chain(borrowers.flat_map(|it| self.members(it)))
@@ -263,28 +281,34 @@ impl Inventory {
         self.externals.get(secret).map(Vec::as_slice).unwrap_or_default()
     }
 
-    /// The sorted references to a Secret.
+    /// The objects other than pods that refer to the Secret `key`, sorted. `secret` is `None` if it does not exist.
     pub fn references(&self, key: &ObjectKey, secret: Option<&Timeline>) -> Vec<Referrer<'_>> {
         self.references_to(InputKind::Secret, key, secret)
     }
 
+    /// Like [`Self::references`], for an input of any `kind`.
     pub fn references_to(
         &self,
         kind: InputKind,
         key: &ObjectKey,
         secret: Option<&Timeline>,
     ) -> Vec<Referrer<'_>> {
-        let at = |namespace: &str, name: &str| {
+        let mentions_of = |namespace: &str, name: &str| {
             self.mentions.get(&ObjectKey::new(namespace, name)).into_iter().flatten()
         };
-        let selected = at(&key.namespace, "")
-            .filter(|it| secret.is_some_and(|secret| it.selects(&secret.labels) || it.has_pushed(&key.name)));
-        let all = at(&key.namespace, &key.name).chain(at("", &key.name)).chain(selected);
+        let by_name = mentions_of(&key.namespace, &key.name);
+        let in_any_namespace = mentions_of("", &key.name);
+        let by_selector = mentions_of(&key.namespace, "").filter(|mention| {
+            secret.is_some_and(|secret| mention.selects(&secret.labels) || mention.has_pushed(&key.name))
+        });
+
+        let all = by_name.chain(in_any_namespace).chain(by_selector);
         let referrers = all.filter(|mention| mention.kind == kind).map(|mention| mention.referrer(secret));
+        // The map sorts them, and drops those that a report would show twice.
         referrers.map(|it| (Reference::from(&it), it)).collect::<BTreeMap<_, _>>().into_values().collect()
     }
 
-    /// What the PushSecrets write, with repetitions.
+    /// What each PushSecret has pushed. A PushSecret appears once for each Secret that it mentions.
     pub fn pushes(&self) -> impl Iterator<Item = &Push> {
         self.mentions.values().flatten().filter_map(|it| match it.referrer(None).usage {
             Usage::Pushed(push) => Some::<&Push>(push),
@@ -292,7 +316,8 @@ impl Inventory {
         })
     }
 
-    /// The Secrets that something requires or should write.
+    /// The Secrets that should exist, because an object requires them, a live pod uses them or an ExternalSecret
+    /// writes them.
     pub fn expected(&self) -> BTreeSet<ObjectKey> {
         let mentioned = self
             .mentions
@@ -314,6 +339,7 @@ impl Inventory {
     }
 }
 
+/// Runs the list requests that fill one [`Inventory`].
 struct Lister<'a> {
     client: &'a Client,
     scope: Scope<'a>,
@@ -322,7 +348,7 @@ struct Lister<'a> {
 }
 
 impl Lister<'_> {
-    /// Lists the whole scope where other namespaces matter.
+    /// Lists `resource` in `namespace`, or in the whole scope if objects elsewhere can concern its Secrets.
     async fn search(&self, resource: Resource, namespace: &str) -> Vec<Search> {
         let scope = if kinds::crosses_namespaces(&resource) { "" } else { namespace };
         if self.discovery.lacks(resource.group) {
@@ -334,6 +360,7 @@ impl Lister<'_> {
         if !scope.is_empty() {
             return vec![self.list(resource, scope).await];
         }
+
         let mut searches = Vec::new();
         while let Some(namespace) = self.scope.next(&resource, &searches) {
             searches.push(self.list(resource, namespace).await);
@@ -342,6 +369,8 @@ impl Lister<'_> {
         searches
     }
 
+    /// Adds the objects of one list to the inventory. It tries an older API version if the cluster lacks the
+    /// present one.
     async fn list(&self, mut resource: Resource, namespace: &str) -> Search {
         let filter = if resource == EVENTS { "&fieldSelector=reason%3DFailedMount" } else { "" };
         let mut older = kinds::older(&resource);

@@ -15,12 +15,12 @@ use crate::pod::Pod;
 use crate::references::{self, Mention};
 use crate::workload::unverified;
 
-/// Any object but a Secret.
+/// An object of any kind but Secret, reduced to the facts that verdicts depend on.
 pub struct Reduced {
     pub role: Role,
     pub(super) mentions: Vec<Mention>,
     pub(crate) loan: Option<Box<Loan>>,
-    /// A workload with the names in its annotation [`IGNORED_SECRETS`].
+    /// The workload and the Secrets that its annotation [`IGNORED_SECRETS`] names, if it has that annotation.
     pub(super) ignored_secrets: Option<Box<(ObjectRef, Vec<String>)>>,
 }
 
@@ -40,35 +40,40 @@ impl Loan {
     }
 }
 
-/// What an object contributes besides its mentions.
+/// What an object contributes to an inventory besides its references to Secrets.
 #[derive(Clone)]
 pub enum Role {
     Pod(Box<Pod>),
-    /// With the reason if it is not ready.
+    /// A node. `silence` is the reason if it is not ready.
     Node {
         name: String,
         silence: Option<String>,
     },
+    /// An event which says that the kubelet failed to mount or update a pod's volume at `time`.
     FailedMount {
         pod_uid: String,
         volume: String,
         time: i64,
     },
-    /// With its owner.
+    /// A ReplicaSet, and its controller if it has one.
     ReplicaSet(Box<(ObjectRef, Option<ObjectRef>)>),
-    /// With its target.
+    /// The target Secret of an ExternalSecret, and that ExternalSecret.
     External(ObjectKey, Box<External>),
-    /// A workload with the inputs that are [`unverified`].
+    /// A workload, and the inputs that its [`unverified`] annotation names.
     Unverified(Box<(ObjectRef, BTreeSet<Input>)>),
     None,
 }
 
-/// Something that affects the verdicts on a pod or a workload, and that other objects describe.
+/// A subject that links objects: the verdicts on one object depend on it, and other objects describe it.
+///
+/// A watch uses these links to find the Secrets whose verdicts an event can change.
 #[derive(Hash)]
 pub enum Context<'a> {
+    /// The readiness of the node with this name.
     Node(&'a str),
-    /// By the pod's UID.
+    /// The failed mounts of the pod with this UID.
     Mounts(&'a str),
+    /// The owner of this controller, which is needed if it is a ReplicaSet.
     Controller(&'a ObjectRef),
     /// The pods of a workload, by its namespace and name.
     Family(Option<&'a str>, &'a str),
@@ -77,7 +82,8 @@ pub enum Context<'a> {
 }
 
 impl<'a> Context<'a> {
-    /// A ReplicaSet or a Job has the name of its owner and a suffix.
+    /// The context of the pods of a workload. A ReplicaSet or a Job maps to its owner, whose name it has with a
+    /// suffix.
     fn family(ObjectRef { kind, namespace, name, .. }: &'a ObjectRef) -> Self {
         let is_derived = [kinds::REPLICA_SETS.kind, kinds::JOBS.kind].contains(&kind.as_str());
         let owner = name.rsplit_once('-').filter(|_| is_derived);
@@ -86,14 +92,15 @@ impl<'a> Context<'a> {
 }
 
 impl Reduced {
-    /// For a watch, which keeps it. A guess requires nothing, so it changes no verdict.
+    /// Reduces an object for a watch's cache. References that are only guessed from an annotation are dropped,
+    /// because they require nothing and so change no verdict.
     pub fn new(resource: &Resource, object: &Object, now: Timestamp) -> Self {
         let mut reduced = Self::with_uses(&[InputKind::Secret], resource, object, now);
         reduced.mentions.retain(|it| !it.is_guess());
         reduced
     }
 
-    /// Keeps what a pod or a pod template takes from `inputs`.
+    /// Reduces an object. Of the uses by a pod or a pod template, it keeps those of the kinds in `inputs`.
     pub(crate) fn with_uses(
         inputs: &[InputKind],
         resource: &Resource,
@@ -115,6 +122,7 @@ impl Reduced {
             },
             _ => Role::None,
         };
+
         let mut mentions = references::of(resource, object, inputs);
         mentions.shrink_to_fit();
 
@@ -141,8 +149,10 @@ impl Reduced {
         }
     }
 
-    /// The Secrets that it uses, writes or names, with repetitions. Mentions that match in every namespace are left
-    /// out: they require nothing, so they change no verdict. A key without a name stands for those that it [`Self::selects`].
+    /// The Secrets that the object uses, writes or names, with repetitions. A key without a name stands for the
+    /// Secrets that it [`Self::selects`].
+    ///
+    /// References that match in every namespace are left out: they require nothing, so they change no verdict.
     pub fn secrets(&self) -> Vec<ObjectKey> {
         let mut keys = match &self.role {
             Role::Pod(pod) => pod.uses.iter().map(|it| ObjectKey::new(&pod.namespace, &it.secret)).collect(),
@@ -154,17 +164,18 @@ impl Reduced {
         keys
     }
 
-    /// Whether one of its label selectors matches.
+    /// Whether the object selects Secrets by label, and one of its selectors matches `labels`.
     pub fn selects(&self, labels: &BTreeMap<String, String>) -> bool {
         self.mentions.iter().any(|it| it.secret.name.is_empty() && it.selects(labels))
     }
 
+    /// The contexts whose change can alter the verdicts on this object.
     pub fn depends_on(&self) -> Vec<Context<'_>> {
         match &self.role {
             Role::Pod(pod) if !pod.uses.is_empty() => {
                 vec![Context::Node(&pod.node), Context::Mounts(&pod.uid), Context::Controller(&pod.workload)]
             }
-            // It can still be behind its workload's template.
+            // A pod without uses can still be behind its workload's template.
             Role::Pod(pod) => vec![Context::Controller(&pod.workload)],
             _ if let Some(loan) = &self.loan => vec![Context::family(&loan.borrower)],
             // The template of a Job cannot change.
@@ -176,11 +187,13 @@ impl Reduced {
         }
     }
 
-    /// What it describes, if it is a Rollout without a template. Its pods then affect the verdicts on its lender.
+    /// For an Argo Rollout that borrows a template, the context through which its pods affect the verdicts on the
+    /// workload that lends it.
     pub fn relays(&self) -> Option<Context<'_>> {
         Some(Context::Borrowers(&self.loan.as_ref()?.lender))
     }
 
+    /// The context about which this object has information, if any.
     pub fn describes(&self) -> Option<Context<'_>> {
         match &self.role {
             Role::Node { name, .. } => Some(Context::Node(name)),
@@ -201,6 +214,7 @@ impl Reduced {
     }
 }
 
+/// The message for a node whose `Ready` condition is present and not true.
 fn silence(node: &Object) -> Option<String> {
     let ready = node.condition("Ready");
     let status = filled(&ready["status"]).filter(|status| *status != "True")?;
@@ -208,7 +222,7 @@ fn silence(node: &Object) -> Option<String> {
     Some(format!("node {} no longer reports, its Ready is {status} ({})", node.metadata.name, why.join(": ")))
 }
 
-/// The kubelet's message starts with `MountVolume.SetUp failed for volume "NAME"`.
+/// Parses a FailedMount event. The kubelet's message starts with `MountVolume.SetUp failed for volume "NAME"`.
 fn failed_mount(event: &Object) -> Option<Role> {
     Some(Role::FailedMount {
         pod_uid: string(&event.involved_object["uid"]).to_owned(),
@@ -249,8 +263,10 @@ mod tests {
         let annotations = json!({"example.com/client-secret": "0a1b", "checksum/auth-secret": "2c3d",
             "nginx.org/client-secret": "4e5f", "haproxy.org/auth-secret": "users"});
         let ingress = json!({"metadata": {"name": "web", "namespace": "ns", "annotations": annotations}});
-        let (ingress, known) = (serde_json::from_value(ingress).unwrap(), [ObjectKey::new("ns", "users")]);
+        let ingress = serde_json::from_value(ingress).unwrap();
+        let known = [ObjectKey::new("ns", "users")];
         assert_eq!(Reduced::new(&resource, &ingress, Timestamp::default()).secrets(), known);
+
         let mut inventory = Inventory::default();
         inventory.add(&resource, &ingress);
         assert_eq!(Vec::from_iter(inventory.expected()), known);

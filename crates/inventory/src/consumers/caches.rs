@@ -1,4 +1,4 @@
-//! The nodes that a wait has seen with an immutable predecessor of an object. Pure.
+//! Tracks, across the attempts of a wait, the nodes that may cache an immutable predecessor of an object. Pure.
 //!
 //! A kubelet stops watching an immutable object, and gives its copy to new pods until none of its pods uses that name.
 
@@ -13,12 +13,13 @@ use crate::kinds;
 use crate::pod::{Pod, Run};
 use crate::secret::Subject;
 
-/// The caches of all objects that a wait has seen.
+/// For each Secret or ConfigMap that a wait has traced, the nodes that may still serve an immutable predecessor.
 #[derive(Default)]
 pub struct NodeCaches(Mutex<HashMap<(InputKind, ObjectKey), Caches>>);
 
 impl NodeCaches {
-    /// Does nothing unless `inventory` has all pods, because a node would seem to have none.
+    /// Updates the nodes of `subject` from one attempt's `inventory`. It does nothing unless all pods were listed,
+    /// because a node would otherwise seem to have none.
     pub fn note(&self, subject: &Subject, inventory: &Inventory) {
         if !inventory.searched.is_empty() && inventory.failure(&kinds::PODS).is_none() {
             let users = inventory.users_of(subject.kind, &subject.key);
@@ -32,16 +33,17 @@ impl NodeCaches {
     }
 }
 
-/// The caches of one Secret or ConfigMap.
+/// The nodes that may cache an immutable predecessor of one Secret or ConfigMap.
 #[derive(Default)]
 struct Caches {
-    /// The creation of the object at the last attempt, if it was immutable.
+    /// The object's creation time as of the last attempt, if it was immutable.
     immutable: Option<i64>,
     nodes: BTreeSet<String>,
 }
 
 impl Caches {
-    /// `users` are all the pods that use it.
+    /// Adds the nodes whose pods predate the present object, and drops those without a live user. `users` must be
+    /// all pods that use the object.
     fn update(&mut self, Subject { kind, key, timeline, .. }: &Subject, users: &[&Pod]) {
         let immutable = timeline.as_ref().filter(|it| it.immutable).map(|it| it.created);
         let was_replaced = self.immutable.is_some() && self.immutable != immutable;
@@ -50,6 +52,7 @@ impl Caches {
                 && pod.containers.iter().any(|it| it.1 != Run::Stopped)
                 && pod.uses_of(*kind, &key.name).iter().any(|it| it.required().is_some())
         };
+
         let cached = users.iter().filter(|pod| {
             !pod.finished && (was_replaced || self.nodes.contains(&pod.node) || ran_earlier(pod))
         });

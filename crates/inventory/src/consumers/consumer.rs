@@ -19,15 +19,15 @@ pub struct Consumer {
     /// Where the files are.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub path: String,
-    /// The resource version that it holds.
+    /// The resource version that Coffer's node reports to have delivered, or "".
     pub resource_version: String,
-    /// Whether that version is current.
+    /// Whether the value that the pod holds is current.
     pub state: State,
     /// `KIND/NAME` of the pod's controller, or of the pod.
     pub workload: String,
     /// The container, or "".
     pub container: String,
-    /// The keys that it uses.
+    /// The keys that reach the pod through this use.
     pub keys: Vec<String>,
     /// The state, reduced to three values, or the pod's health if that is worse.
     pub verdict: Verdict,
@@ -37,7 +37,7 @@ pub struct Consumer {
     pub evidence: Evidence,
     /// Whether it is stale and only a restart gives it the current value.
     pub needs_restart: bool,
-    /// The evidence in words.
+    /// A sentence that explains the verdict.
     pub message: String,
 }
 
@@ -48,7 +48,7 @@ impl Consumer {
         self.state.verdict() < self.verdict && self.evidence == Evidence::Pod
     }
 
-    /// The verdict for people.
+    /// The verdict as reports print it, such as `possibly stale` or `failing`.
     pub fn label(&self) -> &'static str {
         match self.verdict {
             _ if self.state == State::Missing => "missing",

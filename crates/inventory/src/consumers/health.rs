@@ -20,8 +20,8 @@ impl<'a> Holder<'a> {
         self
     }
 
-    /// Whether waiting for the health of the pod would show nothing about a value that has logged in. It has no node
-    /// or no image, or it belongs to a Job and has not failed.
+    /// Whether the pod's health says nothing about a value that has passed a login check, so that nobody need wait
+    /// for it. That is so if the pod has not failed, and it lacks a node or an image, or belongs to a Job.
     pub fn is_bystander(&self, inventory: &Inventory) -> bool {
         let health = &self.pod.health;
         let cannot_start = self.pod.node.is_empty() || health.lacks_image();
@@ -39,7 +39,8 @@ impl<'a> Holder<'a> {
         worst.filter(|_| self.consumer.state != State::Silent)
     }
 
-    /// Makes it unknown if its workload is marked, and only times show that it is current.
+    /// Lowers a current verdict to unknown if a restart has marked the input as unverified on the workload, and the
+    /// verdict is only inferred from times.
     pub fn with_mark(mut self, inventory: &Inventory) -> Self {
         let is_marked =
             inventory.unverified.get(&self.pod.workload).is_some_and(|it| it.contains(&self.input));

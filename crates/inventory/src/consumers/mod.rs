@@ -29,7 +29,7 @@ use crate::references::{Referrer, Usage};
 use crate::secret::{self, Secret, Timeline};
 use crate::verdict::{Evidence, State, Verdict};
 
-/// Uses that are verified at once.
+/// The number of uses that are verified at once.
 const CONCURRENT: usize = 8;
 /// Seconds for which a FailedMount event counts. The kubelet repeats it at least every five minutes.
 const MOUNT_FAILURE_AGE: i64 = 600;
@@ -44,7 +44,7 @@ pub struct Holder<'a> {
     pub may_be_cached: bool,
 }
 
-/// A state with its evidence.
+/// Which value a use holds, and the evidence for that.
 struct Finding {
     state: State,
     certain: bool,
@@ -65,6 +65,7 @@ impl Finding {
         Self::likely(State::Unknown, Evidence::None, message)
     }
 
+    /// The finding for a use that holds no value, and so cannot be stale.
     fn holds_nothing(why: &str) -> Self {
         Self::certain(State::Current, Evidence::Pod, why)
     }
@@ -73,7 +74,7 @@ impl Finding {
         self.state.verdict()
     }
 
-    /// Orders current, presumed current, unknown, possibly stale, stale.
+    /// A sort key with the order: current, presumed current, unknown, possibly stale, stale.
     fn severity(&self) -> (Verdict, bool) {
         (self.verdict(), self.certain != (self.state == State::Current))
     }
@@ -88,16 +89,18 @@ pub struct Evaluator<'a, 's> {
     secret: Option<&'s Timeline>,
     /// Whether `secret` is `None` although the Secret exists.
     pub unreadable: bool,
-    /// Whether `secret` is `None` and the history shows that it existed alongside one of the pods.
+    /// Whether the Secret is absent now, but may have existed alongside one of the pods.
     deleted: bool,
     /// The keys that the Secret has or had.
     keys: Vec<&'s str>,
+    /// Each use of the Secret, with its pod.
     pub uses: Vec<(&'a Pod, &'a Use)>,
     /// The nodes that may cache a predecessor of an immutable Secret: a kubelet stops watching those.
     frozen: BTreeSet<&'a str>,
 }
 
 impl<'a, 's> Evaluator<'a, 's> {
+    /// An evaluator for the Secret `key`. `secret` is its timeline, or `None` if it is absent or unreadable.
     pub fn new(
         inventory: &'a Inventory,
         settings: Settings<'s>,
@@ -107,6 +110,7 @@ impl<'a, 's> Evaluator<'a, 's> {
         Self::of(InputKind::Secret, inventory, settings, key, secret)
     }
 
+    /// Like [`Self::new`], for an input of any `kind`.
     pub fn of(
         kind: InputKind,
         inventory: &'a Inventory,
@@ -118,6 +122,14 @@ impl<'a, 's> Evaluator<'a, 's> {
         let predates =
             |pod: &Pod| secret.is_some_and(|secret| secret.immutable && pod.created < secret.created);
         let remembered = settings.node_caches.frozen_nodes(kind, key);
+        let frozen = pods
+            .iter()
+            .copied()
+            .filter(|pod| !pod.finished && (predates(pod) || remembered.contains(&pod.node)))
+            .map(|pod| pod.node.as_str())
+            .chain(inventory.frozen_nodes.get(key).into_iter().flatten().map(String::as_str))
+            .collect();
+
         Self {
             inventory,
             settings,
@@ -127,13 +139,7 @@ impl<'a, 's> Evaluator<'a, 's> {
             unreadable: false,
             deleted: false,
             keys: secret.into_iter().flat_map(|secret| secret.periods.keys()).map(String::as_str).collect(),
-            frozen: pods
-                .iter()
-                .copied()
-                .filter(|pod| !pod.finished && (predates(pod) || remembered.contains(&pod.node)))
-                .map(|pod| pod.node.as_str())
-                .chain(inventory.frozen_nodes.get(key).into_iter().flatten().map(String::as_str))
-                .collect(),
+            frozen,
             uses: pods
                 .into_iter()
                 .flat_map(|pod| pod.uses_of(kind, &key.name).into_iter().map(move |it| (pod, it)))
@@ -147,10 +153,11 @@ impl<'a, 's> Evaluator<'a, 's> {
             let optional =
                 self.uses.iter().filter(|(pod, usage)| !pod.finished && usage.required().is_none());
             let revisions = optional.filter_map(|(pod, _)| pod.revision).collect();
-            // A compaction during a wait would otherwise end it.
+            // An awaited Secret is known to have existed. Otherwise a compaction of its history would end the wait.
             self.deleted = self.settings.awaited.contains(&self.key.name)
                 || Secret::existed(client, self.kind, &self.key, &revisions).await.unwrap_or(true);
         }
+
         let holders =
             futures::stream::iter(0..self.uses.len()).map(|index| self.verified(client, secret, index));
         holders.buffered(CONCURRENT).collect().await
@@ -170,7 +177,7 @@ impl<'a, 's> Evaluator<'a, 's> {
         self.secret?.changes().filter(|(key, _)| keys.contains(key)).map(|(_, time)| time).max()
     }
 
-    /// One holder, from the API's evidence alone.
+    /// Evaluates one use from the API's objects alone, without an exec.
     pub fn infer(&self, pod: &'a Pod, usage: &Use) -> Holder<'a> {
         self.holder(pod, usage, self.find(pod, usage))
     }
@@ -179,36 +186,18 @@ impl<'a, 's> Evaluator<'a, 's> {
     pub async fn verified(&self, client: &Client, secret: Option<&Secret>, index: usize) -> Holder<'a> {
         let (pod, usage) = self.uses[index];
         let inferred = self.find(pod, usage);
-        let applies =
-            self.settings.verify && !pod.finished && !pod.ignores(usage) && inferred.state != State::Missing;
-        // The variables and files that the spec names can be left over from a Secret that no longer exists.
-        let empty = Secret::default();
-        let secret = secret.or_else(|| (!self.used_keys(usage).is_empty()).then_some(&empty));
-        let read = match (secret.filter(|_| applies), pod.run(&usage.container)) {
-            // A file does not show what a process read from it earlier.
-            _ if usage.kind == UseKind::File
-                && self.settings.files_read_once
-                && inferred.verdict() != Verdict::Current =>
-            {
-                None
-            }
-            (Some(secret), Some(Run::Running(_))) => {
-                let container =
-                    verify::Container { client, settings: self.settings, pod, name: &usage.container };
-                Some(container.compare(usage, secret, &self.keys).await)
-            }
-            (Some(_), Some(Run::Initialized(_))) if inferred.state != State::Current => {
-                Some(Err("the container has ended".to_owned()))
-            }
-            _ => None,
-        };
-        let is_overdue = inferred.state == State::Current
+        let read = self.read_container(client, secret, pod, usage, &inferred).await;
+
+        // The times say that the container has the Secret's only version, so a difference points to a predecessor.
+        let should_have_only_version = inferred.state == State::Current
             && self.secret.is_some_and(|it| it.last_change() == Some(it.created));
         let differs = matches!(&read, Some(Ok(it)) if it.state == State::Stale);
-        let may_be_cached = pod.reported(usage).is_none()
-            && (differs && is_overdue || self.secret.is_some() && self.frozen.contains(pod.node.as_str()));
+        let is_on_frozen_node = self.secret.is_some() && self.frozen.contains(pod.node.as_str());
+        let may_be_cached =
+            pod.reported(usage).is_none() && (differs && should_have_only_version || is_on_frozen_node);
+
         let finding = match read {
-            // It may as well be a default from the image or a ConfigMap, which no restart removes.
+            // The value may as well be a default from the image or a ConfigMap, which no restart removes.
             Some(Ok(finding)) if self.secret.is_none() && finding.verdict() == Verdict::Stale => {
                 let kind = self.kind;
                 Finding::unknown(format!(
@@ -229,6 +218,42 @@ impl<'a, 's> Evaluator<'a, 's> {
         Holder { may_be_cached, ..self.holder(pod, usage, finding) }
     }
 
+    /// Compares the container's values with `secret` through exec. Returns `None` if the `inferred` finding needs no
+    /// verification, and an error with the reason if the container could not be read.
+    async fn read_container(
+        &self,
+        client: &Client,
+        secret: Option<&Secret>,
+        pod: &Pod,
+        usage: &Use,
+        inferred: &Finding,
+    ) -> Option<Result<Finding, String>> {
+        // A file does not show what a process read from it earlier.
+        let may_have_read_earlier = usage.kind == UseKind::File
+            && self.settings.files_read_once
+            && inferred.verdict() != Verdict::Current;
+        if may_have_read_earlier {
+            return None;
+        }
+
+        let applies =
+            self.settings.verify && !pod.finished && !pod.ignores(usage) && inferred.state != State::Missing;
+        // The variables and files that the spec names can be left over from a Secret that no longer exists.
+        let empty = Secret::default();
+        let secret = secret.or_else(|| (!self.used_keys(usage).is_empty()).then_some(&empty));
+        match (secret.filter(|_| applies), pod.run(&usage.container)) {
+            (Some(secret), Some(Run::Running(_))) => {
+                let container =
+                    verify::Container { client, settings: self.settings, pod, name: &usage.container };
+                Some(container.compare(usage, secret, &self.keys).await)
+            }
+            (Some(_), Some(Run::Initialized(_))) if inferred.state != State::Current => {
+                Some(Err("the container has ended".to_owned()))
+            }
+            _ => None,
+        }
+    }
+
     /// Whether the pod was created after the last change of every key that it uses, which depends on no node's
     /// clock. That proves nothing for an immutable Secret, whose predecessor a kubelet may have cached.
     fn postdates_changes(&self, pod: &Pod, usage: &Use) -> bool {
@@ -239,12 +264,14 @@ impl<'a, 's> Evaluator<'a, 's> {
         })
     }
 
+    /// Builds the report's entry for a use from its `finding`.
     fn holder(&self, pod: &'a Pod, usage: &Use, finding: Finding) -> Holder<'a> {
         let reported = pod.reported(usage);
         let has_lost_mount = reported.is_some_and(|it| it.resource_version == report::UNKNOWN_VERSION);
         let fixed = self.is_fixed(pod, usage)
             || has_lost_mount
             || (usage.kind == UseKind::File && self.frozen.contains(pod.node.as_str()));
+
         let consumer = Consumer {
             pod: pod.name.clone(),
             node: pod.node.clone(),
@@ -278,26 +305,13 @@ impl<'a, 's> Evaluator<'a, 's> {
         }
     }
 
+    /// Infers which value a use holds, from the node's report if there is a usable one, and otherwise from times.
     fn find(&self, pod: &Pod, usage: &Use) -> Finding {
         if pod.finished {
             return Finding::holds_nothing("the pod has finished");
         }
-        let kind = self.kind;
-        let fault = match self.unreadable {
-            // `optional` covers only a Secret that does not exist.
-            true => Some(format!("the {kind} is unreadable")),
-            false => usage
-                .required()
-                .and_then(|keys| secret::missing(kind, self.secret, &keys))
-                .map(|missing| format!("missing {missing}")),
-        };
-        if let Some(fault) = fault {
-            let effect = match usage.kind {
-                UseKind::PullCredential => "pulling a private image would fail",
-                UseKind::SubPath => "a restart would fail or lose the file",
-                _ => "a start or restart would fail",
-            };
-            return Finding::certain(State::Missing, Evidence::Pod, format!("{fault}: {effect}"));
+        if let Some(finding) = self.missing_requirement(usage) {
+            return finding;
         }
         if pod.ignores(usage) {
             return Finding::holds_nothing(&format!("its workload names the Secret in {IGNORED_SECRETS}"));
@@ -305,18 +319,7 @@ impl<'a, 's> Evaluator<'a, 's> {
         if pod.node.is_empty() && pod.containers.is_empty() {
             return Finding::holds_nothing("the pod is not scheduled yet");
         }
-        let Some(secret) = self.secret else {
-            let absent = format!("the optional {kind} does not exist");
-            let by_node = |state| Finding::certain(state, Evidence::NodeReport, &absent);
-            return match pod.reported(usage) {
-                Some(reported) if reported.resource_version.is_empty() => by_node(State::Current),
-                Some(_) => by_node(State::Stale),
-                None if self.deleted || self.predates_deletion(pod) => Finding::unknown(format!(
-                    "the optional {kind} may have been deleted, and the pod may still have its values"
-                )),
-                None => Finding::likely(State::Current, Evidence::Pod, &absent),
-            };
-        };
+        let Some(secret) = self.secret else { return self.without_optional_secret(pod, usage) };
         if !usage.covered.is_empty() && !self.keys.is_empty() && self.used_keys(usage).is_empty() {
             return Finding::holds_nothing(
                 "it receives none of the keys, because other mounts cover their files",
@@ -332,6 +335,9 @@ impl<'a, 's> Evaluator<'a, 's> {
         if finding.verdict() == Verdict::Stale {
             return finding;
         }
+
+        // A lost node, or one that caches a predecessor, casts doubt on any better finding.
+        let kind = self.kind;
         match &pod.silence {
             Some(why) if reported.is_some() || !finding.certain => {
                 Finding::likely(State::Silent, Evidence::None, why)
@@ -340,6 +346,39 @@ impl<'a, 's> Evaluator<'a, 's> {
                 "its node may cache an immutable predecessor of the {kind}, until no pod there uses it"
             )),
             _ => finding,
+        }
+    }
+
+    /// The finding if the Secret is unreadable, or if the use requires a Secret or key that does not exist.
+    fn missing_requirement(&self, usage: &Use) -> Option<Finding> {
+        let kind = self.kind;
+        // `optional` covers only a Secret that does not exist.
+        let fault = if self.unreadable {
+            format!("the {kind} is unreadable")
+        } else {
+            format!("missing {}", secret::missing(kind, self.secret, &usage.required()?)?)
+        };
+
+        let effect = match usage.kind {
+            UseKind::PullCredential => "pulling a private image would fail",
+            UseKind::SubPath => "a restart would fail or lose the file",
+            _ => "a start or restart would fail",
+        };
+        Some(Finding::certain(State::Missing, Evidence::Pod, format!("{fault}: {effect}")))
+    }
+
+    /// The finding for a use of an optional Secret that does not exist. The pod may have values from before a deletion.
+    fn without_optional_secret(&self, pod: &Pod, usage: &Use) -> Finding {
+        let kind = self.kind;
+        let absent = format!("the optional {kind} does not exist");
+        let by_node = |state| Finding::certain(state, Evidence::NodeReport, &absent);
+        match pod.reported(usage) {
+            Some(reported) if reported.resource_version.is_empty() => by_node(State::Current),
+            Some(_) => by_node(State::Stale),
+            None if self.deleted || self.predates_deletion(pod) => Finding::unknown(format!(
+                "the optional {kind} may have been deleted, and the pod may still have its values"
+            )),
+            None => Finding::likely(State::Current, Evidence::Pod, &absent),
         }
     }
 
@@ -359,6 +398,7 @@ impl<'a, 's> Evaluator<'a, 's> {
             && self.by_report(reported, usage, secret).state == State::Stale
     }
 
+    /// The finding from the resource version that Coffer's node reports to have delivered.
     fn by_report(&self, reported: &report::Consumer, usage: &Use, secret: &Timeline) -> Finding {
         let version = &reported.resource_version;
         let changed = secret.changed_since.get(version).map(|keys| !keys.is_disjoint(&self.used_keys(usage)));
@@ -366,6 +406,7 @@ impl<'a, 's> Evaluator<'a, 's> {
             "" => format!("the node delivered resourceVersion {version}"),
             message => message.to_owned(),
         };
+
         let state = match (reported.state, changed) {
             (ConsumerState::Missing, _) if reported.message.is_empty() => {
                 return Finding::likely(
@@ -389,7 +430,7 @@ impl<'a, 's> Evaluator<'a, 's> {
         Finding::certain(state, Evidence::NodeReport, message)
     }
 
-    /// A read from a volume at this moment.
+    /// Describes a read of the pod's volume that would take place now.
     fn present(&self, pod: &Pod, usage: &Use) -> Read {
         // The kubelet adds up to half a period of jitter, and then has to do the work.
         let lag = self.settings.kubelet_sync_period.as_secs().saturating_mul(2);
@@ -403,6 +444,7 @@ impl<'a, 's> Evaluator<'a, 's> {
         }
     }
 
+    /// The finding from comparing the times of the pod and its container with those at which the used keys changed.
     fn by_time(&self, pod: &Pod, usage: &Use, secret: &Timeline) -> Finding {
         let present = self.present(pod, usage);
         let volume_lag = present.volume_lag.filter(|_| usage.kind != UseKind::Environment);
@@ -411,6 +453,7 @@ impl<'a, 's> Evaluator<'a, 's> {
             let worst = self.used_keys(usage).iter().map(|key| verdict(key)).max_by_key(Finding::severity);
             worst.unwrap_or_else(|| Finding::holds_nothing("it receives none of the keys"))
         };
+
         match (usage.kind, pod.run(&usage.container)) {
             (UseKind::PullCredential, _) => Finding::holds_nothing("the kubelet reads it for each pull"),
             (UseKind::VolumeCredential, _) => match worst(&|key| present.following(key, secret)) {
@@ -431,7 +474,7 @@ impl<'a, 's> Evaluator<'a, 's> {
             },
             (_, Some(Run::Running(at))) if self.is_fixed(pod, usage) => {
                 let finding = worst(&|key| start(at).fixed(key, secret));
-                let certain = match finding.state {
+                let is_reached = match finding.state {
                     // The changed key may not be among those that reach the container.
                     State::Stale => {
                         !usage.is_expression
@@ -439,23 +482,24 @@ impl<'a, 's> Evaluator<'a, 's> {
                     }
                     _ => true,
                 };
-                Finding { certain: finding.certain && certain, ..finding }
+                Finding { certain: finding.certain && is_reached, ..finding }
             }
             // A container that is reported as waiting may have started a moment ago.
-            (kind, Some(_)) => match worst(&|key| present.following(key, secret)) {
-                finding
-                    if kind == UseKind::Environment
-                        && finding.state == State::Current
-                        && pod.silence.is_none() =>
-                {
+            (kind, Some(_)) => {
+                let finding = worst(&|key| present.following(key, secret));
+                let reads_at_next_start =
+                    kind == UseKind::Environment && finding.state == State::Current && pod.silence.is_none();
+                if reads_at_next_start {
                     Finding::holds_nothing(&format!(
                         "the container is not running, and reads the {} when it starts",
                         self.kind
                     ))
+                } else if finding.certain {
+                    finding
+                } else {
+                    self.obstacle(pod, usage).map_or(finding, Finding::unknown)
                 }
-                finding if finding.certain => finding,
-                finding => self.obstacle(pod, usage).map_or(finding, Finding::unknown),
-            },
+            }
         }
     }
 

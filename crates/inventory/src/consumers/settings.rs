@@ -12,7 +12,7 @@ pub const KUBELET_SYNC_PERIOD: Duration = Duration::from_secs(60);
 /// What a trace or a restart assumes about consumers, and whether it reads their containers.
 #[derive(Clone, Copy)]
 pub struct Settings<'a> {
-    /// Limits the time of an exec.
+    /// The clock that times out an exec.
     pub clock: &'a dyn Clock,
     /// Whether variables and files are read in the containers, through exec.
     pub verify: bool,
@@ -20,11 +20,11 @@ pub struct Settings<'a> {
     pub files_read_once: bool,
     /// The kubelets' `syncFrequency`. Files are presumed current after twice this time.
     pub kubelet_sync_period: Duration,
-    /// The names of the Secrets that are known to have existed, so that their absence is not neutral.
+    /// The names of the Secrets that are known to have existed. If one is absent, pods may still have its values.
     pub awaited: &'a [String],
     /// What earlier attempts of the same wait have learned about the kubelets' caches.
     pub node_caches: &'a NodeCaches,
-    /// Is shown everything that is read from a container.
+    /// Receives every file and environment that is read from a container.
     pub observer: Option<&'a dyn ContentObserver>,
 }
 

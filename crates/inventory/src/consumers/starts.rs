@@ -17,12 +17,13 @@ use crate::verdict::{State, Verdict};
 pub struct PodStart {
     /// The pod's name.
     pub pod: String,
-    /// The time of its creation.
+    /// The time of the pod's creation.
     pub created: String,
     /// The earliest start of a container that uses the Secret and runs or has initialized the pod, or "".
     pub started: String,
 }
 
+/// The times of each unfinished pod among `holders`, sorted by name.
 pub fn of(holders: &[Holder<'_>]) -> Vec<PodStart> {
     let mut pods = BTreeMap::new();
     for Holder { pod, consumer, .. } in holders.iter().filter(|it| !it.pod.finished) {
@@ -31,6 +32,7 @@ pub fn of(holders: &[Holder<'_>]) -> Vec<PodStart> {
             *earliest = Some(at.min(earliest.unwrap_or(at)));
         }
     }
+
     let starts = pods.into_iter().map(|(pod, (created, started))| PodStart {
         pod: pod.clone(),
         created: time(created),
@@ -39,9 +41,10 @@ pub fn of(holders: &[Holder<'_>]) -> Vec<PodStart> {
     starts.collect()
 }
 
-/// For each use that is not current, the Unix times between which its pod has read the Secret. `None` unless all of
-/// them are stale variables. An earlier run of a container can have passed its value on, so a range begins
-/// with the creation of the pod.
+/// For each use that is not current, the range of Unix times in which its pod has read the Secret. Returns `None`
+/// unless all those uses are stale environment variables, because no other read can be dated.
+///
+/// An earlier run of a container can have passed its value on, so each range begins with the creation of the pod.
 pub fn stale_reads(holders: &[Holder<'_>]) -> Option<Vec<RangeInclusive<i64>>> {
     let read = |Holder { pod, kind, consumer, may_be_cached, .. }: &Holder<'_>| {
         let (Run::Running(at) | Run::Initialized(at)) = pod.run(&consumer.container)? else { return None };

@@ -15,13 +15,14 @@ const NOW: i64 = 1000;
 const OLD: &str = "b2xk";
 const NEW: &str = "bmV3";
 
-/// A version that one manager wrote.
+/// A version of the Secret in which one field manager wrote all of `data` at the time `at`.
 fn version(at: i64, data: Json) -> Json {
     let fields: Json = data.as_object().unwrap().keys().map(|key| (format!("f:{key}"), json!({}))).collect();
     json!({"data": data, "metadata": {"creationTimestamp": time(0), "resourceVersion": at.to_string(),
         "managedFields": [{"manager": "m", "time": time(at), "fieldsV1": {"f:data": fields}}]}})
 }
 
+/// A running pod that uses the Secret `s`. `kind` is `env`, `optional`, `envFrom`, `file` or `subPath`.
 fn pod(kind: &str, created: i64, started: i64) -> Json {
     let reference = json!({"name": "s", "key": "a", "optional": kind == "optional"});
     let mut container = match kind {
@@ -77,7 +78,7 @@ fn verdict(pod: Json, versions: &[Json]) -> &'static str {
 
 #[test]
 fn the_start_is_compared_with_the_last_write() {
-    // The use, the last write, the pod's creation, the container's start.
+    // The columns are the kind of use, the last write, the pod's creation, the container's start and the verdict.
     let cases = [
         ("env", 500, 100, 101, "possibly stale"),
         ("env", 500, 100, 504, "possibly stale"),
@@ -132,11 +133,12 @@ fn earlier_versions_decide_what_times_cannot() {
 #[test]
 fn gaps_in_the_evidence_are_never_current() {
     let secret = || version(0, json!({"a": NEW}));
-    let (mut untracked, mut applied, mut immutable) = (secret(), secret(), secret());
+    let [mut untracked, mut applied, mut immutable] = [(); 3].map(|()| secret());
     untracked["metadata"]["managedFields"].take();
     let entry = json!({"time": time(500), "fieldsV1": {"f:stringData": {"f:a": {}}}});
     applied["metadata"]["managedFields"].as_array_mut().unwrap().push(entry);
     immutable["immutable"] = true.into();
+
     let other = [version(0, json!({"b": NEW}))];
     let found = [
         verdict(pod("env", 100, 101), &[untracked]),
@@ -175,6 +177,7 @@ fn files_are_not_presumed_current_when_the_kubelet_does_not_update_them() {
     terminating["metadata"]["deletionTimestamp"] = time(400).into();
     unreported["status"].take();
     assert_eq!([lost, terminating, unreported].map(|pod| verdict(pod, &secret)), ["unknown"; 3]);
+
     let mut inventory = Inventory::default();
     let event = json!({"involvedObject": {"uid": "u"}, "lastTimestamp": time(900),
         "message": "MountVolume.SetUp failed for volume \"v\" : configmap \"c\" not found"});

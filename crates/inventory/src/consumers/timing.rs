@@ -23,12 +23,13 @@ const ROUNDING: i64 = 2;
 /// When a container received its values, in Unix seconds.
 #[derive(Clone, Copy)]
 pub struct Read {
-    /// Nothing is read for a pod before it exists.
+    /// The creation of the pod. The kubelet reads nothing for a pod before it exists.
     pub(crate) pod_created: i64,
     /// See [`Pod::birth`](crate::pod::Pod::birth).
     pub(crate) pod_birth: Option<u64>,
     /// When the pod first ran, if that is known.
     pub(crate) pod_started: Option<i64>,
+    /// The time of the read: the container's start, or the present for a file that the kubelet keeps up to date.
     pub at: i64,
     /// How far the values may lag behind the Secret if they come from a volume.
     pub(crate) volume_lag: Option<i64>,
@@ -37,12 +38,17 @@ pub struct Read {
 }
 
 impl Read {
-    /// Whether it saw a write at `time`.
+    /// Whether the read is late enough to have seen a write of `secret` at `time`.
     fn follows(&self, time: i64, secret: &Timeline) -> bool {
-        if self.pod_birth.is_some_and(|birth| secret.version.parse().is_ok_and(|last: u64| last < birth)) {
+        let is_born_after_last_write =
+            self.pod_birth.is_some_and(|birth| secret.version.parse().is_ok_and(|last: u64| last < birth));
+        if is_born_after_last_write {
             return true;
         }
-        let (awaited, together) = (self.required && time == secret.created, time == self.pod_created);
+
+        // The kubelet waits for the creation of a Secret that the pod requires.
+        let awaited = self.required && time == secret.created;
+        let together = time == self.pod_created;
         let margin = match self.volume_lag {
             _ if time < self.pod_created || (awaited && together) => 0,
             Some(lag) => lag,
@@ -64,11 +70,14 @@ impl Read {
         if self.follows(changed, secret) {
             return Finding::certain(State::Current, evidence, "its keys have not changed since it started");
         }
+
+        // Find the earlier period that the read clearly falls into. Each pair is a period and the one before it.
         let held = periods.windows(2).find(|pair| {
             let margin = if pair[1].current { ROUNDING } else { 1 };
             pair[0].since.is_some_and(|end| self.at + margin <= end)
                 && pair[1].since.is_some_and(|start| self.follows(start, secret))
         });
+
         let event = match evidence {
             _ if secret.kind == InputKind::ProviderClass => format!("{key} got a new version"),
             _ if !secret.keys.contains(key) => format!("key {key} was removed"),
@@ -80,13 +89,14 @@ impl Read {
         };
         let before = format!("started {} before {event}", span(changed - self.at));
         let close = format!("started only {} after {event}", span(self.at - changed));
+
         match held.map(|pair| pair[1].current) {
             Some(true) => {
                 Finding::certain(State::Current, Evidence::History, format!("key {key} was changed back"))
             }
             Some(false) => Finding::certain(State::Stale, Evidence::History, before),
             None if self.at < changed => Finding::likely(State::Stale, evidence, before),
-            // Not certain: the Secret may have been replaced between the mount and the start.
+            // This is not certain, because the Secret may have been replaced between the mount and the start.
             None if changed == secret.created && self.waited_for(secret) => Finding::likely(
                 State::Current,
                 evidence,
@@ -100,7 +110,9 @@ impl Read {
     /// The verdict on a key that the kubelet keeps up to date. `self.at` is the present.
     pub(super) fn following(&self, key: &str, secret: &Timeline) -> Finding {
         let Some((changed, periods)) = dated(key, secret) else { return undated(key, secret) };
-        if (Self { volume_lag: Some(i64::MAX), ..*self }).follows(changed, secret) {
+        // With an unlimited lag, only a pod that is younger than the change counts as having seen it.
+        let with_unlimited_lag = Self { volume_lag: Some(i64::MAX), ..*self };
+        if with_unlimited_lag.follows(changed, secret) {
             Finding::certain(State::Current, periods[0].evidence, "the pod was created after the last change")
         } else if self.follows(changed, secret) {
             Finding::likely(
@@ -109,18 +121,21 @@ impl Read {
                 "the kubelet has had time to apply the last change",
             )
         } else {
-            let (age, lag) = (span(self.at - changed), span(self.volume_lag.unwrap_or_default()));
+            let age = span(self.at - changed);
+            let lag = span(self.volume_lag.unwrap_or_default());
             let message = format!("key {key} was written {age} ago, and the kubelet can take {lag}");
             Finding::likely(State::Unknown, Evidence::SyncPeriod, message)
         }
     }
 }
 
+/// The time of the last change of `key` and all its periods, unless that time is unknown.
 fn dated<'a>(key: &str, secret: &'a Timeline) -> Option<(i64, &'a [Period])> {
     let periods = secret.periods.get(key)?;
     Some((periods.first()?.since?, periods))
 }
 
+/// The finding for a key whose last change has no known time.
 fn undated(key: &str, secret: &Timeline) -> Finding {
     Finding::unknown(match secret.keys.contains(key) {
         true => format!("the {} has no managedFields for key {key}", secret.kind),

@@ -21,14 +21,17 @@ use crate::secret::Secret;
 use crate::verdict::{Evidence, State};
 use crate::{list, text};
 
-/// The time for one exec.
+/// The time limit of one exec.
 const TIMEOUT: Duration = Duration::from_secs(30);
-/// More than a Secret (1 MiB) or an environment (normally 2 MiB) can hold.
+/// The limit on the bytes that one exec may print. It exceeds a Secret (1 MiB) and an environment (normally 2 MiB).
 const MAX_OUTPUT: usize = 4 << 20;
+/// The file from which a container's variables are read.
+///
 /// The runtime gives an exec the variables that the container was created with. Those of process 1 are less
 /// reliable: programs overwrite them, and with a shared PID namespace they are another container's.
 pub const ENVIRONMENT: &str = "/proc/self/environ";
-/// An entrypoint often reads a file, and passes its value to the program in these.
+/// The environment and the arguments of process 1. An entrypoint often reads a file, and passes its value to the
+/// program in one of them.
 pub const ENTRYPOINT: [&str; 2] = ["/proc/1/environ", "/proc/1/cmdline"];
 
 /// The result of a search for an old value, from best to worst.
@@ -59,7 +62,7 @@ enum CatError {
     TooLarge,
     #[error("{0}")]
     Rejected(String),
-    /// Any cause that is not recognized.
+    /// `cat` failed for a cause that is not recognized.
     #[error("cat failed")]
     Failed,
 }
@@ -70,6 +73,7 @@ impl From<CatError> for String {
     }
 }
 
+/// A running container whose files can be read through exec.
 pub struct Container<'a> {
     pub client: &'a Client,
     pub settings: Settings<'a>,
@@ -91,12 +95,15 @@ impl Container<'_> {
             environment = self.read(ENVIRONMENT).await?.ok_or("the container has no /proc")?;
         }
         let variables = variables(environment.expose());
+
+        // Expand a `subPathExpr` with the container's own variables.
         if std::mem::take(&mut usage.is_expression) {
             for (name, value) in &variables {
                 usage.sub_path =
                     usage.sub_path.replace(&format!("$({name})"), &String::from_utf8_lossy(value));
             }
         }
+
         let bindings = usage.bindings(keys, &self.other_keys(stated).await?);
         if bindings.is_empty() && stated.is_expression {
             return Err("subPathExpr selects none of the keys".to_owned());
@@ -123,7 +130,8 @@ impl Container<'_> {
         Ok(Finding::certain(State::Stale, Evidence::Exec, message))
     }
 
-    /// Searches the file at an absolute path.
+    /// Reads the file at an absolute `path`, and tests it with `has_old_value`. For a file under `/proc`, the value
+    /// of each variable is tested too.
     pub async fn search(&self, path: &str, has_old_value: &(dyn Fn(&[u8]) -> bool + Sync)) -> Sighting {
         match self.read(path).await {
             Ok(Some(content)) => {
@@ -139,12 +147,14 @@ impl Container<'_> {
         }
     }
 
+    /// Reads the key names of the other Secrets and ConfigMaps that can override the variables or files of `usage`.
     async fn other_keys(&self, usage: &Use) -> Result<OtherKeys, String> {
         #[derive(Deserialize)]
         struct Keys {
             #[serde(default)]
             data: BTreeMap<String, IgnoredAny>,
         }
+
         let mut others = OtherKeys::new();
         for (resource, name) in usage.overriders() {
             let path = resource.path(&self.pod.namespace, &name, "");
@@ -169,6 +179,7 @@ impl Container<'_> {
         Ok(content)
     }
 
+    /// Runs `cat` on `path` in the container, without a time limit.
     async fn cat(&self, path: &str) -> Result<Option<SecretBytes>, CatError> {
         let pods =
             Api::<k8s_openapi::api::core::v1::Pod>::namespaced(self.client.clone(), &self.pod.namespace);
@@ -180,10 +191,12 @@ impl Container<'_> {
                 other => ApiError::from(other).message,
             })
         })?;
+
         let status = process.take_status().ok_or(CatError::Interrupted)?;
         let (output, errors) =
             futures::future::try_join(drain(process.stdout()), drain(process.stderr())).await?;
         let status = status.await.ok_or(CatError::Interrupted)?;
+
         if status.status.as_deref() == Some("Success") {
             return Ok(Some(output));
         }
@@ -195,13 +208,16 @@ impl Container<'_> {
 fn failure(status: &str, output: &[u8], errors: &[u8]) -> Option<CatError> {
     let errors = errors.trim_ascii_end();
     if errors.starts_with(b"cat: ") {
-        let is = |causes: [&str; 2]| causes.iter().any(|it| errors.ends_with(it.as_bytes()));
-        return match is(["Permission denied", "Operation not permitted"]) {
-            true => Some(CatError::Denied),
-            false => (!is(["No such file or directory", "Is a directory"])).then_some(CatError::Failed),
-        };
+        let ends_with = |causes: [&str; 2]| causes.iter().any(|it| errors.ends_with(it.as_bytes()));
+        if ends_with(["Permission denied", "Operation not permitted"]) {
+            return Some(CatError::Denied);
+        }
+        let is_absent = ends_with(["No such file or directory", "Is a directory"]);
+        return (!is_absent).then_some(CatError::Failed);
     }
-    // An exit code alone does not say it: Docker also exits with 126 for a container that has stopped.
+
+    // The exit code does not show that `cat` is missing: Docker also exits with 126 for a container that has
+    // stopped.
     let lacks_program = |text: &[u8]| {
         let has = |part: &str| memchr::memmem::find(text, part.as_bytes()).is_some();
         has("executable file") && has("not found") || has("error finding executable")
@@ -213,6 +229,7 @@ fn failure(status: &str, output: &[u8], errors: &[u8]) -> Option<CatError> {
     Some(if lacks_cat { CatError::NoCat } else { CatError::Failed })
 }
 
+/// Reads an output stream of an exec to its end, up to [`MAX_OUTPUT`].
 async fn drain(stream: Option<impl AsyncRead + Unpin>) -> Result<SecretBytes, CatError> {
     let mut bytes = Vec::new();
     let read = stream.ok_or(CatError::Interrupted)?.take(MAX_OUTPUT as u64 + 1).read_to_end(&mut bytes).await;
@@ -224,6 +241,7 @@ async fn drain(stream: Option<impl AsyncRead + Unpin>) -> Result<SecretBytes, Ca
     }
 }
 
+/// Parses the `NAME=VALUE` entries of a `/proc/PID/environ` file, which NUL bytes separate.
 fn variables(environment: &[u8]) -> BTreeMap<&str, &[u8]> {
     let entries = environment.split(|byte| *byte == 0).filter_map(|entry| {
         let at = entry.iter().position(|byte| *byte == b'=')?;
@@ -241,7 +259,7 @@ mod tests {
     fn only_a_missing_program_counts_as_an_image_without_cat() {
         const RUNC: &str = r#"OCI runtime exec failed: exec: "cat": executable file not found in $PATH"#;
         const EXITED: &str = "command terminated with non-zero exit code: exit code 126";
-        // The status, standard output and standard error.
+        // The columns are the exec's status message, standard output, standard error and the result.
         for (status, output, errors, expected) in [
             (RUNC, "", "", Some(NoCat)),
             (EXITED, RUNC, "", Some(NoCat)),

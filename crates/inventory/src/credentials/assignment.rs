@@ -4,10 +4,10 @@ use coffer_types::SecretBytes;
 
 use super::escapes::unescaped;
 
-/// The longest key of a Secret.
+/// The longest name that is recognized, which is the limit for the key of a Secret.
 const MAX_NAME_BYTES: usize = 253;
 pub(crate) const QUOTES: [u8; 2] = *b"\"'";
-/// How a shell's single quotes are interrupted for a single quote.
+/// The two ways in which a shell script writes a single quote inside single quotes.
 pub const SHELL_QUOTES: [&[u8]; 2] = [br#"'"'"'"#, br"'\''"];
 
 /// A text, split at a `=` or `:`.
@@ -19,7 +19,7 @@ pub struct Assignment<'a> {
 }
 
 impl<'a> Assignment<'a> {
-    /// One for each sign.
+    /// Splits `text` at each `=` and `:` in turn, and yields one assignment for each.
     pub fn all(text: &'a [u8]) -> impl Iterator<Item = Self> {
         memchr::memchr2_iter(b'=', b':', text).map(move |at| Self {
             before: &text[..at],
@@ -45,7 +45,7 @@ impl<'a> Assignment<'a> {
             && self.before.strip_prefix(b"export ").unwrap_or(self.before).iter().all(is_in_name)
     }
 
-    /// Whether the sign can be the end of base64 instead.
+    /// Whether the sign is a `=` that only more `=` follow, so that it can be the padding of base64.
     pub fn may_be_padding(self) -> bool {
         self.sign == b'=' && self.after.iter().all(|byte| *byte == b'=')
     }
@@ -60,8 +60,10 @@ impl<'a> Assignment<'a> {
         in_quotes(without_blanks(self.after)).is_some()
     }
 
-    /// The value as it is written, and without its escapes. Unless it has quotes, only the caller knows where it
-    /// ends: `cut` takes it from the rest of the text.
+    /// The value in two forms: as it is written, and with its escapes decoded.
+    ///
+    /// Only the caller knows where a value without quotes ends, so `cut` takes such a value from the rest of the
+    /// text.
     pub fn value(self, cut: impl FnOnce(&'a [u8]) -> &'a [u8]) -> (&'a [u8], SecretBytes) {
         let rest = without_blanks(self.after);
         let written = in_quotes(rest).unwrap_or_else(|| cut(rest));
@@ -72,7 +74,7 @@ impl<'a> Assignment<'a> {
     }
 }
 
-/// Whether `value` is replaced by another one before it is used.
+/// Whether `value` is a placeholder such as `${NAME}`, `$(NAME)` or `{{ name }}`, which is replaced before its use.
 pub fn is_template(value: &[u8]) -> bool {
     matches!(value, [b'$' | b'{', b'{' | b'(', ..])
 }
@@ -85,6 +87,7 @@ pub(crate) fn without_blanks(text: &[u8]) -> &[u8] {
     &text[text.iter().take_while(|byte| b" \t".contains(byte)).count()..]
 }
 
+/// The start of `text`, up to the first byte that is among `ends`.
 pub fn until<'a>(text: &'a [u8], ends: &[u8]) -> &'a [u8] {
     text.split(|byte| ends.contains(byte)).next().unwrap_or_default()
 }
@@ -97,7 +100,7 @@ pub fn in_single_quotes(mut text: &[u8]) -> Option<SecretBytes> {
         parts.push(part);
         let end = &text[1 + part.len()..];
         match SHELL_QUOTES.iter().find(|it| end.starts_with(it)) {
-            // Its last byte opens the next part.
+            // The last byte of that sequence is the quote that opens the next part.
             Some(quote) => text = &end[quote.len() - 1..],
             None => return Some(parts.join(&b'\'').into()),
         }

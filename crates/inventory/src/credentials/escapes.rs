@@ -6,8 +6,9 @@ use coffer_types::SecretBytes;
 pub fn unescaped(mut rest: &[u8]) -> SecretBytes {
     let mut bytes = Vec::with_capacity(rest.len());
     loop {
-        let code =
+        let parse_character =
             |digits: &[u8]| char::from_u32(u32::from_str_radix(str::from_utf8(digits).ok()?, 16).ok()?);
+        // An escape that stands for one byte yields that byte and its own length. The others advance by themselves.
         let (byte, length) = match rest {
             [] => return bytes.into(),
             [b'\\', b'x', ..] if hex_byte(rest).is_some() => {
@@ -26,7 +27,7 @@ pub fn unescaped(mut rest: &[u8]) -> SecretBytes {
             }
             [b'\\', letter @ (b'u' | b'U'), tail @ ..] => {
                 let digits = if *letter == b'u' { 4 } else { 8 };
-                match tail.get(..digits).and_then(code) {
+                match tail.get(..digits).and_then(parse_character) {
                     Some(character) => {
                         bytes.extend(character.encode_utf8(&mut [0; 4]).bytes());
                         rest = &tail[digits..];
@@ -35,7 +36,7 @@ pub fn unescaped(mut rest: &[u8]) -> SecretBytes {
                     None => (*letter, 2),
                 }
             }
-            // YAML folds a long line.
+            // YAML folds a long line with a backslash, and indents its continuation.
             [b'\\', b'\n', tail @ ..] => {
                 rest = tail.trim_ascii_start();
                 continue;

@@ -15,12 +15,12 @@ use self::assignment::{Assignment, QUOTES, in_quotes, is_template, until, withou
 use self::escapes::unescaped;
 use crate::words::names_inner_credential;
 
-/// The logins and the assignments that are taken from one text.
+/// The most credentials of each form, such as logins or assignments, that are taken from one text.
 const MAX_EACH: usize = 32;
 const MAX_NAME_BYTES: usize = 64;
-/// A shorter user of a URL is taken for a name.
+/// The length from which the user of a URL can be a token. A shorter one is taken for a name.
 const MIN_TOKEN_BYTES: usize = 16;
-/// Stands in for the password after a token of GitHub.
+/// The dummy password that follows a GitHub token in a URL.
 const TOKEN_MARKER: &[u8] = b":x-oauth-basic";
 /// The words that precede a password in `.netrc` and `redis.conf`.
 const DIRECTIVES: [&str; 3] = ["password", "requirepass", "masterauth"];
@@ -55,43 +55,73 @@ impl fmt::Display for Clue {
     }
 }
 
+/// Extracts the credentials that `text` contains, each with the clue that gave it away.
 pub fn within(text: &[u8]) -> Vec<(Clue, SecretBytes)> {
+    let mut found = Vec::from_iter(logins(text).take(MAX_EACH));
+    found.extend(named_values(text).map(|(name, value)| (Clue::Name(name), value)));
+    found.extend(directives(text).take(MAX_EACH));
+    found.extend(basic_headers(text).take(MAX_EACH));
+    found.extend(private_keys(text).take(MAX_EACH));
+    found
+}
+
+/// The password of a `USER:PASSWORD@` at the start of `text`, and the token or password of each URL.
+fn logins(text: &[u8]) -> impl Iterator<Item = (Clue, SecretBytes)> {
+    let password = |text: &[u8]| Some((Clue::Login, login(text)?));
     let urls = memmem::find_iter(text, b"://").map(|at| &text[at + 3..]);
-    let password = |text| Some((Clue::Login, login(text)?));
-    let logins = urls.filter_map(|url| token(url).map(|it| (Clue::User, it)).or_else(|| password(url)));
-    let logins = password(text).into_iter().chain(logins);
+    let in_urls = urls.filter_map(move |url| token(url).map(|it| (Clue::User, it)).or_else(|| password(url)));
+    password(text).into_iter().chain(in_urls)
+}
+
+/// The values of the assignments and XML elements whose names suggest a credential, each with its name.
+fn named_values(text: &[u8]) -> impl Iterator<Item = (String, SecretBytes)> {
     let assignments = Vec::from_iter(Assignment::all(text).filter_map(credential).take(MAX_EACH));
-    let registries = assignments.iter().filter(|(name, _)| name == "auth");
-    let registries =
-        Vec::from_iter(registries.filter_map(|(_, it)| Some(("registry".to_owned(), basic_password(it)?))));
+
+    // Docker's configuration has the login to a registry in base64, under the name `auth`.
+    let encoded = assignments.iter().filter(|(name, _)| name == "auth");
+    let registries = Vec::from_iter(
+        encoded.filter_map(|(_, login)| Some(("registry".to_owned(), basic_password(login)?))),
+    );
+
     let elements = memchr::memchr_iter(b'>', text).filter_map(|at| element(text, at)).take(MAX_EACH);
-    let named =
-        assignments.into_iter().chain(registries).chain(elements).map(|(name, it)| (Clue::Name(name), it));
-    let directives = DIRECTIVES.into_iter().flat_map(|name| {
+    assignments.into_iter().chain(registries).chain(elements)
+}
+
+/// The word after each occurrence of one of the [`DIRECTIVES`].
+fn directives(text: &[u8]) -> impl Iterator<Item = (Clue, SecretBytes)> {
+    DIRECTIVES.into_iter().flat_map(move |name| {
         memmem::find_iter(text, name)
             .filter_map(move |at| Some((Clue::Directive(name), directive(text, at, name)?)))
-    });
-    let headers = memmem::find_iter(text, b"Basic ").filter_map(|at| {
+    })
+}
+
+/// The password in each value `Basic BASE64` of an `Authorization` header.
+fn basic_headers(text: &[u8]) -> impl Iterator<Item = (Clue, SecretBytes)> {
+    memmem::find_iter(text, b"Basic ").filter_map(|at| {
         let password = basic_password(&until(&text[at + 6..], b" \t\r\n\"',;\\").to_vec().into())?;
         Some((Clue::Name("Basic".to_owned()), password))
-    });
-    let begins = |at: &usize| {
+    })
+}
+
+/// One line of each private key in PEM. See [`key_line`].
+fn private_keys(text: &[u8]) -> impl Iterator<Item = (Clue, SecretBytes)> {
+    let is_in_begin_line = |at: &usize| {
         let label = &text[at.saturating_sub(MAX_NAME_BYTES)..*at];
         memmem::rfind(label, b"END ") < memmem::rfind(label, b"BEGIN ")
     };
-    let keys = memmem::find_iter(text, KEY_MARKER).filter(begins);
-    let keys = keys.filter_map(|at| key_line(&text[at + KEY_MARKER.len()..]));
-    let keys = keys.map(|line| (Clue::Name("PEM".to_owned()), line));
-    let encoded = headers.take(MAX_EACH).chain(keys.take(MAX_EACH));
-    logins.take(MAX_EACH).chain(named).chain(directives.take(MAX_EACH)).chain(encoded).collect()
+    memmem::find_iter(text, KEY_MARKER)
+        .filter(is_in_begin_line)
+        .filter_map(|at| key_line(&text[at + KEY_MARKER.len()..]))
+        .map(|line| (Clue::Name("PEM".to_owned()), line))
 }
 
-/// The last full line of the private key that `text` starts with. A copy has it whatever became of the line ends, and
-/// the first lines are the same in many keys.
+/// The last full line of the private key whose base64 starts `text`.
+///
+/// A single line is found in a copy whatever became of the line ends. The first lines are the same in many keys.
 fn key_line(text: &[u8]) -> Option<SecretBytes> {
     let body = unescaped(until(text, b"-"));
     let lines = body.expose().split(|byte| byte.is_ascii_whitespace() || *byte == b'\\');
-    // The rest of a line end that was escaped twice precedes it.
+    // A line end that was escaped twice leaves an `n` before the line, so only the last 64 bytes are taken.
     let mut lines = lines.filter(|line| KEY_LINE.contains(&line.len()));
     Some(lines.next_back()?.last_chunk::<64>()?.to_vec().into())
 }
@@ -102,7 +132,7 @@ fn basic_password(encoded: &SecretBytes) -> Option<SecretBytes> {
     Some(login.expose()[memchr::memchr(b':', login.expose())? + 1..].to_vec().into())
 }
 
-/// The text of the XML element whose start tag ends at `at`.
+/// The name and the text of the XML element whose start tag ends at offset `at`, if its name suggests a credential.
 fn element(text: &[u8], at: usize) -> Option<(String, SecretBytes)> {
     let before = &text[at.saturating_sub(MAX_NAME_BYTES)..at];
     let name = str::from_utf8(&before[memchr::memrchr(b'<', before)? + 1..]).ok();
@@ -111,7 +141,8 @@ fn element(text: &[u8], at: usize) -> Option<(String, SecretBytes)> {
     (!value.is_empty() && !is_indirect(value)).then(|| (name.to_owned(), value.to_vec().into()))
 }
 
-/// The word after the directive `name` at `at`.
+/// The word after the directive `name`, which starts at offset `at`. Returns `None` unless white space sets the
+/// directive apart and the word is a literal value.
 fn directive(text: &[u8], at: usize, name: &str) -> Option<SecretBytes> {
     let after = &text[at + name.len()..];
     let rest = Some(without_blanks(after))
@@ -120,7 +151,7 @@ fn directive(text: &[u8], at: usize, name: &str) -> Option<SecretBytes> {
     (!matches!(value, [] | [b'=' | b':', ..]) && !is_indirect(value)).then(|| value.to_vec().into())
 }
 
-/// Whether it is the place of a credential, or a template for it.
+/// Whether `value` only points to a credential, as a file's path or a placeholder does.
 fn is_indirect(value: &[u8]) -> bool {
     // A key in base64 can start with a slash too, but two in five of its characters are capitals.
     let is_path = || {
@@ -136,8 +167,11 @@ fn login(text: &[u8]) -> Option<SecretBytes> {
     Some(percent_decoded(&login[memchr::memchr(b':', login)? + 1..]))
 }
 
-/// The false match of [`login`] in a random password. A text counts as random if it has no white space, and either its
-/// key ends in `password`, or its user or host has unusual symbols.
+/// The password that [`within`] would wrongly extract from a random password which happens to look like
+/// `USER:PASSWORD@HOST`.
+///
+/// A text counts as random if it has no white space, and either its `key` ends in `password`, or its user or host
+/// has unusual symbols.
 pub fn accidental_login(key: &str, text: &[u8]) -> Option<SecretBytes> {
     let is_name =
         |name: &[u8], others: &[u8]| name.iter().all(|it| it.is_ascii_alphanumeric() || others.contains(it));
@@ -156,6 +190,7 @@ fn token(text: &[u8]) -> Option<SecretBytes> {
     (is_random && !token.contains(&b':') && !is_template(token)).then(|| percent_decoded(token))
 }
 
+/// The part before the `@` of a text that starts with the authority of a URL.
 fn user_information(text: &[u8]) -> Option<&[u8]> {
     let authority = until(text, b"/ \n\"");
     Some(&authority[..memchr::memrchr(b'@', authority)?])
@@ -165,7 +200,8 @@ fn percent_decoded(text: &[u8]) -> SecretBytes {
     Vec::from_iter(percent_encoding::percent_decode(text)).into()
 }
 
-/// The name and the value, if that is a credential.
+/// The name and the decoded value of `assignment`, if its name suggests a credential and its value is a literal
+/// one.
 fn credential(assignment: Assignment<'_>) -> Option<(String, SecretBytes)> {
     let name = assignment.name().filter(|name| names_inner_credential(name))?;
     let (written, value) = assignment.value(|rest| {

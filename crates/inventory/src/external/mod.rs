@@ -24,19 +24,20 @@ use crate::kinds;
 use crate::object::{Object, filled, members, string};
 use crate::secret::Outline;
 
-/// An ExternalSecret.
+/// An ExternalSecret that writes a Secret, reduced to what reports and comparisons with its store need.
 #[derive(Clone)]
 pub struct External {
     pub object: ObjectRef,
-    /// Its `secretStoreRef`.
+    /// The store that its `secretStoreRef` names.
     pub store: Option<ObjectRef>,
-    /// The report before any comparison.
+    /// Its entry in a report, before any comparison with the store has filled in the verdict.
     pub source: Source,
     /// Whether others may write keys of the same Secret.
     merges: bool,
-    /// Of its labels and annotations, it has only the list of optional entries, which a comparison needs.
+    /// The resolver's validated form of the object, for comparisons. Of the labels and annotations, it keeps only
+    /// the list of optional entries.
     pub checked: ExternalSecret,
-    /// The same with the newest versions, if it pins one.
+    /// Like `checked`, but reading the newest version of every entry. It is `None` unless an entry pins a version.
     pub unpinned: Option<Box<ExternalSecret>>,
 }
 
@@ -44,7 +45,7 @@ pub struct External {
 pub struct Store {
     /// The provider and its address.
     pub description: String,
-    /// Equal for stores that differ only in their credentials. It never leaves the process.
+    /// A hash that is equal for stores which differ only in their credentials. It never leaves the process.
     pub backend: u64,
     /// The namespace whose Secrets it reads and writes, if it has the `kubernetes` provider.
     pub secrets_of: Option<String>,
@@ -59,12 +60,14 @@ impl Store {
         let (provider, settings) =
             first.map_or(("no provider", &Json::Null), |(name, it)| (name.as_str(), it));
         let address = registry::address(provider, settings).unwrap_or_default();
+
         let is_access = |name: &str| {
             name.starts_with("auth") || matches!(name, "caBundle" | "caProvider" | "serviceAccountRef")
         };
         let location: Vec<_> = members(settings).filter(|(name, _)| !is_access(name)).collect();
         // Without any address, the credential selects the backend.
         let own = location.is_empty().then_some(&object.metadata.uid);
+
         Self {
             description: format!("{provider} {address}").trim_end().to_owned(),
             backend: BuildHasherDefault::<DefaultHasher>::default().hash_one((provider, location, own)),
@@ -79,7 +82,8 @@ impl Store {
         registry::locate(&self.provider.0, &self.provider.1, key)
     }
 
-    /// The ways in which another client of the store names `key`. For Vault, they start at the mount or the namespace.
+    /// The paths by which another client of the store can name the remote `key`. For Vault, they start at the
+    /// namespace or at the mount, with and without the `/data/` of KV version 2.
     pub fn paths(&self, key: &str) -> Vec<String> {
         let Some(location) = self.locate(key) else { return vec![key.to_owned()] };
         let setting = |name: &str| filled(&self.provider.1[name]).unwrap_or_default().trim_matches('/');
@@ -103,8 +107,10 @@ pub(crate) fn config_map_target(external: &Object) -> Option<ObjectKey> {
     writes.then(|| ObjectKey::new(&external.metadata.namespace, target_name(external)))
 }
 
-/// An invalid spec is still reported, without the fields that cannot be decoded. The report shows no rewrite,
-/// so one that another release accepts must not hide its entry.
+/// Decodes what it can of an invalid spec, so that the ExternalSecret is still reported.
+///
+/// Rewrites are removed first. Reports do not show them, and one that only another release accepts must not hide
+/// its entry.
 fn salvaged(external: &Object) -> Spec {
     let mut spec = external.spec.clone();
     let entries = spec.get_mut("dataFrom").and_then(Json::as_array_mut).into_iter().flatten();
@@ -117,9 +123,10 @@ fn target_of<'a>(external: &'a Object, spec: &'a Spec) -> &'a str {
 }
 
 impl External {
-    /// The ExternalSecret and its target. `None` if it writes no Secret.
+    /// Reduces an ExternalSecret, and returns it with the key of its target. Returns `None` if it writes no Secret.
     pub fn new(object: &Object, now: Timestamp) -> Option<(ObjectKey, Self)> {
-        let (metadata, decoded) = (&object.metadata, eso::decode::<Spec>(&object.spec));
+        let metadata = &object.metadata;
+        let decoded = eso::decode::<Spec>(&object.spec);
         let spec = match &decoded {
             Ok(spec) => spec,
             Err(_) => &salvaged(object),
@@ -129,6 +136,7 @@ impl External {
         if policy == Some(CreationPolicy::None) || is_generic {
             return None;
         }
+
         let versions =
             serde_json::from_str(string(&metadata.annotations[SOURCE_VERSIONS])).unwrap_or_default();
         let store =
@@ -136,9 +144,11 @@ impl External {
         let entries = entries(&metadata.namespace, spec, &versions, store.as_ref());
         let refresh_interval = spec.refresh_interval.clone().unwrap_or_default();
         let target = ObjectKey::new(&metadata.namespace, target_of(object, spec));
+
         let unpinned = entries.iter().any(|it| it.pinned).then(|| checked(object, Ok(without_pins(spec))));
         let unpinned = unpinned.flatten().map(Box::new);
         let checked = checked(object, decoded)?;
+
         let status = &checked.status;
         let ready = Condition::ready(&status.conditions).cloned().unwrap_or_default();
         let reference = object.reference(kinds::EXTERNAL_SECRETS.kind);
@@ -173,13 +183,15 @@ impl External {
         Condition::ready(&self.checked.status.conditions).is_none()
     }
 
-    /// Since when it has not been ready.
+    /// The Unix time of the last transition of its `Ready` condition. If it is not ready, it has been failing since
+    /// then.
     pub fn failing_since(&self) -> Option<i64> {
         let ready = Condition::ready(&self.checked.status.conditions)?;
         ready.last_transition_time.parse().ok().map(Timestamp::as_second)
     }
 
-    /// Whether the operator reports that the immutable target lacks a store's values. Generated ones are meant to stay.
+    /// Whether the operator reports that the immutable target lacks the store's present values. A target with
+    /// generated values does not count, because those are meant to stay.
     pub fn is_frozen(&self) -> bool {
         let is_random = |spec: &spec::Spec| {
             spec.target.template.as_deref().is_some_and(|it| spec::calls_random_function(it, None))
@@ -188,6 +200,8 @@ impl External {
             && self.checked.spec.as_deref().is_ok_and(|spec| !spec.has_generators() && !is_random(spec))
     }
 
+    /// Whether somebody has changed what this ExternalSecret wrote to `secret`. If others may write keys of the
+    /// same Secret, only the removal of one of its own keys can be detected.
     pub fn was_edited(&self, secret: Option<&Outline>) -> bool {
         let Some(secret) = secret else { return false };
         match self.merges {
@@ -196,7 +210,8 @@ impl External {
         }
     }
 
-    /// A target that appeared after the sync has no hash, and none of the keys.
+    /// Whether `secret` lacks a key that this ExternalSecret names. That includes a target which appeared after the
+    /// last sync, and so has neither the operator's hash nor the keys.
     fn misses_key(&self, secret: &Outline) -> bool {
         let keys = secret.timeline.keys.iter().map(|key| (key.clone(), Vec::new().into()));
         secret.edited != Some(false)
@@ -204,12 +219,14 @@ impl External {
             && compare::lacks_named_key(&self.checked, &keys.collect())
     }
 
-    /// Whether an edit of its values would look like one of the keys that others write.
+    /// Whether an edit of its values could go unnoticed, because it would look like a write of another owner's
+    /// keys.
     pub fn may_hide_edit(&self, secret: Option<&Outline>) -> bool {
         self.merges && secret.is_some_and(|secret| secret.edited != Some(false))
     }
 
-    /// Introduces the command that forces a refresh, with what else that would change.
+    /// The phrase that introduces the command for a forced refresh. It warns of other values that a refresh
+    /// replaces.
     pub fn refresh_action(&self) -> &'static str {
         match self.checked.spec.as_deref() {
             Ok(spec) if spec.has_generators() => "to refresh now, which also replaces its generated values",
@@ -220,7 +237,8 @@ impl External {
         }
     }
 
-    /// Whether an edit of an annotation writes the store's values to the Secret.
+    /// Whether changing an annotation of the ExternalSecret makes the operator write the store's values to the
+    /// Secret.
     pub fn can_be_forced(&self) -> bool {
         self.checked.spec.as_deref().is_ok_and(|spec| !spec.target.immutable && refreshes(spec))
     }
@@ -237,6 +255,7 @@ fn without_pins(spec: &Spec) -> Spec {
     spec
 }
 
+/// Builds the resolver's form of `object` from its `decoded` spec, with only the metadata that a comparison needs.
 fn checked(object: &Object, decoded: Result<Spec, DecodeError>) -> Option<ExternalSecret> {
     let mut reduced = coffer_model::Object::default();
     reduced.metadata.name = Some(object.metadata.name.clone());
@@ -247,12 +266,15 @@ fn checked(object: &Object, decoded: Result<Spec, DecodeError>) -> Option<Extern
     reduced.metadata.annotations = optional.map(|list| [(OPTIONAL.to_owned(), list.to_owned())].into());
     reduced.status = object.status.clone();
     reduced.problem = tree::measure(&object.spec).err();
+
     let mut checked = ExternalSecret::new(reduced, None, None)?;
     // `reduced` has no spec, so only its `problem` can be an error so far.
     checked.spec = checked.spec.and_then(|_| spec::Spec::from_decoded(decoded?, &object.spec).map(Arc::new));
     Some(checked)
 }
 
+/// The report's entries for `data` and `dataFrom` of `spec`. `versions` has the version of each remote key at the
+/// last sync.
 fn entries(
     namespace: &str,
     spec: &Spec,
@@ -269,7 +291,9 @@ fn entries(
             let pattern = find.name.as_ref().map(|name| name.regexp.clone());
             (find.path.clone().unwrap_or_default(), pattern.unwrap_or_default())
         });
-        let (path, pinned) = (&remote.key, !remote.version.is_empty());
+        let path = &remote.key;
+        let pinned = !remote.version.is_empty();
+
         Entry {
             find: search.filter(|(path, pattern)| !path.is_empty() || !pattern.is_empty()),
             key: if key.is_empty() { "*" } else { key }.to_owned(),
@@ -293,6 +317,7 @@ fn entries(
             ..Entry::default()
         }
     };
+
     let data = spec.data.iter().enumerate().map(|(index, item)| {
         entry(EntryPath::Data(index), &item.secret_key, &item.remote_ref, None, item.source_ref.as_ref())
     });
@@ -329,7 +354,8 @@ mod tests {
                 {"extract": {"key": "db"}},
                 {"find": {"name": {"regexp": "^app"}}},
                 {"sourceRef": {"generatorRef": {"kind": "Password", "name": "g"}}}]});
-        let (spec, versions) = (eso::decode(&spec).unwrap(), [("db".to_owned(), "7".to_owned())].into());
+        let spec = eso::decode(&spec).unwrap();
+        let versions = [("db".to_owned(), "7".to_owned())].into();
         let found = entries("ns", &spec, &versions, Some(&ObjectRef::new("SecretStore", "ns", "s")));
         let found: Vec<_> =
             found.iter().map(|it| format!("{}={}@{} {}", it.key, it.remote, it.version, it.store)).collect();
@@ -370,7 +396,7 @@ mod tests {
         }
     }
 
-    /// Released operators have stored this message, and nothing else in the status tells that a target is frozen.
+    /// Released operators have stored this message, and nothing else in the status shows that a target is frozen.
     #[test]
     fn the_message_for_a_frozen_target_keeps_its_words() {
         assert_eq!(

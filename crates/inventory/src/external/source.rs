@@ -6,7 +6,7 @@ use serde::Serialize;
 
 use crate::verdict::Verdict;
 
-/// Where the value comes from.
+/// An ExternalSecret that writes the traced Secret, and whether it has delivered its store's values.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Source {
@@ -14,7 +14,7 @@ pub struct Source {
     pub external_secret: String,
     /// `SecretStore/NAME` or `ClusterSecretStore/NAME`.
     pub store: String,
-    /// Provider and address.
+    /// The store's provider and address.
     pub provider: String,
     /// The remote values that it reads.
     pub entries: Vec<Entry>,
@@ -24,7 +24,7 @@ pub struct Source {
     pub reason: String,
     /// The message of that condition.
     pub message: String,
-    /// RFC 3339, or "" when never.
+    /// The time of the last sync in RFC 3339, or "" if there was none.
     pub last_sync: String,
     /// Whether the ExternalSecret was changed after its last sync.
     pub outdated: bool,
@@ -32,7 +32,7 @@ pub struct Source {
     pub refresh_interval: String,
     /// Why the store's values were not read, or "".
     pub not_asked: String,
-    /// The time at which they were read, in RFC 3339, or "".
+    /// The time at which the store's values were read, in RFC 3339, or "".
     pub compared: String,
     /// Whether the periodic refresh is late.
     pub overdue: bool,
@@ -51,15 +51,15 @@ pub struct Source {
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct Entry {
-    /// Key of the Secret, or "*" when the remote side decides.
+    /// The key of the Secret, or "*" if the remote value decides the keys.
     pub key: String,
     /// `path` or `path#property`.
     pub remote: String,
-    /// Version at the last sync, or "".
+    /// The remote version at the last sync, or "".
     pub version: String,
-    /// Version that the store holds now, or "" when it was not asked or tells none.
+    /// The version that the store has now, or "" if it was not queried or reports none.
     pub current: String,
-    /// Whether the store holds nothing there any more.
+    /// Whether the remote value no longer exists in the store.
     pub gone: bool,
     /// `KIND/NAME` of the store that it comes from.
     pub store: String,
@@ -81,11 +81,12 @@ pub struct Entry {
     #[doc(hidden)]
     #[serde(skip)]
     pub pinned: bool,
-    /// For a pinned one in a wait, whether the Secret would be the same without the pins.
+    /// For an entry that pins a version, whether the Secret would be the same without the pins. Only a wait sets
+    /// it.
     #[doc(hidden)]
     #[serde(skip)]
     pub newest: Option<Verdict>,
-    /// Whether the template of its ExternalSecret gets a value that a person gave as old.
+    /// Whether the template of its ExternalSecret receives a value that the user has named as an old one.
     #[doc(hidden)]
     #[serde(skip)]
     pub renders_old_value: bool,

@@ -19,20 +19,21 @@ pub use self::scope::Scope;
 pub use self::search::{Search, SearchResult, failed, unsearched};
 use crate::object::{items, string};
 
-/// kubectl's page size.
+/// The query parameter that limits a page to kubectl's default size.
 pub const PAGED: &str = "limit=500";
 
+/// Sends a GET request for `path`, and returns the response's body.
 pub async fn body(client: &Client, path: &str) -> Result<SecretBytes, Error> {
     let request = http::Request::get(path).body(Vec::new()).map_err(Error::HttpError)?;
     client.request_text(request).await.map(SecretBytes::from)
 }
 
-/// One object.
+/// Reads and decodes the object at `path`.
 pub async fn get<T: DeserializeOwned>(client: &Client, path: &str) -> Result<T, Error> {
     decode(body(client, path).await?.expose())
 }
 
-/// Passes every object of the list at `path`, which has a query, to `visit`.
+/// Passes every object of the list at `path` to `visit`, and follows the pages. `path` must include a `?`.
 pub async fn each<T: DeserializeOwned>(
     client: &Client,
     path: &str,
@@ -53,7 +54,10 @@ async fn streamed<T: DeserializeOwned>(
     Ok(())
 }
 
-/// Lists `resource` in the whole `scope`. `name` is reported as searched, and `filter` continues the query.
+/// Lists `resource` in the whole `scope`, passes each object to `visit`, and returns the outcome of each request.
+///
+/// `name` is the resource's name in those outcomes. `filter` is appended to the query, so it is empty or starts
+/// with `&`.
 pub async fn everywhere<T: DeserializeOwned>(
     client: &Client,
     name: &'static str,
@@ -88,7 +92,8 @@ impl Discovery {
         Some(Self { now, groups: list.get("groups").map(names) })
     }
 
-    /// RBAC denies a list before the server looks up the resource, so only discovery shows that it is absent.
+    /// Whether discovery shows that the cluster does not serve the API `group`. A list cannot show that if RBAC
+    /// denies it, because authorization precedes the lookup of the resource.
     pub(crate) fn lacks(&self, group: &str) -> bool {
         !group.is_empty() && self.groups.as_ref().is_some_and(|groups| !groups.contains(group))
     }

@@ -4,10 +4,11 @@ use coffer_runtime::api::Resource;
 
 use super::search::{Search, SearchResult};
 
+/// Chooses the namespaces in which a resource is listed, one request after another.
 pub struct Scope<'a> {
-    /// Those of the traced Secrets, which are listed if all at once may not be.
+    /// The namespaces of the traced Secrets. They are listed one by one if the cluster-wide list is forbidden.
     homes: Vec<&'a str>,
-    /// The only namespaces that are listed, or none for all.
+    /// The only namespaces that are listed. If it is empty, all are.
     limit: &'a [String],
 }
 
@@ -16,7 +17,8 @@ impl<'a> Scope<'a> {
         Self { homes: homes.into_iter().filter(|it| !it.is_empty()).collect(), limit }
     }
 
-    /// The namespace in which to list `resource` after the lists that are `done`. "" stands for all.
+    /// The namespace in which to list `resource` after the lists that are `done`, or `None` if no list is left. An
+    /// empty name stands for all namespaces.
     pub fn next(&self, resource: &Resource, done: &[Search]) -> Option<&'a str> {
         match done {
             _ if resource.namespaced && !self.limit.is_empty() => {
@@ -30,7 +32,8 @@ impl<'a> Scope<'a> {
         }
     }
 
-    /// Whether a list is part of the search. A limited one needs no permission for the whole cluster.
+    /// Whether the outcome of `list` belongs in the report. A search that is limited to some namespaces needs no
+    /// cluster-wide permission, so it leaves out a forbidden cluster-wide list.
     pub fn covers(&self, list: &Search) -> bool {
         self.limit.is_empty() || !list.namespace.is_empty() || list.result != SearchResult::Forbidden
     }

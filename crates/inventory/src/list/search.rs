@@ -4,7 +4,7 @@ use coffer_runtime::api::ApiError;
 use kube::Error;
 use serde::Serialize;
 
-/// One list request.
+/// The outcome of one list request.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 pub struct Search {
     /// The resource's plural name.
@@ -60,7 +60,8 @@ pub fn failed(searched: &[Search]) -> impl Iterator<Item = &Search> {
     searched.iter().filter(|search| search.result == SearchResult::Failed)
 }
 
-/// The resources whose lists are incomplete.
+/// The names of the resources whose lists are incomplete, for a message. If only the cluster-wide list has failed,
+/// the name is followed by "in other namespaces".
 pub fn unsearched(searched: &[Search]) -> Vec<String> {
     let resources = searched.chunk_by(|one, other| one.resource == other.resource);
     let incomplete =

@@ -11,7 +11,8 @@ use super::status::{ContainerStatus, PodStatus, State, Termination};
 use super::uses::UseKind;
 use crate::verdict::Verdict;
 
-/// Seconds after which a run is no part of a crash loop. The kubelet resets its back-off then.
+/// The seconds that a container has to run so that its exit is no part of a crash loop. The kubelet resets its
+/// back-off then.
 pub const LONG_RUN: i64 = 600;
 /// Seconds by which a restarted container has to outlast its failed run.
 const RECOVERY: i64 = 60;
@@ -31,12 +32,13 @@ pub struct Exit {
     pub container: String,
     pub started: i64,
     pub finished: i64,
-    /// The container's, since the pod was created.
+    /// The number of times that the container has been restarted since the pod was created.
     pub restarts: i64,
 }
 
 impl Exit {
-    /// A container that `serves` is not meant to end, so even its clean exit counts once it has been restarted.
+    /// The last run of a container that counts as an exit, if there is one. A container that `serves` is not meant
+    /// to end, so even its clean exit counts once it has been restarted.
     fn new(status: &ContainerStatus<'_>, serves: bool) -> Option<Self> {
         let counts = |run: &Termination| !run.is_clean() || serves && status.was_restarted();
         let run = status.termination().filter(counts).or(status.last_termination)?;
@@ -50,40 +52,37 @@ impl Exit {
         })
     }
 
+    /// Whether the run was short enough to be part of a crash loop.
     pub fn is_short(&self) -> bool {
         self.finished - self.started < LONG_RUN
     }
 }
 
+/// One sign that a pod does not work, or may not.
 #[derive(Clone)]
 pub enum Symptom {
     /// No node has reported a container.
     NotStarted,
     NotReady,
-    /// With the container's name.
+    /// The name of a container, and what is wrong with it.
     Container(String, Trouble),
 }
 
+/// Why one container does not show that it works.
 #[derive(Clone)]
 pub enum Trouble {
-    Waiting {
-        reason: String,
-        exit_code: Option<i64>,
-    },
+    /// The container is waiting. `exit_code` is that of its previous run.
+    Waiting { reason: String, exit_code: Option<i64> },
+    /// The container has ended with this exit code.
     Exited(i64),
-    /// It runs, but may be between two crashes.
-    Restarted {
-        exit_code: i64,
-        until: i64,
-    },
-    /// It is ready from its start, whether or not it works.
-    Unprobed {
-        started: i64,
-    },
+    /// The container runs, but may be between two crashes. It counts as recovered from the time `until`.
+    Restarted { exit_code: i64, until: i64 },
+    /// The container has no readiness probe, so it is ready from its start, whether or not it works.
+    Unprobed { started: i64 },
 }
 
 impl Health {
-    /// For a pod that has not finished and is not terminating.
+    /// Collects the symptoms of a pod that has not finished and is not terminating.
     pub(super) fn new(spec: &PodSpec<'_>, status: &PodStatus<'_>) -> Self {
         let pod_serves = matches!(spec.restart_policy, None | Some("Always"));
         let mut symptoms = Vec::new();
@@ -126,7 +125,7 @@ impl Health {
         (verdict != Verdict::Current).then(|| (verdict, symptom.to_string()))
     }
 
-    /// Whether every container has come far enough for a value to be the cause of its trouble.
+    /// Whether every container is past the pull of its image, so that a value can be the cause of any trouble.
     pub fn has_images(&self) -> bool {
         !self.symptoms.iter().any(Symptom::precedes_pull)
     }
@@ -144,7 +143,7 @@ impl Health {
         })
     }
 
-    /// Whether it does not serve now. A pod that is merely new or was restarted recently does.
+    /// Whether the pod is not serving now. A pod that is merely new, or was restarted recently, is serving.
     pub fn is_down(&self) -> bool {
         let runs = |it: &Symptom| {
             matches!(it, Symptom::Container(_, Trouble::Restarted { .. } | Trouble::Unprobed { .. }))
@@ -152,7 +151,7 @@ impl Health {
         !self.symptoms.iter().all(runs)
     }
 
-    /// Whether a symptom is that of this container.
+    /// Whether the container with this name has a symptom.
     pub fn concerns(&self, container: &str) -> bool {
         self.symptoms.iter().any(|it| matches!(it, Symptom::Container(name, _) if name == container))
     }
@@ -161,7 +160,8 @@ impl Health {
         self.symptoms.iter().any(|it| matches!(it, Symptom::NotReady))
     }
 
-    /// The first of the worst symptoms that a use of this kind can cause.
+    /// The worst symptom that a use of this `kind` can cause, with its verdict. Of equal ones, it returns the
+    /// first.
     pub(crate) fn worst(&self, kind: UseKind, now: i64, probation: Duration) -> Option<(Verdict, &Symptom)> {
         let relevant =
             self.symptoms.iter().filter(|it| kind != UseKind::PullCredential || it.precedes_pull());
@@ -170,7 +170,8 @@ impl Health {
     }
 }
 
-/// If the container `loops`, even a clean exit is a failure.
+/// What is wrong with one container, if anything. `unprobed` says that it has no readiness probe. If it `loops`
+/// through short runs, even a clean exit is a failure.
 fn trouble(status: &ContainerStatus<'_>, unprobed: bool, loops: bool) -> Option<Trouble> {
     let last = status.last_termination.unwrap_or_default();
     let started = match status.state? {
@@ -196,6 +197,8 @@ fn trouble(status: &ContainerStatus<'_>, unprobed: bool, loops: bool) -> Option<
 }
 
 impl Symptom {
+    /// Stale for a failure, unknown while the outcome is open, and current once the container has run for long
+    /// enough.
     fn verdict(&self, now: i64, probation: Duration) -> Verdict {
         let Self::Container(_, trouble) = self else { return Verdict::Unknown };
         match trouble {
@@ -226,7 +229,8 @@ impl Symptom {
     }
 }
 
-/// Covers `CrashLoopBackOff`, `ImagePullBackOff`, `ErrImagePull`, `CreateContainerConfigError` and the like.
+/// Whether a container's waiting `reason` is a failure, such as `CrashLoopBackOff`, `ErrImagePull` or
+/// `CreateContainerConfigError`.
 fn is_failure(reason: &str) -> bool {
     ["BackOff", "Err", "Invalid"].iter().any(|part| reason.contains(part))
 }
@@ -283,7 +287,8 @@ mod tests {
 
     #[test]
     fn a_restarted_container_has_to_outlast_its_failed_run() {
-        // Its age, and the length, exit code and number of its earlier runs.
+        // The columns are the container's age, the length and exit code of its last run, its restarts and the
+        // verdict.
         for (age, lasted, code, restarts, expected) in [
             (89, 30, 1, 1, Unknown),
             (90, 30, 1, 1, Current),

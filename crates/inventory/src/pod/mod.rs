@@ -16,17 +16,18 @@ use crate::input::InputKind;
 use crate::kinds::{CRON_JOBS, DEPLOYMENTS, JOBS, PODS, REPLICA_SETS};
 use crate::object::{Condition, Object, filled, second};
 
+/// A pod, reduced to its uses of Secrets and ConfigMaps, the times of its containers, and its health.
 #[derive(Clone)]
 pub struct Pod {
     pub namespace: String,
     pub name: String,
     pub uid: String,
-    /// The revision of its last update, where the server uses numbers.
+    /// The resource version of its last update, if that is a number.
     pub revision: Option<u64>,
-    /// The revision of its creation, if that can be compared with a Secret's. Only a watch can know it.
+    /// The resource version of its creation, if that can be compared with a Secret's. Only a watch can know it.
     pub birth: Option<u64>,
     pub node: String,
-    /// Its controller, or itself.
+    /// The workload that controls the pod, or the pod itself if nothing does.
     pub workload: ObjectRef,
     /// The Deployment that the name of its ReplicaSet implies, for callers who cannot list ReplicaSets.
     pub deployment: Option<ObjectRef>,
@@ -40,11 +41,12 @@ pub struct Pod {
     pub terminating: bool,
     /// The end of its grace period, if it is terminating.
     pub deadline: Option<i64>,
-    /// The restart annotation of the template that it was created from.
+    /// The time in the annotation [`RESTARTED_AT`] of the template that the pod was created from.
     pub restarted_at: Option<i64>,
     /// The reason to believe that its node has stopped working.
     pub silence: Option<String>,
     pub health: Health,
+    /// The name and the state of each container that the node has reported.
     pub containers: Vec<(String, Run)>,
     pub uses: Vec<Use>,
     /// The Secrets whose new values its workload does not need, according to an annotation.
@@ -55,16 +57,16 @@ pub struct Pod {
 /// The state of a container.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Run {
-    /// With its start time.
+    /// The container has been running since this time.
     Running(i64),
-    /// An init container that succeeded, with its start time. It may have passed values on.
+    /// An init container that started at this time and has succeeded. It may have passed values on.
     Initialized(i64),
-    /// Waiting, or ended.
+    /// The container is waiting or has ended.
     Stopped,
 }
 
 impl Pod {
-    /// Only the uses of `inputs` are kept.
+    /// Reduces a pod. Only its uses of the kinds in `inputs` are kept.
     pub fn new(object: &Object, inputs: &[InputKind]) -> Self {
         let metadata = &object.metadata;
         let spec = PodSpec::of(&object.spec);
@@ -115,7 +117,8 @@ impl Pod {
         }
     }
 
-    /// Whether `usage` needs no new value. Its Secret still has to exist, or the pod could not start.
+    /// Whether the workload declares that it needs no new value for `usage`. The Secret still has to exist, or the
+    /// pod could not start.
     pub fn ignores(&self, usage: &Use) -> bool {
         usage.from == InputKind::Secret && self.ignored_secrets.contains(&usage.secret)
     }
@@ -132,7 +135,7 @@ impl Pod {
         [JOBS.kind, CRON_JOBS.kind].contains(&self.workload.kind.as_str())
     }
 
-    /// Whether it is left 10 s after its grace period.
+    /// Whether the pod still exists more than 10 s after the end of its grace period.
     pub fn lingers(&self, now: i64) -> bool {
         self.deadline.is_some_and(|end| end + 10 < now)
     }
@@ -151,7 +154,7 @@ impl Pod {
         starts.chain(self.readiness_changed).max()
     }
 
-    /// Its uses of one input. A volume that is mounted only through subPaths is represented by those.
+    /// The pod's uses of one input. A volume that is mounted only through subPaths is represented by those mounts.
     pub fn uses_of(&self, kind: InputKind, name: &str) -> Vec<&Use> {
         let represented = |it: &Use| it.is_only_in_sub_paths(&self.uses) && self.reported(it).is_none();
         self.uses.iter().filter(|usage| usage.is_of(kind, name) && !represented(usage)).collect()
@@ -177,7 +180,8 @@ impl Pod {
     }
 }
 
-/// The kubelet mounts all volumes before it creates the sandbox or a container.
+/// The earliest known time by which the pod's volumes were mounted. The kubelet mounts them all before it creates
+/// the sandbox or a container.
 fn first_started(status: &PodStatus<'_>) -> Option<i64> {
     if status.sandbox_ready.holds() {
         return status.sandbox_ready.last_transition;
@@ -205,7 +209,9 @@ fn runs(status: &PodStatus<'_>) -> Vec<(String, Run)> {
                 }
                 Some(State::Waiting { .. } | State::Terminated(_)) => Some(Run::Stopped),
             };
-            runs.extend(run.map(|run| (container.name.to_owned(), run)));
+            if let Some(run) = run {
+                runs.push((container.name.to_owned(), run));
+            }
         }
     }
     runs

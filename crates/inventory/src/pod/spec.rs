@@ -59,7 +59,7 @@ impl<'a> Container<'a> {
 #[derive(Clone, Copy)]
 pub(crate) struct Source<'a> {
     pub(crate) resource: &'static Resource,
-    /// `None` for a value that comes from neither, such as a literal or a token.
+    /// The object's name, or `None` for a value that comes from neither kind, such as a literal or a token.
     pub(crate) name: Option<&'a str>,
     pub(crate) is_optional: bool,
 }
@@ -139,11 +139,11 @@ pub(crate) struct Volume<'a> {
     pub(crate) name: &'a str,
     /// The PersistentVolumeClaim that it mounts.
     pub(crate) claim: Option<&'a str>,
-    /// See [`csi_class`].
+    /// The SecretProviderClass that it mounts. See [`csi_class`].
     pub(crate) csi_class: Option<&'a str>,
     /// The Secrets with which its storage driver logs in.
     pub(crate) credentials: Vec<Source<'a>>,
-    /// A later one overrides an earlier one with the same path.
+    /// The sources of its files. A later one overrides an earlier one with the same path.
     pub(crate) projections: Vec<Projection<'a>>,
 }
 
@@ -173,13 +173,14 @@ impl<'a> Volume<'a> {
 /// One file of a volume, or one for each key of an object.
 pub(crate) struct Projection<'a> {
     pub(crate) source: Source<'a>,
-    /// `None` for all keys.
+    /// The key that becomes the file, or `None` if every key becomes one.
     pub(crate) key: Option<&'a str>,
     pub(crate) path: &'a str,
 }
 
 impl<'a> Projection<'a> {
-    /// Adds the files of one `member` of a volume or of a projected source, whose name is `kind`.
+    /// Adds to `all` the files that one `member` of a volume or of a projected source defines. `kind` is the
+    /// member's name, such as `secret`.
     fn add_all(kind: &str, member: &'a Json, all: &mut Vec<Self>) {
         let source = if kind == "secret" { Source::secret(member) } else { Source::of(&CONFIG_MAPS, member) };
         let file =

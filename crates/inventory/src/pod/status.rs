@@ -1,6 +1,6 @@
 //! The fields of a pod's status that say when its containers ran. Pure. Times are Unix seconds.
 //!
-//! Like that of [`super::spec`], its reading cannot fail.
+//! Reading cannot fail: a field that is absent or has another type counts as unset.
 
 use serde_json::Value as Json;
 
@@ -35,7 +35,7 @@ impl<'a> PodStatus<'a> {
 pub(super) struct ContainerStatus<'a> {
     pub(super) name: &'a str,
     pub(super) restart_count: i64,
-    /// `None` until its node has reported one.
+    /// The present state, or `None` until the node has reported one.
     pub(super) state: Option<State<'a>>,
     /// The run before the present state.
     pub(super) last_termination: Option<Termination>,
@@ -78,7 +78,7 @@ impl<'a> ContainerStatus<'a> {
         0 < self.restart_count
     }
 
-    /// Its present state, if it has ended.
+    /// How the container has ended, if its present state is terminated.
     pub(super) fn termination(&self) -> Option<Termination> {
         match self.state? {
             State::Terminated(termination) => Some(termination),

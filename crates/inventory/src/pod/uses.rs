@@ -41,7 +41,7 @@ impl UseKind {
         }
     }
 
-    /// The name, followed by the result of [`Use::place`] unless that is empty.
+    /// The name of this kind of use followed by `place`, such as `environment app`. See [`Use::place`].
     #[doc(hidden)]
     pub fn at(self, place: &str) -> String {
         format!("{} {place}", self.name()).trim_end().to_owned()
@@ -55,7 +55,8 @@ pub struct Use {
     pub secret: String,
     pub from: InputKind,
     pub kind: UseKind,
-    /// For a volume, the longest-running container that mounts all of it, or the first such init container.
+    /// The container that reads it, or "" if none does. For a volume, it is the longest-running container that
+    /// mounts all of it, or the first such init container.
     pub container: String,
     pub volume: String,
     pub mount_path: String,
@@ -63,14 +64,17 @@ pub struct Use {
     pub mounts: Box<[Mount]>,
     /// The `subPath`, or the `subPathExpr` if `is_expression`.
     pub(crate) sub_path: String,
-    /// Also set for a CSI mount, because there too it is unknown which keys `sub_path` selects.
+    /// Whether `sub_path` is a `subPathExpr`, so that it is unknown which keys it selects. That is also unknown for
+    /// a CSI mount, which therefore sets it too.
     pub(crate) is_expression: bool,
-    /// The paths inside the volume at which its only reader has other mounts. They hide the volume's files.
+    /// The paths inside the volume at which its only reader has other mounts, which hide the volume's files.
     pub(crate) covered: Box<[String]>,
-    /// The definitions that can affect it. Later ones override earlier ones.
+    /// The definitions of variables or files that can affect this use, also those from other objects. Later ones
+    /// override earlier ones.
     parts: Vec<Part>,
 }
 
+/// A container that mounts a volume, and the path at which it does.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Mount {
     pub container: Box<str>,
@@ -82,9 +86,9 @@ pub struct Mount {
 pub struct Part {
     /// The Secret or ConfigMap, if it comes from one.
     from: Option<(&'static Resource, String)>,
-    /// `None` for all keys.
+    /// The key that it takes, or `None` if it takes every key.
     key: Option<String>,
-    /// The variable or relative path. For all keys, their prefix.
+    /// The variable's name or the file's relative path. If it takes every key, this is their prefix.
     target: String,
     optional: bool,
 }
@@ -102,6 +106,7 @@ impl Part {
         }
     }
 
+    /// A required definition that takes every key of an object, without a prefix.
     fn whole(kind: InputKind, name: &str) -> Self {
         Self {
             from: Some((kind.resource(), name.to_owned())),
@@ -124,6 +129,7 @@ impl Part {
         }
     }
 
+    /// The name of the object that it comes from, if that is of this `kind`.
     fn name_of(&self, kind: InputKind) -> Option<&str> {
         self.from.as_ref().filter(|(resource, _)| *resource == kind.resource()).map(|(_, name)| name.as_str())
     }
@@ -134,7 +140,7 @@ impl Use {
         !self.container.is_empty()
     }
 
-    /// A container that reads all of an input when it starts, by means that the pod spec does not show.
+    /// The use by a container that reads all of an input when it starts, by means that the pod spec does not show.
     pub fn implicit(Input { kind, name }: &Input, container: &str) -> Self {
         Self {
             secret: name.clone(),
@@ -158,6 +164,7 @@ impl Use {
         self.from == kind && self.secret == name
     }
 
+    /// Where the use is in the pod, for reports: the container, the volume, or both for a subPath.
     pub fn place(&self) -> String {
         match self.kind {
             UseKind::Environment => self.container.clone(),
@@ -173,6 +180,7 @@ impl Use {
             && all.iter().any(|other| other.kind == UseKind::SubPath && other.volume == self.volume)
     }
 
+    /// Whether `part` comes from this use's own Secret or ConfigMap.
     fn owns(&self, part: &Part) -> bool {
         part.name_of(self.from) == Some(&self.secret)
     }
@@ -208,12 +216,13 @@ impl Use {
         self.mounted_key().is_none() && self.parts.iter().any(|part| self.owns(part) && part.key.is_none())
     }
 
-    /// The definitions that follow its first own one, and are not its own.
+    /// The definitions from other sources that follow the first one from this use's object, and so can override it.
     pub(crate) fn later_parts(&self) -> impl Iterator<Item = &Part> {
         self.parts.iter().skip_while(|part| !self.owns(part)).filter(|part| !self.owns(part))
     }
 
-    /// Whether a definition that is not among the `stated` ones may override one of the object's `keys`.
+    /// Whether one of the object's `keys` may be overridden by a later definition that is not among the `stated`
+    /// ones, which are those of the workload's present template.
     pub fn is_overridden_beyond(&self, stated: &[Part], keys: &BTreeSet<String>) -> bool {
         let has_target = |own: &Part, target: &str| match own.key {
             Some(_) => own.target == target,
@@ -224,23 +233,24 @@ impl Use {
         })
     }
 
-    /// The other objects whose keys can override this Secret's.
+    /// The other objects that are imported as a whole after this one, so that their keys can override its keys.
     pub(crate) fn overriders(&self) -> Vec<(&'static Resource, String)> {
         self.later_parts().filter(|part| part.key.is_none()).filter_map(|part| part.from.clone()).collect()
     }
 
-    /// The objects whose key names [`Self::delivers`] depends on, each with whether it is optional.
+    /// The other objects whose key names [`Self::delivers`] depends on, each with whether it is optional.
     pub fn layers(&self) -> impl Iterator<Item = (Input, bool)> {
         let overlaps = |part: &Part| {
             let mut own = self.parts.iter().filter(|it| self.owns(it));
             own.any(|it| it.target.starts_with(&part.target) || part.target.starts_with(&it.target))
         };
-        self.later_parts().filter(move |it| (it.key.is_none() || it.optional) && overlaps(it)).filter_map(
-            |part| {
-                let input = |kind| Some((Input::new(kind, part.name_of(kind)?), part.optional));
-                InputKind::ALL.into_iter().find_map(input)
-            },
-        )
+        let input_of = |part: &Part| {
+            let input = |kind| Some((Input::new(kind, part.name_of(kind)?), part.optional));
+            InputKind::ALL.into_iter().find_map(input)
+        };
+        self.later_parts()
+            .filter(move |part| (part.key.is_none() || part.optional) && overlaps(part))
+            .filter_map(input_of)
     }
 
     /// Whether `key` is certain to end up in a variable or file that no later definition overrides.
@@ -257,7 +267,10 @@ impl Use {
         targets.into_iter().any(|target| self.locate(target).is_some())
     }
 
-    /// The Secret's key for each variable or absolute path, given the `keys` that the Secret has or had.
+    /// Maps each variable or absolute file path that this use provides to the key whose value it gets.
+    ///
+    /// `keys` are those that the Secret has or had. `others` has the key names of the objects that can override
+    /// them.
     pub fn bindings(&self, keys: &[&str], others: &OtherKeys) -> BTreeMap<String, String> {
         let mut bound = BTreeMap::new();
         for part in &self.parts {
@@ -280,12 +293,14 @@ impl Use {
         bound.into_iter().filter_map(|(target, key)| Some((self.locate(target)?, key))).collect()
     }
 
+    /// Where the container finds `target`: a variable's name unchanged, or a file's absolute path. Returns `None`
+    /// for a file that is outside the subPath or hidden by another mount.
     fn locate(&self, target: String) -> Option<String> {
         if !matches!(self.kind, UseKind::File | UseKind::SubPath) {
             return Some(target);
         }
-        let (path, root) =
-            (clean(&target), if self.is_expression { String::new() } else { clean(&self.sub_path) });
+        let path = clean(&target);
+        let root = if self.is_expression { String::new() } else { clean(&self.sub_path) };
         let below = Path::new(&path).strip_prefix(root).ok()?;
         if self.covered.iter().any(|mount_point| below.starts_with(mount_point)) {
             return None;
@@ -299,7 +314,7 @@ pub(super) fn is_whole(sub_path: &str) -> bool {
     sub_path.split('/').all(|part| matches!(part, "" | "."))
 }
 
-/// A relative path without empty components, dots and the volume's `..data` link.
+/// Normalizes `path` to a relative one without empty components, dots and the volume's `..data` link.
 fn clean(path: &str) -> String {
     path.split('/').filter(|part| !matches!(*part, "" | "." | "..data")).collect::<Vec<_>>().join("/")
 }
@@ -309,12 +324,12 @@ pub fn of(spec: &Json) -> Vec<Use> {
     of_template(spec, &[InputKind::Secret])
 }
 
-/// Every use of these kinds in the spec of a pod that has not run.
+/// Every use of an input of these `kinds` in a pod template, whose containers have no state.
 pub(crate) fn of_template(spec: &Json, kinds: &[InputKind]) -> Vec<Use> {
     of_kinds(&PodSpec::of(spec), kinds, &|_| None)
 }
 
-/// Every use of these kinds in a pod. `run` returns the state of a container.
+/// Every use of an input of these `kinds` in a pod. `run` returns the state of the container with a name.
 pub(super) fn of_kinds(
     spec: &PodSpec<'_>,
     kinds: &[InputKind],
@@ -328,6 +343,7 @@ pub(super) fn of_kinds(
     uses
 }
 
+/// Adds to `uses` those of the kind `base.from` by the pod's variables, volumes and pull credentials.
 fn add(spec: &PodSpec<'_>, base: &Use, run: &dyn Fn(&str) -> Option<Run>, uses: &mut Vec<Use>) {
     let containers = spec.containers.iter().chain(&spec.init_containers).chain(&spec.ephemeral_containers);
     for container in containers.clone() {
@@ -347,7 +363,8 @@ fn add(spec: &PodSpec<'_>, base: &Use, run: &dyn Fn(&str) -> Option<Run>, uses: 
     }
 }
 
-/// Adds one use for each object of `base.from` in `parts`, without the variables that cannot override its own.
+/// Adds one copy of `base` to `uses` for each object of the kind `base.from` that `parts` name. The use of an
+/// environment leaves out the variables that cannot override its own.
 fn split(base: &Use, parts: &[Part], uses: &mut Vec<Use>) {
     for secret in parts.iter().filter_map(|part| part.name_of(base.from)).collect::<BTreeSet<_>>() {
         let mut kept: Vec<Part> = Vec::new();
@@ -384,6 +401,8 @@ fn files(volume: &Volume<'_>) -> Vec<Part> {
         .collect()
 }
 
+/// Adds the uses of one volume: its driver's credentials, each subPath mount, and the mounts of the whole volume.
+/// `containers` must be sorted with the longest-running first.
 fn volume_uses(
     base: &Use,
     volume: &Volume<'_>,
@@ -427,7 +446,10 @@ fn volume_uses(
             }
         }
     }
-    for mut usage in [whole.or(initialized.is_none().then_some(base)), initialized].into_iter().flatten() {
+
+    // A volume that no container mounts as a whole still gets a use, without a container.
+    let whole = whole.or(initialized.is_none().then_some(base));
+    for mut usage in [whole, initialized].into_iter().flatten() {
         // One use stands for all whole mounts of the volume, and another of them may show the covered files.
         if 1 < mounts.len() {
             usage.covered = Box::default();

@@ -1,4 +1,7 @@
-//! When the credentials in a Secret expire, and what its companions know of their predecessors.
+//! When the credentials in a Secret expire, and what is known about their predecessors.
+//!
+//! A companion is the Secret in which the operator keeps a rotation's record and the earlier generations of its
+//! target.
 
 use coffer_model::annotations::credentials::Credentials;
 use coffer_model::annotations::rotation::{COMPANION_TYPE, Fate, Rotation};
@@ -14,12 +17,13 @@ use crate::input::{self, InputKind};
 use crate::kinds::EXTERNAL_SECRETS;
 use crate::text;
 
-/// More ExternalSecrets with a companion do not write one Secret in practice.
+/// The most companions that are read for one Secret. In practice, fewer ExternalSecrets write to one target.
 const MAX_COMPANIONS: usize = 16;
 
+/// The expiry and the earlier generations of the credentials in one Secret.
 #[derive(Default)]
 pub struct Lifetimes {
-    /// The first expiry.
+    /// The earliest expiry of any of the credentials, in Unix seconds.
     pub expires: Option<i64>,
     pub companions: Vec<Companion>,
     /// The values of the generations that are not retired yet.
@@ -29,7 +33,7 @@ pub struct Lifetimes {
 }
 
 impl Lifetimes {
-    /// Sends one request for each companion that `secret` names.
+    /// Reads the expiry that `secret` states, and each companion that it names, with one request for each.
     pub async fn read(client: &Client, secret: &Secret) -> Result<Self, Error> {
         let mut found = Self { expires: stated_expiry(&secret.metadata), ..Self::default() };
         let names = Credentials::all(&secret.metadata).map(|record| record.companion);
@@ -44,8 +48,9 @@ impl Lifetimes {
                 found.unread.push(key.name);
                 continue;
             };
+
             found.expires = found.expires.into_iter().chain(record.expires).min();
-            // An unconfirmed revocation has that fate too, and may still have holders.
+            // A generation whose revocation is unconfirmed is marked as unused too, and may still have holders.
             let verified = record.rotation.verified;
             let unretired = record
                 .rotation
@@ -58,7 +63,8 @@ impl Lifetimes {
         Ok(found)
     }
 
-    /// Those of the `current` values that a rotation has brought, or all if it knows no earlier ones.
+    /// The entries of `current` that differ from a retained generation, and so have come from a rotation. If no
+    /// earlier values are known, it returns all of them.
     pub fn new_values(&self, current: &SecretMap) -> SecretMap {
         let earlier = Vec::from_iter(self.retained.iter().filter(|it| !it.is_empty()));
         let mut new = current.clone();
@@ -80,7 +86,7 @@ pub struct Companion {
     /// The name of the ExternalSecret.
     pub owner: String,
     pub rotation: Rotation,
-    /// That of the current generation.
+    /// When the current generation was created, in Unix seconds, and the evidence for that.
     pub created: Option<(i64, Basis)>,
     pub expires: Option<i64>,
     /// Whether an undo has delivered the current generation.
@@ -88,12 +94,13 @@ pub struct Companion {
 }
 
 impl Companion {
-    /// Reads only the metadata.
+    /// Reads a companion from the metadata of `secret`. Returns `None` if that has no record of a rotation.
     pub fn of(secret: &Secret) -> Option<Self> {
         let rotation = Rotation::of(&secret.metadata)?;
         let created = rotated(&rotation);
         let is_undone = rotation.previous().last().is_some_and(|replaced| replaced.undone.is_some());
         let rotation = rotation.without_digests();
+
         let target = ObjectKey::new(secret.key().namespace, &rotation.target);
         let mut owners = secret.metadata.owner_references.iter().flatten();
         let owner =
@@ -102,7 +109,8 @@ impl Companion {
     }
 }
 
-/// The first expiry that an object states by itself. That of a lease which is renewed is in the companion.
+/// The earliest expiry in an object's own annotations, in Unix seconds. A target leaves out the leases and terms
+/// that can still be extended, because its companion has their present expiry.
 pub(crate) fn stated_expiry(metadata: &ObjectMeta) -> Option<i64> {
     let own = Credentials::all(metadata).flat_map(|record| {
         let has_companion = !record.companion.is_empty();
@@ -115,7 +123,7 @@ pub(crate) fn stated_expiry(metadata: &ObjectMeta) -> Option<i64> {
     own.chain(renewed).min().map(Timestamp::as_second)
 }
 
-/// The finding on a credential that has expired. One that expires soon is the normal case, and none.
+/// The message for a credential that has expired, or `None` before its `expiry`. To expire soon is normal.
 pub fn finding(expiry: i64, now: Timestamp) -> Option<String> {
     let age = now.as_second() - expiry;
     (0 <= age).then(|| format!("the credential expired {} ago", text::span(age)))
@@ -126,16 +134,17 @@ pub fn finding(expiry: i64, now: Timestamp) -> Option<String> {
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub enum Basis {
-    /// The store created the version then.
+    /// The time is that at which the store created the version.
     Store,
-    /// Coffer has seen the value change then.
+    /// The time is that at which Coffer saw the value change.
     Record,
-    /// The Secret was last written then, perhaps with the same value.
+    /// The time is that of the Secret's last write, so the value is at least that old.
     #[default]
     AtLeast,
 }
 
-/// When a rotation has created the current values. An undo can restore values that are older than the history.
+/// When a rotation created the current values, in Unix seconds, and the evidence for that. An undo can restore
+/// values that are older than the record's history, and then the time is only a bound.
 pub fn rotated(record: &Rotation) -> Option<(i64, Basis)> {
     let current = record.current()?;
     match current.created() {

@@ -28,7 +28,7 @@ use crate::{list, text};
 
 /// The number of earlier versions that are read. Each takes one request.
 pub const MAX_HISTORY: usize = 10;
-/// The reasons of the internal errors that last until somebody repairs their cause.
+/// The `reason`s of those internal server errors that last until somebody repairs their cause.
 const LASTING: [&str; 2] = ["InternalError", "StorageReadError"];
 /// The annotations that name an owner, with its API version and kind.
 const OWNER_ANNOTATIONS: [(&str, &str, &str); 2] = [
@@ -41,7 +41,7 @@ const OWNER_ANNOTATIONS: [(&str, &str, &str); 2] = [
 pub struct Secret {
     #[serde(skip)]
     pub kind: InputKind,
-    /// Read only for a traced Secret.
+    /// The expiry and the earlier generations of its credentials. They are read only for a traced Secret.
     #[serde(skip)]
     pub lifetimes: Lifetimes,
     /// The values of the deleted objects that had its name, newest first. Read only for a search by value.
@@ -80,41 +80,47 @@ impl From<ConfigMap> for Secret {
 /// Why a history has no more versions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum HistoryEnd {
+    /// The history reaches back to the object's creation.
     Creation,
-    /// A compaction, a missing permission or the number of versions.
+    /// A compaction, a missing permission or [`MAX_HISTORY`] has ended it.
     Limit,
-    /// Another attempt may not meet it.
+    /// A request has failed, and another attempt may read more.
     Failure,
 }
 
-/// What a row needs to know about a Secret. It has no value and no digest.
+/// What a row of an overview needs to know about a Secret. It has no value and no digest.
 #[derive(Clone)]
 pub struct Outline {
     pub timeline: Timeline,
     pub secret_type: String,
     pub deleting: bool,
-    /// See [`compare::is_edited`].
+    /// Whether the data differs from what an operator last wrote, or `None` if none has marked it.
     pub edited: Option<bool>,
     /// Whether an ExternalSecret has written it. A pushed copy can have the same annotations.
     pub was_synced: bool,
     pub certificate_start: Option<i64>,
     pub certificate_expiry: Option<i64>,
     pub credential_expiry: Option<i64>,
-    /// `KIND/NAME`, or "".
+    /// `KIND/NAME` of the object that manages the Secret, or "".
     pub owner: String,
     /// See [`Secret::written`].
     pub written: Option<i64>,
 }
 
 impl Outline {
-    /// A short-lived certificate is near its expiry from the start. cert-manager renews one after two thirds.
+    /// Whether the Secret has a short-lived certificate whose renewal is not late yet, so that its near expiry
+    /// deserves no warning.
+    ///
+    /// A certificate is short-lived if its whole validity fits into `warning_period`. cert-manager renews one after
+    /// two thirds of that, and it counts as late after three quarters.
     pub fn awaits_renewal(&self, now: Timestamp, warning_period: Duration) -> bool {
         self.certificate_start.zip(self.certificate_expiry).is_some_and(|(start, end)| {
             end.abs_diff(start) <= warning_period.as_secs() && now.as_second() < end - (end - start) / 4
         })
     }
 
-    /// Takes the names of the keys from `managedFields`, and presumes that no value was edited.
+    /// The outline of a Secret whose data was not read. It takes the names of the keys from `managedFields`, and
+    /// presumes that no value was edited.
     pub fn from_metadata(metadata: ObjectMeta) -> Self {
         let fields = metadata.managed_fields.iter().flatten().filter_map(|entry| entry.fields_v1.as_ref());
         let names = fields.flat_map(|it| members(&it.0["f:data"]).chain(members(&it.0["f:stringData"])));
@@ -146,6 +152,7 @@ pub(crate) fn is_unreadable(error: &Error) -> bool {
     matches!(error, Error::Api(status) if LASTING.contains(&status.reason.as_str()))
 }
 
+/// Whether a request that has failed with `error` may succeed if it is repeated.
 pub fn is_transient(error: &Error) -> bool {
     match error {
         Error::Api(status) => may_pass(status.code, &status.reason),
@@ -153,17 +160,19 @@ pub fn is_transient(error: &Error) -> bool {
     }
 }
 
-/// Whether the next attempt may not meet this failure. The code is 0 without a response.
+/// Whether a request that has failed with this HTTP status `code` and `reason` may succeed if it is repeated. The
+/// code is 0 if there was no response.
 pub fn may_pass(code: u16, reason: &str) -> bool {
     matches!(code, 0 | 401 | 408 | 429 | 500..) && !LASTING.contains(&reason)
 }
 
 impl Secret {
-    /// An object without a type.
+    /// A Secret with this metadata and data, and an empty type.
     pub fn of(metadata: ObjectMeta, data: SecretMap) -> Self {
         Self { metadata, data, ..Self::default() }
     }
 
+    /// Reads the present version of an input. Returns `None` if it does not exist.
     pub async fn get(client: &Client, kind: InputKind, key: &ObjectKey) -> Result<Option<Self>, Error> {
         let path = kind.resource().path(&key.namespace, &key.name, "");
         let found = match kind {
@@ -187,6 +196,7 @@ impl Secret {
             if recent.is_some_and(|recent| recent.is_unreadable(&path)) {
                 break;
             }
+
             let Some(listed) = self.list(client, &path).await else { break };
             if let Some(recent) = recent
                 && listed.as_ref().is_err_and(is_unreadable)
@@ -199,6 +209,7 @@ impl Secret {
             if matches!(listed, Ok(None)) {
                 return (earlier, HistoryEnd::Creation);
             }
+
             let precedes = |old: &Self| {
                 old.metadata.uid == self.metadata.uid
                     && old.version().parse().is_ok_and(|old: u64| old < version)
@@ -209,7 +220,8 @@ impl Secret {
         (earlier, HistoryEnd::Limit)
     }
 
-    /// The object in the list at `path`. `None` for a kind without values.
+    /// Reads the one object of the list at `path`, which may be empty. The outer `None` is for a kind without
+    /// values.
     async fn list(&self, client: &Client, path: &str) -> Option<Result<Option<Self>, Error>> {
         let mut found = None;
         let listed = match self.kind {
@@ -222,16 +234,22 @@ impl Secret {
         Some(listed.map(|_| found))
     }
 
-    /// The object of this name at `revision`, also from before a deletion. `None` for a kind without values.
+    /// Reads the object that had this name at `revision`, which can be a deleted predecessor. The outer `None` is
+    /// for a kind without values, and the inner one for an object that did not exist.
     pub async fn at(&self, client: &Client, revision: u64) -> Option<Result<Option<Self>, Error>> {
         self.list(client, &path_at(self.kind, &self.key(), revision)).await
     }
 
-    /// An object of this name in the history that passes `test`, also from before a deletion.
+    /// Searches the API server's history backwards for an object of this name that passes `test`, also from before
+    /// a deletion.
     ///
-    /// The steps back grow by a quarter, and halve at a compaction. They can miss an object that existed only briefly.
+    /// The steps back grow by a quarter, and halve at a compaction. They can miss an object that existed only
+    /// briefly.
     pub async fn find_earlier(&self, client: &Client, test: impl Fn(&Self) -> bool) -> Option<Self> {
-        let (mut compacted, mut read, mut step) = (0, self.version().parse::<u64>().ok()?, 1_u64);
+        // The revisions that are left to search lie between these two.
+        let mut compacted = 0;
+        let mut read = self.version().parse::<u64>().ok()?;
+        let mut step = 1_u64;
         while compacted + 1 < read {
             let revision = read - step.min((read - compacted) / 2);
             match self.at(client, revision).await? {
@@ -289,11 +307,12 @@ impl Secret {
         self.metadata.annotations.as_ref()?.get(name).map(String::as_str)
     }
 
-    /// See [`compare::is_edited`].
+    /// Whether the data differs from what an operator last wrote, or `None` if none has marked it.
     pub fn is_edited(&self) -> Option<bool> {
         compare::is_edited(&self.metadata, &self.data)
     }
 
+    /// The object that manages the Secret: its controller, another owner, or one that an annotation names.
     pub fn owner(&self) -> Option<Owner> {
         let namespace = self.metadata.namespace.as_deref().unwrap_or_default();
         let references = self.metadata.owner_references.iter().flatten();
@@ -357,7 +376,7 @@ impl Secret {
     }
 }
 
-/// The list that has the Secret as it was at `revision`.
+/// The path of the list request that returns the object `key` as it was at `revision`.
 fn path_at(kind: InputKind, key: &ObjectKey, revision: u64) -> String {
     let mut path = kind.resource().path(&key.namespace, "", "") + "?fieldSelector=metadata.name%3D";
     percent_encode(&key.name, &mut path);
@@ -385,7 +404,7 @@ pub struct Timeline {
     pub keys: BTreeSet<String>,
     /// Whether the data was not read, so that `keys` may be incomplete.
     pub metadata_only: bool,
-    /// Whether it comes from every version since the creation.
+    /// Whether the timeline was built from every version since the object's creation.
     pub is_complete: bool,
     /// The periods of present and removed keys, newest first.
     pub periods: BTreeMap<String, Vec<Period>>,
@@ -394,7 +413,7 @@ pub struct Timeline {
 }
 
 impl Timeline {
-    /// `earlier` has the directly preceding versions, newest first.
+    /// Builds the timeline of `secret`. `earlier` has the directly preceding versions, newest first.
     pub fn new(secret: &Secret, earlier: &[Secret]) -> Self {
         let versions: Vec<_> = [secret].into_iter().chain(earlier).map(|it| (it, it.changes())).collect();
         let names: BTreeSet<&String> = versions
@@ -405,6 +424,7 @@ impl Timeline {
             let keys = names.iter().copied().filter(|key| old.data.get(*key) != secret.data.get(*key));
             (old.version().to_owned(), keys.cloned().collect())
         };
+
         Self {
             kind: secret.kind,
             created: secret.created(),
@@ -442,8 +462,11 @@ impl Timeline {
         })
     }
 
-    /// For periods that come from comparisons. Whoever started before a key got its present value had another one, even
-    /// if the times do not show which.
+    /// Merges neighbouring periods whose values differ from the present one, and extends the oldest such period
+    /// back to time 0.
+    ///
+    /// Use it for periods that come from comparing values. A container that started before a key got its present
+    /// value then certainly had another one, even if the times do not show which.
     pub fn merge_earlier_values(&mut self) {
         for periods in self.periods.values_mut() {
             periods.dedup_by(|older, newer| {
@@ -462,8 +485,9 @@ impl Timeline {
         self.is_complete || self.periods.get(key).is_some_and(|it| 1 < it.len())
     }
 
-    /// Those of the `earlier` times of change that it has lost. A key can pass to a manager with an older time, and
-    /// the entry that dated its change then disappears.
+    /// The `earlier` observed changes, as keys with times, that this timeline no longer shows.
+    ///
+    /// A key can pass to a field manager with an older time, and the entry that dated its change then disappears.
     pub fn forgotten<'a>(&self, earlier: impl Iterator<Item = (&'a String, i64)>) -> Vec<(&'a String, i64)> {
         let is_later = |(key, time): &(&String, i64)| {
             let since = self.periods.get(*key).and_then(|it| it.first()?.since);
@@ -482,16 +506,19 @@ impl Timeline {
     }
 }
 
+/// The periods of `key`, newest first. `versions` has each version with the change times of its keys, newest first.
 fn periods(key: &str, versions: &[(&Secret, BTreeMap<String, key_changes::Change>)]) -> Vec<Period> {
     let mut periods: Vec<Period> = Vec::with_capacity(versions.len());
     let mut previous: Option<&Secret> = None;
     for (version, changes) in versions.iter().rev() {
-        let (value, change) = (version.data.get(key), changes.get(key));
+        let value = version.data.get(key);
+        let change = changes.get(key);
         let bound = change.map(|change| change.time.as_second());
         // If any time moved in this write, it dates the whole write, including removals.
         let written =
             version.written().filter(|now| previous.and_then(Secret::written).is_some_and(|old| old < *now));
         let since = written.or(bound);
+
         match periods.last_mut() {
             Some(period) if previous.is_some_and(|previous| previous.data.get(key) == value) => {
                 period.since = period.since.or(since);
@@ -510,6 +537,7 @@ fn periods(key: &str, versions: &[(&Secret, BTreeMap<String, key_changes::Change
         }
         previous = Some(version);
     }
+
     // Nothing dates the absence of a key that was added later, but the whole version has a time.
     if let ([oldest, _, ..], Some((version, _))) = (periods.as_mut_slice(), versions.last())
         && !version.data.contains_key(key)
@@ -520,7 +548,8 @@ fn periods(key: &str, versions: &[(&Secret, BTreeMap<String, key_changes::Change
     periods
 }
 
-/// Names the object, or those of the `required` keys, that do not exist.
+/// Names what is missing, for a message: the object if `secret` is `None`, or else the `required` keys that it
+/// lacks.
 pub fn missing(kind: InputKind, secret: Option<&Timeline>, required: &[String]) -> Option<String> {
     let Some(secret) = secret else { return Some(format!("the {kind}")) };
     let absent: Vec<&str> =

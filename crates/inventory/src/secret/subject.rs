@@ -17,7 +17,7 @@ pub struct Subject {
     pub timeline: Option<Timeline>,
     /// Whether the server failed to decrypt or decode it.
     pub unreadable: bool,
-    /// Whether a failed request has ended `earlier`.
+    /// Whether `earlier` may be incomplete, because a request for the history has failed.
     pub is_cut_short: bool,
 }
 
@@ -26,10 +26,12 @@ impl Subject {
         self.secret.is_none() && !self.unreadable
     }
 
+    /// Reads the Secret `key` and its history.
     pub async fn read(client: &Client, key: ObjectKey) -> Result<Self, Error> {
         Self::read_again(client, key, None).await
     }
 
+    /// Like [`Self::read`]. It skips the versions that `recent` knows to be unreadable.
     pub async fn read_again(
         client: &Client,
         key: ObjectKey,
@@ -38,6 +40,7 @@ impl Subject {
         Self::read_as(client, InputKind::Secret, key, recent).await
     }
 
+    /// Like [`Self::read_again`], for an input of any `kind`.
     pub async fn read_as(
         client: &Client,
         kind: InputKind,
@@ -52,7 +55,9 @@ impl Subject {
             Some(secret) => secret.history(client, recent).await,
             None => (Vec::new(), HistoryEnd::Limit),
         };
-        let (is_complete, is_cut_short) = (end == HistoryEnd::Creation, end == HistoryEnd::Failure);
+
+        let is_complete = end == HistoryEnd::Creation;
+        let is_cut_short = end == HistoryEnd::Failure;
         let timeline = secret.as_ref().map(|it| Timeline { is_complete, ..Timeline::new(it, &earlier) });
         Ok(Self { kind, key, secret, earlier, timeline, unreadable, is_cut_short })
     }

@@ -6,12 +6,13 @@ use serde_json::Value as Json;
 
 use crate::object::{Condition, Object, filled, members, second, string};
 
+/// The fields of a workload's spec that control a rollout. A field that its kind lacks is unset.
 pub(super) struct WorkloadSpec<'a> {
     pub(super) replicas: Option<usize>,
-    /// `selector.matchLabels`.
+    /// The names and values in `selector.matchLabels`.
     pub(super) selector: Vec<(&'a str, &'a str)>,
     pub(super) is_paused: bool,
-    /// Only a Job can be suspended.
+    /// Whether `suspend` is set, as it can be for a Job.
     pub(super) is_suspended: bool,
     /// Whether a Deployment stops all its pods before it starts new ones.
     pub(super) recreates: bool,
@@ -21,10 +22,11 @@ pub(super) struct WorkloadSpec<'a> {
     pub(super) is_parallel: bool,
     /// The number of a StatefulSet's pods that a release leaves out, unless that is 0.
     pub(super) partition: Option<i64>,
+    /// The ordinal of a StatefulSet's first pod.
     pub(super) first_ordinal: i64,
-    /// That of a Deployment.
+    /// The `maxSurge` of a Deployment's rolling update.
     pub(super) max_surge: Option<Amount>,
-    /// That of each strategy which has one.
+    /// The `maxUnavailable` of each rolling or canary strategy that states one.
     pub(super) max_unavailable: Vec<Amount>,
     pub(super) progress_deadline_seconds: Option<i64>,
     /// The Unix time at which an Argo Rollout is to restart.
@@ -79,7 +81,7 @@ impl Amount {
         matches!(self, Self::Pods(0) | Self::Percent(0))
     }
 
-    /// How many of the `wanted` pods it covers.
+    /// The number of pods that this amount stands for in a workload with `wanted` replicas.
     pub(super) fn share_of(self, wanted: usize, rounds_up: bool) -> usize {
         match self {
             Self::Pods(number) => number,
@@ -89,6 +91,7 @@ impl Amount {
     }
 }
 
+/// The fields of a workload's status that show how far its rollout has come.
 pub(super) struct WorkloadStatus<'a> {
     pub(super) observed_generation: Option<i64>,
     /// The number of pods that a DaemonSet should have.
@@ -96,7 +99,7 @@ pub(super) struct WorkloadStatus<'a> {
     pub(super) present: usize,
     pub(super) updated: usize,
     pub(super) available: usize,
-    /// The failed pods of a Job.
+    /// The number of a Job's pods that have failed.
     pub(super) failed: usize,
     /// The revision of a StatefulSet's pods below its partition.
     pub(super) current_revision: Option<&'a str>,
@@ -112,7 +115,7 @@ impl<'a> WorkloadStatus<'a> {
             "DaemonSet" => ["currentNumberScheduled", "updatedNumberScheduled", "numberAvailable"],
             _ => ["replicas", "updatedReplicas", "availableReplicas"],
         };
-        // Argo Rollouts has a string here.
+        // Argo Rollouts reports its observed generation as a string.
         let observed = &status["observedGeneration"];
 
         Self {

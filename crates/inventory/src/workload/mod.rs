@@ -30,17 +30,17 @@ use crate::pod::uses::{self, Use};
 
 /// The annotation in which restarts note their progress on a workload.
 pub const RESTART_ANNOTATION: &str = "coffer.dev/restart";
-/// A longer one is ignored.
+/// The size above which a [`RESTART_ANNOTATION`] is ignored.
 const MAX_ANNOTATION_BYTES: usize = 64 * 1024;
 /// Seconds without a new pod after which a restart has failed, unless the workload sets its own.
 const DEADLINE: i64 = 600;
 
 /// The annotation that accepts the downtime of an eviction of a workload's only pod.
 const EVICT_ONLY_POD: &str = "coffer.dev/evict-only-pod";
-/// Why a workload without that annotation is left alone.
+/// The message for a workload that is not restarted, because it has one pod and does not accept its eviction.
 pub const ONLY_POD: &str = "a restart would evict its only pod; to accept that downtime, annotate it with coffer.dev/evict-only-pod=true";
 
-/// The annotation that turns off the checks of `admission`.
+/// The annotation that skips the checks, before a restart, of whether new pods would be admitted and scheduled.
 pub const SKIP_POD_CHECKS: &str = "coffer.dev/skip-pod-checks";
 
 /// Why a change of the template would not replace all pods safely.
@@ -64,29 +64,30 @@ impl Obstacle {
     }
 }
 
+/// A workload that can be restarted, reduced to what a rollout needs.
 pub struct Controller {
     pub resource: Resource,
-    /// As its pods name it.
+    /// The workload, spelled as in the owner references of its pods.
     pub object: ObjectRef,
     pub uid: String,
     pub version: String,
     pub labels: BTreeMap<String, String>,
     /// A label selector that matches all of its pods.
     pub selector: String,
-    /// Those of its template. An Argo Rollout that refers to a Deployment has no template.
+    /// The uses of inputs in its pod template. It is `None` for an Argo Rollout that borrows another's template.
     pub uses: Option<Vec<Use>>,
     /// The PersistentVolumeClaims that its template names.
     pub claims: Vec<String>,
     pub skips_pod_checks: bool,
-    /// The method that its own controller offers.
+    /// The way of restarting that its own controller offers.
     pub method: Method,
-    /// The time in the field that `method` sets.
+    /// The Unix time of its last restart, from the field that `method` sets.
     pub restarted_at: Option<i64>,
     pub obstacle: Option<Obstacle>,
     pub partition: Option<Partition>,
     pub wanted: usize,
     pub available: usize,
-    /// Whether it has one pod, which works, and does not accept its eviction.
+    /// Whether it has exactly one pod, which is available, and no annotation accepts the eviction of that pod.
     pub keeps_only_pod: bool,
     /// Whether a restart stops all its pods before a new one works.
     pub has_downtime: bool,
@@ -96,6 +97,7 @@ pub struct Controller {
     pub is_releasing: bool,
     /// Whether its controller reports that every pod has the present template.
     pub is_updated: bool,
+    /// The seconds without progress after which its restart has failed.
     pub deadline: i64,
     /// When its controller gave up waiting for progress.
     pub stalled_at: Option<i64>,
@@ -109,11 +111,12 @@ pub struct Controller {
 }
 
 impl Controller {
+    /// Whether the workload is paused and scaled to zero.
     pub fn is_parked(&self) -> bool {
         self.obstacle == Some(Obstacle::Paused) && self.wanted == 0
     }
 
-    /// Only the uses of `inputs` are kept.
+    /// Reduces a workload of the kind `resource`. Only its uses of the kinds in `inputs` are kept.
     pub fn new(resource: Resource, object: &Object, inputs: &[InputKind]) -> Self {
         let metadata = &object.metadata;
         let spec = WorkloadSpec::of(object);
@@ -185,7 +188,8 @@ impl Controller {
         }
     }
 
-    /// Whether its next restart would stop the pod that it keeps. Argo Rollouts evicts a pod before it replaces it.
+    /// Whether a restart would have to evict the workload's only pod, which it does not accept. That includes a
+    /// restart by Argo Rollouts, which evicts a pod before it replaces it.
     pub fn would_lose_only_pod(&self) -> bool {
         self.keeps_only_pod && (self.obstacle.is_some() || self.method != Method::Template)
     }
@@ -194,17 +198,17 @@ impl Controller {
         ObjectKey::new(self.object.namespace.clone().unwrap_or_default(), &self.object.name)
     }
 
-    /// Whether its template uses `input`, or it has none that would show.
+    /// Whether its pod template uses `input`. A workload without a template may use any input.
     pub fn may_use(&self, input: &Input) -> bool {
         self.uses.as_ref().is_none_or(|all| all.iter().any(|it| it.is_of(input.kind, &input.name)))
     }
 
-    /// The same, or its annotations name `input`.
+    /// Whether it [may use](Self::may_use) `input`, or its Reloader annotations name it.
     pub fn may_read(&self, input: &Input) -> bool {
         self.may_use(input) || self.policy.names(input)
     }
 
-    /// The subject of its events.
+    /// The reference by which events name the workload.
     pub fn reference(&self) -> events::Reference {
         let ObjectKey { namespace, name } = self.key();
         events::Reference {
@@ -230,7 +234,8 @@ pub enum Method {
     Eviction,
 }
 
-/// The claims in the spec of a pod. A StatefulSet's claim `templates` replace the volumes of the same name.
+/// The names of the PersistentVolumeClaims in a pod `spec`. It leaves out the volumes that a StatefulSet's claim
+/// `templates` replace.
 pub fn claims(spec: &Json, templates: &Json) -> Vec<String> {
     let is_kept =
         |volume: &Volume<'_>| items(templates).iter().all(|it| it["metadata"]["name"] != volume.name);

@@ -3,7 +3,7 @@
 use super::manifest::{WorkloadSpec, WorkloadStatus};
 use crate::object::{Object, filled};
 
-/// The pods that a partition keeps from a release.
+/// The partition of a StatefulSet's rolling update, which keeps the pods with lower ordinals from a release.
 pub struct Partition {
     /// The first ordinal that gets the release.
     end: i64,
@@ -17,7 +17,7 @@ impl Partition {
         Some(Self { end, revision: status.current_revision.map(str::to_owned) })
     }
 
-    /// Whether `pod` would return in another revision than its own.
+    /// Whether `pod`, once deleted, would be created again from another revision than the one that it has.
     pub fn would_revert(&self, pod: &Object) -> bool {
         let ordinal = pod.metadata.name.rsplit_once('-').and_then(|(_, it)| it.parse::<i64>().ok());
         ordinal.is_some_and(|it| it < self.end)

@@ -3,7 +3,7 @@
 //! Variables, arguments and annotations can have literal secrets. Validation, webhooks and policies can repeat any part
 //! of them in any encoding, so searching the message for them would not do.
 
-/// What precedes the cause.
+/// The endings of the phrase with which the API server introduces the cause of a rejection.
 const PREAMBLES: [&str; 3] = [" is forbidden", " is invalid", "Internal error occurred"];
 /// The built-in causes that quote only names, amounts and security settings.
 const HARMLESS: [&str; 6] = [
@@ -15,7 +15,8 @@ const HARMLESS: [&str; 6] = [
     "unable to validate against any security context constraint",
 ];
 
-/// Any other cause ends after the field, webhook or policy that it names.
+/// Cuts the API server's `message` after the field, webhook or policy that it names, because the details can quote
+/// values. A message with a built-in cause that quotes none is returned whole.
 pub fn without_values(message: &str) -> String {
     let preamble = message.split_once(": ").filter(|(head, _)| PREAMBLES.iter().any(|it| head.ends_with(it)));
     let cause = preamble.map_or(message, |(_, cause)| cause);

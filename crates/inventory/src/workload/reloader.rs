@@ -18,8 +18,9 @@ const STRATEGY: &str = "reloader.stakater.com/rollout-strategy";
 const PAUSE: &str = "deployment.reloader.stakater.com/pause-period";
 const MATCH: &str = "reloader.stakater.com/match";
 const IGNORE: &str = "reloader.stakater.com/ignore";
-/// The number of name patterns of one workload that count, and the compiled size of each.
+/// The number of name patterns in one annotation that count.
 const MAX_PATTERNS: usize = 256;
+/// The compiled size above which a name pattern is ignored.
 const MAX_PATTERN_BYTES: usize = 256 * 1024;
 
 /// The annotations that concern one kind of input.
@@ -49,20 +50,22 @@ const CLASSES: Names = Names {
 /// What a workload's annotations say about one input.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Choice {
-    /// Never restart for it.
+    /// The workload is never restarted for the input.
     Excluded,
-    /// Nothing.
+    /// The annotations say nothing about the input.
     Unstated,
-    /// Restart if the pod spec uses it.
+    /// The workload is restarted if its pod spec uses the input.
     IfUsed,
-    /// Restart whether or not the pod spec uses it.
+    /// The workload is restarted whether or not its pod spec uses the input.
     Named,
 }
 
-/// An object's annotations.
+/// What the Reloader annotations of a Secret or ConfigMap say about it.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub struct Marks {
+    /// Whether no workload is restarted for the object.
     pub is_ignored: bool,
+    /// Whether it causes restarts of the workloads that have the annotation `search`.
     is_match: bool,
 }
 
@@ -74,11 +77,11 @@ impl Marks {
     }
 }
 
-/// A workload's annotations.
+/// The Reloader annotations of a workload and of its pod template.
 pub struct Policy {
     own: BTreeMap<String, String>,
     template: BTreeMap<String, String>,
-    /// For each kind of input.
+    /// The compiled patterns of the annotation `reload`, for Secrets, ConfigMaps and SecretProviderClasses.
     patterns: [OnceLock<Vec<Pattern>>; 3],
 }
 
@@ -91,11 +94,13 @@ impl Policy {
         }
     }
 
+    /// Whether the workload or its template has any Reloader annotation.
     pub fn is_stated(&self) -> bool {
         !(self.own.is_empty() && self.template.is_empty())
     }
 
-    /// Whether it may name objects that its pod spec does not use. Few do, so this saves a search of all objects.
+    /// Whether a `reload` annotation may name objects that the pod spec does not use. Few workloads have one, so
+    /// this saves a search of all objects.
     pub fn has_names(&self) -> bool {
         self.own.keys().chain(self.template.keys()).any(|it| it.ends_with("/reload"))
     }
@@ -108,7 +113,8 @@ impl Policy {
         (&self.own, &self.template) == (&other.own, &other.template)
     }
 
-    /// Without `object`, its annotations are assumed to allow a restart.
+    /// What the annotations say about restarts for an input. `object` has the input's own marks. Without it, they
+    /// are assumed to allow a restart.
     pub fn choice(&self, Input { kind, name }: &Input, object: Option<Marks>) -> Choice {
         let (names, patterns) = match kind {
             InputKind::Secret => (SECRETS, &self.patterns[0]),
@@ -120,20 +126,20 @@ impl Policy {
         let get = |name: &str| {
             self.own.get(name).or(self.template.get(name).filter(|_| !selects)).map_or("", String::as_str)
         };
+
+        let is_excluded = object.is_some_and(|it| it.is_ignored)
+            || get(names.exclude).split(',').any(|excluded| excluded.trim() == name);
+        let is_named =
+            || patterns.get_or_init(|| compile(get(names.reload))).iter().any(|it| it.is_match(name));
         let auto = [get(AUTO), get(names.auto)];
-        if object.is_some_and(|it| it.is_ignored)
-            || get(names.exclude).split(',').any(|excluded| excluded.trim() == name)
-        {
+        let is_auto = auto.iter().any(|value| matches!(*value, "1" | "t" | "T" | "true" | "True" | "TRUE"));
+        let is_found_by_search = get(SEARCH) == "true" && object.is_none_or(|it| it.is_match);
+
+        if is_excluded {
             Choice::Excluded
-        } else if patterns
-            .get_or_init(|| compile(get(names.reload)))
-            .iter()
-            .any(|pattern| pattern.is_match(name))
-        {
+        } else if is_named() {
             Choice::Named
-        } else if auto.iter().any(|value| matches!(*value, "1" | "t" | "T" | "true" | "True" | "TRUE"))
-            || (get(SEARCH) == "true" && object.is_none_or(|it| it.is_match))
-        {
+        } else if is_auto || is_found_by_search {
             Choice::IfUsed
         } else if auto == ["", ""] {
             Choice::Unstated
@@ -153,7 +159,7 @@ impl Policy {
     }
 }
 
-/// An invalid pattern matches nothing.
+/// Compiles a comma-separated list of patterns, each of which must match a whole name. Invalid ones are left out.
 fn compile(patterns: &str) -> Vec<Pattern> {
     let listed = patterns.split(',').map(str::trim).filter(|pattern| !pattern.is_empty());
     let compile = |it| Pattern::new(&format!("^(?:{it})$")).ok().filter(|it| it.size() <= MAX_PATTERN_BYTES);

@@ -11,7 +11,7 @@ pub struct Replicas {
     pub present: usize,
     pub updated: usize,
     pub available: usize,
-    /// Whether they are about its present spec.
+    /// Whether the controller has observed the present spec, so that these numbers describe it.
     pub(crate) is_observed: bool,
 }
 
@@ -36,7 +36,8 @@ impl Replicas {
         }
     }
 
-    /// Whether a pod may have another template. One without pods can be lending its template to an Argo Rollout.
+    /// Whether a pod may have another template than the present one. That includes a workload without pods, because
+    /// it can be lending its template to an Argo Rollout.
     pub(crate) fn may_be_outdated(self) -> bool {
         !self.is_observed || self.updated < self.present || self.present == 0
     }

@@ -6,6 +6,7 @@ use serde_json::Value as Json;
 const WAVE: &str = "coffer.dev/restart-wave";
 const WINDOW: &str = "coffer.dev/restart-window";
 
+/// The scheduling annotation that could not be parsed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Invalid {
     #[error("its annotation {WAVE} is not a whole number")]
@@ -16,7 +17,9 @@ pub enum Invalid {
     Window,
 }
 
+/// When a workload may be restarted, according to its annotations.
 pub struct Schedule {
+    /// The workload's wave, which defaults to 0. Lower waves are restarted first.
     pub wave: Result<i32, Invalid>,
     window: Option<String>,
 }

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use crate::input::Input;
 use crate::object::{Object, string};
 
+/// The workload annotation that lists the unverified inputs, separated by commas.
 pub const ANNOTATION: &str = "coffer.dev/unverified";
 
 /// The inputs that the annotation of a workload names.
@@ -12,6 +13,7 @@ pub fn inputs(workload: &Object) -> BTreeSet<Input> {
     read(&workload.metadata.annotations)
 }
 
+/// Parses [`ANNOTATION`] in a workload's `annotations`, and skips invalid entries.
 pub fn read(annotations: &serde_json::Value) -> BTreeSet<Input> {
     string(&annotations[ANNOTATION]).split(',').filter_map(|it| it.to_owned().try_into().ok()).collect()
 }

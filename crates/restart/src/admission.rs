@@ -1,4 +1,6 @@
-//! Whether the API server would admit a new pod of a workload, and a node take it. The permissions for this are optional.
+//! Checks whether the API server would admit a new pod of a workload, and whether a node would take it.
+//!
+//! The permissions for this are optional. A check that Coffer may not run is skipped, and named in the report.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -25,7 +27,7 @@ const LIMIT_RANGES: Resource = Resource::namespaced("", "v1", "limitranges", "Li
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Skipped {
     checks: Vec<&'static str>,
-    /// Whether one of them is the dry run of a pod.
+    /// Whether the dry run of a pod is among the skipped checks.
     lacks_dry_run: bool,
     /// The stale inputs whose predecessor may have been immutable.
     pub(crate) recreated: BTreeSet<Input>,
@@ -50,6 +52,8 @@ impl fmt::Display for Skipped {
     }
 }
 
+/// Checks that the pods which a restart by `method` stops could be replaced. Returns the checks that were skipped,
+/// or the hindrance and its message.
 pub(crate) async fn check(
     api: &Api,
     member: &Member<'_>,
@@ -70,6 +74,7 @@ pub(crate) async fn check(
     Err((hindrance, format!("{why}; to skip this check, annotate it with {SKIP_POD_CHECKS}=true")))
 }
 
+/// Why the workload's pods could not be replaced, or `None` if no check finds a reason.
 async fn refusal(
     api: &Api,
     member: &Member<'_>,
@@ -77,67 +82,94 @@ async fn refusal(
     skipped: &mut Skipped,
 ) -> Result<Option<String>, ApiError> {
     let controller = member.controller;
-    let (ObjectKey { namespace, name }, mut found) = (controller.key(), None);
-    // Restarts may list workloads, but not get them.
-    let path =
-        format!("{}?fieldSelector=metadata.name%3D{name}", controller.resource.path(&namespace, "", ""));
-    list::each(api.client(), &path, &mut |it: Object| found = Some(it)).await?;
-    if let Some(why) = found.as_ref().and_then(placement::misscheduled) {
+    let workload = read_workload(api, controller).await?;
+    if let Some(why) = workload.as_ref().and_then(placement::misscheduled) {
         return Ok(Some(why));
     }
+
     let adds_replica_set = controller.resource == DEPLOYMENTS && method == Method::Template;
     let recreates =
-        adds_replica_set && found.as_ref().is_some_and(|it| it.spec["strategy"]["type"] == "Recreate");
-    if recreates {
-        match placement::stuck(api, member).await {
-            Ok(Some(pod)) => {
-                let why =
-                    format!("Recreate waits for pod {pod}, which does not terminate or is on a lost node");
-                return Ok(Some(why));
-            }
-            Ok(None) => {}
-            Err(error) if error.code == 403 => {
-                skipped.push("whether a pod is on a lost node (Coffer may not list nodes)");
-            }
-            Err(error) => return Err(error),
-        }
+        adds_replica_set && workload.as_ref().is_some_and(|it| it.spec["strategy"]["type"] == "Recreate");
+    if recreates && let Some(pod) = stuck_pod(api, member, skipped).await? {
+        return Ok(Some(format!(
+            "Recreate waits for pod {pod}, which does not terminate or is on a lost node"
+        )));
     }
-    let Some(mut pod) = found.filter(|it| it.template().is_object()).map(|it| pod(controller, &it)) else {
-        return Ok(None);
-    };
-    // An evicted pod then returns in its own revision, for which it has to stand.
+
+    let Some(workload) = workload.filter(|it| it.template().is_object()) else { return Ok(None) };
+    let mut pod = pod_from_template(controller, &workload);
+
+    // While a pause or a partition holds back a release, an evicted pod returns in its own revision. The first and
+    // the last live pod are tested as samples of those revisions.
     let is_held = matches!(controller.obstacle, Some(Obstacle::Paused | Obstacle::Partitioned));
     let live =
         if is_held && !controller.is_updated { claims::live_pods(api, member).await? } else { Vec::new() };
-    for Object { metadata, spec, .. } in live.first().into_iter().chain(live.iter().skip(1).next_back()) {
-        let mut earlier =
-            json!({"apiVersion": "v1", "kind": "Pod", "metadata": pod["metadata"], "spec": spec});
-        earlier["metadata"]["labels"] = metadata.labels.clone();
-        earlier["metadata"]["annotations"] = metadata.annotations.clone();
-        if let Some(spec) = earlier["spec"].as_object_mut() {
-            spec.retain(|field, _| !["nodeName", "ephemeralContainers"].contains(&field.as_str()));
-        }
-        if let Some(why) = refusal_of(api, member, (&mut earlier, false), skipped).await? {
+    for sample in live.first().into_iter().chain(live.iter().skip(1).next_back()) {
+        let mut earlier = successor_of(sample, &pod);
+        if let Some(why) = pod_refusal(api, member, &mut earlier, Revision::Earlier, skipped).await? {
             return Ok(Some(format!("its pods return in an earlier revision; {why}")));
         }
     }
-    if let Some(why) = refusal_of(api, member, (&mut pod, true), skipped).await? {
+
+    if let Some(why) = pod_refusal(api, member, &mut pod, Revision::Template, skipped).await? {
         return Ok(Some(why));
     }
-    shortage(api, member, (live.is_empty().then_some(&pod["spec"]), adds_replica_set), skipped).await
+    let template = live.is_empty().then_some(&pod["spec"]);
+    shortage(api, member, template, adds_replica_set, skipped).await
 }
 
-/// Without a `template`, the pods return with their own specs.
+/// Reads the whole object of a workload. It uses a list, because the role for restarts may not get workloads.
+async fn read_workload(api: &Api, controller: &Controller) -> Result<Option<Object>, ApiError> {
+    let ObjectKey { namespace, name } = controller.key();
+    let path =
+        format!("{}?fieldSelector=metadata.name%3D{name}", controller.resource.path(&namespace, "", ""));
+    let mut found = None;
+    list::each(api.client(), &path, &mut |it: Object| found = Some(it)).await?;
+    Ok(found)
+}
+
+/// The name of a pod for whose end the strategy `Recreate` would wait in vain.
+async fn stuck_pod<'a>(
+    api: &Api,
+    member: &Member<'a>,
+    skipped: &mut Skipped,
+) -> Result<Option<&'a str>, ApiError> {
+    match placement::stuck(api, member).await {
+        Err(error) if error.code == 403 => {
+            skipped.push("whether a pod is on a lost node (Coffer may not list nodes)");
+            Ok(None)
+        }
+        result => result,
+    }
+}
+
+/// The pod that would replace `live` in the same revision. `from_template` supplies its name and owner.
+fn successor_of(live: &Object, from_template: &Json) -> Json {
+    let mut pod =
+        json!({"apiVersion": "v1", "kind": "Pod", "metadata": from_template["metadata"], "spec": live.spec});
+    pod["metadata"]["labels"] = live.metadata.labels.clone();
+    pod["metadata"]["annotations"] = live.metadata.annotations.clone();
+    if let Some(spec) = pod["spec"].as_object_mut() {
+        spec.retain(|field, _| !["nodeName", "ephemeralContainers"].contains(&field.as_str()));
+    }
+    pod
+}
+
+/// Why the namespace's LimitRanges or quotas would keep the new pods out, even after the old ones are gone.
+///
+/// `template` is the spec of the new pods. Without one, the pods return with their own specs.
 async fn shortage(
     api: &Api,
     member: &Member<'_>,
-    (template, adds_replica_set): (Option<&Json>, bool),
+    template: Option<&Json>,
+    adds_replica_set: bool,
     skipped: &mut Skipped,
 ) -> Result<Option<String>, ApiError> {
-    // A dry run has met the LimitRanges after the webhooks, even if a quota has then refused it.
-    let is_untried = skipped.lacks_dry_run;
+    // A dry run has already been tested against the LimitRanges, even if a quota has then rejected it.
+    let lacks_dry_run = skipped.lacks_dry_run;
     let mut read = async |resource: Resource, check: &'static str| {
-        let (path, mut all) = (resource.path(&member.controller.key().namespace, "", ""), Vec::new());
+        let path = resource.path(&member.controller.key().namespace, "", "");
+        let mut all = Vec::new();
         match list::each(api.client(), &path, &mut |it: Object| all.push(it)).await.map_err(ApiError::from) {
             Err(error) if error.code == 403 => {
                 skipped.push(check);
@@ -149,31 +181,33 @@ async fn shortage(
     };
     let quotas = read(QUOTAS, "its quotas (Coffer may not list them)").await?.unwrap_or_default();
     let ranges = read(LIMIT_RANGES, "its LimitRanges (Coffer may not list them)").await?;
-    let (has_ranges, ranges) = (ranges.is_some(), ranges.unwrap_or_default());
+    let has_ranges = ranges.is_some();
+    let ranges = ranges.unwrap_or_default();
     if quotas.is_empty() && ranges.is_empty() {
         return Ok(None);
     }
+
     let old = claims::specs(api, member).await?;
     let specs = template.map_or_else(|| Vec::from_iter(&old), |it| vec![it]);
-    if let Some(resource) =
-        specs.iter().filter(|_| is_untried).find_map(|it| quota::out_of_range(it, &ranges))
-    {
+    if lacks_dry_run && let Some(resource) = specs.iter().find_map(|it| quota::out_of_range(it, &ranges)) {
         return Ok(Some(format!("a LimitRange does not allow the {resource} of its pods")));
     }
-    if let Some(why) = rival(api, member.controller, (&quotas, &ranges), &old, skipped).await? {
+    if let Some(why) = rival(api, member.controller, &quotas, &ranges, &old, skipped).await? {
         return Ok(Some(why));
     }
+
     let obstacle = |spec: &Json| {
         let spec = quota::with_defaults(spec, &ranges);
-        quotas.iter().find_map(|it| {
-            let name = &it.metadata.name;
-            let unstated = quota::unstated(it, &spec, &old).filter(|_| has_ranges);
-            let short = || quota::shortage(it, &spec, &old, adds_replica_set);
-            (unstated.map(|resource| format!("the quota {name} requires {resource} of each container")))
-                .or_else(|| Some(format!("the quota {name} has too little {} left", short()?)))
+        quotas.iter().find_map(|quota| {
+            let name = &quota.metadata.name;
+            if has_ranges && let Some(resource) = quota::unstated(quota, &spec, &old) {
+                return Some(format!("the quota {name} requires {resource} of each container"));
+            }
+            let resource = quota::shortage(quota, &spec, &old, adds_replica_set)?;
+            Some(format!("the quota {name} has too little {resource} left"))
         })
     };
-    // Each spec stands for all pods, so one that is larger than the others proves nothing.
+    // Each spec is tested as if all pods had it, so only an obstacle for every one of them counts.
     Ok(specs.into_iter().map(obstacle).collect::<Option<Vec<_>>>().and_then(|mut all| all.pop()))
 }
 
@@ -183,19 +217,24 @@ async fn shortage(
 async fn rival(
     api: &Api,
     controller: &Controller,
-    (quotas, ranges): (&[Object], &[Object]),
+    quotas: &[Object],
+    ranges: &[Object],
     old: &[Json],
     skipped: &mut Skipped,
 ) -> Result<Option<String>, ApiError> {
+    if quotas.is_empty() {
+        return Ok(None);
+    }
+
     let mut found = None;
-    for resource in [REPLICA_SETS, STATEFUL_SETS, DAEMON_SETS].into_iter().filter(|_| !quotas.is_empty()) {
+    for resource in [REPLICA_SETS, STATEFUL_SETS, DAEMON_SETS] {
         let mut visit = |set: Object| {
             let own = set.reference(resource.kind);
             let (owner, name) = match resource == REPLICA_SETS {
                 true => (set.controller().unwrap_or(own), quota::awaited(&set, quotas, old)),
                 false => {
                     let new = quota::with_defaults(&set.template()["spec"], ranges);
-                    (own, quota::needed((resource.kind, &set), &new, quotas, old))
+                    (own, quota::needed(resource.kind, &set, &new, quotas, old))
                 }
             };
             if let Some(name) = name.filter(|_| owner != controller.object) {
@@ -203,6 +242,7 @@ async fn rival(
                     Some(format!("{owner} is waiting for the quota {name}, and can take what its pods free"));
             }
         };
+
         let path = format!("{}?{}", resource.path(&controller.key().namespace, "", ""), list::PAGED);
         match list::each(api.client(), &path, &mut visit).await.map_err(ApiError::from) {
             Err(error) if error.code == 403 => {
@@ -214,14 +254,24 @@ async fn rival(
     Ok(found)
 }
 
-/// A `pod` that is admitted gets the defaults of admission.
-async fn refusal_of(
+/// Where the spec of a tested pod comes from.
+enum Revision {
+    /// The workload's present template.
+    Template,
+    /// The spec of a live pod, which a pause or a partition keeps from the present template.
+    Earlier,
+}
+
+/// Why no node would take `pod`, or why the API server rejects it in a dry run. A pod that is admitted is replaced by
+/// the server's response, which has the defaults of admission.
+async fn pod_refusal(
     api: &Api,
     member: &Member<'_>,
-    (pod, has_template): (&mut Json, bool),
+    pod: &mut Json,
+    revision: Revision,
     skipped: &mut Skipped,
 ) -> Result<Option<String>, ApiError> {
-    let (controller, namespace) = (member.controller, member.controller.key().namespace);
+    let controller = member.controller;
     match placement::refusal(api, member, &pod["spec"]).await {
         Ok(Some(why)) => return Ok(Some(why)),
         Ok(None) => {}
@@ -230,6 +280,8 @@ async fn refusal_of(
         }
         Err(error) => return Err(error),
     }
+
+    let namespace = controller.key().namespace;
     let request = http::Request::post(format!("{}?dryRun=All", PODS.path(&namespace, "", "")))
         .header("content-type", "application/json")
         .body(pod.to_string().into_bytes())
@@ -241,52 +293,69 @@ async fn refusal_of(
         }
         Err(error) => error,
     };
-    match answer(&error) {
-        Answer::Full => {
+
+    match classify(&error) {
+        DryRunFailure::QuotaExceeded => {
             let message = without_values(&error.message);
             match quota::has_room(&error.message, &claims::specs(api, member).await?, controller.wanted) {
                 Some(fits) => Ok((!fits).then_some(message)),
                 None => Err(ApiError { message, ..error }),
             }
         }
-        Answer::Refused => Ok(Some(without_values(&error.message))),
-        Answer::Unknown if error.code == 0 => Err(error),
-        Answer::Unknown => Err(ApiError { message: without_values(&error.message), ..error }),
-        Answer::NotAsked => {
+        DryRunFailure::Rejected => Ok(Some(without_values(&error.message))),
+        DryRunFailure::Unknown if error.code == 0 => Err(error),
+        DryRunFailure::Unknown => Err(ApiError { message: without_values(&error.message), ..error }),
+        DryRunFailure::NotPossible => {
             skipped.lacks_dry_run = true;
             skipped.push(match error.code {
                 403 => "the admission of a new pod (Coffer may not create pods)",
                 _ => "the admission of a new pod (a webhook takes no dry runs)",
             });
-            let finding = match has_template {
-                true => pod_security::check(api, controller).await?,
-                false => Finding::Skipped("Pod Security for the earlier revision of its pods"),
-            };
-            match finding {
-                Finding::Clear => {}
-                Finding::Refused(why) => return Ok(Some(why)),
-                Finding::Skipped(check) => skipped.push(check),
-            }
-            // The default one is created again by itself.
-            let account = filled(&pod["spec"]["serviceAccountName"]).filter(|it| *it != "default");
-            let Some(account) = account else { return Ok(None) };
-            match api.get::<IgnoredAny>(&SERVICE_ACCOUNTS, &ObjectKey::new(&namespace, account)).await {
-                Ok(None) => Ok(Some(format!("its ServiceAccount {account} does not exist"))),
-                Ok(Some(_)) => Ok(None),
-                Err(error) if error.code == 403 => {
-                    skipped.push("its ServiceAccount (Coffer may not get it)");
-                    Ok(None)
-                }
-                Err(error) => Err(error),
-            }
+            refusal_without_dry_run(api, controller, &namespace, pod, revision, skipped).await
         }
     }
 }
 
-/// A pod as its controller would create it.
-fn pod(controller: &Controller, workload: &Object) -> Json {
-    let (template, name) = (workload.template(), &controller.object.name);
+/// Checks two common causes of a rejection in place of a dry run: Pod Security, and a missing ServiceAccount.
+async fn refusal_without_dry_run(
+    api: &Api,
+    controller: &Controller,
+    namespace: &str,
+    pod: &Json,
+    revision: Revision,
+    skipped: &mut Skipped,
+) -> Result<Option<String>, ApiError> {
+    let finding = match revision {
+        Revision::Template => pod_security::check(api, controller).await?,
+        Revision::Earlier => Finding::Skipped("Pod Security for the earlier revision of its pods"),
+    };
+    match finding {
+        Finding::Clear => {}
+        Finding::Refused(why) => return Ok(Some(why)),
+        Finding::Skipped(check) => skipped.push(check),
+    }
+
+    // Kubernetes creates the default ServiceAccount again by itself.
+    let account = filled(&pod["spec"]["serviceAccountName"]).filter(|it| *it != "default");
+    let Some(account) = account else { return Ok(None) };
+    match api.get::<IgnoredAny>(&SERVICE_ACCOUNTS, &ObjectKey::new(namespace, account)).await {
+        Ok(None) => Ok(Some(format!("its ServiceAccount {account} does not exist"))),
+        Ok(Some(_)) => Ok(None),
+        Err(error) if error.code == 403 => {
+            skipped.push("its ServiceAccount (Coffer may not get it)");
+            Ok(None)
+        }
+        Err(error) => Err(error),
+    }
+}
+
+/// Builds the pod that the workload's controller would create from its template.
+fn pod_from_template(controller: &Controller, workload: &Object) -> Json {
+    let template = workload.template();
+    let name = &controller.object.name;
     let mut spec = template["spec"].clone();
+
+    // A StatefulSet adds a volume for each claim template, which replaces a volume of the same name.
     let claims =
         items(&workload.spec["volumeClaimTemplates"]).iter().map(|it| string(&it["metadata"]["name"]));
     let mut volumes = Vec::from_iter(
@@ -299,6 +368,7 @@ fn pod(controller: &Controller, workload: &Object) -> Json {
     if let Some(spec) = spec.as_object_mut() {
         spec.insert("volumes".to_owned(), volumes.into());
     }
+
     let owner = json!({"apiVersion": controller.resource.api_version(), "kind": controller.resource.kind,
         "name": name, "uid": controller.uid, "controller": true});
     json!({"apiVersion": "v1", "kind": "Pod", "spec": spec,
@@ -308,24 +378,25 @@ fn pod(controller: &Controller, workload: &Object) -> Json {
 
 /// What the failure of a dry run means.
 #[derive(Debug, PartialEq, Eq)]
-enum Answer {
-    /// It may only lack the quota that the old pods hold.
-    Full,
-    Refused,
-    /// Coffer may not ask, or a webhook takes no dry runs.
-    NotAsked,
+enum DryRunFailure {
+    /// The pod exceeds a quota, which the old pods may free enough of.
+    QuotaExceeded,
+    /// Admission or validation rejects the pod.
+    Rejected,
+    /// Coffer may not create pods, or a webhook does not support dry runs.
+    NotPossible,
     Unknown,
 }
 
-/// Only the message tells these apart.
-fn answer(error: &ApiError) -> Answer {
+/// Classifies the `error` of a dry run. Several causes share a status code, so only the message distinguishes them.
+fn classify(error: &ApiError) -> DryRunFailure {
     let says = |text| error.message.contains(text);
     match error.code {
-        403 if says("cannot create resource \"pods\"") => Answer::NotAsked,
-        400 if says("does not support dry run") => Answer::NotAsked,
-        403 if says("exceeded quota: ") => Answer::Full,
-        400 | 403 | 422 => Answer::Refused,
-        _ => Answer::Unknown,
+        403 if says("cannot create resource \"pods\"") => DryRunFailure::NotPossible,
+        400 if says("does not support dry run") => DryRunFailure::NotPossible,
+        403 if says("exceeded quota: ") => DryRunFailure::QuotaExceeded,
+        400 | 403 | 422 => DryRunFailure::Rejected,
+        _ => DryRunFailure::Unknown,
     }
 }
 
@@ -336,13 +407,17 @@ mod tests {
     #[test]
     fn only_a_refusal_that_outlasts_the_old_pods_counts() {
         for (code, message, expected) in [
-            (403, "pods \"a\" is forbidden: exceeded quota: q, requested: pods=1".to_owned(), Answer::Full),
-            (403, "failed quota: q: must specify requests.cpu for: c".to_owned(), Answer::Refused),
-            (400, "admission webhook \"w\" does not support dry run".to_owned(), Answer::NotAsked),
-            (500, "failed calling webhook \"w\"".to_owned(), Answer::Unknown),
+            (
+                403,
+                "pods \"a\" is forbidden: exceeded quota: q, requested: pods=1".to_owned(),
+                DryRunFailure::QuotaExceeded,
+            ),
+            (403, "failed quota: q: must specify requests.cpu for: c".to_owned(), DryRunFailure::Rejected),
+            (400, "admission webhook \"w\" does not support dry run".to_owned(), DryRunFailure::NotPossible),
+            (500, "failed calling webhook \"w\"".to_owned(), DryRunFailure::Unknown),
         ] {
             let error = ApiError { code, reason: String::new(), message };
-            assert_eq!(answer(&error), expected, "{error}");
+            assert_eq!(classify(&error), expected, "{error}");
         }
     }
 }

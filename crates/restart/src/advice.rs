@@ -19,10 +19,10 @@ use crate::member::Member;
 use crate::options::Options;
 use crate::report::{Action, Step};
 
-/// The decision on one workload.
+/// The advice for one workload: whether it needs a restart, and how to do that.
 pub struct Decision<'a> {
     pub workload: &'a ObjectRef,
-    /// Its consuming pods, by name.
+    /// The workload's pods that use the traced object, by name.
     pub pods: BTreeMap<&'a str, &'a Pod>,
     /// The worst verdict of their uses.
     pub verdict: Verdict,
@@ -30,7 +30,7 @@ pub struct Decision<'a> {
     pub message: String,
     /// Why no rolling restart replaces its stale pods.
     pub obstacle: Option<&'static str>,
-    /// The command that replaces them.
+    /// The command that replaces its stale pods, if there is one.
     pub fix: Option<String>,
 }
 
@@ -40,6 +40,7 @@ impl From<Decision<'_>> for Step {
     }
 }
 
+/// Derives the advice for workloads from the verdicts on their pods.
 pub struct Planner<'a> {
     pub inventory: &'a Inventory,
     pub options: &'a Options,
@@ -66,6 +67,8 @@ impl Planner<'_> {
             obstacle: None,
             fix: None,
         };
+
+        // A restart would fail if a pod or the template requires something that is missing.
         if let Some(holder) = holders.iter().find(|it| it.consumer.state == State::Missing) {
             return decision(Action::Blocked, &holder.consumer.message);
         }
@@ -73,6 +76,7 @@ impl Planner<'_> {
         if let Some(missing) = templates.find_map(|it| it.missing.as_ref()) {
             return decision(Action::Blocked, &format!("missing {missing}: a restart would fail"));
         }
+
         let stale: Vec<_> = holders.iter().copied().filter(|it| it.consumer.needs_restart).collect();
         if let Some(worst) = stale.iter().map(|it| &it.consumer).max_by_key(|consumer| consumer.certain) {
             let reason = format!("{}: {}", worst.verdict.label(worst.certain), worst.message);
@@ -80,6 +84,8 @@ impl Planner<'_> {
             let message = obstacle.map_or(reason.clone(), |obstacle| format!("{reason}; {obstacle}"));
             return Decision { obstacle, fix, ..decision(action, &message) };
         }
+
+        // No pod is known to need a restart. A use that is not current either updates itself, or is undecided.
         let updates_itself = |it: &Holder<'_>| {
             // Without evidence, as on a lost node or one that caches an immutable predecessor, nothing shows an update.
             let may_be_stuck = it.consumer.evidence == Evidence::None && !it.pod.terminating;
@@ -91,6 +97,7 @@ impl Planner<'_> {
             Some(holder) if updates_itself(holder) => (Action::NotNeeded, "the kubelet updates its files"),
             Some(holder) => (Action::Unknown, holder.consumer.message.as_str()),
         };
+
         match (action, crash(holders.iter().map(|it| it.pod), self.inventory.now.as_second())) {
             (_, None) => decision(action, message),
             (Action::Unknown, Some(crash)) => decision(action, &crash),
@@ -98,7 +105,8 @@ impl Planner<'_> {
         }
     }
 
-    /// The action for a workload with these stale uses, what prevents a rollout, and the command.
+    /// For a workload with these `stale` uses, returns the action, what prevents a rolling restart, and the command
+    /// to run.
     fn remedy(
         &self,
         workload: &ObjectRef,
@@ -107,6 +115,7 @@ impl Planner<'_> {
         let inputs = stale.iter().map(|it| it.input.clone()).collect();
         let namespace = workload.namespace.as_deref().unwrap_or_default();
         let fix = |flags: &[String]| Some(command(self.options, namespace, &inputs, flags));
+
         let mut remaining = stale.iter().map(|it| it.pod).filter(|pod| !pod.terminating).peekable();
         let Some(controller) =
             self.inventory.controllers.get(workload).filter(|_| remaining.peek().is_some())
@@ -123,6 +132,7 @@ impl Planner<'_> {
                 _ => (Action::Manual, Some("only its own controller can restart this kind safely"), None),
             };
         };
+
         let is_rolling = controller.restarted_at.is_some()
             && remaining.all(|pod| pod.restarted_at != controller.restarted_at);
         match controller.obstacle {
@@ -137,7 +147,8 @@ impl Planner<'_> {
     }
 }
 
-/// The command for a whole change. It names no workload, so that running it again cannot pass a failure.
+/// The `coffer restart` command for a whole change of `inputs`, with the further `flags`. It names no workload, so
+/// that running it again cannot skip a workload that has failed.
 pub fn command(options: &Options, namespace: &str, inputs: &BTreeSet<Input>, flags: &[String]) -> String {
     let inputs = Vec::from_iter(inputs.iter().map(Input::to_string));
     let evidence =
@@ -157,7 +168,8 @@ pub fn crash<'a>(mut pods: impl Iterator<Item = &'a Pod>, now: i64) -> Option<St
     })
 }
 
-/// The warning for a failed restart that its controller can still continue, or "".
+/// The warning to append to the message of a StatefulSet's failed restart, if its controller could still give the
+/// value to another pod. Otherwise it is "".
 pub(crate) fn hazard(member: &Member<'_>) -> &'static str {
     let controller = member.controller;
     let is_next = |pod: &Pod| pod.restarted_at != controller.restarted_at && !pod.health.is_down();

@@ -14,15 +14,16 @@ use crate::member::Member;
 use crate::record::{Attempt, Record, Restart, State, Values, time};
 
 pub(crate) const ANNOTATION: &str = RESTART_ANNOTATION;
-/// The keys of one change that are written.
+/// The number of changed keys of one object after which no more are added to the annotation.
 const MAX_KEYS: usize = 16;
 
+/// The parsed content of a workload's restart annotation.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Annotation {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) attempt: Option<Begun>,
-    /// The changes that its pods lack.
+    /// The changes that the workload's pods lack, by object.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pending: BTreeMap<Input, Pending>,
     /// The failures for which the command of an earlier release has left it alone.
@@ -30,7 +31,7 @@ pub(crate) struct Annotation {
     holds: BTreeMap<Input, Failure>,
 }
 
-/// A restart that has not been seen to succeed.
+/// A restart that has begun, and has not been seen to succeed.
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Begun {
     #[serde(with = "time")]
@@ -39,6 +40,7 @@ pub(crate) struct Begun {
     pub(crate) restart: Restart,
 }
 
+/// A change of one object that has not reached the workload's pods.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 struct Pending {
@@ -50,15 +52,16 @@ struct Pending {
     /// The failure for which the controller of an earlier release has left it alone.
     #[serde(skip_serializing_if = "Option::is_none")]
     halt: Option<Failure>,
-    /// The same for a restart that was abandoned.
+    /// Like `halt`, for another workload's restart that was abandoned without a result.
     #[serde(skip_serializing_if = "Option::is_none")]
     relapse: Option<Failure>,
 }
 
+/// Another workload's failure, in the form in which earlier releases stored it.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 struct Failure {
-    /// `KIND/NAME` or `NAMESPACE:KIND/NAME`.
+    /// The workload that has failed, as `KIND/NAME` or `NAMESPACE:KIND/NAME`.
     by: String,
     namespace: Option<String>,
     #[serde(with = "time")]
@@ -78,7 +81,7 @@ impl Annotation {
         serde_json::from_str(&workload.restart_annotation).unwrap_or_default()
     }
 
-    /// `None` removes the annotation.
+    /// The annotation's JSON, or `None` if it is empty and should be removed.
     pub(crate) fn text(&self) -> Option<String> {
         serde_json::to_string(self).ok().filter(|_| *self != Self::default())
     }
@@ -93,7 +96,8 @@ impl Annotation {
         self.into_inputs().next().is_some()
     }
 
-    /// What a workload should have after a round that has produced `record`.
+    /// The annotation that a workload should have after a round that has produced `record`. If the record
+    /// `is_stored`, the annotation need not repeat the changes of the objects in it.
     pub(crate) fn after(member: &Member<'_>, record: &Record, is_stored: bool) -> Self {
         let mut next = Self::of(member.controller);
         let attempt = record.attempts.iter().rfind(|it| it.is_of(&member.name) && it.restart.is_some());
@@ -101,6 +105,7 @@ impl Annotation {
         let attempt = attempt.filter(|it| it.state == State::Starting || next.attempt.is_some());
         next.attempt =
             attempt.and_then(|it| Some(Begun { started: it.started, restart: it.restart.clone()? }));
+
         let is_needed = |input: &Input| match record.inputs.contains_key(input) {
             true => !is_stored && member.lacking().any(|it| it.input == input),
             false => member.has_use_of(input),
@@ -121,6 +126,7 @@ impl Annotation {
         }
     }
 
+    /// Adds the pending changes to `record`, which may not have seen them.
     pub(crate) fn import_changes(&self, record: &mut Record) {
         for (input, pending) in &self.pending {
             for key in pending.keys.union(&pending.earlier) {
@@ -129,12 +135,13 @@ impl Annotation {
         }
     }
 
-    /// The failures of earlier releases, for a workload in `namespace`.
+    /// Converts the failures that earlier releases have stored on a workload in `namespace` into attempts.
     pub(crate) fn failures(&self, namespace: &str, record: &Record) -> Vec<Attempt> {
         let halts = self.pending.iter().filter_map(|(input, it)| Some((input, it.halt.as_ref()?, true)));
         let relapses =
             self.pending.iter().filter_map(|(input, it)| Some((input, it.relapse.as_ref()?, false)));
         let holds = self.holds.iter().map(|(input, it)| (input, it, !it.provisional));
+
         let attempt = |(input, failure, has_failed): (&Input, &Failure, bool)| {
             let (other, workload) = failure.by.split_once(':').unzip();
             let mut values = values_at(record, input, failure.started);
@@ -160,7 +167,8 @@ impl Annotation {
     }
 }
 
-/// The values of an object just before `time`. If those are unknown, the oldest on record may be the same.
+/// The values that `input` had just before `time`. For a key without such a version, it takes the oldest on record,
+/// which may be the same.
 pub(crate) fn values_at(record: &Record, input: &Input, time: i64) -> Values {
     let keys = record.inputs.get(input).into_iter().flat_map(|it| &it.keys);
     let versions = keys.filter_map(|(key, all)| {

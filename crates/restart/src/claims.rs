@@ -1,4 +1,6 @@
-//! Whether the PersistentVolumeClaims of a workload would outlast its pods. Only a workload with claims needs the permission to read them.
+//! Checks that the PersistentVolumeClaims of a workload would outlast its pods.
+//!
+//! Only a workload with claims needs the permission to read them.
 
 use std::collections::BTreeSet;
 
@@ -24,27 +26,35 @@ pub(crate) async fn check(api: &Api, member: &Member<'_>) -> Result<(), (Hindran
     }
 }
 
-/// The specs of its live pods, which an inventory does not keep.
+/// Reads the specs of the workload's live pods, which an inventory does not keep.
 pub(crate) async fn specs(api: &Api, member: &Member<'_>) -> Result<Vec<Json>, ApiError> {
     Ok(live_pods(api, member).await?.into_iter().map(|pod| pod.spec).collect())
 }
 
+/// Reads the whole objects of the workload's pods that are not terminating.
 pub(crate) async fn live_pods(api: &Api, member: &Member<'_>) -> Result<Vec<Object>, ApiError> {
-    let (controller, mut pods) = (member.controller, Vec::new());
+    let controller = member.controller;
     let live = BTreeSet::from_iter(member.live().map(|pod| pod.name.as_str()));
     let path =
         format!("{}?labelSelector={}", PODS.path(&controller.key().namespace, "", ""), controller.selector);
+
+    let mut pods = Vec::new();
     list::each(api.client(), &path, &mut |pod: Object| {
-        pods.extend(live.contains(pod.metadata.name.as_str()).then_some(pod));
+        if live.contains(pod.metadata.name.as_str()) {
+            pods.push(pod);
+        }
     })
     .await?;
     Ok(pods)
 }
 
+/// Describes the first claim of the template or of a live pod that is missing or being deleted.
 async fn loss(api: &Api, member: &Member<'_>) -> Result<Option<String>, ApiError> {
-    let (controller, namespace) = (member.controller, member.controller.key().namespace);
+    let controller = member.controller;
+    let namespace = controller.key().namespace;
     let mut names = BTreeSet::from_iter(controller.claims.iter().cloned());
     names.extend(specs(api, member).await?.iter().flat_map(|spec| claims(spec, &Json::Null)));
+
     for name in names {
         let why = match api.get::<Object>(&CLAIMS, &ObjectKey::new(&namespace, &name)).await? {
             // A StatefulSet creates the claims of its templates again.

@@ -9,13 +9,14 @@ use coffer_model::annotations::login::Checked;
 
 /// The annotation of an object whose workloads cannot take a change one at a time.
 const ALL_AT_ONCE: &str = "coffer.dev/restart-all-at-once";
-/// A shorter value recurs by accident and can be guessed, so it is not compared across namespaces.
+/// The length from which a value is compared across namespaces. A shorter one recurs by accident, and can be
+/// guessed.
 const DISTINCTIVE_BYTES: usize = 12;
-/// The credentials that are taken from one value.
+/// The most credentials that are extracted from one value.
 const MAX_PARTS: usize = 8;
 const MAX_LINE_BYTES: usize = 1024;
 
-/// The identity of a value. It has no key, so it must stay in memory.
+/// The identity of a value. It is an unkeyed hash, which would confirm a guess, so it must stay in memory.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Digest {
     pub bytes: [u8; 16],
@@ -24,21 +25,26 @@ pub(crate) struct Digest {
 }
 
 impl Digest {
-    /// A secret is the same under any name. Settings and absences coincide all the time, so they include their names.
+    /// The digest of the `value` of `key`, or of its absence. A Secret's value has the same digest under any name.
+    /// Settings and absences coincide all the time, so their digests include the object and the key.
     pub(crate) fn new(input: &Input, key: &str, value: Option<&[u8]>) -> Self {
         let prefix = match value {
             Some(_) if input.kind == InputKind::Secret => "secret\0".to_owned(),
             Some(_) => format!("value\0{input}\0{key}\0"),
             None => format!("absent\0{input}\0{key}\0"),
         };
-        let (mut context, mut bytes, value) = (Context::new(&SHA256), [0; 16], value.unwrap_or_default());
+        let value = value.unwrap_or_default();
+
+        let mut context = Context::new(&SHA256);
         context.update(prefix.as_bytes());
         context.update(value);
+        let mut bytes = [0; 16];
         bytes.copy_from_slice(&context.finish().as_ref()[..16]);
         Self { bytes, is_distinctive: DISTINCTIVE_BYTES <= value.len() }
     }
 }
 
+/// One version of a Secret or ConfigMap, with digests in place of its values.
 #[derive(Clone, Default)]
 pub struct Content {
     pub entries: Box<[Entry]>,
@@ -46,18 +52,20 @@ pub struct Content {
     /// The latest time in its metadata.
     pub written: i64,
     pub is_immutable: bool,
+    /// Whether its annotation asks that all its workloads restart at once.
     pub(crate) is_all_at_once: bool,
-    /// Whether a server has accepted these values and rejected those before them.
+    /// Whether a login check has shown that a server accepts these values and rejects the previous ones.
     pub(crate) is_cut_over: bool,
     pub(crate) marks: Marks,
 }
 
+/// One key of a [`Content`].
 #[derive(Clone)]
 pub struct Entry {
     pub key: Box<str>,
-    /// That of the value, and then those of the credentials in it, such as the password of a URL.
+    /// The digest of the value, followed by those of the credentials in it, such as the password of a URL.
     pub(crate) digests: Box<[Digest]>,
-    /// The latest time at which it can have changed.
+    /// The latest time at which the key can have changed.
     pub changed: i64,
     /// Whether the operator has recorded that it had another value until then.
     pub has_changed: bool,
@@ -69,7 +77,8 @@ impl Content {
     }
 
     pub fn of(input: &Input, object: &Secret) -> Self {
-        let (changes, created) = (object.changes(), object.created());
+        let changes = object.changes();
+        let created = object.created();
         let written = object.written().unwrap_or_default().max(created);
         let entries = object.data.iter().map(|(key, value)| {
             let has_parts = input.kind == InputKind::Secret && is_line(value.expose());
@@ -83,6 +92,7 @@ impl Content {
                 has_changed: created < changed && changes.get(key).is_some_and(|it| it.recorded),
             }
         });
+
         Self {
             entries: entries.collect(),
             created,
@@ -107,7 +117,8 @@ impl Content {
     }
 }
 
-/// A file mostly changes for other reasons than its passwords, which it shares with other files.
+/// Whether `value` is one short line, from which credentials are extracted. A whole file is not searched: it mostly
+/// changes for other reasons than its passwords, which it shares with other files.
 fn is_line(value: &[u8]) -> bool {
     value.len() <= MAX_LINE_BYTES && !value.trim_ascii_end().contains(&b'\n')
 }

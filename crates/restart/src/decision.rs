@@ -12,6 +12,7 @@ use crate::content::Digest;
 use crate::phase::Phase;
 use crate::record::Values;
 
+/// The status of one workload in one round, and the facts that order it among the others.
 #[derive(Clone)]
 pub(crate) struct Decision {
     pub(crate) workload: ObjectRef,
@@ -20,7 +21,7 @@ pub(crate) struct Decision {
     pub(crate) inputs: BTreeSet<Input>,
     /// Why it needs a restart.
     pub(crate) reason: String,
-    /// Whether this command or controller answers for it.
+    /// Whether this command or controller is responsible for the workload's restart.
     pub(crate) is_selected: bool,
     /// Whether it has failed or been rolled back, and a value can be the cause.
     pub(crate) has_failed: bool,
@@ -31,11 +32,11 @@ pub(crate) struct Decision {
     /// Whether Coffer has stale pods left to replace, by evictions or by another restart.
     pub(crate) has_work: bool,
     pub(crate) rank: Rank,
-    /// What a restart would give it that has worked nowhere.
+    /// The values that a restart would give it, and that have worked nowhere.
     pub(crate) untried: Values,
-    /// Those of them that are compared across namespaces.
+    /// The digests of those untried values that are compared across namespaces.
     pub(crate) digests: BTreeSet<Digest>,
-    /// Whether it can try them for others without downtime.
+    /// Whether it can try those values for other workloads without downtime.
     pub(crate) is_canary: bool,
 }
 
@@ -49,12 +50,14 @@ pub(crate) struct Rank {
     pub(crate) is_risky: bool,
     /// Whether a pod is failing, so that a failure of its restart would say little about a value.
     pub(crate) is_troubled: bool,
-    /// Its last restart, so that frequent changes starve no workload.
+    /// The time of its last restart. The oldest goes first, so that frequent changes starve no workload.
     pub(crate) restarted: Option<i64>,
 }
 
+/// What happens to a workload in this round. The strings are messages for people.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Status {
+    /// It needs no restart.
     Idle,
     /// Its restart begins in this round.
     Start(Method),
@@ -63,6 +66,7 @@ pub(crate) enum Status {
         pod: String,
         progress: String,
     },
+    /// Its pods are being replaced, or are in their probation.
     Rolling(String),
     /// It is rolling, but held up by something that no value can have caused.
     Stalled(String),
@@ -75,7 +79,9 @@ pub(crate) enum Status {
         further: BTreeSet<Input>,
         trouble: Option<String>,
     },
+    /// Its new pods do not work, or its restart has missed the deadline.
     Failed(String),
+    /// It cannot be restarted until somebody acts.
     Stuck(Hindrance, String),
 }
 
@@ -84,16 +90,21 @@ pub(crate) enum Status {
 pub(crate) enum Wait {
     /// Until then, further changes are collected or another restart is too recent.
     Delay(i64),
+    /// Until then, the workload's own last restart is too recent.
     Cooldown(i64),
+    /// The workload's restart window opens then.
     Window(i64),
+    /// A disruption budget allows no eviction.
     Budget,
-    /// A request has failed for now.
+    /// A request has failed with this message, and is repeated in the next round.
     Retry(String),
     /// That workload is being restarted, or is about to be.
     Turn(ObjectRef),
     /// That workload is in trouble with the object, and is somebody else's to restart.
     Trouble(ObjectRef, Input),
+    /// That workload is in a lower wave, and has not finished.
     Wave(ObjectRef),
+    /// That workload can try the change without downtime, so it goes first.
     RollingFirst(ObjectRef),
 }
 
@@ -102,29 +113,29 @@ pub(crate) enum Wait {
 pub(crate) enum Hindrance {
     /// Only evictions replace its pods.
     NeedsEviction,
-    /// So they do, because its restart was undone.
+    /// Its restart was undone, so only evictions would replace its pods.
     Reverted,
     /// An eviction would stop its only pod.
     OnlyPod,
     /// A restart would do harm, or an annotation is invalid.
     Blocked,
-    /// It cannot be told whether new pods could start.
+    /// Coffer cannot determine whether new pods could start.
     Unknown,
-    /// The same, because of a failed request that may succeed in the next round.
+    /// Like `Unknown`, because of a failed request that may succeed in the next round.
     Unanswered,
-    /// The API server refused, or the restart had no effect.
+    /// The API server rejected the write, or the restart had no effect.
     Rejected,
 }
 
 impl Hindrance {
-    /// That of a check whose request has failed.
+    /// The hindrance for a check whose request has failed with `error`.
     pub(crate) fn after(error: &ApiError) -> Self {
         if secret::may_pass(error.code, &error.reason) { Self::Unanswered } else { Self::Unknown }
     }
 }
 
 impl Status {
-    /// Whether it asks for a write.
+    /// Whether the status requires a write in this round: a patch or an eviction.
     pub(crate) fn is_action(&self) -> bool {
         matches!(self, Self::Start(_) | Self::Evict { .. })
     }
@@ -167,7 +178,8 @@ impl Decision {
         }
     }
 
-    /// `KIND/NAME` of another workload, after `NAMESPACE:` if that differs.
+    /// The name of the workload `other` in messages about this one: `KIND/NAME`, preceded by `NAMESPACE:` if the
+    /// namespaces differ.
     pub(crate) fn name_of(&self, other: &ObjectRef) -> String {
         match other.namespace.as_ref().filter(|_| other.namespace != self.workload.namespace) {
             Some(namespace) => format!("{namespace}:{other}"),
@@ -175,6 +187,7 @@ impl Decision {
         }
     }
 
+    /// The message for the workload's status.
     pub(crate) fn describe(&self) -> String {
         let other = self.status.awaited().map(|it| self.name_of(it)).unwrap_or_default();
         match &self.status {

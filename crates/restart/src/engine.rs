@@ -41,20 +41,22 @@ pub(crate) struct Round {
     pub(crate) is_all_at_once: bool,
 }
 
+/// Runs the rounds of a command or of the controller, and keeps what one round passes on to the next.
 pub(crate) struct Engine {
     api: Api,
     clock: Arc<dyn Clock>,
     pub(crate) policy: Policy,
     pub(crate) store: Store,
-    /// Only these know of each other's plans, because a common value would confirm a guess.
+    /// The namespaces that see each other's plans. For any other, a shared value would confirm a guess.
     pub(crate) trusted_namespaces: TrustedNamespaces,
     /// What the other namespaces need of each one's last plan.
     pub(crate) plans: BTreeMap<String, Plan>,
     /// The failed checks and writes of each namespace's last round.
     refusals: BTreeMap<String, BTreeMap<String, Status>>,
-    /// By the monotonic clock.
+    /// When the last restart began, by the monotonic clock.
     last_start: Option<Duration>,
-    /// The workloads whose requests keep failing, by [`subject`]. A command prints them instead.
+    /// The workloads whose requests keep failing, by [`subject`]. It is `None` for a command, which prints its
+    /// errors.
     pub(crate) outages: Option<Outages>,
 }
 
@@ -81,6 +83,7 @@ impl Engine {
         }
     }
 
+    /// Keeps the parts of `plan` that the decisions in other namespaces need.
     pub(crate) fn publish(&mut self, mut plan: Plan) {
         plan.record.inputs.clear();
         plan.decisions.retain(|it| it.status != Status::Idle);
@@ -108,6 +111,7 @@ impl Engine {
         outages.lasts(&subject(member))
     }
 
+    /// The status of a workload after the write for `action` has failed with `error`.
     fn after_failed_write(&self, member: &Member<'_>, action: &Status, error: ApiError) -> Status {
         if error.is_conflict() {
             return Status::Waiting(Wait::Delay(member.now + 1));
@@ -120,6 +124,8 @@ impl Engine {
         }
     }
 
+    /// Decides on one namespace in the context of the others. Without `may_start`, it opens no attempt, except for
+    /// a change whose workloads all restart at once.
     pub(crate) fn decide(&self, record: &Record, snapshot: &Snapshot<'_>, may_start: bool) -> Plan {
         let namespace = &snapshot.observed.namespace;
         let is_rested = |last| self.policy.interval <= self.clock.monotonic().saturating_sub(last);
@@ -134,6 +140,7 @@ impl Engine {
         decide(record, snapshot, &context, &self.policy)
     }
 
+    /// Gives a workload this `status` instead of an action in the next decision.
     fn refuse(&mut self, member: &Member<'_>, status: Status) {
         self.refusals
             .entry(member.controller.key().namespace)
@@ -141,11 +148,13 @@ impl Engine {
             .insert(member.name.clone(), status);
     }
 
-    /// An error means that the record could not be saved, and that nothing was restarted.
+    /// Decides on one namespace, saves the record, and carries the decisions out. An error means that the record
+    /// could not be saved, and that nothing was restarted.
     pub(crate) async fn advance(&mut self, snapshot: &Snapshot<'_>) -> Result<Round, ApiError> {
         let mut stored = snapshot.observed.stored.clone();
         let (mut plan, proofs) = self.checked_plan(snapshot).await;
-        let (mut moved, mut is_unfinished) = (BTreeMap::new(), false);
+        let mut moved = BTreeMap::new();
+        let mut is_unfinished = false;
         let is_all_at_once = self.policy.max_parallel == 0;
         if self.policy.is_dry_run {
             moved.extend(
@@ -153,8 +162,11 @@ impl Engine {
             );
             return Ok(Round { plan, moved, is_unfinished, is_all_at_once });
         }
+
+        // The attempts are saved before any workload is touched, so that a crash loses none.
         self.save(&mut stored, &plan).await?;
         self.publish(plan.clone());
+
         for (index, member) in snapshot.members.iter().enumerate() {
             let mut annotation = Annotation::after(member, &plan.record, stored.refusal.is_none());
             if stored.refusal.is_some() && self.policy.asked_at.is_none() {
@@ -164,6 +176,7 @@ impl Engine {
                 is_unfinished |= !self.annotate(member, &plan.record, &annotation).await;
                 continue;
             };
+
             let decision = &mut plan.decisions[index];
             match self.act(proof, member, decision, &annotation, &mut plan.record.attempts).await {
                 Ok(()) => {
@@ -178,6 +191,7 @@ impl Engine {
                 }
             }
         }
+
         let members = snapshot.members.iter().zip(&plan.decisions);
         let retried = members.filter(|(member, decision)| is_retried(member, decision, &plan.record));
         self.forget_outages(&plan.namespace, &retried.map(|(member, _)| subject(member)).collect());
@@ -187,7 +201,7 @@ impl Engine {
         Ok(Round { plan, moved, is_unfinished, is_all_at_once })
     }
 
-    /// A command that has nothing to do creates no record.
+    /// Saves the record of `plan`. A command that has nothing to do creates no record.
     async fn save(&mut self, stored: &mut Stored, plan: &Plan) -> Result<(), ApiError> {
         let is_empty = |it: &Record| {
             !it.is_active() && it.attempts.is_empty() && it.inputs.values().all(|it| it.broken.is_empty())
@@ -202,7 +216,8 @@ impl Engine {
         self.store.save(&plan.namespace, stored, &plan.record).await
     }
 
-    /// A plan whose actions have all passed their checks, with the proofs by the index of the member.
+    /// Decides, and checks each action, until a plan's actions have all passed. It returns that plan with the proof
+    /// for each action, by the index of the member.
     async fn checked_plan<'a>(&mut self, snapshot: &Snapshot<'a>) -> (Plan, BTreeMap<usize, Startable<'a>>) {
         // A workload whose write was rejected must not take every turn, so it is tried again only when nobody else is due.
         let mut rejected = self.refusals.remove(&snapshot.observed.namespace).unwrap_or_default();
@@ -211,10 +226,14 @@ impl Engine {
         };
         let has_queue = self.plans.values().flat_map(|it| &it.decisions).any(is_queued);
         rejected.retain(|_, it| has_queue && matches!(it, Status::Stuck(Hindrance::Rejected, _)));
-        self.refusals.extend((!rejected.is_empty()).then(|| (snapshot.observed.namespace.clone(), rejected)));
+        if !rejected.is_empty() {
+            self.refusals.insert(snapshot.observed.namespace.clone(), rejected);
+        }
+
         let mut proofs = BTreeMap::new();
         loop {
-            let (plan, mut has_passed) = (self.decide(&snapshot.observed.record, snapshot, true), true);
+            let plan = self.decide(&snapshot.observed.record, snapshot, true);
+            let mut has_passed = true;
             proofs.retain(|index: &usize, _| plan.decisions[*index].status.is_action());
             for (index, member) in snapshot.members.iter().enumerate() {
                 let status = &plan.decisions[index].status;
@@ -238,6 +257,7 @@ impl Engine {
         }
     }
 
+    /// Checks that `action` is safe for a workload. The error is the status that it gets instead.
     async fn check<'a>(
         &self,
         member: &Member<'a>,
@@ -252,6 +272,7 @@ impl Engine {
             })?;
         // The target of a rotation is never immutable, so no node has frozen a credential that will be revoked.
         proof.skipped.recreated.retain(|_| !self.policy.is_rotation);
+
         // A workload whose budget refuses the first eviction must not take the turn of others.
         let opened = record.attempts.iter().rfind(|it| it.is_of(&member.name) && it.state == State::Starting);
         if let Some(restart) =
@@ -277,8 +298,9 @@ impl Engine {
         else {
             return Ok(());
         };
-        let (mut patch, started) =
-            (unverified::patch(member, &proof.skipped.recreated), attempts[index].started);
+
+        let started = attempts[index].started;
+        let mut patch = unverified::patch(member, &proof.skipped.recreated);
         match &decision.status {
             Status::Evict { pod, .. } => {
                 self.evict(proof, member, pod, false).await?;
@@ -293,13 +315,15 @@ impl Engine {
             Status::Start(Method::RestartAt) => patch["spec"] = json!({"restartAt": text::time(started)}),
             _ => {}
         }
+
         let result = self.patch(proof.controller(), annotation, patch).await;
         match &result {
             Ok(()) => {
-                (attempts[index].state, self.last_start) = (State::Running, Some(self.clock.monotonic()))
+                attempts[index].state = State::Running;
+                self.last_start = Some(self.clock.monotonic());
             }
             Err(error) if is_refusal(error) || is_dead_webhook(error) || error.is_conflict() => {
-                drop(attempts.remove(index))
+                attempts.remove(index);
             }
             // The patch may have been applied. The next rounds will see.
             Err(_) => {}
@@ -328,6 +352,7 @@ impl Engine {
         is_refusal(&error)
     }
 
+    /// Applies `patch` and the restart `annotation` to a workload, unless that has changed since it was read.
     async fn patch(
         &self,
         controller: &Controller,
@@ -348,6 +373,7 @@ impl Engine {
         })
     }
 
+    /// Evicts the workload's pod `name`. The unused proof ensures that the caller has checked the workload.
     async fn evict(
         &self,
         _: &Startable<'_>,
@@ -365,15 +391,18 @@ impl Engine {
     }
 }
 
+/// Whether the API server has rejected a request, so that nothing was written and a repetition would fail too.
 fn is_refusal(error: &ApiError) -> bool {
     matches!(error.code, 400 | 401 | 403 | 405 | 422)
 }
 
-/// Admission precedes the write, so unlike after other server errors, nothing was changed.
+/// Whether a write has failed because an admission webhook could not be called. Admission precedes the write, so
+/// unlike after other server errors, nothing was changed.
 fn is_dead_webhook(error: &ApiError) -> bool {
     error.code == 500 && error.message.contains("failed calling webhook")
 }
 
+/// `NAMESPACE/KIND/NAME`, under which a workload's failing requests are tracked.
 fn subject(member: &Member<'_>) -> String {
     format!("{}/{}", member.controller.key().namespace, member.name)
 }

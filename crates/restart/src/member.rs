@@ -14,22 +14,23 @@ use crate::reads::{self, Read};
 use crate::record::{Attempt, Record, Values};
 use crate::symptoms;
 
+/// One workload in a round, with its pods and the reasons to restart it.
 pub(crate) struct Member<'a> {
     /// `KIND/NAME`.
     pub(crate) name: String,
     pub(crate) controller: &'a Controller,
-    /// Those that have not finished.
+    /// The workload's pods that have not finished, including those that are terminating.
     pub(crate) pods: Vec<&'a Pod>,
-    /// Those of its live pods.
+    /// The version of each key in each container of its pods that are not terminating.
     pub(crate) reads: Vec<Read<'a>>,
     pub(crate) now: i64,
     /// The objects that this command or controller restarts it for.
     pub(crate) triggers: BTreeSet<Input>,
-    /// Those of them for which a pod needs a restart.
+    /// The triggers for which a pod needs a restart.
     pub(crate) stale: BTreeSet<Input>,
-    /// The names of those pods.
+    /// The names of the pods that need a restart.
     pub(crate) stale_pods: BTreeSet<&'a str>,
-    /// Describes one of them.
+    /// Why one of those pods needs a restart, for messages.
     pub(crate) reason: String,
     /// The inputs whose predecessor its pods may have, without the ones that a command has verified.
     pub(crate) unverified: BTreeSet<Input>,
@@ -53,7 +54,8 @@ impl<'a> Member<'a> {
         }
     }
 
-    /// Makes `input` a trigger, and notes the pods that keep a read of it which `is_stale`.
+    /// Makes `input` a reason to restart the workload. Each pod that keeps a read of it for which `is_stale` holds
+    /// is noted as stale.
     pub(crate) fn select(&mut self, input: &Input, is_stale: impl Fn(&Read<'_>) -> bool) {
         self.triggers.insert(input.clone());
         for read in self.reads.iter().filter(|it| it.input == input && it.is_kept && is_stale(it)) {
@@ -91,6 +93,7 @@ impl<'a> Member<'a> {
         self.pods.iter().copied().filter(|pod| !pod.terminating)
     }
 
+    /// The reads that lack, or may lack, the present value of their key.
     pub(crate) fn lacking(&self) -> impl Iterator<Item = &Read<'a>> {
         self.reads.iter().filter(|it| it.may_lack())
     }
@@ -121,7 +124,7 @@ impl<'a> Member<'a> {
             .collect()
     }
 
-    /// One of those pods whose trouble the values can have caused, with its description.
+    /// A pod that is trying the values of `attempt`, and whose trouble they can have caused, with a description.
     pub(crate) fn trouble(&self, attempt: &Attempt) -> Option<(&'a Pod, String)> {
         let pulls = |it: &Use| it.kind == UseKind::PullCredential && attempt.concerns(&it.input());
         let troubled = self.trying(attempt).into_iter().filter_map(|pod| {

@@ -19,7 +19,9 @@ use crate::store::Stored;
 /// Seconds for which the API server may still have the versions before a write.
 const RECENT: i64 = 600;
 
-/// The record is read before the objects, so that an older version is never saved over a newer one.
+/// What a round has read in one namespace.
+///
+/// The record is read before the objects, so that an older version of an object is never saved over a newer one.
 pub(crate) struct Observation {
     pub(crate) namespace: String,
     pub(crate) stored: Stored,
@@ -29,10 +31,10 @@ pub(crate) struct Observation {
     pub(crate) inventory: Inventory,
 }
 
-/// What a decision is based on.
+/// The workloads of an [`Observation`] with the values that their pods have, on which a decision is based.
 pub(crate) struct Snapshot<'a> {
     pub(crate) observed: &'a Observation,
-    /// By name.
+    /// The workloads, sorted by name.
     pub(crate) members: Vec<Member<'a>>,
     /// The API server's time before the pods were listed.
     pub(crate) now: i64,
@@ -40,7 +42,8 @@ pub(crate) struct Snapshot<'a> {
 
 impl Observation {
     pub(crate) fn new(namespace: &str, stored: Stored) -> Self {
-        let (namespace, record) = (namespace.to_owned(), stored.record.clone());
+        let namespace = namespace.to_owned();
+        let record = stored.record.clone();
         Self { namespace, stored, record, contents: BTreeMap::new(), inventory: Inventory::default() }
     }
 
@@ -67,6 +70,7 @@ impl Observation {
                 Err(error) if secret::is_transient(&error) => return Err(error),
                 Err(_) => return Ok(None),
             };
+
         let content = Arc::new(Content::new(&object));
         let (earlier, end) = match self.needs_history(input, &content, now) {
             true => object.history(client, None).await,
@@ -80,7 +84,8 @@ impl Observation {
         Ok(Some(object))
     }
 
-    /// `earlier` has the versions before `content`, newest first.
+    /// Notes the present `content` of `input` in the record, after those of its `earlier` versions that the record
+    /// lacks. `earlier` is ordered newest first.
     pub(crate) fn note(&mut self, input: &Input, content: Arc<Content>, earlier: &[Secret], now: i64) {
         let known = self.record.inputs.get(input).map(|it| it.last_change());
         if input.kind == InputKind::ProviderClass {
@@ -95,8 +100,8 @@ impl Observation {
         self.contents.insert(input.clone(), content);
     }
 
-    /// Once the inventory is there, reads the rest: what restarts for `causes` would deliver besides, and what the
-    /// attempts and annotations name.
+    /// Reads the objects that are still missing once the inventory is there: those that a restart for `causes`
+    /// would also deliver, and those that the attempts and annotations name.
     pub(crate) async fn complete(&mut self, client: &Client, causes: &BTreeSet<Input>) -> Result<(), Error> {
         let mut inputs = BTreeSet::from_iter(self.record.attempts.iter().flat_map(|it| it.inputs()).cloned());
         let mut optional = BTreeSet::new();
@@ -106,22 +111,28 @@ impl Observation {
                 let pods = self.inventory.members(&controller.object).filter(|_| controller.uses.is_none());
                 for usage in controller.uses.iter().flatten().chain(pods.flat_map(|it| &it.uses)) {
                     let is_delivered = usage.is_read_by_container() && InputKind::ALL.contains(&usage.from);
-                    inputs.extend(is_delivered.then(|| usage.input()));
-                    optional.extend(usage.required().is_none().then(|| usage.input()));
+                    if is_delivered {
+                        inputs.insert(usage.input());
+                    }
+                    if usage.required().is_none() {
+                        optional.insert(usage.input());
+                    }
                 }
             }
         }
+
         inputs.retain(|it| !self.contents.contains_key(it));
         for input in inputs {
             self.read(client, &input, optional.contains(&input), self.inventory.now.as_second()).await?;
         }
+
         for controller in self.inventory.controllers.values() {
             Annotation::of(controller).import_changes(&mut self.record);
         }
         Ok(())
     }
 
-    /// No member is selected for a restart yet.
+    /// Pairs each workload with its pods. No workload is selected for a restart yet.
     pub(crate) fn snapshot(&self) -> Snapshot<'_> {
         let now = self.inventory.now.as_second();
         let mut members = Vec::from_iter(self.inventory.controllers.values().map(|controller| {

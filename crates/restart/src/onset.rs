@@ -21,10 +21,11 @@ use crate::symptoms::GRACE;
 
 /// The kubelet's first and longest pause between two runs, in seconds.
 const BACK_OFF: (i64, i64) = (10, 300);
-/// The most seconds for each restart of a container that crashes all the time.
+/// The longest time from one restart to the next, in seconds, of a container that crashes all the time.
 const CYCLE: i64 = 900;
 const DAY: i64 = 86_400;
 
+/// Whether `pod` was already failing when a value `changed`, by the table of this module.
 pub(crate) fn was_failing(pod: &Pod, changed: i64, now: i64) -> bool {
     let unready = pod.readiness_changed.filter(|_| pod.health.is_unready());
     let was_looping = |exit: &Exit| {
@@ -42,6 +43,7 @@ pub(crate) fn was_failing(pod: &Pod, changed: i64, now: i64) -> bool {
         let earlier = exit.restarts - most_restarts(now - changed);
         1 < earlier && (changed - pod.created).min(DAY) < earlier.saturating_mul(CYCLE)
     };
+
     pod.health.trouble(now, Duration::ZERO).is_some()
         && (unready.is_some_and(|since| since + GRACE <= changed)
             || pod.health.exits.iter().filter(|it| it.is_short()).any(was_looping))
@@ -49,7 +51,8 @@ pub(crate) fn was_failing(pod: &Pod, changed: i64, now: i64) -> bool {
 
 /// An upper bound for the restarts of one container within so many seconds.
 fn most_restarts(seconds: i64) -> i64 {
-    let (seconds, (first, longest)) = (seconds.max(0), BACK_OFF);
+    let seconds = seconds.max(0);
+    let (first, longest) = BACK_OFF;
     1 + i64::from((seconds.min(longest) / first + 1).ilog2()) + seconds / longest
 }
 

@@ -20,7 +20,7 @@ pub type RestartListener = Arc<dyn Fn(&Reference, &str) + Send + Sync>;
 #[derive(Clone)]
 #[non_exhaustive]
 pub struct Options {
-    /// For timeouts. The current time is taken from the API server where possible.
+    /// The clock for timeouts. The current time is taken from the API server where possible.
     pub clock: Arc<dyn Clock>,
     /// Whether a command reads variables and files in the containers, through exec.
     pub verify: bool,
@@ -28,18 +28,18 @@ pub struct Options {
     pub files_read_once: bool,
     /// The kubelets' `syncFrequency`. Files are presumed current after twice this time.
     pub kubelet_sync_period: Duration,
-    /// The names of the Secrets that are known to have existed, so that their absence is not neutral.
+    /// The names of the Secrets that are known to have existed. If one is absent, pods may still have its values.
     pub awaited: Vec<String>,
     /// Whether a rotation has requested the restarts. A workload that was broken before it then does not count.
     pub is_rotation: bool,
     /// Flags that suggested commands need to reach the same cluster, such as `--context`.
     pub connection_flags: Vec<String>,
-    /// Is called for each restart that a command begins.
+    /// A listener that is called for each restart that a command begins.
     pub on_restart: Option<RestartListener>,
     /// What earlier traces have learned about the kubelets' caches.
     #[doc(hidden)]
     pub node_caches: Arc<NodeCaches>,
-    /// Is shown everything that is read from a container.
+    /// Receives every file and environment that is read from a container.
     #[doc(hidden)]
     pub observer: Option<Arc<dyn ContentObserver>>,
 }

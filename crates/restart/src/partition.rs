@@ -10,11 +10,12 @@ use crate::claims;
 use crate::decision::Hindrance;
 use crate::member::Member;
 
-/// Call this before an eviction.
+/// Fails if a pod that may be evicted would return in another revision than its own, or if that is unknown.
 pub(crate) async fn check(api: &Api, member: &Member<'_>) -> Result<(), (Hindrance, String)> {
     let Some(partition) = &member.controller.partition else { return Ok(()) };
     let pods = claims::live_pods(api, member).await;
     let pods = pods.map_err(|error| (Hindrance::after(&error), format!("cannot read its pods: {error}")))?;
+
     let is_due = |pod: &&Object| {
         member.stale_pods.contains(&*pod.metadata.name)
             || member.live().any(|it| it.name == pod.metadata.name && it.health.is_down())

@@ -22,7 +22,7 @@ pub enum Phase {
 }
 
 impl Phase {
-    /// As in JSON.
+    /// The phase's name, as JSON and metrics spell it.
     pub fn name(self) -> &'static str {
         match self {
             Self::Done => "done",
@@ -34,7 +34,7 @@ impl Phase {
         }
     }
 
-    /// Whether somebody has to look at it.
+    /// Whether somebody has to act, because the workload is blocked, halted or failed.
     pub fn needs_person(self) -> bool {
         Self::Blocked <= self
     }

@@ -10,22 +10,25 @@ use serde_json::{Value as Json, json};
 use crate::claims;
 use crate::member::Member;
 
-/// Taints with this prefix follow a node's conditions, and end with them. A cordon is in its spec too.
+/// The prefix of the taints that follow a node's conditions, and end with them. They are ignored, and a cordon is
+/// read from the node's spec instead.
 const CONDITION: &str = "node.kubernetes.io/";
 
-/// A DaemonSet's rolling update deletes the pods on such nodes too, and then counts as complete.
+/// Describes a DaemonSet that has pods on nodes which would not take a new one. Its rolling update would delete
+/// those pods too, and then count as complete.
 pub(crate) fn misscheduled(workload: &Object) -> Option<String> {
     let pods = workload.status["numberMisscheduled"].as_u64().and_then(|it| it.try_into().ok());
     let pods = count(pods.filter(|it| 0 < *it)?, "pod");
     Some(format!("it has {pods} on nodes that would not take a new one, as after a new taint"))
 }
 
-/// A pod that would not go away, because it is overdue already or on a lost node.
+/// The name of a pod that would not go away, because it is already past its grace period or is on a lost node.
 pub(crate) async fn stuck<'a>(api: &Api, member: &Member<'a>) -> Result<Option<&'a str>, ApiError> {
     let pods = || member.pods.iter().filter(|pod| !pod.finished);
     if let Some(pod) = pods().find(|pod| pod.silence.is_some() || pod.lingers(member.now)) {
         return Ok(Some(&pod.name));
     }
+
     // The status of a pod that was not ready before shows no loss.
     for pod in pods().filter(|pod| !pod.node.is_empty() && (pod.terminating || pod.health.is_down())) {
         let path = format!("{}?fieldSelector=metadata.name%3D{}", NODES.path("", "", ""), pod.node);
@@ -45,11 +48,14 @@ pub(crate) async fn refusal(api: &Api, member: &Member<'_>, spec: &Json) -> Resu
     let Some(own) = member.live().map(|pod| &pod.node).find(|it| !it.is_empty() && !is_placed) else {
         return Ok(None);
     };
-    let (nodes, mut found) = (NODES.path("", "", ""), None);
+
+    let nodes = NODES.path("", "", "");
+    let mut found = None;
     let path = format!("{nodes}?fieldSelector=metadata.name%3D{own}");
     list::each(api.client(), &path, &mut |node: Object| found = Some(node)).await?;
     let Some(node) = found.filter(|it| obstacle(it, spec, &[]).is_some()) else { return Ok(None) };
-    // Admission adds tolerations, as for a RuntimeClass.
+
+    // Admission adds tolerations, as for a RuntimeClass, so those of a live pod count too.
     let pods = claims::live_pods(api, member).await?;
     let added = pods.first().map(|it| items(&it.spec["tolerations"])).unwrap_or_default();
     let mut why = obstacle(&node, spec, added);
@@ -76,6 +82,7 @@ fn obstacle(node: &Object, spec: &Json, added: &[Json]) -> Option<&'static str> 
             && !string(&taint["key"]).starts_with(CONDITION)
             && !is_tolerated(taint)
     };
+
     let labels = &node.metadata.labels;
     let holds = |rule: &Json| {
         let value = labels.get(string(&rule["key"]));
@@ -92,6 +99,7 @@ fn obstacle(node: &Object, spec: &Json, added: &[Json]) -> Option<&'static str> 
     let terms = items(&required["nodeSelectorTerms"]);
     let matches = members(&spec["nodeSelector"]).all(|(key, value)| labels[key] == *value)
         && (terms.is_empty() || terms.iter().any(|it| items(&it["matchExpressions"]).iter().all(holds)));
+
     let cordon = json!({"key": format!("{CONDITION}unschedulable"), "effect": "NoSchedule"});
     [
         (node.spec["unschedulable"] == true && !is_tolerated(&cordon), "is cordoned"),

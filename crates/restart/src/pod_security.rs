@@ -1,7 +1,7 @@
-//! Whether Pod Security would refuse the pods of a workload, for a role that may not create pods.
+//! Checks whether Pod Security would reject the pods of a workload, for a role that may not create pods.
 //!
-//! Pod Security answers a write of a workload with a warning if its template violates the namespace's `warn` policy,
-//! which defaults to the enforced one. A dry run of an empty patch gets that warning too.
+//! Pod Security adds a warning to the response to a write of a workload if its template violates the namespace's
+//! `warn` policy, which defaults to the enforced one. A dry run of an empty patch gets that warning too.
 
 use coffer_inventory::kinds::{DAEMON_SETS, DEPLOYMENTS, STATEFUL_SETS};
 use coffer_inventory::object::Object;
@@ -16,9 +16,9 @@ const WARNING: &str = "would violate PodSecurity ";
 pub(crate) enum Finding {
     /// The namespace's labels enforce nothing that the template violates.
     Clear,
-    /// With the reason.
+    /// The template violates the enforced policy, for this reason.
     Refused(String),
-    /// With the name of the check, and why it has no result.
+    /// The check has no result. The message names the check, and says why.
     Skipped(&'static str),
 }
 
@@ -32,7 +32,7 @@ enum Level {
 #[derive(Debug, Clone, Copy)]
 struct Policy {
     level: Level,
-    /// Of the Kubernetes version. `latest` is the highest.
+    /// The minor version of Kubernetes whose rules apply. `latest` is `u32::MAX`.
     minor: u32,
 }
 
@@ -51,18 +51,21 @@ impl Policy {
     /// The enforced policy and the one that warns, if the labels enforce any.
     fn of(labels: &Json) -> Option<(Self, Self)> {
         let label = |name: &str| labels[format!("{LABEL}{name}")].as_str();
-        let (level, version) = (label("enforce")?, label("enforce-version").unwrap_or("latest"));
+        let level = label("enforce")?;
+        let version = label("enforce-version").unwrap_or("latest");
         let enforced = Self::parse(level, version).filter(|it| it.level != Level::Privileged)?;
         let inherited = if label("warn").is_some() { "latest" } else { version };
         let warned = Self::parse(label("warn").unwrap_or(level), label("warn-version").unwrap_or(inherited));
         Some((enforced, warned?))
     }
 
+    /// Whether this policy is at least as strict as `other`, in both level and version.
     fn includes(self, other: Self) -> bool {
         other.level <= self.level && other.minor <= self.minor
     }
 }
 
+/// Tests the workload's template against its namespace's Pod Security labels, with a dry run of an empty patch.
 pub(crate) async fn check(api: &Api, controller: &Controller) -> Result<Finding, ApiError> {
     let key = controller.key();
     let labels = match api.get::<Object>(&NAMESPACES, &ObjectKey::new("", &key.namespace)).await {
@@ -76,6 +79,7 @@ pub(crate) async fn check(api: &Api, controller: &Controller) -> Result<Finding,
     if ![DEPLOYMENTS, STATEFUL_SETS, DAEMON_SETS].contains(&controller.resource) {
         return Ok(Finding::Skipped("Pod Security (it gives no warning for this kind)"));
     }
+
     let path = controller.resource.path(&key.namespace, &key.name, "");
     let request = http::Request::patch(format!("{path}?dryRun=All"))
         .header("content-type", "application/merge-patch+json")
@@ -85,7 +89,7 @@ pub(crate) async fn check(api: &Api, controller: &Controller) -> Result<Finding,
     let response = api.client().send(request).await?;
     let warnings = response.headers().get_all(http::header::WARNING);
     match response.status().as_u16() {
-        200 => Ok(judge(enforced, warned, warnings.iter().find_map(|it| violation(it.as_bytes())))),
+        200 => Ok(evaluate(enforced, warned, warnings.iter().find_map(|it| violation(it.as_bytes())))),
         400 | 403 | 422 => Ok(Finding::Skipped("Pod Security (a dry run of a patch was refused)")),
         code => {
             let message = format!("a dry run of a patch got the status {code}");
@@ -101,7 +105,9 @@ fn violation(header: &[u8]) -> Option<(Policy, String)> {
     Some((Policy::parse(level, version)?, text))
 }
 
-fn judge(enforced: Policy, warned: Policy, violation: Option<(Policy, String)>) -> Finding {
+/// Derives the finding from the `violation` that the warning names, if there was one. That is conclusive only as
+/// far as the `warned` policy matches the `enforced` one.
+fn evaluate(enforced: Policy, warned: Policy, violation: Option<(Policy, String)>) -> Finding {
     match violation {
         Some((violated, text)) if enforced.includes(violated) => Finding::Refused(format!("its pods {text}")),
         Some(_) => {

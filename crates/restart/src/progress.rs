@@ -29,11 +29,12 @@ pub(crate) enum Progress<'a> {
     Complete,
     Reverted,
     Failed(String),
-    /// With a description, and the pod that can be evicted now.
+    /// The restart is under way. It has a description, and the pod that can be evicted now, if any.
     Rolling(String, Option<&'a Pod>),
 }
 
-/// Without a `probation`, the pods only have to become available.
+/// How far a `restart` that began at `started` has come, by the table of this module. Without a `probation`, the
+/// pods only have to become available.
 pub(crate) fn of<'a>(
     member: &Member<'a>,
     started: i64,
@@ -41,7 +42,9 @@ pub(crate) fn of<'a>(
     probation: Option<Duration>,
     may_evict: bool,
 ) -> Progress<'a> {
-    let (controller, outdated, now) = (member.controller, member.outdated(&restart.inputs), member.now);
+    let controller = member.controller;
+    let now = member.now;
+    let outdated = member.outdated(&restart.inputs);
     let by_template = restart.method == Method::Template;
     let is_behind = |pod: &Pod| {
         outdated.contains(pod.name.as_str())
@@ -51,6 +54,8 @@ pub(crate) fn of<'a>(
     let trouble =
         |pod: &Pod| pod.health.trouble(now, probation.map_or(Duration::ZERO, |_| health::PROBATION));
     let unproven = |pod: &Pod| symptoms::unproven(pod, probation?, now);
+
+    // A new pod that keeps failing fails the restart.
     let troubled =
         member.live().filter(|pod| started <= pod.created).filter_map(|pod| Some((pod, trouble(pod)?)));
     let worst = troubled.max_by_key(|(pod, (verdict, _))| (*verdict, -pod.created));
@@ -58,6 +63,8 @@ pub(crate) fn of<'a>(
     if worst.is_some_and(|(pod, (verdict, _))| verdict == Verdict::Stale && pod.created + GRACE <= now) {
         return Progress::Failed(symptom.unwrap_or_default());
     }
+
+    // The restart goes no further until a new pod has passed the probation.
     let new = || member.live().filter(|pod| started <= pod.created);
     // A pod that was being replaced at the start is trying the value too.
     let is_early = |pod: &Pod| restart.method == Method::Eviction && !is_behind(pod) && !pod.health.is_down();
@@ -68,15 +75,19 @@ pub(crate) fn of<'a>(
     {
         return Progress::Rolling(why, None);
     }
+
     let is_undone = restart.method == controller.method && controller.restarted_at < Some(started);
     if is_undone && 0 < behind && symptom.is_none() && (controller.is_updated || !by_template) {
         return Progress::Reverted;
     }
+
     let done = member.live().filter(|pod| !is_behind(pod) && trouble(pod).is_none()).count();
     let is_available = symptom.is_none() && controller.wanted <= controller.available;
     if behind == 0 && controller.wanted <= done && is_available && (controller.is_updated || !by_template) {
         return Progress::Complete;
     }
+
+    // Pods remain to be replaced. Find out whether Coffer has to evict one.
     let mut state =
         format!("{} of {} replaced and ready", done.min(controller.wanted), count(controller.wanted, "pod"));
     state.extend(symptom.iter().chain(&controller.refusal).map(|symptom| format!("; {symptom}")));
@@ -86,6 +97,7 @@ pub(crate) fn of<'a>(
         && member.pods.iter().all(|pod| !pod.terminating);
     let broken =
         member.live().filter(|pod| is_quiet && is_broken(pod, started)).min_by_key(|pod| ordinal(pod));
+
     if restart.method == Method::Eviction {
         let is_complete = is_available && controller.wanted <= member.pods.len();
         // As a StatefulSet's controller does, start at the last pod.
@@ -117,15 +129,18 @@ pub(crate) fn of<'a>(
             return Progress::Failed(format!("{state}: run coffer restart with --evict"));
         }
     }
+
     if Some(started) <= controller.stalled_at || controller.deadline < idle_time(member, started, restart) {
         return Progress::Failed(format!("no progress within {}: {state}", span(controller.deadline)));
     }
     Progress::Rolling(state, None)
 }
 
-/// Whether no pod is trying the values, and none is about to.
+/// Whether the restart of `attempt` has been idle for a while, with no pod that is trying its values or is about
+/// to.
 pub(crate) fn is_stalled(member: &Member<'_>, attempt: &Attempt, probation: Duration) -> bool {
-    let (now, Some(restart)) = (member.now, &attempt.restart) else { return false };
+    let Some(restart) = &attempt.restart else { return false };
+    let now = member.now;
     let is_trying = |pod: &Pod| match pod.health.has_images() {
         true => symptoms::unproven(pod, probation, now).is_some(),
         false => symptoms::is_coming(pod, now),
@@ -134,8 +149,10 @@ pub(crate) fn is_stalled(member: &Member<'_>, attempt: &Attempt, probation: Dura
     let is_obstacle =
         |pod: &&Pod| pod.silence.is_some() || pod.lingers(now) || symptoms::failed_pull(pod, now).is_some();
     let has_cause = member.controller.refusal.is_some() || member.pods.iter().any(is_obstacle);
-    !(member.trying(attempt).into_iter().any(is_trying) || member.pods.iter().any(is_leaving))
-        && (if has_cause { GRACE } else { START_UP }) <= idle_time(member, attempt.started, restart)
+
+    let is_moving = member.trying(attempt).into_iter().any(is_trying) || member.pods.iter().any(is_leaving);
+    let limit = if has_cause { GRACE } else { START_UP };
+    !is_moving && limit <= idle_time(member, attempt.started, restart)
 }
 
 /// Whether a scale-down may have removed the pod that was trying the value. It may have been failing.
@@ -158,6 +175,7 @@ fn idle_time(member: &Member<'_>, started: i64, restart: &Restart) -> i64 {
     member.now - member.pods.iter().map(|pod| pod.created).fold(resumed, i64::max)
 }
 
+/// A key that sorts a StatefulSet's pods by the number at the end of their names.
 fn ordinal(pod: &Pod) -> (usize, &str) {
     (pod.name.len(), &pod.name)
 }

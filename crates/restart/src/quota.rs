@@ -10,19 +10,25 @@ use serde_json::{Value as Json, json};
 const CONTAINERS: [&str; 2] = ["initContainers", "containers"];
 const BOUNDS: [&str; 3] = ["min", "max", "maxLimitRequestRatio"];
 
-/// Whether `wanted` new pods fit, according to the `message` that has refused one, without the pods with the specs `old`.
-/// `None` if the message does not tell.
+/// Whether `wanted` new pods fit into a quota once the pods with the specs `old` are gone.
+///
+/// The amounts are parsed from the `message` with which the quota has rejected one pod. Returns `None` if they
+/// cannot be.
 pub(crate) fn has_room(message: &str, old: &[Json], wanted: usize) -> Option<bool> {
     let (requested, rest) = message.split_once(", requested: ")?.1.split_once(", used: ")?;
     let (used, limited) = rest.split_once(", limited: ")?;
-    let (used, limited) = (amounts(used)?, amounts(limited)?);
+    let used = amounts(used)?;
+    let limited = amounts(limited)?;
     amounts(requested)?.into_iter().try_fold(true, |all, (name, requested)| {
         Some(all && fits(name, [requested, *used.get(name)?, *limited.get(name)?], old, wanted))
     })
 }
 
-/// The resource of which `quota` lacks enough to replace the pods with the specs `old` by as many with the spec `new`.
-/// A refusal names only one quota, and is about one pod. A quota with scopes may not count these pods.
+/// The resource of which `quota` has too little to replace the pods with the specs `old` by as many with the spec
+/// `new`.
+///
+/// A dry run cannot show this, because it tests only one pod, and its error names only one quota. A quota with
+/// scopes is ignored, because it may not count these pods.
 pub(crate) fn shortage<'q>(
     quota: &'q Object,
     new: &Json,
@@ -35,7 +41,8 @@ pub(crate) fn shortage<'q>(
         all.find(|it| Quantity::of(0) < *it).unwrap_or(Quantity::of(0))
     };
     limits(quota).find_map(|(name, limited)| {
-        let (limited, used) = (amount(limited)?, amount(&quota.status["used"][name])?);
+        let limited = amount(limited)?;
+        let used = amount(&quota.status["used"][name])?;
         let is_short = match (name.as_str(), requested(name)) {
             ("count/replicasets.apps", _) => adds_replica_set && limited <= used,
             (_, requested) => {
@@ -46,8 +53,8 @@ pub(crate) fn shortage<'q>(
     })
 }
 
-/// The name of the one among `quotas` that has refused a pod which `replica_set` still lacks, for resources that the
-/// pods with the specs `old` hold.
+/// The name of the quota for which `replica_set` is waiting, according to the error in its status. It counts only
+/// if the pods with the specs `old` hold the resources that the missing pod needs.
 pub(crate) fn awaited<'q>(replica_set: &Object, quotas: &'q [Object], old: &[Json]) -> Option<&'q str> {
     let message = string(&replica_set.condition("ReplicaFailure")["message"]);
     let (name, rest) = message.split_once("exceeded quota: ")?.1.split_once(", requested: ")?;
@@ -58,9 +65,11 @@ pub(crate) fn awaited<'q>(replica_set: &Object, quotas: &'q [Object], old: &[Jso
     unscoped.map(|it| it.metadata.name.as_str()).find(|it| is_short && is_freed && *it == name)
 }
 
-/// The same for a StatefulSet or a DaemonSet, whose status does not show a refusal. `new` is the spec of its next pod.
+/// The name of the quota for which a StatefulSet or DaemonSet is waiting. Unlike in [`awaited`], the status shows
+/// no error, so it is computed from `new`, the spec of the workload's next pod.
 pub(crate) fn needed<'q>(
-    (kind, workload): (&str, &Object),
+    kind: &str,
+    workload: &Object,
     new: &Json,
     quotas: &'q [Object],
     old: &[Json],
@@ -68,23 +77,22 @@ pub(crate) fn needed<'q>(
     let Replicas { wanted, present, .. } = Replicas::of(kind, workload);
     let is_ordered = workload.spec["podManagementPolicy"] == "OrderedReady";
     let is_held = is_ordered && workload.status["readyReplicas"].as_u64().unwrap_or(0) < present as u64;
+    if wanted <= present || is_held {
+        return None;
+    }
+
     let is_awaited = |quota: &&Object| {
-        let mut short = limits(quota)
-            .filter(|(name, limited)| {
-                let (requested, left) =
-                    (usage(new, name), amount(limited).zip(amount(&quota.status["used"][name])));
-                Quantity::of(0) < requested
-                    && left.is_some_and(|(limited, used)| limited < used.plus(requested))
-            })
-            .peekable();
+        let is_exceeded = |(name, limited): &(&String, &Json)| {
+            let requested = usage(new, name);
+            let amounts = amount(limited).zip(amount(&quota.status["used"][*name]));
+            Quantity::of(0) < requested
+                && amounts.is_some_and(|(limited, used)| limited < used.plus(requested))
+        };
+        let mut short = limits(quota).filter(is_exceeded).peekable();
         short.peek().is_some()
             && short.all(|(name, _)| old.iter().any(|spec| Quantity::of(0) < usage(spec, name)))
     };
-    quotas
-        .iter()
-        .filter(|_| present < wanted && !is_held)
-        .find(is_awaited)
-        .map(|it| it.metadata.name.as_str())
+    quotas.iter().find(is_awaited).map(|it| it.metadata.name.as_str())
 }
 
 /// A resource that `quota` requires of each container, and that `new` does not state. A webhook may add it, unless the
@@ -124,30 +132,36 @@ pub(crate) fn with_defaults(spec: &Json, ranges: &[Object]) -> Json {
     spec
 }
 
-/// A resource whose amounts in `spec`, with the defaults, the `ranges` or the API server would refuse.
+/// A resource whose amounts in the pod `spec`, after the defaults, a LimitRange or the API server would reject.
 pub(crate) fn out_of_range(spec: &Json, ranges: &[Object]) -> Option<String> {
     const FIELDS: [&str; 2] = ["requests", "limits"];
     let mut spec = with_defaults(spec, ranges);
-    // Only a quota counts it.
+    // Only a quota counts a pod's overhead.
     spec.as_object_mut().and_then(|it| it.remove("overhead"));
     let containers = || CONTAINERS.iter().flat_map(|list| items(&spec[*list]));
     let own = |container: &Json, name: &str| FIELDS.map(|it| amount(&container["resources"][it][name]));
     let total = |name: &str| {
         FIELDS.map(|it| Some(usage(&spec, &format!("{it}.{name}"))).filter(|it| Quantity::of(0) < *it))
     };
+
+    // A container's request must not exceed its limit.
     let contradicted = containers().flat_map(|container| {
         members(&container["resources"]["requests"]).map(|it| it.0).filter(
             move |name| matches!(own(container, name), [Some(request), Some(limit)] if limit < request),
         )
     });
+
     // The containers have to fit into the amounts of the whole pod.
     let parts = json!({"initContainers": spec["initContainers"], "containers": spec["containers"]});
     let names = FIELDS.iter().flat_map(|it| members(&spec["resources"][*it])).map(|it| it.0);
     let overflowing = names.filter(|name| {
-        let ([request, limit], sum) = (own(&spec, name), usage(&parts, &format!("requests.{name}")));
+        let [request, limit] = own(&spec, name);
+        let sum = usage(&parts, &format!("requests.{name}"));
         request.or(limit).is_some_and(|it| it < sum)
             || limit.is_some_and(|limit| containers().any(|it| Some(limit) < own(it, name)[1]))
     });
+
+    // Each container, or the pod's total, has to keep the bounds of the LimitRanges.
     let refused = ranges.iter().flat_map(|it| items(&it.spec["limits"])).flat_map(|rule| {
         let names = BOUNDS.iter().flat_map(|it| members(&rule[*it])).map(|it| it.0);
         names.filter(|name| match string(&rule["type"]) {
@@ -156,6 +170,7 @@ pub(crate) fn out_of_range(spec: &Json, ranges: &[Object]) -> Option<String> {
             _ => false,
         })
     });
+
     contradicted.chain(overflowing).chain(refused).next().cloned()
 }
 
@@ -177,11 +192,13 @@ fn amount(json: &Json) -> Option<Quantity> {
     Quantity::parse(string(json)).ok()
 }
 
+/// The hard limits of `quota`, by resource. A quota with scopes has none here, because it may not count these pods.
 fn limits(quota: &Object) -> impl Iterator<Item = (&String, &Json)> {
     let is_scoped = !items(&quota.spec["scopes"]).is_empty() || quota.spec["scopeSelector"].is_object();
     members(&quota.status["hard"]).filter(move |_| !is_scoped)
 }
 
+/// Whether `wanted` pods that each request `requested` of the resource `name` fit once the `old` pods are gone.
 fn fits(name: &str, [requested, used, limited]: [Quantity; 3], old: &[Json], wanted: usize) -> bool {
     let kept = old.iter().map(|spec| usage(spec, name)).fold(used, Quantity::minus);
     let room = limited.minus(kept.max(Quantity::of(0)));
@@ -206,7 +223,10 @@ fn usage(spec: &Json, name: &str) -> Quantity {
     };
     let none = Quantity::of(0);
     let of = |it: &Json| amount(&it["resources"][field][resource]);
-    let (mut sidecars, mut peak) = (none, none);
+
+    // Init containers run one at a time, each alongside the sidecars that have started before it.
+    let mut sidecars = none;
+    let mut peak = none;
     for container in items(&spec["initContainers"]) {
         let total = sidecars.plus(of(container).unwrap_or(none));
         peak = peak.max(total);
@@ -214,6 +234,7 @@ fn usage(spec: &Json, name: &str) -> Quantity {
             sidecars = total;
         }
     }
+
     let running = items(&spec["containers"]).iter().filter_map(of).fold(sidecars, Quantity::plus);
     of(spec).unwrap_or(peak.max(running)).plus(amount(&spec["overhead"][resource]).unwrap_or(none))
 }
@@ -368,7 +389,7 @@ mod tests {
         ] {
             let set = object(json!({"spec": {"replicas": wanted, "podManagementPolicy": policy},
                 "status": {"replicas": 1, "readyReplicas": ready}}));
-            let found = needed(("StatefulSet", &set), &pod(new), &quotas, &[pod(old)]);
+            let found = needed("StatefulSet", &set, &pod(new), &quotas, &[pod(old)]);
             assert_eq!(found, expected, "{policy} {wanted} {ready} {new} {old}");
         }
     }

@@ -18,11 +18,12 @@ use crate::symptoms;
 /// Seconds by which the files of a volume can lag behind their object, with the kubelet's default sync period.
 pub(crate) const VOLUME_LAG: i64 = 120;
 
-/// One key in one container.
+/// Which versions of one key one container can have.
 pub(crate) struct Read<'a> {
     pub(crate) pod: &'a Pod,
     pub(crate) input: &'a Input,
     key: &'a str,
+    /// The key's versions on record, oldest first.
     versions: &'a [Version],
     pub(crate) present: &'a Version,
     /// The container's last start, or else the pod's creation.
@@ -31,24 +32,29 @@ pub(crate) struct Read<'a> {
     oldest: Option<&'a Version>,
     /// The newest version that it can have, or is about to get.
     newest: Option<&'a Version>,
-    /// Whether the pod spec shows that it arrives. An annotation does not, nor a source that another may override.
+    /// Whether the pod spec shows that the key reaches the container. That is not so if only an annotation names
+    /// the object, or if another source may override the key.
     pub(crate) is_received: bool,
-    /// Whether the container keeps it. One that has stopped reads it again.
+    /// Whether the container keeps the value that it has. One that has stopped reads it again when it starts.
     pub(crate) is_kept: bool,
     /// Whether it is a file that the kubelet updates while the container runs.
     pub(crate) is_updated: bool,
 }
 
-/// The reads of the objects on record. The pod is presumed to read all of the `named` ones through the API.
+/// The reads by `pod` of the objects on record. `named` has the objects that its workload's annotations name, which
+/// every container is presumed to read through the API.
 pub(crate) fn of<'a>(pod: &'a Pod, named: &[&Input], record: &'a Record, now: i64) -> Vec<Read<'a>> {
     let containers = pod.containers.iter().filter(|(_, run)| !matches!(run, Run::Initialized(_)));
     let implied =
         Vec::from_iter(containers.flat_map(|(name, _)| named.iter().map(|it| Use::implicit(it, name))));
     let stated =
         pod.uses.iter().filter(|it| it.is_read_by_container() && !pod.ignores(it)).map(|it| (it, true));
-    let (is_coming, mut reads) = (symptoms::is_coming(pod, now), Vec::new());
+    let is_coming = symptoms::is_coming(pod, now);
+
+    let mut reads = Vec::new();
     for (usage, is_stated) in stated.chain(implied.iter().map(|it| (it, false))) {
         let Some((input, history)) = record.inputs.get_key_value(&usage.input()) else { continue };
+
         let run = pod.run(&usage.container).unwrap_or(Run::Stopped);
         let exit = pod.health.exits.iter().find(|it| it.container == usage.container);
         let at = match run {
@@ -57,12 +63,14 @@ pub(crate) fn of<'a>(pod: &'a Pod, named: &[&Input], record: &'a Record, now: i6
         };
         let at = at.max(pod.created);
         let margin = if usage.kind == UseKind::Environment { START_MARGIN } else { VOLUME_LAG };
+
         let overrides = OtherKeys::from_iter(usage.layers().filter_map(|(other, _)| {
             let keys = record.inputs.get(&other)?.keys_since(pod.created);
             Some(((other.kind.resource().plural, other.name), keys))
         }));
         let names = Vec::from_iter(history.keys.keys().map(String::as_str));
         let used = BTreeSet::from_iter(usage.bindings(&names, &OtherKeys::new()).into_values());
+
         for (key, versions) in history.keys.iter().filter(|(key, _)| used.contains(*key)) {
             let Some(present) = versions.last() else { continue };
             let certain = versions.iter().rfind(|it| it.since < pod.created || it.since + margin <= at);
@@ -89,18 +97,18 @@ pub(crate) fn of<'a>(pod: &'a Pod, named: &[&Input], record: &'a Record, now: i6
 }
 
 impl Read<'_> {
-    /// Whether the record shows a change that it does not have.
+    /// Whether the record shows a change of the key that the container does not have, or may have just missed.
     pub(crate) fn lacks(&self) -> bool {
         let candidates = [self.oldest.or(self.versions.first()), self.newest];
         candidates.into_iter().flatten().any(|it| !it.is_same(self.present))
     }
 
-    /// The same, or it has started before a write that nobody could compare.
+    /// Whether the container [lacks](Self::lacks) a change, or has started before the first version on record.
     pub(crate) fn may_lack(&self) -> bool {
         self.lacks() || self.oldest.is_none()
     }
 
-    /// What a restart would or may give it for the first time.
+    /// The present values that a restart would or may give the container for the first time.
     pub(crate) fn lacked(&self) -> impl Iterator<Item = Value> {
         let has = |value: &Value| self.has(value) && self.may_have(value);
         self.may_lack().then(|| self.present_values()).into_iter().flatten().filter(move |it| !has(it))
@@ -110,7 +118,7 @@ impl Read<'_> {
         self.present.values(self.input, self.key)
     }
 
-    /// The values that it is certain to have.
+    /// The values that the container is certain to have.
     pub(crate) fn values(&self) -> impl Iterator<Item = Value> {
         self.oldest.into_iter().flat_map(|it| it.values(self.input, self.key)).filter(|it| self.may_have(it))
     }
@@ -127,14 +135,18 @@ impl Read<'_> {
         *self.input == value.input && self.key == value.key
     }
 
-    /// The first change of its key since its start and since `time`.
+    /// The time of the key's first change after both the container's start and `time`, or else that of its present
+    /// version.
     pub(crate) fn first_change(&self, time: i64) -> i64 {
         self.versions.iter().find(|it| self.at.max(time) < it.since).unwrap_or(self.present).since
     }
 
-    /// Why it is a reason for a restart.
+    /// The message that says why this read is a reason for a restart.
     pub(crate) fn describe(&self) -> String {
-        let (Self { key, at, .. }, Input { kind, name, .. }, since) = (self, self.input, self.present.since);
+        let Self { key, at, .. } = self;
+        let Input { kind, name, .. } = self.input;
+        let since = self.present.since;
+
         let event = match kind {
             InputKind::ProviderClass => format!("{key} got a new version"),
             _ if self.present.is_absent => format!("key {key} was removed"),

@@ -35,7 +35,7 @@ pub struct Step {
 pub enum Action {
     /// Its restart has begun or, after a wait, succeeded.
     Restarted,
-    /// It would have been, but this is a dry run.
+    /// It would have been restarted, but this is a dry run.
     WouldRestart,
     /// Its stale pods are being replaced already, or belong to a Job that is left to finish.
     InProgress,

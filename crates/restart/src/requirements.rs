@@ -20,7 +20,7 @@ use crate::{claims, partition};
 /// Seconds by which a node's clock may be behind the API server's.
 const CLOCK_SKEW: i64 = 2;
 
-/// Only [`check`] makes one.
+/// The proof that a workload has passed the checks before a restart. Only [`check`] creates one.
 pub(crate) struct Startable<'a> {
     controller: &'a Controller,
     pub(crate) skipped: Skipped,
@@ -32,68 +32,95 @@ impl<'a> Startable<'a> {
     }
 }
 
+/// Checks that new pods of a workload could start after a restart by `method`. The error is the hindrance and its
+/// message.
 pub(crate) async fn check<'a>(
     client: &Client,
     member: &Member<'a>,
     method: Method,
     record: &Record,
 ) -> Result<Startable<'a>, (Hindrance, String)> {
-    let (namespace, mut recreated) = (member.controller.key().namespace, BTreeSet::new());
-    // Only a controller that follows SecretProviderClasses needs the permission to read them.
-    let is_checked = |it: &Input| it.kind != InputKind::ProviderClass || member.triggers.contains(it);
-    for (input, keys) in required(member, method).into_iter().filter(|it| is_checked(&it.0)) {
-        let missing = match Secret::get(client, input.kind, &ObjectKey::new(&namespace, &input.name)).await {
-            Ok(Some(found)) if keys.is_some() && found.metadata.deletion_timestamp.is_some() => {
-                return Err((Hindrance::Blocked, format!("{input} is being deleted: a restart could fail")));
-            }
-            Ok(Some(found)) => {
-                if member.stale.contains(&input) {
-                    match predecessor(client, &input, &found, member, record).await {
-                        Predecessor::Harmless => {}
-                        Predecessor::Unknown => drop(recreated.insert(input.clone())),
-                        Predecessor::Immutable => {
-                            let why = format!(
-                                "{input} is or was immutable and was created again, so a node gives new pods the earlier \
-                                 values while any of its pods uses that name; give it a new name"
-                            );
-                            return Err((Hindrance::Blocked, why));
-                        }
-                    }
-                }
-                let absent =
-                    Vec::from_iter(keys.into_iter().flatten().filter(|key| !found.data.contains_key(key)));
-                (!absent.is_empty()).then(|| format!("{} of {input}", text::keys(&absent)))
-            }
-            Ok(None) => keys.map(|_| input.to_string()),
-            Err(error) => {
-                let error = ApiError::from(error);
-                return Err((Hindrance::after(&error), format!("cannot read {input}: {}", error.message)));
-            }
-        };
-        if let Some(missing) = missing {
-            return Err((Hindrance::Blocked, format!("missing {missing}: a restart would fail")));
-        }
-    }
-    let (controller, api) = (member.controller, Api::new(client.clone()));
+    let recreated = check_inputs(client, member, method, record).await?;
+
+    let controller = member.controller;
+    let api = Api::new(client.clone());
     claims::check(&api, member).await?;
     partition::check(&api, member).await?;
+
+    // Admission matters only if a pod is stopped before its successor exists.
     let stops_first = controller.has_downtime || controller.stops_first || method != Method::Template;
-    let mut skipped = match stops_first && !controller.skips_pod_checks && member.live().next().is_some() {
-        true => admission::check(&api, member, method).await?,
-        false => Skipped::default(),
+    let mut skipped = if stops_first && !controller.skips_pod_checks && member.live().next().is_some() {
+        admission::check(&api, member, method).await?
+    } else {
+        Skipped::default()
     };
     skipped.recreated = recreated;
     Ok(Startable { controller, skipped })
 }
 
+/// Checks that the objects and keys which new pods require exist, and that no node would serve an immutable
+/// predecessor instead. Returns the stale inputs for which the latter is unknown.
+async fn check_inputs(
+    client: &Client,
+    member: &Member<'_>,
+    method: Method,
+    record: &Record,
+) -> Result<BTreeSet<Input>, (Hindrance, String)> {
+    let namespace = member.controller.key().namespace;
+    // Only a controller that follows SecretProviderClasses needs the permission to read them.
+    let is_checked = |it: &Input| it.kind != InputKind::ProviderClass || member.triggers.contains(it);
+    let missing = |what: String| (Hindrance::Blocked, format!("missing {what}: a restart would fail"));
+
+    let mut recreated = BTreeSet::new();
+    for (input, keys) in required(member, method).into_iter().filter(|it| is_checked(&it.0)) {
+        let is_required = keys.is_some();
+        let found = match Secret::get(client, input.kind, &ObjectKey::new(&namespace, &input.name)).await {
+            Ok(Some(found)) => found,
+            Ok(None) if is_required => return Err(missing(input.to_string())),
+            Ok(None) => continue,
+            Err(error) => {
+                let error = ApiError::from(error);
+                return Err((Hindrance::after(&error), format!("cannot read {input}: {}", error.message)));
+            }
+        };
+        if is_required && found.metadata.deletion_timestamp.is_some() {
+            return Err((Hindrance::Blocked, format!("{input} is being deleted: a restart could fail")));
+        }
+
+        if member.stale.contains(&input) {
+            match predecessor(client, &input, &found, member, record).await {
+                Predecessor::Harmless => {}
+                Predecessor::Unknown => drop(recreated.insert(input.clone())),
+                Predecessor::Immutable => {
+                    let why = format!(
+                        "{input} is or was immutable and was created again, so a node gives new pods the earlier \
+                         values while any of its pods uses that name; give it a new name"
+                    );
+                    return Err((Hindrance::Blocked, why));
+                }
+            }
+        }
+
+        let absent = Vec::from_iter(keys.into_iter().flatten().filter(|key| !found.data.contains_key(key)));
+        if !absent.is_empty() {
+            return Err(missing(format!("{} of {input}", text::keys(&absent))));
+        }
+    }
+    Ok(recreated)
+}
+
 /// What the older pods of a workload have left in their nodes' caches under the name of an object.
 enum Predecessor {
+    /// No node has an immutable predecessor, as far as the evidence shows.
     Harmless,
-    /// A kubelet stops watching such an object. A restart would then seem to work, without having tried the value.
+    /// An immutable predecessor, which a kubelet stops watching. A restart would seem to work without having
+    /// delivered the new value.
     Immutable,
+    /// A pod has run with a predecessor that the history no longer shows.
     Unknown,
 }
 
+/// Finds out whether pods that are older than `object` may have left an immutable predecessor on their nodes.
 async fn predecessor(
     client: &Client,
     input: &Input,
@@ -107,6 +134,7 @@ async fn predecessor(
     if older.iter().any(|pod| object.immutable == Some(true) || is_frozen(pod)) {
         return Predecessor::Immutable;
     }
+
     // A pod that is deployed together with the object waits for it.
     let started = |pod: &&Pod| pod.first_started.unwrap_or(pod.created);
     let Some(since) = older.iter().map(started).min().filter(|it| *it < object.created()) else {
@@ -134,9 +162,11 @@ fn has_waited(pod: &Pod, input: &Input, created: i64) -> bool {
         && uses.all(|it| it.kind == UseKind::Environment && starts_later(&it.container))
 }
 
-/// An optional input has `None`, and has to be readable if it exists.
+/// The inputs that new pods of the workload use, each with the keys that must exist. An optional input has `None`,
+/// and only has to be readable if it exists.
 ///
-/// Without a new template, a pod can come back with its own spec. The kubelet ignores an absent pull credential.
+/// Unless `method` changes the template, a pod can come back with its own spec, so the pods' uses count too. Pull
+/// credentials do not, because the kubelet ignores an absent one.
 fn required(member: &Member<'_>, method: Method) -> BTreeMap<Input, Option<BTreeSet<String>>> {
     let uses = match method {
         Method::Template => Vec::from_iter(member.controller.uses.iter().flatten()),
@@ -145,7 +175,9 @@ fn required(member: &Member<'_>, method: Method) -> BTreeMap<Input, Option<BTree
     let mut required = BTreeMap::<_, Option<BTreeSet<_>>>::new();
     for usage in uses.into_iter().filter(|usage| usage.kind != UseKind::PullCredential) {
         let known = required.entry(usage.input()).or_default();
-        usage.required().into_iter().for_each(|keys| known.get_or_insert_default().extend(keys));
+        if let Some(keys) = usage.required() {
+            known.get_or_insert_default().extend(keys);
+        }
     }
     required
 }

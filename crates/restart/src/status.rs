@@ -35,11 +35,11 @@ pub struct Change {
     pub input: Input,
     /// The time of its last change, in RFC 3339.
     pub since: String,
-    /// That of the workload which most needs attention. A failure makes it [`Phase::Halted`].
+    /// The phase of the workload that most needs attention. A failure makes it [`Phase::Halted`].
     pub phase: Phase,
     /// How far it has come, and what that workload does.
     pub message: String,
-    /// The command that goes on, or "" if none is needed or would help.
+    /// The command that continues the change, or "" if none is needed or would help.
     pub fix: String,
     /// Its workloads, by name.
     pub workloads: Vec<WorkloadStatus>,
@@ -68,8 +68,9 @@ pub fn status<'a>(
 ) -> BoxFuture<'a, Result<Vec<Change>, Error>> {
     Box::pin(async move {
         let policy = Policy { max_parallel: 1, probation: PROBATION, evict: true, ..Policy::default() };
-        let (mut engine, mut all) =
-            (Engine::new(Api::new(client.clone()), options.clock.clone(), policy), Vec::new());
+        let mut engine = Engine::new(Api::new(client.clone()), options.clock.clone(), policy);
+
+        let mut all = Vec::new();
         for namespace in namespaces(client, namespace, options).await? {
             let mut observed = Observation::new(&namespace, engine.store.load(&namespace).await?);
             if let Some(why) = &observed.stored.refusal {
@@ -81,6 +82,7 @@ pub fn status<'a>(
             observed.complete(client, &queued).await?;
             all.push(observed);
         }
+
         let snapshots = Vec::from_iter(all.iter().map(select));
         engine.introduce(&snapshots);
         let changes = snapshots.iter().flat_map(|snapshot| {
@@ -99,7 +101,8 @@ fn unreadable(why: &str) -> Error {
     Error::Api(kube::core::Status::failure(why, "").with_code(503).boxed())
 }
 
-/// Those with an active record, or with an annotation of somebody who could not write one.
+/// The namespaces to report on. For "", they are those with an active or invalid record, or with a workload whose
+/// annotation stands in for a record that could not be written.
 async fn namespaces(client: &Client, namespace: &str, options: &Options) -> Result<BTreeSet<String>, Error> {
     if !namespace.is_empty() {
         return Ok([namespace.to_owned()].into());
@@ -107,22 +110,25 @@ async fn namespaces(client: &Client, namespace: &str, options: &Options) -> Resu
     let inventory = Inventory::read(client, &*options.clock, "", &kinds::CONTROLLERS).await;
     let annotated = inventory.controllers.values().filter(|it| Annotation::of(it).names_inputs());
     let mut found = BTreeSet::from_iter(annotated.map(|it| it.key().namespace));
+
     let path = format!("{}?{}&fieldSelector=metadata.name%3D{RECORD}", SECRETS.path("", "", ""), list::PAGED);
     let mut visit = |secret: Secret| {
         let is_own = coffer_model::annotations::is_internal(secret.metadata.labels.as_ref());
-        found.extend(
-            Record::parse(&secret).map_or(is_own, |it| it.is_active()).then(|| secret.key().namespace),
-        );
+        if Record::parse(&secret).map_or(is_own, |it| it.is_active()) {
+            found.insert(secret.key().namespace);
+        }
     };
     list::each(client, &path, &mut visit).await?;
     Ok(found)
 }
 
-/// Selects what the last command or controller has.
+/// Builds the snapshot, and selects the workloads and inputs that the last command or controller had queued.
 fn select(observed: &Observation) -> Snapshot<'_> {
-    let (mut snapshot, record) = (observed.snapshot(), &observed.record);
+    let mut snapshot = observed.snapshot();
+    let record = &observed.record;
     for member in &mut snapshot.members {
-        let (name, controller) = (member.name.clone(), member.controller);
+        let name = member.name.clone();
+        let controller = member.controller;
         let queued = record.queues.keys().filter(|it| record.phase(it, &name).is_some());
         let annotated =
             Annotation::of(controller).into_inputs().filter(|_| observed.stored.version.is_none());
@@ -131,10 +137,47 @@ fn select(observed: &Observation) -> Snapshot<'_> {
     snapshot
 }
 
+/// One workload of a change, with the facts that the suggested command depends on.
+struct Row<'a> {
+    status: WorkloadStatus,
+    decision: &'a Decision,
+    needs_eviction: bool,
+    /// Whether the workload would be restarted now if a command or the controller were running.
+    is_next: bool,
+    /// Whether a pod lacks the change in a mounted file.
+    has_stale_files: bool,
+}
+
+/// Describes the change of `input`. Returns `None` if no workload is part of it.
 fn change(snapshot: &Snapshot<'_>, plan: &Plan, input: &Input, options: &Options) -> Option<Change> {
-    let (mut rows, mut has_files) = (Vec::new(), false);
+    let rows = rows(snapshot, plan, input);
+    let worst =
+        rows.iter().rev().max_by_key(|it| (it.status.phase, it.decision.status.awaited().is_none()))?;
+    let done = rows.iter().filter(|it| it.status.phase == Phase::Done).count();
+
+    Some(Change {
+        namespace: plan.namespace.clone(),
+        input: input.clone(),
+        since: plan.record.inputs.get(input).map(|it| text::time(it.last_change())).unwrap_or_default(),
+        phase: worst.status.phase.min(Phase::Halted),
+        message: format!(
+            "{done} of {} done; {}: {}",
+            text::count(rows.len(), "workload"),
+            worst.status.name,
+            worst.status.message
+        ),
+        fix: fix(&rows, worst, &plan.namespace, input, options).unwrap_or_default(),
+        workloads: rows.into_iter().map(|it| it.status).collect(),
+    })
+}
+
+/// One row for each workload that is queued for the change of `input`.
+fn rows<'a>(snapshot: &Snapshot<'_>, plan: &'a Plan, input: &Input) -> Vec<Row<'a>> {
+    let mut rows = Vec::new();
     for (member, decision) in snapshot.members.iter().zip(&plan.decisions) {
         let Some(phase) = plan.record.phase(input, &member.name) else { continue };
+
+        // The record has the obstacles that only the last round could see, such as a failed check.
         let recorded = snapshot.observed.record.queues.get(input).and_then(|it| it.get(&member.name));
         let obstacle = recorded.and_then(|it| Some((it.phase, it.obstacle.clone()?)));
         let is_next = obstacle.is_none()
@@ -146,59 +189,56 @@ fn change(snapshot: &Snapshot<'_>, plan: &Plan, input: &Input, options: &Options
             (Status::Evict { progress, .. }, None) => (phase, progress.clone()),
             _ => (phase, decision.describe()),
         };
+
         let halted = decision.status.halted_inputs();
-        has_files |=
+        let has_stale_files =
             member.lacking().any(|it| (it.input == input || halted.contains(&it.input)) && it.is_updated);
         let needs_eviction = member.controller.obstacle.is_some()
             || matches!(decision.status, Status::Evict { .. } | Status::Stuck(Hindrance::Reverted, _));
-        rows.push((
-            WorkloadStatus { name: member.name.clone(), phase, message },
-            decision,
-            needs_eviction,
-            is_next,
-        ));
+        let status = WorkloadStatus { name: member.name.clone(), phase, message };
+        rows.push(Row { status, decision, needs_eviction, is_next, has_stale_files });
     }
-    let (worst, decision, needs_eviction, is_next) =
-        rows.iter().rev().max_by_key(|(row, it, ..)| (row.phase, it.status.awaited().is_none()))?;
-    let culprits = BTreeSet::from_iter(rows.iter().filter_map(|(_, it, ..)| culprit(it)));
+    rows
+}
+
+/// The command that continues the change of `input`, if one would help its `worst` workload.
+fn fix(
+    rows: &[Row<'_>],
+    worst: &Row<'_>,
+    namespace: &str,
+    input: &Input,
+    options: &Options,
+) -> Option<String> {
+    let culprits = BTreeSet::from_iter(rows.iter().filter_map(|it| culprit(it.decision)));
+    let status = &worst.decision.status;
+    let helps = match worst.status.phase {
+        Phase::Halted | Phase::Failed => !culprits.is_empty(),
+        Phase::Blocked => worst.needs_eviction && !matches!(status, Status::Stuck(Hindrance::OnlyPod, _)),
+        // A command would pass a window, or the trial in another namespace.
+        Phase::Waiting => worst.is_next || worst.needs_eviction && status.is_action(),
+        Phase::Done | Phase::Restarting => false,
+    };
+
     // The value that has failed can be in another object than the one that has changed.
     let mut inputs: BTreeSet<Input> = match culprits.is_empty() {
         true => [input.clone()].into(),
-        false => rows.iter().flat_map(|(_, it, ..)| it.status.halted_inputs()).cloned().collect(),
+        false => rows.iter().flat_map(|it| it.decision.status.halted_inputs()).cloned().collect(),
     };
-    let mut flags = Vec::from_iter(culprits.into_iter().flat_map(|it| ["--exclude".to_owned(), it]));
-    let helps = match worst.phase {
-        Phase::Halted | Phase::Failed => !flags.is_empty(),
-        Phase::Blocked => *needs_eviction && !matches!(decision.status, Status::Stuck(Hindrance::OnlyPod, _)),
-        // A command would pass a window, or the trial in another namespace.
-        Phase::Waiting => *is_next || *needs_eviction && decision.status.is_action(),
-        Phase::Done | Phase::Restarting => false,
-    };
-    flags.extend((flags.is_empty() && *needs_eviction).then(|| "--evict".to_owned()));
-    let options = Options { files_read_once: has_files, ..options.clone() };
     // The command cannot name a SecretProviderClass.
-    inputs.retain(|it| helps && it.kind != InputKind::ProviderClass);
-    let done = rows.iter().filter(|(row, ..)| row.phase == Phase::Done).count();
-    Some(Change {
-        namespace: plan.namespace.clone(),
-        input: input.clone(),
-        since: plan.record.inputs.get(input).map(|it| text::time(it.last_change())).unwrap_or_default(),
-        phase: worst.phase.min(Phase::Halted),
-        message: format!(
-            "{done} of {} done; {}: {}",
-            text::count(rows.len(), "workload"),
-            worst.name,
-            worst.message
-        ),
-        fix: if inputs.is_empty() {
-            String::new()
-        } else {
-            advice::command(&options, &plan.namespace, &inputs, &flags)
-        },
-        workloads: rows.into_iter().map(|(row, ..)| row).collect(),
-    })
+    inputs.retain(|it| it.kind != InputKind::ProviderClass);
+    if !helps || inputs.is_empty() {
+        return None;
+    }
+
+    let mut flags = Vec::from_iter(culprits.into_iter().flat_map(|it| ["--exclude".to_owned(), it]));
+    if flags.is_empty() && worst.needs_eviction {
+        flags.push("--evict".to_owned());
+    }
+    let options = Options { files_read_once: rows.iter().any(|it| it.has_stale_files), ..options.clone() };
+    Some(advice::command(&options, namespace, &inputs, &flags))
 }
 
+/// The name of the workload that halts the one of `decision`, if any does.
 fn culprit(decision: &Decision) -> Option<String> {
     let Status::Halted { by, .. } = &decision.status else { return None };
     Some(decision.name_of(by))

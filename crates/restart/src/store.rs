@@ -19,19 +19,20 @@ use serde_json::json;
 use crate::options::FIELD_MANAGER;
 use crate::record::{Key, Record};
 
-/// The name of the Secret.
+/// The name of the Secret that stores a namespace's record.
 pub const RECORD: &str = "coffer-restart";
 const TYPE: &str = "coffer.dev/restart-record";
 const KEY_BYTES: usize = 32;
 
 impl Record {
+    /// Parses the record in `secret`. Returns `None` if that has another type or is invalid.
     pub fn parse(secret: &Secret) -> Option<Self> {
         let key = secret.data.get("key").filter(|it| secret.secret_type == TYPE && it.len() == KEY_BYTES)?;
         let record: Self = serde_json::from_slice(secret.data.get("record")?.expose()).ok()?;
         Some(Self { key: Key(key.clone()), ..record })
     }
 
-    /// For reports, which can do without it.
+    /// Reads the record of `namespace` for a report, which can do without it. Returns `None` on any failure.
     pub async fn read(client: &Client, namespace: &str) -> Option<Self> {
         Self::parse(&get(client, namespace).await.ok()??)
     }
@@ -47,13 +48,15 @@ pub struct Stored {
     pub record: Record,
     /// The Secret's resource version, if it exists.
     pub version: Option<String>,
-    /// Why it is kept only in memory.
+    /// Why the record is kept only in memory, if it is.
     pub(crate) refusal: Option<String>,
     /// Whether a Secret of that name is or may be somebody else's.
     is_foreign: bool,
 }
 
 impl Stored {
+    /// The record in `secret`, or an empty one with a new key if that is absent or of another type. It fails if the
+    /// record is invalid.
     pub fn new(namespace: &str, secret: Option<&Secret>) -> Result<Self, Error> {
         let failure =
             |why: &str| Error::Api(kube::core::Status::failure(why, "Invalid").with_code(422).boxed());
@@ -70,12 +73,14 @@ impl Stored {
                 Record { key: Key(key.into()), ..Record::default() }
             }
         };
+
         let is_foreign = secret.is_some() && own.is_none();
         let refusal = is_foreign.then(|| format!("the Secret {RECORD} has another type than {TYPE}"));
         Ok(Self { record, version: own.map(|it| it.version().to_owned()), refusal, is_foreign })
     }
 }
 
+/// Loads and saves the records of namespaces.
 pub struct Store {
     api: Api,
     /// The records that could not be written, by namespace.
@@ -87,6 +92,7 @@ impl Store {
         Self { api, unsaved: HashMap::new() }
     }
 
+    /// Reads the record of `namespace`. An unsaved copy takes its place as long as the stored one has not changed.
     pub async fn load(&self, namespace: &str) -> Result<Stored, Error> {
         let stored = match get(self.api.client(), namespace).await {
             Err(Error::Api(status)) if status.code == 403 => {
@@ -109,7 +115,8 @@ impl Store {
         self.unsaved.remove(namespace);
     }
 
-    /// Replaces `stored`. After an error, the round has to begin again.
+    /// Writes `record` and updates `stored`, unless the two are equal. If the write is denied or rejected, the
+    /// record is kept in memory. After an error, the round has to begin again.
     pub(crate) async fn save(
         &mut self,
         namespace: &str,
@@ -122,7 +129,8 @@ impl Store {
         if !stored.is_foreign {
             match self.write(namespace, stored.version.as_deref(), record).await {
                 Ok(written) => {
-                    (stored.version, stored.refusal) = (Some(written.metadata.resource_version), None)
+                    stored.version = Some(written.metadata.resource_version);
+                    stored.refusal = None;
                 }
                 Err(error) if matches!(error.code, 400 | 403 | 405 | 413 | 415 | 422) => {
                     stored.refusal = Some(refusal::without_values(&error.message));
@@ -130,6 +138,7 @@ impl Store {
                 Err(error) => return Err(error),
             }
         }
+
         stored.record = record.clone();
         match stored.refusal {
             Some(_) => self.unsaved.insert(namespace.to_owned(), stored.clone()),
@@ -138,6 +147,8 @@ impl Store {
         Ok(())
     }
 
+    /// Updates the record's Secret if it still has this resource `version`. Without a version, it creates the
+    /// Secret.
     async fn write(
         &self,
         namespace: &str,
@@ -154,6 +165,7 @@ impl Store {
                 .merge_patch(&SECRETS, &ObjectKey::new(namespace, RECORD), "", &patch, FIELD_MANAGER)
                 .await;
         }
+
         // RBAC can limit a creation to one name only if it is an apply. With a manager of its own, the second of two
         // creators gets a conflict.
         let manager = random::uuid(&SystemRandom::default()).map_err(|it| unsent(&it))?;

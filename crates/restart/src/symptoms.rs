@@ -17,7 +17,8 @@ pub(crate) fn seconds(duration: Duration) -> i64 {
     i64::from(u32::try_from(duration.as_secs()).unwrap_or(u32::MAX))
 }
 
-/// Why the pod does not show that its values work. Many programs are ready before they first use a credential.
+/// Why `pod` does not yet show that its values work, or `None` if it does. It has to stay ready for the
+/// `probation`, because many programs are ready before they first use a credential.
 pub(crate) fn unproven(pod: &Pod, probation: Duration, now: i64) -> Option<String> {
     let is_young = pod.steady_since().is_some_and(|since| (now - since).max(0) < seconds(probation));
     let young = || format!("it has been ready for less than {}", text::span(seconds(probation)));
@@ -25,7 +26,8 @@ pub(crate) fn unproven(pod: &Pod, probation: Duration, now: i64) -> Option<Strin
     Some(format!("pod {}: {why}", pod.name))
 }
 
-/// Describes a crash or a slow start. No value causes the trouble of a pod without its images, or on a lost node.
+/// Describes a crash or a slow start of `pod` that a value can have caused. No value causes the trouble of a pod
+/// without its images, or on a lost node.
 pub(crate) fn trouble(pod: &Pod, now: i64) -> Option<String> {
     let (_, symptom) = pod.health.trouble(now, Duration::ZERO)?;
     let is_serious = pod.health.has_failed(now) || pod.steady_since().unwrap_or(pod.created) + SLOW <= now;

@@ -1,4 +1,5 @@
-//! The decisions about one `Recreate` Deployment with one pod.
+//! The checks before a restart, and the decisions on single workloads. Unless a test changes it, the workload is a
+//! `Recreate` Deployment with one pod.
 
 use std::convert::Infallible;
 
@@ -59,7 +60,8 @@ fn content(input: &Input, data: &[(&str, &str)], written: i64) -> Content {
 
 /// The Secret `db` has changed 20 s ago. The ConfigMaps can override it.
 fn record() -> Record {
-    let (mut record, db) = (Record::default(), Input::new(InputKind::Secret, "db"));
+    let mut record = Record::default();
+    let db = Input::new(InputKind::Secret, "db");
     for (value, written) in [("old", 0), ("new", NOW - 20)] {
         record.note(&db, &content(&db, &[("k", value), ("pw", value)], written), NOW);
     }
@@ -89,7 +91,8 @@ fn failure(code: u16) -> (u16, Value) {
     (code, json!({"kind": "Status", "status": "Failure", "code": code, "reason": reason, "message": "no"}))
 }
 
-/// The first of `answers` whose text is in the URI applies. Without one, a request succeeds.
+/// Runs the checks before a restart against a mock API server, and returns the hindrance, if any. A request gets
+/// the first of `answers` whose text is in its URI, and otherwise succeeds.
 async fn check(
     workload: &Value,
     pod: &Value,
@@ -98,7 +101,7 @@ async fn check(
     skipped(workload, pod, answers).await.err()
 }
 
-/// As [`check`], with the checks that could not be run.
+/// Like [`check`], and on success it returns the checks that could not be run.
 async fn skipped(
     workload: &Value,
     pod: &Value,
@@ -112,7 +115,8 @@ async fn outcome(
     pods: &[&Value],
     answers: &[(&'static str, (u16, Value))],
 ) -> Result<Skipped, (Hindrance, String)> {
-    let (mut answers, pod) = (answers.to_vec(), pods[0]);
+    let pod = pods[0];
+    let mut answers = answers.to_vec();
     answers.extend([
         ("?fieldSelector=metadata.name", list(workload)),
         ("/pods?label", list(pod)),
@@ -124,8 +128,9 @@ async fn outcome(
             http::Response::builder().status(*code).body(Body::from(body.to_string().into_bytes()));
         std::future::ready(Ok::<_, Infallible>(response.unwrap()))
     });
-    let (controller, pods) =
-        (parse(workload, pod).0, Vec::from_iter(pods.iter().map(|it| parse(workload, it).1)));
+
+    let (controller, _) = parse(workload, pod);
+    let pods = Vec::from_iter(pods.iter().map(|it| parse(workload, it).1));
     let record = Record::default();
     let mut member = Member::new(&controller, pods.iter().collect(), &record, NOW);
     member.stale.insert(Input::new(InputKind::Secret, "db"));
@@ -137,7 +142,8 @@ async fn outcome(
 
 #[tokio::test]
 async fn a_claim_that_is_missing_or_being_deleted_blocks_a_restart() {
-    let (volumes, none) = (json!([{"name": "v", "persistentVolumeClaim": {"claimName": "data"}}]), json!([]));
+    let volumes = json!([{"name": "v", "persistentVolumeClaim": {"claimName": "data"}}]);
+    let none = json!([]);
     for (template, own) in [(&volumes, &none), (&none, &volumes)] {
         let workload =
             workload(&json!({"coffer.dev/skip-pod-checks": "true"}), &json!({"volumes": template}));
@@ -157,7 +163,8 @@ async fn a_claim_that_is_missing_or_being_deleted_blocks_a_restart() {
 
 #[tokio::test]
 async fn a_refusal_names_the_annotation_that_skips_the_check() {
-    let (pod, answers) = (pod(&Value::Null), [("dryRun", failure(403))]);
+    let pod = pod(&Value::Null);
+    let answers = [("dryRun", failure(403))];
     let (_, why) = check(&workload(&json!({}), &json!({})), &pod, &answers).await.unwrap();
     assert!(why.ends_with("coffer.dev/skip-pod-checks=true"), "{why}");
     let skipping = workload(&json!({"coffer.dev/skip-pod-checks": "true"}), &json!({}));
@@ -174,7 +181,9 @@ async fn a_full_quota_without_amounts_leaves_the_workload_alone() {
 
 #[tokio::test]
 async fn a_restart_names_a_dry_run_that_was_forbidden() {
-    let (workload, pod, mut forbidden) = (workload(&json!({}), &json!({})), pod(&Value::Null), failure(403));
+    let workload = workload(&json!({}), &json!({}));
+    let pod = pod(&Value::Null);
+    let mut forbidden = failure(403);
     forbidden.1["message"] = "User \"coffer\" cannot create resource \"pods\"".into();
     let message = skipped(&workload, &pod, &[("dryRun", forbidden)]).await.unwrap().to_string();
     assert!(message.contains("; not checked: the admission of a new pod"), "{message}");
@@ -234,7 +243,7 @@ async fn a_secret_that_is_younger_than_its_pod_is_judged_by_its_predecessor() {
         json!({"immutable": is_immutable,
             "metadata": {"name": "db", "namespace": "n", "resourceVersion": "9", "creationTimestamp": time(created)}})
     };
-    // The history, the start of the container, and whether a doubt remains.
+    // The columns are the Secret's history, the start of the container, and whether a doubt remains.
     for (history, started, expected) in [
         (list(&secret(0, true)), 100, Err(Hindrance::Blocked)),
         (list(&secret(0, false)), 100, Ok(false)),
@@ -256,8 +265,9 @@ async fn a_secret_that_is_younger_than_its_pod_is_judged_by_its_predecessor() {
 #[tokio::test]
 async fn recreate_is_blocked_by_a_pod_that_does_not_terminate() {
     for (deadline, expected) in [(NOW + 20, None), (NOW - 70, Some(Hindrance::Blocked))] {
-        let (workload, serving, mut stuck) =
-            (workload(&json!({}), &json!({})), pod(&Value::Null), pod(&Value::Null));
+        let workload = workload(&json!({}), &json!({}));
+        let serving = pod(&Value::Null);
+        let mut stuck = pod(&Value::Null);
         stuck["metadata"]["deletionTimestamp"] = time(deadline).into();
         let found = outcome(&workload, &[&serving, &stuck], &[]).await.err();
         assert_eq!(found.map(|it| it.0), expected, "{deadline}");
@@ -392,12 +402,10 @@ async fn a_rolling_update_that_stops_a_pod_first_needs_the_admission_of_its_succ
 #[test]
 fn a_pod_proves_only_the_keys_that_it_receives() {
     let env = json!([{"name": "K", "valueFrom": {"secretKeyRef": {"name": "db", "key": "k"}}}]);
-    let (whole, part) = (
-        json!([{"name": "v", "mountPath": "/v"}]),
-        json!([{"name": "v", "mountPath": "/v", "subPath": "k"}]),
-    );
-    let (all, items) =
-        (json!({"secretName": "db"}), json!({"secretName": "db", "items": [{"key": "k", "path": "k"}]}));
+    let whole = json!([{"name": "v", "mountPath": "/v"}]);
+    let part = json!([{"name": "v", "mountPath": "/v", "subPath": "k"}]);
+    let all = json!({"secretName": "db"});
+    let items = json!({"secretName": "db", "items": [{"key": "k", "path": "k"}]});
     for (container, source, expected) in [
         (json!({"env": env}), Value::Null, [true, false]),
         (json!({}), Value::Null, [false, false]),
@@ -490,7 +498,8 @@ fn a_crashing_pod_needs_an_eviction_if_its_init_container_has_read_the_earlier_v
         pod["status"] = json!({"conditions": [{"type": "Ready", "status": "False"}],
             "initContainerStatuses": [{"name": "i", "state": ended}],
             "containerStatuses": [{"name": "c", "state": {"waiting": {"reason": "CrashLoopBackOff"}}}]});
-        let ((controller, pod), record) = (parse(&workload, &pod), record());
+        let (controller, pod) = parse(&workload, &pod);
+        let record = record();
         let member = Member::new(&controller, vec![&pod], &record, NOW);
         let found = match progress::of(&member, NOW - 10, &restart(Method::Template), None, evict) {
             progress::Progress::Failed(why) if why.ends_with("with --evict") => "failed",
@@ -508,7 +517,8 @@ fn an_eviction_awaits_the_probation_of_a_pod_from_just_before_the_restart() {
         "spec": {"replicas": 2, "template": {"spec": {}}}, "status": {"availableReplicas": 2}});
     let mut unprobed = pod(&Value::Null);
     unprobed["spec"]["containers"][0] = json!({"name": "c"});
-    let (probed, later) = (pod(&Value::Null), NOW + 60);
+    let probed = pod(&Value::Null);
+    let later = NOW + 60;
     for (early, now, evicts) in
         [(&probed, NOW, false), (&unprobed, NOW, false), (&probed, later, true), (&unprobed, later, true)]
     {
@@ -526,7 +536,8 @@ fn an_eviction_awaits_the_probation_of_a_pod_from_just_before_the_restart() {
 
 #[test]
 fn the_stored_form_and_its_fingerprints_are_stable() {
-    let (at, fingerprint) = ("2026-01-01T00:00:00Z", "61a112930b0a079f");
+    let at = "2026-01-01T00:00:00Z";
+    let fingerprint = "61a112930b0a079f";
     let stored = json!({
         "inputs": {"secret/db": {"since": at, "keys": {"pw": [{"since": at, "fingerprints": [fingerprint]}]}}},
         "attempts": [{"workload": "Deployment/a", "namespace": null, "started": at, "state": "failed",
@@ -546,8 +557,9 @@ fn the_stored_form_and_its_fingerprints_are_stable() {
 
 #[test]
 fn a_value_that_returns_is_no_change_unless_its_version_has_been_dropped() {
-    let ((controller, pod), db) =
-        (parse(&workload(&json!({}), &json!({})), &pod(&Value::Null)), Input::new(InputKind::Secret, "db"));
+    let (controller, pod) = parse(&workload(&json!({}), &json!({})), &pod(&Value::Null));
+    let db = Input::new(InputKind::Secret, "db");
+    // Each letter is one value of the key, in the order of the writes. The pod has started with the first.
     for (values, expected) in
         [("aa", false), ("ab", true), ("aba", false), ("abcdefga", false), ("abcdefghb", true)]
     {
@@ -561,8 +573,10 @@ fn a_value_that_returns_is_no_change_unless_its_version_has_been_dropped() {
 
 #[test]
 fn secrets_share_values_under_any_name_and_inside_urls_but_config_maps_do_not() {
-    let (long, url) = ("s3cret-0f-db", "postgres://app:s3cret-0f-db@db/app");
-    // Whether they share a value, and whether that is compared across namespaces.
+    let long = "s3cret-0f-db";
+    let url = "postgres://app:s3cret-0f-db@db/app";
+    // The last column is `None` if they share no value, and otherwise says whether that is compared across
+    // namespaces.
     for (kind, one, other, expected) in [
         (InputKind::Secret, long, long, Some(true)),
         (InputKind::Secret, &long[1..], &long[1..], Some(false)),

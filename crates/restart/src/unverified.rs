@@ -14,7 +14,8 @@ use serde_json::{Value as Json, json};
 
 use crate::member::Member;
 
-/// The patch that gives a workload those of `member` and the `added` ones.
+/// The patch that sets a workload's annotation to the unverified inputs of `member` and the `added` ones. It is
+/// empty if that changes nothing.
 pub(crate) fn patch(member: &Member<'_>, added: &BTreeSet<Input>) -> Json {
     let inputs = &member.unverified | added;
     if inputs == member.controller.unverified {
@@ -24,7 +25,8 @@ pub(crate) fn patch(member: &Member<'_>, added: &BTreeSet<Input>) -> Json {
     json!({"metadata": {"annotations": {ANNOTATION: (!text.is_empty()).then_some(text)}}})
 }
 
-/// Those that the workload still uses, unless all its pods were seen to have their present values.
+/// The inputs that stay unverified: those that the workload still uses, unless an exec or a node's report has shown
+/// their present values in all its pods.
 pub(crate) fn remaining(member: &Member<'_>, holders: &[Holder<'_>]) -> BTreeSet<Input> {
     let is_verified = |input: &Input| {
         let own = holders.iter().filter(|it| {
@@ -33,7 +35,8 @@ pub(crate) fn remaining(member: &Member<'_>, holders: &[Holder<'_>]) -> BTreeSet
                 && it.pod.workload == member.controller.object
                 && !(it.pod.finished || it.pod.terminating)
         });
-        let (own, wanted) = (Vec::from_iter(own), member.controller.wanted.max(1));
+        let own = Vec::from_iter(own);
+        let wanted = member.controller.wanted.max(1);
         wanted <= BTreeSet::from_iter(own.iter().map(|it| it.pod.name.as_str())).len()
             && own.iter().all(|Holder { consumer, .. }| {
                 consumer.state == State::Current
@@ -43,6 +46,7 @@ pub(crate) fn remaining(member: &Member<'_>, holders: &[Holder<'_>]) -> BTreeSet
     member.unverified.iter().filter(|it| member.has_use_of(it) && !is_verified(it)).cloned().collect()
 }
 
+/// The message for a workload that was restarted while `input` is unverified.
 pub(crate) fn describe(input: &Input) -> String {
     format!(
         "it was restarted, but {input} was created again, and new pods can get the earlier values if it was immutable \

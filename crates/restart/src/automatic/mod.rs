@@ -40,13 +40,14 @@ use crate::record::Record;
 const POLL: Duration = Duration::from_secs(2);
 /// The pause after a failed request.
 const RETRY: Duration = Duration::from_secs(5);
-/// The pause while it waits for anything else.
+/// The longest pause between two rounds of a namespace that waits for anything else.
 const REST: Duration = Duration::from_secs(30);
-/// The limit of each half of a round, so that a request without an answer cannot hold the controller.
+/// The time limit for observing a namespace, and that for acting on it, so that a request without a response cannot
+/// block the controller.
 const ROUND_LIMIT: Duration = Duration::from_secs(120);
 /// How long rounds may begin after one read has shown that the cluster is no Standby.
 const SITE_MAX_AGE: Duration = Duration::from_secs(2);
-/// The namespaces that are observed at once.
+/// The number of namespaces that are observed at once.
 const CONCURRENT: usize = 8;
 
 /// The controller's scope and limits.
@@ -74,7 +75,7 @@ pub struct Controls {
     pub csi: bool,
     /// Whether pods are evicted where their controller does not replace them.
     pub evict: bool,
-    /// The workloads of one change that may roll at once, or 0 for all.
+    /// The number of workloads of one change that may roll at once, or 0 for all.
     pub max_parallel: usize,
     /// How long the first pod with a new value has to stay ready.
     pub probation: Duration,
@@ -88,7 +89,7 @@ pub struct Controls {
     pub input_selector: Option<LabelSelector>,
     /// Receives the metrics.
     pub metrics: Arc<Registry>,
-    /// Hears of each step.
+    /// Is notified of each step of a restart.
     pub listener: Option<Listener>,
 }
 
@@ -110,7 +111,7 @@ impl Default for Controls {
     }
 }
 
-/// [`run_with`] with the default controls.
+/// Runs the controller like [`run_with`], with the default [`Controls`].
 pub fn run(
     client: Client,
     options: Options,
@@ -120,7 +121,7 @@ pub fn run(
     run_with(client, options, settings, Controls::default(), stop)
 }
 
-/// Runs until `stop`.
+/// Runs the controller, which restarts stale workloads, until `stop` is cancelled.
 pub fn run_with(
     client: Client,
     options: Options,
@@ -129,8 +130,10 @@ pub fn run_with(
     stop: CancellationToken,
 ) -> BoxFuture<'static, ()> {
     Box::pin(async move {
-        let (api, clock) = (Api::new(client), options.clock.clone());
+        let api = Api::new(client);
+        let clock = options.clock.clone();
         let (recorder, writer) = events::channel("coffer-restart", api.clone(), clock.clone());
+
         let policy = Policy {
             keeps_windows: true,
             evict: controls.evict,
@@ -144,6 +147,7 @@ pub fn run_with(
         let mut engine = Engine::new(api.clone(), clock.clone(), policy);
         engine.trusted_namespaces = controls.trusted_namespaces.clone();
         engine.outages = Some(Outages::new("restart", clock.clone()).exported(&controls.metrics));
+
         let restarter = Restarter {
             notices: Notices::new(recorder, controls.listener.clone(), &controls.metrics),
             watch_outages: Outages::grouped("restart-watch", clock.clone()).exported(&controls.metrics),
@@ -163,6 +167,7 @@ pub fn run_with(
     })
 }
 
+/// The state that the controller's watches and its loop of rounds share.
 struct Restarter {
     api: Api,
     options: Options,
@@ -170,29 +175,32 @@ struct Restarter {
     controls: Controls,
     notices: Notices,
     watch_outages: Outages,
-    /// Only for the log, because a role without Rollouts is no fault.
+    /// The failures of the watch of Argo Rollouts. They are only logged, because a role without Rollouts is no
+    /// fault.
     rollout_outages: Outages,
-    /// By namespace, or [`Site::MARKER`].
+    /// The failures of rounds, by namespace. Failures to read the site's role are under [`Site::MARKER`].
     round_outages: Outages,
     /// What the watches know, by namespace.
     caches: Mutex<BTreeMap<String, Cache>>,
     /// The next round of each namespace that needs one, by the monotonic clock.
     due: Mutex<BTreeMap<String, Duration>>,
     wake: Notify,
-    /// Cancelled once the first lists are over.
+    /// Is cancelled once the watches have finished their first lists.
     listed: CancellationToken,
 }
 
 impl Restarter {
+    /// Schedules a round of `namespace` after `pause`, unless one is due earlier.
     fn schedule(&self, namespace: &str, pause: Duration) {
         let time = self.options.clock.monotonic() + pause;
         self.due.lock().entry(namespace.to_owned()).and_modify(|it| *it = time.min(*it)).or_insert(time);
         self.wake.notify_one();
     }
 
-    /// Takes the namespaces that have been due for longest. An error is the time until the next one.
+    /// Takes the namespaces that have been due for longest. If none is due, the error is the time to wait.
     fn take_due(&self) -> Result<Vec<String>, Duration> {
-        let (mut due, now) = (self.due.lock(), self.options.clock.monotonic());
+        let mut due = self.due.lock();
+        let now = self.options.clock.monotonic();
         let ready =
             BTreeSet::from_iter(due.iter().filter(|it| *it.1 <= now).map(|(name, time)| (time, name)));
         let taken = Vec::from_iter(ready.into_iter().take(CONCURRENT).map(|(_, name)| name.clone()));
@@ -204,7 +212,7 @@ impl Restarter {
         }
     }
 
-    /// Never ends.
+    /// Waits for the first lists, and then runs the rounds of the namespaces that are due, for ever.
     async fn repeat_rounds(&self, mut engine: Engine) {
         self.listed.cancelled().await;
         // The attempts of an earlier leader hold other namespaces from the first round on.
@@ -213,6 +221,7 @@ impl Restarter {
                 engine.publish(Plan { namespace: namespace.clone(), record, ..Plan::default() });
             }
         }
+
         loop {
             match self.take_due() {
                 Ok(namespaces) => self.rounds_if_active(&mut engine, &namespaces).await,
@@ -225,7 +234,8 @@ impl Restarter {
         }
     }
 
-    /// Runs the round of `first` and those that follow without a pause, as they do after a start.
+    /// Runs a round of the namespaces `first`, unless this cluster is or may be a Standby. Rounds that are due
+    /// right afterwards, as after a start, reuse that check.
     async fn rounds_if_active(&self, engine: &mut Engine, first: &[String]) {
         let clock = &*self.options.clock;
         let end = clock.monotonic() + SITE_MAX_AGE;
@@ -238,6 +248,7 @@ impl Restarter {
             tracing::debug!("restarts wait, because this cluster is or may be a Standby");
             return first.iter().for_each(|it| self.schedule(it, REST));
         }
+
         self.round(engine, first).await;
         while clock.monotonic() < end
             && let Ok(namespaces) = self.take_due()
@@ -246,6 +257,7 @@ impl Restarter {
         }
     }
 
+    /// Awaits `work` for at most [`ROUND_LIMIT`].
     async fn limited<T>(&self, work: impl Future<Output = Result<T, ApiError>>) -> Result<T, ApiError> {
         tokio::select! {
             biased;
@@ -254,10 +266,12 @@ impl Restarter {
         }
     }
 
+    /// Observes the `namespaces` concurrently, and then decides and acts in one after another.
     async fn round(&self, engine: &mut Engine, namespaces: &[String]) {
         let observers =
             Vec::from_iter(namespaces.iter().map(|it| self.limited(self.observe(&engine.store, it))));
-        let (results, mut observed) = (join_all(observers).await, Vec::new());
+        let results = join_all(observers).await;
+        let mut observed = Vec::new();
         for (namespace, result) in namespaces.iter().zip(results) {
             match result {
                 Ok(Some(observation)) => observed.push(observation),
@@ -269,20 +283,21 @@ impl Restarter {
                 Err(error) => self.retry(engine, namespace, &error),
             }
         }
+
         let snapshots = Vec::from_iter(observed.iter().map(|it| self.select(it)));
-        let before = Vec::from_iter(
-            observed.iter().map(|it| engine.plans.get(&it.namespace).map(|it| it.record.clone())),
-        );
+        let previous_record = |namespace: &str| engine.plans.get(namespace).map(|plan| plan.record.clone());
+        let before = Vec::from_iter(observed.iter().map(|it| previous_record(&it.namespace)));
         engine.introduce(&snapshots);
+
         for (snapshot, before) in snapshots.iter().zip(before) {
             let namespace = &snapshot.observed.namespace;
             match self.limited(engine.advance(snapshot)).await {
                 Ok(round) => {
                     self.round_outages.succeeded(namespace);
-                    self.notices.tell(snapshot, &round, engine.store.refusal(namespace));
-                    next_round(snapshot, &round)
-                        .into_iter()
-                        .for_each(|pause| self.schedule(namespace, pause));
+                    self.notices.publish(snapshot, &round, engine.store.refusal(namespace));
+                    if let Some(pause) = next_round(snapshot, &round) {
+                        self.schedule(namespace, pause);
+                    }
                     if engine.plans.get(namespace).map(|it| &it.record) != before.as_ref() {
                         self.wake_those_waiting(engine, namespace);
                     }
@@ -292,6 +307,7 @@ impl Restarter {
         }
     }
 
+    /// Schedules a round of each other namespace in which a workload waits for one of `namespace`.
     fn wake_those_waiting(&self, engine: &Engine, namespace: &str) {
         let waits =
             |it: &Decision| it.status.awaited().is_some_and(|by| by.namespace.as_deref() == Some(namespace));
@@ -302,20 +318,23 @@ impl Restarter {
         }
     }
 
+    /// Records the `error` of a round, and schedules the next one.
     fn retry(&self, engine: &mut Engine, namespace: &str, error: &ApiError) {
         if error.is_conflict() {
             return self.schedule(namespace, POLL);
         }
+
         self.round_outages.failed(namespace, error);
         self.notices.count_error(namespace);
-        // Its attempts still count, but after a lasting error, nobody waits for the workloads that it would restart next.
+        // The namespace's attempts still count. After a lasting error, its decisions are dropped, so that nobody
+        // waits for the workloads that it would restart next.
         let may_pass = coffer_inventory::secret::may_pass(error.code, &error.reason);
         engine.plans.entry(namespace.to_owned()).and_modify(|it| it.decisions.retain(|_| may_pass));
         self.schedule(namespace, if may_pass { RETRY } else { REST });
     }
 }
 
-/// The pause until the namespace's next round, unless only a watch can bring news.
+/// The pause until the namespace's next round, or `None` if only an event of a watch can make one necessary.
 fn next_round(snapshot: &Snapshot<'_>, round: &Round) -> Option<Duration> {
     let pauses = round.plan.decisions.iter().filter_map(|it| match &it.status {
         Status::Idle => None,
@@ -326,13 +345,12 @@ fn next_round(snapshot: &Snapshot<'_>, round: &Round) -> Option<Duration> {
         Status::Waiting(Wait::Retry(_)) => Some(RETRY),
         _ => Some(REST),
     });
+
     // A container that was starting during a change may turn out to be stale.
     let mut reads = snapshot.members.iter().flat_map(|it| &it.reads);
     let is_unsettled =
         reads.any(|it| it.lacks() && !it.is_kept && snapshot.now < it.present.since + VOLUME_LAG);
     let is_running = round.plan.record.attempts.iter().any(|it| it.is_running());
-    pauses
-        .chain((round.is_unfinished || is_unsettled || is_running).then_some(RETRY))
-        .chain(round.plan.hurry())
-        .min()
+    let needs_retry = round.is_unfinished || is_unsettled || is_running;
+    pauses.chain(needs_retry.then_some(RETRY)).chain(round.plan.hurry()).min()
 }

@@ -1,4 +1,4 @@
-//! Tells about automatic restarts, through events, the log, metrics and a listener.
+//! Reports automatic restarts through events, the log, metrics and a listener.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -49,7 +49,7 @@ impl Reason {
     }
 }
 
-/// One step of an automatic restart. It has no value.
+/// One step of an automatic restart. It contains no secret value.
 #[derive(Debug, Clone, Serialize)]
 #[non_exhaustive]
 pub struct Notice {
@@ -66,11 +66,12 @@ pub struct Notice {
 /// Receives each notice once. It must not block.
 pub type Listener = Arc<dyn Fn(&Notice) + Send + Sync>;
 
+/// Publishes the steps of restarts, and suppresses those that repeat a workload's last one.
 pub(super) struct Notices {
     recorder: Recorder,
     listener: Option<Listener>,
-    /// The last reason, by namespace and by the workload's UID.
-    told: Mutex<HashMap<String, BTreeMap<String, Reason>>>,
+    /// The reason that was last reported for each workload, by namespace and UID.
+    reported: Mutex<HashMap<String, BTreeMap<String, Reason>>>,
     total: Arc<Family>,
     halted: Arc<Family>,
     pending: Arc<Family>,
@@ -86,7 +87,7 @@ impl Notices {
         Self {
             recorder,
             listener,
-            told: Mutex::default(),
+            reported: Mutex::default(),
             total: registry.counter(
                 "coffer_restart_notices_total",
                 "Steps of automatic restarts, by the reason of their event.",
@@ -143,35 +144,50 @@ impl Notices {
     }
 
     pub(super) fn forget(&self, namespace: &str) {
-        self.told.lock().remove(namespace);
+        self.reported.lock().remove(namespace);
         for family in [&self.halted, &self.pending, &self.phases, &self.unrecorded, &self.errors] {
             family.remove_starting_with(&[namespace]);
         }
     }
 
-    /// `refusal` says why the record could not be saved.
-    pub(super) fn tell(&self, snapshot: &Snapshot<'_>, round: &Round, refusal: Option<&str>) {
-        let (namespace, decisions) = (round.plan.namespace.as_str(), &round.plan.decisions);
+    /// Updates the metrics after a `round`, and reports each workload that has news. `refusal` says why the record
+    /// could not be saved.
+    pub(super) fn publish(&self, snapshot: &Snapshot<'_>, round: &Round, refusal: Option<&str>) {
+        let namespace = round.plan.namespace.as_str();
+        let decisions = &round.plan.decisions;
         self.export(round, refusal);
-        let (earlier, mut told) = (self.told.lock().remove(namespace).unwrap_or_default(), BTreeMap::new());
-        let mut has_speaker =
+
+        let earlier = self.reported.lock().remove(namespace).unwrap_or_default();
+        let mut reported = BTreeMap::new();
+        let mut is_halt_reported =
             decisions.iter().any(|it| it.has_failed && matches!(it.status, Status::Failed(_)));
-        for (member, decision) in
-            snapshot.members.iter().zip(decisions).filter(|it| it.1.status != Status::Idle)
-        {
-            let (uid, news) = (&member.controller.uid, news(member, decision, round));
-            let last = earlier.get(uid).copied();
-            told.extend(news.as_ref().map(|it| it.0).or(last).map(|reason| (uid.clone(), reason)));
-            let Some((reason, message)) = news.filter(|it| it.0 == Reason::Restarted || Some(it.0) != last)
-            else {
+        for (member, decision) in snapshot.members.iter().zip(decisions) {
+            if decision.status == Status::Idle {
                 continue;
-            };
-            let (workload, is_normal) =
-                (member.name.clone(), matches!(reason, Reason::Restarted | Reason::RestartPostponed));
+            }
+
+            let uid = &member.controller.uid;
+            let news = news(member, decision, round);
+            let last = earlier.get(uid).copied();
+            if let Some(reason) = news.as_ref().map(|(reason, _)| *reason).or(last) {
+                reported.insert(uid.clone(), reason);
+            }
+            let Some((reason, message)) = news else { continue };
+            let is_repetition = reason != Reason::Restarted && Some(reason) == last;
+            if is_repetition {
+                continue;
+            }
+
+            let workload = member.name.clone();
+            let is_normal = matches!(reason, Reason::Restarted | Reason::RestartPostponed);
             let severity = if is_normal { Severity::Normal } else { Severity::Warning };
             self.recorder.record(&member.controller.reference(), severity, reason.name(), &message);
-            // One workload speaks for a halt: the one that failed, unless it has been reverted or deleted.
-            if matches!(decision.status, Status::Halted { .. }) && std::mem::replace(&mut has_speaker, true) {
+
+            // Every halted workload gets an event, but the log and the listener get one notice for a halt. It is
+            // that of the workload which has failed, unless that has been reverted or deleted.
+            if matches!(decision.status, Status::Halted { .. })
+                && std::mem::replace(&mut is_halt_reported, true)
+            {
                 continue;
             }
             match is_normal {
@@ -183,11 +199,13 @@ impl Notices {
                 listener(&Notice { reason, namespace: namespace.to_owned(), workload, message });
             }
         }
-        if !told.is_empty() {
-            self.told.lock().insert(namespace.to_owned(), told);
+
+        if !reported.is_empty() {
+            self.reported.lock().insert(namespace.to_owned(), reported);
         }
     }
 
+    /// Replaces the gauges of the round's namespace, and counts its restarts.
     fn export(&self, round: &Round, refusal: Option<&str>) {
         let namespace = round.plan.namespace.as_str();
         if let Some(why) = refusal.filter(|_| self.unrecorded.value(&[namespace]) == 0.0) {
@@ -199,6 +217,7 @@ impl Notices {
         if refusal.is_some() {
             self.unrecorded.set(&[namespace], 1.0);
         }
+
         for decision in round.plan.decisions.iter().filter(|it| it.status != Status::Idle) {
             let workload = decision.workload.to_string();
             self.pending.add(&[namespace], 1.0);
@@ -215,8 +234,10 @@ impl Notices {
     }
 }
 
+/// The reason and the message of the event that a `decision` deserves, if any.
 fn news(member: &Member<'_>, decision: &Decision, round: &Round) -> Option<(Reason, String)> {
-    let (text, plan) = (decision.describe(), &round.plan);
+    let text = decision.describe();
+    let plan = &round.plan;
     let is_moving = || {
         plan.decisions
             .iter()
@@ -230,6 +251,7 @@ fn news(member: &Member<'_>, decision: &Decision, round: &Round) -> Option<(Reas
     };
     let halts =
         !round.is_all_at_once || plan.decisions.iter().any(|it| matches!(it.status, Status::Halted { .. }));
+
     Some(match &decision.status {
         Status::Start(_) => {
             (Reason::Restarted, format!("{}{}", decision.reason, round.moved.get(&member.name)?))

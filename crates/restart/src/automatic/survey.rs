@@ -21,17 +21,17 @@ use crate::observe::{Observation, Snapshot};
 use crate::record::Record;
 use crate::store::{Store, Stored};
 
-/// For more workloads than these, the whole namespace is listed.
+/// The most workloads that are read with selectors. For more, the whole namespace is listed.
 const FEW: usize = 3;
 
 /// What a round takes from the cache of its namespace.
 #[derive(Default)]
 struct Cached {
     workloads: Vec<Arc<Controller>>,
-    /// The objects that a workload may be restarted for.
+    /// The objects that a workload may be restarted for, each with its content if the watch has kept that.
     wanted: BTreeMap<Input, Option<Arc<Content>>>,
     rotations: BTreeMap<Input, [Arc<Content>; 2]>,
-    /// In the first round, the record or its absence.
+    /// In the first round only, what the watch's list has shown: the record's Secret, or its absence.
     record: Option<Option<Box<Secret>>>,
 }
 
@@ -46,7 +46,8 @@ impl Restarter {
         }
     }
 
-    /// Without `marks`, the object's own annotations are assumed to allow a restart.
+    /// Whether and why the controller restarts a workload for `input`, by its annotations and the controller's
+    /// settings. Without the input's `marks`, its own annotations are assumed to allow a restart.
     pub(super) fn choice(&self, controller: &Controller, input: &Input, marks: Option<Marks>) -> Choice {
         if !(self.kinds().contains(&input.kind) && controller.may_read(input)) {
             return Choice::Excluded;
@@ -59,7 +60,7 @@ impl Restarter {
         }
     }
 
-    /// An object that the selector leaves out is marked as ignored.
+    /// Reduces `object` to its content, and marks it as ignored if the input selector leaves it out.
     pub(super) fn content(&self, object: &Secret) -> Content {
         let mut content = Content::new(object);
         content.marks.is_ignored |= self.controls.input_selector.as_ref().is_some_and(|selector| {
@@ -68,9 +69,11 @@ impl Restarter {
         content
     }
 
+    /// Copies what a round needs from the cache of `namespace`.
     fn cached(&self, namespace: &str) -> Cached {
         let mut caches = self.caches.lock();
         let Some(cache) = caches.get_mut(namespace) else { return Cached::default() };
+
         let mut wanted = BTreeMap::new();
         for workload in
             cache.workloads.values().filter(|it| self.settings.unannotated || it.policy.is_stated())
@@ -82,6 +85,7 @@ impl Restarter {
             let chosen = inputs.filter(|it| self.choice(workload, it, None) != Choice::Excluded);
             wanted.extend(chosen.map(|it| (it.clone(), cache.objects.get(it).cloned().flatten())));
         }
+
         let is_first = !std::mem::replace(&mut cache.has_had_round, true);
         let record = is_first.then(|| cache.listed_record.take());
         Cached {
@@ -92,7 +96,8 @@ impl Restarter {
         }
     }
 
-    /// `None` if the namespace is not selected, or has neither workloads nor a record.
+    /// Reads the record, the objects, the workloads and the pods of `namespace` for one round. Returns `None` if
+    /// the namespace is not selected, or has neither workloads nor a record.
     pub(super) async fn observe(
         &self,
         store: &Store,
@@ -109,7 +114,10 @@ impl Restarter {
         if workloads.is_empty() && stored.version.is_none() {
             return Ok(None);
         }
-        let (mut observed, now) = (Observation::new(namespace, stored), self.options.clock.now().as_second());
+
+        // Bring the record up to date with the objects that workloads may be restarted for.
+        let mut observed = Observation::new(namespace, stored);
+        let now = self.options.clock.now().as_second();
         observed.record.prune(|input| workloads.iter().any(|it| it.may_read(input)), now);
         for (class, [old, new]) in &rotations {
             note_rotation(&mut observed.record, class, [old, new], now);
@@ -126,6 +134,8 @@ impl Restarter {
             let is_optional = uses.any(|it| it.is_of(input.kind, &input.name) && it.required().is_none());
             self.note(&mut observed, input, cached, is_optional).await?;
         }
+
+        // Read pods only for the workloads that an unfinished change concerns.
         let annotated = workloads.iter().flat_map(|it| Annotation::of(it).into_inputs());
         let unfinished = BTreeSet::from_iter(observed.record.unfinished().cloned().chain(annotated));
         observed.inventory =
@@ -134,6 +144,8 @@ impl Restarter {
         Ok(Some(observed))
     }
 
+    /// Notes the present version of `input` in the observation. It uses the `cached` content unless that differs
+    /// from the record, or the object's history is needed, and otherwise reads the object.
     async fn note(
         &self,
         observed: &mut Observation,
@@ -149,7 +161,8 @@ impl Restarter {
         if let Some(content) = cached.filter(is_usable) {
             observed.note(&input, content, &[], now);
         } else if let Some(object) = observed.read(self.api.client(), &input, is_optional, now).await? {
-            let (content, mut caches) = (Arc::new(self.content(&object)), self.caches.lock());
+            let content = Arc::new(self.content(&object));
+            let mut caches = self.caches.lock();
             if let Some(slot) = caches.get_mut(&observed.namespace).and_then(|it| it.objects.get_mut(&input))
             {
                 slot.get_or_insert_with(|| content.clone());
@@ -165,6 +178,7 @@ impl Restarter {
         Ok(found.is_some_and(|it| selector.matches_with(|key| it.metadata.labels[key].as_str())))
     }
 
+    /// Lists the present state of `workloads` and of their pods.
     async fn inventory(&self, namespace: &str, workloads: &[&Controller]) -> Result<Inventory, ApiError> {
         let clock = &*self.options.clock;
         if workloads.is_empty() {
@@ -172,6 +186,7 @@ impl Restarter {
             empty.now = clock.now();
             return Ok(empty);
         }
+
         let used = Vec::from_iter(
             kinds::CONTROLLERS.into_iter().filter(|kind| workloads.iter().any(|it| it.resource == *kind)),
         );
@@ -181,22 +196,24 @@ impl Restarter {
         } else {
             &[kinds::PODS]
         };
+
         let mut lists = Vec::new();
         if FEW < workloads.len() || workloads.iter().any(|it| it.selector.is_empty()) {
             lists.extend(used.iter().chain(owned).map(|kind| (*kind, None)));
         } else {
-            for it in workloads {
-                lists.push((
-                    it.resource,
-                    Some(("fieldSelector", format!("metadata.name={}", it.object.name))),
-                ));
-                lists.extend(owned.iter().map(|kind| (*kind, Some(("labelSelector", it.selector.clone())))));
+            for workload in workloads {
+                let by_name = ("fieldSelector", format!("metadata.name={}", workload.object.name));
+                lists.push((workload.resource, Some(by_name)));
+                for kind in owned {
+                    lists.push((*kind, Some(("labelSelector", workload.selector.clone()))));
+                }
             }
         }
         Inventory::read_lists(self.api.client(), clock, namespace, &lists, &InputKind::WITH_CLASSES).await
     }
 
-    /// Only a change that the record shows makes a pod stale.
+    /// Builds the snapshot, and selects for each workload the inputs that it is restarted for. Only a change that
+    /// the record shows makes a pod stale.
     pub(super) fn select<'a>(&self, observed: &'a Observation) -> Snapshot<'a> {
         let mut snapshot = observed.snapshot();
         for member in &mut snapshot.members {
@@ -214,7 +231,8 @@ impl Restarter {
     }
 }
 
-/// A mount from before the last change on record only catches up.
+/// Notes that a mount of a SecretProviderClass has gone from the `old` versions to the `new` ones. If the old ones
+/// predate the last change on record, the mount has only caught up, and nothing is noted.
 fn note_rotation(record: &mut Record, class: &Input, [old, new]: [&Content; 2], now: i64) {
     if record.inputs.get(class).is_none_or(|it| it.keys.is_empty()) {
         record.inputs.remove(class);

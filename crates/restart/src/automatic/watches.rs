@@ -25,19 +25,19 @@ use crate::annotation::Annotation;
 use crate::content::Content;
 use crate::store::RECORD;
 
-/// The events of a workload are collected for this time.
+/// The delay between an event of a workload and the round that it causes, in which further events are collected.
 const WAKE: Duration = Duration::from_secs(1);
 
 /// What the watches know about one namespace.
 #[derive(Default)]
 pub(super) struct Cache {
-    /// By `KIND/NAME`. One that is never restarted can still be the first to get a value.
+    /// All workloads, by `KIND/NAME`. One that is never restarted can still be the first to get a value.
     pub(super) workloads: BTreeMap<String, Arc<Controller>>,
-    /// An object has no content here until a workload asks to be restarted for it.
+    /// The Secrets and ConfigMaps. An object's content is kept only once a workload may be restarted for it.
     pub(super) objects: BTreeMap<Input, Option<Arc<Content>>>,
     /// The last rotation of each SecretProviderClass: the versions in one mount before and after.
     pub(super) rotations: BTreeMap<Input, [Arc<Content>; 2]>,
-    /// The record in the first list, which saves the first round a request.
+    /// The record's Secret from the first list, which saves the first round a request.
     pub(super) listed_record: Option<Box<Secret>>,
     pub(super) has_had_round: bool,
 }
@@ -49,11 +49,13 @@ struct Mount {
     versions: Arc<Content>,
 }
 
-/// Never ends. Inputs are listed after the workloads, so that it is known whom each one concerns.
+/// Runs all watches for ever. Inputs are listed after the workloads, so that it is known which ones are needed.
 pub(super) async fn run(restarter: &Restarter) {
-    let (kinds, listed) = (restarter.kinds(), kinds::CONTROLLERS.map(|_| CancellationToken::new()));
+    let kinds = restarter.kinds();
+    let listed = kinds::CONTROLLERS.map(|_| CancellationToken::new());
     let workloads =
         kinds::CONTROLLERS.into_iter().zip(&listed).map(|(it, listed)| restarter.watch_workloads(it, listed));
+
     let inputs = async {
         join_all(listed.iter().map(CancellationToken::cancelled)).await;
         let listed = Vec::from_iter(kinds.iter().map(|_| CancellationToken::new()));
@@ -93,11 +95,13 @@ impl Restarter {
             if phase.is_complete() && !listed.is_cancelled() {
                 tracing::info!(resource = resource.plural, state = phase.name(), "restarts are watching");
             }
+
             let is_optional = [kinds::ROLLOUTS, kinds::CSI_POD_STATUSES, *InputKind::ConfigMap.resource()]
                 .contains(&resource);
             if phase.is_complete() || (is_optional && phase != Phase::Listing) {
                 listed.cancel();
             }
+
             let name = resource.plural;
             // Argo CD alone serves the group, and then a role without Rollouts looks the same.
             let is_expected = resource == kinds::ROLLOUTS && phase == Phase::Forbidden;
@@ -105,7 +109,8 @@ impl Restarter {
         }
     }
 
-    /// Calls `edit` unless the namespace is ignored.
+    /// Calls `edit` on the cache of `namespace`, unless that namespace is ignored. A cache that ends up empty is
+    /// removed.
     fn cache(&self, namespace: &str, edit: impl FnOnce(&mut Cache)) {
         if !self.controls.ignored_namespaces.contains(namespace) {
             let mut caches = self.caches.lock();
@@ -122,6 +127,7 @@ impl Restarter {
         cache.workloads.values().any(|it| self.choice(it, input, None) != Choice::Excluded)
     }
 
+    /// Keeps the workloads of one kind in the cache, and schedules a round when a change of one can matter.
     fn watch_workloads<'a>(&'a self, resource: Resource, listed: &'a CancellationToken) -> BoxFuture<'a, ()> {
         let reduce =
             move |it: DynamicObject| Controller::new(resource, &Object::from(it), &InputKind::WITH_CLASSES);
@@ -135,6 +141,7 @@ impl Restarter {
             let may_ask = old.iter().chain(&new).any(|it| self.settings.unannotated || it.policy.is_stated());
             let is_news =
                 is_restarting || (may_ask && !is_same) || self.due.lock().contains_key(&key.namespace);
+
             let name = format!("{}/{}", kinds::owner_kind(&resource), key.name);
             self.cache(&key.namespace, |cache| {
                 if let Some(new) = new {
@@ -155,10 +162,13 @@ impl Restarter {
         ))
     }
 
+    /// Keeps the Secrets or the ConfigMaps in the cache, and schedules a round when a wanted one or the record
+    /// changes.
     fn watch_inputs<'a>(&'a self, kind: InputKind, listed: &'a CancellationToken) -> BoxFuture<'a, ()> {
         let reduce = move |object: DynamicObject| {
             let input = Input::new(kind, object.metadata.name.clone()?);
-            let (namespace, mut content) = (object.metadata.namespace.clone()?, None);
+            let namespace = object.metadata.namespace.clone()?;
+            let mut content = None;
             self.cache(&namespace, |cache| {
                 if !is_record(&input) {
                     content =
@@ -169,8 +179,10 @@ impl Restarter {
             });
             content
         };
+
         let changed = move |Change { key, new, .. }: Change<'_, Option<Arc<Content>>>| {
-            let (input, new) = (Input::new(kind, &key.name), new.as_deref().cloned());
+            let input = Input::new(kind, &key.name);
+            let new = new.as_deref().cloned();
             self.cache(&key.namespace, |cache| {
                 if is_record(&input) {
                     // A command may have ended a halt.
@@ -181,6 +193,7 @@ impl Restarter {
                     }
                     return;
                 }
+
                 let old = match &new {
                     Some(new) => cache.objects.insert(input.clone(), new.clone()),
                     None => cache.objects.remove(&input),
@@ -191,6 +204,7 @@ impl Restarter {
                 }
             });
         };
+
         let resource = *kind.resource();
         Box::pin(self.watch(resource).run(
             move |it| watch::kept(it, reduce),
@@ -199,6 +213,7 @@ impl Restarter {
         ))
     }
 
+    /// Watches the CSI driver's status of each pod, and schedules a round when a mount gets new versions.
     fn watch_mounts<'a>(&'a self, listed: &'a CancellationToken) -> BoxFuture<'a, ()> {
         let changed = |Change { key, old, new }: Change<'_, Mount>| {
             let Some((old, new)) = old.zip(new).filter(|(old, new)| old.uid == new.uid) else { return };
@@ -227,6 +242,7 @@ fn is_record(input: &Input) -> bool {
     input.kind == InputKind::Secret && input.name == RECORD
 }
 
+/// Converts a watched Secret or ConfigMap, and decodes the base64 of its values.
 fn decode(kind: InputKind, DynamicObject { metadata, data, .. }: DynamicObject) -> Secret {
     let (texts, encoded) = if kind == InputKind::Secret {
         (&Json::Null, &data["data"])
@@ -245,8 +261,10 @@ fn decode(kind: InputKind, DynamicObject { metadata, data, .. }: DynamicObject) 
     }
 }
 
+/// Reduces a SecretProviderClassPodStatus. Its objects' IDs and versions are treated as keys and values.
 fn mount(DynamicObject { metadata, data, .. }: DynamicObject) -> Mount {
-    let (status, uid) = (&data["status"], metadata.uid.clone());
+    let status = &data["status"];
+    let uid = metadata.uid.clone();
     let class = Input::new(InputKind::ProviderClass, string(&status["secretProviderClassName"]));
     let versions = items(&status["objects"])
         .iter()

@@ -1,4 +1,4 @@
-//! A rollout that somebody asks for. It repeats rounds until nothing is left for it to do.
+//! The rollout of `coffer restart` or of a rotation. It repeats rounds until nothing is left for it to do.
 
 mod tally;
 
@@ -36,10 +36,10 @@ use crate::unverified;
 
 /// The shortest pause between two rounds.
 const PAUSE: Duration = Duration::from_secs(1);
-/// The rounds after the end of a rollout that repeat a failed write.
+/// The number of further rounds that repeat a failed write after the rollout is over.
 const REWRITES: u32 = 3;
-/// The time for which requests may fail, or a disruption budget may refuse, before the rollout ends.
-const PATIENCE: Duration = Duration::from_secs(300);
+/// The time for which requests may fail, or a disruption budget may deny evictions, before the rollout gives up.
+const HINDRANCE_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// What [`roll`] restarts, and how.
 #[derive(Debug, Clone)]
@@ -49,7 +49,8 @@ pub struct Request {
     pub namespace: String,
     /// The Secrets and ConfigMaps. With `None`, every Secret that a selected workload uses.
     pub inputs: Option<Vec<Input>>,
-    /// The ExternalSecrets that were named for them. Each that is not ready is a problem.
+    /// The names of the ExternalSecrets through which the caller has named inputs. Each that is not ready is a
+    /// problem.
     pub external_secrets: Vec<String>,
     /// Selects workloads by their labels.
     pub selector: Option<LabelSelector>,
@@ -57,17 +58,18 @@ pub struct Request {
     pub excluded: Vec<Target>,
     /// Whether pods are evicted where their controller does not replace them.
     pub evict: bool,
-    /// The workloads that may roll at once, or 0 for all.
+    /// The number of workloads that may roll at once, or 0 for all.
     pub max_parallel: usize,
     /// How long the first pod with a new value has to stay ready.
     pub probation: Duration,
     /// Whether the last restarts are awaited too.
     pub wait: bool,
-    /// The limit of the whole rollout. Each workload has its own deadline in any case.
+    /// The time limit of the whole rollout. Each workload has its own deadline in any case.
     pub timeout: Option<Duration>,
     /// Whether nothing is written.
     pub dry_run: bool,
-    /// With an earlier time, it continues that request, and repeats no restart that was reverted since.
+    /// When the rollout was requested, which defaults to now. With an earlier time, it continues that request, and
+    /// repeats no restart that was reverted since.
     pub asked_at: Option<Timestamp>,
     /// Whether a workload outside its restart window is left for a later rollout.
     ///
@@ -101,7 +103,8 @@ impl Default for Request {
 pub struct Reports {
     /// The worst verdict of `items`.
     pub verdict: Verdict,
-    /// One for each namespace, by name. A problem that prevented the rollout has the request's namespace.
+    /// One report for each namespace, sorted by name. A problem that prevented the rollout is reported for the
+    /// request's namespace.
     pub items: Vec<Report>,
     /// Whether a workload has not worked with a value. A refused write or a wrong image is no such failure.
     #[serde(skip)]
@@ -163,7 +166,7 @@ struct Command<'a> {
 /// The inputs of each namespace.
 type Scope = BTreeMap<String, BTreeSet<Input>>;
 
-/// One namespace in one round.
+/// What one round has read in one namespace.
 struct Evidence {
     observed: Observation,
     /// The objects that the command names.
@@ -185,7 +188,8 @@ impl Command<'_> {
         self.request.excluded.iter().any(|it| it.is(workload))
     }
 
-    /// With the excluded workloads that do not exist.
+    /// Resolves the request to the inputs of each namespace. It also returns the excluded workloads that do not
+    /// exist. The error is the problem to report.
     async fn scope(&self) -> Result<(Scope, Vec<&Target>), String> {
         let Request { namespace, inputs, excluded, selector, .. } = self.request;
         let named = inputs.as_ref().filter(|_| !namespace.is_empty());
@@ -193,6 +197,7 @@ impl Command<'_> {
         if let Some(scope) = named.as_ref().filter(|_| excluded.is_empty() && selector.is_none()) {
             return Ok((scope.clone(), Vec::new()));
         }
+
         let inventory = inventory(self.client, self.options, namespace).await;
         complete(&inventory)?;
         let workloads = || inventory.controllers.keys().chain(inventory.pods.iter().map(|pod| &pod.workload));
@@ -204,6 +209,8 @@ impl Command<'_> {
                     .to_owned(),
             );
         }
+
+        // Find the namespaces in which a selected workload uses a requested input.
         let mut scope = Scope::new();
         for pod in
             inventory.pods.iter().filter(|pod| !pod.finished && self.selects(&inventory, &pod.workload))
@@ -235,22 +242,30 @@ impl Command<'_> {
         }
     }
 
+    /// Repeats rounds until the rollout is over, has been hindered for too long, or times out. `absent` has the
+    /// excluded workloads that do not exist.
     async fn run(
         &self,
         mut scope: Scope,
         absent: &[&Target],
         progress: &mut (dyn FnMut(&str) + Send),
     ) -> Result<Reports, Error> {
-        let (request, clock) = (self.request, &self.options.clock);
+        let request = self.request;
+        let clock = &self.options.clock;
         let mut engine = Engine::new(Api::new(self.client.clone()), clock.clone(), self.policy());
-        let (begun, first) = (clock.monotonic(), self.gather(&engine.store, &scope).await?);
+        let begun = clock.monotonic();
+        let first = self.gather(&engine.store, &scope).await?;
         if let Some(refusal) = self.refusal(&first, absent) {
             return Ok(refusal);
         }
         let now = first.iter().map(|it| it.observed.inventory.now).min().unwrap_or_default();
         engine.policy.asked_at = Some(request.asked_at.unwrap_or(now).as_second());
-        let (mut tally, mut evidence) = (Tally::new(request, self.options), Ok(first));
-        let (mut round_began, mut unhindered, mut rewrites) = (begun, begun, 0);
+
+        let mut tally = Tally::new(request, self.options);
+        let mut evidence = Ok(first);
+        let mut round_began = begun;
+        let mut last_unhindered = begun;
+        let mut rewrites = 0;
         let why = loop {
             let result = match evidence {
                 Ok(evidence) => self.round(&mut engine, &evidence, &mut tally).await,
@@ -264,19 +279,23 @@ impl Command<'_> {
                 }
                 rewrites += 1;
             }
+
+            // A namespace in which nothing is left to do is not read again.
             let is_idle =
                 |namespace: &str| engine.plans.get(namespace).is_some_and(|it| it.decisions.is_empty());
             scope.retain(|it, _| !(result == Ok(false) && tally.is_done(it) && is_idle(it)));
             tally.show(result.err(), progress);
+
             let now = clock.monotonic();
             if !tally.is_hindered() {
-                unhindered = now;
-            } else if PATIENCE <= now.saturating_sub(unhindered) {
+                last_unhindered = now;
+            } else if HINDRANCE_TIMEOUT <= now.saturating_sub(last_unhindered) {
                 break format!(
                     "gave up after {} without progress",
-                    text::span(PATIENCE.as_secs().cast_signed())
+                    text::span(HINDRANCE_TIMEOUT.as_secs().cast_signed())
                 );
             }
+
             let left = request
                 .timeout
                 .map_or(Duration::MAX, |limit| limit.saturating_sub(now.saturating_sub(begun)));
@@ -300,7 +319,8 @@ impl Command<'_> {
         Ok(tally.finish(scope.into_keys().next().map(|namespace| (namespace, why)), progress))
     }
 
-    /// The report if the rollout cannot begin. An `absent` workload can be excluded only if it is on record.
+    /// The report if the rollout cannot begin, because a list is incomplete or an excluded workload is unknown. An
+    /// `absent` workload can be excluded only if it has an attempt on record.
     fn refusal(&self, all: &[Evidence], absent: &[&Target]) -> Option<Reports> {
         let mut recorded = Vec::new();
         for Evidence { observed: Observation { namespace, record, inventory, .. }, .. } in all {
@@ -311,21 +331,25 @@ impl Command<'_> {
                 inventory.controllers.values().flat_map(|it| Annotation::of(it).failures(namespace, record));
             recorded.extend(imported.chain(record.attempts.clone()).map(|it| it.object(namespace)));
         }
+
         let unknown = absent.iter().find(|it| !recorded.iter().any(|workload| it.is(workload)))?;
         let problem = format!("the excluded workload {unknown} does not exist, so nothing was restarted");
         Some(Reports::refusal(&self.request.namespace, problem))
     }
 
-    /// The inputs are read before the inventory, so that its time is later than their changes.
+    /// Reads what a round needs in each namespace of `scope`. The inputs are read before the inventory, so that its
+    /// time is later than their changes.
     async fn gather(&self, store: &Store, scope: &Scope) -> Result<Vec<Evidence>, Error> {
         let mut all = Vec::new();
         for (namespace, inputs) in scope {
             let mut observed = Observation::new(namespace, store.load(namespace).await?);
-            let (unsynced, mut subjects) = (self.unsynced(namespace).await?, Vec::new());
+            let unsynced = self.unsynced(namespace).await?;
+            let mut subjects = Vec::new();
             for input in inputs {
                 let key = ObjectKey::new(namespace, &input.name);
                 subjects.push((input.clone(), Subject::read_as(self.client, input.kind, key, None).await?));
             }
+
             observed.inventory = inventory(self.client, self.options, namespace).await;
             let now = observed.inventory.now.as_second();
             if observed.unlisted().next().is_none() {
@@ -335,6 +359,7 @@ impl Command<'_> {
                     now,
                 );
             }
+
             for (input, Subject { secret, earlier, timeline, .. }) in &mut subjects {
                 if let (Some(secret), Some(timeline)) = (secret, timeline) {
                     observed.note(input, Arc::new(Content::new(secret)), earlier, now);
@@ -347,6 +372,7 @@ impl Command<'_> {
         Ok(all)
     }
 
+    /// Describes each ExternalSecret of the request that is not ready in `namespace`.
     async fn unsynced(&self, namespace: &str) -> Result<Vec<String>, Error> {
         let mut problems = Vec::new();
         for name in &self.request.external_secrets {
@@ -369,20 +395,24 @@ impl Command<'_> {
         Ok(problems)
     }
 
-    /// Returns whether a write has failed that another round should repeat.
+    /// Decides and acts once in each namespace, and adds the results to `tally`. Returns whether a write has failed
+    /// that another round should repeat.
     async fn round(
         &self,
         engine: &mut Engine,
         all: &[Evidence],
         tally: &mut Tally<'_>,
     ) -> Result<bool, String> {
-        let (mut snapshots, mut found, mut is_unfinished) = (Vec::new(), Vec::new(), false);
+        let mut snapshots = Vec::new();
+        let mut found = Vec::new();
         for evidence in all {
             let (snapshot, findings) = self.survey(evidence).await;
             snapshots.push(snapshot);
             found.push(findings);
         }
         engine.introduce(&snapshots);
+
+        let mut is_unfinished = false;
         for (snapshot, findings) in snapshots.iter().zip(found) {
             let round = engine
                 .advance(snapshot)
@@ -397,7 +427,8 @@ impl Command<'_> {
     /// Selects the workloads, and finds their stale pods as a trace does.
     async fn survey<'e>(&self, evidence: &'e Evidence) -> (Snapshot<'e>, Findings<'e>) {
         let Evidence { observed: observed @ Observation { inventory, .. }, subjects, unsynced } = evidence;
-        let (mut holders, mut problems) = (Vec::new(), unsynced.clone());
+        let mut holders = Vec::new();
+        let mut problems = unsynced.clone();
         for (input, Subject { key, secret, timeline, unreadable, .. }) in subjects {
             let mut evaluator =
                 Evaluator::of(input.kind, inventory, self.options.for_consumers(), key, timeline.as_ref());
@@ -410,6 +441,7 @@ impl Command<'_> {
             evaluator.uses.retain(|(pod, _)| self.selects(inventory, &pod.workload));
             holders.extend(evaluator.all(self.client, secret.as_ref()).await);
         }
+
         let mut snapshot = observed.snapshot();
         for member in snapshot.members.iter_mut().filter(|it| self.selects(inventory, &it.controller.object))
         {
@@ -428,7 +460,8 @@ pub(crate) async fn inventory(client: &Client, options: &Options, namespace: &st
     Inventory::with_classes().fill(client, &*options.clock, namespace, kinds::RESTARTABLE).await
 }
 
-/// A workload whose kind may not be listed is reported as such. Any other gap could hide a restart under way.
+/// Fails with the list's error if `inventory` has a gap that could hide a restart under way. A kind of workload
+/// that may not be listed is no such gap, because its workloads are reported as unreadable.
 pub(crate) fn complete(inventory: &Inventory) -> Result<(), String> {
     let failed =
         inventory.searched.iter().find(|it| it.result == SearchResult::Failed).map(|it| it.message.as_str());

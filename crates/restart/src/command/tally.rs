@@ -10,6 +10,7 @@ use coffer_inventory::target;
 use coffer_model::ObjectRef;
 
 use super::{Reports, Request};
+use crate::admission::Skipped;
 use crate::advice::{self, Planner};
 use crate::decision::{Decision, Hindrance, Status, Wait};
 use crate::engine::Round;
@@ -20,7 +21,7 @@ use crate::report::{Action, Report, Step};
 use crate::symptoms::START_UP;
 use crate::unverified;
 
-/// Seconds for which a wait goes on after the grace period of an old pod has ended.
+/// The seconds for which a wait continues after the grace period of an old pod has ended.
 const TERMINATION: i64 = 60;
 
 /// What a trace finds in one namespace.
@@ -32,13 +33,14 @@ pub(super) struct Findings<'a> {
 /// One namespace after its last round.
 #[derive(Default)]
 struct Outcome {
-    /// As they stand if the rollout ends now.
+    /// The report's step for each workload, as it stands if the rollout ends now.
     steps: BTreeMap<ObjectRef, Step>,
-    /// Those on the workloads that the command answers for.
+    /// The decisions on the workloads that the command has selected.
     decisions: Vec<Decision>,
     problems: Vec<String>,
 }
 
+/// What a command's rounds have decided so far, in all namespaces.
 pub(super) struct Tally<'a> {
     request: &'a Request,
     options: &'a Options,
@@ -55,10 +57,19 @@ pub(super) struct Tally<'a> {
 
 impl<'a> Tally<'a> {
     pub(super) fn new(request: &'a Request, options: &'a Options) -> Self {
-        let (outcomes, started, shown) = Default::default();
-        Self { request, options, outcomes, started, shown, error: None, refusal: None }
+        Self {
+            request,
+            options,
+            outcomes: BTreeMap::new(),
+            started: BTreeMap::new(),
+            shown: BTreeMap::new(),
+            error: None,
+            refusal: None,
+        }
     }
 
+    /// Replaces the outcome of a namespace with that of its latest `round`. `refusal` says why its record could not
+    /// be saved.
     pub(super) fn add(
         &mut self,
         snapshot: &Snapshot<'_>,
@@ -67,10 +78,13 @@ impl<'a> Tally<'a> {
         refusal: Option<&str>,
     ) {
         let Findings { holders, problems } = findings;
+
+        // Each step starts as the advice of a trace, which the round's decision then overrides.
         let planner =
             Planner { inventory: &snapshot.observed.inventory, options: self.options, referrers: &[] };
         let steps = planner.decide(&holders).into_iter().map(|it| (it.workload.clone(), it.into())).collect();
         let mut outcome = Outcome { steps, decisions: Vec::new(), problems };
+
         for (member, mut decision) in snapshot.members.iter().zip(round.plan.decisions) {
             if member.triggers.is_empty() {
                 continue;
@@ -79,22 +93,12 @@ impl<'a> Tally<'a> {
                 let status = self.awaited(member, &holders).unwrap_or(Status::Idle);
                 decision = Decision { status, has_failed: false, has_work: false, ..decision };
             }
+
             let skipped = round.moved.get(&member.name);
-            if let Some(skipped) = skipped.filter(|_| !self.started.contains_key(&decision.workload)) {
-                let reason = if decision.reason.is_empty() {
-                    "its last restart has not succeeded"
-                } else {
-                    &decision.reason
-                };
-                self.started.insert(decision.workload.clone(), format!("{reason}{skipped}"));
-                if let Some(listener) = self.options.on_restart.as_ref().filter(|_| !self.request.dry_run) {
-                    let inputs = Vec::from_iter(member.triggers.iter().map(Input::to_string)).join(" and ");
-                    listener(
-                        &member.controller.reference(),
-                        &format!("restarted for a new value of {inputs}"),
-                    );
-                }
+            if let Some(skipped) = skipped {
+                self.note_start(member, &decision, skipped);
             }
+
             let marked = skipped.into_iter().flat_map(|it| &it.recreated).chain(&member.unverified);
             let doubted = marked.into_iter().find(|it| member.triggers.contains(it));
             if let Some((action, message)) = self.action(member, &decision, doubted) {
@@ -107,15 +111,36 @@ impl<'a> Tally<'a> {
             }
             outcome.decisions.push(decision);
         }
+
         self.refusal = self.refusal.take().or(refusal.map(str::to_owned));
         self.outcomes.insert(round.plan.namespace, outcome);
     }
 
-    /// What a wait still has to see of a workload that needs no restart. It delays no other workload.
+    /// Records the reason for a workload's restart and notifies the listener, once for each workload.
+    fn note_start(&mut self, member: &Member<'_>, decision: &Decision, skipped: &Skipped) {
+        if self.started.contains_key(&decision.workload) {
+            return;
+        }
+
+        let reason =
+            if decision.reason.is_empty() { "its last restart has not succeeded" } else { &decision.reason };
+        self.started.insert(decision.workload.clone(), format!("{reason}{skipped}"));
+
+        if !self.request.dry_run
+            && let Some(listener) = &self.options.on_restart
+        {
+            let inputs = Vec::from_iter(member.triggers.iter().map(Input::to_string)).join(" and ");
+            listener(&member.controller.reference(), &format!("restarted for a new value of {inputs}"));
+        }
+    }
+
+    /// The status of a workload that needs no restart, if a wait still has to see an old pod end or a new one start.
+    /// That delays no other workload.
     fn awaited(&self, member: &Member<'_>, holders: &[Holder<'_>]) -> Option<Status> {
         if !self.request.wait {
             return None;
         }
+
         let mut own = holders.iter().filter(|it| it.pod.workload == member.controller.object);
         if let Some(Holder { pod, .. }) = own.find(|it| it.pod.terminating && it.consumer.needs_restart) {
             return Some(match pod.deadline.is_some_and(|deadline| member.now < deadline + TERMINATION) {
@@ -126,28 +151,34 @@ impl<'a> Tally<'a> {
                 ),
             });
         }
+
         let is_starting = member.live().all(|pod| member.now < pod.created + START_UP)
             && advice::crash(member.live(), member.now).is_none();
         outage(member).filter(|_| is_starting).map(Status::Rolling)
     }
 
-    /// `None` leaves the advice of a trace. New pods may have a predecessor of the `doubted` input.
+    /// The action and the message that the report shows for a workload, or `None` to keep the advice of a trace.
+    /// `doubted` is an input of which new pods may have a node's cached predecessor.
     fn action(
         &self,
         member: &Member<'_>,
         decision: &Decision,
         doubted: Option<&Input>,
     ) -> Option<(Action, String)> {
-        let (Request { wait, dry_run, .. }, status) = (self.request, &decision.status);
-        let (started, text) = (self.started.get(&decision.workload).cloned(), decision.describe());
+        let Request { wait, dry_run, .. } = self.request;
+        let status = &decision.status;
+        let started = self.started.get(&decision.workload).cloned();
+        let text = decision.describe();
+
         let is_left_rolling = is_rolling(status) && !(*wait || decision.has_work);
         let is_done =
             (is_left_rolling && !dry_run) || (*status == Status::Idle && member.live().next().is_some());
         if let Some(input) = doubted.filter(|_| is_done) {
             return Some((Action::Unknown, unverified::describe(input)));
         }
+
         Some(match (status, started) {
-            // It was failing before the change, so nothing shows whether it works with the value.
+            // The workload was failing before the change, so nothing shows whether it works with the value.
             (Status::Idle, None) if *wait => {
                 let crash = advice::crash(users(member).map(|it| it.0), member.now)
                     .filter(|_| self.request.inputs.is_some());
@@ -183,7 +214,8 @@ impl<'a> Tally<'a> {
         })
     }
 
-    /// It repeats the whole request, because a part would lack its order.
+    /// The command to suggest for a workload, if one would help. It repeats the whole request, because a command
+    /// for a part of it would not keep the order of restarts.
     fn fix(&self, decision: &Decision, action: Action) -> Option<String> {
         let Request { namespace, inputs, selector, excluded, evict, .. } = self.request;
         let mut flags = Vec::from_iter((action == Action::Manual || *evict).then(|| "--evict".to_owned()));
@@ -208,6 +240,7 @@ impl<'a> Tally<'a> {
         self.outcomes.get(namespace).is_some_and(|it| it.decisions.iter().all(|it| it.status == Status::Idle))
     }
 
+    /// Whether nothing moves, because requests fail or a disruption budget denies an eviction.
     pub(super) fn is_hindered(&self) -> bool {
         self.error.is_some()
             || (!self.any(Status::is_moving)
@@ -232,9 +265,11 @@ impl<'a> Tally<'a> {
             progress(&format!("retrying: {error}"));
         }
         self.error = error;
+
         let own = BTreeSet::from_iter(self.decisions().map(|it| it.workload.clone()));
         for decision in self.outcomes.values().flat_map(|it| &it.decisions) {
-            let (object, line) = (&decision.workload, decision.describe());
+            let object = &decision.workload;
+            let line = decision.describe();
             let is_quiet = match &decision.status {
                 Status::Idle => !self.shown.contains_key(object),
                 Status::Waiting(Wait::Delay(_)) => true,
@@ -246,7 +281,7 @@ impl<'a> Tally<'a> {
             if !is_quiet && self.shown.get(object) != Some(&line) {
                 let namespace = object.namespace.as_ref().filter(|_| self.request.namespace.is_empty());
                 let prefix = namespace.map(|it| format!("{it}:")).unwrap_or_default();
-                // A rotation shows the last line as what it waits for, which a workload that is done is not.
+                // A rotation shows the last line as what it is waiting for, and "done" would be misleading there.
                 if self.options.is_rotation && decision.status == Status::Idle {
                     progress(&format!("{prefix}{object} has restarted; checking whether a restart is left"));
                 } else {
@@ -257,7 +292,7 @@ impl<'a> Tally<'a> {
         }
     }
 
-    /// If the rollout was `cut_short`, that has a namespace and the reason.
+    /// Builds the reports. If the rollout was `cut_short`, that has the namespace to report it in, and the reason.
     pub(super) fn finish(
         mut self,
         cut_short: Option<(String, String)>,
@@ -267,6 +302,7 @@ impl<'a> Tally<'a> {
         if !self.shown.is_empty() {
             self.show(None, progress);
         }
+
         let mut culprits =
             BTreeSet::from_iter(self.decisions().filter(|it| it.has_failed).map(|it| it.workload.clone()));
         let hindered = self.decisions().find(|it| it.phase().needs_person());
@@ -274,6 +310,8 @@ impl<'a> Tally<'a> {
         let mut has_failed = !culprits.is_empty();
         for outcome in self.outcomes.values_mut() {
             for decision in &outcome.decisions {
+                // A restart of this command that halts others without a failure on record has ended before it
+                // worked.
                 if let Status::Halted { by, trouble, .. } = &decision.status
                     && culprits.insert(by.clone())
                     && self.started.contains_key(by)
@@ -285,6 +323,7 @@ impl<'a> Tally<'a> {
                     ));
                     has_failed = true;
                 }
+
                 // The command has waited in vain for a restart that is under way, so that does not count as done.
                 if let Some(step) = outcome.steps.get_mut(&decision.workload)
                     && cut_short.is_some()
@@ -295,6 +334,7 @@ impl<'a> Tally<'a> {
                 }
             }
         }
+
         if let Some((namespace, why)) = cut_short {
             self.outcomes
                 .entry(namespace)
@@ -302,15 +342,18 @@ impl<'a> Tally<'a> {
                 .problems
                 .push(format!("the rollout is unfinished, because {why}{cause}"));
         }
+
         let reports = self.outcomes.into_iter().map(|(namespace, Outcome { mut steps, problems, .. })| {
             // After a failure, evictions would not take place either.
-            steps
-                .values_mut()
-                .filter(|it| it.action == Action::Manual && !culprits.is_empty())
-                .for_each(|it| it.fix.clear());
+            if !culprits.is_empty() {
+                for step in steps.values_mut().filter(|it| it.action == Action::Manual) {
+                    step.fix.clear();
+                }
+            }
             Report::new(&namespace, steps.into_values().collect(), problems)
         });
         let reports = Reports::new(reports.collect());
+
         let warning = |why| {
             format!(
                 "the restart record was not saved, so a failure will not outlast a rollback or a deletion: {why}"
@@ -331,13 +374,13 @@ fn is_rolling(status: &Status) -> bool {
     status.is_moving() || matches!(status, Status::Stalled(_))
 }
 
-/// The pods that use an object of the command, with repetitions.
+/// The workload's pods that use an input of the command, each with that input. A pod can appear several times.
 fn users<'m>(member: &'m Member<'_>) -> impl Iterator<Item = (&'m Pod, &'m Input)> {
     let reads = member.reads.iter().filter(|it| member.triggers.contains(it.input));
     reads.filter(|it| member.has_use_of(it.input)).map(|it| (it.pod, it.input))
 }
 
-/// Describes one of them, if none serves.
+/// If none of the pods that use the command's inputs is serving, describes the trouble of one.
 fn outage(member: &Member<'_>) -> Option<String> {
     let (pod, input) = users(member).next().filter(|_| users(member).all(|it| it.0.health.is_down()))?;
     let (_, symptom) = pod.health.trouble(member.now, Duration::ZERO)?;

@@ -21,58 +21,81 @@ use crate::reads::Read;
 use crate::record::{Attempt, MEMORY, Restart, State, Time, Value, Values, find_same};
 use crate::symptoms::{self, GRACE};
 
-/// Seconds that a process has between saving an attempt and patching its workload. After that, it has been killed.
+/// The seconds that a process has between saving an attempt and patching its workload. After that, it is presumed
+/// to have been killed.
 const PATCH_TIME: i64 = 15;
-/// The attempts without a present value that a record keeps.
+/// The most ended attempts that a record keeps once none of their values is present.
 const MAX_EXPIRING: usize = 64;
 
+/// Brings the record's attempts up to date with what the snapshot shows, and returns them.
 pub(super) fn update(facts: &Facts<'_>) -> Vec<Attempt> {
-    let (mut attempts, members) = (facts.record.attempts.clone(), &facts.snapshot.members);
+    let members = &facts.snapshot.members;
+    let mut attempts = facts.record.attempts.clone();
     attempts.retain_mut(|it| it.state != State::Starting || confirm(facts, it));
-    members.iter().for_each(|member| import_failures(facts, member, &mut attempts));
+
+    // Add the attempts that the record does not have yet.
+    for member in members {
+        import_failures(facts, member, &mut attempts);
+    }
     for member in members {
         adopt_restart(facts, member, &mut attempts);
         note_deliveries(facts, member, &mut attempts);
     }
     copy_from_other_namespaces(facts, &mut attempts);
+
     let lifted = Vec::from_iter(attempts.iter_mut().filter_map(|it| exclude(facts, it)));
     attempts.splice(..0, lifted);
+
+    // The newest attempts come first, so that a later restart of a workload ends its earlier attempts.
     let mut restarted = BTreeSet::new();
     for attempt in attempts.iter_mut().rev().filter(|it| it.state != State::Starting) {
         let object = attempt.object(facts.namespace);
-        if attempt.namespace.is_none() && !facts.snapshot.observed.unlisted().any(|it| it == object.kind) {
+        let is_observed =
+            attempt.namespace.is_none() && !facts.snapshot.observed.unlisted().any(|it| it == object.kind);
+        if is_observed {
             let member = facts.snapshot.member(&attempt.workload).filter(|it| 0 < it.controller.wanted);
             if member.is_none() || restarted.contains(&attempt.workload) {
                 end(attempt);
             }
-            restarted.extend(attempt.restart.iter().map(|_| attempt.workload.clone()));
-            member.into_iter().for_each(|member| follow(facts, member, attempt));
+            if attempt.restart.is_some() {
+                restarted.insert(attempt.workload.clone());
+            }
+            if let Some(member) = member {
+                follow(facts, member, attempt);
+            }
         }
+
         // Only the failure of a restart in this namespace outweighs the success of another workload.
         if attempt.is_unplanned || attempt.namespace.is_some() || attempt.state == State::Abandoned {
             attempt.values.retain(|it| !facts.tried.contains(it));
         }
     }
+
     expire(facts, &mut attempts);
     attempts
 }
 
-/// An exclusion vouches only for the objects that the command names. If the attempt has values of others too, it
-/// keeps those, and the rest is returned as an attempt that holds nobody.
+/// If the command excludes the workload of `attempt`, stops the attempt from holding back other workloads.
+///
+/// An exclusion applies only to the objects that the command names. If the attempt has values of other objects too,
+/// it keeps those, and the rest is returned as a separate, ignored attempt.
 fn exclude(facts: &Facts<'_>, attempt: &mut Attempt) -> Option<Attempt> {
-    let (members, object) = (&facts.snapshot.members, attempt.object(facts.namespace));
+    let members = &facts.snapshot.members;
+    let object = attempt.object(facts.namespace);
     if attempt.is_ignored
         || attempt.state == State::Starting
         || !facts.policy.excluded.iter().any(|it| it.is(&object))
     {
         return None;
     }
+
     let is_named = |input: &Input| members.iter().any(|it| it.triggers.contains(input));
     let wanted: Values = facts.lacked.iter().filter(|it| is_named(&it.input)).cloned().collect();
     let is_wanted = |value: &Value| find_same(&wanted, value).is_some();
     if !attempt.inputs().any(is_named) && !attempt.values.iter().any(is_wanted) {
         return None;
     }
+
     // No command can name a SecretProviderClass.
     let is_lifted =
         |it: &Value| is_named(&it.input) || is_wanted(it) || it.input.kind == InputKind::ProviderClass;
@@ -85,7 +108,8 @@ fn exclude(facts: &Facts<'_>, attempt: &mut Attempt) -> Option<Attempt> {
     (!values.is_empty()).then(|| Attempt { values, restart: None, is_ignored: true, ..attempt.clone() })
 }
 
-/// The attempt of a restart for `inputs` that begins now.
+/// Creates the attempt for a restart of `member` for `inputs` that begins now. Unless it `is_repair`, the attempt
+/// of a workload that was already failing holds back no other.
 pub(super) fn open(
     facts: &Facts<'_>,
     member: &Member<'_>,
@@ -97,6 +121,7 @@ pub(super) fn open(
     let is_known = causes().any(Read::lacks);
     let mut values = &member.lacked() - &facts.tried;
     values.extend(causes().filter(|it| it.lacks() || !is_known).flat_map(Read::lacked));
+
     let wanted = (method == Method::Eviction).then_some(member.controller.wanted);
     Attempt {
         workload: member.name.clone(),
@@ -112,7 +137,7 @@ pub(super) fn open(
     }
 }
 
-/// Whether its newest pods were failing before the change, so that the next ones will too.
+/// Whether the workload's newest pods were failing before `inputs` changed, so that the next ones will fail too.
 fn was_broken(member: &Member<'_>, inputs: &BTreeSet<Input>) -> bool {
     let changed = member.lacking().filter(|it| inputs.contains(it.input)).map(|it| it.present.since).max();
     let newest = member.live().map(|pod| pod.created).max();
@@ -122,12 +147,14 @@ fn was_broken(member: &Member<'_>, inputs: &BTreeSet<Input>) -> bool {
     })
 }
 
+/// The inputs of those `values` that the pod spec does not show to reach a container.
 fn implied(member: &Member<'_>, values: &Values) -> BTreeSet<Input> {
     let is_received = |value: &Value| member.reads.iter().any(|it| it.is_received && it.is_of(value));
     values.iter().filter(|it| !is_received(it)).map(|it| it.input.clone()).collect()
 }
 
-/// Only the first workload that gets a value serves the probation.
+/// How far the restart of `attempt` has come, or `None` if it has none. Only the first workload that gets a value
+/// has to pass the probation.
 pub(super) fn progress<'a>(
     facts: &Facts<'_>,
     member: &Member<'a>,
@@ -139,7 +166,8 @@ pub(super) fn progress<'a>(
     Some(progress::of(member, attempt.started, restart, probation, facts.policy.evict))
 }
 
-/// Returns whether the workload has been patched, or may still be.
+/// Marks a starting `attempt` as running if its workload shows the patch. Returns false if the attempt should be
+/// dropped, because the patch is overdue.
 fn confirm(facts: &Facts<'_>, attempt: &mut Attempt) -> bool {
     let controller = facts.snapshot.member(&attempt.workload).map(|it| it.controller);
     let patched =
@@ -154,6 +182,7 @@ fn is_same(one: &Attempt, other: &Attempt) -> bool {
     (&one.namespace, &one.workload, one.started) == (&other.namespace, &other.workload, other.started)
 }
 
+/// Adds the failures that an earlier release has stored in the workload's annotation.
 fn import_failures(facts: &Facts<'_>, member: &Member<'_>, attempts: &mut Vec<Attempt>) {
     for failure in Annotation::of(member.controller).failures(facts.namespace, facts.record) {
         match attempts.iter_mut().find(|it| is_same(it, &failure) && it.state == failure.state) {
@@ -163,11 +192,14 @@ fn import_failures(facts: &Facts<'_>, member: &Member<'_>, attempts: &mut Vec<At
     }
 }
 
-/// Follows a restart that is not on record: one in the workload's annotation, or a `kubectl rollout restart`.
+/// Adds an attempt for a restart that is not on record: one in the workload's annotation, or a `kubectl rollout
+/// restart`.
 fn adopt_restart(facts: &Facts<'_>, member: &Member<'_>, attempts: &mut Vec<Attempt>) {
     let controller = member.controller;
     let own = attempts.iter().rfind(|it| it.is_of(&member.name) && it.restart.is_some());
     let annotated = Annotation::of(controller).attempt.map(|it| (it.started, it.restart));
+
+    // A restart by hand counts for the changes before it that the pods lack, and for those of the last attempt.
     let is_effective = controller.obstacle.is_none_or(|it| it == Obstacle::Degraded);
     let by_hand = controller.restarted_at.filter(|_| is_effective).and_then(|started| {
         let causes =
@@ -181,17 +213,22 @@ fn adopt_restart(facts: &Facts<'_>, member: &Member<'_>, attempts: &mut Vec<Atte
         };
         (!restart.inputs.is_empty()).then_some((started, restart))
     });
+
+    // Take the later of the two, if it is newer than every restart on record.
     let known = facts.record.attempts.iter().filter(|it| it.is_of(&member.name) && !it.is_unplanned);
     let known = known.map(|it| it.started).max();
     let found = by_hand.into_iter().chain(annotated).filter(|it| known < Some(it.0) && it.0 <= facts.now);
     let Some((started, restart)) = found.max_by_key(|it| it.0) else { return };
+
     let mut values: Values =
         restart.inputs.iter().flat_map(|it| values_at(facts.record, it, started)).collect();
     values.retain(|value| {
         (member.reads.is_empty() || member.reads.iter().any(|it| it.is_of(value)))
             && (facts.lacked.contains(value) || !facts.tried.contains(value))
     });
-    let (workload, implied) = (member.name.clone(), implied(member, &values));
+
+    let workload = member.name.clone();
+    let implied = implied(member, &values);
     attempts.push(Attempt {
         workload,
         started,
@@ -202,37 +239,42 @@ fn adopt_restart(facts: &Facts<'_>, member: &Member<'_>, attempts: &mut Vec<Atte
     });
 }
 
-/// Notes the untried values that have reached its pods without being part of an attempt.
+/// Opens an unplanned attempt for the untried values that have reached the workload's pods without a restart, as
+/// after a drain or a release.
 fn note_deliveries(facts: &Facts<'_>, member: &Member<'_>, attempts: &mut Vec<Attempt>) {
     let own = || attempts.iter().filter(|it| it.is_of(&member.name) && it.state != State::Abandoned);
     let troubled = Vec::from_iter(own().filter(|it| it.trouble.is_some() && member.trouble(it).is_some()));
-    let (mut values, mut started) = (Values::new(), facts.now);
+
+    let mut values = Values::new();
+    let mut started = facts.now;
     for read in member.reads.iter().filter(|it| it.is_received) {
         if symptoms::unproven(read.pod, facts.policy.probation, facts.now).is_none() {
             continue;
         }
         // A pod that was failing already says nothing about a value, unless that may be the correction.
-        let is_excused = match troubled.is_empty() {
-            _ if facts.record.was_broken(read.input, &member.name) => true,
-            true => {
-                read.pod.created < read.present.since
-                    && read.pod.health.has_images()
-                    && was_failing(read.pod, read.present.since, facts.now)
-            }
-            false => troubled.iter().all(|it| it.is_ignored || !it.concerns(read.input)),
+        let is_excused = if facts.record.was_broken(read.input, &member.name) {
+            true
+        } else if troubled.is_empty() {
+            read.pod.created < read.present.since
+                && read.pod.health.has_images()
+                && was_failing(read.pod, read.present.since, facts.now)
+        } else {
+            troubled.iter().all(|it| it.is_ignored || !it.concerns(read.input))
         };
+        if is_excused {
+            continue;
+        }
+
         let is_awaited = facts.policy.awaits_all && member.triggers.contains(read.input);
-        for value in
-            read.present_values().filter(|it| !is_excused && read.may_have(it) && !facts.tried.contains(it))
-        {
-            if (is_awaited || find_same(&facts.lacked, &value).is_some())
-                && own().all(|it| !it.values.contains(&value))
-            {
+        for value in read.present_values().filter(|it| read.may_have(it) && !facts.tried.contains(it)) {
+            let matters = is_awaited || find_same(&facts.lacked, &value).is_some();
+            if matters && own().all(|it| !it.values.contains(&value)) {
                 started = started.min(read.at.max(read.present.since + 1));
                 values.insert(value);
             }
         }
     }
+
     if !values.is_empty() {
         attempts.push(Attempt {
             workload: member.name.clone(),
@@ -244,7 +286,9 @@ fn note_deliveries(facts: &Facts<'_>, member: &Member<'_>, attempts: &mut Vec<At
     }
 }
 
-/// Each record has its own key, so a copy has those of this namespace's values that the original has.
+/// Copies the attempts of other namespaces that concern values which a pod here lacks.
+///
+/// Each record has its own key for fingerprints, so a copy lists this namespace's own form of the shared values.
 fn copy_from_other_namespaces(facts: &Facts<'_>, attempts: &mut Vec<Attempt>) {
     for other in &facts.context.others {
         attempts.retain(|it| it.is_ignored || it.namespace.as_ref() != Some(&other.namespace));
@@ -262,6 +306,8 @@ fn copy_from_other_namespaces(facts: &Facts<'_>, attempts: &mut Vec<Attempt>) {
                 trouble: original.trouble.as_ref().map(|_| "its pods did not work".to_owned()),
                 ..Attempt::default()
             };
+
+            // An exclusion of an earlier copy stays in effect for its values.
             for lifted in attempts.iter().filter(|it| it.is_ignored) {
                 if is_same(lifted, &copy) {
                     copy.values.retain(|it| find_same(&lifted.values, it).is_none());
@@ -274,31 +320,37 @@ fn copy_from_other_namespaces(facts: &Facts<'_>, attempts: &mut Vec<Attempt>) {
     }
 }
 
-/// Nothing delivers its values any more. Whoever ended an attempt in trouble may have seen it fail.
+/// Ends an attempt whose values nothing delivers any more. One that was in trouble has failed, because whoever
+/// ended it may have seen it fail. Any other is abandoned.
 fn end(attempt: &mut Attempt) {
-    if attempt.trouble.is_none()
-        && (attempt.is_unplanned && attempt.state == State::Running || attempt.state == State::Stalled)
-    {
+    let is_inconsequential =
+        attempt.is_unplanned && attempt.state == State::Running || attempt.state == State::Stalled;
+    if attempt.trouble.is_none() && is_inconsequential {
         attempt.values.clear();
     }
     attempt.restart = None;
     attempt.state = if attempt.trouble.is_some() { State::Failed } else { State::Abandoned };
 }
 
-/// Those of its values that `reads` show the workload to have.
+/// The values of `attempt` that `reads` show the workload to have.
 fn received<'r>(attempt: &Attempt, reads: impl Iterator<Item = &'r Read<'r>>) -> Values {
     let reads = reads.filter(|it| it.is_received || attempt.implied.contains(it.input));
     reads.flat_map(|read| attempt.values.iter().filter(|it| read.may_have(it))).cloned().collect()
 }
 
+/// Updates the state of `attempt` from its workload's pods, and removes the values that have worked.
 fn follow(facts: &Facts<'_>, member: &Member<'_>, attempt: &mut Attempt) {
-    let (trouble, started, now) = (member.trouble(attempt), attempt.started, facts.now);
+    let trouble = member.trouble(attempt);
+    let started = attempt.started;
+    let now = facts.now;
+
     // No round has seen the end of this restart, and a crash so much later says nothing about its values.
     if attempt.trouble.is_none() && started + MEMORY < now && member.live().all(|pod| started <= pod.created)
     {
         attempt.values.clear();
         return end(attempt);
     }
+
     let is_proof = |read: &&Read<'_>| trouble.is_none() && (attempt.is_unplanned || started <= read.at);
     let proven = received(attempt, member.working(facts.policy.probation).filter(is_proof));
     match (progress(facts, member, attempt), trouble) {
@@ -311,9 +363,8 @@ fn follow(facts: &Facts<'_>, member: &Member<'_>, attempt: &mut Attempt) {
         (None, Some((pod, symptom))) if attempt.state == State::Running => {
             // Drains and autoscalers often remove a pod that is merely slow, so that is no trouble yet.
             let crashes = pod.health.has_failed(now);
-            if pod.health.is_down()
-                && started + if crashes { GRACE } else { member.controller.deadline } <= now
-            {
+            let limit = if crashes { GRACE } else { member.controller.deadline };
+            if pod.health.is_down() && started + limit <= now {
                 attempt.state = State::Failed;
             }
             if crashes || attempt.state == State::Failed {
@@ -323,12 +374,15 @@ fn follow(facts: &Facts<'_>, member: &Member<'_>, attempt: &mut Attempt) {
         (None, _) if member.trying(attempt).is_empty() => end(attempt),
         (None, _) => {}
     }
+
     // A running restart keeps its values, because its later pods can still fail on them.
     if attempt.restart.is_none() || attempt.state != State::Running {
         attempt.values.retain(|it| !proven.contains(it));
     }
 }
 
+/// Sets the state of an `attempt` with a restart from that restart's `progress`. `trouble` describes a pod's
+/// symptom that the attempt's values can have caused.
 fn follow_restart(
     facts: &Facts<'_>,
     member: &Member<'_>,
@@ -336,9 +390,11 @@ fn follow_restart(
     progress: Progress<'_>,
     mut trouble: Option<String>,
 ) {
-    let (started, is_stalled) =
-        (attempt.started, progress::is_stalled(member, attempt, facts.policy.probation));
+    let started = attempt.started;
+    let is_stalled = progress::is_stalled(member, attempt, facts.policy.probation);
     let Some(restart) = &mut attempt.restart else { return };
+
+    // Track the wanted pods until a new one has worked, so that a scale-down cannot hide a failure.
     if restart.method == Method::Eviction && trouble.is_some() {
         restart.wanted = restart.wanted.max(Some(member.controller.wanted));
     } else if member.working(facts.policy.probation).any(|it| started <= it.pod.created) {
@@ -351,6 +407,7 @@ fn follow_restart(
     }
     let is_troubled = trouble.is_some();
     attempt.trouble = attempt.trouble.take().or(trouble);
+
     attempt.state = match progress {
         Progress::Complete => {
             attempt.values = &attempt.values - &received(attempt, member.reads.iter());
@@ -370,10 +427,14 @@ fn follow_restart(
     };
 }
 
+/// Drops the attempts that have nothing left to say. One that has ended is kept for [`MEMORY`] after its last value
+/// has disappeared, in case that returns.
 fn expire(facts: &Facts<'_>, attempts: &mut Vec<Attempt>) {
     attempts.retain(|it| it.restart.is_some() || !it.values.is_empty());
+
     let versions = facts.record.inputs.values().flat_map(|it| it.keys.values()).filter_map(|it| it.last());
-    let (present, mut expiring) = (BTreeSet::from_iter(versions.flat_map(|it| &it.fingerprints)), 0);
+    let present = BTreeSet::from_iter(versions.flat_map(|it| &it.fingerprints));
+    let mut expiring = 0;
     for attempt in attempts.iter_mut().rev() {
         let is_over =
             attempt.restart.is_none() && attempt.values.iter().all(|it| !present.contains(&it.fingerprint));
@@ -385,5 +446,6 @@ fn expire(facts: &Facts<'_>, attempts: &mut Vec<Attempt>) {
         };
         attempt.expires = is_over.then_some(end);
     }
+
     attempts.retain(|it| it.expires.is_none_or(|end| facts.now < end.0));
 }

@@ -26,19 +26,21 @@ use crate::symptoms;
 /// How a command differs from the controller, apart from the workloads that it selects.
 #[derive(Clone, Default)]
 pub(crate) struct Policy {
-    /// The start of the command. All that it selects is one change, and it tries again what was reverted before.
+    /// The start of the command, or `None` for the controller. All that a command selects is one change, and it
+    /// retries the restarts that were reverted before this time.
     pub(crate) asked_at: Option<i64>,
     /// The workloads whose attempts no longer hold others.
     pub(crate) excluded: Vec<Target>,
+    /// Whether a workload is restarted only within its restart window.
     pub(crate) keeps_windows: bool,
     /// Whether the pods that have a change must work even if no other pod lacks it.
     pub(crate) awaits_all: bool,
-    /// Whether it delivers the value of a rotation.
+    /// Whether the restarts deliver the values of a rotation.
     pub(crate) is_rotation: bool,
     /// Whether nothing is written, and every restart is presumed to succeed.
     pub(crate) is_dry_run: bool,
     pub(crate) evict: bool,
-    /// The workloads of one change that may roll at once, or 0 for all.
+    /// The number of workloads of one change that may roll at once, or 0 for all.
     pub(crate) max_parallel: usize,
     pub(crate) probation: Duration,
     /// How long changes are collected, from the first one.
@@ -67,14 +69,15 @@ pub(crate) struct Context<'a> {
     pub(crate) has_turn: bool,
 }
 
+/// The result of [`decide`] for one namespace.
 #[derive(Clone, Default)]
 pub(crate) struct Plan {
     pub(crate) namespace: String,
-    /// It has to be saved before any decision is carried out.
+    /// The updated record. It has to be saved before any decision is carried out.
     pub(crate) record: Record,
-    /// One for each member of the snapshot.
+    /// One decision for each member of the snapshot, in the same order.
     pub(crate) decisions: Vec<Decision>,
-    /// The present values that work in this namespace, for the others.
+    /// The digests of the present values that work in this namespace. Other namespaces need not try them.
     pub(crate) working: BTreeSet<Digest>,
 }
 
@@ -90,24 +93,30 @@ struct Facts<'a> {
     tried: Values,
     /// The present values that a pod lacks or may lack.
     lacked: Values,
-    /// The present values that are compared across namespaces.
+    /// The digest of each present value that is compared across namespaces.
     digests: BTreeMap<Value, Digest>,
 }
 
+/// Decides what happens to each workload of `snapshot` in this round, and updates `record` accordingly.
 pub(crate) fn decide(
     record: &Record,
     snapshot: &Snapshot<'_>,
     context: &Context<'_>,
     policy: &Policy,
 ) -> Plan {
-    let (members, digests) = (&snapshot.members, digests(record, snapshot));
+    let members = &snapshot.members;
+    let digests = digests(record, snapshot);
+
+    // A value has been tried once a pod has worked with it, here or in another namespace.
     let proofs = members.iter().flat_map(|it| it.working(policy.probation)).filter(|it| it.is_received);
     let mut tried: Values = proofs.flat_map(Read::values).collect();
     let working = tried.iter().filter_map(|it| digests.get(it).copied()).collect();
     let works_elsewhere = |digest| context.others.iter().any(|it| it.working.contains(digest));
     tried.extend(digests.iter().filter(|(_, it)| works_elsewhere(*it)).map(|(value, _)| value.clone()));
+
     let lacked = members.iter().flat_map(Member::lacked).collect();
-    let (namespace, now) = (&snapshot.observed.namespace, snapshot.now);
+    let namespace = &snapshot.observed.namespace;
+    let now = snapshot.now;
     let facts = Facts { snapshot, record, policy, context, namespace, now, tried, lacked, digests };
 
     let mut attempts = attempts::update(&facts);
@@ -118,7 +127,9 @@ pub(crate) fn decide(
     attempts.retain(|it| it.namespace.is_none() || it.state == State::Failed);
     let mut record = Record { attempts, ..record.clone() };
     note_progress(&mut record, snapshot, &decisions, policy);
-    members.iter().for_each(|it| note_broken(&mut record, it, policy));
+    for member in members {
+        note_broken(&mut record, member, policy);
+    }
     Plan { namespace: namespace.clone(), record, decisions, working }
 }
 
@@ -131,6 +142,7 @@ impl Plan {
 }
 
 impl Facts<'_> {
+    /// Whether all workloads of `input` restart at once, so that none waits for another to try it.
     fn is_all_at_once(&self, input: &Input) -> bool {
         self.policy.max_parallel == 0
             || self
@@ -147,6 +159,7 @@ impl Facts<'_> {
     }
 }
 
+/// Maps each present value that is long enough for comparisons across namespaces to its digest.
 fn digests(record: &Record, snapshot: &Snapshot<'_>) -> BTreeMap<Value, Digest> {
     let mut all = BTreeMap::new();
     for (input, content) in &snapshot.observed.contents {
@@ -159,14 +172,16 @@ fn digests(record: &Record, snapshot: &Snapshot<'_>) -> BTreeMap<Value, Digest> 
     all
 }
 
-/// Records a failure from before a rotation, because its evidence fades with each crash and ends with the pod.
+/// Records that a workload was failing before a rotation changed its inputs, and removes that note once a pod
+/// works. It has to be recorded, because the evidence fades with each crash and ends with the pod.
 fn note_broken(record: &mut Record, member: &Member<'_>, policy: &Policy) {
     // The failure on an earlier value may be that of this one too.
     let is_blamed =
         record.attempts.iter().any(|it| it.is_of(&member.name) && it.trouble.is_some() && !it.is_ignored);
     for input in &member.triggers {
         let Some(history) = record.inputs.get_mut(input) else { continue };
-        let (changed, now) = (history.last_change(), member.now);
+        let changed = history.last_change();
+        let now = member.now;
         if member.live().any(|pod| symptoms::unproven(pod, policy.probation, now).is_none()) {
             history.broken.remove(&member.name);
         } else if policy.is_rotation
@@ -182,29 +197,10 @@ fn note_broken(record: &mut Record, member: &Member<'_>, policy: &Policy) {
 /// Notes which changes are unfinished, for the next controller and for reports.
 fn note_progress(record: &mut Record, snapshot: &Snapshot<'_>, decisions: &[Decision], policy: &Policy) {
     for (member, decision) in snapshot.members.iter().zip(decisions) {
-        let inputs = BTreeSet::from_iter(decision.inputs.iter().filter(|_| decision.status != Status::Idle));
-        for (input, queue) in record.queues.iter_mut().filter(|(input, _)| !inputs.contains(input)) {
-            if !member.lacking().any(|it| it.input == input && it.is_kept) {
-                queue
-                    .entry(member.name.clone())
-                    .and_modify(|it| (it.phase, it.obstacle) = (Phase::Done, None));
-            } else if member.triggers.contains(input) {
-                queue.remove(&member.name);
-            }
-        }
-        let has_obstacle = decision.phase() == Phase::Blocked
-            || decision.status.awaited().is_some_and(|it| it.namespace != decision.workload.namespace)
-            || matches!(
-                decision.status,
-                Status::Waiting(Wait::Cooldown(_) | Wait::Window(_) | Wait::Retry(_))
-            );
-        for input in inputs {
-            let queue = record.queues.entry(input.clone()).or_default();
-            let is_asked = policy.asked_at.is_some() && queue.get(&member.name).is_none_or(|it| it.is_asked);
-            let obstacle = has_obstacle.then(|| decision.describe());
-            queue.insert(member.name.clone(), Queued { phase: decision.phase(), obstacle, is_asked });
-        }
+        update_queues(record, member, decision, policy);
     }
+
+    // Drop the workloads that were deleted, and the changes that are finished.
     let exists = |name: &str| {
         snapshot.member(name).is_some() || snapshot.observed.unlisted().any(|it| name.starts_with(it))
     };
@@ -212,12 +208,43 @@ fn note_progress(record: &mut Record, snapshot: &Snapshot<'_>, decisions: &[Deci
         queue.retain(|name, _| exists(name));
         queue.values().any(|it| it.phase != Phase::Done)
     });
+
     let has_start = decisions.iter().any(|it| it.status.is_action());
     let probation = has_start.then_some(policy.probation.as_secs()).or(record.probation);
     record.probation = probation.filter(|_| record.is_active());
+
+    // A change is delivered once no pod lacks it, unless some workloads could not be listed.
     let reads = snapshot.members.iter().flat_map(|it| &it.reads);
     let lacked = BTreeSet::from_iter(reads.filter(|it| it.lacks()).map(|it| it.input));
     for (input, history) in &mut record.inputs {
         history.is_undelivered &= lacked.contains(input) || snapshot.observed.unlisted().next().is_some();
+    }
+}
+
+/// Writes the phase of one workload into the queue of each change that it is part of.
+fn update_queues(record: &mut Record, member: &Member<'_>, decision: &Decision, policy: &Policy) {
+    let inputs = BTreeSet::from_iter(decision.inputs.iter().filter(|_| decision.status != Status::Idle));
+
+    // In any other change, it is done if it has the value, and leaves the queue if it is not restarted for it.
+    for (input, queue) in record.queues.iter_mut().filter(|(input, _)| !inputs.contains(input)) {
+        let keeps_old_value = member.lacking().any(|it| it.input == input && it.is_kept);
+        if !keeps_old_value {
+            if let Some(queued) = queue.get_mut(&member.name) {
+                queued.phase = Phase::Done;
+                queued.obstacle = None;
+            }
+        } else if member.triggers.contains(input) {
+            queue.remove(&member.name);
+        }
+    }
+
+    let has_obstacle = decision.phase() == Phase::Blocked
+        || decision.status.awaited().is_some_and(|it| it.namespace != decision.workload.namespace)
+        || matches!(decision.status, Status::Waiting(Wait::Cooldown(_) | Wait::Window(_) | Wait::Retry(_)));
+    for input in inputs {
+        let queue = record.queues.entry(input.clone()).or_default();
+        let is_asked = policy.asked_at.is_some() && queue.get(&member.name).is_none_or(|it| it.is_asked);
+        let obstacle = has_obstacle.then(|| decision.describe());
+        queue.insert(member.name.clone(), Queued { phase: decision.phase(), obstacle, is_asked });
     }
 }

@@ -26,6 +26,7 @@ use crate::symptoms::{self, START_UP, seconds};
 /// Seconds by which the time of a change may be ahead of the API server's.
 const MAX_SKEW: i64 = 60;
 
+/// The facts from which one workload's own need for a restart is decided.
 struct Need<'a> {
     facts: &'a Facts<'a>,
     member: &'a Member<'a>,
@@ -38,22 +39,31 @@ struct Need<'a> {
     is_urgent: bool,
 }
 
-/// A workload that is due gets [`Status::Start`], or the time that it waits for.
+/// One decision for each workload, without regard to the order of restarts. A workload that is due gets
+/// [`Status::Start`], or the time that it waits for.
 pub(super) fn of_all(facts: &Facts<'_>, attempts: &[Attempt]) -> Vec<Decision> {
     let mut needs = Vec::from_iter(facts.snapshot.members.iter().map(|it| Need::new(facts, it, attempts)));
+
+    // Let rolling workloads try the values that one with downtime is about to get.
     let at_risk = needs.iter().filter(|it| !it.causes.is_empty() && it.member.risks_downtime());
     let mut untried = &at_risk.flat_map(|it| it.member.lacked()).collect::<Values>() - &facts.tried;
     untried.retain(|it| !facts.is_all_at_once(&it.input) && facts.policy.asked_at.is_none());
-    needs.iter_mut().for_each(|it| it.volunteer(&untried));
+    for need in &mut needs {
+        need.volunteer(&untried);
+    }
+
     needs.iter().map(Need::decision).collect()
 }
 
 impl<'a> Need<'a> {
     fn new(facts: &'a Facts<'a>, member: &'a Member<'a>, attempts: &'a [Attempt]) -> Self {
         let own = Vec::from_iter(attempts.iter().filter(|it| it.is_of(&member.name)));
-        let (causes, reason) = (member.stale.clone(), member.reason.clone());
+        let causes = member.stale.clone();
+        let reason = member.reason.clone();
         let mut need = Self { facts, member, own: own.clone(), causes, reason, is_urgent: false };
-        // A crashing container would read a correction only after its back-off, and a hung one never.
+
+        // A pod in trouble is restarted for a correction, because a crashing container would read that only after
+        // its back-off, and a hung one never.
         for attempt in own.into_iter().filter(|it| !it.is_ignored && answers_for(member, it)) {
             let Some((pod, _)) = member.trouble(attempt) else { continue };
             let is_correction = |it: &&Read<'_>| {
@@ -74,16 +84,18 @@ impl<'a> Need<'a> {
         self.causes.insert(read.input.clone());
     }
 
-    /// A write from before the record causes no restart. But if a workload with downtime is about to get it `untried`,
-    /// a rolling one goes first (invariant 4).
+    /// Makes a rolling workload try the `untried` values that a workload with downtime is about to get (invariant
+    /// 4). It applies to writes from before the record, which otherwise cause no restart.
     fn volunteer(&mut self, untried: &Values) {
-        let (member, controller) = (self.member, self.member.controller);
+        let member = self.member;
+        let controller = member.controller;
         if controller.has_downtime
             || controller.obstacle.is_some()
             || controller.schedule.closed_until(member.now) != Ok(None)
         {
             return;
         }
+
         for read in
             member.lacking().filter(|it| !it.lacks() && it.is_received && member.triggers.contains(it.input))
         {
@@ -106,6 +118,7 @@ impl<'a> Need<'a> {
         attempt.values.iter().any(|it| self.facts.record.is_present(it))
     }
 
+    /// Decides the workload's status, and gathers what `order` needs to rank it among the others.
     fn decision(&self) -> Decision {
         let Self { facts, member, .. } = *self;
         let restart = self.own.iter().copied().rfind(|it| it.restart.is_some());
@@ -114,19 +127,23 @@ impl<'a> Need<'a> {
             None => self.without_restart(),
         };
         let is_due = matches!(status, Status::Start(_) | Status::Waiting(_));
+
         let mut inputs = self.causes.clone();
         match attempt.filter(|_| !is_due) {
             Some(Attempt { restart: Some(restart), .. }) => inputs.extend(restart.inputs.iter().cloned()),
             other => inputs.extend(other.into_iter().flat_map(Attempt::inputs).cloned()),
         }
+
         let has_failure = self.own.iter().any(|it| it.halts() && self.has_present_value(it));
         let is_failing = attempt.is_some_and(|it| it.trouble.is_some() && !it.is_ignored);
         let is_repair = match is_due {
             true => self.is_urgent || has_failure || is_failing,
             false => has_failure && restart.is_some_and(Attempt::is_running),
         };
+
         let untried = &member.lacked() - &facts.tried;
         let is_risky = member.risks_downtime() && !untried.is_empty();
+
         let evicts = match (&status, restart.and_then(|it| it.restart.as_ref())) {
             (Status::Start(method), _) => *method == Method::Eviction,
             (_, Some(it)) => it.method == Method::Eviction,
@@ -134,6 +151,7 @@ impl<'a> Need<'a> {
         };
         let started = restart.filter(|_| !is_due).map_or(facts.now, |it| it.started);
         let has_newer = !is_due && restart.is_some_and(|it| self.has_newer_value(it));
+
         Decision {
             workload: member.controller.object.clone(),
             inputs,
@@ -163,9 +181,11 @@ impl<'a> Need<'a> {
         }
     }
 
-    /// With the attempt that the status is about.
+    /// The status of a workload with no restart under way, and the attempt that the status is about, if any.
     fn without_restart(&self) -> (Status, Option<&'a Attempt>) {
         let Self { facts, member, .. } = *self;
+
+        // A pod may be trying a value that it got otherwise, or may have failed with it.
         let is_open = |it: &&Attempt| (it.is_running() && !self.is_superseded(it)) || it.halts();
         let open = self.own.iter().copied().rev().filter(is_open);
         for attempt in open.filter(|it| !(self.is_urgent || self.is_cut_over()) && self.has_present_value(it))
@@ -178,6 +198,8 @@ impl<'a> Need<'a> {
                 );
             }
         }
+
+        // A release that has begun since the change delivers it without a restart.
         let changed = self.lacking().map(|it| it.present.since).max();
         let is_replaced = member.controller.is_releasing
             && advice::crash(member.live(), facts.now).is_none()
@@ -190,15 +212,19 @@ impl<'a> Need<'a> {
         (status, None)
     }
 
+    /// The status of a workload whose `attempt` has a restart that has not ended.
     fn during_restart(&self, attempt: &Attempt) -> Status {
         let Self { facts: Facts { policy, .. }, member, .. } = *self;
         let progress =
             attempts::progress(self.facts, member, attempt).filter(|_| attempt.state != State::Starting);
         let Some(progress) = progress else { return Status::Rolling("restarting".to_owned()) };
-        let (is_due, has_newer) = (!self.causes.is_empty(), self.has_newer_value(attempt));
+
+        let is_due = !self.causes.is_empty();
+        let has_newer = self.has_newer_value(attempt);
         let is_asked_again = is_due && Some(attempt.started) < policy.asked_at;
         let evictions =
             attempt.restart.as_ref().map(|it| it.method).filter(|it| *it == Method::Eviction && policy.evict);
+
         match progress {
             Progress::Complete | Progress::Reverted if has_newer || is_asked_again => self.due(None),
             Progress::Complete => {
@@ -238,7 +264,8 @@ impl<'a> Need<'a> {
         }
     }
 
-    /// A workload that has failed is rolling again while its pods are up, because they may be recovering.
+    /// The status `Rolling(state)`, unless `attempt` has failed and its troubled pod is down. While that pod is up,
+    /// it may be recovering.
     fn unless_failed(&self, attempt: &Attempt, state: String) -> Status {
         match self.member.trouble(attempt) {
             Some((pod, why)) if attempt.state == State::Failed && pod.health.is_down() => Status::Failed(why),
@@ -246,7 +273,9 @@ impl<'a> Need<'a> {
         }
     }
 
-    /// After a failure, the change of another object is no cure, and must not be blamed for the next failure.
+    /// Whether the workload needs a restart for a change that came after `attempt` began. After a failure, only a
+    /// change of the attempt's own objects counts: another one is no cure, and must not be blamed for the next
+    /// failure.
     fn has_newer_value(&self, attempt: &Attempt) -> bool {
         let is_stuck = attempt.halts() && self.has_present_value(attempt);
         let counts = |input: &Input| attempt.concerns(input) || (!is_stuck && self.causes.contains(input));
@@ -258,7 +287,8 @@ impl<'a> Need<'a> {
         self.member.lacking().filter(|it| self.causes.contains(it.input))
     }
 
-    /// Chooses the method, unless one is given.
+    /// The status of a workload that needs a restart: it starts, waits for a time, or is stuck. It chooses the
+    /// method of the restart unless `method` is given.
     fn due(&self, method: Option<Method>) -> Status {
         let Self { facts: Facts { policy, now, .. }, member, reason, is_urgent, .. } = self;
         let controller = member.controller;
@@ -267,6 +297,7 @@ impl<'a> Need<'a> {
             let obstacle = controller.obstacle.map(|it| format!("{}; ", it.text())).unwrap_or_default();
             return Status::Stuck(Hindrance::OnlyPod, format!("{reason}; {obstacle}{ONLY_POD}"));
         }
+
         // The unavailable pod of a repair is the one that a rolling update replaces first.
         let method = match controller.obstacle.filter(|it| !(*is_urgent && *it == Obstacle::Degraded)) {
             None => method.unwrap_or(controller.method),
@@ -277,7 +308,8 @@ impl<'a> Need<'a> {
                 return Status::Stuck(Hindrance::NeedsEviction, format!("{reason}; {}", obstacle.text()));
             }
         };
-        // A StatefulSet's controller waits for such a pod, so its restart would try nothing.
+
+        // A StatefulSet's controller waits for a pod that cannot pull its image, so a restart would try nothing.
         if controller.resource == STATEFUL_SETS
             && !(controller.is_updated || *is_urgent || policy.evict)
             && let Some(why) = member.live().find_map(|pod| symptoms::failed_pull(pod, *now))
@@ -287,6 +319,7 @@ impl<'a> Need<'a> {
                 format!("its release is stuck, so repair that first; {why}"),
             );
         }
+
         let window = if policy.keeps_windows && !is_urgent && !self.is_cut_over() {
             controller.schedule.closed_until(*now)
         } else {
@@ -302,6 +335,7 @@ impl<'a> Need<'a> {
         }
     }
 
+    /// The cooldown or delay that has to pass before a restart by `method`, if any.
     fn pause(&self, method: Method) -> Option<Wait> {
         let Self { facts: &Facts { policy, now, .. }, member, .. } = *self;
         let last = match method {
@@ -309,6 +343,7 @@ impl<'a> Need<'a> {
             Method::Template | Method::RestartAt => member.controller.restarted_at,
         };
         let last = last.filter(|it| *it <= now).unwrap_or_default();
+
         // A pause period can last for days, which is too long for pods that are failing.
         let suffers = self.lacking().any(|it| symptoms::trouble(it.pod, now).is_some());
         let pause = member.controller.policy.pause().filter(|it| !suffers || *it < policy.cooldown);
@@ -316,6 +351,7 @@ impl<'a> Need<'a> {
         if now < rested && policy.asked_at.is_none() && !self.is_urgent && !self.is_cut_over() {
             return Some(Wait::Cooldown(rested));
         }
+
         let delay = if self.is_cut_over() { 0 } else { seconds(policy.delay) };
         let collected = self.lacking().map(|it| it.first_change(last) + delay).min();
         // Times have whole seconds. A second later, a new pod is provably younger than the change.
@@ -324,7 +360,8 @@ impl<'a> Need<'a> {
     }
 }
 
-/// Whether this command or controller would have made the attempt itself.
+/// Whether this command or controller is responsible for `attempt`, because it restarts the workload for one of the
+/// attempt's inputs.
 fn answers_for(member: &Member<'_>, attempt: &Attempt) -> bool {
     attempt.inputs().any(|it| member.triggers.contains(it))
 }

@@ -21,8 +21,8 @@ use crate::decision::{Decision, Status, Wait};
 use crate::member::Member;
 use crate::record::{Attempt, State, Value, Values, find_same};
 
-/// The seconds of a rolling workload's cooldown that one with downtime waits for.
-const BRIEF: i64 = 300;
+/// The most seconds of a rolling workload's cooldown that a workload with downtime waits for.
+const MAX_COOLDOWN_WAIT: i64 = 300;
 
 /// One workload that is due, among the others.
 struct Candidate<'a> {
@@ -35,17 +35,20 @@ struct Candidate<'a> {
     lacked: Values,
 }
 
-/// Opens an attempt for each workload that may start.
+/// Replaces the status of each due workload that has to wait for another, and opens an attempt for each that may
+/// start.
 pub(super) fn apply(facts: &Facts<'_>, attempts: &mut Vec<Attempt>, decisions: &mut [Decision]) {
     let is_due = |it: &Decision| it.status.is_action() || matches!(it.status, Status::Waiting(_));
     let mut queue = Vec::from_iter((0..decisions.len()).filter(|index| is_due(&decisions[*index])));
     queue.sort_by(|one, other| place(&decisions[*one]).cmp(&place(&decisions[*other])));
+
     let mut has_turn = facts.context.has_turn;
     for &index in &queue {
         let (member, own) = (&facts.snapshot.members[index], &decisions[index]);
         let all = decisions.iter().chain(facts.context.others.iter().flat_map(|it| &it.decisions));
         let others = all.filter(|it| it.status != Status::Idle && it.workload != own.workload).collect();
         let candidate = Candidate { facts, attempts, others, member, own, lacked: member.lacked() };
+
         let refusal = facts.context.refusals.get(&member.name).filter(|_| own.status.is_action());
         let mut status = candidate.hold().unwrap_or_else(|| refusal.unwrap_or(&own.status).clone());
         if let Status::Start(method) = status
@@ -60,6 +63,7 @@ pub(super) fn apply(facts: &Facts<'_>, attempts: &mut Vec<Attempt>, decisions: &
         }
         decisions[index].status = status;
     }
+
     // Nobody has to act while the workload that has failed is trying a correction.
     for index in queue {
         let is_repairing = |it: &Decision| it.is_repair && (it.status.is_moving() || is_next(it));
@@ -71,11 +75,12 @@ pub(super) fn apply(facts: &Facts<'_>, attempts: &mut Vec<Attempt>, decisions: &
     }
 }
 
+/// The key by which workloads are sorted for their restarts.
 fn place(decision: &Decision) -> impl Ord {
     (decision.rank, &decision.workload.namespace, &decision.workload)
 }
 
-/// Whether it keeps its place in the order although it cannot start in this round.
+/// Whether a workload keeps its place in the order although it cannot start in this round.
 fn is_next(decision: &Decision) -> bool {
     matches!(
         (&decision.status, decision.is_repair),
@@ -84,6 +89,7 @@ fn is_next(decision: &Decision) -> bool {
 }
 
 impl Candidate<'_> {
+    /// The status that holds this workload back, or `None` if it may proceed. See the table of this module.
     fn hold(&self) -> Option<Status> {
         self.failure().or_else(|| match self.own.status {
             Status::Evict { .. } | Status::Waiting(Wait::Window(_)) => None,
@@ -102,11 +108,12 @@ impl Candidate<'_> {
         self.own.inputs.iter().any(|it| self.facts.is_all_at_once(it))
     }
 
+    /// Whether its restart would stop all its pods for an untried value, and is not an urgent repair.
     fn is_risky(&self) -> bool {
         self.own.rank.is_risky && self.own.rank.can_wait
     }
 
-    /// Whether both are part of one command.
+    /// Whether this workload and `other` are selected by the same command.
     fn is_asked_with(&self, other: &Decision) -> bool {
         self.facts.policy.asked_at.is_some() && other.is_selected
     }
@@ -117,6 +124,7 @@ impl Candidate<'_> {
                 && !other.inputs.is_disjoint(&self.own.inputs))
     }
 
+    /// Whether this workload and `other` would both get a value that has worked nowhere.
     fn shares_untried(&self, other: &Decision) -> bool {
         match other.workload.namespace == self.own.workload.namespace {
             true => self.untried_among(&other.untried).is_some(),
@@ -130,9 +138,10 @@ impl Candidate<'_> {
         inputs.find(|it| !self.facts.is_all_at_once(it))
     }
 
-    /// The attempts of other workloads that concern it, with each object through which they do.
+    /// The attempts of other workloads that concern this one, each with an object through which it does.
     fn obstacles(&self) -> impl Iterator<Item = (&Attempt, &Input)> {
-        // Otherwise two workloads that are failing together could never try the correction of one of two keys.
+        // A value on which this workload is failing too is no obstacle. Otherwise two workloads that are failing
+        // together could never try the correction of one of two keys.
         let has_failed_too = |value: &Value| {
             let mut own =
                 self.attempts.iter().filter(|it| it.is_of(&self.member.name) && it.trouble.is_some());
@@ -141,6 +150,7 @@ impl Candidate<'_> {
                     .is_some_and(|same| self.member.reads.iter().any(|read| read.may_have(same)))
             })
         };
+
         self.attempts.iter().filter(|it| !it.is_of(&self.member.name)).flat_map(move |attempt| {
             let by_value = attempt.values.iter().filter(|it| !has_failed_too(it)).filter_map(|value| {
                 let needed =
@@ -165,14 +175,17 @@ impl Candidate<'_> {
         Status::Halted { by, input: input.clone(), further, trouble: attempt.trouble.clone() }
     }
 
+    /// The halt that another workload's failure causes, if any.
     fn failure(&self) -> Option<Status> {
         if let Some((attempt, input)) = self.obstacles().find(|(it, _)| it.halts()) {
             return Some(self.halted(attempt, input));
         }
+
         // A command stops at its first failure.
         let failed = self.others.iter().find(|it| it.has_failed && self.is_asked_with(it))?;
-        let (by, input, trouble) =
-            (failed.workload.clone(), failed.inputs.first()?.clone(), Some(failed.describe()));
+        let by = failed.workload.clone();
+        let input = failed.inputs.first()?.clone();
+        let trouble = Some(failed.describe());
         let further = failed.inputs.iter().skip(1).cloned().collect();
         (!self.own.is_repair && !self.is_all_at_once()).then_some(Status::Halted {
             by,
@@ -182,6 +195,7 @@ impl Candidate<'_> {
         })
     }
 
+    /// The wait for an unfinished workload of the same change in a lower wave, if there is one.
     fn wave(&self) -> Option<Wait> {
         let is_excluded = |other: &Decision| {
             matches!(other.status, Status::Failed(_))
@@ -196,6 +210,7 @@ impl Candidate<'_> {
         (!self.own.is_repair).then(|| Wait::Wave(first.workload.clone()))
     }
 
+    /// The wait for a workload that is in trouble with a shared object, and that this caller does not restart.
     fn trouble(&self) -> Option<Wait> {
         self.obstacles().filter(|(it, _)| it.is_running() && it.trouble.is_some()).find_map(
             |(attempt, input)| {
@@ -217,11 +232,14 @@ impl Candidate<'_> {
             && self.others.iter().any(|it| it.workload == workload && is_due_later(it))
     }
 
+    /// The wait for another workload of the same change, if `max_parallel` of them are restarting or next. A
+    /// workload that risks downtime waits for any attempt with its untried values.
     fn turn(&self) -> Option<Wait> {
         let obstacles = self.obstacles().map(|(it, _)| it);
         let running = Vec::from_iter(obstacles.filter(|it| it.is_running() && !self.overtakes(it)));
         let mut busy: BTreeSet<ObjectRef> =
             running.iter().map(|it| it.object(self.facts.namespace)).collect();
+
         for other in self.others.iter().filter(|_| !self.is_all_at_once()) {
             let is_ahead = place(other) < place(self.own);
             let takes_turn = match other.status {
@@ -232,17 +250,21 @@ impl Candidate<'_> {
                 _ if other.status.is_moving() => self.is_asked_with(other),
                 _ => is_ahead && is_next(other) && (self.shares_input(other) || self.shares_untried(other)),
             };
-            busy.extend(takes_turn.then(|| other.workload.clone()));
+            if takes_turn {
+                busy.insert(other.workload.clone());
+            }
         }
+
         let is_exposed = self.is_risky() && running.iter().any(|it| self.untried_among(&it.values).is_some());
         let first = busy.first().filter(|_| is_exposed || self.facts.policy.max_parallel <= busy.len())?;
         self.trouble().or_else(|| Some(Wait::Turn(first.clone())))
     }
 
-    /// It never waits for a workload that a window, a person or this very workload holds up.
+    /// If this workload risks downtime, the wait for a rolling workload that can try the values first. It never
+    /// waits for one that a window, a person or this very workload holds up.
     fn canary(&self) -> Option<Wait> {
         let moves_soon = |other: &Decision| match &other.status {
-            Status::Waiting(Wait::Cooldown(end)) => *end <= self.facts.now + BRIEF,
+            Status::Waiting(Wait::Cooldown(end)) => *end <= self.facts.now + MAX_COOLDOWN_WAIT,
             Status::Waiting(Wait::Turn(by) | Wait::Trouble(by, _)) => *by != self.own.workload,
             status => {
                 status.is_moving() || matches!(status, Status::Waiting(Wait::Delay(_) | Wait::Retry(_)))
@@ -257,7 +279,8 @@ impl Candidate<'_> {
             .map(|it| Wait::RollingFirst(it.workload.clone()))
     }
 
-    /// Only a command repeats the workload's own failure at the price of downtime.
+    /// If this workload risks downtime, the halt for an untried value that another workload has abandoned, or with
+    /// which it has failed itself. Only a command repeats the workload's own failure.
     fn abandonment(&self) -> Option<Status> {
         let counts = |it: &&Attempt| match it.is_of(&self.member.name) {
             true => it.halts() && self.facts.policy.asked_at.is_none(),

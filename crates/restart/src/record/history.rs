@@ -12,14 +12,14 @@ use super::{Fingerprint, Key, MEMORY, Record, Time, Value, time};
 use crate::content::{Content, Digest, Entry};
 use crate::phase::Phase;
 
-/// The versions of one key that are kept.
+/// The number of versions of one key that are kept.
 const MAX_VERSIONS: usize = 8;
 
 /// What is known about one object. It outlasts a deletion, so that a successor is compared with it.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct History {
-    /// Its last write before it was first seen.
+    /// The time of the object's last write before it was first seen.
     #[serde(with = "time")]
     since: i64,
     /// The versions of each key, oldest first.
@@ -30,7 +30,7 @@ pub struct History {
     /// The workloads that were failing before its last change, and have not worked since. Only a rotation adds one.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub broken: BTreeSet<String>,
-    /// Its creation, if it is immutable.
+    /// The object's creation time, if it is immutable.
     #[serde(skip_serializing_if = "Option::is_none")]
     immutable: Option<Time>,
     /// When an immutable version was last replaced.
@@ -41,13 +41,14 @@ pub struct History {
     deleted: Option<Time>,
 }
 
+/// One value that a key has had, or its absence.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Version {
     /// The latest time at which it can have been written.
     #[serde(with = "time")]
     pub since: i64,
-    /// One for each of [`Entry::digests`]. There is none if the value is only known to have been replaced.
+    /// One fingerprint for each of [`Entry::digests`]. It is empty for an unknown value that has been replaced.
     pub fingerprints: Vec<Fingerprint>,
     #[serde(default, skip_serializing_if = "Not::not")]
     pub is_absent: bool,
@@ -80,7 +81,7 @@ impl History {
         self.keys.values().flatten().map(|it| it.since).fold(self.since, i64::max)
     }
 
-    /// The keys that it can have had at `time` or since.
+    /// The keys that the object can have had at `time` or since.
     pub(crate) fn keys_since(&self, time: i64) -> Vec<String> {
         let was_gone =
             |versions: &[Version]| versions.last().is_some_and(|it| it.is_absent && it.since < time);
@@ -94,13 +95,18 @@ impl Record {
         let is_first = !self.inputs.contains_key(input);
         let new = || History { since: content.written, ..History::default() };
         let history = self.inputs.entry(input.clone()).or_insert_with(new);
+
         let present = content.entries.iter().map(|it| it.key.to_string());
         for key in BTreeSet::from_iter(present.chain(history.keys.keys().cloned())) {
             let entry = content.entry(&key);
+
+            // A key that is new to the record starts with its absence, or with an unknown value if it is known to
+            // have had one.
             let versions = history.keys.entry(key.clone()).or_insert_with(|| match is_first {
                 true => Vec::from_iter(entry.filter(|it| it.has_changed).map(|_| Version::default())),
                 false => vec![Version::new(&self.key, input, &key, None, history.since)],
             });
+
             let last = versions.last().map(|it| it.since);
             let dated = entry.map(|it| it.changed).filter(|time| last < Some(*time));
             let version = Version::new(&self.key, input, &key, entry, dated.unwrap_or(now));
@@ -113,18 +119,23 @@ impl Record {
                     queue.retain(|_, it| !it.is_asked || Phase::Halted <= it.phase);
                 }
             }
+
+            // The oldest version that remains becomes an unknown value, which stands for all that are dropped.
             if MAX_VERSIONS < versions.len() {
                 versions.remove(0);
                 versions[0] = Version::default();
             }
         }
+
         if history.immutable.is_some_and(|it| it.0 != content.created) {
             history.replaced = Some(Time(content.created));
         }
-        (history.immutable, history.deleted) = (content.is_immutable.then_some(Time(content.created)), None);
+        history.immutable = content.is_immutable.then_some(Time(content.created));
+        history.deleted = None;
     }
 
-    /// A deletion is no change, because a restart cannot deliver it. The creation of an object that `is_optional` is one.
+    /// Notes that `input` does not exist. A deletion is no change, because a restart cannot deliver it. An object
+    /// that `is_optional` gets an empty history, so that its creation will be a change.
     pub(crate) fn note_absence(&mut self, input: &Input, is_optional: bool, now: i64) {
         if is_optional {
             self.inputs.entry(input.clone()).or_default();
@@ -185,12 +196,13 @@ impl Record {
         })
     }
 
-    /// Gives `timeline` the recorded periods of each key whose present value is on record.
+    /// Replaces the periods in `timeline` with the recorded ones, for each key of `object` whose present value is
+    /// on record and which the record dates better.
     pub fn date(&self, object: &Secret, timeline: &mut Timeline) {
         self.date_content(&Input::new(object.kind, object.key().name), &Content::new(object), timeline);
     }
 
-    /// As [`Self::date`], for a caller that keeps no values.
+    /// Like [`Self::date`], for a caller that keeps only the object's `content`.
     pub fn date_content(&self, input: &Input, content: &Content, timeline: &mut Timeline) {
         for (key, versions) in self.confirmed(input, content) {
             let known = Vec::from_iter(versions.iter().rev().take_while(|it| !it.fingerprints.is_empty()));
@@ -200,10 +212,11 @@ impl Record {
                 current: it.is_same(known[0]),
                 evidence: Evidence::History,
             };
+
             let is_better = match (periods.as_slice(), known.as_slice()) {
                 // The API server's history has a change that no round has seen.
                 ([last, _, ..], [own, ..]) if Some(own.since) < last.since => false,
-                // So has the operator's record: the value has gone and returned.
+                // The operator's record has such a change too: the value has gone and returned.
                 ([last], [own, ..])
                     if last.evidence == Evidence::OperatorRecord && Some(own.since) < last.since =>
                 {

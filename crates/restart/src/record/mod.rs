@@ -20,16 +20,17 @@ use crate::phase::Phase;
 /// Seconds for which a value that has disappeared is remembered, in case it returns.
 pub(crate) const MEMORY: i64 = 86_400;
 
+/// The stored state of restarts in one namespace.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Record {
     #[serde(skip)]
     pub key: Key,
     pub inputs: BTreeMap<Input, History>,
-    /// In the order in which they were opened.
+    /// The attempts, in the order in which they were opened.
     pub(crate) attempts: Vec<Attempt>,
     /// The workloads of each unfinished change, as of the last round. No decision depends on it.
     pub(crate) queues: BTreeMap<Input, BTreeMap<String, Queued>>,
-    /// The probation of the last restart among them, in seconds, for reports.
+    /// The probation of the last restart of an unfinished change, in seconds. Only reports use it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub probation: Option<u64>,
 }
@@ -74,7 +75,7 @@ pub struct Value {
 
 pub(crate) type Values = BTreeSet<Value>;
 
-/// The one of `values` that is the same as `value`, under whichever name.
+/// The member of `values` that equals `value`, or else one with the same fingerprint in another key or object.
 pub(crate) fn find_same<'a>(values: &'a Values, value: &Value) -> Option<&'a Value> {
     values.get(value).or_else(|| values.iter().find(|it| it.fingerprint == value.fingerprint))
 }
@@ -84,7 +85,7 @@ pub(crate) fn find_same<'a>(values: &'a Values, value: &Value) -> Option<&'a Val
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Attempt {
     pub workload: String,
-    /// Only for the copy of another namespace's attempt.
+    /// The workload's namespace, if this is the copy of another namespace's attempt.
     pub namespace: Option<String>,
     #[serde(with = "time")]
     pub started: i64,
@@ -98,12 +99,13 @@ pub(crate) struct Attempt {
     pub restart: Option<Restart>,
     /// Whether a pod got them without a restart, as after a drain or a release.
     pub(crate) is_unplanned: bool,
-    /// Whether it holds nobody, because the workload was failing before or somebody has excluded it.
+    /// Whether the attempt holds back no other workload, because its own was failing before or has been excluded.
     pub(crate) is_ignored: bool,
-    /// When it is forgotten, once no object has any of its values.
+    /// When the attempt is dropped. It is set once the attempt has ended and no object has any of its values.
     pub expires: Option<Time>,
 }
 
+/// Where an [`Attempt`] stands.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum State {
@@ -118,13 +120,14 @@ pub enum State {
     Failed,
 }
 
+/// The restart through which an [`Attempt`] delivers its values.
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Restart {
     pub(crate) method: Method,
     /// The seconds from its start to its last eviction, whose successor gets the whole deadline.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) resumed: Option<u32>,
-    /// For evictions, the pods that were wanted at its start, until a successor has worked.
+    /// For evictions, the number of pods that were wanted at the start. It is cleared once a new pod has worked.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub wanted: Option<usize>,
     /// The objects whose changes have caused it.
@@ -132,10 +135,12 @@ pub(crate) struct Restart {
     pub inputs: BTreeSet<Input>,
 }
 
+/// Where one workload of an unfinished change stood in the last round.
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Queued {
     pub phase: Phase,
-    /// A reason that a reader cannot work out, because it depends on a check or on the restarter's flags.
+    /// Why the workload is waiting or blocked, if a reader cannot work that out because it depends on a check or on
+    /// the restarter's flags.
     pub obstacle: Option<String>,
     /// Whether only a command has queued it, so that nobody may be left to deliver the next change.
     #[serde(default, rename = "isAsked", skip_serializing_if = "std::ops::Not::not")]
@@ -147,7 +152,7 @@ impl Attempt {
         self.namespace.is_none() && self.workload == workload
     }
 
-    /// Its workload, if it is in the record of `namespace`.
+    /// The attempt's workload, given that the attempt is in the record of `namespace`.
     pub(crate) fn object(&self, namespace: &str) -> ObjectRef {
         let (kind, name) = self.workload.split_once('/').unwrap_or_default();
         ObjectRef::new(kind, self.namespace.as_deref().unwrap_or(namespace), name)
@@ -162,19 +167,19 @@ impl Attempt {
         self.inputs().any(|it| it == input)
     }
 
-    /// Whether it takes a turn from other workloads.
+    /// Whether the attempt is under way, so that other workloads of its change wait for it.
     pub(crate) fn is_running(&self) -> bool {
         matches!(self.state, State::Starting | State::Running) && !self.is_ignored
     }
 
-    /// Whether it keeps its values from other workloads.
+    /// Whether the attempt has failed, so that no other workload may get its values.
     pub(crate) fn halts(&self) -> bool {
         self.state == State::Failed && !self.is_ignored
     }
 }
 
 impl Record {
-    /// Whether its key has this value now.
+    /// Whether `value` is the one that its key has now.
     pub fn is_present(&self, value: &Value) -> bool {
         let versions = self.inputs.get(&value.input).and_then(|it| it.keys.get(&value.key));
         versions.and_then(|it| it.last()).is_some_and(|it| it.fingerprints.contains(&value.fingerprint))
@@ -197,11 +202,11 @@ impl Record {
     }
 }
 
-/// Unix seconds.
+/// A time in Unix seconds, which is stored as RFC 3339.
 #[derive(Clone, Copy, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Time(#[serde(with = "time")] pub i64);
 
-/// Unix seconds as RFC 3339.
+/// Serializes Unix seconds as RFC 3339, for `#[serde(with)]`.
 pub(crate) mod time {
     use coffer_types::time::Timestamp;
     use serde::de::Error as _;

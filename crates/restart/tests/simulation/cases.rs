@@ -1,4 +1,4 @@
-//! Particular histories, with the default times.
+//! Particular histories of the simulated cluster, with the default delays and probation.
 
 use coffer_inventory::input::{Input, InputKind};
 use coffer_inventory::target;
@@ -20,6 +20,8 @@ impl Run {
         run
     }
 
+    /// Asserts the invariants, and the order of all restarts so far. Each letter of `expected` is a workload's
+    /// name.
     #[track_caller]
     fn assert_restarts(&self, expected: &str) {
         self.assert_invariants(expected);
@@ -29,13 +31,11 @@ impl Run {
 
     /// One round of `coffer restart secret/NAME`.
     async fn command(&self, name: &str, excluded: Vec<target::Target>) {
-        let (inputs, timeout) =
-            (Some(vec![Input::new(InputKind::Secret, name)]), Some(std::time::Duration::ZERO));
         let mut request = Request::default();
         request.namespace = "n".to_owned();
-        request.inputs = inputs;
+        request.inputs = Some(vec![Input::new(InputKind::Secret, name)]);
         request.excluded = excluded;
-        request.timeout = timeout;
+        request.timeout = Some(std::time::Duration::ZERO);
 
         roll(&server::client(&self.server), &request, &self.options(), &mut |_| {}).await.unwrap();
     }
@@ -94,17 +94,20 @@ async fn only_the_first_workload_serves_the_probation() {
 #[tokio::test]
 async fn a_halt_is_shown_with_its_override_and_ends_when_the_database_returns() {
     let mut run = Run::of_three(Driver::Controller).await;
-    let (client, options) = (server::client(&run.server), run.options());
+    let client = server::client(&run.server);
+    let options = run.options();
     run.server.lock().is_database_away = true;
     run.write(&[DB], Works);
     run.pass(90).await;
     run.assert_restarts("a");
+
     let [change] = &status(&client, "", &options).await.unwrap()[..] else { panic!("not one change") };
     assert_eq!(
         Vec::from_iter(change.workloads.iter().map(|it| it.phase)),
         [Phase::Failed, Phase::Halted, Phase::Halted]
     );
     assert_eq!(change.fix, "coffer restart -n n secret/db --exclude Deployment/a --wait");
+
     let metrics = run.controls.metrics.render();
     for sample in [
         r#"restarts_total{namespace="n",workload="Deployment/a"} 1"#,
@@ -112,6 +115,7 @@ async fn a_halt_is_shown_with_its_override_and_ends_when_the_database_returns() 
     ] {
         assert!(metrics.contains(sample), "{metrics}");
     }
+
     run.server.lock().is_database_away = false;
     run.converge(200).await;
     run.assert_restarts("abc");
@@ -184,17 +188,20 @@ async fn an_exclusion_lifts_a_failure_only_for_the_objects_that_the_command_name
     for (pause, failed) in [(90, "secret/db"), (0, "secret/api secret/db")] {
         let workloads = ["a", "b", "c"].map(|it| workload(it, Rolling, &[DB, API]));
         let mut run = Run::new(&[Driver::Controller], workloads.into());
-        let (client, options) = (server::client(&run.server), run.options());
+        let client = server::client(&run.server);
+        let options = run.options();
         run.pass(10).await;
         run.write(&[DB], Crashes);
         run.pass(pause).await;
         run.write(&[API], Works);
         run.pass(90).await;
+
         let before = status(&client, "n", &options).await.unwrap();
         let excluded = target::parse(&["deployment/a".to_owned()]).unwrap();
         run.command("api", excluded.clone()).await;
         run.pass(60).await;
         run.assert_restarts("a");
+
         let after = status(&client, "n", &options).await.unwrap();
         for (changes, failed) in [(before, failed), (after, "secret/db")] {
             let fix = format!("coffer restart -n n {failed} --exclude Deployment/a --wait");
@@ -257,12 +264,15 @@ async fn an_invalid_record_stops_restarts_and_somebody_elses_secret_is_left_alon
 #[tokio::test]
 async fn a_command_that_has_not_waited_answers_for_no_later_crash_or_change() {
     let mut run = Run::new(&[], vec![workload("a", Rolling, &[DB])]);
-    let (client, options) = (server::client(&run.server), run.options());
+    let client = server::client(&run.server);
+    let options = run.options();
     run.write(&[DB], Works);
     run.pass(10).await;
     run.command("db", Vec::new()).await;
     run.converge(60).await;
     run.assert_restarts("a");
+
+    // More than a day later, a pod is replaced and crashes.
     run.server.lock().tick(100_000);
     run.clock.advance(std::time::Duration::from_secs(100_000));
     run.server.lock().is_database_away = true;
@@ -289,16 +299,19 @@ async fn the_status_of_one_namespace_shows_the_trial_in_another_and_advises_noth
     );
 }
 
-/// The file has what 9a918bd9 wrote on three Deployments after `a` had failed, and the time of the change.
+/// The JSON file has the annotations that the release at commit 9a918bd9 wrote on three Deployments after `a` had
+/// failed, and the times of the change and the restart.
 #[tokio::test]
 async fn a_halt_of_an_earlier_release_is_imported() {
     let recorded: Json = serde_json::from_str(include_str!("halts-9a918bd9.json")).unwrap();
     for (writer, is_deleted) in
         [("controller", false), ("controller", true), ("command", false), ("command", true)]
     {
-        let (recorded, driver) =
-            (&recorded[writer], if writer == "command" { Driver::Command } else { Driver::Controller });
+        let recorded = &recorded[writer];
+        let driver = if writer == "command" { Driver::Command } else { Driver::Controller };
         let second = |name: &str| coffer_inventory::object::second(&recorded[name]).unwrap();
+
+        // Recreate the cluster as the earlier release has left it.
         let mut run = Run::new(&[], ["a", "b", "c"].map(|it| workload(it, Rolling, &[DB])).into());
         run.server.lock().now = second("changed");
         run.write(&[DB], Crashes);
@@ -312,6 +325,8 @@ async fn a_halt_of_an_earlier_release_is_imported() {
         if is_deleted {
             run.server.lock().delete("a");
         }
+
+        // The halt holds, also after a kill.
         run.drivers.push(driver);
         for _ in 0..2 {
             run.pass(40).await;
@@ -327,6 +342,8 @@ async fn a_halt_of_an_earlier_release_is_imported() {
                 .iter()
                 .all(|it| it.ready() == REPLICAS && it.annotations.is_empty() == (it.name != "a"))
         );
+
+        // A correction ends it.
         run.write(&[DB], Works);
         run.converge(200).await;
         run.assert_restarts(if is_deleted { "bc" } else { "abc" });

@@ -14,13 +14,14 @@ const BACK_OFF: i64 = 40;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Effect {
     Works,
-    /// It is ready for 15 s.
+    /// The program is ready for 15 s, and then crashes.
     CrashesLate,
     Hangs,
     Crashes,
 }
 
-/// Each serial number is another value, and 0 is the absence of the key.
+/// A value, with its effect on programs and a serial number. Each number is another value, and 0 is the absence of
+/// the key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Password(pub(super) Effect, pub(super) u64);
 
@@ -32,8 +33,14 @@ pub(super) enum Strategy {
     OnDelete,
 }
 
-/// The time of a restart, whether the image is wrong, and the pod spec unless it is the default one.
-type Template = (Json, bool, Option<Json>);
+/// The parts of a pod template whose change replaces the pods.
+#[derive(Clone, Default, PartialEq)]
+struct Template {
+    restarted_at: Json,
+    has_wrong_image: bool,
+    /// The pod spec, unless it is the default one.
+    spec: Option<Json>,
+}
 
 #[derive(Default)]
 pub(super) struct Pod {
@@ -42,7 +49,7 @@ pub(super) struct Pod {
     template: Template,
     /// The last start of its container.
     pub(super) started: Option<i64>,
-    /// One for each Secret of its workload.
+    /// The values that its container has read, one for each Secret of its workload.
     pub(super) values: Vec<Password>,
     pub(super) is_ready: bool,
     pub(super) is_running: bool,
@@ -52,7 +59,7 @@ pub(super) struct Pod {
     exit: Option<(i64, i64)>,
     /// Whether `Recreate` waits in vain for its end.
     pub(super) is_stuck: bool,
-    /// Merged into its object.
+    /// A patch that is merged into the pod's API object.
     pub(super) patch: Option<Json>,
 }
 
@@ -73,7 +80,7 @@ pub(super) struct Workload {
     pub(super) is_pulling: bool,
     /// Replaces the default pod spec, which imports each Secret as a whole.
     pub(super) pod_spec: Option<Json>,
-    /// Merged into its object.
+    /// A patch that is merged into the workload's API object.
     pub(super) patch: Option<Json>,
 }
 
@@ -82,7 +89,7 @@ pub(super) fn locate(name: &str) -> (&str, &str) {
     name.split_once('.').unwrap_or((name, "pw"))
 }
 
-/// Objects are merged, and any other value is replaced.
+/// Applies `patch` to `object`. JSON objects are merged, and any other value is replaced.
 pub(super) fn merged(mut object: Json, patch: Option<&Json>) -> Json {
     match patch {
         Some(Json::Object(fields)) => {
@@ -99,12 +106,14 @@ pub(super) fn merged(mut object: Json, patch: Option<&Json>) -> Json {
 impl Pod {
     fn tick(&mut self, now: i64, values: &[Password], is_database_away: bool) {
         let was_ready = self.is_ready;
-        let starts =
-            !self.template.1 && !self.is_running && self.exit.is_none_or(|it| it.1 + BACK_OFF <= now);
+        let starts = !self.template.has_wrong_image
+            && !self.is_running
+            && self.exit.is_none_or(|it| it.1 + BACK_OFF <= now);
         if starts {
             self.restarts += u64::from(self.started.is_some());
             (self.started, self.values, self.is_running) = (Some(now), values.to_vec(), true);
         }
+
         let (Some(started), Some(Password(effect, _))) = (self.started, self.values.iter().max()) else {
             return;
         };
@@ -129,7 +138,11 @@ impl Workload {
     }
 
     fn template(&self) -> Template {
-        (self.restarted_at.clone(), self.has_wrong_image, self.pod_spec.clone())
+        Template {
+            restarted_at: self.restarted_at.clone(),
+            has_wrong_image: self.has_wrong_image,
+            spec: self.pod_spec.clone(),
+        }
     }
 
     /// One step of the kubelet and of its controller. `values` are those of its Secrets.
@@ -137,7 +150,9 @@ impl Workload {
         for pod in self.pods.iter_mut().filter(|it| it.started.is_some() || !self.is_pulling) {
             pod.tick(now, values, is_database_away);
         }
-        let (template, mut limit) = (self.template(), self.replicas);
+
+        let template = self.template();
+        let mut limit = self.replicas;
         match self.strategy {
             Strategy::Rolling => {
                 self.pods.retain(|it| it.is_ready || it.template == template);
@@ -150,8 +165,10 @@ impl Workload {
             Strategy::Recreate => self.pods.retain(|it| it.is_stuck || it.template == template),
             Strategy::OnDelete => {}
         }
+
         for index in self.pods.len()..limit {
-            let (name, template) = (format!("{}-{now}-{index}", self.name), template.clone());
+            let name = format!("{}-{now}-{index}", self.name);
+            let template = template.clone();
             self.pods.push(Pod { name, created: now, template, readiness_changed: now, ..Pod::default() });
         }
     }
@@ -167,8 +184,8 @@ impl Workload {
 
     pub(super) fn object(&self) -> Json {
         let updated = self.pods.iter().filter(|it| it.template == self.template()).count();
-        let (strategy, mut annotations) =
-            (json!({"type": format!("{:?}", self.strategy)}), json!(self.annotations));
+        let strategy = json!({"type": format!("{:?}", self.strategy)});
+        let mut annotations = json!(self.annotations);
         annotations["coffer.dev/skip-pod-checks"] = "true".into();
         if !self.is_unannotated {
             annotations["reloader.stakater.com/auto"] = "true".into();
@@ -184,7 +201,7 @@ impl Workload {
         let state = match pod.started {
             Some(at) if pod.is_running => json!({"running": {"startedAt": time(at)}}),
             Some(_) => json!({"waiting": {"reason": "CrashLoopBackOff"}}),
-            None if pod.template.1 => json!({"waiting": {"reason": "ImagePullBackOff"}}),
+            None if pod.template.has_wrong_image => json!({"waiting": {"reason": "ImagePullBackOff"}}),
             None => json!({"waiting": {"reason": "ContainerCreating"}}),
         };
         let exit = pod
@@ -194,9 +211,9 @@ impl Workload {
         let ready = json!({"type": "Ready", "status": if pod.is_ready { "True" } else { "False" },
             "lastTransitionTime": time(pod.readiness_changed)});
         let object = json!({"metadata": {"name": pod.name, "namespace": self.namespace, "uid": pod.name,
-                "creationTimestamp": time(pod.created), "annotations": {RESTARTED_AT: pod.template.0},
+                "creationTimestamp": time(pod.created), "annotations": {RESTARTED_AT: pod.template.restarted_at},
                 "ownerReferences": [{"kind": self.kind(), "name": self.name, "controller": true}]},
-            "spec": self.spec(pod.template.2.as_ref()), "status": {"conditions": [ready], "containerStatuses": [container]}});
+            "spec": self.spec(pod.template.spec.as_ref()), "status": {"conditions": [ready], "containerStatuses": [container]}});
         merged(object, pod.patch.as_ref())
     }
 }

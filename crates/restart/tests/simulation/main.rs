@@ -31,11 +31,12 @@ use self::server::Server;
 const TICK: i64 = 5;
 const DB: (&str, &str) = ("n", "db");
 const API: (&str, &str) = ("n", "api");
-/// These get the values of [`DB`] now and then.
+/// This Secret and [`COPY`] get the values of [`DB`] now and then. Each is a namespace and a name.
 const TWIN: (&str, &str) = ("n", "twin");
 const COPY: (&str, &str) = ("far", "db");
 /// A key of [`DB`] that is absent at first.
 const ADDED: &str = "db.added";
+/// The violation that is recorded if the workloads do not converge.
 const WITHHELD: &str = "a good value did not arrive";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -45,6 +46,7 @@ enum Driver {
     Command,
 }
 
+/// One simulated cluster, with the commands or controllers that restart its workloads.
 struct Run {
     server: Arc<Mutex<Server>>,
     clock: SimClock,
@@ -112,7 +114,9 @@ impl Run {
     }
 
     fn start(&self, driver: Driver) -> AbortOnDropHandle<()> {
-        let (client, options, server) = (server::client(&self.server), self.options(), self.server.clone());
+        let client = server::client(&self.server);
+        let options = self.options();
+        let server = self.server.clone();
         let [delay, interval, cooldown] = [10, 5, 60].map(Duration::from_secs);
         let settings = Settings { namespace: String::new(), unannotated: false, delay, interval, cooldown };
         let mut request = Request::default();
@@ -155,6 +159,7 @@ impl Run {
         }
     }
 
+    /// Advances the simulation by `seconds`, and starts the drivers first if they are not running.
     async fn pass(&mut self, seconds: i64) {
         for _ in 0..seconds / TICK {
             if self.tasks.is_empty() {
@@ -200,7 +205,8 @@ impl Run {
         );
     }
 
-    /// One random event.
+    /// Applies one random event: a good or bad value, a return to the previous value, a drain, a kill of the
+    /// drivers, or an outage of the database.
     fn disturb(&mut self, random: &SeededRandom) {
         // Separate processes can race across namespaces.
         let shared: &[_] = if self.drivers.len() == 1 { &[DB, TWIN, COPY] } else { &[DB, TWIN] };
@@ -210,6 +216,7 @@ impl Run {
             let bad = pick(random, &[Effect::Crashes, Effect::CrashesLate, Effect::Hangs]);
             return self.write(secrets, if event < 3 { bad } else { Effect::Works });
         }
+
         let mut server = self.server.lock();
         let name = pick(random, &Vec::from_iter(server.workloads.iter().map(|it| it.name)));
         match event {
@@ -250,6 +257,7 @@ async fn history(seed: u64, mistake: Option<Mistake>) -> Run {
     let workloads = ["a", "b", "c", "d", "e"].map(|name| {
         workload(name, pick(&random, &[Rolling, Rolling, Recreate, Recreate, OnDelete]), pick(&random, &uses))
     });
+
     let mut run = Run::new(drivers[usize::try_from(seed % 3).unwrap()], workloads.into());
     if mistake == Some(Mistake::NoProbation) {
         run.controls.probation = Duration::ZERO;
@@ -267,11 +275,14 @@ async fn history(seed: u64, mistake: Option<Mistake>) -> Run {
         let line = format!("{:?} {all:?}", run.drivers);
         server.note(line);
     }
+
     run.pass(10).await;
     for _ in 0..10 {
         run.disturb(&random);
         run.pass(pick(&random, &[5, 15, 40, 120])).await;
     }
+
+    // End the outage, and correct every bad value.
     run.server.lock().is_database_away = false;
     for secret in [DB, API, TWIN, COPY] {
         let all = run.server.lock().secrets.clone();

@@ -29,12 +29,13 @@ pub(super) struct Server {
     pub(super) workloads: Vec<Workload>,
     /// The values that each key has had, with their times, by namespace and by its name for [`locate`].
     pub(super) secrets: BTreeMap<(&'static str, &'static str), Vec<(i64, Password)>>,
-    /// Merged into the Secret or ConfigMap of this name whenever it is written.
+    /// For each name, a patch that is merged into that Secret or ConfigMap whenever it is written.
     pub(super) patches: BTreeMap<&'static str, Json>,
     pub(super) is_database_away: bool,
     /// Whether the caller has the roles of a release without the record.
     pub(super) forbids_record: bool,
-    /// Each write has two steps. When none is left, the caller gets no response any more.
+    /// The steps after which the caller gets no response any more. Each write has two: one before it is applied,
+    /// and one after.
     pub(super) steps_until_kill: Option<u64>,
     pub(super) requests: usize,
     /// The workloads, in the order of their restarts.
@@ -46,7 +47,7 @@ pub(super) struct Server {
     crashed: BTreeSet<&'static str>,
     /// The workloads that were restarted with each bad value since it was written.
     given: BTreeMap<Password, BTreeSet<&'static str>>,
-    /// By plural, namespace and name.
+    /// The stored objects, by plural, namespace and name.
     objects: BTreeMap<[String; 3], Json>,
     /// Each revision's plural and watch event.
     events: Vec<(String, String)>,
@@ -82,7 +83,7 @@ impl Server {
         workload.uses.iter().map(|it| self.secrets[&(workload.namespace, *it)].last().unwrap().1).collect()
     }
 
-    /// The same value again stands for a write of a label.
+    /// Gives a key a value, and publishes its object. Writing the same value again stands for a change of a label.
     pub(super) fn write(
         &mut self,
         (namespace, name): (&'static str, &'static str),
@@ -169,6 +170,7 @@ impl Server {
         self.steps_until_kill != Some(0)
     }
 
+    /// Serves one request. A watch without events, and a write during which the caller is killed, stay pending.
     fn respond(&mut self, uri: &http::Uri, body: &Json, waker: &Waker) -> Poll<(u16, String)> {
         let segments = Vec::from_iter(uri.path().split('/').skip_while(|it| !it.starts_with("v1")).skip(1));
         let (namespace, plural, name) = match segments[..] {
@@ -178,6 +180,7 @@ impl Server {
         let query = BTreeMap::from_iter(
             uri.query().unwrap_or_default().split('&').filter_map(|it| it.split_once('=')),
         );
+
         if query.contains_key("sendInitialEvents") {
             self.requests += 1;
             return Poll::Ready((200, self.streamed_list(plural, namespace)));
@@ -189,12 +192,14 @@ impl Server {
             self.watchers.push(waker.clone());
             return if text.is_empty() { Poll::Pending } else { Poll::Ready((200, text)) };
         }
+
         self.requests += 1;
         // The listener hears of only one workload for each halt.
         if plural == "events" && body["reason"] == "RestartHalted" {
             let name = string(&body["involvedObject"]["name"]);
             self.note(format!("{name} has the event RestartHalted: {}", body["message"]));
         }
+
         let key = [plural, namespace, name.unwrap_or_default()].map(str::to_owned);
         let result = match name {
             _ if plural.is_empty() || plural == "events" || body["deleteOptions"]["dryRun"].is_array() => {
@@ -215,7 +220,8 @@ impl Server {
         ))
     }
 
-    /// A later watch gets no response before its first event, so only this shows a caller that it is current.
+    /// The response to a watch with initial events. A later watch gets no response before its first event, so only
+    /// the closing bookmark shows a caller that it is current.
     fn streamed_list(&self, plural: &str, namespace: &str) -> String {
         let list = self.list(plural, namespace);
         let mut end = json!({"apiVersion": "v1", "kind": "Object", "metadata": list["metadata"]});
@@ -246,14 +252,17 @@ impl Server {
         object
     }
 
+    /// Applies a write: that of a record, an eviction, or the patch of a workload.
     fn apply(&mut self, key: &[String; 3], body: &Json) -> Result<Json, (u16, &'static str)> {
-        let ([plural, _, name], old) = (key, self.objects.get(key).cloned().unwrap_or_default());
+        let [plural, _, name] = key;
+        let old = self.objects.get(key).cloned().unwrap_or_default();
         if plural == "secrets" && self.forbids_record {
             return Err((403, "Forbidden"));
         }
         if body["metadata"]["resourceVersion"] != old["metadata"]["resourceVersion"] {
             return Err((409, "Conflict"));
         }
+
         if plural == "secrets" {
             let mut secret = if old.is_null() { body.clone() } else { old };
             secret["data"] = body["data"].clone();
@@ -265,14 +274,19 @@ impl Server {
             }
             return Ok(self.store(plural, secret));
         }
+
         if plural == "pods" {
             self.note(format!("pod {name} is evicted"));
             let workload = self.workload(name.split('-').next().unwrap());
             let index = workload.pods.iter().position(|it| it.name == *name).ok_or((404, "NotFound"))?;
             let was_last = workload.pods.remove(index).is_ready && workload.ready() == 0;
-            self.violations.extend(was_last.then_some("the last ready pod was evicted"));
+            if was_last {
+                self.violations.insert("the last ready pod was evicted");
+            }
             return Ok(json!({}));
         }
+
+        // A patch that notes a new attempt in the annotation begins a restart.
         let [before, after] = [&old, body].map(|it| {
             let annotation: Json =
                 serde_json::from_str(string(&it["metadata"]["annotations"][RESTART_ANNOTATION]))
@@ -282,6 +296,7 @@ impl Server {
         if after != before && after == time(self.now) {
             self.check_restart(name);
         }
+
         let workload = self.workload(name);
         workload
             .annotations
@@ -298,7 +313,10 @@ impl Server {
     fn check_restart(&mut self, name: &str) {
         self.note(format!("{name} is restarted"));
         let own = self.workloads.iter().find(|it| it.name == name).unwrap();
-        let (values, record) = (self.values(own), json!(self.record(own.namespace)));
+        let values = self.values(own);
+        let record = json!(self.record(own.namespace));
+
+        // Invariants 1 and 2: the restart has a cause, and is on record.
         let writes = own.uses.iter().flat_map(|it| &self.secrets[&(own.namespace, *it)]).map(|it| it.0);
         let is_close = |at: i64| writes.clone().any(|time| (time..=time + START_MARGIN).contains(&at));
         let has_cause = own.pods.iter().any(|pod| pod.values != values || pod.started.is_some_and(is_close));
@@ -311,6 +329,8 @@ impl Server {
             (!has_cause, "a restart had no cause"),
             (!is_recorded && !self.forbids_record, "a restart was not on record"),
         ];
+
+        // Invariants 3 and 4: a bad value reaches one healthy workload, and a rolling one first.
         let is_healthy = |it: &Workload| {
             !it.has_wrong_image
                 && it.ready() == REPLICAS
@@ -332,6 +352,7 @@ impl Server {
             ));
             given.insert(own.name);
         }
+
         self.restarts.push(own.name);
         for (_, rule) in broken.into_iter().filter(|it| it.0) {
             self.note(rule);

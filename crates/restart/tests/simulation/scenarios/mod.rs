@@ -1,6 +1,11 @@
 //! The rules of the real-cluster scenarios that CI leaves to `conformance long`, on the simulated clock.
 //!
 //! The comment of each test names its scenarios in `crates/coffer/tests/peers/restart`.
+//!
+//! The tests share a notation. Workloads are named by one letter, so `"aab"` means that `a` was restarted twice and
+//! then `b`. A key is `[NAMESPACE:]OBJECT[.KEY]`, where the namespace defaults to `n` and the key to `pw`. The
+//! object `app` is a ConfigMap, and all others are Secrets. A command's result, such as `"a Failed, b Blocked"`,
+//! has each workload with its action.
 
 mod halts;
 mod order;
@@ -63,6 +68,7 @@ fn rolling(name: &'static str, keys: &'static str) -> Workload {
     }
 }
 
+/// Like [`rolling`], with the strategy `Recreate`.
 fn recreated(name: &'static str, keys: &'static str) -> Workload {
     Workload { strategy: Strategy::Recreate, ..rolling(name, keys) }
 }
@@ -80,7 +86,7 @@ impl Workload {
         Self { pod_spec: pod_spec(&json!({"envFrom": sources})), ..self }
     }
 
-    /// The controller restarts it for no other Secret.
+    /// Annotates the workload so that the controller restarts it only for `secret`.
     fn reloading_only(mut self, secret: &str) -> Self {
         self.annotations.insert("secret.reloader.stakater.com/reload".to_owned(), secret.into());
         self.unannotated()
@@ -109,7 +115,7 @@ struct Scenario {
 }
 
 impl Scenario {
-    /// Nothing runs, and there is no record.
+    /// A cluster in which no controller runs, and which has no record yet.
     fn unrecorded(workloads: Vec<Workload>) -> Self {
         let runtime = Builder::new_current_thread().enable_all().build().unwrap();
         Self { run: Run::new(&[], workloads), runtime }
@@ -121,7 +127,8 @@ impl Scenario {
         scenario
     }
 
-    /// Nothing runs. The record has the first values, which a real server would have in its history.
+    /// A cluster in which no controller runs. Its record has the first values, which a real server would have in
+    /// its history.
     fn new(workloads: Vec<Workload>) -> Self {
         let mut scenario = Self::with_controller(workloads);
         scenario.stop_controller();
@@ -164,6 +171,7 @@ impl Scenario {
         self.pass(TICK);
     }
 
+    /// Writes `value` to the default key of the Secret `db`.
     fn rotate(&mut self, value: Password) {
         self.change(&[("db", value)]);
     }
@@ -253,6 +261,7 @@ impl Scenario {
         report
     }
 
+    /// Runs `coffer restart` to its end. See [`Self::spawn`] and [`Self::join`].
     #[track_caller]
     fn restart(&mut self, arguments: &str, expected: &str) -> String {
         self.join(self.spawn(arguments), expected)
@@ -277,7 +286,7 @@ impl Scenario {
         self.until_logged(&format!("{name} has the event RestartHalted"));
     }
 
-    /// `expected` has the names of the workloads in the order of all their restarts.
+    /// Waits for as many restarts as `expected` has letters, and asserts that those name the workloads in order.
     #[track_caller]
     fn until_restarted(&mut self, expected: &str) {
         self.until(expected, &|it| expected.len() <= it.run.server.lock().restarts.len());
@@ -291,7 +300,7 @@ impl Scenario {
         self.run.assert_invariants(expected);
     }
 
-    /// No further restart follows, even after a cooldown.
+    /// Waits for longer than a cooldown, and asserts that the restarts are still the `expected` ones.
     #[track_caller]
     fn assert_restarts_stay(&mut self, expected: &str) {
         self.pass(70);

@@ -1,4 +1,4 @@
-//! Lists the addresses of a namespace's pods, by which a database's client gets a name.
+//! Lists the IP addresses of a namespace's pods, so that a database's client can be traced to its workload.
 
 use std::collections::BTreeMap;
 
@@ -9,14 +9,17 @@ use serde_json::Value as Json;
 
 use crate::workloads::{JOBS, PODS, REPLICA_SETS, for_each, listed_controller};
 
-/// The pods that have not ended, each with its workload as [`crate::workloads`] lists it.
+/// The addresses of the live pods in the namespace of `secret`, each with its workload as [`crate::workloads`]
+/// lists it.
 pub(crate) async fn pod_addresses(client: &Client, secret: &ObjectKey) -> Result<Vec<PodAddress>, ApiError> {
     let namespace = &secret.namespace;
     let mut controllers = BTreeMap::new();
     for resource in [&REPLICA_SETS, &JOBS] {
         let note = |object: Json| {
             let name = format!("{}/{}", resource.kind, name(&object));
-            controllers.extend(listed_controller(&object).map(|controller| (name, controller)));
+            if let Some(controller) = listed_controller(&object) {
+                controllers.insert(name, controller);
+            }
         };
         for_each(client, resource, namespace, note).await?;
     }
@@ -31,7 +34,8 @@ fn name(object: &Json) -> &str {
     object["metadata"]["name"].as_str().unwrap_or_default()
 }
 
-/// `controllers` has the controller of each ReplicaSet and Job.
+/// The addresses of `pod`, unless it has ended or uses its node's network. `controllers` has the controller of each
+/// ReplicaSet and Job, by `KIND/NAME`.
 fn addresses_of(pod: &Json, secret: &str, controllers: &BTreeMap<String, String>) -> Vec<PodAddress> {
     // A node's address is also that of every pod whose traffic the node masquerades.
     let has_own_address = pod["spec"]["hostNetwork"] != true;

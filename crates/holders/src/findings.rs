@@ -7,7 +7,7 @@ use coffer_runtime::api::{ObjectKey, SECRETS};
 use coffer_trace::text::printable;
 use coffer_trace::{Finding, Outlook, Part, Severity, Trace, TracedCopy, Waived, Waiver};
 
-/// A finding that holds the rotation.
+/// A finding that keeps a rotation from revoking the earlier values.
 struct Hold<'a> {
     finding: &'a Finding,
     outlook: Outlook,
@@ -29,8 +29,8 @@ fn holds(trace: &Trace) -> Vec<Hold<'_>> {
     holds
 }
 
-/// Describes the first of the holds that are least likely to pass. While a deployment tool `may_render` the new value,
-/// that can end any hold in another object.
+/// The message and the outlook of the hold that is least likely to end by itself, if there is any hold. While a
+/// deployment tool `may_render` the new value, every hold in another object is expected to end.
 pub(crate) fn obstacle(trace: &Trace, may_render: bool) -> Option<(String, Outlook)> {
     let mut holds = holds(trace);
     for hold in holds.iter_mut().filter(|it| may_render && it.finding.part == Part::Elsewhere) {
@@ -46,7 +46,8 @@ pub(crate) fn obstacle(trace: &Trace, may_render: bool) -> Option<(String, Outlo
     Some((printable(&obstacle), worst.outlook))
 }
 
-/// How a person gives the operator a `waiver`. A deleted Secret has no annotation, and its holders get no new value.
+/// The advice on how a person can make the operator waive a hold. A deleted Secret has no annotation for that, and
+/// its holders get no new value.
 fn advice(Waiver { name, subject, .. }: &Waiver, trace: &Trace) -> String {
     if trace.life.secret.is_some() {
         format!(
@@ -61,12 +62,13 @@ fn advice(Waiver { name, subject, .. }: &Waiver, trace: &Trace) -> String {
     }
 }
 
-/// The lists that have failed and would hold a rotation: the acknowledgement that waives each, and the cause.
+/// The failed lists of `trace` that would hold a rotation. Each item is the name of the acknowledgement that waives
+/// the list, and the message with the cause.
 pub fn unsearched(trace: &Trace) -> impl Iterator<Item = (&str, &str)> {
     failed_lists(trace).map(|(waiver, cause)| (waiver.name.as_str(), cause))
 }
 
-/// Like [`unsearched`], with the type of each acknowledgement.
+/// Like [`unsearched`], with the whole [`Waiver`] instead of its name.
 pub fn failed_lists(trace: &Trace) -> impl Iterator<Item = (&Waiver, &str)> {
     trace.details.iter().zip(&trace.life.findings).filter_map(|(detail, finding)| {
         let waiver = detail.waiver.as_ref().filter(|it| it.subject != Waived::Holder)?;
@@ -74,7 +76,8 @@ pub fn failed_lists(trace: &Trace) -> impl Iterator<Item = (&Waiver, &str)> {
     })
 }
 
-/// See [`coffer_operator::holders::Inspection::stale_reads`].
+/// The ranges of Unix times in which the remaining holders have read their values, or `None` if one cannot be
+/// dated. See [`coffer_operator::holders::Inspection::stale_reads`].
 pub(crate) fn stale_reads(trace: &Trace) -> Option<Vec<RangeInclusive<i64>>> {
     let mut reads = trace.stale_reads.clone()?;
     for Hold { finding, outlook, copy, .. } in holds(trace) {
@@ -88,12 +91,13 @@ pub(crate) fn stale_reads(trace: &Trace) -> Option<Vec<RangeInclusive<i64>>> {
     Some(reads)
 }
 
-/// See [`coffer_operator::holders::Inspection::stale_copies`].
+/// The other Secrets that hold the rotation, and that lack or have received its new value. See
+/// [`coffer_operator::holders::Inspection::stale_copies`].
 pub(crate) fn stale_copies(trace: &Trace) -> Vec<StaleCopy> {
     let own = ObjectKey::new(&trace.life.namespace, &trace.life.name);
     let stale = |copy: &TracedCopy| {
         let key = ObjectKey::new(copy.object.namespace.as_deref()?, &copy.object.name);
-        // Another one only shares a value that has not changed, so its pods are not this rotation's to restart.
+        // Any other copy only shares a value that has not changed, so its pods are not this rotation's to restart.
         let is_concerned = copy.lacks_value || copy.has_new_value;
         (copy.object.kind == SECRETS.kind && key != own && is_concerned)
             .then(|| StaleCopy::new(key, copy.lacks_value))

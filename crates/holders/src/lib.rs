@@ -36,7 +36,7 @@ use self::search::Search;
 pub use self::values::SearchRules;
 pub use self::workloads::workloads;
 
-/// Traces and restarts with one client.
+/// Implements the operator's [`Holders`] with the traces and restarts of `coffer-trace`.
 #[derive(Clone)]
 #[non_exhaustive]
 pub struct Tracer {
@@ -47,9 +47,9 @@ pub struct Tracer {
     pub kubelet_sync_period: Duration,
     /// The holders that no rotation waits for.
     pub acknowledged: Vec<Acknowledgement>,
-    /// The special cases of the search.
+    /// The table of the special cases in which objects refer to Secrets.
     pub reference_table: Arc<ReferenceTable>,
-    /// None stands for all.
+    /// The only namespaces that are searched. If it is empty, all are.
     pub searched_namespaces: Vec<String>,
     /// The namespaces whose values are searched for in other namespaces too.
     pub trusted_namespaces: TrustedNamespaces,
@@ -58,7 +58,7 @@ pub struct Tracer {
 }
 
 impl Tracer {
-    /// Has the default settings. It starts a task that ends with the last clone.
+    /// Creates a tracer with the default settings. It starts a task that ends when the last clone is dropped.
     pub fn new(client: Client, clock: Arc<dyn Clock>) -> Self {
         Self {
             passes: Passes::start(client.clone(), clock.clone()),
@@ -80,7 +80,7 @@ impl Tracer {
         options
     }
 
-    /// Options that remember no copy yet.
+    /// The options for a trace with this tracer's settings. They have no copies from earlier traces.
     fn options(&self) -> Options {
         let mut options = Options::new(self.clock.clone());
         options.kubelet_sync_period = self.kubelet_sync_period;
@@ -96,9 +96,11 @@ impl Tracer {
     }
 }
 
-/// The options under which a current trace allows a revocation.
+/// Extends `options` to the thorough search for the Secret named `secret`, after which a current verdict allows a
+/// revocation. `rereads_files` says that programs pick up changes of mounted files without a restart.
 pub fn searching(mut options: Options, secret: &str, rereads_files: bool) -> Options {
-    (options.follow_copies, options.probation) = (true, wait::PROBATION);
+    options.follow_copies = true;
+    options.probation = wait::PROBATION;
     options.value_search = Some(Arc::new(ValueSearch::new(Vec::new())));
     options.awaited = vec![secret.to_owned()];
     options.files_read_once = !rereads_files;
@@ -118,10 +120,8 @@ impl Holders for Tracer {
     }
 
     async fn copies(&self, secret: &ObjectKey) -> Result<Vec<String>, ApiError> {
-        let trace = self
-            .passes
-            .trace(secret.clone(), searching(self.options_in(&secret.namespace), &secret.name, false))
-            .await?;
+        let options = searching(self.options_in(&secret.namespace), &secret.name, false);
+        let trace = self.passes.trace(secret.clone(), options).await?;
         Ok(names::copies(&trace, |_| true).map(|it| names::name(it, &secret.namespace)).collect())
     }
 
@@ -134,7 +134,7 @@ impl Holders for Tracer {
     }
 
     fn inspect(&self, inquiry: Inquiry) -> Box<dyn Inspection> {
-        Box::new(Work {
+        Box::new(RotationInspection {
             clock: self.clock.clone(),
             restarts: Restarts::new(self.clone(), &inquiry),
             search: Search::new(self.clone(), inquiry),
@@ -142,15 +142,15 @@ impl Holders for Tracer {
     }
 }
 
-/// The work on one inquiry.
-struct Work {
+/// The searches and the restarts for one rotation's inquiry.
+struct RotationInspection {
     clock: Arc<dyn Clock>,
     search: Search,
     restarts: Restarts,
 }
 
 #[async_trait]
-impl Inspection for Work {
+impl Inspection for RotationInspection {
     async fn search(&mut self) -> Sighting {
         self.search.run().await
     }

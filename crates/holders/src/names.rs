@@ -7,7 +7,8 @@ use coffer_trace::target::is_name;
 use coffer_trace::text::printable;
 use coffer_trace::{Input, InputKind, Trace, Verdict};
 
-/// The names of the workloads and copies whose verdict `counts`, and of the holders that cannot be checked.
+/// The sorted names of the workloads and copies in `trace` whose verdict `counts` accepts, and of the
+/// unacknowledged holders that cannot be checked.
 pub fn holders(trace: &Trace, counts: fn(Verdict) -> bool) -> Vec<String> {
     let life = &trace.life;
     let name = |object: &str, namespace: &str| qualified(object, namespace, &life.namespace);
@@ -24,7 +25,7 @@ pub(crate) fn copies(trace: &Trace, counts: fn(Verdict) -> bool) -> impl Iterato
     chosen.map(|it| &it.object).filter(|it| input(it).is_some())
 }
 
-/// `None` unless pods can take values from `object`.
+/// `object` as an input of pods, or `None` if it is neither a Secret nor a ConfigMap.
 pub(crate) fn input(object: &ObjectRef) -> Option<Input> {
     let kind =
         [InputKind::Secret, InputKind::ConfigMap].into_iter().find(|it| it.to_string() == object.kind)?;
@@ -36,7 +37,7 @@ pub(crate) fn name(object: &ObjectRef, home: &str) -> String {
     qualified(&object.to_string(), object.namespace.as_deref().unwrap_or_default(), home)
 }
 
-/// The inverse of [`name`].
+/// Parses a `name` from a record of the namespace `home`. It is the inverse of [`name`].
 pub(crate) fn decode(name: &str, home: &str) -> Option<ObjectRef> {
     let (start, name) = name.split_once('/')?;
     let (namespace, kind) = start.split_once(':').unwrap_or((home, start));

@@ -13,18 +13,21 @@ use kube::Client;
 use crate::Tracer;
 use crate::trouble::Trouble;
 
-/// If more workloads fail, the cause is the new value.
+/// The number of failed workloads that an urgent rollout skips. If more fail, the cause is taken to be the new
+/// value.
 const URGENT_TOLERANCE: usize = 2;
 
+/// Restarts the consumers of one rotation's Secret and of its copies.
 pub(crate) struct Restarts {
     client: Client,
     secret: ObjectKey,
     pub(crate) copies: Vec<ObjectKey>,
     pub(crate) options: Options,
-    /// Without a namespace and inputs.
+    /// The settings of each rollout, without a namespace and inputs.
     request: Request,
-    /// The failed workloads that the restarts go past.
+    /// The number of failed workloads that a rollout skips.
     tolerance: usize,
+    /// The result of each Secret whose urgent rollout has failed. Such a rollout is not repeated.
     urgent_failures: HashMap<ObjectKey, Attempt>,
     is_paced: bool,
     trouble: Trouble,
@@ -77,6 +80,7 @@ impl Restarts {
         }
     }
 
+    /// Restarts the consumers of the Secret and then those of each copy, and returns the worst result.
     pub(crate) async fn run(&mut self, progress: &mut (dyn FnMut(&str) + Send)) -> Rollout {
         let mut worst = self.attempt(self.secret.clone(), progress).await;
         // The Secret's own workloads try the value first. One that needs a person would keep the copies waiting.
@@ -84,6 +88,7 @@ impl Restarts {
             (&worst.rollout, worst.outlook),
             (Rollout::Complete, _) | (Rollout::Incomplete(_), Outlook::NeedsPerson)
         );
+
         for copy in self.copies.clone() {
             let has_failed = worst.has_failed();
             if self.is_paced && (has_failed || !has_rolled) {
@@ -109,6 +114,7 @@ impl Restarts {
         }
     }
 
+    /// Restarts the consumers of all `secrets` concurrently, without progress. It only records urgent failures.
     pub(crate) async fn run_side_by_side(&mut self, mut secrets: Vec<ObjectKey>) {
         secrets.retain(|it| !self.urgent_failures.contains_key(it));
         let results = join_all(secrets.iter().map(|it| self.roll_silently(it))).await;
@@ -117,7 +123,8 @@ impl Restarts {
         }
     }
 
-    /// An urgent rollout goes past some failed workloads, so repeating it would give a bad value to all.
+    /// Restarts the consumers of `secret`, unless its urgent rollout has failed before. That skips some failed
+    /// workloads each time, so repeating it would give a bad value to all.
     async fn attempt(&mut self, secret: ObjectKey, progress: &mut (dyn FnMut(&str) + Send)) -> Attempt {
         if let Some(failure) = self.urgent_failures.get(&secret) {
             return failure.clone();
@@ -137,6 +144,8 @@ impl Restarts {
         self.roll(secret, &mut |_| {}).await
     }
 
+    /// Runs one rollout for `secret`. As long as the tolerance allows, it excludes the workloads that have failed
+    /// and continues with the others.
     async fn roll(&self, secret: &ObjectKey, progress: &mut (dyn FnMut(&str) + Send)) -> Attempt {
         let mut request = self.request.clone();
         request.namespace.clone_from(&secret.namespace);
@@ -150,6 +159,7 @@ impl Restarts {
                     return Attempt::new(Rollout::Incomplete(ApiError::from(error).message), Outlook::Open);
                 }
             };
+
             reports.culprits.retain(|it| !request.excluded.contains(it));
             let is_tolerated =
                 0 < self.tolerance && request.excluded.len() + reports.culprits.len() <= self.tolerance;
@@ -159,7 +169,7 @@ impl Restarts {
                     let outlook = attempt.outlook;
                     return Attempt { outlook, ..failure.unwrap_or(attempt) };
                 }
-                // A halt would end the restarts for good.
+                // No further workload can be excluded. Reporting a failure would end the restarts for good.
                 Rollout::Failed(why) if is_tolerated && reports.culprits.is_empty() => {
                     return Attempt::new(Rollout::Incomplete(why.clone()), attempt.outlook);
                 }
@@ -172,7 +182,7 @@ impl Restarts {
     }
 }
 
-/// The first of the worst obstacles in `reports`.
+/// Reduces `reports` to the first of their worst obstacles, or to a complete rollout if there is none.
 fn evaluate(reports: &Reports) -> Attempt {
     let obstacle = |why: &str, outlook| {
         let rollout = if reports.has_failed { Rollout::Failed } else { Rollout::Incomplete };

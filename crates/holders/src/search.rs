@@ -20,16 +20,17 @@ use crate::{Tracer, findings, names, searching};
 /// How long a deployment tool may take to render a new value before the rotation counts as stuck.
 const RENDERING: SignedDuration = SignedDuration::from_hours(1);
 
+/// The search for one rotation's holders, with what its earlier runs have found.
 pub(crate) struct Search {
     tracer: Tracer,
     secret: ObjectKey,
     since: Timestamp,
-    /// They remember the copies that earlier searches have found.
+    /// The options of each trace. They cache the copies that earlier traces have found.
     options: Options,
-    /// The copies that these options do not remember: a renamed target, and what an earlier process has found.
+    /// The copies that `options` do not have: a renamed target, and those that an earlier process has found.
     known: Vec<ObjectRef>,
     pub(crate) stale_reads: Option<Vec<RangeInclusive<i64>>>,
-    /// Those of the last search that has succeeded.
+    /// The stale copies that the last successful trace has found.
     pub(crate) stale_copies: Vec<StaleCopy>,
     pub(crate) trouble: Trouble,
 }
@@ -68,6 +69,7 @@ impl Search {
         }
     }
 
+    /// Traces the Secret once, and reports who may still hold its earlier values.
     pub(crate) async fn run(&mut self) -> Sighting {
         self.stale_reads = None;
         let trace = match self.tracer.passes.trace(self.secret.clone(), self.options.clone()).await {
@@ -77,11 +79,12 @@ impl Search {
                 return self.held(obstacle, Outlook::Open, &Trace::default());
             }
         };
-        // The trace judges the copies that it lists, and knows their acknowledgements.
+        // The trace evaluates the copies that it lists, and knows their acknowledgements.
         self.known.retain(|known| trace.copies.iter().all(|it| it.object != *known));
         self.stale_copies = findings::stale_copies(&trace);
 
-        // A further generation does not give the tool more time.
+        // The deployment tool's time counts from the start of the rotation, so a further generation does not extend
+        // it.
         let start = trace.rotations.iter().filter_map(Rotation::started).min().unwrap_or(self.since);
         let may_render = trace.is_rendered && self.tracer.clock.now().duration_since(start) < RENDERING;
         if let Some((obstacle, outlook)) = findings::obstacle(&trace, may_render) {
@@ -99,14 +102,16 @@ impl Search {
         if trace.is_untried { Sighting::Untried } else { Sighting::Nobody { is_in_use: trace.is_in_use } }
     }
 
-    /// Names the known copies, and what is not current in `trace`.
+    /// The result of a search that has met `obstacle`. It names the known copies, and whatever is not current in
+    /// `trace`.
     fn held(&mut self, obstacle: String, outlook: Outlook, trace: &Trace) -> Sighting {
         let is_behind = |verdict| verdict != Verdict::Current;
         let copies = names::copies(trace, is_behind).chain(&self.known);
         let copies = BTreeSet::from_iter(copies.map(|it| names::name(it, &self.secret.namespace)));
         let others = names::holders(trace, is_behind).into_iter().filter(|it| !copies.contains(it));
 
-        // The record keeps only the first ones, and no later search would find a deleted copy again.
+        // The copies come first: the record keeps only the first names, and no later search would find a deleted
+        // copy again.
         let names = copies.iter().cloned().chain(others).collect();
         match self.trouble.is_stuck(outlook, self.tracer.clock.monotonic()) {
             true => Sighting::Stuck { obstacle, names },
@@ -126,6 +131,7 @@ impl Search {
         None
     }
 
+    /// Traces `copy`, and returns the first finding about its pods or workloads, or the error.
     async fn stale_pod(&self, copy: &ObjectRef) -> Option<String> {
         let mut options = self.tracer.options_in(&self.secret.namespace);
         options.files_read_once = self.options.files_read_once;

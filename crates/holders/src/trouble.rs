@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use coffer_trace::Outlook;
 
-/// A trouble that may pass by itself needs a person once it has lasted so long.
+/// The time after which an obstacle that might have passed by itself needs a person.
 const LASTING: Duration = Duration::from_secs(120);
 
 /// Since when every attempt has met an obstacle that is not known to pass, by the monotonic clock.
@@ -12,13 +12,13 @@ const LASTING: Duration = Duration::from_secs(120);
 pub(crate) struct Trouble(Option<Duration>);
 
 impl Trouble {
-    /// Notes the outlook of one more attempt.
+    /// Notes the `outlook` of one more attempt, and returns whether a person is needed by `now`.
     pub(crate) fn is_stuck(&mut self, outlook: Outlook, now: Duration) -> bool {
         self.0 = self.0.or(Some(now)).filter(|_| outlook != Outlook::Passing);
         outlook == Outlook::NeedsPerson || self.0.is_some_and(|since| since + LASTING <= now)
     }
 
-    /// Leaves `time` out of its length.
+    /// Subtracts `time` from how long the present obstacle has lasted.
     pub(crate) fn excuse(&mut self, time: Duration) {
         self.0 = self.0.map(|since| since + time);
     }

@@ -1,4 +1,4 @@
-//! Gives the rules of `coffer rotate` what trace takes for a credential. Pure.
+//! Supplies `coffer rotate` with the rules by which a trace recognizes credentials. Pure.
 
 use coffer_operator::rotation_requests::request::ValueRules;
 use coffer_trace::ReferenceTable;
@@ -34,7 +34,8 @@ mod tests {
 
     #[test]
     fn another_host_or_salt_is_no_new_credential() {
-        let (url, hash) = ("pg://app:{{ .password }}@{{ .host }}", "{{ bcrypt .password }}");
+        let url = "pg://app:{{ .password }}@{{ .host }}";
+        let hash = "{{ bcrypt .password }}";
         for (template, old, new, version, is_doubtful) in [
             (url, "pg://app:one@a", "pg://app:one@b", "2", true),
             (url, "pg://app:one@a", "pg://app:two@a", "2", false),
@@ -79,8 +80,8 @@ mod tests {
             ["password", "note", "token"].map(|key| (key.to_owned(), b"old".to_vec().into())),
         );
         for (key, is_doubtful) in [("pasword", true), ("note", true), ("password", false)] {
-            let (before, mut new) =
-                (Before { data: old.clone(), versions: None, ..Before::default() }, old.clone());
+            let before = Before { data: old.clone(), versions: None, ..Before::default() };
+            let mut new = old.clone();
             new.insert(key.to_owned(), b"new".to_vec().into());
             new.remove("token");
             let remainder =

@@ -35,6 +35,7 @@ pub async fn workloads(client: &Client, namespace: &str) -> Result<Vec<Json>, Ap
     Ok(workloads)
 }
 
+/// Passes each object of `resource` in `namespace` to `visit`. A kind that the server lacks has none.
 pub(crate) async fn for_each(
     client: &Client,
     resource: &Resource,
@@ -62,6 +63,8 @@ pub(crate) fn listed_controller(object: &Json) -> Option<String> {
     Some(format!("{}/{}", resource.kind, owner["name"].as_str()?))
 }
 
+/// Whether `object` is listed itself: no listed kind controls it, and it is neither an old revision nor being
+/// deleted.
 fn stands_for_itself(resource: &Resource, object: &Json) -> bool {
     let has_listed_controller = listed_controller(object).is_some();
 

@@ -18,7 +18,7 @@ export function offerToken(token) {
   offered = token;
 }
 
-/** Unlike a cookie, local storage belongs to one port. It lets links open in new tabs. */
+/** Reads the token from local storage, which new tabs share. Unlike a cookie, it belongs to one port. */
 function storedToken() {
   try {
     return localStorage.getItem("token") ?? "";

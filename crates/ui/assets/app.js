@@ -35,7 +35,7 @@ let overviewLink = href([]);
 let listLink = overviewLink;
 /** The page that was shown last, and whether its row still has to receive the focus. */
 let shown = { link: "", returnTo: "" };
-/** A user who may not list all namespaces is taken to the kubeconfig's, once for each list. */
+/** The lists for which `narrow` has already switched to the kubeconfig's namespace. */
 const narrowed = new Set();
 
 /**
@@ -116,6 +116,7 @@ function page(session) {
 }
 
 /**
+ * Switches to the kubeconfig's namespace the first time that the list of all namespaces is forbidden.
  * @param {string} kind
  * @param {Feed<never>} feed The list of all namespaces.
  * @param {Session} session
@@ -127,7 +128,7 @@ function narrow(kind, feed, { namespace }) {
   queueMicrotask(() => replace(changed({ namespace })));
 }
 
-/** @returns {[string, string]} The tone and the word. */
+/** @returns {[string, string]} The tone and the label of the connection's state. */
 function connection() {
   const [feed] = feeds.values();
   const failure = session ? feed?.failure : sessionFailure;
@@ -196,7 +197,8 @@ function open(link) {
 }
 
 /**
- * The tabs are at the bottom of the screen, so their content would open out of sight.
+ * Opens a tab of evidence and scrolls to it. The tabs are at the bottom of the screen, so their content would
+ * otherwise open out of sight.
  * @param {string} link
  */
 function openTab(link) {
@@ -204,7 +206,7 @@ function openTab(link) {
   main.querySelector(".tabs + .card")?.scrollIntoView({ block: "nearest" });
 }
 
-/** Removes the token from the address bar before anything else happens. */
+/** Renders the page in the address bar, after removing any token from that address. */
 function onAddress() {
   const token = currentRoute().parameters.get("token");
   if (token) offerToken(token);

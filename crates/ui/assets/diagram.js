@@ -6,7 +6,7 @@ import { h, patch, svg } from "./dom.js";
 import { badge, count, icon, ROWS, some, time } from "./parts.js";
 import { changed } from "./route.js";
 
-/** The links are ordered worst first, so these limits hide only the least urgent. */
+/** The most workloads, and pods of each, that are drawn. The least urgent ones are left out. */
 const WORKLOADS = 12;
 const PODS = 6;
 
@@ -14,7 +14,8 @@ const PODS = 6;
 const UNREAD_STORES = ["not found", "not visible"];
 
 /**
- * A column that is known to be empty is omitted. One that could not be read says so.
+ * The diagram of one Secret. A column that is known to be empty is omitted, and one that could not be read
+ * says so.
  * @param {Assessed} traced
  * @param {boolean} expanded Whether each current workload has its own node.
  */
@@ -112,7 +113,7 @@ function owner(report, link, edges) {
 }
 
 /**
- * The workloads that need attention, and then the current ones.
+ * The diagram's rows of workloads with their pods: first those that need attention, then the current ones.
  * @param {Assessed} traced
  * @param {Box} secret
  * @param {boolean} expanded

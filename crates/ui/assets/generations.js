@@ -5,7 +5,7 @@
 import { h, svg } from "./dom.js";
 import { badge, duration, muted, table } from "./parts.js";
 
-/** The bars that fit into a narrow window. The history's table has all generations. */
+/** The number of bars that fit into a narrow window. The history's table has all generations. */
 const BARS = 8;
 /** Positions and widths in percent. The present is at the same position for every credential. */
 const NOW = 76;
@@ -82,7 +82,7 @@ export function legend() {
 }
 
 /**
- * The rotations, latest first.
+ * The table of past rotations, latest first.
  * @param {HistoryEntry[]} history
  */
 export function historyTable(history) {
@@ -103,7 +103,7 @@ export function historyTable(history) {
 }
 
 /**
- * Oldest first. A valid credential can be older than the history.
+ * The lifetime of each generation, oldest first. A valid credential can be older than the history.
  * @param {Lifetimes} lifetimes
  * @returns {Span[]}
  */
@@ -131,6 +131,7 @@ function spansOf({ history = [], credentials = [] }) {
 }
 
 /**
+ * Computes the position, the width and the lane of each generation's bar.
  * Widths follow time, but each generation has a minimum: the one that has just failed is minutes old,
  * and its predecessors have lasted for months. Generations that were valid together get different lanes.
  * @param {Span[]} spans
@@ -191,7 +192,7 @@ function dateAndTime(time) {
 }
 
 /**
- * The time of day, the day or the month, whichever is unambiguous.
+ * The label of a time on the axis: the time of day, the day or the month, whichever is unambiguous.
  * @param {number} time
  */
 function tick(time) {

@@ -11,7 +11,8 @@ export const URGENCY = ["current", "inProgress", "unknown", "possiblyStale", "be
 /** @typedef {{ value: State, health?: State }} States `health` is absent unless there is a symptom. */
 
 /**
- * Gives each link its states. The most urgent workloads and pods come first.
+ * Adds to each link of a trace the states of its value and its health. The most urgent workloads and pods
+ * come first.
  * @param {Traced} traced
  * @returns {Assessed}
  */
@@ -113,7 +114,7 @@ function ofPod(link, uses, report) {
 }
 
 /**
- * A verdict that is worse than the state of the value comes from the pod's health.
+ * The symptom of a use's pod, if its health has made the verdict worse than the state of the value.
  * @param {Consumer} use
  * @param {Trace} report
  * @returns {State | undefined}

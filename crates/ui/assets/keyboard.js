@@ -57,7 +57,7 @@ function clear(field) {
 }
 
 /**
- * Follows a column's heading. That of the sorted column reverses the order.
+ * Sorts the list by clicking a column's heading. Clicking the sorted column reverses the order.
  * @param {number} step The distance from the sorted column.
  */
 function sort(step) {

@@ -208,7 +208,7 @@ function site(id, heading, { report: keys, verdict }, server) {
 }
 
 /**
- * The other site, as far as this one's manager knows it.
+ * The card for the other site, with what this site's key manager knows about it.
  * @param {Keys} keys
  */
 function counterpart({ role, conditions }) {

@@ -44,10 +44,10 @@ const COLUMNS = [
   { id: "age", name: "Age", kind: "number", cell: ageOfValue },
 ];
 
-/** The problems of one row. Its own page has all. */
+/** The most problems that one row shows. The Secret's own page has all. */
 const PROBLEMS = 3;
 
-/** Suggestions for the filter. They outlast the report, which has only the selected namespace. */
+/** The namespaces that the filter suggests. They outlast the report, which has only the selected one. */
 const namespaces = new Set();
 
 /**
@@ -106,7 +106,7 @@ export function toolbar({ search, namespace }, placeholder, suggestions) {
 }
 
 /**
- * The ways forward for a user who may not list the Secrets.
+ * The advice and the form for opening one Secret, for a user who may not list Secrets.
  * @param {Filters} filters
  * @param {Session} session
  */
@@ -160,7 +160,8 @@ function content(listing, filters, session) {
 }
 
 /**
- * The way to decide the rows that are possibly stale. The console itself never reads a container.
+ * The card with the command that verifies the rows which are possibly stale. The console itself never reads a
+ * container.
  * @param {Filters} filters
  * @param {Session} session
  */
@@ -181,7 +182,7 @@ function verification({ namespace }, { connectionFlags }) {
 }
 
 /**
- * Counts, each of which is a filter.
+ * A row of tiles that count the `groups`. A click on one filters the list by it, through `parameter`.
  * @param {string} parameter
  * @param {string} selected
  * @param {(State & { id: string, size: number })[]} groups
@@ -254,7 +255,7 @@ function sortable({ id, name, kind }, sort) {
 }
 
 /**
- * The kind of the most urgent problem.
+ * The badge of a row, which names its most urgent problem, or else its verdict.
  * @param {Row} row
  */
 function verdict(row) {
@@ -269,7 +270,7 @@ function verdict(row) {
 }
 
 /**
- * What is broken precedes what is stale.
+ * A row's problems, most urgent first: what is broken precedes what is stale.
  * @param {Row} row
  */
 function problems(row) {
@@ -306,7 +307,7 @@ export function secretLink({ namespace, name }, secret) {
 }
 
 /**
- * Most owners have the name of their Secret, which the row has already.
+ * The cell for a row's owner. It shows only the kind if the owner has the name of its Secret, as most do.
  * @param {Row} row
  */
 function owner({ owner, name }) {
@@ -320,7 +321,8 @@ function ageOfValue(row) {
 }
 
 /**
- * The findings in words, and below them the objects that have a problem. Changes have their own card.
+ * The cell with a row's findings, and below them the objects that have a problem. Rotations and restarts have
+ * their own card.
  * @param {Row} row
  */
 function findings(row) {

@@ -5,7 +5,7 @@
 /** @import { Feed } from "./api.js" */
 import { h, nodes, svg } from "./dom.js";
 
-/** The rows of one list. `coffer trace` prints all. */
+/** The most rows that one list shows. `coffer trace` prints all. */
 export const ROWS = 100;
 
 const CIRCLE = "M8 1.75a6.25 6.25 0 1 0 0 12.5a6.25 6.25 0 1 0 0-12.5";
@@ -49,7 +49,7 @@ export const STANDINGS = {
 };
 
 /**
- * Red is for what is broken, so two labels have tones of their own.
+ * The tone of a state. Red is for what is broken, so "in progress" and "possibly stale" have their own.
  * @param {{ verdict: Tone, label: string }} state
  * @returns {Tone}
  */
@@ -217,7 +217,7 @@ export function count(value, noun) {
 }
 
 /**
- * A time relative to now, or nothing.
+ * An element with a time relative to now, such as "3 min ago", or null for an absent or invalid time.
  * @param {string | number | null | undefined} when
  */
 export function time(when) {
@@ -228,7 +228,7 @@ export function time(when) {
 }
 
 /**
- * The time that has passed, or nothing.
+ * An element with the time that has passed since `since`, or null if that is invalid.
  * @param {string} since
  */
 export function age(since) {
@@ -311,7 +311,7 @@ export function report(feed, render, advice = {}) {
 }
 
 /**
- * The limits of a report.
+ * The footer that says what a report has not checked, and which resources it has searched.
  * @param {{ notChecked: string[], searched: Search[] }} coverage
  */
 export function coverage({ notChecked, searched }) {

@@ -131,7 +131,7 @@ function due(next) {
 }
 
 /**
- * What it waits for, since when, and the command that shows the way on.
+ * Shows what a rotation is waiting for, since when, and the command that explains how to continue.
  * @param {ListedRotation} rotation
  * @param {Session} session
  */

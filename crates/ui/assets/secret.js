@@ -30,7 +30,7 @@ import { generations, rotation } from "./rotation.js";
 import { changed, href } from "./route.js";
 import { timeline } from "./timeline.js";
 
-/** The findings that are visible at first, so that the diagram stays within reach. */
+/** The number of findings that are visible at first, so that the diagram stays within reach. */
 const FINDINGS = 4;
 
 /** @type {Partial<Record<Tone, string>>} */
@@ -93,7 +93,7 @@ function content(traced, view, session) {
 }
 
 /**
- * The tabs that have content, and that of the open one.
+ * The row of the evidence tabs that have content, followed by the cards of the open one.
  * @param {Assessed} traced
  * @param {View} view
  * @param {Session} session
@@ -149,7 +149,7 @@ function isUnheardOf({ report: { source, consumers, references, findings }, link
 }
 
 /**
- * The state of the whole. What was not checked is at the end of the page.
+ * The badge and the summary of the whole trace. What was not checked is at the end of the page.
  * @param {Trace} trace
  */
 function headline(trace) {

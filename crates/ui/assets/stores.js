@@ -7,7 +7,7 @@ import { h } from "./dom.js";
 import { toolbar } from "./overview.js";
 import { badge, card, icon, muted, number, prose, report, ROWS, table } from "./parts.js";
 
-/** The ExternalSecrets that one finding lists. */
+/** The most ExternalSecrets that one finding lists. */
 const OBJECTS = 5;
 
 /** @type {Record<Severity, Tone>} From most to least urgent. */
@@ -25,7 +25,7 @@ const PARTS = {
 /**
  * @param {Feed<Checked>} feed
  * @param {{ namespace: string, search: string }} filters
- * @param {string} ownNamespace That of the kubeconfig.
+ * @param {string} ownNamespace The namespace of the kubeconfig's context.
  * @returns {Child}
  */
 export function storesPage(feed, filters, ownNamespace) {
@@ -49,7 +49,7 @@ export function storesPage(feed, filters, ownNamespace) {
 /**
  * The warning above a list whose states no operator updates.
  * @param {Feed<{ problem: string | null }>} feed
- * @param {string} link To the page of the installation.
+ * @param {string} link The link to the page of the installation.
  */
 export function operatorWarning({ data, isLive }, link) {
   return isLive && data?.problem && h(

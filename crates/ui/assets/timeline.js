@@ -8,7 +8,7 @@ import { badge, card, count, mono, muted, omitted, some, time } from "./parts.js
 
 /** @typedef {{ at: string, tone: Tone | "accent", text: Child }} Moment `at` is in RFC 3339 and UTC. */
 
-/** The limit for the groups of pods, of which the worst are kept, and for the changes, of which the latest are. */
+/** The most groups of pods, and the most changes, that are shown: the worst groups and the latest changes. */
 const MOMENTS = 12;
 
 /**
@@ -122,7 +122,7 @@ function starts({ report, links }, expanded) {
 }
 
 /**
- * The last entry, with those that are not known to have the value.
+ * The timeline's last entry, with the workloads, copies and holders that are not known to have the value.
  * @param {Assessed} traced
  */
 function present({ report, links }) {

@@ -36,7 +36,7 @@ const FILES: &[(&str, &str)] = embed![
     "timeline.js",
 ];
 
-/// The file at a request's path.
+/// The response with the embedded file at a request's `path`, if there is one.
 pub(crate) fn find(path: &str) -> Option<Reply> {
     let wanted = if path == "/" { "index.html" } else { path.strip_prefix("/assets/")? };
     let (name, content) = FILES.iter().find(|(name, _)| *name == wanted)?;

@@ -17,10 +17,11 @@ use tokio_util::sync::CancellationToken;
 use crate::page::Table;
 use crate::{Cause, Reports, Settings, Site, Unavailable};
 
-/// The reports that are kept or being read.
+/// The most reports that are cached or being read.
 const ENTRIES: usize = 16;
-/// The reads that run at once. Each occupies its place for at least [`TURN`].
+/// The number of reads that run at once.
 const CONCURRENT: usize = 4;
+/// The least time for which a read counts as running, which limits the rate of reads.
 const TURN: Duration = Duration::from_secs(1);
 /// The pause after a read is at least this multiple of its duration.
 const REST: u32 = 4;
@@ -29,6 +30,7 @@ const WAIT: Duration = Duration::from_secs(1);
 /// A report is outdated when its successor is this much later than expected.
 const GRACE: Duration = Duration::from_secs(10);
 
+/// Which report a page requests. It is the key of the cache.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) enum Subject {
     Overview { namespace: String },
@@ -50,15 +52,18 @@ pub(crate) enum Document {
 pub(crate) struct Snapshot {
     /// The last report. It outlives an outage, but not a denial.
     pub(crate) document: Option<Arc<Document>>,
-    /// Differs for every document of this process.
+    /// A number that differs for every document of this process.
     pub(crate) version: u64,
     /// The error of the last read.
     pub(crate) failure: Option<Unavailable>,
     read_at: Duration,
     took: Duration,
+    /// When the next read may start.
     due: Duration,
-    /// Replaces `due` while the document is `superseded` by a change that another report shows.
+    /// When the next read may start if the document is `superseded`. It is never later than `due` after a
+    /// successful read.
     rested: Duration,
+    /// Whether another report shows a change that makes this document out of date.
     superseded: bool,
     requested_at: Duration,
     reading: bool,
@@ -69,7 +74,7 @@ impl Snapshot {
         now.saturating_sub(self.read_at)
     }
 
-    /// The phase and the write key of a report on keys.
+    /// The phase and the revision in a report on keys. A change of either supersedes the audit.
     fn key_state(&self) -> Option<[Json; 2]> {
         let Document::Whole(json) = self.document.as_deref()? else { return None };
         Some(["phase", "revision"].map(|field| json["report"][field].clone()))
@@ -105,7 +110,8 @@ impl Cache {
         })
     }
 
-    /// Starts a read if one is due. Returns `None` if too many other reports are being read.
+    /// Returns the state of a report. If a read is due, it starts one, and waits for at most [`WAIT`]. Returns
+    /// `None` if too many other reports are being read.
     pub(crate) async fn get(self: &Arc<Self>, subject: Subject) -> Option<Snapshot> {
         let (entry, starts) = self.claim(&subject)?;
         let mut receiver = entry.subscribe();
@@ -122,13 +128,16 @@ impl Cache {
 
     /// Finds or adds the entry, and returns whether the caller has to start its read.
     fn claim(&self, subject: &Subject) -> Option<(watch::Sender<Snapshot>, bool)> {
-        let (mut entries, now) = (self.entries.lock(), self.clock.monotonic());
+        let mut entries = self.entries.lock();
+        let now = self.clock.monotonic();
         if ENTRIES <= entries.len() && !entries.contains_key(subject) {
             let idle = entries.iter().filter(|(_, entry)| !entry.borrow().reading);
             let oldest = idle.min_by_key(|(_, entry)| entry.borrow().requested_at)?.0.clone();
             entries.remove(&oldest);
         }
-        let (entry, mut starts) = (entries.entry(subject.clone()).or_default(), false);
+
+        let entry = entries.entry(subject.clone()).or_default();
+        let mut starts = false;
         entry.send_modify(|snapshot| {
             starts =
                 !snapshot.reading && (snapshot.due <= now || (snapshot.superseded && snapshot.rested <= now));
@@ -139,6 +148,7 @@ impl Cache {
         Some((entry.clone(), starts))
     }
 
+    /// Reads a report once it has a turn, stores the result in `entry`, and sets the time of the next read.
     async fn update(self: Arc<Self>, subject: Subject, entry: watch::Sender<Snapshot>) {
         let _turn = self.turns.acquire().await;
         let started = self.clock.monotonic();
@@ -152,15 +162,19 @@ impl Cache {
         let now = self.clock.monotonic();
         let took = now.saturating_sub(started);
         let rest = self.refresh.max(took * REST);
+
         let before = entry.borrow().key_state();
         entry.send_modify(|snapshot| {
             snapshot.reading = false;
-            (snapshot.rested, snapshot.due) = (now.saturating_add(rest), now.saturating_add(pause.max(rest)));
+            snapshot.rested = now.saturating_add(rest);
+            snapshot.due = now.saturating_add(pause.max(rest));
             match result {
                 Ok(document) => {
-                    (snapshot.document, snapshot.failure) = (Some(Arc::new(document)), None);
+                    snapshot.document = Some(Arc::new(document));
+                    snapshot.failure = None;
                     snapshot.version = self.versions.fetch_add(1, Ordering::Relaxed);
-                    (snapshot.read_at, snapshot.took) = (now, took);
+                    snapshot.read_at = now;
+                    snapshot.took = took;
                 }
                 Err(failure) => {
                     match failure.cause {
@@ -173,6 +187,8 @@ impl Cache {
                 }
             }
         });
+
+        // After a change of the keys, the audit is repeated early.
         let after = entry.borrow().key_state();
         if subject == Subject::Keys(Site::Local)
             && before != after
@@ -180,6 +196,7 @@ impl Cache {
         {
             audit.send_modify(|snapshot| snapshot.superseded = true);
         }
+
         self.clock.sleep(TURN.saturating_sub(took)).await;
     }
 }

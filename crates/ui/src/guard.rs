@@ -9,10 +9,12 @@ use http::header::{ALLOW, AUTHORIZATION, HOST, ORIGIN};
 use http::{HeaderMap, HeaderValue, Method, Request, StatusCode};
 use subtle::ConstantTimeEq as _;
 
-/// The size of a request's target and headers. Browsers add the cookies of all other loopback ports.
+/// The limit on the size of a request's target and headers. It is generous, because browsers add the cookies of all
+/// other loopback ports.
 const HEAD_LIMIT: usize = 64 * 1024;
 
-/// Trusted Types without a policy make the browser reject every assignment that parses markup.
+/// The Content Security Policy. It requires Trusted Types and allows no policy for them, so the browser rejects
+/// every assignment that parses markup.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
     connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; \
     require-trusted-types-for 'script'; trusted-types 'none'";
@@ -51,26 +53,30 @@ impl Guard {
         format!("http://{}/#{page}{separator}token={}", self.address, self.token)
     }
 
-    /// The checks that apply to every request.
+    /// Rejects a request that is too large, names another host, comes from another origin, or is no GET.
     pub(crate) fn admit<B>(&self, request: &Request<B>) -> Result<(), StatusCode> {
         let headers = request.headers();
         let size: usize = headers.iter().map(|(name, value)| name.as_str().len() + value.len()).sum();
         if HEAD_LIMIT < size + request.uri().to_string().len() {
             return Err(StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE);
         }
+
         let hosts = Vec::from_iter(headers.get_all(HOST).iter().map(HeaderValue::as_bytes));
         let is_own = |host: &[u8]| self.hosts.iter().any(|own| own.as_bytes().eq_ignore_ascii_case(host));
         if !matches!(hosts.as_slice(), [host] if is_own(host)) || request.uri().authority().is_some() {
             return Err(StatusCode::MISDIRECTED_REQUEST);
         }
+
         let mut origins = headers.get_all(ORIGIN).iter();
         if !origins.all(|origin| origin.as_bytes().strip_prefix(b"http://").is_some_and(is_own)) {
             return Err(StatusCode::FORBIDDEN);
         }
+
         if request.method() == Method::GET { Ok(()) } else { Err(StatusCode::METHOD_NOT_ALLOWED) }
     }
 
-    /// The token travels in a header, because a cookie would also be sent to every other loopback port.
+    /// Checks the bearer token. It travels in a header, because a cookie would also be sent to every other loopback
+    /// port.
     pub(crate) fn authenticate(&self, headers: &HeaderMap) -> Result<(), StatusCode> {
         let offered = headers.get(AUTHORIZATION).and_then(|value| value.as_bytes().strip_prefix(b"Bearer "));
         let matches = offered.is_some_and(|offered| offered.ct_eq(self.token.as_bytes()).into());
@@ -78,7 +84,7 @@ impl Guard {
     }
 }
 
-/// Adds the headers of every response.
+/// Adds the security headers to `reply`, and the header that its status requires, if any.
 pub(crate) fn confine(mut reply: Reply) -> Reply {
     let required = match reply.status() {
         StatusCode::METHOD_NOT_ALLOWED => Some((ALLOW, "GET")),

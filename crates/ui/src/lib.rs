@@ -40,7 +40,7 @@ pub struct Settings {
     pub session: Session,
     /// The shortest pause between two reads of one report.
     pub refresh: Duration,
-    /// Measures those pauses.
+    /// The clock that measures the pauses between reads.
     pub clock: Arc<dyn Clock>,
 }
 
@@ -52,10 +52,7 @@ pub struct Console {
 }
 
 impl Console {
-    /// Generates the token.
-    ///
-    /// # Errors
-    /// If `listener` is not on a loopback address, or there is no randomness.
+    /// Creates a console on `listener`, with a new random token.
     pub fn new(listener: TcpListener, settings: Settings, random: &dyn Random) -> io::Result<Self> {
         Ok(Self { guard: guard::Guard::new(listener.local_addr()?, random)?, listener, settings })
     }
@@ -66,7 +63,7 @@ impl Console {
         self.guard.link(page)
     }
 
-    /// Serves until `stop`.
+    /// Serves requests until `stop` is cancelled.
     pub async fn serve(self, stop: CancellationToken) {
         let routes = routes::Routes::new(self.guard, self.settings, stop.clone());
         coffer_runtime::serve::serve(self.listener, None, Arc::new(routes), stop).await;

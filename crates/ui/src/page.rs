@@ -6,10 +6,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use coffer_trace::{ListedSecret, Listing, Standing};
 use serde_json::{Value as Json, json};
 
+/// The number of rows on a page.
 const ROWS: usize = 50;
-/// The Secrets whose rotations and restarts precede the rows. The others have them as findings.
+/// The most Secrets whose rotations and restarts are shown above the table. Any others have them as findings.
 const CHANGES: usize = 10;
-/// The namespaces that are offered as suggestions. Any other can be typed.
+/// The most namespaces that are offered as suggestions. Any other can be typed.
 const NAMESPACES: usize = 1000;
 
 /// The columns that can be sorted, with each row's value, or `None` for an empty cell.
@@ -32,9 +33,10 @@ enum Value<'a> {
     Name(&'a str, &'a str),
     Text(&'a str),
     Number(usize),
-    /// The stuck ones come first, and of the finished ones the oldest.
+    /// Whether it is not stuck, its stage and the time of its delivery. So the stuck ones come first, and of the
+    /// finished ones the oldest.
     Rotation(bool, u8, &'a str),
-    /// The reports' times are in UTC, so their text has their order.
+    /// The time from which the age counts. The reports' times are in UTC, so their strings sort like the times.
     Age(Reverse<&'a str>),
 }
 
@@ -46,9 +48,9 @@ pub(crate) struct Selection<'a> {
     /// Words that must all occur in `NAMESPACE/NAME`, the owner, the findings or the problems, in any case.
     pub(crate) search: &'a str,
     pub(crate) verdict: Option<Standing>,
-    /// With `None`, the most urgent rows come first.
+    /// The order of the rows. With `None`, the most urgent come first.
     pub(crate) order: Option<Order>,
-    /// Starts at 1. A page beyond the end selects the last one.
+    /// The number of the page, from 1. A number beyond the end selects the last page.
     pub(crate) page: usize,
 }
 
@@ -83,23 +85,29 @@ impl Table {
         Self(listing)
     }
 
+    /// The JSON of the selected page, with the counts and columns of all matching rows.
     pub(crate) fn page(&self, selection: &Selection<'_>) -> Json {
         let Listing { verdict, summary, not_checked, searched, secrets, .. } = &self.0;
         let search = selection.search.to_lowercase();
         let mut rows: Vec<&ListedSecret> = secrets.iter().filter(|it| matches(it, &search)).collect();
+
+        // The counts and the changes under way follow the search, but not the filter by verdict.
         let count = |wanted| rows.iter().filter(|it| it.standing() == wanted).count();
         let counts = BTreeMap::from_iter(Standing::ALL.iter().map(|it| (it.name(), count(*it))));
         let changing =
             Vec::from_iter(rows.iter().copied().filter(|it| !it.under_way.is_empty()).take(CHANGES));
+
         rows.retain(|it| selection.verdict.is_none_or(|wanted| it.standing() == wanted));
         if let Some(order) = &selection.order {
             order.sort(&mut rows);
         }
+
         // All matching rows decide, so that every page has the same columns.
         let columns = COLUMNS.iter().filter(|(_, cell)| rows.iter().any(|it| cell(it).is_some()));
         let pages = rows.len().div_ceil(ROWS).max(1);
         let page = selection.page.clamp(1, pages);
         let namespaces: BTreeSet<&str> = secrets.iter().map(|it| it.row.namespace.as_str()).collect();
+
         json!({
             "verdict": verdict,
             "summary": summary,

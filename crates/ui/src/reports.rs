@@ -8,10 +8,10 @@ use serde::Serialize;
 /// Runs the read-only commands whose reports the console displays.
 #[async_trait]
 pub trait Reports: Send + Sync {
-    /// `coffer trace --all`, or `-A` if `namespace` is empty.
+    /// The report of `coffer trace --all` for `namespace`, or of `coffer trace -A` if that is empty.
     async fn overview(&self, namespace: &str) -> Result<Overview, Unavailable>;
 
-    /// `coffer trace secret/NAME`.
+    /// The report of `coffer trace secret/NAME`.
     async fn secret(&self, namespace: &str, name: &str) -> Result<Life, Unavailable>;
 
     /// [`Self::overview`] with ages, owners and the pods' health. The console calls only this one.
@@ -46,19 +46,19 @@ pub trait Reports: Send + Sync {
         None
     }
 
-    /// `coffer keys status`.
+    /// The report of `coffer keys status` for one site.
     async fn keys(&self, site: Site) -> Result<Assessment, Unavailable>;
 
-    /// `coffer audit`.
+    /// The report of `coffer audit`.
     async fn audit(&self) -> Result<Assessment, Unavailable>;
 }
 
 /// One of the two clusters of a disaster-recovery pair.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Site {
-    /// The cluster of all other reports.
+    /// The cluster that all other reports describe.
     Local,
-    /// The other one.
+    /// The other cluster of the pair.
     Peer,
 }
 
@@ -126,7 +126,7 @@ pub struct Session {
     pub namespace: String,
     /// The flags that commands need to reach the cluster, quoted for a shell, each after a space.
     pub connection_flags: String,
-    /// The flags that name etcd and its encryption configuration, in the same form.
+    /// The flags that name etcd and its encryption configuration, quoted for a shell, each after a space.
     pub store_flags: String,
     /// The seconds for which a comparison with an external store is reused; `None` if no store is read.
     pub source_seconds: Option<u64>,

@@ -58,11 +58,14 @@ impl Routes {
         session
     }
 
-    /// `data` is null if there is no report, or if the parameter `have` is its version.
+    /// The JSON response for a report. Its `data` is null if there is no report, or if the browser already has this
+    /// version, which it states in the parameter `have`.
     async fn report(&self, subject: Subject, query: &Query<'_>) -> Result<Json, StatusCode> {
         let selection = query.selection()?;
         let snapshot = self.cache.get(subject).await.ok_or(StatusCode::TOO_MANY_REQUESTS)?;
-        let (now, document) = (self.settings.clock.monotonic(), snapshot.document.as_deref());
+        let now = self.settings.clock.monotonic();
+
+        let document = snapshot.document.as_deref();
         let wanted = document.filter(|_| query.get("have") != snapshot.version.to_string());
         let data = wanted.map(|document| match document {
             Document::Overview(table) => table.page(&selection),
@@ -105,7 +108,7 @@ impl<'a> Query<'a> {
         self.0.get(parameter).map_or("", |value| value)
     }
 
-    /// A name that `coffer trace` would accept.
+    /// The value of `parameter`, which must be a name that `coffer trace` would accept.
     fn name(&self, parameter: &str) -> Result<String, StatusCode> {
         let name = self.get(parameter);
         let parsed = coffer_trace::target::parse(&[format!("secret/{name}")]);

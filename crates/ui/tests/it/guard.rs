@@ -8,8 +8,8 @@ const TOKEN: &str = "authorization: Bearer TOKEN";
 #[tokio::test]
 async fn a_report_needs_the_token_the_own_host_and_get() {
     let console = Running::start(Vec::new()).await;
-    let (large, long) =
-        (format!("cookie: {}", "x".repeat(70_000)), format!("GET /api/overview?search={}", "x".repeat(2000)));
+    let large = format!("cookie: {}", "x".repeat(70_000));
+    let long = format!("GET /api/overview?search={}", "x".repeat(2000));
     let cases: &[(&str, &[&str], u16)] = &[
         ("GET /", &[HOST], 200),
         ("GET /", &["host: LocalHost:PORT"], 200),
@@ -56,7 +56,8 @@ async fn a_report_needs_the_token_the_own_host_and_get() {
 
 #[tokio::test]
 async fn every_console_has_its_own_token() {
-    let (one, other) = (Running::start(Vec::new()).await, Running::start(Vec::new()).await);
+    let one = Running::start(Vec::new()).await;
+    let other = Running::start(Vec::new()).await;
     assert_eq!(one.token.len(), 32);
     let header = format!("authorization: Bearer {}", other.token);
     assert_eq!(one.send("GET /api/session", &[HOST, &header]).await.status, 401);

@@ -27,10 +27,10 @@ const REFRESH: Duration = Duration::from_secs(3);
 struct Cluster {
     rows: Vec<ListedSecret>,
     reads: AtomicUsize,
-    /// Of the write key.
+    /// The revision of the write key.
     revision: AtomicUsize,
     failure: Mutex<Option<Cause>>,
-    /// Reads hang while it is locked for writing.
+    /// A test locks it for writing to make all reads hang.
     gate: RwLock<()>,
 }
 
@@ -86,8 +86,8 @@ struct Response {
 
 impl Running {
     async fn start(rows: Vec<ListedSecret>) -> Self {
-        let (cluster, clock) =
-            (Arc::new(Cluster { rows, ..Cluster::default() }), SimClock::new(Timestamp::UNIX_EPOCH));
+        let cluster = Arc::new(Cluster { rows, ..Cluster::default() });
+        let clock = SimClock::new(Timestamp::UNIX_EPOCH);
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let address = listener.local_addr().expect("an address").to_string();
         let settings = Settings {

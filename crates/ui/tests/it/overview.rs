@@ -12,8 +12,11 @@ fn row(number: usize) -> ListedSecret {
         _ if number % 10 == 5 => (Verdict::Stale, vec!["1 pod stale".to_owned()]),
         _ => (Verdict::Current, Vec::new()),
     };
-    let (namespace, name) = (format!("team-{:02}", number / 100), format!("app-{number:04}"));
-    let (mut listed, pods) = (ListedSecret::default(), number % 12);
+    let namespace = format!("team-{:02}", number / 100);
+    let name = format!("app-{number:04}");
+    let pods = number % 12;
+
+    let mut listed = ListedSecret::default();
     listed.row =
         Row { namespace, name, verdict, findings, exists: true, certain: true, pods, ..Row::default() };
     listed.age.get_or_insert_default().since =

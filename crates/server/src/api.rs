@@ -1,4 +1,4 @@
-//! Puts the server together.
+//! Assembles the API server from its storage and its policy.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,7 +23,7 @@ use crate::ports::{AdmissionChain, Authenticator, Authorizer, CreateOnly, Object
 use crate::resources::builtin;
 use crate::resources::custom::CustomResources;
 use crate::resources::printer::Printer;
-use crate::resources::row::Built;
+use crate::resources::row::BuiltInResource;
 use crate::resources::scale::Scale;
 use crate::resources::strategy::{self, Strategy};
 use crate::resources::{Resource, Resources};
@@ -37,20 +37,21 @@ use crate::state::Server;
 pub use crate::state::{Answer, Make, Route};
 use crate::wire::{StorageCodec, Wire};
 
-/// The warning of the one deprecated kind that is served.
-const ENDPOINTS: &str = "v1 Endpoints is deprecated in v1.33+; use discovery.k8s.io/v1 EndpointSlice";
+/// The deprecation warning of Endpoints, the only deprecated built-in kind that is served.
+const ENDPOINTS_DEPRECATION: &str =
+    "v1 Endpoints is deprecated in v1.33+; use discovery.k8s.io/v1 EndpointSlice";
 
-/// What a server is made of. What is stored needs only the first three.
+/// The dependencies and storage settings from which [`Foundation::open`] builds a server.
 pub struct ApiServerConfig {
     /// The stores of all resources.
     pub storage: Arc<Storage>,
-    /// Time.
+    /// The source of timestamps and timers.
     pub clock: Arc<dyn Clock>,
-    /// Randomness.
+    /// The source of UIDs, generated names and other random values.
     pub random: Arc<dyn Random>,
-    /// Metrics of the process.
+    /// The registry in which the server records its metrics, and which `/metrics` renders.
     pub metrics: Arc<MetricsRegistry>,
-    /// Addresses of Services.
+    /// The range from which Services get their cluster IPs.
     pub service_range: Range,
     /// How objects of built-in kinds are written.
     pub writing: Writing,
@@ -59,23 +60,23 @@ pub struct ApiServerConfig {
 /// How objects of built-in kinds are written to the store.
 #[derive(Debug, Clone, Copy)]
 pub struct Writing {
-    /// `--storage-media-type`. Definitions, APIServices and custom resources are JSON whatever it is.
+    /// `--storage-media-type`. CRDs, APIServices and custom resources are always stored as JSON.
     pub media: Media,
-    /// `--event-ttl`, in whole seconds; with none Events stay.
+    /// `--event-ttl`: how long Events are kept, in whole seconds. With zero they never expire.
     pub event_ttl: Duration,
 }
 
 impl Default for Writing {
-    /// As kube-apiserver.
+    /// Returns kube-apiserver's defaults.
     fn default() -> Self {
         Self { media: Media::Protobuf, event_ttl: Duration::from_secs(3600) }
     }
 }
 
-/// The stored resources, before there is anybody to ask whether a request may reach them.
+/// The first stage of a server: the open stores of the built-in resources, without any access control.
 ///
-/// Authentication, authorization and admission look at stored objects, so they are
-/// made from this, and the server is made from both.
+/// Authentication, authorization and admission read stored objects. They are therefore built from a `Foundation`, and
+/// [`Foundation::build_with`] then combines both into the server.
 pub struct Foundation {
     config: ApiServerConfig,
     registries: BTreeMap<(String, String), Arc<dyn Registry>>,
@@ -83,23 +84,24 @@ pub struct Foundation {
     stop: CancellationToken,
 }
 
-/// Who is asked about a request, and who answers what is not stored.
+/// The parts that the caller plugs into a server: access control, extra endpoints and the audit log.
 pub struct Policy {
-    /// Finds out who asks.
+    /// Identifies the user of a request.
     pub authenticator: Arc<dyn Authenticator>,
-    /// Decides whether they may.
+    /// Decides whether the user may make the request.
     pub authorizer: Arc<dyn Authorizer>,
-    /// Changes and refuses objects.
+    /// The plugins that mutate and validate the objects of writes.
     pub admission: AdmissionChain,
-    /// Answers of what stores nothing, by `resource.group` or `resource/subresource`.
+    /// The handlers of resources that store nothing, such as TokenReviews, by `resource.group` or
+    /// `resource/subresource`.
     pub create_only: BTreeMap<String, Arc<dyn CreateOnly>>,
-    /// More documents.
+    /// Additional non-resource endpoints.
     pub routes: Vec<Route>,
-    /// More health checks.
+    /// Health checks in addition to the standard ones.
     pub health_checks: Vec<Arc<dyn HealthCheck>>,
-    /// Who asks kubelets; without it there are no logs of pods, and no streams into them.
+    /// The client for kubelets. Without it, `pods/log`, `exec`, `attach` and `portforward` are not served.
     pub kubelets: Option<Kubelets>,
-    /// Where requests are recorded.
+    /// The audit log, if there is one.
     pub audit_log: Option<AuditLog>,
 }
 
@@ -117,64 +119,68 @@ impl Foundation {
     /// Opens the store of every built-in resource. Needs a tokio runtime.
     ///
     /// # Errors
-    /// When the store's prefix is no possible key.
+    /// When the store's prefix is not a valid key.
     pub fn open(config: ApiServerConfig) -> Result<Self, KeyError> {
         let mut registries: BTreeMap<(String, String), Arc<dyn Registry>> = BTreeMap::new();
-        for built in builtin::all().filter(|built| built.stored.is_some()) {
-            // The versions of a resource share what is stored; the newest comes first.
-            if registries.contains_key(&(built.group.to_owned(), built.plural.to_owned())) {
+        for row in builtin::all().filter(|row| row.stored.is_some()) {
+            // The versions of a resource share one store, which is opened for the newest because it is listed first.
+            if registries.contains_key(&(row.group.to_owned(), row.plural.to_owned())) {
                 continue;
             }
-            let Some(codec) =
-                StorageCodec::built_in(built.group, built.version, built.kind, config.writing.media)
+            let Some(codec) = StorageCodec::built_in(row.group, row.version, row.kind, config.writing.media)
             else {
                 continue;
             };
-            let extension = matches!(built.group, "apiextensions.k8s.io" | "apiregistration.k8s.io");
-            let origin = if extension { Origin::Extension } else { Origin::BuiltIn };
+
+            let is_extension = matches!(row.group, "apiextensions.k8s.io" | "apiregistration.k8s.io");
+            let origin = if is_extension { Origin::Extension } else { Origin::BuiltIn };
             let store = config.storage.open(ResourceConfig {
-                group: built.group.to_owned(),
-                resource: built.plural.to_owned(),
+                group: row.group.to_owned(),
+                resource: row.plural.to_owned(),
                 origin,
-                namespaced: built.namespaced,
+                namespaced: row.namespaced,
                 codec: Arc::new(codec),
-                ttl_seconds: if built.kind == "Event" { config.writing.event_ttl.as_secs() } else { 0 },
+                ttl_seconds: if row.kind == "Event" { config.writing.event_ttl.as_secs() } else { 0 },
             })?;
-            registries.insert((built.group.to_owned(), built.plural.to_owned()), store);
+            registries.insert((row.group.to_owned(), row.plural.to_owned()), store);
         }
+
         let objects = Arc::new(StoredObjects::new());
         Ok(Self { config, registries, objects, stop: CancellationToken::new() })
     }
 
-    /// Stored objects, for authenticators, admission and controllers. They can be used once the
+    /// Returns access to the stored objects, for authenticators, admission and controllers. It works only once the
     /// server has been built.
     pub fn objects(&self) -> Arc<dyn Objects> {
         Arc::clone(&self.objects) as Arc<dyn Objects>
     }
 
-    /// Builds the server and starts to serve custom resources as their definitions come and go.
+    /// Builds the server with the default options, and starts to serve the custom resources of established CRDs.
     #[deprecated(note = "use `Foundation::build_with`")]
     pub fn build(self, policy: Policy) -> ApiServer {
         self.build_with(policy, Options::default())
     }
 
-    /// Builds the server with the TLS settings and request limits of `options`, and starts to serve custom
-    /// resources as their definitions come and go.
+    /// Builds the server with the TLS settings and request limits of `options`, and starts to serve the custom
+    /// resources of established CRDs.
     pub fn build_with(self, policy: Policy, options: Options) -> ApiServer {
         let Self { config, registries, objects, stop } = self;
         let resources: Vec<Arc<Resource>> = builtin::all()
-            .filter_map(|built| built_in(built, &registries, &policy.create_only, policy.kubelets.is_some()))
+            .filter_map(|row| built_in(row, &registries, &policy.create_only, policy.kubelets.is_some()))
             .map(Arc::new)
             .collect();
         let resources = Arc::new(Resources::new(resources));
+
         let storage = Arc::clone(&config.storage);
         let draining = stop.child_token();
         let mut health_checks = standard_checks::all(&storage, Arc::clone(&resources), &draining);
         health_checks.extend(policy.health_checks);
+
         let startup = Startup { metrics: Arc::clone(&config.metrics), stop: stop.clone() };
         for plugin in &policy.admission {
             Arc::clone(plugin).start(&startup);
         }
+
         let server = Arc::new(Server {
             resources,
             authenticator: policy.authenticator,
@@ -189,6 +195,7 @@ impl Foundation {
             service_range: config.service_range,
             stop: stop.clone(),
         });
+
         objects.connect(Arc::clone(&server));
         CustomResources::start(Arc::clone(&server), Arc::clone(&storage), objects);
         let pipeline = Arc::new(Pipeline::new(Arc::clone(&server), policy.audit_log, options));
@@ -196,25 +203,28 @@ impl Foundation {
     }
 }
 
-/// A row of the table with its store, rules and answerers; `None` where it has none of them.
+/// Builds a served resource from its row in the table of built-in resources. Returns `None` if the kind has no
+/// schema, or has neither a store nor a create-only handler.
 fn built_in(
-    built: &Built,
+    row: &BuiltInResource,
     registries: &BTreeMap<(String, String), Arc<dyn Registry>>,
     create_only: &BTreeMap<String, Arc<dyn CreateOnly>>,
-    kubelets: bool,
+    has_kubelets: bool,
 ) -> Option<Resource> {
-    let strategy: Arc<dyn Strategy> = if built.group == "apiextensions.k8s.io" {
+    let strategy: Arc<dyn Strategy> = if row.group == "apiextensions.k8s.io" {
         Arc::new(crate::resources::custom::DefinitionStrategy)
     } else {
-        strategy::of(built.group, built.version, built.kind)
+        strategy::of(row.group, row.version, row.kind)
     };
-    let wire = Wire::built_in(built.group, built.version, built.kind, Some(Arc::clone(&strategy)))?;
-    let mut info = built.info();
+    let wire = Wire::built_in(row.group, row.version, row.kind, Some(Arc::clone(&strategy)))?;
+
+    let mut info = row.info();
     let registry = registries.get(&(info.group.clone(), info.plural.clone())).cloned();
-    let answerer = create_only.get(&coffer_types::status::qualified(&info.group, &info.plural)).cloned();
-    if registry.is_none() && answerer.is_none() {
+    let handler = create_only.get(&coffer_types::status::qualified(&info.group, &info.plural)).cloned();
+    if registry.is_none() && handler.is_none() {
         return None;
     }
+
     let mut create_only_subresources = BTreeMap::new();
     info.subresources.retain(|subresource| {
         if matches!(
@@ -224,53 +234,56 @@ fn built_in(
             return true;
         }
         if matches!(subresource.name.as_str(), "log" | "attach" | "exec" | "portforward") {
-            return kubelets;
+            return has_kubelets;
         }
-        // What nobody answers is not listed.
-        let key = format!("{}/{}", built.plural, subresource.name);
-        create_only.get(&key).is_some_and(|answerer| {
-            create_only_subresources.insert(subresource.name.clone(), Arc::clone(answerer));
+        // Any other subresource is listed only if a create-only handler serves it.
+        let key = format!("{}/{}", row.plural, subresource.name);
+        create_only.get(&key).is_some_and(|handler| {
+            create_only_subresources.insert(subresource.name.clone(), Arc::clone(handler));
             true
         })
     });
+
     Some(Resource {
         scale: Scale::built_in(&info).map(Box::new),
         info,
         registry,
         wire,
         strategy,
-        create_only: answerer,
+        create_only: handler,
         create_only_subresources,
-        printer: Printer::BuiltIn(built.group, built.kind),
+        printer: Printer::BuiltIn(row.group, row.kind),
         terminating: false,
-        deprecation: (built.kind == "Endpoints").then(|| ENDPOINTS.to_owned()),
+        deprecation: (row.kind == "Endpoints").then(|| ENDPOINTS_DEPRECATION.to_owned()),
         definition_version: String::new(),
         retired: None,
     })
 }
 
 impl ApiServer {
-    /// Serves HTTPS until [`ApiServer::shutdown`], then lets open requests end.
+    /// Serves HTTPS until [`ApiServer::shutdown`], and then lets open requests finish.
     ///
     /// # Errors
-    /// When the TLS settings cannot be made.
+    /// When the TLS configuration cannot be built from the options.
     pub async fn serve(
         &self,
         listener: TcpListener,
         certificate: Arc<ServerCertificate>,
     ) -> Result<(), rustls::Error> {
         let tls = server_config_with(certificate, &self.pipeline.options)?;
-        let (pipeline, clock) = (Arc::clone(&self.pipeline), Arc::clone(&self.server.clock));
+        let pipeline = Arc::clone(&self.pipeline);
+        let clock = Arc::clone(&self.server.clock);
         listener::serve(listener, tls, pipeline, clock, self.server.stop.clone()).await;
         Ok(())
     }
 
-    /// A connection without a socket, as `user`.
+    /// Returns an in-process connection to the server, whose requests are made as `user`.
     pub fn in_process(&self, user: UserInfo) -> InProcess {
         InProcess::new(Arc::clone(&self.pipeline), user)
     }
 
-    /// The stored objects, with deletions that pass admission as a ServiceAccount of `kube-system`.
+    /// Returns access to the stored objects, whose deletions pass admission as the ServiceAccount `account` of
+    /// `kube-system`.
     ///
     /// A policy that protects an object from kube-controller-manager then protects it from this server's loops too.
     pub fn objects_deleting_as(&self, account: &str) -> Arc<dyn Objects> {
@@ -283,7 +296,7 @@ impl ApiServer {
         Arc::new(StoredObjects::deleting_as(Arc::clone(&self.server), user))
     }
 
-    /// Whether the stored CRDs have been read. One that cannot be read prevents that.
+    /// Whether the stored CRDs have been loaded. This stays false while one of them cannot be read.
     pub fn has_definitions(&self) -> bool {
         self.server.resources.load().has_definitions
     }
@@ -303,7 +316,7 @@ impl ApiServer {
         }
     }
 
-    /// Ends watches, refuses new connections and makes `/readyz` fail.
+    /// Ends watches, stops accepting connections and makes `/readyz` fail.
     pub fn shutdown(&self) {
         self.server.stop.cancel();
     }

@@ -55,23 +55,26 @@ impl AuditFile {
     /// # Errors
     /// When the line was not written.
     pub fn write(&mut self, line: &[u8]) -> io::Result<()> {
-        if let Err(error) = self.make_room(line.len() as u64) {
+        if let Err(error) = self.rotate_if_full(line.len() as u64) {
             tracing::warn!(%error, "cannot rotate the audit log");
         }
         self.file.write_all(line)
     }
 
-    fn make_room(&mut self, bytes: u64) -> io::Result<()> {
+    /// Rotates the file if appending `bytes` would exceed its size limit. An empty file is never rotated.
+    fn rotate_if_full(&mut self, bytes: u64) -> io::Result<()> {
         let limit = self.backups.rotation.max_bytes;
         let size = if limit == 0 { 0 } else { self.file.metadata()?.len() };
         if size == 0 || size + bytes <= limit {
             return Ok(());
         }
+
         self.await_cleanup();
         // A backup must sort after the others, even if the clock has not advanced.
         let earliest =
             self.backups.list()?.last().and_then(|(time, _)| time.checked_add(Duration::from_millis(1)).ok());
         let time = self.clock.now().max(earliest.unwrap_or_default());
+
         if self.backups.log.exists() {
             fs::rename(&self.backups.log, self.backups.path(time))?;
         }
@@ -80,7 +83,8 @@ impl AuditFile {
     }
 
     fn start_cleanup(&mut self) -> io::Result<()> {
-        let (backups, now) = (self.backups.clone(), self.clock.now());
+        let backups = self.backups.clone();
+        let now = self.clock.now();
         self.cleanup = Some(std::thread::Builder::new().spawn(move || {
             if let Err(error) = backups.clean(now) {
                 tracing::warn!(%error, "cannot compress or delete old audit logs");
@@ -94,6 +98,7 @@ impl AuditFile {
     }
 }
 
+/// The rotated files of one log, which are stored in the log's directory.
 #[derive(Clone)]
 struct Backups {
     log: PathBuf,
@@ -126,11 +131,14 @@ impl Backups {
         Ok(backups)
     }
 
+    /// Deletes the backups that exceed the limit on number or age, and compresses the others if that is configured.
     fn clean(&self, now: Timestamp) -> io::Result<()> {
         let Rotation { max_backups, max_age, compress, .. } = self.rotation;
         let oldest = now.checked_sub(max_age).ok().filter(|_| !max_age.is_zero());
         for (newer, (time, path)) in self.list()?.into_iter().rev().enumerate() {
-            if (1..=newer).contains(&max_backups) || Some(time) < oldest {
+            let is_surplus = max_backups != 0 && max_backups <= newer;
+            let is_expired = Some(time) < oldest;
+            if is_surplus || is_expired {
                 fs::remove_file(path)?;
             } else if compress && path == self.path(time) {
                 gzip(&path)?;

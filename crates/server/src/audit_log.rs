@@ -1,7 +1,7 @@
-//! The audit log: who asked for what, and what authorization, policies and webhooks said, as Events of
-//! audit.k8s.io/v1, one a line.
+//! The audit log: one `audit.k8s.io/v1` Event per line, with the user, the request, and the decisions of
+//! authorization, policies and webhooks.
 //!
-//! Absent on purpose: bodies, patches of webhooks and the messages of refusals, each of which can hold a secret.
+//! Absent on purpose: bodies, patches of webhooks and the messages of rejections, each of which can hold a secret.
 //! Every event has the level `Metadata`.
 
 use std::net::IpAddr;
@@ -17,13 +17,14 @@ use http::{HeaderMap, Uri, header};
 use crate::ports::{Trail, UserInfo};
 use crate::route::RequestInfo;
 
-/// Most bytes of a user agent that are logged, as upstream.
-const LONGEST_AGENT: usize = 1024;
+/// A longer user agent is truncated to this many bytes, as upstream does.
+const MAX_USER_AGENT: usize = 1024;
 
-/// Writes one whole line. The request waits for it, so that nothing is answered which is not logged.
+/// Writes one whole line of the log. The request blocks on it, so that no response is sent before its event is
+/// written.
 pub type Sink = Box<dyn Fn(&[u8]) -> std::io::Result<()> + Send + Sync>;
 
-/// A policy, and where its events go.
+/// An audit policy and the sink to which its events are written.
 pub struct AuditLog {
     policy: Policy,
     sink: Sink,
@@ -32,19 +33,20 @@ pub struct AuditLog {
     errors: Arc<Family>,
 }
 
-/// What is known of a request before it is carried out.
+/// What is known about a request before it is authorized and handled.
 pub(crate) struct Received<'a> {
     pub(crate) id: &'a str,
     pub(crate) uri: &'a Uri,
     pub(crate) headers: &'a HeaderMap,
     pub(crate) address: Option<IpAddr>,
     pub(crate) info: &'a RequestInfo,
-    /// `None` when the credentials were refused.
+    /// `None` if the request was rejected before a user was authenticated.
     pub(crate) user: Option<&'a UserInfo>,
 }
 
 impl AuditLog {
-    /// A log that counts its events and its failures in `metrics`. A failure fails no request.
+    /// Creates a log that counts its events and its failed writes in `metrics`. A failed write does not fail the
+    /// request.
     pub fn new(policy: Policy, sink: Sink, clock: Arc<dyn Clock>, metrics: &Registry) -> Self {
         let events = metrics.counter("apiserver_audit_event_total", "Audit events generated.", &[]);
         let errors =
@@ -52,7 +54,7 @@ impl AuditLog {
         Self { policy, sink, clock, events, errors }
     }
 
-    /// The entry of a request, if the policy wants one.
+    /// Starts the log entry of a request. Returns `None` if the policy does not log the request.
     pub(crate) fn begin(self: &Arc<Self>, received: &Received<'_>) -> Option<Entry> {
         let Received { info, user, .. } = *received;
         let stages = self.policy.stages(&Request {
@@ -66,11 +68,12 @@ impl AuditLog {
             namespace: &info.namespace,
             name: &info.name,
         })?;
+
         let mut event = event(received);
         event.set(&["requestReceivedTimestamp"], self.now());
-        // Upstream has this one event of a request whose credentials it refuses.
-        let last = if user.is_some() { Stage::ResponseComplete } else { Stage::ResponseStarted };
-        let mut entry = Entry { log: Arc::clone(self), stages, event, last, trail: Trail::kept() };
+        // For a request with rejected credentials, upstream logs only the stage `ResponseStarted`.
+        let final_stage = if user.is_some() { Stage::ResponseComplete } else { Stage::ResponseStarted };
+        let mut entry = Entry { log: Arc::clone(self), stages, event, final_stage, trail: Trail::kept() };
         if user.is_some() {
             entry.write(Stage::RequestReceived);
         }
@@ -87,7 +90,7 @@ pub(crate) struct Entry {
     log: Arc<AuditLog>,
     stages: Stages,
     event: Value,
-    last: Stage,
+    final_stage: Stage,
     pub(crate) trail: Trail,
 }
 
@@ -97,19 +100,20 @@ impl Entry {
     }
 
     pub(crate) fn panicked(&mut self) {
-        self.last = Stage::Panic;
+        self.final_stage = Stage::Panic;
     }
 
-    pub(crate) fn refused(&mut self, status: &Status) {
+    pub(crate) fn rejected(&mut self, status: &Status) {
         self.event.set(&["responseStatus", "status"], "Failure");
         self.event.set_str(&["responseStatus", "reason"], &status.reason);
     }
 
-    /// The head of the answer is known; `long` says that its end may be far off.
-    pub(crate) fn answered(&mut self, code: u16, long: bool) {
+    /// Records the status code of the response. For a long-running request, such as a watch, it also logs the stage
+    /// `ResponseStarted`.
+    pub(crate) fn response_started(&mut self, code: u16, is_long_running: bool) {
         self.event.set(&["responseStatus", "metadata"], Value::object());
         self.event.set(&["responseStatus", "code"], i64::from(code));
-        if long && self.last == Stage::ResponseComplete {
+        if is_long_running && self.final_stage == Stage::ResponseComplete {
             self.write(Stage::ResponseStarted);
         }
     }
@@ -118,7 +122,9 @@ impl Entry {
         if !self.stages.contains(stage) {
             return;
         }
-        let (event, notes) = (&mut self.event, self.trail.notes());
+
+        let event = &mut self.event;
+        let notes = self.trail.notes();
         event.set(&["stage"], stage.as_str());
         event.set(&["stageTimestamp"], self.log.now());
         if !notes.name.is_empty() {
@@ -127,6 +133,7 @@ impl Entry {
         for (key, value) in notes.annotations {
             event.set(&["annotations", &key], value);
         }
+
         let mut line = Vec::with_capacity(1024);
         json::encode_untyped(event, &mut line);
         line.push(b'\n');
@@ -140,10 +147,11 @@ impl Entry {
 
 impl Drop for Entry {
     fn drop(&mut self) {
-        self.write(self.last);
+        self.write(self.final_stage);
     }
 }
 
+/// Builds the fields that all audit events of one request share.
 fn event(received: &Received<'_>) -> Value {
     let info = received.info;
     let mut event = Value::from([
@@ -155,13 +163,15 @@ fn event(received: &Received<'_>) -> Value {
         ("verb", &info.verb),
     ]);
     event.set(&["user"], received.user.map_or_else(Value::object, UserInfo::to_value));
-    let text =
-        |name: &str| received.headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
+
     let agent = received.headers.get(header::USER_AGENT);
     let agent = agent.map(|agent| String::from_utf8_lossy(agent.as_bytes())).unwrap_or_default();
-    event.set_str(&["userAgent"], &agent[..agent.floor_char_boundary(LONGEST_AGENT)]);
-    // A client can claim any but the last.
-    let claimed = text("x-forwarded-for").split(',').chain([text("x-real-ip")]);
+    event.set_str(&["userAgent"], &agent[..agent.floor_char_boundary(MAX_USER_AGENT)]);
+
+    // Only the last address is the peer's own. The others come from headers, which a client can forge.
+    let header_value =
+        |name: &str| received.headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
+    let claimed = header_value("x-forwarded-for").split(',').chain([header_value("x-real-ip")]);
     let mut addresses: Vec<IpAddr> =
         claimed.filter_map(|text| text.trim().parse().ok()).chain(received.address).collect();
     addresses.dedup();
@@ -169,6 +179,7 @@ fn event(received: &Received<'_>) -> Value {
         &["sourceIPs"],
         Value::Array(addresses.iter().map(|address| address.to_string().into()).collect()),
     );
+
     if info.resource_request {
         for (field, text) in [
             ("resource", &info.resource),

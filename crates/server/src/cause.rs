@@ -1,20 +1,23 @@
-//! What the log says about the cause of a failure.
+//! Chooses the part of a failure's `Status` that is safe to log.
 
 use coffer_types::Status;
 
-/// A message can quote a part of the request, such as its path, so a client could fill the log with it.
+/// The limit on a logged message. A message can quote a part of the request, such as its path, so a client could
+/// otherwise fill the log.
 const MAX_CHARACTERS: usize = 500;
 
-/// The internal cause, or else the client's message.
+/// Returns the internal cause of a failure if there is one, and otherwise the message for the client, truncated.
 ///
 /// The message ends at a webhook's name, because a webhook's own text may quote the Secret that it was sent.
 pub(crate) fn for_log(status: &Status) -> &str {
     if let Some(internal) = &status.internal {
         return internal;
     }
+
     let message = status.message.as_str();
-    let foreign = message.find("webhook ").and_then(|start| Some(start + message[start..].find(": ")?));
-    let own = &message[..foreign.unwrap_or(message.len())];
+    let webhook_text_start =
+        message.find("webhook ").and_then(|start| Some(start + message[start..].find(": ")?));
+    let own = &message[..webhook_text_start.unwrap_or(message.len())];
     own.char_indices().nth(MAX_CHARACTERS).map_or(own, |(end, _)| &own[..end])
 }
 

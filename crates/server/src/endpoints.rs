@@ -16,8 +16,9 @@ use coffer_types::{Status, Value, schema};
 
 use crate::ports::{GroupResource, Objects};
 
-/// The lifetime of a lease and the interval between renewals, as upstream.
+/// The lifetime of a server's lease, as upstream.
 const TTL: Duration = Duration::from_secs(15);
+/// The interval between renewals of the lease, as upstream.
 const INTERVAL: Duration = Duration::from_secs(10);
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// An unreachable store delays shutdown no longer than this.
@@ -62,13 +63,15 @@ impl Reconciler {
 
     /// Renews the lease and updates the endpoints until the future is dropped. Start it once the server is ready.
     pub async fn run(self) {
-        let (mut has_target_port, mut failures) = (false, 0_u64);
+        let mut has_target_port = false;
+        let mut failures = 0_u64;
         loop {
             let mut result = self.renew().await;
             if result.is_ok() && !has_target_port {
                 result = self.set_target_port().await;
                 has_target_port = result.is_ok();
             }
+
             failures = if result.is_ok() { 0 } else { failures + 1 };
             // A single failure is usually a conflict with another server.
             if let (Err(status), 3) = (&result, failures) {
@@ -77,6 +80,7 @@ impl Reconciler {
                     "cannot update the endpoints of the kubernetes Service"
                 );
             }
+
             self.clock.sleep(if result.is_ok() { INTERVAL } else { RETRY_INTERVAL }).await;
         }
     }
@@ -96,14 +100,17 @@ impl Reconciler {
         }
     }
 
+    /// Stores this server's lease with a new lifetime, and publishes the addresses of all servers that hold one.
     async fn renew(&self) -> Result<(), Status> {
         let own = BTreeSet::from([self.address.ip().to_string()]);
         let kind = schema::lookup("", "v1", "Endpoints")
             .ok_or_else(|| Status::internal("no schema for Endpoints"))?;
         let object = Value::from([("subsets", vec![subset(&own)])]);
         let value = SharedValue(proto::encode_enveloped(kind, &object).into());
+
         let lease = self.kv.lease_grant(TTL).await.map_err(Status::internal)?;
         self.write(Op::Put { key: self.key().into(), value, lease }).await?;
+
         self.publish(&(&self.leases().await? | &own)).await
     }
 
@@ -121,7 +128,8 @@ impl Reconciler {
 
     /// Returns the addresses of the servers that hold a lease.
     async fn leases(&self) -> Result<BTreeSet<String>, Status> {
-        let (start, end) = (self.directory.clone().into(), prefix_end(self.directory.as_bytes()));
+        let start = self.directory.clone().into();
+        let end = prefix_end(self.directory.as_bytes());
         let request = RangeRequest { start, end, keys_only: true, ..RangeRequest::default() };
         let items = self.kv.range(request).await.map_err(Status::internal)?.items;
         let names =
@@ -129,18 +137,21 @@ impl Reconciler {
         Ok(names.filter(|name| name.parse().is_ok_and(is_publishable)).map(str::to_owned).collect())
     }
 
+    /// Writes `addresses` to the Endpoints and to the EndpointSlice of the Service.
     async fn publish(&self, addresses: &BTreeSet<String>) -> Result<(), Status> {
         let number = Value::Int(self.address.port().into());
         let port = Value::from([("name", "https".into()), ("port", number), ("protocol", "TCP".into())]);
-        let ports = Vec::from_iter((!addresses.is_empty()).then_some(port));
+        let ports = if addresses.is_empty() { Vec::new() } else { vec![port] };
+
         self.upsert(GroupResource::new("", "endpoints"), &|endpoints| {
             let mut subset = subset(addresses);
             subset.set(&["ports"], ports.clone());
             endpoints.set_type("v1", "Endpoints");
             endpoints.set(&["metadata", "labels", "endpointslice.kubernetes.io/skip-mirror"], "true");
-            endpoints.set(&["subsets"], Vec::from_iter((!addresses.is_empty()).then_some(subset)));
+            endpoints.set(&["subsets"], if addresses.is_empty() { Vec::new() } else { vec![subset] });
         })
         .await?;
+
         self.upsert(GroupResource::new("discovery.k8s.io", "endpointslices"), &|slice| {
             let is_ipv6 = self.address.is_ipv6();
             let endpoints =
@@ -175,6 +186,7 @@ impl Reconciler {
         }
     }
 
+    /// Points the Service's port `https` at the port on which this server listens.
     async fn set_target_port(&self) -> Result<(), Status> {
         let resource = GroupResource::new("", "services");
         let service = self.objects.get(&resource, NAMESPACE, NAME, true).await?;

@@ -18,17 +18,17 @@ impl Encoder {
         self.0.write_all(bytes).expect("writing to memory cannot fail");
     }
 
-    /// Ends the stream: nothing may be written afterwards.
+    /// Ends the stream. Nothing may be written afterwards.
     pub(crate) fn finish(&mut self) {
         self.0.try_finish().expect("writing to memory cannot fail");
     }
 
-    /// How many bytes can be taken.
+    /// The number of compressed bytes that [`Self::take`] would return.
     pub(crate) fn ready(&self) -> usize {
         self.0.get_ref().len()
     }
 
-    /// Returns the output so far and continues in `buffer`.
+    /// Returns the compressed output so far. Further output is appended to `buffer`.
     pub(crate) fn take(&mut self, buffer: Vec<u8>) -> Vec<u8> {
         std::mem::replace(self.0.get_mut(), buffer)
     }
@@ -59,7 +59,7 @@ mod tests {
         plain
     }
 
-    /// Bytes in which nothing repeats.
+    /// Returns pseudo-random bytes, which do not compress.
     fn noise(seed: u64, length: usize) -> Vec<u8> {
         let mut state = seed | 1;
         std::iter::repeat_with(|| {
@@ -70,7 +70,7 @@ mod tests {
         .collect()
     }
 
-    /// Objects of a list: the same words around values that differ.
+    /// Returns JSON like that of a list of Secrets: the same field names around values that differ.
     fn list(items: u64) -> Vec<u8> {
         let mut list = Vec::new();
         for number in 0..items {
@@ -99,11 +99,13 @@ mod tests {
     }
 
     #[test]
-    fn pieces_make_one_stream_that_can_be_taken_in_pieces() {
+    fn chunks_form_one_stream_whose_output_can_be_taken_early() {
         let bytes = list(2000);
-        let (mut encoder, mut out, mut taken) = (Encoder::new(), Vec::new(), 0);
-        for piece in bytes.chunks(10_007) {
-            encoder.write(piece);
+        let mut encoder = Encoder::new();
+        let mut out = Vec::new();
+        let mut taken = 0;
+        for chunk in bytes.chunks(10_007) {
+            encoder.write(chunk);
             if 20_000 < encoder.ready() {
                 out.extend(encoder.take(Vec::new()));
                 taken += 1;
@@ -119,16 +121,16 @@ mod tests {
         #[test]
         fn anything_comes_back(
             parts in prop::collection::vec((0_u8..4, any::<u64>(), 0_usize..9000), 0..24),
-            piece in 1_usize..70_000,
+            chunk in 1_usize..70_000,
         ) {
             let mut bytes: Vec<u8> = Vec::new();
             for (kind, seed, length) in parts {
                 match kind {
                     0 => bytes.extend(noise(seed, length)),
                     1 => bytes.extend(std::iter::repeat_n(seed as u8, length)),
-                    // Few symbols.
+                    // Random bytes from an alphabet of three.
                     2 => bytes.extend(noise(seed, length).iter().map(|byte| byte % 3)),
-                    // Something from before.
+                    // A copy of earlier bytes, if there are any.
                     _ if bytes.is_empty() => {}
                     _ => {
                         let from = usize::try_from(seed % bytes.len() as u64).expect("small");
@@ -138,7 +140,7 @@ mod tests {
                 }
             }
             let mut encoder = Encoder::new();
-            bytes.chunks(piece).for_each(|piece| encoder.write(piece));
+            bytes.chunks(chunk).for_each(|chunk| encoder.write(chunk));
             encoder.finish();
             prop_assert!(unzipped(&encoder.take(Vec::new())) == bytes);
         }

@@ -1,4 +1,4 @@
-//! `/healthz`, `/livez` and `/readyz`, with a check under each name.
+//! Serves `/healthz`, `/livez` and `/readyz`, and each single check below them.
 
 use std::sync::Arc;
 
@@ -10,38 +10,39 @@ use crate::body::Body;
 use crate::query::Query;
 use crate::respond;
 
-/// One named check. The text of a failure is for the log, and for who asks for this check alone.
+/// One named health check. Its error message is logged, and is returned only to a client that requests this check
+/// alone.
 #[async_trait]
 pub trait HealthCheck: Send + Sync + 'static {
-    /// Name, such as `etcd` or `poststarthook/rbac/bootstrap-roles`.
+    /// The name of the check, such as `etcd` or `poststarthook/rbac/bootstrap-roles`.
     fn name(&self) -> &str;
 
-    /// The name under which it is excluded together with others.
+    /// The name by which `?exclude=` skips this check together with related ones.
     fn group(&self) -> &str {
         self.name()
     }
 
-    /// Whether all is well.
+    /// Runs the check. The error is the reason for its failure.
     async fn check(&self) -> Result<(), String>;
 
-    /// What is worth knowing although all is well.
+    /// A note that is shown after the `ok` of a check that passes.
     fn detail(&self) -> Option<String> {
         None
     }
 
-    /// Whether `/readyz` alone asks.
+    /// Whether only `/readyz` runs this check.
     fn ready_only(&self) -> bool {
         false
     }
 
-    /// Whether `/livez` asks too: a failure there ends the server.
+    /// Whether `/livez` runs this check too. A failure there gets the server restarted.
     fn live(&self) -> bool {
         true
     }
 }
 
-/// Whether `endpoint` asks `check`.
-fn asks(endpoint: Endpoint, check: &dyn HealthCheck) -> bool {
+/// Whether `endpoint` runs `check`.
+fn runs_check(endpoint: Endpoint, check: &dyn HealthCheck) -> bool {
     match endpoint {
         Endpoint::Readyz => true,
         Endpoint::Healthz => !check.ready_only(),
@@ -49,7 +50,7 @@ fn asks(endpoint: Endpoint, check: &dyn HealthCheck) -> bool {
     }
 }
 
-/// Which endpoint.
+/// One of the three health endpoints.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Endpoint {
     Healthz,
@@ -67,15 +68,15 @@ impl Endpoint {
     }
 }
 
-/// A check that is one function.
-pub(crate) struct Simple {
+/// A health check that consists of one synchronous function.
+pub(crate) struct FnCheck {
     pub(crate) name: &'static str,
     pub(crate) ready_only: bool,
     pub(crate) check: Box<dyn Fn() -> Result<(), String> + Send + Sync>,
 }
 
 #[async_trait]
-impl HealthCheck for Simple {
+impl HealthCheck for FnCheck {
     fn name(&self) -> &str {
         self.name
     }
@@ -89,29 +90,32 @@ impl HealthCheck for Simple {
     }
 }
 
-/// Answers `/ENDPOINT` or `/ENDPOINT/CHECK`; `None` for an unknown check.
+/// Serves `/ENDPOINT`, or `/ENDPOINT/CHECK` if `check` is not empty. Returns `None` if the endpoint has no such
+/// check.
 pub(crate) async fn answer(
     endpoint: Endpoint,
     check: &str,
     checks: &[Arc<dyn HealthCheck>],
     query: &Query,
 ) -> Option<Response<Body>> {
-    let mut asked = checks.iter().filter(|check| asks(endpoint, check.as_ref()));
+    let mut checks = checks.iter().filter(|check| runs_check(endpoint, check.as_ref()));
     if !check.is_empty() {
-        let one = asked.find(|candidate| candidate.name() == check)?;
+        let one = checks.find(|candidate| candidate.name() == check)?;
         return Some(match one.check().await {
-            Ok(()) => respond::raw(StatusCode::OK, "text/plain; charset=utf-8", well(&**one)),
+            Ok(()) => respond::raw(StatusCode::OK, "text/plain; charset=utf-8", ok_text(&**one)),
             Err(error) => {
-                failed(endpoint, check, &error);
+                log_failure(endpoint, check, &error);
                 respond::text(StatusCode::INTERNAL_SERVER_ERROR, &format!("internal server error: {error}"))
             }
         });
     }
+
+    // Run every check that is not excluded, and write one line for each.
     let excluded: Vec<&str> = query.all("exclude").collect();
     let mut unmatched = excluded.clone();
     let mut lines = String::new();
-    let mut all_well = true;
-    for check in asked {
+    let mut all_passed = true;
+    for check in checks {
         let name = check.name();
         if excluded.contains(&name) {
             unmatched.retain(|excluded| *excluded != name);
@@ -125,22 +129,24 @@ pub(crate) async fn answer(
             continue;
         }
         match check.check().await {
-            Ok(()) => lines.push_str(&format!("[+]{name} {}\n", well(&**check))),
+            Ok(()) => lines.push_str(&format!("[+]{name} {}\n", ok_text(&**check))),
             Err(error) => {
-                all_well = false;
-                failed(endpoint, name, &error);
+                all_passed = false;
+                log_failure(endpoint, name, &error);
                 lines.push_str(&format!("[-]{name} failed: reason withheld\n"));
             }
         }
     }
+
     if !unmatched.is_empty() {
         let quoted: Vec<String> =
             unmatched.iter().map(|name| coffer_types::validation::field::go_quote(name)).collect();
         let quoted = quoted.join(", ");
         lines.push_str(&format!("warn: some health checks cannot be excluded: no matches for {quoted}\n"));
     }
+
     let name = endpoint.name();
-    Some(if !all_well {
+    Some(if !all_passed {
         respond::text(StatusCode::INTERNAL_SERVER_ERROR, &format!("{lines}{name} check failed"))
     } else if query.has("verbose") {
         plain(StatusCode::OK, format!("{lines}{name} check passed\n"))
@@ -149,11 +155,11 @@ pub(crate) async fn answer(
     })
 }
 
-fn well(check: &dyn HealthCheck) -> String {
+fn ok_text(check: &dyn HealthCheck) -> String {
     check.detail().map_or_else(|| "ok".to_owned(), |detail| format!("ok: {detail}"))
 }
 
-fn failed(endpoint: Endpoint, check: &str, error: &str) {
+fn log_failure(endpoint: Endpoint, check: &str, error: &str) {
     tracing::warn!(endpoint = endpoint.name(), check, error, "health check failed");
 }
 
@@ -169,17 +175,17 @@ mod tests {
 
     use super::*;
 
-    fn checks(well: bool) -> Vec<Arc<dyn HealthCheck>> {
-        let simple = |name, ready_only, well: bool| {
-            let check = Box::new(move || if well { Ok(()) } else { Err("etcd is away".to_owned()) });
-            Arc::new(Simple { name, ready_only, check }) as Arc<dyn HealthCheck>
+    fn checks(is_healthy: bool) -> Vec<Arc<dyn HealthCheck>> {
+        let simple = |name, ready_only, is_healthy: bool| {
+            let check = Box::new(move || if is_healthy { Ok(()) } else { Err("etcd is away".to_owned()) });
+            Arc::new(FnCheck { name, ready_only, check }) as Arc<dyn HealthCheck>
         };
-        vec![simple("ping", false, true), simple("etcd", false, well), simple("shutdown", true, true)]
+        vec![simple("ping", false, true), simple("etcd", false, is_healthy), simple("shutdown", true, true)]
     }
 
     #[tokio::test]
     async fn answers_read_as_upstream() {
-        for (endpoint, check, well, query, code, text) in [
+        for (endpoint, check, is_healthy, query, code, text) in [
             (Endpoint::Livez, "", true, "", 200, "ok"),
             (Endpoint::Livez, "ping", true, "", 200, "ok"),
             (Endpoint::Livez, "", true, "verbose", 200, "[+]ping ok\n[+]etcd ok\nlivez check passed\n"),
@@ -210,7 +216,8 @@ mod tests {
                 "[+]ping ok\n[+]etcd ok\nwarn: some health checks cannot be excluded: no matches for \"x\"\nlivez check passed\n",
             ),
         ] {
-            let response = answer(endpoint, check, &checks(well), &Query::parse(query)).await.expect("known");
+            let response =
+                answer(endpoint, check, &checks(is_healthy), &Query::parse(query)).await.expect("known");
             assert_eq!(response.status().as_u16(), code, "{endpoint:?} {query}");
             let body = response.into_body().collect().await.expect("body").to_bytes();
             assert_eq!(String::from_utf8_lossy(&body), text, "{endpoint:?} {query}");

@@ -1,4 +1,4 @@
-//! What the server asks kubelets: the logs of containers, and streams into them.
+//! The client with which the server fetches container logs from kubelets and opens streams into containers.
 
 use std::path::PathBuf;
 
@@ -14,34 +14,34 @@ use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioExecutor;
 
-/// Where a kubelet listens that does not say so.
+/// The port of a kubelet whose Node does not report one.
 const DEFAULT_PORT: i64 = 10250;
 
-/// Why kubelets cannot be asked.
+/// Why the client for kubelets cannot be built.
 #[derive(Debug, thiserror::Error)]
 pub enum KubeletError {
-    /// The client certificate or its key.
+    /// The client certificate or its key is invalid.
     #[error("unable to load the kubelet client certificate: {0}")]
     Client(String),
-    /// The certificate authority.
+    /// The bundle that verifies kubelets is invalid.
     #[error("unable to load the kubelet certificate authority: {0}")]
     Authority(String),
 }
 
 type HttpsClient = Client<HttpsConnector<HttpConnector>, Empty<Bytes>>;
 
-/// A client of all kubelets.
+/// An HTTPS client for the kubelets of all nodes.
 pub struct Kubelets {
     client: Reloading<HttpsClient>,
-    /// `--kubelet-preferred-address-types`.
+    /// `--kubelet-preferred-address-types`: the types of a Node's addresses to try, in order.
     address_types: Vec<String>,
 }
 
 impl Kubelets {
-    /// With PEM of a client certificate, its key, and the authority that kubelets are verified with.
+    /// Creates a client from PEM: its certificate, its key, and the authority that verifies kubelets.
     ///
     /// # Errors
-    /// When one of them cannot be used.
+    /// When the certificate, the key or the authority cannot be used.
     pub fn new(
         certificate: &[u8],
         key: &[u8],
@@ -51,7 +51,8 @@ impl Kubelets {
         Ok(Self { client: Reloading::fixed(client(certificate, key, Some(authority))?), address_types })
     }
 
-    /// Accepts any kubelet certificate, as kube-apiserver does without `--kubelet-certificate-authority`.
+    /// Creates a client that accepts any kubelet certificate, as kube-apiserver does without
+    /// `--kubelet-certificate-authority`.
     ///
     /// # Errors
     /// When the client certificate or its key cannot be used.
@@ -63,8 +64,8 @@ impl Kubelets {
         Ok(Self { client: Reloading::fixed(client(certificate, key, None)?), address_types })
     }
 
-    /// Uses the files from which this client was created whenever they change. Without an `authority`, it then accepts
-    /// any kubelet certificate.
+    /// Makes the client reload its certificate, key and authority whenever these files change. Without an
+    /// `authority`, the reloaded client accepts any kubelet certificate.
     #[must_use]
     pub fn reloading(self, certificate: PathBuf, key: PathBuf, authority: Option<PathBuf>) -> Self {
         let paths = [certificate, key].into_iter().chain(authority).collect();
@@ -75,29 +76,32 @@ impl Kubelets {
         Self { client, ..self }
     }
 
-    /// Where a node's kubelet listens.
+    /// Returns the `host:port` of a Node's kubelet, from the first preferred type of address that the Node has.
     pub(crate) fn address(&self, node: &Value) -> Result<String, String> {
         let addresses = node.at(&["status", "addresses"]).and_then(Value::as_array).unwrap_or_default();
-        let of_type = |kind: &String| addresses.iter().find(|one| one.str_at(&["type"]) == kind);
+        let of_type = |kind: &String| addresses.iter().find(|address| address.str_at(&["type"]) == kind);
         let Some(found) = self.address_types.iter().find_map(of_type) else {
             let known: Vec<String> = addresses
                 .iter()
-                .map(|one| format!("{{{} {}}}", one.str_at(&["type"]), one.str_at(&["address"])))
+                .map(|address| format!("{{{} {}}}", address.str_at(&["type"]), address.str_at(&["address"])))
                 .collect();
             return Err(format!("no preferred addresses found; known addresses: [{}]", known.join(" ")));
         };
+
         let port = node.at(&["status", "daemonEndpoints", "kubeletEndpoint", "Port"]).and_then(Value::as_i64);
         let port = port.filter(|port| *port > 0).unwrap_or(DEFAULT_PORT);
+
         let host = found.str_at(&["address"]);
-        // A node writes its own address: it must not be able to choose the path at another's kubelet with it.
+        // A node reports its own address. It must not be able to inject a path, and so direct the request at an
+        // endpoint of another kubelet.
         if !host.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-_:".contains(&byte)) {
             return Err(format!("the node's address {} is not a valid host", crate::quote(host)));
         }
         Ok(if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") })
     }
 
-    /// The kubelet's answer, as it comes.
-    pub(crate) async fn ask(
+    /// Sends a request without a body to the kubelet at `address`, and returns its streaming response.
+    pub(crate) async fn send(
         &self,
         method: Method,
         address: &str,
@@ -106,9 +110,10 @@ impl Kubelets {
     ) -> Result<http::Response<Incoming>, String> {
         let url = format!("https://{address}{path}");
         let verb = if method == Method::GET { "Get" } else { "Post" };
-        // Without the query: a command may hold what is secret.
+        // Errors omit the query, because the command of an exec may hold a secret.
         let failed =
             |why: &str| format!("{verb} {}: {why}", crate::quote(url.split('?').next().unwrap_or_default()));
+
         let request = Request::builder().method(method).uri(&url).body(Empty::new());
         let mut request = request.map_err(|_| failed("the address is not valid"))?;
         *request.headers_mut() = headers;

@@ -17,7 +17,7 @@ pub(crate) type Render = Box<dyn Fn(&List) -> Result<Vec<u8>, Status> + Send>;
 
 /// How a document writes the array of its items, which is a member of the top-level object.
 pub(crate) struct Syntax {
-    /// What an empty array has where the first item would start.
+    /// The bytes that an empty array has where the first item would start.
     empty: &'static [u8],
     separator: &'static [u8],
     /// What follows the last item.
@@ -30,7 +30,7 @@ impl Syntax {
     pub(crate) const YAML: Self = Self { empty: b" []", separator: b"", close: b"" };
 }
 
-/// The batches of a page that has items.
+/// Renders a non-empty page of a list one batch at a time.
 pub(crate) struct Batches {
     /// The page's metadata, with the items of the current batch.
     batch: List,

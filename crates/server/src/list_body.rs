@@ -1,7 +1,7 @@
-//! The body of a large list: encoded and compressed piece by piece, as fast as the client takes it.
+//! The body of a large list, which is encoded and compressed in chunks, as fast as the client reads it.
 //!
-//! So a list of any size takes the memory of a few pieces, and no request holds a thread for the time
-//! that all of it takes.
+//! A list of any size therefore needs the memory of only a few chunks, and no request occupies a thread for the whole
+//! encoding.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -13,70 +13,70 @@ use http_body::Frame;
 use crate::body::BoxError;
 use crate::gzip::Encoder;
 use crate::list_batches::Batches;
-use crate::wire::Pieces;
+use crate::wire::TranscodedList;
 
-/// Bytes of a piece. Larger ones would come from the system and go back to it each time.
-const PIECE: usize = 64 * 1024;
+/// The size of a chunk. The allocator would request each larger one from the operating system and return it again.
+const CHUNK: usize = 64 * 1024;
 
-/// What produces the bytes of a large list.
+/// Produces the bytes of a large list.
 pub(crate) enum ListWriter {
     /// Transcodes stored bytes.
-    Transcoded(Pieces),
+    Transcoded(TranscodedList),
     /// Renders any other list in JSON or YAML.
     Batched(Batches),
 }
 
 impl ListWriter {
-    /// Appends about one piece to `out`, and returns whether anything is left.
+    /// Appends about one chunk to `out`, and returns whether anything is left.
     pub(crate) fn write(&mut self, out: &mut Vec<u8>) -> Result<bool, Status> {
         match self {
-            Self::Transcoded(pieces) => pieces.write(out.len() + PIECE, out),
+            Self::Transcoded(list) => list.write(out.len() + CHUNK, out),
             Self::Batched(batches) => batches.write(out),
         }
     }
 
-    /// Whether a piece can take so long that other requests should get their turn after each.
+    /// Whether a chunk can take so long that the task should yield after each.
     pub(crate) fn is_expensive(&self) -> bool {
         match self {
-            Self::Transcoded(pieces) => pieces.decodes(),
+            Self::Transcoded(list) => list.decodes(),
             Self::Batched(_) => true,
         }
     }
 }
 
-/// A list on its way out.
+/// The response body that streams a large list.
 pub(crate) struct ListBody {
     writer: ListWriter,
-    /// What has been written already.
+    /// The bytes that were encoded before the response started. They are sent first.
     ready: Vec<u8>,
     gzip: Option<Encoder>,
-    /// Whether other tasks get their turn before the next piece.
+    /// Whether the task yields before it writes the next chunk.
     must_yield: bool,
     done: bool,
 }
 
 impl ListBody {
-    /// The rest of what `writer` produces, after what is `ready`.
+    /// Creates a body that sends `ready`, followed by the rest of what `writer` produces.
     pub(crate) fn new(writer: ListWriter, ready: Vec<u8>, compressed: bool) -> Self {
         let gzip = compressed.then(Encoder::new);
         Self { writer, ready, gzip, must_yield: false, done: false }
     }
 
-    /// Writes one piece. Returns `None` while its compressed form is too small to be sent.
-    fn next_piece(&mut self) -> Result<Option<Vec<u8>>, Status> {
-        let mut piece = std::mem::take(&mut self.ready);
-        if piece.is_empty() {
-            piece.reserve(PIECE + PIECE / 8);
-            self.done = !self.writer.write(&mut piece)?;
+    /// Writes one chunk. Returns `None` while the compressed output is too small to be sent.
+    fn next_chunk(&mut self) -> Result<Option<Vec<u8>>, Status> {
+        let mut chunk = std::mem::take(&mut self.ready);
+        if chunk.is_empty() {
+            chunk.reserve(CHUNK + CHUNK / 8);
+            self.done = !self.writer.write(&mut chunk)?;
         }
 
-        let Some(gzip) = &mut self.gzip else { return Ok(Some(piece)) };
-        gzip.write(&piece);
+        let Some(gzip) = &mut self.gzip else { return Ok(Some(chunk)) };
+        gzip.write(&chunk);
         if self.done {
             gzip.finish();
         }
-        let is_sendable = self.done || PIECE / 2 <= gzip.ready();
-        Ok(is_sendable.then(|| gzip.take(Vec::with_capacity(PIECE))))
+        let is_sendable = self.done || CHUNK / 2 <= gzip.ready();
+        Ok(is_sendable.then(|| gzip.take(Vec::with_capacity(CHUNK))))
     }
 }
 
@@ -95,11 +95,11 @@ impl http_body::Body for ListBody {
             }
 
             self.must_yield = self.writer.is_expensive();
-            match self.next_piece() {
-                Ok(Some(piece)) => return Poll::Ready(Some(Ok(Frame::data(Bytes::from(piece))))),
+            match self.next_chunk() {
+                Ok(Some(chunk)) => return Poll::Ready(Some(Ok(Frame::data(Bytes::from(chunk))))),
                 Ok(None) => {}
                 Err(status) => {
-                    // The connection tells the client that the answer is not whole.
+                    // The error aborts the response, so the client sees that it is incomplete.
                     self.done = true;
                     return Poll::Ready(Some(Err(status.into())));
                 }

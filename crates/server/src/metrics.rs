@@ -1,4 +1,4 @@
-//! What is counted about requests, under upstream's names.
+//! The metrics of requests, under upstream's names.
 
 mod storage;
 
@@ -52,21 +52,23 @@ impl Metrics {
         }
     }
 
-    /// Everything in the Prometheus text format.
+    /// Refreshes the storage metrics, and renders all metrics in the Prometheus text format.
     pub(crate) async fn render(&self) -> String {
         self.stored.set(&self.storage, &*self.clock).await;
         self.registry.render()
     }
 
+    /// Counts a finished request and, unless it is a watch, records its duration.
     pub(crate) fn request(&self, info: &RequestInfo, code: u16, elapsed: Duration) {
         let verb = verb(info);
-        // An unknown resource name comes from the client: it must not make new series.
+        // A client can send any unknown resource name, which must not create a new series.
         let resource = if code == 404 && info.name.is_empty() { "" } else { info.resource.as_str() };
         let scope = scope(info);
         let code_text = code.to_string();
         let (group, version) =
             if resource.is_empty() { ("", "") } else { (info.group.as_str(), info.version.as_str()) };
         let subresource = if code == 404 { "" } else { info.subresource.as_str() };
+
         self.requests.increment(&[verb, group, version, resource, subresource, scope, &code_text]);
         if verb != "WATCH" {
             self.durations
@@ -74,7 +76,7 @@ impl Metrics {
         }
     }
 
-    /// Counts a watch until the gauge is dropped.
+    /// Counts a watch as open until the returned guard is dropped.
     pub(crate) fn watcher(&self, info: &ResourceInfo) -> WatcherGauge {
         let labels = [info.group.clone(), info.version.clone(), info.plural.clone()];
         let gauge = WatcherGauge { family: Arc::clone(&self.watchers), labels };
@@ -83,7 +85,7 @@ impl Metrics {
     }
 }
 
-/// One open watch.
+/// Keeps one watch counted in `apiserver_longrunning_requests` until it is dropped.
 pub(crate) struct WatcherGauge {
     family: Arc<Family>,
     labels: [String; 3],

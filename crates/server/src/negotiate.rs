@@ -1,4 +1,4 @@
-//! Content negotiation: which media type and which shape an answer has, and how a body is read.
+//! Content negotiation: the media type and shape of a response, and the media type of a request body.
 
 use std::borrow::Cow;
 
@@ -22,7 +22,7 @@ impl Media {
     /// Every media type, in the order of preference.
     pub(crate) const ALL: [Media; 3] = [Media::Json, Media::Yaml, Media::Protobuf];
 
-    /// What `Content-Type` says.
+    /// The `Content-Type` of an object or list in this media type.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Json => "application/json",
@@ -31,7 +31,7 @@ impl Media {
         }
     }
 
-    /// What `Content-Type` says of a watch.
+    /// The `Content-Type` of a watch in this media type.
     pub(crate) fn stream_name(self) -> &'static str {
         match self {
             Self::Json => "application/json",
@@ -41,31 +41,29 @@ impl Media {
     }
 }
 
-/// What is made of the object before it is written.
+/// The representation that a client selects with the `as` parameter of `Accept`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub(crate) enum Shape {
     /// The object itself.
     #[default]
     Object,
-    /// `meta.k8s.io` Table.
+    /// A Table, with the rows that kubectl prints.
     Table(MetaVersion),
-    /// `meta.k8s.io` PartialObjectMetadata.
+    /// A PartialObjectMetadata, which has only the metadata of one object.
     Partial(MetaVersion),
-    /// `meta.k8s.io` PartialObjectMetadataList.
+    /// A PartialObjectMetadataList, which has only the metadata of a list's objects.
     PartialList(MetaVersion),
 }
 
-/// Version of `meta.k8s.io` that was asked for.
+/// The version of `meta.k8s.io` in which a client wants a Table or partial metadata.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) enum MetaVersion {
-    /// `v1`.
     V1,
-    /// `v1beta1`.
     V1Beta1,
 }
 
 impl MetaVersion {
-    /// `meta.k8s.io/v1` or `meta.k8s.io/v1beta1`.
+    /// The `apiVersion` of the response: `meta.k8s.io/v1` or `meta.k8s.io/v1beta1`.
     pub(crate) fn api_version(self) -> &'static str {
         match self {
             Self::V1 => "meta.k8s.io/v1",
@@ -74,25 +72,23 @@ impl MetaVersion {
     }
 }
 
-/// The outcome of a negotiation.
+/// The format of a response, as negotiated from the `Accept` header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct Accepted {
-    /// Media type.
     pub(crate) media: Media,
-    /// Shape.
     pub(crate) shape: Shape,
     /// Whether an `Accept` parameter asks for indented JSON.
     pub(crate) pretty: bool,
 }
 
-/// What an endpoint can answer with.
+/// The media types and shapes that an endpoint can respond with.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Offers {
     /// Objects of a built-in kind, and their Table and metadata.
     BuiltIn,
     /// Objects of a custom resource: no protobuf, except for their metadata.
     Custom,
-    /// Only what is written, in any media type: discovery, Status.
+    /// Any media type, but no Table or partial metadata. This is for discovery documents and Status.
     Plain,
 }
 
@@ -104,7 +100,7 @@ struct Clause<'a> {
     parameters: Vec<(&'a str, &'a str)>,
 }
 
-/// Chooses for an `Accept` header.
+/// Negotiates the format of a response from the `Accept` header, or fails with 406.
 pub(crate) fn accept(headers: &HeaderMap, offers: Offers) -> Result<Accepted, Status> {
     let header = joined(headers);
     if header.is_empty() {
@@ -113,14 +109,14 @@ pub(crate) fn accept(headers: &HeaderMap, offers: Offers) -> Result<Accepted, St
     choose(&header, &Media::ALL, offers).ok_or_else(not_acceptable)
 }
 
-/// Chooses for an `Accept` header of a watch, which has no YAML.
+/// Negotiates the format of a watch from the `Accept` header. Watches are never YAML.
 pub(crate) fn accept_stream(headers: &HeaderMap, offers: Offers) -> Result<Accepted, Status> {
     let header = joined(headers);
     if header.is_empty() {
         return Ok(Accepted::default());
     }
     choose(&header, &[Media::Json, Media::Protobuf], offers).ok_or_else(|| {
-        // Of custom resources upstream says what streams only to those who ask for YAML.
+        // For custom resources, upstream lists the streaming media types only to a client that requested YAML.
         if offers == Offers::Custom && choose(&header, &[Media::Yaml], offers).is_none() {
             return not_acceptable();
         }
@@ -133,8 +129,10 @@ pub(crate) fn accept_stream(headers: &HeaderMap, offers: Offers) -> Result<Accep
     })
 }
 
+/// Returns the format of the best clause in `header` that one of the `offered` media types satisfies.
 fn choose(header: &str, offered: &[Media], offers: Offers) -> Option<Accepted> {
-    // Without parameters no clause outranks a first one that names a media type, which is what clients send.
+    // The fast path for what clients usually send. In a header without parameters, no clause outranks a first one
+    // that names a media type.
     if let Some(media) = offered.iter().copied().find(|media| is_first(header, *media))
         && (media != Media::Protobuf || offers != Offers::Custom)
     {
@@ -149,7 +147,7 @@ fn choose(header: &str, offered: &[Media], offers: Offers) -> Option<Accepted> {
                 (wanted, "*") => wanted == kind,
                 (wanted, wanted_subtype) => wanted == kind && wanted_subtype == subtype,
             };
-            if fits && let Some(accepted) = clause.take(media, offers) {
+            if fits && let Some(accepted) = clause.format_in(media, offers) {
                 return Some(accepted);
             }
         }
@@ -163,8 +161,8 @@ fn is_first(header: &str, media: Media) -> bool {
     rest.is_some_and(|rest| rest.is_empty() || (rest.starts_with(',') && !rest.contains(';')))
 }
 
-/// Whether the router lets the header through at all: one clause must name a served media type or `*/*`.
-/// What can be watched names the media types of watches too.
+/// Applies the early check of upstream's router: one clause of `Accept` must name a served media type or `*/*`. If
+/// the resource is `watchable`, the 406 also lists the media types of watches.
 pub(crate) fn routable(headers: &HeaderMap, watchable: bool) -> Result<(), Status> {
     let header = joined(headers);
     let fits = |clause: &str| {
@@ -174,6 +172,7 @@ pub(crate) fn routable(headers: &HeaderMap, watchable: bool) -> Result<(), Statu
     if header.is_empty() || header.split(',').any(fits) {
         return Ok(());
     }
+
     let streams = if watchable {
         ", application/json;stream=watch, application/vnd.kubernetes.protobuf;stream=watch"
     } else {
@@ -191,7 +190,7 @@ pub(crate) fn routable(headers: &HeaderMap, watchable: bool) -> Result<(), Statu
     Err(status)
 }
 
-/// As [`routable`], for a document that has a media type of its own.
+/// Like [`routable`], but also accepts `content_type`, the media type of the requested document.
 pub(crate) fn routable_as(headers: &HeaderMap, content_type: &str) -> Result<(), Status> {
     let is_own = |clause: &str| clause.split(';').next().map(str::trim) == content_type.split(';').next();
     if joined(headers).split(',').any(is_own) { Ok(()) } else { routable(headers, false) }
@@ -206,13 +205,15 @@ fn not_acceptable() -> Status {
     )
 }
 
+/// Returns all `Accept` headers as one comma-separated list.
 fn joined(headers: &HeaderMap) -> Cow<'_, str> {
     let mut values = headers.get_all(ACCEPT).iter().filter_map(|value| value.to_str().ok());
     let first = Cow::Borrowed(values.next().unwrap_or_default());
     values.fold(first, |joined, value| Cow::Owned(format!("{joined},{value}")))
 }
 
-/// The clauses, best first: by quality, then concrete types before wildcards, then as written.
+/// Parses the clauses of an `Accept` header and sorts the best first: by quality, then concrete types before
+/// wildcards, then as written.
 fn clauses(header: &str) -> Vec<Clause<'_>> {
     let mut clauses: Vec<Clause<'_>> = header.split(',').filter_map(Clause::parse).collect();
     clauses.sort_by(|left, right| {
@@ -227,17 +228,18 @@ fn clauses(header: &str) -> Vec<Clause<'_>> {
 
 impl<'a> Clause<'a> {
     fn parse(text: &'a str) -> Option<Self> {
-        let mut pieces = text.split(';').map(str::trim);
-        let media = pieces.next().filter(|media| !media.is_empty())?;
+        let mut parts = text.split(';').map(str::trim);
+        let media = parts.next().filter(|media| !media.is_empty())?;
         let (kind, subtype) = match media.split_once('/') {
             Some((kind, subtype)) => (kind.trim(), subtype.trim()),
             None if media == "*" => ("*", "*"),
             None => return None,
         };
+
         let mut clause = Self { kind, subtype, quality: 1.0, parameters: Vec::new() };
-        for piece in pieces {
+        for part in parts {
             let (key, value) =
-                piece.split_once('=').map_or((piece, ""), |(key, value)| (key.trim(), value.trim()));
+                part.split_once('=').map_or((part, ""), |(key, value)| (key.trim(), value.trim()));
             if key == "q" {
                 clause.quality = value.parse().unwrap_or(1.0);
             } else {
@@ -251,11 +253,11 @@ impl<'a> Clause<'a> {
         self.parameters.iter().find(|(name, _)| *name == key).map_or("", |(_, value)| value)
     }
 
-    /// What this clause asks for in `media`, or `None` when that is not offered.
-    fn take(&self, media: Media, offers: Offers) -> Option<Accepted> {
+    /// Returns the format that this clause requests in `media`, or `None` if the endpoint does not offer it.
+    fn format_in(&self, media: Media, offers: Offers) -> Option<Accepted> {
         let names_version = ["g", "v"].iter().any(|key| self.parameters.iter().any(|(name, _)| name == key));
         let shape = match self.parameter("as") {
-            // A version of nothing, which no answer is in.
+            // A group or version without `as` requests a conversion, which no endpoint offers.
             "" if names_version || !self.parameter("sv").is_empty() => return None,
             "" => Shape::Object,
             kind => {
@@ -275,6 +277,7 @@ impl<'a> Clause<'a> {
                 }
             }
         };
+
         if offers == Offers::Custom && media == Media::Protobuf && shape == Shape::Object {
             return None;
         }
@@ -287,7 +290,7 @@ impl<'a> Clause<'a> {
     }
 }
 
-/// Chooses for the `Content-Type` of a body. Absent means JSON.
+/// Returns the media type of a request body, or fails with 415. A body without a `Content-Type` is JSON.
 pub(crate) fn content_type(headers: &HeaderMap, offers: Offers) -> Result<Media, Status> {
     let text = headers.get(CONTENT_TYPE).map_or("", |value| value.to_str().unwrap_or("?"));
     let media = text.split(';').next().unwrap_or_default().trim().to_ascii_lowercase();
@@ -311,13 +314,14 @@ fn unsupported() -> Status {
     )
 }
 
-/// Whether an answer is indented: `?pretty`, or a person's HTTP client without any wish.
+/// Whether a JSON response is indented. `?pretty` decides if it is present. Otherwise the response is indented if
+/// `Accept` requests it, or if the client is curl, Wget or a browser.
 pub(crate) fn pretty(query: &crate::query::Query, headers: &HeaderMap, accepted: &Accepted) -> bool {
     if accepted.media != Media::Json {
         return false;
     }
-    if let Some(wish) = query.first("pretty") {
-        return matches!(wish, "1" | "true");
+    if let Some(pretty_value) = query.first("pretty") {
+        return matches!(pretty_value, "1" | "true");
     }
     let agent =
         headers.get(http::header::USER_AGENT).and_then(|value| value.to_str().ok()).unwrap_or_default();

@@ -20,12 +20,12 @@ impl Query {
         Self(pairs)
     }
 
-    /// The first value of `key`.
+    /// Returns a copy of all parameters, in the order of the URL.
     pub(crate) fn pairs(&self) -> Vec<(String, String)> {
         self.0.clone()
     }
 
-    /// The first value of a parameter.
+    /// The first value of `key`, if it is present.
     pub(crate) fn first(&self, key: &str) -> Option<&str> {
         self.0.iter().find(|(name, _)| name == key).map(|(_, value)| value.as_str())
     }
@@ -40,18 +40,19 @@ impl Query {
         self.0.iter().filter(move |(name, _)| name == key).map(|(_, value)| value.as_str())
     }
 
-    /// Whether `key` is there, with or without a value.
+    /// Whether `key` is present, with or without a value.
     pub(crate) fn has(&self, key: &str) -> bool {
         self.first(key).is_some()
     }
 
-    /// A boolean as the API's parameter decoder reads it: anything but `0` and `false` is true.
+    /// Reads `key` as upstream reads a boolean parameter: anything but `0` and `false` is true. `None` if it is
+    /// absent.
     pub(crate) fn flag(&self, key: &str) -> Option<bool> {
         self.first(key).map(|value| !matches!(value.to_ascii_lowercase().as_str(), "0" | "false"))
     }
 }
 
-/// A text as the value of a parameter.
+/// Percent-encodes a string for use as the value of a query parameter.
 pub(crate) fn escape(text: &str) -> String {
     let each = text.bytes().map(|byte| match byte {
         b'A'..=b'Z' | b'a'..=b'z' | b'0'..=b'9' | b'-' | b'.' | b'_' => char::from(byte).to_string(),
@@ -60,7 +61,7 @@ pub(crate) fn escape(text: &str) -> String {
     each.collect()
 }
 
-/// Decodes percent escapes; `None` when one is malformed. Bytes that are no UTF-8 become U+FFFD.
+/// Decodes percent escapes, or returns `None` if one is malformed. Invalid UTF-8 becomes U+FFFD.
 pub(crate) fn unescape(text: &str, plus_is_space: bool) -> Option<String> {
     if plus_is_space && text.contains('+') {
         path_unescape(&text.replace('+', " "))

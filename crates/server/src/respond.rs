@@ -1,4 +1,4 @@
-//! Answers: Status, plain text, and encoded objects, compressed and indented where that is wanted.
+//! Builds responses: Status, plain text and encoded objects, compressed and indented if the client wants that.
 
 use bytes::Bytes;
 use coffer_types::Status;
@@ -17,29 +17,29 @@ use crate::negotiate::{self, Accepted, Media, Offers};
 use crate::query::Query;
 use crate::wire;
 
-/// Answers below this size are never compressed, as upstream.
+/// Responses up to this size are never compressed, as upstream.
 pub(crate) const GZIP_THRESHOLD: usize = 128 * 1024;
 
-/// Plain text, with the newline that Go's `http.Error` adds.
+/// Builds a plain-text response, with the final newline that Go's `http.Error` adds.
 pub(crate) fn text(code: StatusCode, text: &str) -> Response<Body> {
     let mut response = raw(code, "text/plain; charset=utf-8", format!("{text}\n"));
     response.headers_mut().insert(http::header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
     response
 }
 
-/// What Go's router says of an unknown path.
+/// Builds the plain-text 404 that Go's router returns for an unknown path.
 pub(crate) fn page_not_found() -> Response<Body> {
     text(StatusCode::NOT_FOUND, "404 page not found")
 }
 
-/// 404 for a path of a served group that no route has.
+/// Returns the 404 for an unknown path within a served API group.
 pub(crate) fn no_such_resource() -> Status {
     let mut status = Status::new(404, "NotFound", "the server could not find the requested resource");
     status.details = Some(Box::default());
     status
 }
 
-/// 405 for a route that has no such method.
+/// Returns the 405 for a known path that does not support the request's method.
 pub(crate) fn no_such_method() -> Status {
     let mut status = Status::new(
         405,
@@ -50,7 +50,7 @@ pub(crate) fn no_such_method() -> Status {
     status
 }
 
-/// Any body with its type.
+/// Builds a response from a status code, a `Content-Type` and a complete body.
 pub(crate) fn raw(code: StatusCode, content_type: &'static str, bytes: impl Into<Bytes>) -> Response<Body> {
     let mut response = Response::new(body::full(bytes));
     *response.status_mut() = code;
@@ -58,24 +58,25 @@ pub(crate) fn raw(code: StatusCode, content_type: &'static str, bytes: impl Into
     response
 }
 
-/// An extension of a response whose body may outlast the request's deadline.
+/// A response extension that lets the body outlast the request's deadline.
 #[derive(Clone, Copy)]
 pub(crate) struct Unlimited;
 
-/// A body that is made while it is read; it ends with the server.
+/// Builds a response that streams `chunks` without a deadline. The stream ends when `stop` is cancelled.
 pub(crate) fn streamed(
     content_type: &'static str,
-    pieces: BoxStream<'static, Bytes>,
+    chunks: BoxStream<'static, Bytes>,
     stop: CancellationToken,
 ) -> Response<Body> {
-    let frames = pieces.take_until(stop.cancelled_owned()).map(|piece| Ok(Frame::data(piece)));
+    let frames = chunks.take_until(stop.cancelled_owned()).map(|chunk| Ok(Frame::data(chunk)));
     let mut response = Response::new(StreamBody::new(frames).boxed_unsync());
     response.extensions_mut().insert(Unlimited);
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
     response
 }
 
-/// A failure in the media type that the client wants. A client whose wish cannot be met gets indented JSON.
+/// Builds the response for a failure, in the media type that the client accepts. If it accepts none that is served,
+/// the response is indented JSON.
 pub(crate) fn failure(status: &Status, headers: &HeaderMap, query: &Query) -> Response<Body> {
     let code = StatusCode::from_u16(status.code).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
     let value = status.to_value();
@@ -95,7 +96,7 @@ pub(crate) fn failure(status: &Status, headers: &HeaderMap, query: &Query) -> Re
     response
 }
 
-/// Encoded objects.
+/// Builds the response for an encoded object or list, indented and compressed if the client wants that.
 pub(crate) fn encoded(
     code: StatusCode,
     accepted: &Accepted,
@@ -114,14 +115,14 @@ fn raw_parts(code: StatusCode, content_type: &'static str) -> Response<()> {
     response
 }
 
-/// A list, whose end is made while its beginning is sent when it is large.
-pub(crate) async fn in_pieces(
+/// Builds the response for a list. If its encoding exceeds [`GZIP_THRESHOLD`], the rest is encoded while it is sent.
+pub(crate) async fn chunked_list(
     accepted: &Accepted,
     mut writer: ListWriter,
     headers: &HeaderMap,
 ) -> Result<Response<Body>, Status> {
     let response = raw_parts(StatusCode::OK, accepted.media.name());
-    // Only the size of the output says whether it is compressed.
+    // Compression depends on the size of the output, so encode until the list ends or exceeds the threshold.
     let mut ready = Vec::with_capacity(GZIP_THRESHOLD + GZIP_THRESHOLD / 4);
     while ready.len() <= GZIP_THRESHOLD {
         if !writer.write(&mut ready)? {
@@ -133,14 +134,14 @@ pub(crate) async fn in_pieces(
     }
 
     let (mut parts, ()) = response.into_parts();
-    let compressed = takes_gzip(headers);
+    let compressed = accepts_gzip(headers);
     if compressed {
-        note_gzip(&mut parts.headers);
+        set_gzip_headers(&mut parts.headers);
     }
     Ok(Response::from_parts(parts, ListBody::new(writer, ready, compressed).boxed_unsync()))
 }
 
-fn takes_gzip(headers: &HeaderMap) -> bool {
+fn accepts_gzip(headers: &HeaderMap) -> bool {
     headers
         .get_all(ACCEPT_ENCODING)
         .iter()
@@ -149,27 +150,27 @@ fn takes_gzip(headers: &HeaderMap) -> bool {
         .any(|coding| coding.trim().split(';').next() == Some("gzip"))
 }
 
-fn note_gzip(headers: &mut HeaderMap) {
+fn set_gzip_headers(headers: &mut HeaderMap) {
     headers.insert(CONTENT_ENCODING, HeaderValue::from_static("gzip"));
     headers.append(VARY, HeaderValue::from_static("Accept-Encoding"));
 }
 
-/// Adds the body, compressed when it is large and the client takes gzip.
+/// Adds the body to `response`, compressed if it is large and the client accepts gzip.
 pub(crate) fn compressed(response: Response<()>, bytes: Vec<u8>, headers: &HeaderMap) -> Response<Body> {
     let (mut parts, ()) = response.into_parts();
-    if takes_gzip(headers) && bytes.len() > GZIP_THRESHOLD {
-        note_gzip(&mut parts.headers);
+    if accepts_gzip(headers) && bytes.len() > GZIP_THRESHOLD {
+        set_gzip_headers(&mut parts.headers);
         return Response::from_parts(parts, body::full(gzip::compress(&bytes)));
     }
     Response::from_parts(parts, body::full(bytes))
 }
 
-/// The JSON, indented if the client wants that.
+/// Indents JSON if `pretty` is set, and otherwise returns it unchanged.
 pub(crate) fn indented(bytes: Vec<u8>, pretty: bool) -> Vec<u8> {
     if pretty { indent(&bytes) } else { bytes }
 }
 
-/// Go's `json.Indent` with two spaces, without a last newline.
+/// Indents JSON as Go's `json.Indent` does with two spaces, without a final newline.
 pub(crate) fn indent(json: &[u8]) -> Vec<u8> {
     let mut out = Vec::with_capacity(json.len() * 2);
     let mut depth = 0_usize;
@@ -178,8 +179,10 @@ pub(crate) fn indent(json: &[u8]) -> Vec<u8> {
         out.push(b'\n');
         out.resize(out.len() + depth * 2, b' ');
     };
+
     while let Some(byte) = bytes.next() {
         match byte {
+            // A string is copied unchanged, up to its closing quote.
             b'"' => {
                 out.push(byte);
                 while let Some(inner) = bytes.next() {

@@ -1,48 +1,48 @@
-//! What a request is about, read from its method and URL only.
+//! Classifies a request from its method and URL alone, like upstream's `RequestInfo`.
 //!
-//! Nothing is looked up here: whether the resource exists is the router's question.
+//! Nothing is looked up here. Whether the resource exists is decided when the request is dispatched.
 
 use http::Method;
 
 use crate::query::{self, Query};
 
-/// Verbs that stand in the path, right behind the version.
+/// The verbs that can appear in the path, directly after the version.
 const PATH_VERBS: [&str; 2] = ["proxy", "watch"];
 
-/// Third path parts under a namespace that belong to the namespace itself.
+/// The subresources of a Namespace. In `namespaces/NAME/X`, any other `X` is a namespaced resource.
 const NAMESPACE_SUBRESOURCES: [&str; 2] = ["status", "finalize"];
 
 /// A classified request.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct RequestInfo {
-    /// Whether this is about a resource; otherwise only `path` and `verb` count.
+    /// Whether the request addresses a resource. If not, only `path` and `verb` are meaningful.
     pub(crate) resource_request: bool,
-    /// Decoded path.
+    /// The URL's path, percent-decoded.
     pub(crate) path: String,
     /// `get`, `list`, `watch`, `create`, … or the method in lower case.
     pub(crate) verb: String,
-    /// `api` or `apis`.
+    /// The first segment of the path: `api` for the core group, and `apis` for all others.
     pub(crate) prefix: String,
-    /// API group.
+    /// The API group, or "" for the core group.
     pub(crate) group: String,
-    /// API version.
+    /// The version within the group, such as `v1`.
     pub(crate) version: String,
-    /// Namespace, or "". For a namespace itself its own name.
+    /// The namespace, or "". In a request for a Namespace object, this is that object's name.
     pub(crate) namespace: String,
-    /// Resource (plural).
+    /// The plural name of the resource, such as `pods`.
     pub(crate) resource: String,
-    /// Subresource, or "".
+    /// The subresource, such as `status`, or "".
     pub(crate) subresource: String,
-    /// Name, or "". A `metadata.name` field selector counts as one.
+    /// The object's name, or "". For a collection, it is the name that a `metadata.name` field selector requires.
     pub(crate) name: String,
-    /// The node that a `spec.nodeName` field selector pins, or "".
+    /// The node that a `spec.nodeName` field selector requires, or "".
     pub(crate) selected_node: String,
-    /// Path parts from the resource on.
+    /// The path's segments, starting with the resource.
     pub(crate) parts: Vec<String>,
 }
 
 impl RequestInfo {
-    /// Classifies. `None` when the path holds a malformed escape or a verb without a resource.
+    /// Classifies a request. Returns `None` if the path has a malformed escape, or a verb without a resource.
     pub(crate) fn new(method: &Method, raw_path: &str, query: &Query) -> Option<Self> {
         let path = query::unescape(raw_path, false)?;
         let mut info =
@@ -52,6 +52,8 @@ impl RequestInfo {
         if parts.len() < 3 || !matches!(parts[0], "api" | "apis") {
             return Some(info);
         }
+
+        // The path is `/api/VERSION/…` or `/apis/GROUP/VERSION/…`.
         info.prefix = parts.remove(0).to_owned();
         if info.prefix == "apis" {
             if parts.len() < 3 {
@@ -61,6 +63,7 @@ impl RequestInfo {
         }
         info.resource_request = true;
         info.version = parts.remove(0).to_owned();
+
         let verb_in_path = PATH_VERBS.contains(&parts[0]);
         if verb_in_path {
             if parts.len() < 2 {
@@ -70,6 +73,8 @@ impl RequestInfo {
         } else {
             info.verb = verb_of(method).to_owned();
         }
+
+        // What remains is `[namespaces/NAMESPACE/]RESOURCE[/NAME[/SUBRESOURCE]]`.
         if parts[0] == "namespaces" && parts.len() > 1 {
             info.namespace = parts[1].to_owned();
             if parts.len() > 2 && !NAMESPACE_SUBRESOURCES.contains(&parts[2]) {
@@ -84,12 +89,12 @@ impl RequestInfo {
         }
         info.resource = parts[0].to_owned();
         info.parts = parts.into_iter().map(str::to_owned).collect();
-        info.name_the_collection_verb(query);
+        info.classify_collection(query);
         Some(info)
     }
 
-    /// A read or deletion without a name is about the collection.
-    fn name_the_collection_verb(&mut self, query: &Query) {
+    /// Turns a `get` or `delete` without a name into the verb for a collection, and reads its field selector.
+    fn classify_collection(&mut self, query: &Query) {
         if self.name.is_empty() {
             match self.verb.as_str() {
                 "get" if query.flag("watch") == Some(true) => self.verb = "watch".to_owned(),
@@ -116,26 +121,25 @@ fn verb_of(method: &Method) -> &'static str {
     }
 }
 
-/// The name that a field selector pins, when it is a possible name.
+/// Returns the name that the field selector requires, if it is a valid name.
 ///
-/// A selector that does not parse pins nothing: the list itself will refuse it.
+/// A malformed selector, `limit` or `timeoutSeconds` yields no name. The handler rejects the request later.
 fn selected_name(query: &Query) -> Option<String> {
-    if ["limit", "timeoutSeconds"]
-        .iter()
-        .any(|key| query.first(key).is_some_and(|value| !value.is_empty() && value.parse::<i64>().is_err()))
-    {
+    let is_malformed =
+        |key: &str| query.first(key).is_some_and(|value| !value.is_empty() && value.parse::<i64>().is_err());
+    if is_malformed("limit") || is_malformed("timeoutSeconds") {
         return None;
     }
     selected(query, "metadata.name").filter(|name| path_segment_error(name).is_none())
 }
 
-/// The value that a field selector pins a field to.
+/// Returns the value that the field selector requires `field` to equal.
 fn selected(query: &Query, field: &str) -> Option<String> {
     let selector = coffer_lang::field_selector::FieldSelector::parse(query.first("fieldSelector")?).ok()?;
     selector.exact(field).map(str::to_owned)
 }
 
-/// Why a text cannot stand as one part of a path.
+/// Returns why `name` is not valid as one segment of a path, or `None` if it is valid.
 pub(crate) fn path_segment_error(name: &str) -> Option<String> {
     if matches!(name, "." | "..") {
         return Some(format!("may not be '{name}'"));

@@ -1,7 +1,7 @@
-//! Puts authentication, authorization, admission, tokens and controllers together.
+//! Assembles authentication, authorization, admission, tokens and controllers.
 //!
-//! One place knows how they depend on each other; the binary gives files and flags, the HTTP layer
-//! takes what comes out.
+//! Only this module knows how they depend on each other. The binary supplies the files and flags, and the HTTP layer
+//! uses the result.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,27 +28,28 @@ use crate::virtual_resources::{
     SubjectAccessReviews, TokenReviews,
 };
 
-/// What files and flags say.
+/// The security settings that come from flags and the files that they name.
 pub struct SecurityConfig {
-    /// PEM of the CAs of client certificates (`--client-ca-file`); without it certificates are not looked at.
+    /// The PEM of `--client-ca-file`. Without it, client certificates are ignored.
     pub client_ca: Option<Vec<u8>>,
     /// `--token-auth-file`: its path and text.
     pub token_file: Option<(String, String)>,
-    /// `--enable-bootstrap-token-auth`.
+    /// `--enable-bootstrap-token-auth`: whether the bootstrap tokens in `kube-system` are accepted.
     pub bootstrap_tokens: bool,
-    /// `--anonymous-auth`.
+    /// `--anonymous-auth`: whether a request without credentials runs as `system:anonymous`.
     pub anonymous: bool,
-    /// `--service-account-issuer`; the first issues, all are accepted.
+    /// `--service-account-issuer`. New tokens name the first issuer, and tokens of all of them are accepted.
     pub issuers: Vec<String>,
-    /// `--api-audiences`; the issuers when empty.
+    /// `--api-audiences`. If it is empty, the issuers are the audiences.
     pub api_audiences: Vec<String>,
     /// PEM of the key that signs service account tokens.
     pub signing_key: Vec<u8>,
-    /// PEMs of more keys that tokens may be signed with (`--service-account-key-file`).
+    /// The PEMs of further keys that verify tokens (`--service-account-key-file`).
     pub verification_keys: Vec<Vec<u8>>,
-    /// `--service-account-extend-token-expiration`.
+    /// `--service-account-extend-token-expiration`: whether the tokens that are projected into pods get a longer
+    /// lifetime than requested.
     pub extend_expiration: bool,
-    /// `--authorization-mode`.
+    /// `--authorization-mode`: the authorizers, in the order in which they are consulted.
     pub modes: Vec<Mode>,
     /// `--enable-admission-plugins`.
     pub admission: admission::Enabled,
@@ -56,14 +57,15 @@ pub struct SecurityConfig {
     pub external_address: String,
     /// PEM of the CA that pods verify the server with.
     pub root_ca: String,
-    /// Whether pods without a node are bound to the only one.
+    /// Whether the server binds pods without a node to a ready node, in place of a scheduler.
     pub bind_pods: bool,
-    /// Addresses of Services (`--service-cluster-ip-range`).
+    /// The range of the cluster IPs of Services (`--service-cluster-ip-range`).
     pub service_range: Range,
 }
 
 impl SecurityConfig {
-    /// One certificate authority and one key for all, nodes and roles decide, and pods go to the only node.
+    /// Returns the settings of a single-node cluster. `ca` verifies both clients and the server, the Node and RBAC
+    /// authorizers are on, and the server binds pods itself.
     pub fn of(ca: &[u8], signing_key: &[u8], issuer: &str, external_address: &str) -> Self {
         Self {
             client_ca: Some(ca.to_vec()),
@@ -84,13 +86,13 @@ impl SecurityConfig {
         }
     }
 
-    /// The audiences of this server.
+    /// The audiences for which this server accepts tokens.
     pub fn audiences(&self) -> &[String] {
         if self.api_audiences.is_empty() { &self.issuers } else { &self.api_audiences }
     }
 }
 
-/// Why it cannot be put together. Each is a fault of a file or flag; none holds key or token bytes.
+/// Why [`Security`] cannot be built, usually because of a file or flag. No message holds bytes of a key or token.
 #[derive(Debug, thiserror::Error)]
 pub enum SecurityError {
     /// The client CA cannot be used.
@@ -105,7 +107,7 @@ pub enum SecurityError {
     /// There is no issuer.
     #[error("service-account-issuer is a required flag")]
     NoIssuer,
-    /// The bootstrap policy is malformed: a fault of this program.
+    /// The built-in bootstrap policy is malformed, which is a bug in this program.
     #[error("the bootstrap policy is malformed at line: {0}")]
     BootstrapPolicy(String),
     /// The operating system gave no randomness.
@@ -113,11 +115,11 @@ pub enum SecurityError {
     Random(#[from] coffer_types::random::RandomError),
 }
 
-/// Everything that decides about requests, and the controllers.
+/// The server's authentication, authorization and admission, with the controllers that run alongside them.
 pub struct Security {
-    /// Who asks.
+    /// Identifies the user of a request.
     pub authn: Arc<Authn>,
-    /// May they.
+    /// Decides whether the user may make the request.
     pub authorizer: Arc<Chain>,
     /// Roles and bindings; [`controllers::feed_policy`] must run to keep them up to date.
     pub rbac: Arc<Rbac>,
@@ -125,18 +127,19 @@ pub struct Security {
     pub node: Arc<NodeAuthorizer>,
     /// Admission plugins in order.
     pub admission: AdmissionChain,
-    /// What stores nothing, by `resource.group` or `resource/subresource`.
+    /// The handlers of resources that store nothing, such as TokenReviews, by `resource.group` or
+    /// `resource/subresource`.
     pub create_only: BTreeMap<String, Arc<dyn CreateOnly>>,
     /// OpenID documents, or why the issuer cannot have them.
     pub discovery: Result<Documents, String>,
-    /// To be run by [`controllers::run`], each in a task of its own.
+    /// The controllers. The caller runs each with [`controllers::run`], in a task of its own.
     pub controllers: Vec<Box<dyn Controller>>,
     /// Set once the bootstrap policy is stored.
     pub policy_ready: Arc<AtomicBool>,
 }
 
 impl Security {
-    /// Puts it together over the stored objects.
+    /// Builds the security components on top of the stored objects.
     ///
     /// # Errors
     /// When a file or flag cannot be used.
@@ -150,7 +153,8 @@ impl Security {
         Self::with(config, &Access::default(), objects, clock, random)
     }
 
-    /// Builds it over the stored objects. The settings of `access` take precedence over those of `config`.
+    /// Builds the security components on top of the stored objects. The settings of `access` take precedence over
+    /// those of `config`.
     ///
     /// # Errors
     /// When a file or flag cannot be used.
@@ -169,6 +173,7 @@ impl Security {
             Some(uri) => discovery::documents_with_uri(&issuer, uri, &keys),
             None => discovery::documents(&issuer, &config.external_address, &keys),
         };
+
         let verifier = Verifier {
             issuers: config.issuers.clone(),
             keys,
@@ -184,6 +189,7 @@ impl Security {
             Some(current) => Chain::reloadable(current.clone(), rbac.clone(), node.clone()),
             None => Chain::new(config.modes.clone(), rbac.clone(), node.clone()),
         });
+
         let admission = admission::Plugins::default().chain(admission::Dependencies {
             objects: objects.clone(),
             clock: clock.clone(),
@@ -192,6 +198,7 @@ impl Security {
             authorizer: authorizer.clone(),
             enabled: config.admission,
         });
+
         let token_requests = TokenRequests {
             issuer,
             key: signing_key.clone(),
@@ -204,6 +211,7 @@ impl Security {
         let max_seconds = access.max_token_expiration.and_then(|max| max.as_secs().try_into().ok());
         let token_requests =
             LimitedTokenRequests { inner: token_requests, max_seconds: max_seconds.unwrap_or(i64::MAX) };
+
         let policy_ready = Arc::new(AtomicBool::new(false));
         let settings = controllers::Settings {
             root_ca: crate::authn::trust::certificates_only(&config.root_ca),
@@ -213,6 +221,7 @@ impl Security {
             service_range: config.service_range,
         };
         let controllers = controllers::all_with(&settings, access).map_err(SecurityError::BootstrapPolicy)?;
+
         let create_only = create_only(&authn, &authorizer, token_requests, clock);
         Ok(Self {
             authn,
@@ -228,6 +237,7 @@ impl Security {
     }
 }
 
+/// Builds the authenticator for client certificates, bearer tokens and anonymous requests.
 fn authenticator(
     config: &SecurityConfig,
     access: &Access,
@@ -238,6 +248,7 @@ fn authenticator(
     let mut tokens = token_authenticators(config, access, config.audiences(), Arc::new(verifier))?;
     tokens.extend(access.token_authenticators());
     let tokens = TokenCache::new(Arc::new(TokenUnion(tokens)), clock.clone(), random)?;
+
     let x509 = config.client_ca.as_deref().map(|pem| X509::new(pem, clock)).transpose()?;
     let (anonymous, paths) = match &access.anonymous {
         Some(anonymous) => (anonymous.enabled, anonymous.paths.clone()),
@@ -248,7 +259,7 @@ fn authenticator(
         .with_anonymous_paths(paths))
 }
 
-/// The signing key's public half and every key of the files, each once.
+/// Returns the public half of the signing key and every key in `pems`, without duplicates.
 fn verification_keys(signing: &SigningKey, pems: &[Vec<u8>]) -> Result<Vec<PublicKey>, KeyError> {
     let mut keys = vec![signing.public().clone()];
     for pem in pems {
@@ -261,7 +272,8 @@ fn verification_keys(signing: &SigningKey, pems: &[Vec<u8>]) -> Result<Vec<Publi
     Ok(keys)
 }
 
-/// Upstream's order: token file, legacy service account tokens, bound ones, bootstrap tokens.
+/// Builds the token authenticators in upstream's order: the token file, legacy service account tokens, bound service
+/// account tokens, bootstrap tokens.
 fn token_authenticators(
     config: &SecurityConfig,
     access: &Access,
@@ -288,6 +300,7 @@ fn token_authenticators(
     Ok(authenticators)
 }
 
+/// Builds the handlers of token requests and reviews, keyed as [`Security::create_only`] is.
 fn create_only(
     authn: &Arc<Authn>,
     authorizer: &Arc<Chain>,
@@ -363,8 +376,8 @@ mod tests {
         security.expect("put together")
     }
 
-    /// `user: groups`, or the log's text of the 401.
-    fn who(security: &Security, token: &str, certificate: Option<&[u8]>) -> Result<String, String> {
+    /// Authenticates a request, and returns `user: groups` or the logged cause of the 401.
+    fn authenticate(security: &Security, token: &str, certificate: Option<&[u8]>) -> Result<String, String> {
         let mut headers = HeaderMap::new();
         if !token.is_empty() {
             headers.insert("authorization", format!("Bearer {token}").parse().expect("a header"));
@@ -381,7 +394,7 @@ mod tests {
     }
 
     #[test]
-    fn everyone_is_known() {
+    fn each_kind_of_credential_authenticates_its_user() {
         let files = files();
         let security = security(&files);
         let attributes =
@@ -401,7 +414,7 @@ mod tests {
         ] {
             let certificate = certificate.map(|file| files[file].expose());
             let expected = expected.map(str::to_owned).map_err(str::to_owned);
-            assert_eq!(who(&security, token, certificate), expected);
+            assert_eq!(authenticate(&security, token, certificate), expected);
         }
         let discovery = security.discovery.expect("documents");
         assert!(discovery.jwks.contains("\"ES256\""));

@@ -7,10 +7,11 @@ use async_trait::async_trait;
 use coffer_store::Storage;
 use tokio_util::sync::CancellationToken;
 
-use crate::health::{HealthCheck, Simple};
+use crate::health::{FnCheck, HealthCheck};
 use crate::resources::Resources;
 
-/// The resources that the server is still loading. Unreadable CRDs do not keep the other resources from their users.
+/// Returns the resources that the server is still loading. CRDs that cannot be read do not count, so that the other
+/// resources stay available.
 pub(crate) fn not_loaded(storage: &Storage, resources: &Resources) -> Vec<String> {
     const DEFINITIONS: &str = "customresourcedefinitions.apiextensions.k8s.io";
     let has_definitions =
@@ -19,19 +20,22 @@ pub(crate) fn not_loaded(storage: &Storage, resources: &Resources) -> Vec<String
     if missing.is_empty() && !has_definitions { vec![DEFINITIONS.to_owned()] } else { missing }
 }
 
+/// Builds the standard checks. The check `shutdown` fails once `stop` is cancelled.
 pub(crate) fn all(
     storage: &Arc<Storage>,
     resources: Arc<Resources>,
     stop: &CancellationToken,
 ) -> Vec<Arc<dyn HealthCheck>> {
     let caches = Arc::clone(storage);
-    // As upstream: a kind that is defined later takes nobody's server away while its cache is filled.
+    // As upstream, `informer-sync` never fails again once it has passed. A CRD that is created later must not make
+    // the server unready while its cache fills.
     let filled = AtomicBool::new(false);
     let stopping = stop.clone();
+
     vec![
-        Arc::new(Simple { name: "ping", ready_only: false, check: Box::new(|| Ok(())) }),
-        Arc::new(Simple { name: "log", ready_only: false, check: Box::new(|| Ok(())) }),
-        Arc::new(Simple {
+        Arc::new(FnCheck { name: "ping", ready_only: false, check: Box::new(|| Ok(())) }),
+        Arc::new(FnCheck { name: "log", ready_only: false, check: Box::new(|| Ok(())) }),
+        Arc::new(FnCheck {
             name: "informer-sync",
             ready_only: true,
             check: Box::new(move || {
@@ -46,9 +50,9 @@ pub(crate) fn all(
                 Ok(())
             }),
         }),
-        Arc::new(StoredObjects(Arc::clone(storage))),
-        Arc::new(Space(Arc::clone(storage))),
-        Arc::new(Simple {
+        Arc::new(UnreadableObjects(Arc::clone(storage))),
+        Arc::new(StorageSpace(Arc::clone(storage))),
+        Arc::new(FnCheck {
             name: "shutdown",
             ready_only: true,
             check: Box::new(move || {
@@ -58,12 +62,12 @@ pub(crate) fn all(
     ]
 }
 
-/// Whether everything that is stored can be read. It never fails: one lost key must not take the
-/// server from those whose objects are well. It says so where somebody looks.
-struct StoredObjects(Arc<Storage>);
+/// Reports the stored objects that cannot be read, in the detail of the check. It never fails, because one lost key
+/// must not take the server away from the users of all other objects.
+struct UnreadableObjects(Arc<Storage>);
 
 #[async_trait]
-impl HealthCheck for StoredObjects {
+impl HealthCheck for UnreadableObjects {
     fn name(&self) -> &str {
         "stored-objects"
     }
@@ -84,11 +88,11 @@ impl HealthCheck for StoredObjects {
     }
 }
 
-/// Whether the store takes writes: a full disk leaves reading and deleting.
-struct Space(Arc<Storage>);
+/// Fails while the store rejects writes for lack of space. Reads and deletions still work then.
+struct StorageSpace(Arc<Storage>);
 
 #[async_trait]
-impl HealthCheck for Space {
+impl HealthCheck for StorageSpace {
     fn name(&self) -> &str {
         "storage-space"
     }

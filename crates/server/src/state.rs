@@ -1,4 +1,4 @@
-//! What every handler can reach: resources, policy, clock, metrics.
+//! The state that all handlers share, and the non-resource routes that a caller can add.
 
 use std::sync::Arc;
 
@@ -25,53 +25,54 @@ pub(crate) struct Server {
     pub(crate) admission: AdmissionChain,
     pub(crate) routes: Vec<Route>,
     pub(crate) health_checks: Vec<Arc<dyn HealthCheck>>,
-    /// Who asks kubelets.
+    /// The client for kubelets, if one is configured.
     pub(crate) kubelets: Option<Kubelets>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) random: Arc<dyn Random>,
     pub(crate) metrics: Metrics,
-    /// Addresses of Services.
+    /// The range from which Services get their cluster IPs.
     pub(crate) service_range: Range,
-    /// Ends watches.
+    /// Cancelled at shutdown, which ends watches and streams.
     pub(crate) stop: CancellationToken,
 }
 
-/// A document under a path of its own, such as the OpenID configuration.
+/// An additional non-resource endpoint, such as the OpenID configuration.
 pub struct Route {
-    /// Path.
+    /// The exact URL path that the route serves.
     pub path: &'static str,
-    /// `Content-Type`.
+    /// The `Content-Type` of the response.
     pub content_type: &'static str,
-    /// `Cache-Control`, when it is not the usual one.
+    /// The `Cache-Control` of the response. It defaults to `no-cache, private`.
     pub cache_control: Option<&'static str>,
-    /// Makes the document.
+    /// Produces the response body.
     pub answer: Answer,
 }
 
-/// What makes a document from the parameters of the query, already unescaped.
+/// How a [`Route`] produces its response body.
 pub enum Answer {
-    /// All of it at once, within the time that requests have.
+    /// The whole body at once, within the request's timeout.
     Whole(Make<Vec<u8>>),
-    /// Piece by piece. Only the beginning has to be there within that time; the document ends early
-    /// when the server does, and is dropped when its reader is gone.
+    /// A stream of chunks, which only has to start within the request's timeout. The stream ends early at shutdown,
+    /// and is dropped when the client disconnects.
     Pieces(Make<BoxStream<'static, Bytes>>),
 }
 
-/// Makes what answers a request.
+/// An async function from the decoded query parameters of a request to its response body.
 pub type Make<T> = Box<dyn Fn(Vec<(String, String)>) -> BoxFuture<'static, Result<T, Status>> + Send + Sync>;
 
 impl Route {
-    /// POST for administrative actions, so that permission to read never allows them; otherwise GET.
+    /// The route's HTTP method. It is POST for administrative actions, so that permission to read never allows them,
+    /// and otherwise GET.
     pub fn method(&self) -> http::Method {
         if self.path.starts_with("/coffer/v1/actions/") { http::Method::POST } else { http::Method::GET }
     }
 
-    /// A document that is made at each request.
+    /// Creates a route whose body is generated for each request.
     pub fn new(path: &'static str, content_type: &'static str, make: Make<Vec<u8>>) -> Self {
         Self { path, content_type, cache_control: None, answer: Answer::Whole(make) }
     }
 
-    /// A document that takes longer than a request may.
+    /// Creates a route whose body is streamed, and may take longer than the request's timeout.
     pub fn streamed(
         path: &'static str,
         content_type: &'static str,
@@ -80,7 +81,7 @@ impl Route {
         Self { path, content_type, cache_control: None, answer: Answer::Pieces(make) }
     }
 
-    /// A document that never changes.
+    /// Creates a route that always returns `body`.
     pub fn fixed(
         path: &'static str,
         content_type: &'static str,

@@ -35,7 +35,7 @@ const MAX_INCOMING: usize = 64 * 1024;
 /// The size of the buffer that each connection keeps for pings and the closing handshake.
 const READ_BUFFER: usize = 512;
 
-/// How long a client has to take the last messages and to confirm the end.
+/// How long a client has to read the last messages and to acknowledge the close.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Whether a request wants to become a WebSocket.
@@ -61,7 +61,7 @@ fn items(headers: &HeaderMap, name: http::HeaderName) -> impl Iterator<Item = &s
     lines.flat_map(|line| line.split(',')).map(str::trim).filter(|item| !item.is_empty())
 }
 
-/// An extension of a 101 response. Its token is cancelled when the WebSocket has ended.
+/// An extension of a 101 response. Its token is cancelled when the WebSocket closes.
 #[derive(Clone)]
 pub(crate) struct Closed(pub(crate) CancellationToken);
 
@@ -123,6 +123,8 @@ impl Handshake {
     }
 }
 
+/// Sends `messages` over the upgraded connection, and then performs the closing handshake.
+///
 /// Errors are not logged: each means that the client has left, and some contain the message that was not sent.
 async fn serve(
     upgrade: OnUpgrade,

@@ -1,6 +1,7 @@
-//! How the objects of one resource are read and written: built-in kinds by their tables, custom ones as JSON.
+//! Decodes and encodes the objects of one resource: built-in kinds by their schema tables, and custom resources as
+//! JSON.
 //!
-//! The only place that knows the codecs. No error's text holds a value.
+//! Only this module knows the codecs. No error message holds a value of an object.
 
 mod custom;
 pub(crate) mod events;
@@ -23,26 +24,26 @@ use coffer_types::{Status, Value};
 pub(crate) use self::custom::{CustomCodec, CustomWire};
 pub(crate) use self::fields::Writer;
 pub(crate) use self::frames::{bookmark, event_frame};
-pub(crate) use self::list::Pieces;
+pub(crate) use self::list::TranscodedList;
 pub(crate) use self::storage::{StorageCodec, decode_custom};
 use crate::negotiate::{Media, MetaVersion};
 use crate::quote;
 use crate::resources::info::ResourceInfo;
 use crate::resources::strategy::Strategy;
 
-/// More than a `resourceVersion` and a separator add to the JSON of an object.
+/// An upper bound on the bytes that a `resourceVersion` and a separator add to the JSON of an object.
 const REVISION_BYTES: usize = 48;
 
-/// A decoded body.
+/// A decoded request body.
 #[derive(Debug)]
 pub(crate) struct Decoded {
-    /// The object, defaulted.
+    /// The object, with its defaults filled in.
     pub(crate) object: Value,
-    /// Unknown and duplicate fields.
+    /// One message for each unknown or duplicate field. `fieldValidation` decides what happens to them.
     pub(crate) strict: Vec<String>,
 }
 
-/// One resource's codecs.
+/// The codecs of one version of a resource.
 #[derive(Clone)]
 pub(crate) enum Wire {
     BuiltIn(BuiltInWire),
@@ -51,22 +52,22 @@ pub(crate) enum Wire {
 
 /// How the stored form of a built-in object differs from the served one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Form {
-    /// Not at all.
+pub(crate) enum StoredForm {
+    /// The object is stored as it is served.
     Same,
-    /// The core Event of an `events.k8s.io` Event.
+    /// An `events.k8s.io` Event is stored as a core Event.
     CoreEvent,
-    /// The older version of a CustomResourceDefinition, as JSON.
+    /// A CustomResourceDefinition is stored as `v1beta1`, in JSON.
     Definition,
-    /// The same message under another version.
+    /// The object is stored with the same fields under this other version.
     Version(&'static str),
-    /// As JSON.
+    /// The object is always stored as JSON, whatever the storage media type.
     Json,
-    /// The newer version of a HorizontalPodAutoscaler.
+    /// An `autoscaling/v1` HorizontalPodAutoscaler is stored as `v2`.
     Autoscaler,
 }
 
-impl Form {
+impl StoredForm {
     fn of(group: &str, version: &str, kind: &str) -> Self {
         if (group, version, kind) == ("autoscaling", "v1", "HorizontalPodAutoscaler") {
             return Self::Autoscaler;
@@ -82,7 +83,7 @@ impl Form {
     }
 }
 
-/// Codecs by tables.
+/// The codecs of a built-in kind, which are driven by its schema tables.
 #[derive(Clone)]
 pub(crate) struct BuiltInWire {
     /// The served kind.
@@ -90,13 +91,13 @@ pub(crate) struct BuiltInWire {
     /// The kind of a list.
     list: Option<&'static Kind>,
     /// How the stored form differs from the served one.
-    stored: Form,
-    /// Defaults of a decoded object.
+    stored: StoredForm,
+    /// Fills in the defaults of a decoded object.
     strategy: Option<Arc<dyn Strategy>>,
 }
 
 impl Wire {
-    /// The codecs of a built-in kind, if it is one.
+    /// Returns the codecs of a built-in kind, or `None` if there is no such kind.
     pub(crate) fn built_in(
         group: &str,
         version: &str,
@@ -104,12 +105,12 @@ impl Wire {
         strategy: Option<Arc<dyn Strategy>>,
     ) -> Option<Self> {
         let list = schema::lookup(group, version, &format!("{kind}List"));
-        let stored = Form::of(group, version, kind);
+        let stored = StoredForm::of(group, version, kind);
         let kind = schema::lookup(group, version, kind)?;
         Some(Self::BuiltIn(BuiltInWire { kind, list, stored, strategy }))
     }
 
-    /// Decodes a body.
+    /// Decodes a request body, checks its type and fills in its defaults.
     pub(crate) fn decode(&self, body: &[u8], media: Media) -> Result<Decoded, Status> {
         match self {
             Self::BuiltIn(wire) => wire.decode(body, media),
@@ -117,15 +118,15 @@ impl Wire {
         }
     }
 
-    /// Makes an object of a patched tree. The error is the decoder's text.
+    /// Converts the untyped result of a patch into a typed and defaulted object. The error is the decoder's message.
     pub(crate) fn retype(&self, tree: &Value) -> Result<Decoded, String> {
         match self {
             Self::BuiltIn(wire) => {
                 let (api_version, kind) = wire.named(tree);
-                match wire.type_fault(&api_version, &kind) {
+                match wire.type_mismatch(&api_version, &kind) {
                     None => {}
-                    Some(TypeFault::Kind(why)) => return Err(why),
-                    Some(TypeFault::Version) => {
+                    Some(TypeMismatch::Kind(why)) => return Err(why),
+                    Some(TypeMismatch::Version) => {
                         return Err(format!(
                             "the API version in the data ({}) does not match the expected API version ({})",
                             tree.api_version(),
@@ -133,6 +134,7 @@ impl Wire {
                         ));
                     }
                 }
+
                 let decoded = json::retype(wire.kind.message, tree).map_err(|error| error.to_string())?;
                 let mut object = decoded.object;
                 object.set_type(&wire.kind.api_version(), wire.kind.kind);
@@ -143,17 +145,20 @@ impl Wire {
         }
     }
 
-    /// What admission's patch has made of an object, without defaults. What the schema does not know is
-    /// dropped and told of, or kept where the resource is a custom one: reading it drops it.
+    /// Converts the untyped result of an admission patch into a typed object, without filling in defaults.
+    ///
+    /// The unknown fields of a built-in kind are dropped and returned as messages. Those of a custom resource are
+    /// kept, and are pruned when it is read.
     pub(crate) fn reshape(&self, tree: &Value) -> Result<(Value, Vec<String>), String> {
         match self {
             Self::BuiltIn(wire) => {
                 let (api_version, kind) = wire.named(tree);
-                match wire.type_fault(&api_version, &kind) {
+                match wire.type_mismatch(&api_version, &kind) {
                     None => {}
-                    Some(TypeFault::Kind(why)) => return Err(why),
-                    Some(TypeFault::Version) => return Err(not_registered(&api_version, &kind)),
+                    Some(TypeMismatch::Kind(why)) => return Err(why),
+                    Some(TypeMismatch::Version) => return Err(not_registered(&api_version, &kind)),
                 }
+
                 let decoded = json::retype(wire.kind.message, tree).map_err(|error| error.0)?;
                 let mut object = decoded.object;
                 object.set_type(&wire.kind.api_version(), wire.kind.kind);
@@ -163,15 +168,15 @@ impl Wire {
         }
     }
 
-    /// Fills in defaults, of the version that the object is in.
-    pub(crate) fn fill_in(&self, object: &mut Value) {
+    /// Fills in the defaults of the version that the object is in.
+    pub(crate) fn fill_defaults(&self, object: &mut Value) {
         match self {
             Self::BuiltIn(wire) => wire.default(object),
-            Self::Custom(wire) => wire.schemas.fill_in(object),
+            Self::Custom(wire) => wire.schemas.fill_defaults(object),
         }
     }
 
-    /// A patch may not make another kind of a custom resource.
+    /// Rejects a patch that changes the `kind` or `apiVersion` of a custom resource.
     pub(crate) fn check_patched(&self, tree: &Value) -> Result<(), Status> {
         match self {
             Self::BuiltIn(_) => Ok(()),
@@ -179,7 +184,7 @@ impl Wire {
         }
     }
 
-    /// Makes an object of the tree that comes of an apply, which is of its type.
+    /// Converts the result of a server-side apply into a typed and defaulted object.
     pub(crate) fn applied(&self, tree: Value) -> Result<Value, String> {
         match self {
             Self::BuiltIn(_) => self.retype(&tree).map(|decoded| decoded.object),
@@ -187,10 +192,10 @@ impl Wire {
         }
     }
 
-    /// A decoded object, which is in the stored version, in the served one.
+    /// Converts a decoded object from the storage version to the served version.
     pub(crate) fn served(&self, object: Value) -> Value {
         match self {
-            Self::BuiltIn(wire) if wire.stored == Form::Autoscaler => autoscaling::to_v1(&object),
+            Self::BuiltIn(wire) if wire.stored == StoredForm::Autoscaler => autoscaling::to_v1(&object),
             Self::BuiltIn(_) => object,
             Self::Custom(wire) => wire.served(object),
         }
@@ -210,7 +215,7 @@ impl Wire {
         }
     }
 
-    /// The object as it is served, from its stored form.
+    /// Decodes a stored object into its served form, including its `resourceVersion`.
     pub(crate) fn read(&self, stored: &Stored) -> Result<Value, Status> {
         let mut object = match self {
             Self::BuiltIn(wire) => wire.read(&stored.bytes)?,
@@ -220,7 +225,8 @@ impl Wire {
         Ok(object)
     }
 
-    /// The type and the metadata of an object, which may go without `managedFields`.
+    /// Decodes the type and the metadata of a stored object. The result may lack `managedFields`, and may have other
+    /// fields.
     pub(crate) fn metadata(&self, stored: &Stored) -> Result<Value, Status> {
         let mut object = match (self, self.source(stored, Part::Whole)) {
             (Self::Custom(wire), _) if !stored.attributes.needs_decoding => wire.metadata(stored)?,
@@ -233,13 +239,16 @@ impl Wire {
         Ok(object)
     }
 
-    /// The stored bytes as the transcoder reads them, when they can be served without a conversion.
+    /// Returns the stored bytes as input for the transcoder, or `None` if the object must be decoded to be served.
     fn source<'a>(&self, stored: &'a Stored, part: Part) -> Option<Source<'a>> {
         let kind = match self {
-            Self::BuiltIn(wire) if matches!(wire.stored, Form::Same | Form::Version(_)) => Some(wire.kind),
-            // The metadata of a stored definition is found as that of any other JSON.
+            Self::BuiltIn(wire) if matches!(wire.stored, StoredForm::Same | StoredForm::Version(_)) => {
+                Some(wire.kind)
+            }
+            // These are stored as JSON, whose metadata the transcoder finds without a schema.
             Self::BuiltIn(wire)
-                if matches!(wire.stored, Form::Definition | Form::Json) && part != Part::Whole =>
+                if matches!(wire.stored, StoredForm::Definition | StoredForm::Json)
+                    && part != Part::Whole =>
             {
                 None
             }
@@ -253,7 +262,7 @@ impl Wire {
         })
     }
 
-    /// One stored object as a whole document.
+    /// Encodes a stored object as a response body, without decoding it where that is possible.
     pub(crate) fn object(&self, stored: &Stored, media: Media) -> Result<Vec<u8>, Status> {
         if let (Self::Custom(wire), Media::Json) = (self, media)
             && let Some(prepared) = wire.prepared(stored)
@@ -269,7 +278,7 @@ impl Wire {
         document(&source, Part::Whole, media)
     }
 
-    /// One stored object inside a watch event: no new line at its end.
+    /// Encodes a stored object for a watch event: like [`Self::object`], but without the final newline of JSON.
     pub(crate) fn event_object(&self, stored: &Stored, media: Media) -> Result<Vec<u8>, Status> {
         let mut bytes = self.object(stored, media)?;
         if media == Media::Json && bytes.last() == Some(&b'\n') {
@@ -278,7 +287,7 @@ impl Wire {
         Ok(bytes)
     }
 
-    /// One object as a whole document.
+    /// Encodes a decoded object as a response body.
     pub(crate) fn value(&self, object: &Value, media: Media) -> Result<Vec<u8>, Status> {
         match self {
             Self::BuiltIn(wire) => Ok(encode(Some(wire.kind), object, media)),
@@ -289,7 +298,7 @@ impl Wire {
         }
     }
 
-    /// One stored object's metadata as a whole document.
+    /// Encodes a stored object as a PartialObjectMetadata.
     pub(crate) fn partial(
         &self,
         stored: &Stored,
@@ -303,7 +312,7 @@ impl Wire {
         }
     }
 
-    /// Refuses fields by which the objects cannot be selected, and replaces aliases.
+    /// Rejects a field selector that uses a field by which this resource cannot be selected, and resolves aliases.
     pub(crate) fn check_fields(&self, fields: FieldSelector) -> Result<FieldSelector, FieldSelectorError> {
         match self {
             Self::BuiltIn(wire) => fields.for_kind(wire.kind.group, wire.kind.kind, None),
@@ -311,10 +320,11 @@ impl Wire {
         }
     }
 
-    /// Whether every watch of what is stored sees the same: versions beside the stored one do not.
+    /// Whether watches of this version may use the encodings that are cached on an event. Where several versions
+    /// receive the same events, only the storage version may.
     pub(crate) fn shares_events(&self) -> bool {
         match self {
-            Self::BuiltIn(wire) => wire.stored != Form::Autoscaler,
+            Self::BuiltIn(wire) => wire.stored != StoredForm::Autoscaler,
             Self::Custom(wire) => wire.converter.is_some() || wire.is_stored,
         }
     }
@@ -365,18 +375,18 @@ impl BuiltInWire {
         Ok(Decoded { object, strict })
     }
 
-    /// The body must say that it is of this kind, or say nothing.
+    /// Rejects a body that names another `apiVersion` or `kind`. A body may omit either.
     fn check_type(&self, (api_version, named): (String, String)) -> Result<(), Status> {
         let own = self.kind.api_version();
         let api_version = if api_version.is_empty() { own.clone() } else { api_version };
         let named = if named.is_empty() { self.kind.kind.to_owned() } else { named };
-        self.type_fault(&api_version, &named).map_or(Ok(()), |fault| {
+        self.type_mismatch(&api_version, &named).map_or(Ok(()), |mismatch| {
             let (_, version) = meta::split_api_version(&api_version);
-            Err(Status::bad_request(match fault {
-                TypeFault::Version => format!(
+            Err(Status::bad_request(match mismatch {
+                TypeMismatch::Version => format!(
                     "the API version in the data ({api_version}) does not match the expected API version ({own})"
                 ),
-                TypeFault::Kind(why) => format!(
+                TypeMismatch::Kind(why) => format!(
                     "{named} in version {} cannot be handled as a {}: {why}",
                     quote(version),
                     self.kind.kind
@@ -385,14 +395,14 @@ impl BuiltInWire {
         })
     }
 
-    /// The type that an object names; where it names none, its own.
+    /// Returns the `apiVersion` and `kind` of an object. Each defaults to that of this codec.
     fn named(&self, tree: &Value) -> (String, String) {
         let or = |text: &str, own: &str| if text.is_empty() { own } else { text }.to_owned();
         (or(tree.api_version(), &self.kind.api_version()), or(tree.kind(), self.kind.kind))
     }
 
-    /// What is wrong with the type of an object, in the converter's words.
-    fn type_fault(&self, api_version: &str, named: &str) -> Option<TypeFault> {
+    /// Returns how a type differs from this codec's, with upstream's message, or `None` if it matches.
+    fn type_mismatch(&self, api_version: &str, named: &str) -> Option<TypeMismatch> {
         let kind = self.kind;
         // Older drain tools still send the beta version, which has the same fields.
         let is_beta_eviction = (api_version, named) == ("policy/v1beta1", "Eviction");
@@ -401,11 +411,11 @@ impl BuiltInWire {
         }
         let (group, version) = meta::split_api_version(api_version);
         Some(if schema::lookup(group, version, named).is_none() {
-            TypeFault::Kind(not_registered(api_version, named))
+            TypeMismatch::Kind(not_registered(api_version, named))
         } else if named == kind.kind {
-            TypeFault::Version
+            TypeMismatch::Version
         } else {
-            TypeFault::Kind(format!(
+            TypeMismatch::Kind(format!(
                 "converting ({version}.{named}) to ({}): unknown conversion",
                 internal_name(kind)
             ))
@@ -426,7 +436,7 @@ impl BuiltInWire {
         Status::bad_request(format!(
             "the object provided is unrecognized (must be of type {}): {why} ({})",
             self.kind.kind,
-            if holds_secrets(self.kind.kind) { summary(body).to_owned() } else { beginning(body) }
+            if holds_secrets(self.kind.kind) { summary(body).to_owned() } else { body_prefix(body) }
         ))
     }
 }
@@ -435,7 +445,7 @@ fn unreadable(error: &DecodeError) -> Status {
     Status::internal(error.to_string())
 }
 
-/// One object as a whole document.
+/// Transcodes the stored bytes of one object into a response body.
 fn document(source: &Source<'_>, part: Part, media: Media) -> Result<Vec<u8>, Status> {
     let mut out = Vec::with_capacity(source.bytes.len() * 2 + 64);
     match media {
@@ -453,11 +463,11 @@ fn document(source: &Source<'_>, part: Part, media: Media) -> Result<Vec<u8>, St
     Ok(out)
 }
 
-/// What is wrong with the type of an object.
-enum TypeFault {
+/// How the type that an object names differs from the expected one.
+enum TypeMismatch {
     /// The right kind in another version.
     Version,
-    /// Another kind.
+    /// Another kind or an unknown one, with the error message.
     Kind(String),
 }
 
@@ -469,7 +479,7 @@ fn not_registered(api_version: &str, kind: &str) -> String {
     )
 }
 
-/// 400 for a body of a known kind.
+/// Returns the 400 for a body that has the right kind but cannot be decoded.
 pub(crate) fn undecodable(info: &ResourceInfo, why: &str) -> Status {
     Status::bad_request(format!(
         "{} in version {} cannot be handled as a {}: {why}",
@@ -479,7 +489,7 @@ pub(crate) fn undecodable(info: &ResourceInfo, why: &str) -> Status {
     ))
 }
 
-/// `core.Secret`, as upstream names its internal types.
+/// Returns upstream's name for the internal type of a kind, such as `core.Secret`.
 fn internal_name(kind: &Kind) -> String {
     let group = match kind.group {
         "" => "core",
@@ -488,7 +498,7 @@ fn internal_name(kind: &Kind) -> String {
     format!("{group}.{}", kind.kind)
 }
 
-/// Why something that is no object has no kind.
+/// Returns Go's error message for a body that is not an object.
 fn not_an_object(tree: &Value) -> String {
     format!(
         "couldn't get version/kind; json parse error: json: cannot unmarshal {} into Go value of type struct \
@@ -498,13 +508,13 @@ fn not_an_object(tree: &Value) -> String {
     )
 }
 
-/// Kinds whose bodies hold what nobody else may read.
+/// Whether a body of this kind can hold secrets, so that no error may quote it.
 fn holds_secrets(kind: &str) -> bool {
     matches!(kind, "Secret" | "TokenRequest" | "TokenReview")
 }
 
-/// What an error shows of a body.
-fn beginning(body: &[u8]) -> String {
+/// Returns the first bytes of a body for an error message: as text if it looks like JSON, and otherwise in hex.
+fn body_prefix(body: &[u8]) -> String {
     const SHOWN: usize = 30;
     let shown = &body[..body.len().min(SHOWN)];
     let text = match body.first() {
@@ -515,8 +525,8 @@ fn beginning(body: &[u8]) -> String {
     if body.len() > SHOWN { format!("{text} ...") } else { text }
 }
 
-/// What an error shows of a body that may be secret. Upstream shows the first bytes of it too: only
-/// a lone bracket or nothing is shown here.
+/// Describes a body that may hold secrets, for an error message. Upstream quotes its first bytes, but this reveals
+/// only whether it is empty or a lone `{`.
 fn summary(body: &[u8]) -> &'static str {
     match body {
         [] => "<empty>",
@@ -525,7 +535,7 @@ fn summary(body: &[u8]) -> &'static str {
     }
 }
 
-/// The metadata of an object as its own document's tree.
+/// Builds the PartialObjectMetadata of an object.
 pub(crate) fn partial_tree(object: &Value, version: MetaVersion) -> Value {
     let mut partial = Value::object();
     partial.set_type(version.api_version(), "PartialObjectMetadata");
@@ -533,19 +543,19 @@ pub(crate) fn partial_tree(object: &Value, version: MetaVersion) -> Value {
     partial
 }
 
-/// The metadata of an object as a whole document.
+/// Encodes a decoded object as a PartialObjectMetadata.
 pub(crate) fn partial_value(object: &Value, version: MetaVersion, media: Media) -> Result<Vec<u8>, Status> {
     let partial = partial_tree(object, version);
     let kind = schema::lookup("meta.k8s.io", "v1", "PartialObjectMetadata");
     Ok(encode_as(kind, version.api_version(), &partial, media))
 }
 
-/// A whole document of a `meta.k8s.io` kind that JSON and YAML know.
+/// Encodes an object of a `meta.k8s.io` kind, such as a Table, as JSON or YAML.
 pub(crate) fn encode_meta(kind: &str, version: MetaVersion, object: &Value, media: Media) -> Vec<u8> {
     encode_as(schema::lookup("meta.k8s.io", "v1", kind), version.api_version(), object, media)
 }
 
-/// A document of discovery, which is made as JSON, in another medium.
+/// Re-encodes a discovery document, which is built as JSON, in another media type.
 pub(crate) fn encode_discovery(document: &[u8], media: Media) -> Result<Vec<u8>, Status> {
     let tree = json::decode_untyped(document).map_err(|error| Status::internal(error.0))?.object;
     let kind = schema::lookup("", "v1", tree.kind());
@@ -554,7 +564,7 @@ pub(crate) fn encode_discovery(document: &[u8], media: Media) -> Result<Vec<u8>,
     Ok(encode_as(Some(kind), tree.api_version(), &typed.object, media))
 }
 
-/// A Status.
+/// Encodes a Status as a response body.
 pub(crate) fn encode_status(status: &Value, media: Media) -> Vec<u8> {
     let mut bytes = encode(schema::lookup("", "v1", "Status"), status, media);
     if media == Media::Json && bytes.last() != Some(&b'\n') {
@@ -563,7 +573,7 @@ pub(crate) fn encode_status(status: &Value, media: Media) -> Vec<u8> {
     bytes
 }
 
-/// DeleteOptions of a body.
+/// Decodes the DeleteOptions in the body of a DELETE request.
 pub(crate) fn decode_delete_options(body: &[u8], media: Media) -> Result<Value, Status> {
     let kind = schema::lookup("", "v1", "DeleteOptions")
         .ok_or_else(|| Status::internal("no schema for DeleteOptions"))?;
@@ -574,7 +584,8 @@ pub(crate) fn decode_delete_options(body: &[u8], media: Media) -> Result<Value, 
         Media::Protobuf => proto::open(body).map(|envelope| (envelope.api_version, envelope.kind)),
     }
     .map_err(|error| Status::bad_request(error.0))?;
-    // Every group has DeleteOptions.
+
+    // Only the kind is checked, because every API group has DeleteOptions.
     if !matches!(named.as_str(), "" | "DeleteOptions") {
         let api_version = if api_version.is_empty() { "v1".to_owned() } else { api_version };
         let (group, version) = meta::split_api_version(&api_version);
@@ -586,6 +597,7 @@ pub(crate) fn decode_delete_options(body: &[u8], media: Media) -> Result<Value, 
         }
         return Err(Status::bad_request(not_registered(&api_version, &named)));
     }
+
     match media {
         Media::Json => json::decode(kind.message, body).map(|decoded| decoded.object),
         Media::Yaml => yaml::decode(kind.message, body).map(|decoded| decoded.object),
@@ -594,12 +606,12 @@ pub(crate) fn decode_delete_options(body: &[u8], media: Media) -> Result<Value, 
     .map_err(|error| Status::bad_request(error.0))
 }
 
-/// Any YAML, of which JSON is a part: the first document.
+/// Decodes the first document of a YAML or JSON body, without a schema.
 pub(crate) fn decode_yaml(body: &[u8]) -> Result<json::Decoded, String> {
     yaml::decode_untyped(body).map_err(|error| error.0)
 }
 
-/// Any JSON.
+/// Decodes a JSON body without a schema.
 pub(crate) fn decode_untyped(body: &[u8]) -> Result<json::Decoded, String> {
     json::decode_untyped(body).map_err(|error| error.0)
 }
@@ -608,7 +620,8 @@ fn encode(kind: Option<&'static Kind>, object: &Value, media: Media) -> Vec<u8> 
     encode_as(kind, object.api_version(), object, media)
 }
 
-/// Encodes by the tables of `kind`, or without tables; `api_version` may be another than the tables'.
+/// Encodes an object by the schema of `kind`, or as an untyped tree if there is none. `api_version` goes into the
+/// protobuf envelope, and may differ from the schema's.
 fn encode_as(kind: Option<&'static Kind>, api_version: &str, object: &Value, media: Media) -> Vec<u8> {
     let mut out = Vec::with_capacity(512);
     match (media, kind) {

@@ -13,6 +13,7 @@ use super::{Services, Stat};
 use crate::authn::{FrontProxy, JwtIssuers, TokenAuthenticator, TokenFile, TokenUser, X509};
 use crate::authz::{Abac, Authorizers};
 
+/// `--authorization-config`.
 pub(super) struct AuthorizationFile {
     pub(super) initial: AuthorizationConfiguration,
     pub(super) current: Arc<ArcSwap<Authorizers>>,
@@ -31,10 +32,11 @@ impl Target for AuthorizationFile {
     }
 }
 
+/// `--authentication-config`.
 pub(super) struct AuthenticationFile {
     pub(super) initial: AuthenticationConfiguration,
     pub(super) current: Arc<ArcSwap<JwtIssuers>>,
-    /// The issuers of service account tokens.
+    /// The issuers of service account tokens, which the file may not use for a JWT authenticator.
     pub(super) reserved: Vec<String>,
     pub(super) audiences: Vec<String>,
     pub(super) services: Services,
@@ -104,7 +106,7 @@ impl TokenAuthenticator for StaticTokens {
     }
 }
 
-/// The CA of clients or of the authenticating proxy.
+/// The CA file of clients or of the authenticating proxy.
 pub(super) struct CaFile {
     pub(super) authority: Arc<X509>,
     /// The proxy's settings and the other of the two CAs, if both are configured.
@@ -112,6 +114,7 @@ pub(super) struct CaFile {
 }
 
 impl CaFile {
+    /// Checks that `content` keeps the CAs of clients and of the proxy apart, if both are configured.
     pub(super) fn check(&self, content: &[u8]) -> Result<(), String> {
         self.other
             .as_ref()

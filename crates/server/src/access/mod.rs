@@ -32,13 +32,14 @@ const PUBLISH_INTERVAL: Duration = Duration::from_secs(60);
 const CLEANUP_INTERVAL: Duration = Duration::from_secs(24 * 60 * 60);
 const NAMESPACE_DELETION_DELAY: Duration = Duration::from_secs(5);
 const FIRST_RETRY: Duration = Duration::from_millis(50);
-/// Earlier failures are expected at first start, before `kube-system` exists.
+/// A failure is logged only once its retry delay exceeds this. Failures are expected at the first start, before
+/// `kube-system` exists.
 const QUIET_RETRIES: Duration = Duration::from_secs(5);
 
 /// Returns whether a path is a regular file.
 pub type Stat = fn(&str) -> Result<bool, String>;
 
-/// Extends a [`SecurityConfig`]. The default adds nothing.
+/// The settings and reloadable files that extend a [`SecurityConfig`]. The default adds nothing.
 #[derive(Default)]
 pub struct Access {
     /// `--service-account-max-token-expiration`.
@@ -154,16 +155,20 @@ impl Access {
         clients: Option<(Arc<X509>, LoadedFile)>,
         proxy: Option<(FrontProxy, LoadedFile)>,
     ) -> Result<(), String> {
-        let ((clients, clients_file), (proxy, proxy_file)) = (clients.unzip(), proxy.unzip());
-        let proxies = proxy.as_ref().map(|proxy| proxy.authority.clone());
-        for (own, file, other) in [(&clients, clients_file, &proxies), (&proxies, proxy_file, &clients)] {
+        let (clients, clients_file) = clients.unzip();
+        let (proxy, proxy_file) = proxy.unzip();
+        let proxy_ca = proxy.as_ref().map(|proxy| proxy.authority.clone());
+
+        for (own, file, other) in [(&clients, clients_file, &proxy_ca), (&proxy_ca, proxy_file, &clients)] {
             if let Some((authority, file)) = own.clone().zip(file) {
                 let target = CaFile { authority, other: proxy.clone().zip(other.clone()) };
                 target.check(file.content.expose())?;
                 self.reloaders.push(Reloader::new(file, target));
             }
         }
-        (self.client_ca, self.front_proxy) = (clients, proxy);
+
+        self.client_ca = clients;
+        self.front_proxy = proxy;
         Ok(())
     }
 

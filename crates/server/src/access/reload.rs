@@ -13,10 +13,10 @@ use coffer_types::time::{Clock, Timestamp};
 use super::Services;
 use crate::encryption::{ConfigFile, SETTLE};
 
-/// Covers changes that cause no notification.
+/// The interval at which the file is read anyway, for changes that cause no notification.
 const POLL: Duration = Duration::from_secs(60);
 const RETRY: Duration = Duration::from_secs(10);
-/// The label `apiserver_id_hash`: the server has no identity.
+/// The value of the label `apiserver_id_hash`. It is empty because the server has no identity.
 const SERVER: &str = "";
 
 pub(super) const AUTHENTICATION_METRICS: [&str; 3] = [
@@ -43,7 +43,7 @@ pub struct LoadedFile {
 /// The part of the server that a file configures.
 #[async_trait]
 pub(super) trait Target: Send + Sync + 'static {
-    /// An error leaves the previous content in use.
+    /// Puts new content of the file into effect. An error leaves the previous content in use.
     async fn apply(&self, content: &[u8]) -> Result<(), String>;
 }
 
@@ -69,7 +69,8 @@ impl Reloader {
         [reloads, last_reload, info]: [&'static str; 3],
         services: &Services,
     ) -> Self {
-        let (registry, by_status) = (&services.metrics, &["status", "apiserver_id_hash"]);
+        let registry = &services.metrics;
+        let by_status = &["status", "apiserver_id_hash"];
         let metrics = Metrics {
             reloads: registry.counter(reloads, "Reloads of the file, by result.", by_status),
             last_reload: registry.gauge(last_reload, "Time of the last reload, by result.", by_status),
@@ -83,20 +84,24 @@ impl Reloader {
         Self { metrics: Some(metrics), ..self }
     }
 
+    /// Applies the file after each change, until the future is dropped.
     pub(super) async fn run(mut self, clock: Arc<dyn Clock>) {
-        let mut reported = None;
+        // The content or read error of the last attempt, if that failed. The same failure is logged only once.
+        let mut last_failure = None;
         loop {
             tokio::select! {
-                () = clock.sleep(if reported.is_some() { RETRY } else { POLL }) => {}
+                () = clock.sleep(if last_failure.is_some() { RETRY } else { POLL }) => {}
                 () = self.file.source.changed() => clock.sleep(SETTLE).await,
             }
+
             let read = self.file.source.read().await;
             let result = match &read {
                 Ok(content) => self.apply(content, &*clock).await,
                 Err(error) => Err(error.clone()),
             };
+
             if let Err(error) = &result
-                && reported.as_ref() != Some(&read)
+                && last_failure.as_ref() != Some(&read)
             {
                 tracing::error!(
                     file = self.file.name,
@@ -105,11 +110,12 @@ impl Reloader {
                 );
                 self.count("failure", clock.now());
             }
-            if result.is_ok() && reported.is_some() {
-                // At the default level, so that the error is not the last line about this file.
+            if result.is_ok() && last_failure.is_some() {
+                // This is a warning so that it is visible at the default level, and the error is not the last line
+                // about this file.
                 tracing::warn!(file = self.file.name, "the file is valid again and in use");
             }
-            reported = result.is_err().then_some(read);
+            last_failure = result.is_err().then_some(read);
         }
     }
 

@@ -1,4 +1,4 @@
-//! Brings the stored roles and bindings up to the bootstrap policy, once, at start.
+//! Reconciles the stored roles and bindings with the bootstrap policy, once at start.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,7 +11,7 @@ use crate::authz::bootstrap::{GROUP, Reconciliation, objects, reconcile};
 use crate::authz::rbac::PolicyKind;
 use crate::ports::{GroupResource, ServedResource};
 
-/// Reconciles until nothing is left to do; what an administrator changes later stays changed.
+/// Reconciles the policy until it is complete, and then stops. An administrator's later changes are kept.
 pub(super) struct BootstrapPolicy {
     expected: Vec<Value>,
     stored: [Mirror; 4],
@@ -27,13 +27,14 @@ impl BootstrapPolicy {
         self.expected.retain(|object| !object.name().starts_with("coffer:"));
     }
 
-    /// Which kind an expected object is of, and what is stored of it.
+    /// Returns the kind of an expected object, and the stored object of the same name if there is one.
     fn stored(&self, expected: &Value) -> Option<(PolicyKind, Option<&Value>)> {
         let index = PolicyKind::ALL.iter().position(|kind| kind.kind() == expected.kind())?;
         Some((PolicyKind::ALL[index], self.stored[index].get(expected.namespace(), expected.name())))
     }
 
-    /// Whether nothing is left to do. What was asked for last is looked at first: it is what is missing longest.
+    /// Whether every expected object is stored as it should be. The search starts with the last one, which is written
+    /// last.
     fn is_done(&self) -> bool {
         self.expected
             .iter()
@@ -77,7 +78,8 @@ impl Controller for BootstrapPolicy {
         if self.done.load(Ordering::Acquire) {
             return Vec::new();
         }
-        let asks_for_all = match event {
+
+        let is_full_sync = match event {
             Event::Changed(resource, change) => {
                 let was_synced = self.stored.iter().all(Mirror::synced);
                 let index = PolicyKind::ALL.iter().position(|kind| kind.resource() == resource.resource);
@@ -91,11 +93,14 @@ impl Controller for BootstrapPolicy {
         if !self.stored.iter().all(Mirror::synced) {
             return Vec::new();
         }
-        // Everything is asked for once and after failures, not again with every object that arrives.
-        let actions = if asks_for_all { self.actions() } else { Vec::new() };
-        if actions.is_empty() && (asks_for_all || self.is_done()) {
+
+        // All writes are requested after the first lists and at each resync, but not again for every object that
+        // arrives.
+        let actions = if is_full_sync { self.actions() } else { Vec::new() };
+        if actions.is_empty() && (is_full_sync || self.is_done()) {
             self.done.store(true, Ordering::Release);
-            (self.expected, self.stored) = Default::default();
+            self.expected = Vec::new();
+            self.stored = Default::default();
         }
         actions
     }

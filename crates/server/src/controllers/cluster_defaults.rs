@@ -1,5 +1,5 @@
-//! What every cluster has from its start: the system's classes of priority, the range of addresses
-//! of Services, and the Service `kubernetes`.
+//! Creates the objects that every cluster has: the system PriorityClasses, the default ServiceCIDR, and the Service
+//! `kubernetes`.
 
 use coffer_types::Value;
 use coffer_types::meta::Meta as _;
@@ -9,25 +9,30 @@ use super::{Action, Controller, Event, Mirror, core};
 use crate::ports::{GroupResource, ServedResource};
 use crate::service_addresses::Range;
 
-/// Creates them, and makes anew what is gone.
+/// The controller that creates the default objects, and recreates any that is deleted.
 pub(super) struct ClusterDefaults {
     range: Range,
-    classes: Mirror,
-    ranges: Mirror,
+    priority_classes: Mirror,
+    service_cidrs: Mirror,
     services: Mirror,
 }
 
 impl ClusterDefaults {
     pub(super) fn new(range: Range) -> Self {
-        Self { range, classes: Mirror::default(), ranges: Mirror::default(), services: Mirror::default() }
+        Self {
+            range,
+            priority_classes: Mirror::default(),
+            service_cidrs: Mirror::default(),
+            services: Mirror::default(),
+        }
     }
 }
 
-fn classes() -> GroupResource {
+fn priority_classes() -> GroupResource {
     GroupResource::new("scheduling.k8s.io", "priorityclasses")
 }
 
-fn ranges() -> GroupResource {
+fn service_cidrs() -> GroupResource {
     GroupResource::new("networking.k8s.io", "servicecidrs")
 }
 
@@ -37,30 +42,34 @@ impl Controller for ClusterDefaults {
     }
 
     fn watches(&self, _served: &[ServedResource]) -> Vec<GroupResource> {
-        vec![classes(), ranges(), core("services")]
+        vec![priority_classes(), service_cidrs(), core("services")]
     }
 
     fn step(&mut self, event: Event) -> Vec<Action> {
         if let Event::Changed(resource, change) = event {
             match resource.resource.as_str() {
-                "priorityclasses" => self.classes.apply(change),
-                "servicecidrs" => self.ranges.apply(change),
+                "priorityclasses" => self.priority_classes.apply(change),
+                "servicecidrs" => self.service_cidrs.apply(change),
                 _ => self.services.apply(change),
             }
         }
+
         let mut actions = Vec::new();
-        if self.classes.synced() {
+        if self.priority_classes.synced() {
             let missing = system_priority_classes();
-            let missing = missing.into_iter().filter(|class| self.classes.get("", class.name()).is_none());
-            actions.extend(missing.map(|class| Action::Create(classes(), class)));
+            let missing =
+                missing.into_iter().filter(|class| self.priority_classes.get("", class.name()).is_none());
+            actions.extend(missing.map(|class| Action::Create(priority_classes(), class)));
         }
-        if self.ranges.synced() && self.ranges.get("", "kubernetes").is_none() {
+
+        if self.service_cidrs.synced() && self.service_cidrs.get("", "kubernetes").is_none() {
             let mut range = Value::object();
             range.set_type("networking.k8s.io/v1", "ServiceCIDR");
             range.set_meta_str("name", "kubernetes");
             range.set(&["spec", "cidrs"], vec![Value::from(self.range.to_string())]);
-            actions.push(Action::Create(ranges(), range));
+            actions.push(Action::Create(service_cidrs(), range));
         }
+
         if self.services.synced() && self.services.get("default", "kubernetes").is_none() {
             actions.push(Action::Create(core("services"), self.service()));
         }
@@ -69,7 +78,7 @@ impl Controller for ClusterDefaults {
 }
 
 impl ClusterDefaults {
-    /// The Service under which clients inside the cluster know this server.
+    /// Builds the Service through which clients inside the cluster reach this server.
     fn service(&self) -> Value {
         let mut service = Value::object();
         service.set_type("v1", "Service");

@@ -1,12 +1,12 @@
-//! Gives CustomResourceDefinitions their names, establishes them, and empties them before they go.
+//! Accepts the names of CRDs, establishes them, and deletes their objects before a deleted CRD is removed.
 //!
-//! | Definition | Actions |
+//! | CRD | Actions |
 //! |---|---|
-//! | lives | accept the names that no other definition of its group has; establish once all are accepted |
+//! | is not deleted | accept the names that no other CRD of its group has; establish it once all are accepted |
 //! | is deleted, and was never established or names a built-in resource | remove the finalizer |
-//! | is deleted, holds the cleanup finalizer | condition Terminating; ask deletion of every object |
-//! | the same, report: something left | ask again after a while |
-//! | the same, report: nothing left | condition; remove the finalizer |
+//! | is deleted, and has the cleanup finalizer | set the condition `Terminating`; delete every object |
+//! | was emptied, but objects remain | retry after a delay |
+//! | was emptied, and nothing remains | update the condition; remove the finalizer |
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -24,25 +24,25 @@ use crate::resources::custom::has_store;
 pub use coffer_crd::definition::FINALIZER;
 
 const GROUP: &str = "apiextensions.k8s.io";
-/// How long objects with finalizers are waited for.
+/// The delay before a CRD whose objects remain, usually because of finalizers, is emptied again.
 const RETRY: Duration = Duration::from_secs(5);
 
-/// Names, establishes and empties definitions.
+/// The controller that accepts the names of CRDs, establishes them, and empties the deleted ones.
 #[derive(Default)]
-pub(super) struct Naming {
+pub(super) struct CrdLifecycle {
     definitions: Mirror,
-    /// Status writes that the watch has not shown yet, each with the definition that it produces.
-    /// Their names count as taken, and they are repeated only by a resync.
+    /// The status writes that the watch has not delivered yet, each with the CRD that it produces. Their names count
+    /// as taken, and they are repeated only by a resync.
     pending: BTreeMap<String, (Edit, Value)>,
-    /// Definitions whose objects are being deleted.
-    busy: BTreeSet<String>,
+    /// The names of the CRDs whose objects are being deleted.
+    emptying: BTreeSet<String>,
 }
 
 pub(super) fn definitions() -> GroupResource {
     GroupResource::new(GROUP, "customresourcedefinitions")
 }
 
-impl Naming {
+impl CrdLifecycle {
     fn record(&mut self, mut change: Change) {
         let objects = match &mut change {
             Change::Reset(objects) => {
@@ -53,33 +53,36 @@ impl Naming {
         };
         for object in objects {
             self.pending.remove(object.name());
-            // The schemas are nearly all of a definition, and no name depends on them.
+            // The schemas take nearly all the memory of a CRD, and no name depends on them.
             object.remove(&["spec", "versions"]);
         }
         self.definitions.apply(change);
     }
 
-    /// A definition as it is once its pending write has succeeded.
+    /// Returns a CRD as it will be once its pending status write has succeeded.
     fn expected<'a>(&'a self, definition: &'a Value) -> &'a Value {
         self.pending.get(definition.name()).map_or(definition, |(_, written)| written)
     }
 
-    fn look_at_all(&mut self) -> Vec<Action> {
+    fn reconcile_all(&mut self) -> Vec<Action> {
         let mut actions = Vec::new();
         let mut starting = Vec::new();
         for definition in self.definitions.iter() {
             if definition.deletion_timestamp().is_none() {
                 let all = self.definitions.iter().map(|other| self.expected(other));
-                if let Some((edit, written)) = name(self.expected(definition), all) {
+                if let Some((edit, written)) = naming_edit(self.expected(definition), all) {
                     actions.push(Action::Edit(Target::of(&definitions(), definition), edit.clone()));
                     self.pending.insert(definition.name().to_owned(), (edit, written));
                 }
-            } else if definition.finalizers().contains(&FINALIZER) && !self.busy.contains(definition.name()) {
+            } else if definition.finalizers().contains(&FINALIZER)
+                && !self.emptying.contains(definition.name())
+            {
                 if !has_store(definition) {
                     let release = Edit::RemoveFinalizer(FINALIZER.to_owned());
                     actions.push(Action::Edit(Target::of(&definitions(), definition), release));
                     continue;
                 }
+
                 let in_progress = terminating(
                     "True",
                     "InstanceDeletionInProgress",
@@ -93,26 +96,30 @@ impl Naming {
                 starting.push(definition.name().to_owned());
             }
         }
-        self.busy.extend(starting);
+        self.emptying.extend(starting);
         actions
     }
 
+    /// Handles the result of deleting a CRD's objects: removes the finalizer if none is left, and otherwise schedules
+    /// a retry.
     fn emptied(&mut self, name: &str, report: &Report) -> Vec<Action> {
         let Some(definition) =
             self.definitions.get("", name).filter(|found| found.deletion_timestamp().is_some())
         else {
-            self.busy.remove(name);
+            self.emptying.remove(name);
             return Vec::new();
         };
+
         let target = Target::of(&definitions(), definition);
         if report.remaining.is_empty() && report.errors.is_empty() {
-            self.busy.remove(name);
+            self.emptying.remove(name);
             let completed = terminating("False", "InstanceDeletionCompleted", "removed all instances");
             return vec![
                 Action::Edit(target.clone(), Edit::Conditions(vec![completed])),
                 Action::Edit(target, Edit::RemoveFinalizer(FINALIZER.to_owned())),
             ];
         }
+
         let mut actions = Vec::new();
         if !report.errors.is_empty() {
             let message = format!("could not list instances: {}", aggregate(&report.errors));
@@ -125,7 +132,7 @@ impl Naming {
     }
 }
 
-impl Controller for Naming {
+impl Controller for CrdLifecycle {
     fn name(&self) -> &'static str {
         "custom-resource-naming"
     }
@@ -138,11 +145,11 @@ impl Controller for Naming {
         match event {
             Event::Changed(_, change) => {
                 self.record(change);
-                self.look_at_all()
+                self.reconcile_all()
             }
             Event::Emptied { namespace, report } if report == Report::pending() => {
-                self.busy.remove(&namespace);
-                self.look_at_all()
+                self.emptying.remove(&namespace);
+                self.reconcile_all()
             }
             Event::Emptied { namespace, report } => self.emptied(&namespace, &report),
             Event::Resync => {
@@ -150,7 +157,7 @@ impl Controller for Naming {
                     Action::Edit(Target::of(&definitions(), written), edit.clone())
                 };
                 let mut actions: Vec<Action> = self.pending.values().map(repeat).collect();
-                actions.extend(self.look_at_all());
+                actions.extend(self.reconcile_all());
                 actions
             }
             Event::OwnersChecked { .. }
@@ -170,16 +177,18 @@ fn terminating(status: &'static str, reason: &str, message: &str) -> Condition {
     Condition { kind: "Terminating", status, reason: reason.to_owned(), message: message.to_owned() }
 }
 
-/// The change of a definition's status that its names ask for, if any, and its result.
-fn name<'a>(definition: &Value, all: impl Iterator<Item = &'a Value>) -> Option<(Edit, Value)> {
+/// Returns the status edit that accepts a CRD's names and establishes it, with the resulting CRD. Returns `None` if
+/// the status is already up to date.
+fn naming_edit<'a>(definition: &Value, all: impl Iterator<Item = &'a Value>) -> Option<(Edit, Value)> {
     let (names, accepted) = names::accept(definition, all);
     let mut conditions = vec![condition(names::ACCEPTED, &accepted)];
-    conditions.extend(
-        names::establish(definition, accepted.holds).map(|verdict| condition(names::ESTABLISHED, &verdict)),
-    );
+    if let Some(established) = names::establish(definition, accepted.holds) {
+        conditions.push(condition(names::ESTABLISHED, &established));
+    }
+
     let edit = Edit::AcceptNames(names, conditions);
     let mut changed = definition.clone();
-    // The time stands only in conditions that change anyway.
+    // Any time will do, because it is written only to conditions that change anyway.
     edit.apply(&mut changed, Timestamp::UNIX_EPOCH);
     (changed != *definition).then_some((edit, changed))
 }

@@ -4,12 +4,12 @@
 //!
 //! | Object | Owners | Actions |
 //! |---|---|---|
-//! | lives | some are not in the graph | ask the store which of them exist |
-//! | lives | none is left, none waits | delete, with the propagation that its finalizers ask for |
-//! | lives | none is left, some wait for it | delete, in the foreground if it has dependents |
-//! | lives | some live, others are gone or wait | remove the references to the others |
-//! | is deleted, waits for dependents | – | look at each dependent; without blocking ones remove `foregroundDeletion` |
-//! | is deleted, lets dependents go | – | remove the reference from each dependent; without any remove `orphan` |
+//! | not deleted | some are not in the graph | query the store for which of them exist |
+//! | not deleted | none is left, none waits | delete, with the propagation that its finalizers request |
+//! | not deleted | none is left, some wait for it | delete, in the foreground if it has dependents |
+//! | not deleted | some remain, others are gone or wait | remove the references to the others |
+//! | deleted in the foreground | – | reconcile each dependent; without blocking ones remove `foregroundDeletion` |
+//! | deleted with `orphan` | – | remove the reference from each dependent; without any remove `orphan` |
 //!
 //! An owner waits when it is being deleted in the foreground.
 
@@ -25,25 +25,26 @@ use crate::ports::{Change, GroupResource, Interest, Propagation, ServedResource}
 const FOREGROUND: &str = "foregroundDeletion";
 const ORPHAN: &str = "orphan";
 
-/// The graph. It has a node for every object of the cluster, so nodes are small.
+/// The controller and its graph of owners. The graph has a node for every object of the cluster, so nodes are small.
 #[derive(Default)]
 pub(super) struct GarbageCollector {
-    /// By UID.
+    /// The node of every object, by UID.
     nodes: HashMap<Box<str>, Node>,
-    /// Shared by the nodes of each resource.
+    /// The interned resource names, which nodes share.
     resources: HashSet<Arc<GroupResource>>,
-    /// Shared by the nodes of each namespace, for those after the first.
+    /// The namespace of the last object, which the next node shares if it is in the same one.
     namespace: Arc<str>,
     /// UIDs of dependents by the UID of their owner, whether or not the owner is in the graph.
     dependents: HashMap<String, BTreeSet<String>>,
     /// Resources whose first list has arrived.
     seen: HashSet<GroupResource>,
-    /// What is watched.
+    /// The resources that are watched.
     watched: Vec<GroupResource>,
-    /// Whether every resource that was watched at start has been seen; before that nothing is decided.
+    /// Whether the first list of every watched resource has arrived. Nothing is decided before that.
     complete: bool,
 }
 
+/// One object in the graph.
 #[derive(Clone, PartialEq)]
 struct Node {
     resource: Arc<GroupResource>,
@@ -51,7 +52,9 @@ struct Node {
     name: Box<str>,
     owners: Box<[Owner]>,
     deleted: bool,
+    /// Whether the object has the finalizer `foregroundDeletion`.
     foreground: bool,
+    /// Whether the object has the finalizer `orphan`.
     orphan: bool,
 }
 
@@ -80,7 +83,7 @@ impl Node {
         self.deleted && self.foreground
     }
 
-    /// The object that this is, whose UID is `uid`.
+    /// Returns the target of an action on this node, whose UID is `uid`.
     fn target(&self, uid: &str) -> Target {
         Target {
             resource: (*self.resource).clone(),
@@ -92,25 +95,28 @@ impl Node {
 }
 
 impl GarbageCollector {
-    /// The owner, when the graph knows it and it can be the dependent's: in its namespace or in none.
+    /// Returns the owner with this UID, if it is in the graph and is cluster-scoped or in the dependent's namespace.
     fn owner(&self, dependent: &Node, uid: &str) -> Option<&Node> {
         let owner = self.nodes.get(uid)?;
         let reachable = owner.namespace.is_empty() || owner.namespace == dependent.namespace;
         reachable.then_some(owner)
     }
 
+    /// Adds or replaces the node of an object, and reconciles it and the owners that it no longer references.
     fn put(&mut self, resource: &GroupResource, object: &Value) -> Vec<Action> {
         let node = Node::new(self.shared_resource(resource), self.shared_namespace(object), object);
         let uid = object.uid().to_owned();
-        let mut before = self.unlink(&uid);
-        before.retain(|owner| !node.owners.iter().any(|own| own.uid == *owner));
+
+        let mut former_owners = self.unlink(&uid);
+        former_owners.retain(|owner| !node.owners.iter().any(|own| own.uid == *owner));
         for owner in &node.owners {
             self.dependents.entry(owner.uid.clone()).or_default().insert(uid.clone());
         }
         self.nodes.insert(uid.as_str().into(), node);
-        let mut actions = self.look_at(&uid);
-        // Owners that this object let go may be done waiting.
-        actions.extend(before.iter().flat_map(|owner| self.look_at(owner)));
+
+        let mut actions = self.reconcile(&uid);
+        // A former owner may have waited only for this object.
+        actions.extend(former_owners.iter().flat_map(|owner| self.reconcile(owner)));
         actions
     }
 
@@ -123,7 +129,7 @@ impl GarbageCollector {
         shared
     }
 
-    /// Objects mostly come namespace by namespace.
+    /// Returns the object's namespace, shared with the previous node if possible. Lists are sorted by namespace.
     fn shared_namespace(&mut self, object: &Value) -> Arc<str> {
         if *self.namespace != *object.namespace() {
             self.namespace = object.namespace().into();
@@ -131,7 +137,7 @@ impl GarbageCollector {
         Arc::clone(&self.namespace)
     }
 
-    /// Takes an object out of its owners' lists and gives the owners' UIDs.
+    /// Removes an object from the dependents of its owners, and returns the owners' UIDs.
     fn unlink(&mut self, uid: &str) -> Vec<String> {
         let owners: Vec<String> = self
             .nodes
@@ -153,9 +159,10 @@ impl GarbageCollector {
         let owners = self.unlink(uid);
         self.nodes.remove(uid);
         let affected = self.dependents_of(uid).into_iter().chain(owners);
-        affected.collect::<Vec<_>>().iter().flat_map(|uid| self.look_at(uid)).collect()
+        affected.collect::<Vec<_>>().iter().flat_map(|uid| self.reconcile(uid)).collect()
     }
 
+    /// Replaces all nodes of a resource with those of a new list.
     fn reset(&mut self, resource: &GroupResource, objects: &[Value]) -> Vec<Action> {
         let present: HashSet<&str> = objects.iter().map(|object| object.uid()).collect();
         let gone: Vec<String> = self
@@ -164,12 +171,14 @@ impl GarbageCollector {
             .filter(|(uid, node)| *node.resource == *resource && !present.contains(&***uid))
             .map(|(uid, _)| uid.to_string())
             .collect();
+
         let mut actions: Vec<Action> = objects.iter().flat_map(|object| self.put(resource, object)).collect();
         actions.extend(gone.iter().flat_map(|uid| self.remove(uid)));
+
         self.seen.insert(resource.clone());
         if !self.complete && self.watched.iter().all(|resource| self.seen.contains(resource)) {
             self.complete = true;
-            return self.look_at_all();
+            return self.reconcile_all();
         }
         actions
     }
@@ -178,14 +187,14 @@ impl GarbageCollector {
         self.dependents.get(uid).map(|dependents| dependents.iter().cloned().collect()).unwrap_or_default()
     }
 
-    fn look_at_all(&self) -> Vec<Action> {
+    fn reconcile_all(&self) -> Vec<Action> {
         let mut uids: Vec<&str> = self.nodes.keys().map(|uid| &**uid).collect();
         uids.sort_unstable();
-        uids.into_iter().flat_map(|uid| self.look_at(uid)).collect()
+        uids.into_iter().flat_map(|uid| self.reconcile(uid)).collect()
     }
 
-    /// What there is to do about one object.
-    fn look_at(&self, uid: &str) -> Vec<Action> {
+    /// Returns the actions that the table at the top of this file prescribes for one object.
+    fn reconcile(&self, uid: &str) -> Vec<Action> {
         let Some(node) = self.nodes.get(uid).filter(|_| self.complete) else { return Vec::new() };
         if node.waits_for_dependents() {
             return self.foreground(uid, node);
@@ -196,6 +205,7 @@ impl GarbageCollector {
         if node.deleted || node.owners.is_empty() {
             return Vec::new();
         }
+
         let unknown: Vec<Owner> =
             node.owners.iter().filter(|owner| self.owner(node, &owner.uid).is_none()).cloned().collect();
         if unknown.is_empty() {
@@ -204,15 +214,17 @@ impl GarbageCollector {
         vec![Action::CheckOwners(node.target(uid), unknown)]
     }
 
+    /// Advances the foreground deletion of `owner`: removes its finalizer once nothing blocks it, and until then
+    /// reconciles its dependents.
     fn foreground(&self, uid: &str, owner: &Node) -> Vec<Action> {
         let dependents = self.dependents_of(uid);
         // In a cycle of owners, each would wait for the next for ever.
         if self.blockers(uid).all(|blocker| self.waits_for(blocker, uid)) {
             return vec![Action::Edit(owner.target(uid), Edit::RemoveFinalizer(FOREGROUND.to_owned()))];
         }
-        let lives = |uid: &&String| self.nodes.get(uid.as_str()).is_some_and(|node| !node.deleted);
-        let waiting = dependents.iter().filter(lives);
-        waiting.flat_map(|uid| self.look_at(uid)).collect()
+        let is_live = |uid: &&String| self.nodes.get(uid.as_str()).is_some_and(|node| !node.deleted);
+        let waiting = dependents.iter().filter(is_live);
+        waiting.flat_map(|uid| self.reconcile(uid)).collect()
     }
 
     /// The UIDs of the dependents that block the foreground deletion of an owner.
@@ -238,19 +250,21 @@ impl GarbageCollector {
         false
     }
 
+    /// Removes the references to `owner` from its dependents, and its finalizer once it has none.
     fn orphan(&self, uid: &str, owner: &Node) -> Vec<Action> {
         let dependents = self.dependents_of(uid);
         if dependents.is_empty() {
             return vec![Action::Edit(owner.target(uid), Edit::RemoveFinalizer(ORPHAN.to_owned()))];
         }
-        let let_go = |dependent: &String| {
+        let remove_reference = |dependent: &String| {
             let target = self.nodes.get(dependent.as_str())?.target(dependent);
             Some(Action::Edit(target, Edit::RemoveOwners(vec![uid.to_owned()])))
         };
-        dependents.iter().filter_map(let_go).collect()
+        dependents.iter().filter_map(remove_reference).collect()
     }
 
-    /// Keep, free or delete a dependent, given which owners the store said are absent.
+    /// Decides whether a dependent is kept, loses some owner references or is deleted. `absent` has the UIDs of the
+    /// owners that the store reported as missing.
     fn decide(&self, uid: &str, node: &Node, absent: &[String]) -> Option<Action> {
         let waits = |owner: &&Owner| self.owner(node, &owner.uid).is_some_and(Node::waits_for_dependents);
         let is_absent =
@@ -262,12 +276,14 @@ impl GarbageCollector {
             .filter(|owner| is_absent(owner) || waits(owner))
             .map(|owner| owner.uid.clone())
             .collect();
+
         if leaving.is_empty() {
             return None;
         }
         if leaving.len() < node.owners.len() {
             return Some(Action::Edit(node.target(uid), Edit::RemoveOwners(leaving)));
         }
+
         let has_dependents = self.dependents.contains_key(uid);
         let propagation = if 0 < waiting && has_dependents {
             Propagation::Foreground
@@ -287,7 +303,7 @@ impl Controller for GarbageCollector {
         "garbage-collector"
     }
 
-    /// Everything but events, which are many and nobody's dependents.
+    /// Watches every resource except Events, which are numerous and are not dependents.
     fn watches(&self, served: &[ServedResource]) -> Vec<GroupResource> {
         served.iter().map(|resource| resource.name.clone()).filter(|name| name.resource != "events").collect()
     }
@@ -313,7 +329,7 @@ impl Controller for GarbageCollector {
             Event::Changed(resource, Change::Reset(objects)) => self.reset(&resource, &objects),
             Event::Changed(resource, Change::Applied(object)) => self.put(&resource, &object),
             Event::Changed(_, Change::Deleted(object)) => self.remove(object.uid()),
-            Event::Resync => self.look_at_all(),
+            Event::Resync => self.reconcile_all(),
             Event::OwnersChecked { uid, absent } => {
                 let node = self.nodes.get(uid.as_str()).filter(|node| !node.deleted);
                 node.and_then(|node| self.decide(&uid, node, &absent)).into_iter().collect()

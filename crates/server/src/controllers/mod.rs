@@ -1,8 +1,8 @@
-//! The in-process controllers, each a pure table and one thin shell.
+//! The in-process controllers. Each is a pure state machine, and one shell runs them all.
 //!
-//! A controller sees changes of stored objects and says what to do; it performs nothing. The shell
-//! in `shell.rs` performs actions and tries again after failures. Actions may be repeated without
-//! harm: creating what exists, deleting what is gone, or losing a race is not a failure.
+//! A controller receives changes of stored objects and returns actions, without any I/O. The shell in `shell.rs`
+//! performs the actions and retries after failures. Actions may be repeated without harm: creating what exists,
+//! deleting what is gone, or losing a race is not a failure.
 //!
 //! There is no leader election, and a controller's view may be behind the store. The shell therefore checks the
 //! reason for each deletion against the store before it deletes.
@@ -44,71 +44,71 @@ use crate::ports::{Change, Deletion, GroupResource, Interest, Propagation, Serve
 use crate::service_addresses::Range;
 use crate::tokens::jws::SigningKey;
 
-/// What a controller is told.
+/// An input to a controller.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Event {
     /// Stored objects of a resource changed.
     Changed(GroupResource, Change),
-    /// Look at everything again: now and then, and after a failure.
+    /// Requests a reconciliation of all objects. It is sent periodically, and after a failure.
     Resync,
-    /// The answer to [`Action::EmptyNamespace`] and [`Action::EmptyResource`].
+    /// The result of [`Action::EmptyNamespace`] or [`Action::EmptyResource`].
     Emptied {
         /// The namespace, or the resource as `plural.group`.
         namespace: String,
-        /// What is left.
+        /// The objects that remain, and the errors.
         report: Report,
     },
-    /// What is watched now: said before any change of it, and whenever it changes.
+    /// The resources that are now watched. It is sent whenever one is added, before that resource's first change.
     Watching(Vec<GroupResource>),
-    /// The answer to [`Action::CheckOwners`].
+    /// The result of [`Action::CheckOwners`].
     OwnersChecked {
         /// UID of the dependent.
         uid: String,
         /// UIDs of owners that do not exist.
         absent: Vec<String>,
     },
-    /// Said by [`Action::Later`]: count what the quotas of a namespace are about.
+    /// A timer of [`Action::Later`]: the quota usage of a namespace is due to be counted again.
     Recount {
-        /// The namespace.
+        /// The namespace whose usage is counted.
         namespace: String,
     },
-    /// The answer to [`Action::Read`].
+    /// The result of [`Action::Read`].
     Read {
-        /// The namespace.
+        /// The namespace that was read.
         namespace: String,
-        /// What there is, by resource.
+        /// The objects in the namespace, by resource.
         objects: Vec<(GroupResource, Vec<Value>)>,
-        /// When.
+        /// The time of the read.
         now: Timestamp,
     },
-    /// Said by [`Action::Later`]: nothing was heard of a node since, unless it was heard again.
+    /// A timer of [`Action::Later`]: the grace period after a node's heartbeat has ended.
     Silent {
         /// Name of the node.
         node: String,
-        /// How often it had been heard.
+        /// The number of the heartbeat that started the timer. The event is ignored if a later one has arrived.
         count: u64,
     },
 }
 
-/// What is left in a namespace after deletion was asked of everything.
+/// What remains of a namespace's or a CRD's objects after an attempt to delete them all.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Report {
-    /// Objects that are left, by `resource.group`.
+    /// The number of remaining objects, by `resource.group`.
     pub remaining: Vec<(String, usize)>,
-    /// Finalizers that hold objects, and how many.
+    /// The number of remaining objects that have each finalizer.
     pub finalizers: Vec<(String, usize)>,
-    /// What went wrong.
+    /// The messages of the lists and deletions that failed.
     pub errors: Vec<String>,
-    /// Seconds after which it makes sense to look again; 0 when nothing is left.
+    /// An estimate of the seconds until the remaining objects are gone, or 0 if there are none.
     pub estimate: u64,
 }
 
-/// What a controller wants done.
+/// An operation that a controller requests, and that the shell performs.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Action {
     /// Create an object.
     Create(GroupResource, Value),
-    /// Read an object, change it, and write it back, again until it wins.
+    /// Read an object, change it and write it back, retrying after a conflict.
     Edit(Target, Edit),
     /// Delete an object.
     Delete(Target, Option<Propagation>),
@@ -118,42 +118,42 @@ pub enum Action {
         namespace: String,
         /// Name of the pod.
         pod: String,
-        /// Its UID.
+        /// UID of the pod.
         uid: String,
         /// Name of the node.
         node: String,
     },
-    /// Ask deletion of everything in a namespace; answered by [`Event::Emptied`].
+    /// Delete every object in a namespace. The result is an [`Event::Emptied`].
     EmptyNamespace(String),
-    /// Ask deletion of every object of a resource; answered by [`Event::Emptied`].
+    /// Delete every object of a resource. The result is an [`Event::Emptied`].
     EmptyResource(GroupResource),
-    /// Ask the store, not a cache, which owners exist; answered by [`Event::OwnersChecked`].
+    /// Query the store, not a cache, for which owners exist. The result is an [`Event::OwnersChecked`].
     CheckOwners(Target, Vec<Owner>),
-    /// Read all objects of some resources in a namespace; answered by [`Event::Read`].
+    /// List some resources in a namespace from the cache. The result is an [`Event::Read`].
     Read {
-        /// The namespace.
+        /// The namespace to read.
         namespace: String,
-        /// The resources.
+        /// The resources to list.
         resources: Vec<GroupResource>,
     },
-    /// Hold a policy against the schemas that are served, and write its status.
+    /// Type-check a ValidatingAdmissionPolicy against the served schemas, and write its status.
     CheckTypes(Target, Value),
-    /// Ask [`Controller::watches`] again.
+    /// Call [`Controller::watches`] again, and start the watches that are new.
     Rewatch,
-    /// Say this after a while.
+    /// Send this event to the controller after a delay.
     Later(Duration, Box<Event>),
 }
 
-/// One object.
+/// The object that an action applies to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Target {
-    /// Its resource.
+    /// The object's resource.
     pub resource: GroupResource,
-    /// Its namespace, or "".
+    /// The object's namespace, or "" if it is cluster-scoped.
     pub namespace: String,
-    /// Its name.
+    /// The object's name.
     pub name: String,
-    /// Its UID; "" for whatever has the name.
+    /// The UID that the object must have, or "" for any object of this name.
     pub uid: String,
 }
 
@@ -173,28 +173,28 @@ impl Target {
     }
 }
 
-/// One owner reference.
+/// One entry of an object's `metadata.ownerReferences`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Owner {
-    /// `apiVersion`.
+    /// The owner's `apiVersion`.
     pub api_version: String,
-    /// `kind`.
+    /// The owner's kind.
     pub kind: String,
-    /// `name`.
+    /// The owner's name.
     pub name: String,
-    /// `uid`.
+    /// The owner's UID.
     pub uid: String,
-    /// `blockOwnerDeletion`.
+    /// `blockOwnerDeletion`: whether a foreground deletion of the owner waits for this dependent.
     pub blocks: bool,
 }
 
 /// A change of a stored object.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Edit {
-    /// Replace the whole object, unless it has changed since the replacement was made from it:
-    /// then the change itself is looked at again.
+    /// Replace the whole object, unless its `resourceVersion` differs from the replacement's. The watch then delivers
+    /// that change, and the controller decides again.
     Replace(Value),
-    /// The same, of its status (written through `status`).
+    /// Like [`Edit::Replace`], but written through the `status` subresource.
     ReplaceStatus(Value),
     /// Set one top-level field.
     Set(&'static str, Value),
@@ -210,22 +210,22 @@ pub enum Edit {
     FillToken(Filling),
     /// Remove a Secret from a service account's `secrets`.
     ForgetSecret(String),
-    /// Give a node the taints of this key about readiness, and take those of others away; "" for none.
+    /// Make this key a node's only `NoSchedule` taint about readiness. With "", remove all such taints.
     NodeTaints(&'static str),
     /// Set `status.acceptedNames` and merge conditions (written through `status`).
     AcceptNames(Value, Vec<Condition>),
 }
 
-/// One condition of a status.
+/// One entry of `status.conditions`, without its timestamps.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Condition {
-    /// `type`.
+    /// The condition's `type`, such as `Ready`.
     pub kind: &'static str,
-    /// `status`.
+    /// `True`, `False` or `Unknown`.
     pub status: &'static str,
-    /// `reason`.
+    /// The cause of the status as one CamelCase word, for programs.
     pub reason: String,
-    /// `message`.
+    /// The cause of the status, for people.
     pub message: String,
 }
 
@@ -245,7 +245,7 @@ impl Edit {
         }
     }
 
-    /// Changes an object.
+    /// Applies the edit to `object`. A condition whose status changes gets `now` as its transition time.
     fn apply(&self, object: &mut Value, now: Timestamp) {
         match self {
             Self::Replace(new) | Self::ReplaceStatus(new) => {
@@ -279,7 +279,7 @@ impl Edit {
     }
 }
 
-/// Keeps the items of a list that `keep` likes; a list that becomes empty goes away.
+/// Keeps the items of the list at `path` for which `keep` is true, and removes the list if none is left.
 fn retain(object: &mut Value, path: &[&str], keep: impl Fn(&Value) -> bool) {
     let Some(items) = object.at(path).and_then(Value::as_array) else { return };
     let kept: Vec<Value> = items.iter().filter(|item| keep(item)).cloned().collect();
@@ -290,44 +290,44 @@ fn retain(object: &mut Value, path: &[&str], keep: impl Fn(&Value) -> bool) {
     }
 }
 
-/// A condition's time changes only with its status, as upstream counts transitions.
+/// Adds or updates conditions by their type. As upstream, `lastTransitionTime` changes only with the status.
 fn merge_conditions(object: &mut Value, conditions: &[Condition], now: Timestamp) {
-    let held = object.at(&["status", "conditions"]).and_then(Value::as_array);
-    let mut merged = held.unwrap_or_default().to_vec();
+    let existing = object.at(&["status", "conditions"]).and_then(Value::as_array);
+    let mut merged = existing.unwrap_or_default().to_vec();
     for condition in conditions {
-        let found = merged.iter_mut().find(|held| held.str_at(&["type"]) == condition.kind);
-        let held = match found {
-            Some(held) => held,
+        let found = merged.iter_mut().find(|existing| existing.str_at(&["type"]) == condition.kind);
+        let existing = match found {
+            Some(existing) => existing,
             None => {
                 merged.push(Value::from([("type", condition.kind)]));
                 let last = merged.len() - 1;
                 &mut merged[last]
             }
         };
-        if held.str_at(&["status"]) != condition.status {
-            held.set(&["lastTransitionTime"], coffer_types::time::rfc3339(now));
+        if existing.str_at(&["status"]) != condition.status {
+            existing.set(&["lastTransitionTime"], coffer_types::time::rfc3339(now));
         }
-        held.set(&["status"], condition.status);
-        held.set_str(&["reason"], &condition.reason);
-        held.set_str(&["message"], &condition.message);
+        existing.set(&["status"], condition.status);
+        existing.set_str(&["reason"], &condition.reason);
+        existing.set_str(&["message"], &condition.message);
     }
     object.set(&["status", "conditions"], merged);
 }
 
-/// A pure state machine.
+/// A controller as a pure state machine: it receives events and returns actions, which [`run`] performs.
 pub trait Controller: Send + 'static {
-    /// For the log.
+    /// The controller's name in log lines.
     fn name(&self) -> &'static str;
 
-    /// The resources whose changes it wants, given what is served.
+    /// Chooses the resources to watch, given those that are served.
     fn watches(&self, served: &[ServedResource]) -> Vec<GroupResource>;
 
-    /// What it looks at of the objects of one of them.
+    /// Which objects of a watched resource the controller needs, or which part of them.
     fn interest(&self, _resource: &GroupResource) -> Interest {
         Interest::Whole
     }
 
-    /// What to do about an event.
+    /// Updates the controller's state with an event, and returns the actions to perform.
     fn step(&mut self, event: Event) -> Vec<Action>;
 
     /// Which of kube-controller-manager's loops this is. `None` is a controller that always runs.
@@ -345,35 +345,36 @@ pub trait Controller: Send + 'static {
 /// A test of the latest state of an object.
 pub type Precondition = Box<dyn Fn(&Value) -> bool + Send + Sync>;
 
-/// What the controllers need to know.
+/// The settings from which [`all`] builds the controllers.
 pub struct Settings {
     /// PEM of the CA that clients verify the server with.
     pub root_ca: String,
     /// Set once the bootstrap policy is stored.
     pub policy_ready: Arc<AtomicBool>,
-    /// Signs the tokens that live in Secrets; without it none are made.
+    /// The key that signs the tokens in service account token Secrets. Without it, those Secrets are not filled.
     pub signing_key: Option<SigningKey>,
-    /// Whether pods without a node are bound to the only one.
+    /// Whether pods without a node are bound to a ready node, in place of a scheduler.
     pub bind_pods: bool,
-    /// Addresses of Services.
+    /// The range of the cluster IPs of Services.
     pub service_range: Range,
 }
 
-/// Every controller of the server. Each is run by [`run`] in a task of its own.
+/// Builds every controller of the server. The caller runs each with [`run`], in a task of its own.
 ///
 /// # Errors
-/// When the table of the bootstrap policy is malformed, which a test excludes.
+/// When the built-in bootstrap policy is malformed, which a test rules out.
 pub fn all(settings: &Settings) -> Result<Vec<Box<dyn Controller>>, String> {
     all_with(settings, &Access::default())
 }
 
-/// Like [`all`], with what `access` says about the cluster.
+/// Like [`all`], with the additional settings of `access`.
 pub(crate) fn all_with(settings: &Settings, access: &Access) -> Result<Vec<Box<dyn Controller>>, String> {
     let ca = root_ca::ClusterCa::new(&settings.root_ca, access.verifies_server.clone());
     let mut policy = bootstrap_policy::BootstrapPolicy::new(settings.policy_ready.clone())?;
     if access.only_upstream_roles {
         policy.omit_own_roles();
     }
+
     let mut all: Vec<Box<dyn Controller>> = vec![
         Box::new(namespaces::SystemNamespaces::default()),
         Box::new(cluster_defaults::ClusterDefaults::new(settings.service_range)),
@@ -383,7 +384,7 @@ pub(crate) fn all_with(settings: &Settings, access: &Access) -> Result<Vec<Box<d
         Box::new(root_ca::RootCa::new(ca.clone())),
         Box::new(namespace_deletion::NamespaceDeletion::after(access.namespace_deletion_delay)),
         Box::new(garbage::GarbageCollector::default()),
-        Box::new(custom_resources::Naming::default()),
+        Box::new(custom_resources::CrdLifecycle::default()),
         Box::new(node_lifecycle::NodeLifecycle::default()),
         Box::new(resource_quota::ResourceQuotas::default()),
         Box::new(policy_status::PolicyStatus::default()),
@@ -397,7 +398,7 @@ pub(crate) fn all_with(settings: &Settings, access: &Access) -> Result<Vec<Box<d
     Ok(all)
 }
 
-/// The stored objects of one resource, by namespace and name; `None` until the first list.
+/// A controller's copy of the objects of one resource, by namespace and name. It is `None` until the first list.
 #[derive(Debug, Default)]
 struct Mirror(Option<std::collections::BTreeMap<(String, String), Value>>);
 
@@ -427,7 +428,7 @@ impl Mirror {
         self.0.as_ref()?.get(&(namespace.to_owned(), name.to_owned()))
     }
 
-    /// Requires the target to be as this mirror has it.
+    /// Returns a precondition that the target still has the `resourceVersion` that this mirror has.
     fn unchanged(&self, target: &Target) -> Precondition {
         let seen =
             self.get(&target.namespace, &target.name).map(|object| object.resource_version().to_owned());

@@ -1,4 +1,4 @@
-//! Empties namespaces that are going away, says how far it is, and lets them go.
+//! Deletes the content of deleted namespaces, reports the progress in their conditions, and finalizes them.
 //!
 //! | State of the namespace | Event | Actions |
 //! |---|---|---|
@@ -16,8 +16,8 @@ use coffer_types::meta::Meta as _;
 use super::{Action, Condition, Controller, Edit, Event, Mirror, OptionalController, Report, Target, core};
 use crate::ports::{GroupResource, ServedResource};
 
-/// Type, reason and message of each condition when all is well, in upstream's order.
-const GOOD: [(&str, &str, &str); 5] = [
+/// The type, reason and message of each condition while it reports no problem, in upstream's order.
+const CLEAR_CONDITIONS: [(&str, &str, &str); 5] = [
     ("NamespaceDeletionDiscoveryFailure", "ResourcesDiscovered", "All resources successfully discovered"),
     (
         "NamespaceDeletionGroupVersionParsingFailure",
@@ -33,12 +33,12 @@ const GOOD: [(&str, &str, &str); 5] = [
     ("NamespaceFinalizersRemaining", "ContentHasNoFinalizers", "All content-preserving finalizers finished"),
 ];
 
-/// Empties and finalizes.
+/// The controller that empties and finalizes deleted namespaces.
 #[derive(Default)]
 pub(super) struct NamespaceDeletion {
     namespaces: Mirror,
-    /// Namespaces whose next look is already under way.
-    busy: BTreeSet<String>,
+    /// The namespaces that are being emptied, or for which an attempt is scheduled.
+    in_progress: BTreeSet<String>,
     /// The time for other servers to learn of a deletion. An object that one of them created in a namespace that
     /// is already empty would outlive it, and reappear in the next namespace of that name.
     delay: Duration,
@@ -51,15 +51,16 @@ impl NamespaceDeletion {
         Self { delay, ..Self::default() }
     }
 
+    /// Starts to empty every deleted namespace that is not in progress yet.
     fn start(&mut self) -> Vec<Action> {
-        let due = Vec::from_iter(self.namespaces.iter().filter(|namespace| is_due(namespace)));
+        let due = Vec::from_iter(self.namespaces.iter().filter(|namespace| needs_emptying(namespace)));
         let uids = BTreeSet::from_iter(due.iter().map(|namespace| namespace.uid()));
         self.delayed.retain(|uid| uids.contains(uid.as_str()));
 
         let mut actions = Vec::new();
         for namespace in due {
             let name = namespace.name().to_owned();
-            if !self.busy.insert(name.clone()) {
+            if !self.in_progress.insert(name.clone()) {
                 continue;
             }
             if !self.delay.is_zero() && self.delayed.insert(namespace.uid().to_owned()) {
@@ -72,18 +73,21 @@ impl NamespaceDeletion {
         actions
     }
 
+    /// Handles the result of emptying a namespace: writes its conditions, and finalizes it or schedules a retry.
     fn emptied(&mut self, name: &str, report: &Report) -> Vec<Action> {
-        let Some(namespace) = self.namespaces.get("", name).filter(|namespace| is_due(namespace)) else {
-            self.busy.remove(name);
+        let Some(namespace) = self.namespaces.get("", name).filter(|namespace| needs_emptying(namespace))
+        else {
+            self.in_progress.remove(name);
             return Vec::new();
         };
+
         let target = Target::of(&core("namespaces"), namespace);
         let mut actions = vec![Action::Edit(target.clone(), Edit::Conditions(conditions(report)))];
         if report.remaining.is_empty() && report.errors.is_empty() {
-            self.busy.remove(name);
+            self.in_progress.remove(name);
             actions.push(Action::Edit(target, Edit::Finalize));
         } else {
-            // Half the estimate, as upstream: what is left is usually gone sooner.
+            // As upstream, retry after half the estimate, because the remaining objects are usually gone sooner.
             let again = Event::Emptied { namespace: name.to_owned(), report: Report::pending() };
             actions.push(Action::Later(Duration::from_secs(report.estimate / 2 + 1), Box::new(again)));
         }
@@ -92,7 +96,7 @@ impl NamespaceDeletion {
 }
 
 impl Report {
-    /// Stands for "look again": nothing was reported yet.
+    /// The placeholder report of a timer's [`Event::Emptied`]. It means that another attempt is due.
     pub(super) fn pending() -> Self {
         Self { estimate: u64::MAX, ..Self::default() }
     }
@@ -118,7 +122,7 @@ impl Controller for NamespaceDeletion {
                 self.start()
             }
             Event::Emptied { namespace, report } if report == Report::pending() => {
-                self.busy.remove(&namespace);
+                self.in_progress.remove(&namespace);
                 self.start()
             }
             Event::Emptied { namespace, report } => self.emptied(&namespace, &report),
@@ -132,12 +136,14 @@ impl Controller for NamespaceDeletion {
     }
 }
 
-fn is_due(namespace: &Value) -> bool {
+/// Whether a namespace is deleted and still has the finalizer `kubernetes`.
+fn needs_emptying(namespace: &Value) -> bool {
     let finalizers = namespace.at(&["spec", "finalizers"]).and_then(Value::as_array).unwrap_or_default();
     namespace.deletion_timestamp().is_some()
         && finalizers.iter().any(|finalizer| finalizer.as_str() == Some("kubernetes"))
 }
 
+/// Translates a report into the five conditions of a terminating namespace.
 fn conditions(report: &Report) -> Vec<Condition> {
     let counted = |items: &[(String, usize)], verb: &str| -> String {
         let texts: Vec<String> =
@@ -146,7 +152,8 @@ fn conditions(report: &Report) -> Vec<Condition> {
     };
     let mut errors = report.errors.clone();
     errors.sort();
-    let bad = |kind: &str| match kind {
+
+    let problem = |kind: &str| match kind {
         "NamespaceDeletionContentFailure" if !errors.is_empty() => Some((
             "ContentDeletionFailed",
             format!("Failed to delete all resource types, {} remaining: {}", errors.len(), errors.join(", ")),
@@ -164,8 +171,10 @@ fn conditions(report: &Report) -> Vec<Condition> {
         )),
         _ => None,
     };
-    GOOD.into_iter()
-        .map(|(kind, reason, message)| match bad(kind) {
+
+    CLEAR_CONDITIONS
+        .into_iter()
+        .map(|(kind, reason, message)| match problem(kind) {
             Some((reason, message)) => Condition { kind, status: "True", reason: reason.to_owned(), message },
             None => {
                 Condition { kind, status: "False", reason: reason.to_owned(), message: message.to_owned() }

@@ -9,7 +9,7 @@ use crate::ports::{GroupResource, ServedResource};
 /// The namespaces that every cluster has.
 pub const SYSTEM_NAMESPACES: [&str; 4] = ["kube-system", "kube-public", "kube-node-lease", "default"];
 
-/// Creates the system's namespaces and makes them anew when they are gone.
+/// The controller that creates the system namespaces, and recreates any that is deleted.
 #[derive(Default)]
 pub(super) struct SystemNamespaces {
     namespaces: Mirror,
@@ -31,6 +31,7 @@ impl Controller for SystemNamespaces {
         if !self.namespaces.synced() {
             return Vec::new();
         }
+
         let missing = SYSTEM_NAMESPACES.iter().filter(|name| self.namespaces.get("", name).is_none());
         missing
             .map(|name| {

@@ -1,15 +1,15 @@
-//! Nodes that are not heard of any more: their condition, their taints, and what their pods say.
+//! Marks the nodes whose heartbeats have stopped: their conditions, their taints, and the conditions of their pods.
 //!
-//! A node is heard when its lease is renewed or its Ready condition has another heartbeat. The clock of
-//! the node does not matter: what counts is how long this server has seen no change.
+//! A heartbeat is a renewal of the node's Lease, or a new `lastHeartbeatTime` in its Ready condition. The node's clock
+//! does not matter: a node is silent when this server has seen no change for the grace period.
 //!
-//! | event | then |
+//! | Event | Result |
 //! |---|---|
-//! | heard | silence is counted anew |
-//! | silent for 50 s (60 s when it has never posted a status) | its conditions become Unknown, as upstream |
+//! | a heartbeat | the grace period restarts |
+//! | silent for 50 s (60 s if it has never posted a status) | its conditions become Unknown, as upstream |
 //! | Ready is not True | the `NoSchedule` taint `not-ready` (False) or `unreachable` (Unknown) |
-//! | silent that long | its pods' Ready becomes False, and what they say of their Secrets becomes Unknown |
-//! | Ready is True again | the taints go; the node itself says what its pods hold |
+//! | silent, and its conditions are Unknown | its pods' Ready becomes False, and their Secrets condition Unknown |
+//! | Ready is True again | the taints are removed; the node itself updates its pods |
 //!
 //! This loop adds no `NoExecute` taint. kube-controller-manager evicts the pods of a node that has one, and its
 //! safeguards against a mass eviction apply only to the taints that it adds itself.
@@ -27,35 +27,36 @@ use crate::ports::{Change, GroupResource, ServedResource};
 
 /// How long a node may be silent: upstream's default since 1.32.
 const GRACE: Duration = Duration::from_secs(50);
-/// The same for a node that has never posted a status.
+/// How long a node that has never posted a status may be silent.
 const STARTUP_GRACE: Duration = Duration::from_secs(60);
 /// Where nodes keep their leases.
 const LEASE_NAMESPACE: &str = "kube-node-lease";
-/// What a node posts, and becomes Unknown with it.
+/// The node conditions that become Unknown when the node is silent.
 const CONDITIONS: [&str; 4] = ["Ready", "MemoryPressure", "DiskPressure", "PIDPressure"];
-/// The condition by which coffer's node says where a pod's Secrets are; it sets it anew when it is back.
+/// The pod condition in which Coffer's node reports on the pod's Secrets. The node sets it again when it returns.
 const SECRETS_CONDITION: &str = "coffer.dev/SecretsMaterialized";
-const STOPPED: (&str, &str) = ("NodeStatusUnknown", "Kubelet stopped posting node status.");
-const NEVER: (&str, &str) = ("NodeStatusNeverUpdated", "Kubelet never posted node status.");
+const STOPPED_POSTING: (&str, &str) = ("NodeStatusUnknown", "Kubelet stopped posting node status.");
+const NEVER_POSTED: (&str, &str) = ("NodeStatusNeverUpdated", "Kubelet never posted node status.");
 const UNREACHABLE: &str = "node.kubernetes.io/unreachable";
 const NOT_READY: &str = "node.kubernetes.io/not-ready";
 
-/// Watches leases and nodes.
+/// The controller that marks silent nodes and their pods.
 #[derive(Default)]
 pub(super) struct NodeLifecycle {
     nodes: Mirror,
     pods: Mirror,
     leases: Mirror,
-    /// By name.
-    heard: BTreeMap<String, Heard>,
+    /// The last heartbeat of each node, by the node's name.
+    heartbeats: BTreeMap<String, Heartbeat>,
 }
 
-/// What was heard of a node.
-struct Heard {
-    /// Its UID, renewal and heartbeat.
-    sign: [String; 3],
-    /// Counts the signs.
+/// The last heartbeat of a node.
+struct Heartbeat {
+    /// The node's UID, its Lease's `renewTime` and its `lastHeartbeatTime`. Any change is a new heartbeat.
+    fingerprint: [String; 3],
+    /// The number of this heartbeat, by which the timers of earlier ones are recognized and ignored.
     count: u64,
+    /// Whether the grace period has passed since this heartbeat.
     silent: bool,
 }
 
@@ -82,15 +83,15 @@ impl Controller for NodeLifecycle {
     fn step(&mut self, event: Event) -> Vec<Action> {
         match event {
             Event::Changed(resource, change) if resource == leases() => {
-                let Some(change) = of_nodes(change) else { return Vec::new() };
+                let Some(change) = only_node_leases(change) else { return Vec::new() };
                 let touched = touched(&change);
                 self.leases.apply(change);
-                self.look(touched)
+                self.reconcile(touched)
             }
             Event::Changed(resource, change) if resource == core("nodes") => {
                 let touched = touched(&change);
                 self.nodes.apply(change);
-                self.look(touched)
+                self.reconcile(touched)
             }
             Event::Changed(_, change) => {
                 let touched = match &change {
@@ -100,15 +101,17 @@ impl Controller for NodeLifecycle {
                     }
                 };
                 self.pods.apply(change);
-                self.look(touched)
+                self.reconcile(touched)
             }
             Event::Silent { node, count } => {
-                if let Some(heard) = self.heard.get_mut(&node).filter(|heard| heard.count == count) {
-                    heard.silent = true;
+                if let Some(heartbeat) =
+                    self.heartbeats.get_mut(&node).filter(|heartbeat| heartbeat.count == count)
+                {
+                    heartbeat.silent = true;
                 }
-                self.look(Some(node))
+                self.reconcile(Some(node))
             }
-            Event::Resync => self.look(None),
+            Event::Resync => self.reconcile(None),
             Event::Emptied { .. }
             | Event::Watching(_)
             | Event::OwnersChecked { .. }
@@ -119,47 +122,52 @@ impl Controller for NodeLifecycle {
 }
 
 impl NodeLifecycle {
-    /// Looks at one node, or at all.
-    fn look(&mut self, only: Option<String>) -> Vec<Action> {
+    /// Reconciles the node named `only`, or all nodes.
+    fn reconcile(&mut self, only: Option<String>) -> Vec<Action> {
         if !self.nodes.synced() || !self.leases.synced() || !self.pods.synced() {
             return Vec::new();
         }
         let nodes = &self.nodes;
-        self.heard.retain(|name, _| nodes.get("", name).is_some());
+        self.heartbeats.retain(|name, _| nodes.get("", name).is_some());
+
         let mut actions = Vec::new();
         for node in self.nodes.iter().filter(|node| only.as_deref().is_none_or(|name| node.name() == name)) {
+            // A new heartbeat restarts the grace period.
             let lease = self.leases.get(LEASE_NAMESPACE, node.name());
             let renewal = lease.map(|lease| lease.str_at(&["spec", "renewTime"])).unwrap_or_default();
             let ready = condition(node, "Ready");
-            let heartbeat = ready.map(|ready| ready.str_at(&["lastHeartbeatTime"])).unwrap_or_default();
-            let sign = [node.uid(), renewal, heartbeat].map(str::to_owned);
-            let heard = self.heard.entry(node.name().to_owned()).or_insert_with(|| Heard {
-                sign: Default::default(),
+            let heartbeat_time = ready.map(|ready| ready.str_at(&["lastHeartbeatTime"])).unwrap_or_default();
+            let fingerprint = [node.uid(), renewal, heartbeat_time].map(str::to_owned);
+            let heartbeat = self.heartbeats.entry(node.name().to_owned()).or_insert_with(|| Heartbeat {
+                fingerprint: Default::default(),
                 count: 0,
                 silent: false,
             });
-            if heard.sign != sign {
-                *heard = Heard { sign, count: heard.count + 1, silent: false };
+            if heartbeat.fingerprint != fingerprint {
+                *heartbeat = Heartbeat { fingerprint, count: heartbeat.count + 1, silent: false };
                 let grace = if ready.is_some() { GRACE } else { STARTUP_GRACE };
-                let silent = Event::Silent { node: node.name().to_owned(), count: heard.count };
+                let silent = Event::Silent { node: node.name().to_owned(), count: heartbeat.count };
                 actions.push(Action::Later(grace, Box::new(silent)));
             }
+
             let target = Target::of(&core("nodes"), node);
-            let unknown = if heard.silent { unknown_conditions(node) } else { Vec::new() };
+            let unknown = if heartbeat.silent { unknown_conditions(node) } else { Vec::new() };
             if !unknown.is_empty() {
                 actions.push(Action::Edit(target, Edit::Conditions(unknown)));
                 // Taints and pods follow once this is stored, because the node may have reported meanwhile.
                 continue;
             }
-            // A node that has posted nothing yet is in nobody's way.
+
+            // A node that has not posted a status yet gets no taint.
             let Some(ready) = ready else { continue };
             let ready = ready.str_at(&["status"]);
             let key = taint_key(ready);
             if taints(node) != wanted_taints(node, key) {
                 actions.push(Action::Edit(target, Edit::NodeTaints(key)));
             }
-            // A node that is heard reports on its pods itself, even while it is not ready.
-            if heard.silent {
+
+            // A node with heartbeats reports on its pods itself, even while it is not ready.
+            if heartbeat.silent {
                 let pods = self.pods.iter().filter(|pod| pod.str_at(&["spec", "nodeName"]) == node.name());
                 actions.extend(pods.filter_map(mark_pod));
             }
@@ -172,8 +180,8 @@ fn leases() -> GroupResource {
     GroupResource::new("coordination.k8s.io", "leases")
 }
 
-/// Leases of other things are nobody's business here and are not kept.
-fn of_nodes(change: Change) -> Option<Change> {
+/// Restricts a change to the Leases of nodes, so that no others are cached.
+fn only_node_leases(change: Change) -> Option<Change> {
     let ours = |lease: &Value| lease.namespace() == LEASE_NAMESPACE;
     match change {
         Change::Reset(leases) => Some(Change::Reset(leases.into_iter().filter(ours).collect())),
@@ -182,7 +190,7 @@ fn of_nodes(change: Change) -> Option<Change> {
     }
 }
 
-/// The name of the only object that changed.
+/// Returns the name of the object that changed, or `None` for a new list.
 fn touched(change: &Change) -> Option<String> {
     match change {
         Change::Reset(_) => None,
@@ -195,24 +203,24 @@ fn condition<'a>(object: &'a Value, kind: &str) -> Option<&'a Value> {
     conditions.iter().find(|condition| condition.str_at(&["type"]) == kind)
 }
 
-/// What a silent node's conditions become, as far as they are not that already.
+/// Returns the conditions of a silent node that still have to become Unknown.
 fn unknown_conditions(node: &Value) -> Vec<Condition> {
     let become_unknown = |kind: &'static str| {
         let (reason, message) = match condition(node, kind) {
-            None => NEVER,
+            None => NEVER_POSTED,
             Some(held) if held.str_at(&["status"]) == "Unknown" => return None,
-            Some(_) => STOPPED,
+            Some(_) => STOPPED_POSTING,
         };
         Some(Condition { kind, status: "Unknown", reason: reason.to_owned(), message: message.to_owned() })
     };
     CONDITIONS.into_iter().filter_map(become_unknown).collect()
 }
 
-/// The conditions that a pod on a silent node still has to get.
+/// Returns the edit that marks a pod on a silent node, or `None` if it is marked already.
 fn mark_pod(pod: &Value) -> Option<Action> {
     let mut conditions = Vec::new();
     if let Some(ready) = condition(pod, "Ready").filter(|ready| ready.str_at(&["status"]) == "True") {
-        // Reason and message stay, as upstream.
+        // The reason and the message are kept, as upstream does.
         conditions.push(Condition {
             kind: "Ready",
             status: "False",
@@ -222,14 +230,14 @@ fn mark_pod(pod: &Value) -> Option<Action> {
     }
     let secrets = condition(pod, SECRETS_CONDITION);
     if secrets.is_some_and(|held| held.str_at(&["status"]) != "Unknown") {
-        let (reason, message) = (STOPPED.0.to_owned(), STOPPED.1.to_owned());
+        let (reason, message) = (STOPPED_POSTING.0.to_owned(), STOPPED_POSTING.1.to_owned());
         conditions.push(Condition { kind: SECRETS_CONDITION, status: "Unknown", reason, message });
     }
     let target = Target::of(&core("pods"), pod);
     (!conditions.is_empty()).then_some(Action::Edit(target, Edit::Conditions(conditions)))
 }
 
-/// The key of the taints that belong to a status of Ready; "" for none.
+/// Returns the taint key for a status of the Ready condition, or "" if the node is ready.
 fn taint_key(ready: &str) -> &'static str {
     match ready {
         "True" => "",
@@ -255,7 +263,7 @@ fn wanted_taints(node: &Value, key: &str) -> Vec<Value> {
     let mut wanted: Vec<Value> = taints(node).iter().filter(stays).cloned().collect();
 
     let has_key =
-        wanted.iter().any(|it| it.str_at(&["key"]) == key && it.str_at(&["effect"]) == "NoSchedule");
+        wanted.iter().any(|taint| taint.str_at(&["key"]) == key && taint.str_at(&["effect"]) == "NoSchedule");
     if !key.is_empty() && !has_key {
         wanted.push(Value::from([("key", key), ("effect", "NoSchedule")]));
     }
@@ -319,23 +327,23 @@ mod tests {
                 (reset("nodes", &[node("True")]), vec![]),
                 (reset("pods", &[pod.clone(), object("a/other", &[("spec.nodeName", "n2")])]), vec![]),
                 (no_leases, vec!["later 50"]),
-                // Heard twice: the first two silences are over.
+                // Two more heartbeats make the first two timers obsolete.
                 (lease("2026-01-02T03:04:05.000000Z"), vec!["later 50"]),
                 (lease("2026-01-02T03:04:15.000000Z"), vec!["later 50"]),
                 (lease("2026-01-02T03:04:15.000000Z"), vec![]),
                 (silent(1), vec![]),
                 (silent(2), vec![]),
                 (silent(3), vec![unknown]),
-                // What failed is tried again, what is done is not.
+                // A resync repeats only the edits that have not been stored.
                 (Event::Resync, vec![unknown]),
                 (applied("nodes", &tainted(node("Unknown"), UNREACHABLE)), vec![rest]),
                 (applied("nodes", &all_unknown), vec![unreachable, marked]),
                 (applied("nodes", &tainted(all_unknown.clone(), UNREACHABLE)), vec![marked]),
-                // Heard again: the node says itself that it is ready.
+                // The heartbeats resume, and the node reports that it is ready.
                 (lease("2026-01-02T03:09:05.000000Z"), vec!["later 50"]),
                 (applied("nodes", &tainted(node("True"), UNREACHABLE)), vec!["nodes /n1: taint "]),
                 (applied("nodes", &node("True")), vec![]),
-                // Not ready by its own word: what it reports about its pods stands.
+                // The node itself reports that it is not ready, so its pods are left alone.
                 (applied("nodes", &node("False")), vec!["nodes /n1: taint node.kubernetes.io/not-ready"]),
                 (applied("nodes", &tainted(node("False"), NOT_READY)), vec![]),
                 (applied("pods", &pod), vec![]),
@@ -355,7 +363,7 @@ mod tests {
                 (reset("pods", &[]), vec![]),
                 (reset("nodes", &[object("n1", &[])]), vec!["later 60"]),
                 (silent(1), vec![unknown]),
-                // Another node of the same name starts anew.
+                // A new node of the same name gets a new grace period.
                 (applied("nodes", &object("n1", &[("metadata.uid", "other")])), vec!["later 60"]),
                 (silent(1), vec![]),
             ],

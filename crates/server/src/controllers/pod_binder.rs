@@ -1,7 +1,7 @@
-//! Binds pods that have no node to the node that is there.
+//! Binds pods that have no node, so that a single-node cluster needs no scheduler.
 //!
-//! This is no scheduler: it looks at no resources, taints or affinities. Among several nodes that
-//! are ready and schedulable it takes the first by name.
+//! It ignores resources, taints and affinities. Among several nodes that are ready and schedulable, it takes the
+//! first by name.
 
 use coffer_types::Value;
 use coffer_types::meta::Meta as _;
@@ -11,7 +11,7 @@ use crate::ports::{GroupResource, ServedResource};
 
 const SCHEDULER: &str = "default-scheduler";
 
-/// Binds pods.
+/// The controller that binds each waiting pod to the first schedulable node.
 #[derive(Default)]
 pub(super) struct PodBinder {
     nodes: Mirror,
@@ -34,6 +34,7 @@ impl Controller for PodBinder {
                 _ => self.pods.apply(change),
             }
         }
+
         let Some(node) = self.nodes.iter().find(|node| is_schedulable(node)) else { return Vec::new() };
         let waiting = self.pods.iter().filter(|pod| is_waiting(pod));
         waiting

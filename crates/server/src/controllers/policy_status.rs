@@ -1,4 +1,4 @@
-//! Has the types of each new generation of a ValidatingAdmissionPolicy checked.
+//! Requests a type check of each new generation of a ValidatingAdmissionPolicy.
 
 use coffer_types::Value;
 
@@ -8,7 +8,7 @@ use crate::ports::{Change, GroupResource, ServedResource};
 /// Keeps `status.typeChecking` up to date.
 #[derive(Default)]
 pub(super) struct PolicyStatus {
-    /// Those whose status is behind.
+    /// The policies whose `status.observedGeneration` is behind their generation.
     unchecked: Mirror,
 }
 
@@ -55,7 +55,7 @@ impl Controller for PolicyStatus {
     }
 }
 
-/// The policy with the status that says what was found.
+/// Returns the policy with a status that records the `warnings` of its type check.
 pub(super) fn checked(mut policy: Value, warnings: Vec<Value>) -> Value {
     let generation = policy.at(&["metadata", "generation"]).cloned().unwrap_or_default();
     policy.set(&["status", "observedGeneration"], generation);

@@ -1,17 +1,17 @@
-//! Counts what the quotas of a namespace are about, and writes it into their status.
+//! Counts the usage of each ResourceQuota, and writes it to the quota's status.
 //!
 //! | Event | Actions |
 //! |---|---|
-//! | a quota is new, or its `spec.hard` is not its `status.hard` | read what it is about |
-//! | the first quota of all | watch what can be counted |
-//! | something that can be counted is gone from a namespace with quotas | read in a moment |
-//! | the same is there or has changed | read in a second: admission has charged it already |
-//! | the objects were read, and more is used than a quota says | write its status |
-//! | the same, and less is used | read once more in a moment; the second time write its status |
-//! | now and then | read for all quotas |
+//! | a quota is new, or its `spec.hard` differs from its `status.hard` | read the resources that it limits |
+//! | the first quota appears | watch every resource that can be counted |
+//! | an object is deleted from a namespace with quotas | read after 250 ms |
+//! | an object is created or changed there | read after a second, because admission has charged it already |
+//! | a read finds more usage than a quota records | write its status |
+//! | a read finds less usage | read again after 250 ms, and write the status if the result is the same |
+//! | a resync | read for all quotas |
 //!
-//! The sums are those of upstream's quota controller: what is used, of what is limited. Reading twice is ours:
-//! admission charges an object before it is stored, and what was read in between must not take the charge back.
+//! The sums are those of upstream's quota controller. The second read is Coffer's addition: admission charges an
+//! object before it is stored, and a read in between must not undo the charge.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -26,26 +26,26 @@ use coffer_types::time::Timestamp;
 use super::{Action, Controller, Edit, Event, Mirror, OptionalController, Target, core};
 use crate::ports::{Change, GroupResource, Interest, ServedResource};
 
-/// How long deletions are gathered.
-const SOON: Duration = Duration::from_millis(250);
-/// How long other changes are gathered.
-const LATER: Duration = Duration::from_secs(1);
+/// How long deletions are batched before a recount.
+const DELETION_DELAY: Duration = Duration::from_millis(250);
+/// How long other changes are batched before a recount.
+const CHANGE_DELAY: Duration = Duration::from_secs(1);
 
-/// What was read, by resource.
+/// The objects of a namespace, by resource.
 type Objects = [(GroupResource, Vec<Value>)];
 
-/// Counts for quotas.
+/// The controller that keeps `status.used` of every ResourceQuota up to date.
 #[derive(Default)]
 pub(super) struct ResourceQuotas {
     quotas: Mirror,
-    /// What can be counted.
+    /// The watched resources, whose objects can be counted.
     counted: Vec<GroupResource>,
-    /// Namespaces that will be looked at, and whether soon.
+    /// The namespaces with a scheduled recount, and whether it has the short delay.
     pending: BTreeMap<String, bool>,
-    /// The status that was written last, by namespace and name: what comes back otherwise is looked at again.
+    /// The status that was last written to each quota. If the watch delivers another one, the quota is recounted.
     written: BTreeMap<(String, String), Value>,
-    /// What was read of quotas that say more, by namespace and name.
-    lower: BTreeMap<(String, String), Value>,
+    /// The statuses with less usage than their quotas record, which a second read has to confirm.
+    unconfirmed: BTreeMap<(String, String), Value>,
 }
 
 fn quotas() -> GroupResource {
@@ -57,6 +57,7 @@ impl ResourceQuotas {
         self.quotas.iter().filter(move |quota| quota.namespace() == namespace)
     }
 
+    /// Returns the action that reads the resources which a namespace's quotas limit, or `None` if it has no quota.
     fn read(&self, namespace: &str) -> Option<Action> {
         let limited: Vec<Amounts> = self.of(namespace).map(hard).collect();
         let is_limited = |resource: &&GroupResource| {
@@ -72,8 +73,8 @@ impl ResourceQuotas {
         namespaces.into_iter().filter_map(|namespace| self.read(namespace)).collect()
     }
 
-    /// Looks at a namespace after a while, if it has quotas and will not be looked at before.
-    fn put_off(&mut self, namespace: &str, soon: bool) -> Option<Action> {
+    /// Schedules a recount of a namespace, unless it has no quota or a recount is already due at least as soon.
+    fn schedule_recount(&mut self, namespace: &str, soon: bool) -> Option<Action> {
         self.of(namespace).next()?;
         let known = self.pending.get(namespace);
         if known.is_some_and(|planned| *planned || !soon) {
@@ -81,11 +82,12 @@ impl ResourceQuotas {
         }
         self.pending.insert(namespace.to_owned(), soon);
         let recount = Event::Recount { namespace: namespace.to_owned() };
-        Some(Action::Later(if soon { SOON } else { LATER }, Box::new(recount)))
+        Some(Action::Later(if soon { DELETION_DELAY } else { CHANGE_DELAY }, Box::new(recount)))
     }
 
+    /// Records a change of the quotas, and requests a read for each one whose status may be wrong.
     fn quota_changed(&mut self, change: Change) -> Vec<Action> {
-        let first = self.quotas.iter().next().is_none();
+        let had_no_quota = self.quotas.iter().next().is_none();
         let mut actions = Vec::new();
         let changed = match &change {
             Change::Reset(_) => None,
@@ -97,24 +99,27 @@ impl ResourceQuotas {
             }
         };
         self.quotas.apply(change);
-        // What came to be served while there were no quotas is not watched yet.
-        if first && self.quotas.iter().next().is_some() {
+
+        // Without quotas, no new watches were started for other resources.
+        if had_no_quota && self.quotas.iter().next().is_some() {
             actions.push(Action::Rewatch);
         }
-        // Nothing but quotas is watched: what must be read is said by `Watching`.
+
+        // While only quotas are watched, the read follows the next `Event::Watching`.
         if self.counted.len() <= 1 {
             return actions;
         }
+
         match changed {
             None => actions.extend(self.read_all()),
             Some(quota) => {
-                let disputed = self
+                let was_overwritten = self
                     .written
                     .remove(&key(&quota))
                     .is_some_and(|written| Some(&written) != quota.get("status"));
                 let stale = quota.at(&["spec", "hard"]) != quota.at(&["status", "hard"])
                     || quota.at(&["status", "used"]).is_none();
-                if stale || disputed {
+                if stale || was_overwritten {
                     actions.extend(self.read(quota.namespace()));
                 }
             }
@@ -122,30 +127,34 @@ impl ResourceQuotas {
         actions
     }
 
+    /// Counts the objects that were read, and writes each status that has changed. Lower usage is written only once
+    /// two reads in a row agree.
     fn was_read(&mut self, namespace: &str, objects: &Objects, now: Timestamp) -> Vec<Action> {
         let mut actions = Vec::new();
         let mut written = Vec::new();
-        let lower_before = std::mem::take(&mut self.lower);
-        let mut lower: BTreeMap<_, _> = lower_before
+        let unconfirmed_before = std::mem::take(&mut self.unconfirmed);
+        let mut unconfirmed: BTreeMap<_, _> = unconfirmed_before
             .iter()
             .filter(|((of, _), _)| of != namespace)
             .map(|(key, one)| (key.clone(), one.clone()))
             .collect();
+
         for quota in self.of(namespace).filter(|quota| quota.deletion_timestamp().is_none()) {
             let Some(counted) = count(quota, objects, now) else { continue };
             let status = counted.get("status").cloned().unwrap_or_default();
-            if says_more(quota, &counted) && lower_before.get(&key(quota)) != Some(&status) {
-                lower.insert(key(quota), status);
+            if records_more(quota, &counted) && unconfirmed_before.get(&key(quota)) != Some(&status) {
+                unconfirmed.insert(key(quota), status);
                 continue;
             }
             written.push((key(quota), status));
             actions.push(Action::Edit(Target::of(&quotas(), quota), Edit::ReplaceStatus(counted)));
         }
+
         self.written.extend(written);
-        let unsure = lower.keys().any(|(of, _)| of == namespace);
-        self.lower = lower;
-        if unsure {
-            actions.extend(self.put_off(namespace, true));
+        let needs_second_read = unconfirmed.keys().any(|(of, _)| of == namespace);
+        self.unconfirmed = unconfirmed;
+        if needs_second_read {
+            actions.extend(self.schedule_recount(namespace, true));
         }
         actions
     }
@@ -159,18 +168,19 @@ fn hard(quota: &Value) -> Amounts {
     amounts(quota, &["spec", "hard"])
 }
 
-/// Whether a quota says that more of something is used than was counted.
-fn says_more(quota: &Value, counted: &Value) -> bool {
+/// Whether a quota records more usage of some resource than was counted.
+fn records_more(quota: &Value, counted: &Value) -> bool {
     let counted = amounts(counted, &["status", "used"]);
-    let said = amounts(quota, &["status", "used"]);
-    said.iter().any(|(name, said)| counted.get(name).is_some_and(|counted| counted < said))
+    let recorded = amounts(quota, &["status", "used"]);
+    recorded.iter().any(|(name, recorded)| counted.get(name).is_some_and(|counted| counted < recorded))
 }
 
-/// The quota with the status that it must have, unless it has it.
+/// Returns the quota with its usage counted from `objects`, or `None` if its status is already right.
 fn count(quota: &Value, objects: &Objects, now: Timestamp) -> Option<Value> {
     let hard = hard(quota);
     let before = quota.at(&["status", "used"]).map(|_| amounts(quota, &["status", "used"]));
     let mut used = before.clone().unwrap_or_default();
+
     let mut sums = Amounts::new();
     for (resource, all) in objects {
         let counted = Counted::of(&resource.group, &resource.resource);
@@ -183,10 +193,12 @@ fn count(quota: &Value, objects: &Objects, now: Timestamp) -> Option<Value> {
     }
     used.extend(sums);
     used.retain(|name, _| hard.contains_key(name));
+
     let same_hard = quota.at(&["spec", "hard"]) == quota.at(&["status", "hard"]);
     if same_hard && before.as_ref() == Some(&used) {
         return None;
     }
+
     let mut counted = quota.clone();
     let limits = quota.at(&["spec", "hard"]).cloned().unwrap_or_else(Value::object);
     counted.set(&["status", "hard"], limits);
@@ -200,7 +212,7 @@ impl Controller for ResourceQuotas {
         "resourcequota"
     }
 
-    /// Nothing but quotas as long as there is none.
+    /// Watches only quotas until the first one exists, and then every namespaced resource except Events.
     fn watches(&self, served: &[ServedResource]) -> Vec<GroupResource> {
         if self.quotas.iter().next().is_none() {
             return vec![quotas()];
@@ -230,7 +242,7 @@ impl Controller for ResourceQuotas {
                     && self.counted.contains(&resource)
                     && (resource != quotas() || soon)
                 {
-                    actions.extend(self.put_off(&namespace, soon));
+                    actions.extend(self.schedule_recount(&namespace, soon));
                 }
                 actions
             }
@@ -307,17 +319,17 @@ mod tests {
                 ),
                 (applied("resourcequotas", &named(first)), vec![]),
                 (read(&[("pods", vec![busy.clone()]), ("secrets", two.clone())]), vec![]),
-                // Admission has charged a pod: that is not disputed.
+                // Admission has charged a pod, which causes no recount by itself.
                 (applied("resourcequotas", &named(charged)), vec![]),
                 (applied("pods", &busy), vec!["later 1"]),
                 (applied("pods", &busy), vec![]),
                 (deleted("secrets", &secret), vec!["later 0"]),
                 (deleted("secrets", &secret), vec![]),
-                // Nobody limits these, and nothing is limited there.
+                // A deletion in a namespace without quotas is ignored.
                 (deleted("secrets", &object("b/s", &[])), vec![]),
                 (Event::Recount { namespace: "a".to_owned() }, vec!["read a: pods,secrets"]),
                 (Event::Recount { namespace: "a".to_owned() }, vec![]),
-                // Less than before: one more look.
+                // Lower usage is written only after two reads in a row agree.
                 (read(&[("pods", vec![]), ("secrets", vec![secret.clone()])]), vec!["later 0"]),
                 (Event::Recount { namespace: "a".to_owned() }, vec!["read a: pods,secrets"]),
                 (read(&[("pods", vec![]), ("secrets", two.clone())]), vec!["later 0"]),
@@ -330,20 +342,20 @@ mod tests {
                         "resourcequotas a/q: status hard:cpu=1,pods=2,secrets=5 used:cpu=0,pods=0,secrets=1",
                     ],
                 ),
-                // Somebody was faster: what was written is not what is there.
+                // Another writer was faster, so the stored status is not the one that was written.
                 (applied("resourcequotas", &named(charged)), vec!["read a: pods,secrets"]),
                 (Event::Resync, vec!["read a: pods,secrets"]),
                 (deleted("resourcequotas", &named(charged)), vec![]),
                 (Event::Resync, vec![]),
-                // The watches of what was served before are there already.
+                // The earlier watches are still open, so the read follows at once.
                 (applied("resourcequotas", &named("{}")), vec!["rewatch", "read a: pods,secrets"]),
             ],
         );
     }
 
-    /// As upstream's controller: what nobody can count stays as it was said, what is not limited is not told.
+    /// As upstream: usage that cannot be counted is kept, and usage without a limit is dropped.
     #[test]
-    fn what_nobody_counts_stays() {
+    fn usage_that_cannot_be_counted_is_kept() {
         let quota = quota(
             r#"{"metadata":{"namespace":"a","name":"q"},"spec":{"hard":{"count/x.y":"5","pods":"2"}},
                "status":{"hard":{"count/x.y":"5","pods":"2"},"used":{"count/x.y":"3","secrets":"7"}}}"#,

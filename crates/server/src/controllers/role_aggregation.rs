@@ -1,4 +1,4 @@
-//! Fills the rules of ClusterRoles that are made of others.
+//! Fills the rules of aggregated ClusterRoles from the roles that they select.
 
 use std::collections::BTreeMap;
 
@@ -14,14 +14,15 @@ use crate::ports::{Change, GroupResource, ServedResource};
 /// Keeps aggregated ClusterRoles complete.
 #[derive(Default)]
 pub(super) struct RoleAggregation {
-    /// By name.
+    /// Every ClusterRole, by name.
     roles: BTreeMap<String, Role>,
 }
 
-/// A ClusterRole. Few take part in an aggregation, and decoded rules are much larger than their JSON.
+/// A cached ClusterRole. It is kept as JSON, because few roles take part in an aggregation and decoded rules are much
+/// larger.
 struct Role {
     labels: Map,
-    /// Those of its aggregation rule, if it has one.
+    /// The selectors of the role's aggregation rule, if it has one.
     selectors: Option<Vec<LabelSelector>>,
     json: Box<[u8]>,
 }
@@ -36,7 +37,8 @@ fn entry(role: &Value) -> (String, Role) {
 }
 
 impl RoleAggregation {
-    /// The aggregated roles and those that they select. `None` rather than a part of them.
+    /// Decodes the aggregated roles and the roles that they select. Returns `None` if any fails, because a partial
+    /// set would drop rules.
     fn participants(&self) -> Option<Vec<Value>> {
         let selectors: Vec<_> =
             self.roles.values().flat_map(|role| role.selectors.iter().flatten()).collect();
@@ -72,6 +74,7 @@ impl Controller for RoleAggregation {
             Event::Changed(_, Change::Deleted(role)) => drop(self.roles.remove(role.name())),
             _ => {}
         }
+
         let roles = self.participants().unwrap_or_default();
         let complete = |role: &Value| {
             let rules = aggregate(role, roles.iter())?;

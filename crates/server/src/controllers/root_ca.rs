@@ -1,4 +1,4 @@
-//! Every live namespace has a ConfigMap with the CA that pods verify the server with.
+//! Gives every active namespace a ConfigMap with the CA with which pods verify the server.
 
 use std::sync::Arc;
 
@@ -28,9 +28,9 @@ pub(crate) type Verifies = Arc<dyn Fn(&str) -> bool + Send + Sync>;
 #[derive(Clone)]
 pub(super) struct ClusterCa {
     own: String,
-    /// `None` always chooses `own`.
+    /// The test for a published bundle. Without it, `own` is always chosen.
     verifies: Option<Verifies>,
-    /// Empty until the ConfigMaps are known.
+    /// The chosen bundle. With `verifies`, it is empty until the ConfigMaps have been listed.
     chosen: String,
 }
 
@@ -46,7 +46,7 @@ impl ClusterCa {
         Self { own: own.to_owned(), verifies, chosen }
     }
 
-    pub(super) fn follows_the_cluster(&self) -> bool {
+    pub(super) fn watches_published_ca(&self) -> bool {
         self.verifies.is_some()
     }
 
@@ -54,7 +54,7 @@ impl ClusterCa {
         &self.chosen
     }
 
-    /// Takes a change of the ConfigMaps, and returns whether the choice changed.
+    /// Updates the choice for a change of the ConfigMaps, and returns whether the choice changed.
     pub(super) fn apply(&mut self, change: &Change) -> bool {
         let Some(verifies) = &self.verifies else { return false };
         let is_source = |map: &Value| (map.namespace(), map.name()) == ("kube-system", NAME);
@@ -64,6 +64,7 @@ impl ClusterCa {
             Change::Deleted(map) if is_source(map) => None,
             Change::Applied(_) | Change::Deleted(_) => return false,
         };
+
         let stored = source.map_or("", |map| map.str_at(&["data", KEY]));
         let is_kept = !stored.is_empty()
             && certificates_only(stored) == stored
@@ -73,7 +74,7 @@ impl ClusterCa {
     }
 }
 
-/// Publishes the CA.
+/// The controller that publishes the ConfigMap `kube-root-ca.crt`.
 pub(super) struct RootCa {
     ca: ClusterCa,
     data: Value,
@@ -92,8 +93,9 @@ impl RootCa {
         }
     }
 
-    fn correct(&self, namespace: &str) -> Option<Action> {
-        let Some(held) = self.maps.get(namespace, NAME) else {
+    /// Returns the action that creates or repairs the ConfigMap of a namespace, or `None` if it is up to date.
+    fn reconcile(&self, namespace: &str) -> Option<Action> {
+        let Some(existing) = self.maps.get(namespace, NAME) else {
             let mut map = Value::object();
             map.set_type("v1", "ConfigMap");
             map.set_meta_str("name", NAME);
@@ -102,14 +104,16 @@ impl RootCa {
             map.set(&["data"], self.data.clone());
             return Some(Action::Create(core("configmaps"), map));
         };
-        let described = held.annotation(DESCRIPTION_KEY).is_some_and(|text| !text.is_empty());
-        if held.get("data") == Some(&self.data) && described {
+
+        let described = existing.annotation(DESCRIPTION_KEY).is_some_and(|text| !text.is_empty());
+        if existing.get("data") == Some(&self.data) && described {
             return None;
         }
-        let mut map = held.clone();
+
+        let mut map = existing.clone();
         map.set(&["metadata", "annotations", DESCRIPTION_KEY], DESCRIPTION);
         map.set(&["data"], self.data.clone());
-        Some(Action::Edit(Target::of(&core("configmaps"), held), Edit::Replace(map)))
+        Some(Action::Edit(Target::of(&core("configmaps"), existing), Edit::Replace(map)))
     }
 }
 
@@ -135,7 +139,7 @@ impl Controller for RootCa {
             if resource.resource == "namespaces" {
                 self.namespaces.apply(change);
             } else {
-                let Some(change) = only_ours(change) else { return Vec::new() };
+                let Some(change) = only_root_ca_maps(change) else { return Vec::new() };
                 if self.ca.apply(&change) {
                     self.data = Value::from([(KEY, self.ca.pem())]);
                 }
@@ -145,12 +149,12 @@ impl Controller for RootCa {
         if !self.namespaces.synced() || !self.maps.synced() {
             return Vec::new();
         }
-        live(&self.namespaces).filter_map(|namespace| self.correct(namespace)).collect()
+        live(&self.namespaces).filter_map(|namespace| self.reconcile(namespace)).collect()
     }
 }
 
-/// Other ConfigMaps are nobody's business here and are not kept.
-fn only_ours(change: Change) -> Option<Change> {
+/// Restricts a change to the ConfigMaps named `kube-root-ca.crt`, so that no others are cached.
+fn only_root_ca_maps(change: Change) -> Option<Change> {
     match change {
         Change::Reset(objects) => {
             Some(Change::Reset(objects.into_iter().filter(|object| object.name() == NAME).collect()))

@@ -70,7 +70,7 @@ impl Default for Selection {
 
 impl Selection {
     /// Parses the items `*`, `NAME` and `-NAME`. The first item that names a loop decides, as upstream.
-    /// `none` spells the empty list, because tools tend to drop an empty variable.
+    /// `none` means the empty list, because tools tend to drop an empty variable.
     ///
     /// # Errors
     /// An unknown name, or `none` among other items.
@@ -96,7 +96,7 @@ impl Selection {
         Ok(selection)
     }
 
-    /// Whether the loop runs.
+    /// Whether the given optional loop is selected to run.
     pub fn contains(&self, optional: OptionalController) -> bool {
         self.0.contains(&optional)
     }

@@ -1,4 +1,4 @@
-//! Every live namespace has a service account `default`.
+//! Gives every active namespace a ServiceAccount named `default`.
 
 use coffer_types::Value;
 use coffer_types::meta::Meta as _;
@@ -8,7 +8,7 @@ use crate::ports::{GroupResource, ServedResource};
 
 const NAME: &str = "default";
 
-/// Creates the default service accounts.
+/// The controller that creates the missing `default` ServiceAccounts.
 #[derive(Default)]
 pub(super) struct DefaultServiceAccounts {
     namespaces: Mirror,
@@ -38,6 +38,7 @@ impl Controller for DefaultServiceAccounts {
         if !self.namespaces.synced() || !self.accounts.synced() {
             return Vec::new();
         }
+
         let missing = live(&self.namespaces).filter(|namespace| self.accounts.get(namespace, NAME).is_none());
         missing
             .map(|namespace| {
@@ -51,7 +52,7 @@ impl Controller for DefaultServiceAccounts {
     }
 }
 
-/// The names of the namespaces that are not going away.
+/// Returns the names of the namespaces that are active and not being deleted.
 pub(super) fn live(namespaces: &Mirror) -> impl Iterator<Item = &str> {
     let live = |namespace: &&Value| {
         namespace.deletion_timestamp().is_none() && namespace.str_at(&["status", "phase"]) == "Active"

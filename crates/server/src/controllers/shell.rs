@@ -1,4 +1,4 @@
-//! The thin shell: watches, performs actions, and tries again after failures.
+//! Runs a controller: watches its resources, performs its actions, and retries after failures.
 
 use std::collections::{HashSet, VecDeque};
 use std::panic::AssertUnwindSafe;
@@ -23,23 +23,24 @@ use crate::authz::rbac::PolicyKind;
 use crate::authz::{NodeAuthorizer, Rbac};
 use crate::ports::{Change, Deletion, GroupResource, Interest, Objects, ServedResource};
 
-/// How often everything is looked at again, newly served resources included, as upstream's collector does.
+/// The interval of the periodic resync, which also picks up newly served resources, as in upstream's garbage
+/// collector.
 const RESYNC: Duration = Duration::from_secs(30);
-/// How long after a failure everything is looked at again; doubled with each failure in a row.
+/// The delay of the resync after a failure. It doubles with each failure in a row.
 const FIRST_RETRY: Duration = Duration::from_millis(500);
 const LONGEST_RETRY: Duration = Duration::from_secs(60);
-/// How often an edit is tried on a fresh object before the failure counts.
+/// How often an edit or a deletion is attempted on a freshly read object while it meets conflicts.
 const EDIT_ATTEMPTS: usize = 8;
 /// How many objects are created at a time.
 const MAX_BATCH: usize = 32;
-/// How long content that has finalizers, or whose owner must let it go, is waited for.
+/// The estimate, in seconds, for content that has finalizers or whose deletion failed.
 const FINALIZER_ESTIMATE: u64 = 15;
 
-/// A deletion that fails after this long has met a timeout. It is the shortest that a webhook can have.
+/// A deletion that fails after this long counts as timed out. It is the shortest timeout that a webhook can have.
 const TIMED_OUT: Duration = Duration::from_secs(1);
 
-/// What one watch said.
-enum Input {
+/// An item of one watch: a change, or the end of the watch.
+enum WatchItem {
     Changed(GroupResource, Change),
     Ended(GroupResource),
 }
@@ -56,11 +57,13 @@ pub async fn run(controller: Box<dyn Controller>, objects: Arc<dyn Objects>, clo
         rewatch: false,
     };
     let mut watched: HashSet<GroupResource> = HashSet::new();
-    let mut inputs: SelectAll<BoxStream<'static, Input>> = SelectAll::new();
+    let mut inputs: SelectAll<BoxStream<'static, WatchItem>> = SelectAll::new();
     let mut resync = shell.clock.sleep(RESYNC);
-    // What the watches were chosen from; `None` when one of them is gone.
+    // The served resources from which the watches were chosen, or `None` if they must be chosen again.
     let mut chosen_from: Option<Arc<[ServedResource]>> = None;
+
     loop {
+        // Start the missing watches whenever the served resources have changed.
         let served = shell.objects.served();
         if !chosen_from.as_ref().is_some_and(|chosen_from| Arc::ptr_eq(chosen_from, &served)) {
             let wanted = shell.controller.watches(&served);
@@ -71,17 +74,19 @@ pub async fn run(controller: Box<dyn Controller>, objects: Arc<dyn Objects>, clo
                     let interest = shell.controller.interest(&resource);
                     watch(&*shell.objects, resource, interest)
                 }));
-                shell.survive(Event::Watching(watched.iter().cloned().collect())).await;
+                shell.handle_catching_panics(Event::Watching(watched.iter().cloned().collect())).await;
             }
             chosen_from = Some(served);
         }
+
         let event = tokio::select! {
             Some(input) = inputs.next() => match input {
-                Input::Changed(resource, change) => Event::Changed(resource, change),
-                Input::Ended(resource) => {
+                WatchItem::Changed(resource, change) => Event::Changed(resource, change),
+                WatchItem::Ended(resource) => {
                     watched.remove(&resource);
                     chosen_from = None;
-                    // All watches end when the server does: whoever ends this task must get a turn.
+                    // All watches end at shutdown. Yield, so that this loop cannot keep the task from being
+                    // cancelled.
                     tokio::task::yield_now().await;
                     continue;
                 }
@@ -97,20 +102,22 @@ pub async fn run(controller: Box<dyn Controller>, objects: Arc<dyn Objects>, clo
                 Event::Resync
             }
         };
-        shell.survive(event).await;
+
+        shell.handle_catching_panics(event).await;
         if std::mem::take(&mut shell.rewatch) {
             chosen_from = None;
         }
     }
 }
 
+/// A controller with the state that performing its actions needs.
 struct Shell {
     controller: Box<dyn Controller>,
     objects: Arc<dyn Objects>,
     clock: Arc<dyn Clock>,
-    /// Events that were put off.
+    /// The events that are due after a delay.
     timers: FuturesUnordered<BoxFuture<'static, Event>>,
-    /// Events in a row after which an action failed.
+    /// The number of failures in a row, which sets the backoff.
     failures: u32,
     /// Whether a retry is among the timers. A lasting failure would otherwise add one with each resync.
     retry_planned: bool,
@@ -119,16 +126,16 @@ struct Shell {
 }
 
 impl Shell {
-    /// Handles an event; a panic on the way costs that event, and everything is looked at again.
-    async fn survive(&mut self, event: Event) {
+    /// Handles an event. If that panics, the event is lost and a resync is scheduled.
+    async fn handle_catching_panics(&mut self, event: Event) {
         let name = self.controller.name();
         if AssertUnwindSafe(self.handle(event)).catch_unwind().await.is_err() {
             tracing::error!(controller = name, "a controller panicked; it will resync");
-            self.try_again();
+            self.schedule_retry();
         }
     }
 
-    /// Performs what the controller makes of an event, answers included.
+    /// Passes an event to the controller and performs its actions, including those that follow from their results.
     async fn handle(&mut self, event: Event) {
         let name = self.controller.name();
         let mut failed = false;
@@ -136,17 +143,20 @@ impl Shell {
         if actions.is_empty() {
             return;
         }
+
         while let Some(first) = actions.pop_front() {
             let deleted = deleted_resource(&first).cloned();
             let started = self.clock.monotonic();
+
             let mut batch = vec![first];
-            // Creations do not depend on each other, and the store syncs many at once for the price of one.
+            // Creations are independent, so they run concurrently and the store can sync them together.
             while matches!(batch[0], Action::Create(..))
                 && batch.len() < MAX_BATCH
                 && let Some(next) = actions.pop_front_if(|next| matches!(next, Action::Create(..)))
             {
                 batch.push(next);
             }
+
             let performed = Vec::from_iter(batch.into_iter().map(|action| {
                 let precondition = self.controller.precondition(&action);
                 perform(&*self.objects, &*self.clock, action, precondition)
@@ -154,9 +164,9 @@ impl Shell {
             for outcome in futures::future::join_all(performed).await {
                 match outcome {
                     Ok(Outcome::Done) => {}
-                    Ok(Outcome::Answer(event)) => actions.extend(self.controller.step(event)),
+                    Ok(Outcome::Feedback(event)) => actions.extend(self.controller.step(event)),
                     Ok(Outcome::Rewatch) => self.rewatch = true,
-                    Ok(Outcome::Later(after, event)) => self.put_off(after, event),
+                    Ok(Outcome::Later(after, event)) => self.schedule(after, event),
                     Err(status) => {
                         let error = crate::cause::for_log(&status);
                         tracing::warn!(controller = name, error, "an action failed and will be retried");
@@ -170,24 +180,25 @@ impl Shell {
                 }
             }
         }
+
         if failed {
-            self.try_again();
+            self.schedule_retry();
         } else {
             self.failures = 0;
         }
     }
 
-    /// Looks at everything again, later with each failure in a row.
-    fn try_again(&mut self) {
+    /// Schedules a resync with exponential backoff, unless one is already scheduled.
+    fn schedule_retry(&mut self) {
         if std::mem::replace(&mut self.retry_planned, true) {
             return;
         }
         let after = backoff(FIRST_RETRY, LONGEST_RETRY, self.failures);
         self.failures = self.failures.saturating_add(1);
-        self.put_off(after, Event::Resync);
+        self.schedule(after, Event::Resync);
     }
 
-    fn put_off(&self, after: Duration, event: Event) {
+    fn schedule(&self, after: Duration, event: Event) {
         let sleep = self.clock.sleep(after);
         self.timers.push(Box::pin(async move {
             sleep.await;
@@ -201,7 +212,8 @@ fn deleted_resource(action: &Action) -> Option<&GroupResource> {
     Some(&target.resource)
 }
 
-/// Keeps the authorizer's policy up to date until the future is dropped; sets `ready` once all four kinds are there.
+/// Feeds roles and bindings to the RBAC authorizer until the future is dropped. Sets `ready` once all four kinds have
+/// been listed.
 pub async fn feed_policy(rbac: Arc<Rbac>, objects: Arc<dyn Objects>, ready: Arc<AtomicBool>) {
     let streams = PolicyKind::ALL.map(|kind| {
         let resource = GroupResource::new(crate::authz::bootstrap::GROUP, kind.resource());
@@ -220,7 +232,7 @@ pub async fn feed_policy(rbac: Arc<Rbac>, objects: Arc<dyn Objects>, ready: Arc<
     }
 }
 
-/// Keeps what nodes may read up to date until the future is dropped.
+/// Feeds pods to the Node authorizer, which derives from them what each node may read, until the future is dropped.
 pub async fn feed_node_graph(node: Arc<NodeAuthorizer>, objects: Arc<dyn Objects>) {
     let mut pods = objects.watch(&core("pods"), Interest::Whole);
     while let Some(change) = pods.next().await {
@@ -228,20 +240,27 @@ pub async fn feed_node_graph(node: Arc<NodeAuthorizer>, objects: Arc<dyn Objects
     }
 }
 
-fn watch(objects: &dyn Objects, resource: GroupResource, interest: Interest) -> BoxStream<'static, Input> {
+fn watch(
+    objects: &dyn Objects,
+    resource: GroupResource,
+    interest: Interest,
+) -> BoxStream<'static, WatchItem> {
     let ended = resource.clone();
     let changes =
-        objects.watch(&resource, interest).map(move |change| Input::Changed(resource.clone(), change));
-    changes.chain(futures::stream::once(async move { Input::Ended(ended) })).boxed()
+        objects.watch(&resource, interest).map(move |change| WatchItem::Changed(resource.clone(), change));
+    changes.chain(futures::stream::once(async move { WatchItem::Ended(ended) })).boxed()
 }
 
+/// What the shell has to do after an action has succeeded.
 enum Outcome {
     Done,
-    Answer(Event),
+    /// Pass this result back to the controller.
+    Feedback(Event),
     Rewatch,
     Later(Duration, Event),
 }
 
+/// Performs one action. An edit or a deletion is skipped if its stored target fails `precondition`.
 async fn perform(
     objects: &dyn Objects,
     clock: &dyn Clock,
@@ -269,18 +288,18 @@ async fn perform(
             )?;
         }
         Action::EmptyNamespace(namespace) => {
-            let report = empty(objects, &namespace).await;
-            return Ok(Outcome::Answer(Event::Emptied { namespace, report }));
+            let report = empty_namespace(objects, &namespace).await;
+            return Ok(Outcome::Feedback(Event::Emptied { namespace, report }));
         }
         Action::EmptyResource(resource) => {
             let mut report = Report::default();
             empty_resource(objects, &resource, "", &mut report).await;
             let namespace = format!("{}.{}", resource.resource, resource.group);
-            return Ok(Outcome::Answer(Event::Emptied { namespace, report }));
+            return Ok(Outcome::Feedback(Event::Emptied { namespace, report }));
         }
         Action::CheckOwners(target, owners) => {
             let absent = absent_owners(objects, &target.namespace, &owners).await?;
-            return Ok(Outcome::Answer(Event::OwnersChecked { uid: target.uid, absent }));
+            return Ok(Outcome::Feedback(Event::OwnersChecked { uid: target.uid, absent }));
         }
         Action::Read { namespace, resources } => {
             let mut read = Vec::new();
@@ -288,7 +307,7 @@ async fn perform(
                 let found = objects.cached(&resource, &namespace).await?;
                 read.push((resource, found));
             }
-            return Ok(Outcome::Answer(Event::Read { namespace, objects: read, now: clock.now() }));
+            return Ok(Outcome::Feedback(Event::Read { namespace, objects: read, now: clock.now() }));
         }
         Action::Rewatch => return Ok(Outcome::Rewatch),
         Action::Later(after, event) => return Ok(Outcome::Later(after, *event)),
@@ -296,7 +315,7 @@ async fn perform(
     Ok(Outcome::Done)
 }
 
-/// What is gone, or changed since it was looked at, comes back as a change if anything is left to do.
+/// Treats 404 and 409 as success. If anything is left to do, the watch delivers the change that caused them.
 fn ignore_gone<T>(result: Result<T, Status>) -> Result<(), Status> {
     match result {
         Ok(_) => Ok(()),
@@ -315,6 +334,8 @@ fn binding(namespace: &str, pod: &str, uid: &str, node: &str) -> Value {
     binding
 }
 
+/// Reads the target, edits it and writes it back, retrying after a conflict. It does nothing if the target is gone,
+/// fails the precondition or would not change.
 async fn apply_edit(
     objects: &dyn Objects,
     clock: &dyn Clock,
@@ -331,6 +352,7 @@ async fn apply_edit(
         if precondition.as_ref().is_some_and(|holds| !holds(&object)) {
             return Ok(());
         }
+
         let mut changed = object.clone();
         edit.apply(&mut changed, clock.now());
         if changed == object {
@@ -346,7 +368,7 @@ async fn apply_edit(
     conflict.map_or(Ok(()), Err)
 }
 
-/// With a precondition, deletes only the very version of the object that has met it.
+/// Deletes the target. With a precondition, it deletes only the exact version of the object that has met it.
 async fn delete(
     objects: &dyn Objects,
     target: &Target,
@@ -370,7 +392,7 @@ async fn delete(
     Ok(())
 }
 
-/// Lists the objects that go with a deleted namespace, or for "" with the resource's deleted CRD.
+/// Lists the objects to delete with a deleted namespace or, if `namespace` is "", with the resource's deleted CRD.
 ///
 /// Another controller may have finished that deletion, and a user may have used the name again. So the namespace
 /// or CRD is read after the list: if it is being deleted then, none of the listed objects belongs to a successor.
@@ -383,6 +405,7 @@ async fn list_for_deletion(
     if found.is_empty() {
         return Ok(found);
     }
+
     let (parent, name) = match namespace {
         "" => (custom_resources::definitions(), format!("{}.{}", resource.resource, resource.group)),
         name => (core("namespaces"), name.to_owned()),
@@ -393,8 +416,8 @@ async fn list_for_deletion(
     }
 }
 
-/// Asks deletion of everything in a namespace: pods first, the rest when no pod is left.
-async fn empty(objects: &dyn Objects, namespace: &str) -> Report {
+/// Deletes every object in a namespace: pods first, and the rest once no pod is left.
+async fn empty_namespace(objects: &dyn Objects, namespace: &str) -> Report {
     let mut report = Report::default();
     let mut served: Vec<ServedResource> =
         objects.served().iter().filter(|resource| resource.namespaced).cloned().collect();
@@ -410,17 +433,19 @@ async fn empty(objects: &dyn Objects, namespace: &str) -> Report {
     report
 }
 
+/// Deletes the objects of one resource in `namespace`, or in all namespaces for "", and adds what remains to
+/// `report`.
 async fn empty_resource(
     objects: &dyn Objects,
     resource: &GroupResource,
     namespace: &str,
     report: &mut Report,
 ) {
-    let what = format!("{}.{}", resource.resource, resource.group);
     let found = match list_for_deletion(objects, resource, namespace).await {
         Ok(found) => found,
         Err(status) => return report.errors.push(status.message),
     };
+
     let mut first_error = None;
     for object in found.iter().filter(|object| object.deletion_timestamp().is_none()) {
         let deletion = Target::of(resource, object).deletion(Some(crate::ports::Propagation::Background));
@@ -434,6 +459,7 @@ async fn empty_resource(
         }
     }
     report.errors.extend(first_error);
+
     let left = if found.is_empty() { Ok(found) } else { objects.list(resource, namespace).await };
     let left = match left {
         Ok(left) => left,
@@ -442,8 +468,13 @@ async fn empty_resource(
     if left.is_empty() {
         return;
     }
+    add_remaining(report, resource, &left);
+}
+
+/// Adds the objects that are `left` of a resource to `report`, with their finalizers and grace periods.
+fn add_remaining(report: &mut Report, resource: &GroupResource, left: &[Value]) {
     report.estimate = report.estimate.max(1);
-    for object in &left {
+    for object in left {
         let grace = object.at(&["metadata", "deletionGracePeriodSeconds"]).and_then(Value::as_i64);
         report.estimate = report.estimate.max(grace.and_then(|grace| u64::try_from(grace).ok()).unwrap_or(0));
         for finalizer in object.finalizers() {
@@ -454,11 +485,11 @@ async fn empty_resource(
             }
         }
     }
-    report.remaining.push((what, left.len()));
+    report.remaining.push((format!("{}.{}", resource.resource, resource.group), left.len()));
 }
 
-/// The UIDs of owners that are not there. An owner of a kind that is not served counts as there:
-/// its definition may come back, and nothing may be deleted on a guess.
+/// Returns the UIDs of the owners that do not exist. An owner of a kind that is not served counts as existing,
+/// because its CRD may return and nothing may be deleted on a guess.
 async fn absent_owners(
     objects: &dyn Objects,
     namespace: &str,
@@ -471,13 +502,13 @@ async fn absent_owners(
         let resource =
             served.iter().find(|resource| resource.name.group == group && resource.kind == owner.kind);
         let Some(resource) = resource else { continue };
-        // A dependent outside all namespaces cannot name the namespace of its owner.
+        // A cluster-scoped dependent cannot name the namespace of its owner.
         if resource.namespaced && namespace.is_empty() {
             continue;
         }
         let owner_namespace = if resource.namespaced { namespace } else { "" };
         let found = objects.get(&resource.name, owner_namespace, &owner.name, true).await?;
-        // A reference without a UID means whoever has the name.
+        // A reference without a UID matches any object of that name.
         if found.is_none_or(|found| !owner.uid.is_empty() && found.uid() != owner.uid) {
             absent.push(owner.uid.clone());
         }

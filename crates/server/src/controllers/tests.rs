@@ -1,4 +1,4 @@
-//! Each controller over its table, and the shell over stored objects in memory.
+//! Tests each controller against a table of events, and the shell against objects in memory.
 
 mod definitions;
 mod safeguards;
@@ -15,8 +15,8 @@ use crate::ports::{Change, GroupResource, Objects as _, Propagation, ServedResou
 
 const NOW: &str = "2026-01-02T03:04:05Z";
 
-/// `namespace/name` (or `name`) and `path=text` pairs; a path that ends in `[]` takes a list of one,
-/// one that ends in `:` a boolean.
+/// Builds an object from `namespace/name` (or `name`) and pairs of a dotted path and a string. Its UID is `NAME-uid`.
+/// A path that ends in `[]` gets a list of that one string, and one that ends in `:` gets a boolean.
 pub(super) fn object(key: &str, pairs: &[(&str, &str)]) -> Value {
     let (namespace, name) = key.split_once('/').unwrap_or(("", key));
     let mut object = Value::object();
@@ -48,7 +48,10 @@ pub(super) fn deleted(resource: &str, object: &Value) -> Event {
     Event::Changed(core(resource), Change::Deleted(Box::new(object.clone())))
 }
 
-/// Actions in short.
+/// Renders actions in the notation that the tables of these tests expect.
+///
+/// An object is `RESOURCE NAMESPACE/NAME`, and an edit is `OBJECT: CHANGE`. In a change, a leading `-` is a removal,
+/// and a condition is `TYPE=STATUS:REASON`. `later N` is a timer of N whole seconds.
 fn show(actions: &[Action]) -> Vec<String> {
     let target =
         |target: &Target| format!("{} {}/{}", target.resource.resource, target.namespace, target.name);
@@ -95,7 +98,7 @@ fn show(actions: &[Action]) -> Vec<String> {
         .collect()
 }
 
-/// The members of a status in short.
+/// Renders a quota's status as `hard:NAME=AMOUNT,… used:NAME=AMOUNT,…`.
 fn status_text(object: &Value) -> String {
     let member = |field: &str| {
         let amounts = coffer_admission::quota::amounts::amounts(object, &["status", field]);
@@ -106,7 +109,7 @@ fn status_text(object: &Value) -> String {
     format!("{} {}", member("hard"), member("used"))
 }
 
-/// Events in order, each with the actions it must cause.
+/// Passes the events to the controller in order, and checks that each causes the actions listed with it.
 pub(super) fn check(controller: &mut dyn Controller, steps: Vec<(Event, Vec<&str>)>) {
     for (index, (event, expected)) in steps.into_iter().enumerate() {
         let label = format!("{} step {index}: {event:?}", controller.name());
@@ -118,7 +121,7 @@ fn namespace(name: &str) -> Value {
     object(name, &[("status.phase", "Active"), ("spec.finalizers[]", "kubernetes")])
 }
 
-fn dying(name: &str) -> Value {
+fn terminating_namespace(name: &str) -> Value {
     object(
         name,
         &[
@@ -160,13 +163,13 @@ fn default_service_accounts() {
     check(
         &mut service_accounts::DefaultServiceAccounts::default(),
         vec![
-            (reset("namespaces", &[namespace("a"), dying("b")]), vec![]),
+            (reset("namespaces", &[namespace("a"), terminating_namespace("b")]), vec![]),
             (reset("serviceaccounts", &[object("a/other", &[])]), vec!["create serviceaccounts a/default"]),
             (applied("serviceaccounts", &account), vec![]),
             (applied("namespaces", &namespace("c")), vec!["create serviceaccounts c/default"]),
             (deleted("namespaces", &namespace("c")), vec![]),
             (deleted("serviceaccounts", &account), vec!["create serviceaccounts a/default"]),
-            (applied("namespaces", &dying("a")), vec![]),
+            (applied("namespaces", &terminating_namespace("a")), vec![]),
         ],
     );
 }
@@ -191,7 +194,7 @@ fn the_root_ca_is_published_and_kept() {
             (applied("configmaps", &map("other", true)), vec!["configmaps a/kube-root-ca.crt: replace"]),
             (applied("configmaps", &map("PEM", false)), vec!["configmaps a/kube-root-ca.crt: replace"]),
             (deleted("configmaps", &map("PEM", true)), vec!["create configmaps a/kube-root-ca.crt"]),
-            (applied("namespaces", &dying("a")), vec![]),
+            (applied("namespaces", &terminating_namespace("a")), vec![]),
         ],
     );
 }
@@ -257,10 +260,10 @@ fn pods_are_bound_to_the_ready_node() {
     );
 }
 
-const GOOD: &str = "NamespaceDeletionDiscoveryFailure=False:ResourcesDiscovered NamespaceDeletionGroupVersionParsingFailure=False:ParsedGroupVersions";
+const DISCOVERY_SUCCEEDED: &str = "NamespaceDeletionDiscoveryFailure=False:ResourcesDiscovered NamespaceDeletionGroupVersionParsingFailure=False:ParsedGroupVersions";
 
 #[test]
-fn namespaces_are_emptied_then_let_go() {
+fn namespaces_are_emptied_and_then_finalized() {
     let report = |remaining: &[(&str, usize)], finalizers: &[(&str, usize)], errors: &[&str], estimate| {
         Event::Emptied {
             namespace: "a".to_owned(),
@@ -274,22 +277,22 @@ fn namespaces_are_emptied_then_let_go() {
     };
     let again = || Event::Emptied { namespace: "a".to_owned(), report: Report::pending() };
     let remain = format!(
-        "namespaces /a: {GOOD} NamespaceDeletionContentFailure=False:ContentDeleted NamespaceContentRemaining=True:SomeResourcesRemain NamespaceFinalizersRemaining=True:SomeFinalizersRemain"
+        "namespaces /a: {DISCOVERY_SUCCEEDED} NamespaceDeletionContentFailure=False:ContentDeleted NamespaceContentRemaining=True:SomeResourcesRemain NamespaceFinalizersRemaining=True:SomeFinalizersRemain"
     );
     let failed = format!(
-        "namespaces /a: {GOOD} NamespaceDeletionContentFailure=True:ContentDeletionFailed NamespaceContentRemaining=False:ContentRemoved NamespaceFinalizersRemaining=False:ContentHasNoFinalizers"
+        "namespaces /a: {DISCOVERY_SUCCEEDED} NamespaceDeletionContentFailure=True:ContentDeletionFailed NamespaceContentRemaining=False:ContentRemoved NamespaceFinalizersRemaining=False:ContentHasNoFinalizers"
     );
     let done = format!(
-        "namespaces /a: {GOOD} NamespaceDeletionContentFailure=False:ContentDeleted NamespaceContentRemaining=False:ContentRemoved NamespaceFinalizersRemaining=False:ContentHasNoFinalizers"
+        "namespaces /a: {DISCOVERY_SUCCEEDED} NamespaceDeletionContentFailure=False:ContentDeleted NamespaceContentRemaining=False:ContentRemoved NamespaceFinalizersRemaining=False:ContentHasNoFinalizers"
     );
-    let mut finalized = dying("a");
+    let mut finalized = terminating_namespace("a");
     finalized.remove(&["spec", "finalizers"]);
     check(
         &mut namespace_deletion::NamespaceDeletion::default(),
         vec![
             (reset("namespaces", &[namespace("a"), namespace("b")]), vec![]),
-            (applied("namespaces", &dying("a")), vec!["empty a"]),
-            (applied("namespaces", &dying("a")), vec![]),
+            (applied("namespaces", &terminating_namespace("a")), vec!["empty a"]),
+            (applied("namespaces", &terminating_namespace("a")), vec![]),
             (Event::Resync, vec![]),
             (report(&[("secrets.", 2)], &[("x/y", 1)], &[], 15), vec![&remain, "later 8"]),
             (again(), vec!["empty a"]),
@@ -305,9 +308,9 @@ fn namespaces_are_emptied_then_let_go() {
 }
 
 #[test]
-fn what_remains_is_told_as_upstream() {
+fn remaining_content_is_reported_with_upstreams_messages() {
     let mut controller = namespace_deletion::NamespaceDeletion::default();
-    controller.step(reset("namespaces", &[dying("a")]));
+    controller.step(reset("namespaces", &[terminating_namespace("a")]));
     let report = Report {
         remaining: vec![("externalsecrets.external-secrets.io".to_owned(), 1), ("secrets.".to_owned(), 2)],
         finalizers: vec![("x/y".to_owned(), 2)],
@@ -329,7 +332,7 @@ fn what_remains_is_told_as_upstream() {
     );
 }
 
-/// A dependent of owners given as `uid` or `uid!` for one that blocks.
+/// Builds an object with owner references. Each owner is a UID, followed by `!` for `blockOwnerDeletion`.
 fn dependent(key: &str, owners: &[&str], finalizers: &[&str], is_deleted: bool) -> Value {
     let mut object = object(key, &[]);
     let references = owners.iter().map(|owner| {
@@ -366,7 +369,7 @@ fn garbage_is_collected_in_the_background() {
         &mut garbage::GarbageCollector::default(),
         vec![
             (watching(), vec![]),
-            // Nothing is decided before all is seen.
+            // Nothing is decided before every watched resource has been listed.
             (reset("secrets", std::slice::from_ref(&child)), vec![]),
             (reset("configmaps", std::slice::from_ref(&owner)), vec![]),
             (Event::Resync, vec![]),
@@ -374,7 +377,7 @@ fn garbage_is_collected_in_the_background() {
             (checked("d-uid", &[]), vec![]),
             (checked("d-uid", &["o-uid"]), vec!["delete secrets a/d Some(Background)"]),
             (Event::Resync, vec!["check secrets a/d o-uid"]),
-            // It came back in the meantime.
+            // The owner has appeared in the meantime.
             (applied("configmaps", &owner), vec![]),
             (checked("d-uid", &["o-uid"]), vec![]),
             (applied("secrets", &dependent("a/d", &["o-uid"], &[], true)), vec![]),
@@ -405,7 +408,7 @@ fn how_a_dependent_without_owners_is_deleted() {
 }
 
 #[test]
-fn an_owner_in_another_namespace_is_none() {
+fn an_owner_in_another_namespace_counts_as_absent() {
     check(
         &mut garbage::GarbageCollector::default(),
         vec![
@@ -449,7 +452,7 @@ fn foreground_deletion_waits_for_blocking_dependents() {
 }
 
 #[test]
-fn a_waiting_owner_among_others_is_only_let_go() {
+fn a_dependent_with_another_owner_only_loses_its_waiting_owner() {
     let going = dependent("a/o", &[], &["foregroundDeletion"], true);
     check(
         &mut garbage::GarbageCollector::default(),
@@ -469,7 +472,7 @@ fn a_waiting_owner_among_others_is_only_let_go() {
 }
 
 #[test]
-fn orphans_are_let_go_before_their_owner() {
+fn dependents_are_orphaned_before_their_owner_is_removed() {
     let going = dependent("a/o", &[], &["orphan"], true);
     check(
         &mut garbage::GarbageCollector::default(),
@@ -488,7 +491,7 @@ fn signing_key() -> crate::tokens::jws::SigningKey {
         .expect("a key")
 }
 
-/// A token Secret of an account, with the data named.
+/// Builds a token Secret that belongs to `account` and has the given data.
 fn token_secret(key: &str, account: &str, uid: &str, data: &[(&str, &str)]) -> Value {
     let mut secret = object(key, &[("type", "kubernetes.io/service-account-token")]);
     secret.set(&["metadata", "annotations", "kubernetes.io/service-account.name"], account);
@@ -549,11 +552,13 @@ fn a_filled_token_verifies_and_is_kept() {
     let actions = controller.step(reset("secrets", std::slice::from_ref(&secret)));
     let Action::Edit(_, edit) = &actions[0] else { panic!("an edit") };
     edit.apply(&mut secret, NOW.parse().expect("a time"));
+
     let text = |key: &str| {
         let bytes = secret.at(&["data", key]).and_then(Value::as_bytes).expect("data");
         std::str::from_utf8(bytes.expose()).expect("text").to_owned()
     };
     assert_eq!((text("ca.crt").as_str(), text("namespace").as_str()), ("PEM", "a"));
+
     let token = text("token");
     let jws = crate::tokens::jws::Jws::parse(&token).expect("a token");
     assert_eq!(signing_key().public().verify(&jws), Ok(()));
@@ -566,9 +571,11 @@ fn a_filled_token_verifies_and_is_kept() {
         "sub": "system:serviceaccount:a:sa",
     });
     assert_eq!(serde_json::Value::Object(jws.claims), expected);
+
     let shown = format!("{actions:?}");
-    assert!(token.split('.').all(|part| !shown.contains(part)), "s17: no token in the debug of an action");
-    // Applied again to what has a token, it changes nothing.
+    assert!(token.split('.').all(|part| !shown.contains(part)), "no token in the debug of an action");
+
+    // A second application changes nothing, because the Secret has a token.
     let before = secret.clone();
     edit.apply(&mut secret, NOW.parse().expect("a time"));
     assert_eq!(secret, before);
@@ -634,7 +641,7 @@ async fn the_shell_empties_and_finalizes_a_namespace() {
         served("pods", "Pod", true),
     ]);
     for (resource, object) in [
-        ("namespaces", dying("a")),
+        ("namespaces", terminating_namespace("a")),
         ("secrets", object("a/s1", &[])),
         ("secrets", object("b/s2", &[])),
         ("pods", object("a/p", &[])),
@@ -642,8 +649,10 @@ async fn the_shell_empties_and_finalizes_a_namespace() {
     ] {
         objects.put("", resource, object);
     }
+
     let objects = Arc::new(objects);
     run_for_a_while(Box::new(namespace_deletion::NamespaceDeletion::default()), objects.clone()).await;
+
     let log = objects.log.lock().clone();
     assert_eq!(
         log[..4],
@@ -684,6 +693,7 @@ async fn the_shell_asks_the_store_before_it_deletes() {
             objects.put("", "configmaps", owner);
         }
         let objects = Arc::new(objects);
+
         struct OnlySecrets(garbage::GarbageCollector);
         impl Controller for OnlySecrets {
             fn name(&self) -> &'static str {
@@ -696,15 +706,17 @@ async fn the_shell_asks_the_store_before_it_deletes() {
                 self.0.step(event)
             }
         }
+
         run_for_a_while(Box::new(OnlySecrets(garbage::GarbageCollector::default())), objects.clone()).await;
         let mut log = objects.log.lock().clone();
-        // The graph of the test never hears of the deletion, so it may be asked for again.
+        // The test's watch never delivers the deletion, so the collector may repeat it.
         log.dedup();
         assert_eq!(log, expected, "{owner:?} {kind}");
     }
 }
 
-/// What is served changes rarely and events come often: the one is not worked out for each of the other.
+/// The served resources change rarely and events are frequent, so the watches must not be chosen again for each
+/// event.
 #[tokio::test]
 async fn the_watches_are_chosen_once_for_what_is_served() {
     struct Counting(Arc<AtomicUsize>, Arc<AtomicUsize>);
@@ -725,7 +737,8 @@ async fn the_watches_are_chosen_once_for_what_is_served() {
     }
     let kinds = [("secrets", "Secret"), ("configmaps", "ConfigMap"), ("pods", "Pod")];
     let objects = MemoryObjects::serving(kinds.map(|(name, kind)| served(name, kind, true)).to_vec());
-    let (chosen, events) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicUsize::new(0)));
+    let chosen = Arc::new(AtomicUsize::new(0));
+    let events = Arc::new(AtomicUsize::new(0));
     run_for_a_while(Box::new(Counting(chosen.clone(), events.clone())), Arc::new(objects)).await;
     assert_eq!((chosen.load(Ordering::Relaxed), events.load(Ordering::Relaxed)), (1, kinds.len()));
 }
@@ -741,7 +754,7 @@ async fn the_bootstrap_policy_is_stored_once() {
     )
     .await;
     assert!(objects.log.lock().len() >= expected.len());
-    // The watch of the test shows the first state only; a new start finds everything in place.
+    // The test's watch delivers only the initial list, so a second run is needed to see the stored policy.
     let objects_after = objects.clone();
     objects_after.log.lock().clear();
     run_for_a_while(

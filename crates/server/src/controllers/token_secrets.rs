@@ -2,11 +2,11 @@
 //!
 //! | Secret | Service account | Actions |
 //! |---|---|---|
-//! | lacks token, namespace or the present CA | there | fill in what is missing |
-//! | there | not there, or made anew | ask the store; delete when it agrees |
-//! | deleted | there, refers to it | remove the reference |
+//! | lacks a token, the namespace or the current CA | exists | fill in what is missing |
+//! | exists | is missing or was recreated | check in the store, and delete the Secret if that confirms it |
+//! | is deleted | exists and refers to it | remove the reference |
 //!
-//! A token that is there is never issued anew.
+//! An existing token is never reissued.
 
 use coffer_types::meta::Meta as _;
 use coffer_types::{SecretBytes, Value};
@@ -23,12 +23,12 @@ const SECRET_TYPE: &str = "kubernetes.io/service-account-token";
 const NAME_ANNOTATION: &str = "kubernetes.io/service-account.name";
 const UID_ANNOTATION: &str = "kubernetes.io/service-account.uid";
 
-/// What a token Secret must hold.
+/// The values with which a service account token Secret is filled.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Filling {
     /// PEM of the CA.
     ca: SecretBytes,
-    /// The token; `None` when the Secret has one.
+    /// The new token, or `None` if the Secret already has one.
     token: Option<SecretBytes>,
     /// Name of the account.
     account: String,
@@ -37,7 +37,7 @@ pub struct Filling {
 }
 
 impl Filling {
-    /// Sets what is missing in a Secret.
+    /// Sets the CA and the account's annotations in a Secret, and the namespace and token if they are missing.
     pub(super) fn apply(&self, secret: &mut Value) {
         if data(secret, "ca.crt") != Some(&self.ca) && !self.ca.is_empty() {
             secret.set(&["data", "ca.crt"], self.ca.clone());
@@ -54,29 +54,30 @@ impl Filling {
     }
 }
 
-/// Fills and deletes.
+/// The controller that fills token Secrets, and deletes those whose account is gone.
 pub(super) struct TokenSecrets {
     key: SigningKey,
-    source: ClusterCa,
+    ca_source: ClusterCa,
     ca: SecretBytes,
     accounts: Mirror,
-    /// Token Secrets only.
+    /// The Secrets of the token type. No others are cached.
     secrets: Mirror,
 }
 
 impl TokenSecrets {
-    pub(super) fn new(key: SigningKey, source: impl Into<ClusterCa>) -> Self {
-        let source: ClusterCa = source.into();
+    pub(super) fn new(key: SigningKey, ca_source: impl Into<ClusterCa>) -> Self {
+        let ca_source: ClusterCa = ca_source.into();
         Self {
             key,
-            ca: source.pem().to_owned().into(),
-            source,
+            ca: ca_source.pem().to_owned().into(),
+            ca_source,
             accounts: Mirror::default(),
             secrets: Mirror::default(),
         }
     }
 
-    fn look_at(&self, secret: &Value) -> Option<Action> {
+    /// Returns the action that a token Secret needs: a check of its missing account, a filling, or none.
+    fn reconcile(&self, secret: &Value) -> Option<Action> {
         let target = Target::of(&core("secrets"), secret);
         let name = secret.annotation(NAME_ANNOTATION).unwrap_or_default();
         let uid = secret.annotation(UID_ANNOTATION).unwrap_or_default();
@@ -91,11 +92,13 @@ impl TokenSecrets {
             };
             return Some(Action::CheckOwners(target, vec![owner]));
         };
+
         let wrong_ca = !self.ca.is_empty() && data(secret, "ca.crt") != Some(&self.ca);
         let no_namespace = data(secret, "namespace").is_none_or(SecretBytes::is_empty);
         if !wrong_ca && !no_namespace && !lacks_token(secret) {
             return None;
         }
+
         let token = if lacks_token(secret) { Some(self.sign(account, secret)?) } else { None };
         let filling = Filling {
             ca: self.ca.clone(),
@@ -106,6 +109,7 @@ impl TokenSecrets {
         Some(Action::Edit(target, Edit::FillToken(filling)))
     }
 
+    /// Issues a legacy token, which names the account and the Secret and never expires.
     fn sign(&self, account: &Value, secret: &Value) -> Option<SecretBytes> {
         let claims: Map<String, Json> = [
             ("iss", LEGACY_ISSUER.to_owned()),
@@ -118,20 +122,20 @@ impl TokenSecrets {
         .into_iter()
         .map(|(name, text)| (name.to_owned(), Json::from(text)))
         .collect();
-        // No valid key refuses to sign; if one does, the Secret stays as it is and is looked at again.
+        // Signing cannot fail with a valid key. If it does, the Secret is left unchanged until the next resync.
         self.key.sign(&claims).ok().map(|token| SecretBytes::from(token.as_bytes().to_vec()))
     }
 
-    fn look_at_all(&self) -> Vec<Action> {
+    fn reconcile_all(&self) -> Vec<Action> {
         if !self.accounts.synced() || !self.secrets.synced() {
             return Vec::new();
         }
         let live = self.secrets.iter().filter(|secret| secret.deletion_timestamp().is_none());
-        live.filter_map(|secret| self.look_at(secret)).collect()
+        live.filter_map(|secret| self.reconcile(secret)).collect()
     }
 
-    /// The account forgets a Secret that is gone.
-    fn forget(&self, secret: &Value) -> Option<Action> {
+    /// Returns the edit that removes a deleted Secret from its account's `secrets`, if it is listed there.
+    fn remove_reference(&self, secret: &Value) -> Option<Action> {
         let account = self.accounts.get(secret.namespace(), secret.annotation(NAME_ANNOTATION)?)?;
         let references = account.get("secrets").and_then(Value::as_array).unwrap_or_default();
         let refers = references.iter().any(|reference| reference.str_at(&["name"]) == secret.name());
@@ -147,7 +151,9 @@ impl Controller for TokenSecrets {
 
     fn watches(&self, _served: &[ServedResource]) -> Vec<GroupResource> {
         let mut resources = vec![core("serviceaccounts"), core("secrets")];
-        resources.extend(self.source.follows_the_cluster().then(|| core("configmaps")));
+        if self.ca_source.watches_published_ca() {
+            resources.push(core("configmaps"));
+        }
         resources
     }
 
@@ -175,17 +181,17 @@ impl Controller for TokenSecrets {
         match event {
             Event::Changed(resource, change) if resource.resource == "serviceaccounts" => {
                 self.accounts.apply(change);
-                self.look_at_all()
+                self.reconcile_all()
             }
             Event::Changed(resource, change) if resource.resource == "configmaps" => {
-                if !self.source.apply(&change) {
+                if !self.ca_source.apply(&change) {
                     return Vec::new();
                 }
-                self.ca = self.source.pem().to_owned().into();
-                self.look_at_all()
+                self.ca = self.ca_source.pem().to_owned().into();
+                self.reconcile_all()
             }
             Event::Changed(_, change) => self.secret_changed(change),
-            Event::Resync => self.look_at_all(),
+            Event::Resync => self.reconcile_all(),
             Event::OwnersChecked { uid, absent } if !absent.is_empty() => {
                 let gone = self.secrets.iter().filter(|secret| secret.uid() == uid);
                 gone.map(|secret| Action::Delete(Target::of(&core("secrets"), secret), None)).collect()
@@ -206,15 +212,15 @@ impl TokenSecrets {
             Change::Reset(mut secrets) => {
                 secrets.retain(is_token_secret);
                 self.secrets.apply(Change::Reset(secrets));
-                self.look_at_all()
+                self.reconcile_all()
             }
             Change::Applied(secret) if is_token_secret(&secret) => {
-                let action = self.accounts.synced().then(|| self.look_at(&secret)).flatten();
+                let action = self.accounts.synced().then(|| self.reconcile(&secret)).flatten();
                 self.secrets.apply(Change::Applied(secret));
                 action.into_iter().collect()
             }
             Change::Deleted(secret) if is_token_secret(&secret) => {
-                let action = self.forget(&secret);
+                let action = self.remove_reference(&secret);
                 self.secrets.apply(Change::Deleted(secret));
                 action.into_iter().collect()
             }

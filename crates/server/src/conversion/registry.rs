@@ -1,7 +1,7 @@
-//! The objects of a resource as one version sees them, converted on the way in and out.
+//! Presents the store of a custom resource in one version, converting objects as they are read and written.
 //!
-//! Selectors look at what was converted: a conversion may change labels, and fields have other names.
-//! What was converted is kept for a while, because many readers ask for the same state of an object.
+//! Selectors are evaluated on the converted objects, because a conversion may change labels and rename fields.
+//! Converted objects are cached, because many readers request the same revision of an object.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -21,12 +21,12 @@ use parking_lot::Mutex;
 use super::Converter;
 use crate::wire::CustomWire;
 
-/// Events that are converted together.
-const EVENTS: usize = 64;
-/// Bytes of converted objects that are kept.
-const KEPT_BYTES: usize = 16 * 1024 * 1024;
+/// The largest number of watch events that are converted together.
+const EVENT_BATCH: usize = 64;
+/// The size limit of the cache of converted objects.
+const CACHE_BYTES: usize = 16 * 1024 * 1024;
 
-/// A version's view of the stored objects.
+/// A [`Registry`] that serves the stored objects in one version of their CRD.
 pub(crate) struct Converted(Arc<View>);
 
 struct View {
@@ -35,31 +35,31 @@ struct View {
     wire: Arc<CustomWire>,
     /// The version that is written to the store.
     storage: String,
-    /// `/GROUP/RESOURCE/`, as upstream names keys in errors.
+    /// The prefix `/GROUP/RESOURCE/`, with which upstream names keys in errors.
     root: String,
-    kept: Mutex<Kept>,
+    cache: Mutex<Cache>,
 }
 
-/// Namespace, name and revision.
-type State = (String, String, i64);
+/// The namespace, name and revision of an object.
+type CacheKey = (String, String, i64);
 
-/// What was converted last.
+/// The most recently converted objects. The oldest are evicted first.
 #[derive(Default)]
-struct Kept {
-    objects: HashMap<State, Arc<Stored>>,
-    order: VecDeque<State>,
+struct Cache {
+    objects: HashMap<CacheKey, Arc<Stored>>,
+    order: VecDeque<CacheKey>,
     bytes: usize,
 }
 
-impl Kept {
-    fn insert(&mut self, state: State, object: Arc<Stored>) {
+impl Cache {
+    fn insert(&mut self, key: CacheKey, object: Arc<Stored>) {
         self.bytes += object.bytes.len();
-        if let Some(before) = self.objects.insert(state.clone(), object) {
+        if let Some(before) = self.objects.insert(key.clone(), object) {
             self.bytes -= before.bytes.len();
         } else {
-            self.order.push_back(state);
+            self.order.push_back(key);
         }
-        while KEPT_BYTES < self.bytes
+        while CACHE_BYTES < self.bytes
             && let Some(oldest) = self.order.pop_front()
         {
             if let Some(gone) = self.objects.remove(&oldest) {
@@ -69,10 +69,10 @@ impl Kept {
     }
 }
 
-/// Everything.
-struct All;
+/// The predicate that matches every object.
+struct MatchAll;
 
-impl Predicate for All {
+impl Predicate for MatchAll {
     fn is_everything(&self) -> bool {
         true
     }
@@ -83,7 +83,7 @@ impl Predicate for All {
 }
 
 impl Converted {
-    /// The view of the version of `wire`; objects are written to `stored` in the version `storage`.
+    /// Creates the view of `stored` in the version of `wire`. Objects are written in the `apiVersion` `storage`.
     pub(crate) fn new(
         stored: Arc<dyn Registry>,
         converter: Arc<Converter>,
@@ -91,43 +91,47 @@ impl Converted {
         storage: String,
         root: String,
     ) -> Self {
-        Self(Arc::new(View { stored, converter, wire, storage, root, kept: Mutex::default() }))
+        Self(Arc::new(View { stored, converter, wire, storage, root, cache: Mutex::default() }))
     }
 }
 
 impl View {
-    /// Stored objects as the version sees them.
-    async fn see(&self, stored: &[Arc<Stored>]) -> Result<Vec<Arc<Stored>>, Status> {
-        let state = |one: &Stored| (one.namespace.clone(), one.name.clone(), one.revision);
-        let mut seen: Vec<Option<Arc<Stored>>> = {
-            let kept = self.kept.lock();
-            stored.iter().map(|one| kept.objects.get(&state(one)).cloned()).collect()
+    /// Converts stored objects to this view's version, using the cache where possible.
+    async fn convert_all(&self, stored: &[Arc<Stored>]) -> Result<Vec<Arc<Stored>>, Status> {
+        let cache_key = |entry: &Stored| (entry.namespace.clone(), entry.name.clone(), entry.revision);
+        let mut converted_objects: Vec<Option<Arc<Stored>>> = {
+            let cache = self.cache.lock();
+            stored.iter().map(|entry| cache.objects.get(&cache_key(entry)).cloned()).collect()
         };
-        let unseen: Vec<usize> = (0..seen.len()).filter(|index| seen[*index].is_none()).collect();
-        let mut objects = Vec::with_capacity(unseen.len());
-        for index in &unseen {
-            objects.push(self.converter.settle(&stored[*index].bytes)?);
+
+        let uncached: Vec<usize> =
+            (0..converted_objects.len()).filter(|index| converted_objects[*index].is_none()).collect();
+        let mut objects = Vec::with_capacity(uncached.len());
+        for index in &uncached {
+            objects.push(self.converter.decode_stored(&stored[*index].bytes)?);
         }
         let objects = self.converter.convert(objects, self.wire.api_version()).await?;
-        for (index, object) in unseen.into_iter().zip(objects) {
-            let one = &stored[index];
-            let made = Arc::new(self.stored_as(&object, one));
-            self.kept.lock().insert(state(one), Arc::clone(&made));
-            seen[index] = Some(made);
+
+        for (index, object) in uncached.into_iter().zip(objects) {
+            let entry = &stored[index];
+            let converted = Arc::new(self.stored_as(&object, entry));
+            self.cache.lock().insert(cache_key(entry), Arc::clone(&converted));
+            converted_objects[index] = Some(converted);
         }
-        Ok(seen.into_iter().flatten().collect())
+        Ok(converted_objects.into_iter().flatten().collect())
     }
 
-    async fn see_one(&self, stored: Arc<Stored>) -> Result<Arc<Stored>, Status> {
-        let seen = self.see(&[stored]).await?;
-        seen.into_iter().next().ok_or_else(|| Status::internal("nothing was converted"))
+    async fn convert_one(&self, stored: Arc<Stored>) -> Result<Arc<Stored>, Status> {
+        let converted_objects = self.convert_all(&[stored]).await?;
+        converted_objects.into_iter().next().ok_or_else(|| Status::internal("nothing was converted"))
     }
 
-    /// A converted object as if it had been stored so.
+    /// Wraps a converted object as a [`Stored`] with the name and revision of `stored`.
     fn stored_as(&self, object: &Value, stored: &Stored) -> Stored {
         let mut bytes = Vec::with_capacity(stored.bytes.len());
         json::encode_untyped(object, &mut bytes);
         bytes.push(b'\n');
+
         let labels = object.labels().iter();
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
         let attributes = Attributes {
@@ -138,7 +142,7 @@ impl View {
             namespace: stored.namespace.clone(),
             name: stored.name.clone(),
             revision: stored.revision,
-            // Wiped when the last reader is gone.
+            // The bytes are wiped when their last reader drops them.
             bytes: Bytes::from_owner(SecretBytes::new(bytes)),
             attributes,
             findings: Findings::default(),
@@ -146,90 +150,96 @@ impl View {
     }
 
     async fn to_storage(&self, object: Value) -> Result<Value, Status> {
-        one(self.converter.convert(vec![object], &self.storage).await?)
+        single(self.converter.convert(vec![object], &self.storage).await?)
     }
 
-    /// What a watcher with this selection sees of events.
+    /// Converts watch events and filters them by `predicate`. An object that starts to match becomes an addition, and
+    /// one that stops matching becomes a deletion.
     async fn events(
         &self,
         events: Vec<Arc<Event>>,
         predicate: &dyn Predicate,
     ) -> Result<Vec<Arc<Event>>, Status> {
-        let selects = !predicate.is_everything();
+        // With a selector, the previous state of each object must be converted too.
+        let has_selector = !predicate.is_everything();
         let objects: Vec<Arc<Stored>> = events
             .iter()
             .flat_map(|event| {
-                let previous = event.previous.as_ref().filter(|_| selects);
+                let previous = event.previous.as_ref().filter(|_| has_selector);
                 event.object.iter().chain(previous).cloned()
             })
             .collect();
-        let mut seen = self.see(&objects).await?.into_iter();
+        let mut converted_objects = self.convert_all(&objects).await?.into_iter();
+
         let mut selected = Vec::with_capacity(events.len());
         for event in events {
             if event.object.is_none() {
                 selected.push(event);
                 continue;
             }
-            let object = seen.next();
-            let previous = if selects && event.previous.is_some() { seen.next() } else { None };
+            let object = converted_objects.next();
+            let previous =
+                if has_selector && event.previous.is_some() { converted_objects.next() } else { None };
             let Some(object) = object else { continue };
-            let matches = |object: &Stored| !selects || predicate.matches(object);
-            let (old, new) = match event.event_type {
+
+            let matches = |object: &Stored| !has_selector || predicate.matches(object);
+            let (matched_before, matches_now) = match event.event_type {
                 EventType::Deleted => (matches(&object), false),
-                _ => (selects && previous.as_deref().is_some_and(matches), matches(&object)),
+                _ => (has_selector && previous.as_deref().is_some_and(matches), matches(&object)),
             };
-            let told = match (event.event_type, old, new) {
+            let delivered = match (event.event_type, matched_before, matches_now) {
                 (EventType::Deleted, true, _) => Some((EventType::Deleted, object)),
                 (EventType::Modified, true, false) => previous.map(|previous| {
                     let left = previous.at_revision(event.revision);
                     (EventType::Deleted, left)
                 }),
-                (EventType::Modified, false, true) if selects => Some((EventType::Added, object)),
+                (EventType::Modified, false, true) if has_selector => Some((EventType::Added, object)),
                 (event_type, _, true) => Some((event_type, object)),
                 _ => None,
             };
-            selected.extend(told.map(|(event_type, object)| {
-                Arc::new(Event {
+
+            if let Some((event_type, object)) = delivered {
+                selected.push(Arc::new(Event {
                     event_type,
                     object: Some(object),
                     previous: None,
                     revision: event.revision,
                     initial_events_end: false,
                     frames: Frames::default(),
-                })
-            }));
+                }));
+            }
         }
         Ok(selected)
     }
 }
 
-fn one(objects: Vec<Value>) -> Result<Value, Status> {
+fn single(objects: Vec<Value>) -> Result<Value, Status> {
     objects.into_iter().next().ok_or_else(|| Status::internal("nothing was converted"))
 }
 
-/// What upstream says of an object that cannot be read, as it does of one that cannot be converted.
+/// Upstream's message for an object that cannot be decoded, which it also uses for a failed conversion.
 fn undecodable(revision: i64, why: &Status) -> String {
     format!("object not decodable revision={revision}: {}", why.message)
 }
 
-/// Nothing stands in the way.
-struct Always;
+/// The check that allows every deletion.
+struct AlwaysDelete;
 
 #[async_trait]
-impl DeleteCheck for Always {
+impl DeleteCheck for AlwaysDelete {
     async fn check(&mut self, _: &Value) -> Result<(), Status> {
         Ok(())
     }
 }
 
-/// An updater of the version, for an object in the version that it is stored in.
-struct Between<'u> {
+/// Adapts an updater that works in the view's version to objects in the storage version.
+struct ConvertingUpdater<'u> {
     view: &'u View,
     updater: &'u mut dyn Updater,
 }
 
 #[async_trait]
-impl Updater for Between<'_> {
+impl Updater for ConvertingUpdater<'_> {
     async fn update(&mut self, current: Current) -> Result<Value, Status> {
         let object = match current.object {
             None => None,
@@ -237,7 +247,7 @@ impl Updater for Between<'_> {
                 let api_version = self.view.wire.api_version();
                 let converted = self.view.converter.convert(vec![object], api_version).await;
                 let converted = converted.map_err(|why| Status::plain(undecodable(current.revision, &why)));
-                Some(one(converted?)?)
+                Some(single(converted?)?)
             }
         };
         let object = self.updater.update(Current { object, revision: current.revision }).await?;
@@ -256,16 +266,16 @@ impl Registry for Converted {
     ) -> Result<Arc<Stored>, Status> {
         let object = self.0.to_storage(object.clone()).await?;
         let stored = self.0.stored.create(namespace, name, &object, ttl_seconds).await?;
-        self.0.see_one(stored).await
+        self.0.convert_one(stored).await
     }
 
     async fn get(&self, namespace: &str, name: &str, at: ReadAt) -> Result<Arc<Stored>, Status> {
         let stored = self.0.stored.get(namespace, name, at).await?;
         let revision = stored.revision;
-        self.0.see_one(stored).await.map_err(|why| {
-            let place = if namespace.is_empty() { name.to_owned() } else { format!("{namespace}/{name}") };
+        self.0.convert_one(stored).await.map_err(|why| {
+            let key = if namespace.is_empty() { name.to_owned() } else { format!("{namespace}/{name}") };
             Status::internal(format!(
-                "StorageError: corrupt object, Code: 7, Key: {}{place}, ResourceVersion: 0, AdditionalErrorMsg: {}",
+                "StorageError: corrupt object, Code: 7, Key: {}{key}, ResourceVersion: 0, AdditionalErrorMsg: {}",
                 self.0.root,
                 undecodable(revision, &why)
             ))
@@ -274,7 +284,9 @@ impl Registry for Converted {
 
     async fn list(&self, request: ListRequest) -> Result<List, Status> {
         let predicate = request.predicate;
-        let selects = !predicate.is_everything();
+        let has_selector = !predicate.is_everything();
+
+        // The selector applies only after conversion, so read unfiltered pages until `limit` objects match.
         let mut whole: Option<List> = None;
         let mut token = request.continue_token;
         loop {
@@ -292,14 +304,16 @@ impl Registry for Converted {
                     at: if whole.is_none() { request.at } else { ReadAt::Latest },
                     limit: missing,
                     continue_token: std::mem::take(&mut token),
-                    predicate: Arc::new(All),
+                    predicate: Arc::new(MatchAll),
                 })
                 .await?;
-            page.items = self.0.see(&page.items).await?;
-            if selects {
+
+            page.items = self.0.convert_all(&page.items).await?;
+            if has_selector {
                 page.items.retain(|item| predicate.matches(item));
                 page.remaining = None;
             }
+
             token.clone_from(&page.continue_token);
             match &mut whole {
                 None => whole = Some(page),
@@ -308,6 +322,7 @@ impl Registry for Converted {
                     whole.continue_token = page.continue_token;
                 }
             }
+
             let full = whole.as_ref().is_some_and(|whole| whole.items.len() == request.limit);
             if token.is_empty() || full {
                 break;
@@ -324,10 +339,10 @@ impl Registry for Converted {
         create_missing: bool,
         updater: &mut dyn Updater,
     ) -> Result<Arc<Stored>, Status> {
-        let mut between = Between { view: &self.0, updater };
+        let mut converting = ConvertingUpdater { view: &self.0, updater };
         let stored =
-            self.0.stored.update(namespace, name, preconditions, create_missing, &mut between).await?;
-        self.0.see_one(stored).await
+            self.0.stored.update(namespace, name, preconditions, create_missing, &mut converting).await?;
+        self.0.convert_one(stored).await
     }
 
     async fn delete(
@@ -337,18 +352,18 @@ impl Registry for Converted {
         preconditions: &Preconditions,
         check: &mut dyn DeleteCheck,
     ) -> Result<Arc<Stored>, Status> {
-        // What is checked is metadata, which no conversion changes.
+        // The check reads only metadata, so it can run on the unconverted object.
         let stored = self.0.stored.delete(namespace, name, preconditions, check).await?;
-        self.0.see_one(stored).await
+        self.0.convert_one(stored).await
     }
 
     async fn delete_unreadable(&self, namespace: &str, name: &str, dry_run: bool) -> Result<(), Status> {
-        // What is stored well and cannot be converted cannot be read either.
+        // An object that is stored intact but cannot be converted counts as unreadable too.
         if let Ok(stored) = self.0.stored.get(namespace, name, ReadAt::Latest).await
-            && self.0.see_one(stored).await.is_err()
+            && self.0.convert_one(stored).await.is_err()
         {
             if !dry_run {
-                self.0.stored.delete(namespace, name, &Preconditions::default(), &mut Always).await?;
+                self.0.stored.delete(namespace, name, &Preconditions::default(), &mut AlwaysDelete).await?;
             }
             return Ok(());
         }
@@ -357,30 +372,34 @@ impl Registry for Converted {
 
     async fn watch(&self, options: WatchOptions) -> Result<EventStream, Status> {
         let predicate = Arc::clone(&options.predicate);
-        let events = self.0.stored.watch(WatchOptions { predicate: Arc::new(All), ..options }).await?;
-        let state = (Arc::clone(&self.0), events.ready_chunks(EVENTS), predicate, false);
+        let events = self.0.stored.watch(WatchOptions { predicate: Arc::new(MatchAll), ..options }).await?;
+
+        // Convert the events that are ready together in one batch. The first error ends the stream.
+        let state = (Arc::clone(&self.0), events.ready_chunks(EVENT_BATCH), predicate, false);
         let chunks = stream::unfold(state, |(view, mut events, predicate, ended)| async move {
             if ended {
                 return None;
             }
-            let mut good = Vec::new();
+
+            let mut batch = Vec::new();
             let mut failure = None;
             for event in events.next().await? {
                 match event {
-                    Ok(event) => good.push(event),
+                    Ok(event) => batch.push(event),
                     Err(status) => {
                         failure = Some(status);
                         break;
                     }
                 }
             }
-            let (told, failure) = match view.events(good, &*predicate).await {
-                Ok(told) => (told, failure),
+
+            let (delivered, failure) = match view.events(batch, &*predicate).await {
+                Ok(delivered) => (delivered, failure),
                 Err(status) => (Vec::new(), Some(status)),
             };
             let ended = failure.is_some();
-            let told = told.into_iter().map(Ok).chain(failure.map(Err));
-            Some((stream::iter(told.collect::<Vec<_>>()), (view, events, predicate, ended)))
+            let delivered = delivered.into_iter().map(Ok).chain(failure.map(Err));
+            Some((stream::iter(delivered.collect::<Vec<_>>()), (view, events, predicate, ended)))
         });
         Ok(chunks.flatten().boxed())
     }

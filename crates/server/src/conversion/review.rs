@@ -1,4 +1,4 @@
-//! ConversionReview: what a conversion webhook is asked, and what of its answer is taken.
+//! Builds the ConversionReview for a conversion webhook, and checks the objects in its response.
 //!
 //! No error holds a value of an object.
 
@@ -19,7 +19,7 @@ fn api_version_of(version: ReviewVersion) -> &'static str {
     }
 }
 
-/// The body of a request about encoded objects.
+/// Builds the body of a request to convert the JSON `objects` to the `apiVersion` `desired`.
 pub(crate) fn request(
     review_version: ReviewVersion,
     uid: &str,
@@ -35,6 +35,7 @@ pub(crate) fn request(
     // Upstream sends an empty response along.
     const TAIL: &[u8] =
         b"]},\"response\":{\"uid\":\"\",\"convertedObjects\":null,\"result\":{\"metadata\":{}}}}\n";
+
     let size: usize = objects.iter().map(|object| object.len() + 1).sum();
     let mut body = Vec::with_capacity(head.len() + size + TAIL.len());
     body.extend_from_slice(head.as_bytes());
@@ -48,8 +49,12 @@ pub(crate) fn request(
     body
 }
 
-/// The converted objects of an answer.
-pub(crate) fn answer(review_version: ReviewVersion, uid: &str, body: &[u8]) -> Result<Vec<Value>, String> {
+/// Checks the webhook's response to the request `uid`, and returns the objects in it.
+pub(crate) fn converted_objects(
+    review_version: ReviewVersion,
+    uid: &str,
+    body: &[u8],
+) -> Result<Vec<Value>, String> {
     let tree = json::decode_untyped(body)
         .map_err(|_| "couldn't get version/kind; json parse error: the response is not JSON".to_owned())?;
     let mut review = tree.object;
@@ -64,6 +69,7 @@ pub(crate) fn answer(review_version: ReviewVersion, uid: &str, body: &[u8]) -> R
             return Err(format!("expected webhook response of {expected}, got {found}"));
         }
     }
+
     let Some(response) = review.get_mut("response").filter(|response| !response.is_null()) else {
         return Err("no response provided".to_owned());
     };
@@ -71,6 +77,7 @@ pub(crate) fn answer(review_version: ReviewVersion, uid: &str, body: &[u8]) -> R
     if review_version == ReviewVersion::V1 && found != uid {
         return Err(format!("expected response.uid={}, got {}", quote(uid), quote(found)));
     }
+
     let status = response.str_at(&["result", "status"]);
     if status != "Success" {
         let message = response.str_at(&["result", "message"]);
@@ -80,6 +87,7 @@ pub(crate) fn answer(review_version: ReviewVersion, uid: &str, body: &[u8]) -> R
             message.to_owned()
         });
     }
+
     match response.remove(&["convertedObjects"]) {
         Some(Value::Array(objects)) => Ok(objects),
         _ => Ok(Vec::new()),
@@ -90,14 +98,14 @@ fn meta_version(object: &Value) -> (&str, &str) {
     coffer_types::meta::split_api_version(object.api_version())
 }
 
-/// `group/version, Kind=kind`, as upstream prints the type of an object.
+/// Formats the type of an object as upstream does: `group/version, Kind=kind`.
 pub(crate) fn type_of(object: &Value) -> String {
     let (group, version) = meta_version(object);
     format!("{group}/{version}, Kind={}", object.kind())
 }
 
-/// A converted object as it may be used: of the version that was asked for, the same object,
-/// with its own metadata but for labels and annotations. `of` is the type of what was converted.
+/// Checks that `converted` is the same object as `original`, in the version `desired`. Returns it with the original's
+/// metadata, except for labels and annotations.
 pub(crate) fn check(original: &Value, mut converted: Value, desired: &str) -> Result<Value, String> {
     let of = type_of(original);
     if converted.as_object().is_none() {
@@ -109,6 +117,7 @@ pub(crate) fn check(original: &Value, mut converted: Value, desired: &str) -> Re
     if converted.kind().is_empty() {
         return Err("Object 'Kind' is missing in '<content redacted>'".to_owned());
     }
+
     let invalid =
         |why: String| format!("conversion webhook for {of} returned invalid object at index 0: {why}");
     if converted.api_version() != desired {
@@ -124,6 +133,7 @@ pub(crate) fn check(original: &Value, mut converted: Value, desired: &str) -> Re
             converted.kind()
         )));
     }
+
     for (what, expected, found) in [
         ("name", original.name(), converted.name()),
         ("namespace", original.namespace(), converted.namespace()),
@@ -135,26 +145,29 @@ pub(crate) fn check(original: &Value, mut converted: Value, desired: &str) -> Re
             ));
         }
     }
-    restore(original, &mut converted)
+
+    restore_metadata(original, &mut converted)
         .map_err(|why| format!("conversion webhook for {of} returned invalid metadata: {why}"))?;
     Ok(converted)
 }
 
-/// Gives a converted object the metadata of its original, but for labels and annotations.
-fn restore(original: &Value, converted: &mut Value) -> Result<(), String> {
-    let Some(answered) = converted.remove(&["metadata"]) else {
+/// Gives a converted object the metadata of its original. Only labels and annotations may change, and they are
+/// validated if they do.
+fn restore_metadata(original: &Value, converted: &mut Value) -> Result<(), String> {
+    let Some(returned) = converted.remove(&["metadata"]) else {
         return Err("missing metadata in converted object".to_owned());
     };
-    let Value::Object(mut answered) = answered else {
-        return Err(format!("invalid metadata of type {} in converted object", go_type(&answered)));
+    let Value::Object(mut returned) = returned else {
+        return Err(format!("invalid metadata of type {} in converted object", go_type(&returned)));
     };
     let mut metadata = match original.get("metadata") {
         None => Map::new(),
         Some(Value::Object(metadata)) => metadata.clone(),
         Some(other) => return Err(format!("invalid metadata of type {} in input object", go_type(other))),
     };
+
     for name in ["labels", "annotations"] {
-        let field = match answered.remove(name) {
+        let field = match returned.remove(name) {
             None | Some(Value::Null) => {
                 metadata.remove(name);
                 continue;
@@ -174,13 +187,15 @@ fn restore(original: &Value, converted: &mut Value) -> Result<(), String> {
                 return Err(format!("invalid metadata.{name} of type {} in original object", go_type(other)));
             }
         };
+
         if let Some((key, value)) = field.iter().find(|(_, value)| value.as_str().is_none()) {
             return Err(format!(
                 "metadata.{name}[{key}] must be a string, but is {} in converted object",
                 go_type(value)
             ));
         }
-        if before != Some(&field) && !(before.is_none() && field.is_empty()) {
+        let is_unchanged = before == Some(&field) || (before.is_none() && field.is_empty());
+        if !is_unchanged {
             let errors = match name {
                 "labels" => meta::labels(&field, &Path::of(&["metadata", "labels"])),
                 _ => meta::annotations(&field, &Path::of(&["metadata", "annotation"])),
@@ -215,9 +230,9 @@ mod tests {
     #[test]
     fn answers_are_checked() {
         use ReviewVersion::{V1, V1Beta1};
-        let check = |version: ReviewVersion, answer: &str, expected: Result<usize, &str>| {
-            let found = super::answer(version, "uid1", answer.as_bytes()).map(|objects| objects.len());
-            assert_eq!(found, expected.map_err(str::to_owned), "{answer}");
+        let check = |version: ReviewVersion, response: &str, expected: Result<usize, &str>| {
+            let found = converted_objects(version, "uid1", response.as_bytes()).map(|objects| objects.len());
+            assert_eq!(found, expected.map_err(str::to_owned), "{response}");
         };
         const TYPED: &str = r#""apiVersion":"apiextensions.k8s.io/v1","kind":"ConversionReview""#;
         let v1 = |response: &str| format!("{{{TYPED},\"response\":{response}}}");
@@ -288,7 +303,7 @@ mod tests {
         let check = |original: &str, converted: &str, expected: Result<&str, &str>| {
             let object = |meta: &str| tree(&format!(r#"{{"kind":"foo","spec":{{}}{meta}}}"#));
             let mut found = object(converted);
-            let outcome = restore(&object(original), &mut found);
+            let outcome = restore_metadata(&object(original), &mut found);
             match expected {
                 Ok(meta) => {
                     assert_eq!(outcome, Ok(()), "{converted}");
@@ -340,7 +355,7 @@ mod tests {
                 "metadata.labels: Invalid value: \"-\": a valid label must be an empty string or consist of alphanumeric characters, '-', '_' or '.', and must start and end with an alphanumeric character (e.g. 'MyValue',  or 'my_value',  or '12345', regex used for validation is '(([A-Za-z0-9][-A-Za-z0-9_.]*)?[A-Za-z0-9])?')",
             ),
         );
-        // What was invalid before may stay so.
+        // A label that was already invalid is accepted if it is unchanged.
         let invalid = r#","metadata":{"labels":{"a":"-"}}"#;
         check(invalid, invalid, Ok(invalid));
     }

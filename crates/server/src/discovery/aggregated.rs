@@ -1,4 +1,4 @@
-//! `/api` and `/apis` with everything in one document (`apidiscovery.k8s.io/v2`).
+//! Aggregated discovery (`apidiscovery.k8s.io/v2`): `/api` and `/apis` with all their resources in one document.
 
 use http::HeaderMap;
 use serde_json::{Value, json};
@@ -7,27 +7,27 @@ use super::classic::without_empty;
 use crate::negotiate::Offers;
 use crate::resources::{Resource, Served};
 
-/// Content type of the document: clients look at its parameters.
+/// The `Content-Type` of the document. Clients recognize the aggregated form by its parameters.
 pub(super) const CONTENT_TYPE: &str = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList";
 
-/// Which form a client wants.
+/// The form of discovery that a client requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Wish {
+pub(super) enum RequestedForm {
     Aggregated,
     Classic,
 }
 
-/// The first clause that can be served decides. An older version of the aggregated form is no longer served.
-pub(super) fn wish(headers: &HeaderMap) -> Wish {
+/// Chooses the form from the first `Accept` clause that can be served. The aggregated form is served only in `v2`.
+pub(super) fn requested_form(headers: &HeaderMap) -> RequestedForm {
     let clauses = headers
         .get_all(http::header::ACCEPT)
         .iter()
         .filter_map(|value| value.to_str().ok())
         .flat_map(|value| value.split(','));
     for clause in clauses {
-        let mut pieces = clause.split(';').map(str::trim);
-        let media = pieces.next().unwrap_or_default();
-        let parameters: Vec<&str> = pieces.collect();
+        let mut parts = clause.split(';').map(str::trim);
+        let media = parts.next().unwrap_or_default();
+        let parameters: Vec<&str> = parts.collect();
         let has = |parameter: &str| parameters.contains(&parameter);
         let asks_for_kind = parameters.iter().any(|parameter| parameter.starts_with("as="));
         if media == "application/json"
@@ -35,16 +35,16 @@ pub(super) fn wish(headers: &HeaderMap) -> Wish {
             && has("v=v2")
             && has("as=APIGroupDiscoveryList")
         {
-            return Wish::Aggregated;
+            return RequestedForm::Aggregated;
         }
         if !asks_for_kind && matches!(media, "application/json" | "*/*") {
-            return Wish::Classic;
+            return RequestedForm::Classic;
         }
     }
-    Wish::Classic
+    RequestedForm::Classic
 }
 
-/// The document for the core group or for all others.
+/// Builds the document for the core group if `core` is set, and otherwise for all other groups.
 pub(super) fn document(served: &Served, core: bool) -> Vec<u8> {
     let items: Vec<Value> = served
         .groups()
@@ -78,7 +78,8 @@ pub(super) fn document(served: &Served, core: bool) -> Vec<u8> {
 fn entry(resource: &Resource) -> Value {
     let info = &resource.info;
     let custom = info.behaviour.offers == Offers::Custom;
-    let own = if custom { (info.group.as_str(), info.version.as_str()) } else { ("", "") };
+    let (own_group, own_version) =
+        if custom { (info.group.as_str(), info.version.as_str()) } else { ("", "") };
     let subresources: Vec<Value> = info
         .subresources
         .iter()
@@ -86,26 +87,27 @@ fn entry(resource: &Resource) -> Value {
             json!({
                 "subresource": subresource.name,
                 "responseKind": match subresource.group.as_str() {
-                    "" => kind(own.0, own.1, &subresource.kind),
+                    "" => kind(own_group, own_version, &subresource.kind),
                     group => kind(group, &subresource.version, &subresource.kind),
                 },
                 "verbs": subresource.verbs,
             })
         })
         .collect();
+
     Value::Object(without_empty(vec![
         ("resource", json!(info.plural)),
-        ("responseKind", kind(own.0, own.1, &info.kind)),
+        ("responseKind", kind(own_group, own_version, &info.kind)),
         ("scope", json!(if info.namespaced { "Namespaced" } else { "Cluster" })),
         ("singularResource", json!(info.singular)),
-        ("verbs", json!(resource.told_verbs())),
+        ("verbs", json!(resource.discovery_verbs())),
         ("shortNames", json!(info.short_names)),
         ("categories", json!(info.categories)),
         ("subresources", json!(subresources)),
     ]))
 }
 
-/// Group and version stay empty where they are a built-in resource's own, as upstream leaves them.
+/// Builds a `responseKind`. As upstream, callers pass an empty group and version for a built-in resource's own.
 fn kind(group: &str, version: &str, kind: &str) -> Value {
     json!({ "group": group, "version": version, "kind": kind })
 }
@@ -119,16 +121,16 @@ mod tests {
         let v2 = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList";
         let v2beta1 = "application/json;g=apidiscovery.k8s.io;v=v2beta1;as=APIGroupDiscoveryList";
         for (accept, expected) in [
-            (format!("{v2},{v2beta1},application/json"), Wish::Aggregated),
-            (format!("{v2};profile=nopeer,{v2},application/json"), Wish::Aggregated),
-            (format!("{v2beta1},application/json"), Wish::Classic),
-            ("application/json".to_owned(), Wish::Classic),
-            ("*/*".to_owned(), Wish::Classic),
-            (format!("application/json,{v2}"), Wish::Classic),
+            (format!("{v2},{v2beta1},application/json"), RequestedForm::Aggregated),
+            (format!("{v2};profile=nopeer,{v2},application/json"), RequestedForm::Aggregated),
+            (format!("{v2beta1},application/json"), RequestedForm::Classic),
+            ("application/json".to_owned(), RequestedForm::Classic),
+            ("*/*".to_owned(), RequestedForm::Classic),
+            (format!("application/json,{v2}"), RequestedForm::Classic),
         ] {
             let mut headers = HeaderMap::new();
             headers.insert(http::header::ACCEPT, accept.parse().expect("header"));
-            assert_eq!(wish(&headers), expected, "{accept}");
+            assert_eq!(requested_form(&headers), expected, "{accept}");
         }
     }
 }

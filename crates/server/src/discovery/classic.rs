@@ -5,26 +5,27 @@ use base64::engine::general_purpose::STANDARD;
 use http::HeaderMap;
 use serde_json::{Map, Value, json};
 
+use crate::resources::info::SubresourceInfo;
 use crate::resources::{Group, Resource, Served};
 
-/// `/api`.
+/// Builds the APIVersions of `/api`.
 pub(super) fn versions(headers: &HeaderMap) -> Vec<u8> {
     let address = super::document::host(headers);
-    // Written by hand, as are all documents here: the order of the members is upstream's.
+    // All documents in this file are formatted as strings, to keep upstream's order of fields.
     line(format!(
         r#"{{"kind":"APIVersions","versions":["v1"],"serverAddressByClientCIDRs":[{{"clientCIDR":"0.0.0.0/0","serverAddress":{}}}]}}"#,
         json!(address)
     ))
 }
 
-/// `/apis`.
+/// Builds the APIGroupList of `/apis`.
 pub(super) fn groups(served: &Served) -> Vec<u8> {
     let groups: Vec<String> =
         served.groups().iter().filter(|group| !group.name.is_empty()).map(group_body).collect();
     line(format!(r#"{{"kind":"APIGroupList","apiVersion":"v1","groups":[{}]}}"#, groups.join(",")))
 }
 
-/// `/apis/GROUP`.
+/// Builds the APIGroup of `/apis/GROUP`, or returns `None` if the group is not served there.
 pub(super) fn group(served: &Served, name: &str) -> Option<Vec<u8>> {
     if name.is_empty() {
         return None;
@@ -52,7 +53,7 @@ fn group_body(group: &Group) -> String {
     )
 }
 
-/// `/api/v1` and `/apis/GROUP/VERSION`.
+/// Builds the APIResourceList of `/api/v1` or `/apis/GROUP/VERSION`.
 pub(super) fn resources(served: &Served, group: &str, version: &str) -> Vec<u8> {
     let mut entries: Vec<(String, String)> = Vec::new();
     for resource in served.of_version(group, version) {
@@ -60,27 +61,17 @@ pub(super) fn resources(served: &Served, group: &str, version: &str) -> Vec<u8> 
         entries.push((info.plural.clone(), entry(resource)));
         for subresource in &info.subresources {
             let name = format!("{}/{}", info.plural, subresource.name);
-            let mut fields = vec![
-                format!(r#""name":{}"#, json!(name)),
-                r#""singularName":"""#.to_owned(),
-                format!(r#""namespaced":{}"#, info.namespaced),
-            ];
-            if !subresource.version.is_empty() {
-                if !subresource.group.is_empty() {
-                    fields.push(format!(r#""group":{}"#, json!(subresource.group)));
-                }
-                fields.push(format!(r#""version":{}"#, json!(subresource.version)));
-            }
-            fields.push(format!(r#""kind":{}"#, json!(subresource.kind)));
-            fields.push(format!(r#""verbs":{}"#, json!(subresource.verbs)));
-            entries.push((name, format!("{{{}}}", fields.join(","))));
+            let entry = subresource_entry(&name, info.namespaced, subresource);
+            entries.push((name, entry));
         }
     }
-    // Those of custom resources come as their definitions have them.
+
+    // Only built-in groups are sorted. The subresources of a custom resource stay in their declared order.
     if !served.is_custom_group(group) {
         entries.sort();
     }
     let entries: Vec<String> = entries.into_iter().map(|(_, entry)| entry).collect();
+
     let group_version = coffer_types::meta::api_version(group, version);
     let head = if group.is_empty() { "" } else { r#""apiVersion":"v1","# };
     line(format!(
@@ -97,7 +88,7 @@ fn entry(resource: &Resource) -> String {
         format!(r#""singularName":{}"#, json!(info.singular)),
         format!(r#""namespaced":{}"#, info.namespaced),
         format!(r#""kind":{}"#, json!(info.kind)),
-        format!(r#""verbs":{}"#, json!(resource.told_verbs())),
+        format!(r#""verbs":{}"#, json!(resource.discovery_verbs())),
     ];
     if !info.short_names.is_empty() {
         fields.push(format!(r#""shortNames":{}"#, json!(info.short_names)));
@@ -112,7 +103,24 @@ fn entry(resource: &Resource) -> String {
     format!("{{{}}}", fields.join(","))
 }
 
-/// Base64 of the first eight bytes of SHA-256.
+fn subresource_entry(name: &str, namespaced: bool, subresource: &SubresourceInfo) -> String {
+    let mut fields = vec![
+        format!(r#""name":{}"#, json!(name)),
+        r#""singularName":"""#.to_owned(),
+        format!(r#""namespaced":{}"#, namespaced),
+    ];
+    if !subresource.version.is_empty() {
+        if !subresource.group.is_empty() {
+            fields.push(format!(r#""group":{}"#, json!(subresource.group)));
+        }
+        fields.push(format!(r#""version":{}"#, json!(subresource.version)));
+    }
+    fields.push(format!(r#""kind":{}"#, json!(subresource.kind)));
+    fields.push(format!(r#""verbs":{}"#, json!(subresource.verbs)));
+    format!("{{{}}}", fields.join(","))
+}
+
+/// Computes a `storageVersionHash`: the first eight bytes of the SHA-256 of `group/version/kind`, in base64.
 fn storage_version_hash(storage_version: &str) -> String {
     let digest = aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, storage_version.as_bytes());
     STANDARD.encode(&digest.as_ref()[..8])
@@ -123,7 +131,7 @@ fn line(mut document: String) -> Vec<u8> {
     document.into_bytes()
 }
 
-/// Members of a document that are left out when they are empty.
+/// Builds a JSON object from `members`, leaving out those that are empty arrays.
 pub(super) fn without_empty(members: Vec<(&str, Value)>) -> Map<String, Value> {
     members
         .into_iter()

@@ -1,4 +1,4 @@
-//! Documents that a client keeps as long as their tag stays the same.
+//! Serves documents that a client can cache by their `ETag`.
 
 use http::header::{ETAG, HeaderName, HeaderValue, IF_NONE_MATCH};
 use http::{HeaderMap, Response, StatusCode};
@@ -7,7 +7,7 @@ use crate::body::Body;
 use crate::handlers::call::Call;
 use crate::respond;
 
-/// `"HEX"` of SHA-512, upper case, as upstream tags its documents.
+/// Returns the tag of a document as upstream computes it: its SHA-512 in upper-case hex, without quotes.
 pub(crate) fn etag(bytes: &[u8]) -> String {
     use std::fmt::Write as _;
 
@@ -19,17 +19,18 @@ pub(crate) fn etag(bytes: &[u8]) -> String {
     })
 }
 
-/// The document, or 304 when the client has it.
+/// Responds with the document and the `ETag` `hash`, or with 304 if `If-None-Match` names that tag.
 pub(crate) fn tagged(call: &Call, hash: &str, bytes: Vec<u8>, content_type: &'static str) -> Response<Body> {
     let quoted = format!("\"{hash}\"");
-    let has = call
+    let is_cached = call
         .headers
         .get_all(IF_NONE_MATCH)
         .iter()
         .filter_map(|value| value.to_str().ok())
         .flat_map(|value| value.split(','))
         .any(|tag| tag.trim().trim_start_matches("W/") == quoted);
-    let mut response = if has {
+
+    let mut response = if is_cached {
         respond::raw(StatusCode::NOT_MODIFIED, content_type, "")
     } else {
         let mut parts = Response::new(());
@@ -42,7 +43,7 @@ pub(crate) fn tagged(call: &Call, hash: &str, bytes: Vec<u8>, content_type: &'st
     response
 }
 
-/// `Host`, for what a client may be told about addresses.
+/// Returns the request's `Host` header, which discovery reports as the server's address. It defaults to `localhost`.
 pub(crate) fn host(headers: &HeaderMap) -> String {
     const AUTHORITY: HeaderName = http::header::HOST;
     headers.get(AUTHORITY).and_then(|value| value.to_str().ok()).unwrap_or("localhost").to_owned()

@@ -1,4 +1,4 @@
-//! Everything that is not about a resource: discovery, version, health, metrics, OpenAPI.
+//! Serves the non-resource endpoints: discovery, version, health, metrics and OpenAPI.
 
 mod aggregated;
 mod classic;
@@ -17,12 +17,13 @@ use crate::resources::Served;
 use crate::state::Answer;
 use crate::{negotiate, openapi, respond, wire};
 
-/// Answers a request whose path is not one of a resource.
+/// Serves a request whose path does not address a resource.
 pub(crate) async fn dispatch(call: &mut Call) -> Result<Response<Body>, Status> {
     let path = call.info.path.clone();
     let trimmed = path.trim_matches('/');
     let parts: Vec<&str> = if trimmed.is_empty() { Vec::new() } else { trimmed.split('/').collect() };
     let served = call.server.resources.load();
+
     let health = match parts.first().copied() {
         Some("healthz") => Some(Endpoint::Healthz),
         Some("livez") => Some(Endpoint::Livez),
@@ -37,7 +38,8 @@ pub(crate) async fn dispatch(call: &mut Call) -> Result<Response<Body>, Status> 
             health::answer(endpoint, &parts[1..].join("/"), &call.server.health_checks, &call.query).await;
         return Ok(answer.unwrap_or_else(respond::page_not_found));
     }
-    // Upstream's handlers of these look at no method.
+
+    // Upstream's handlers of these paths accept every method.
     let any_method = match parts.as_slice() {
         ["apis"] | ["metrics"] | ["openapi", ..] | [] => true,
         ["apis", group] => classic::group(&served, group).is_some(),
@@ -45,9 +47,10 @@ pub(crate) async fn dispatch(call: &mut Call) -> Result<Response<Body>, Status> 
     };
     let route = call.server.routes.iter().find(|route| route.path == path);
     if !any_method && call.method != route.map_or(Method::GET, |route| route.method()) {
-        let known = known(&parts, &served) || route.is_some();
-        return if known { Err(respond::no_such_method()) } else { Ok(respond::page_not_found()) };
+        let is_known_path = is_known_path(&parts, &served) || route.is_some();
+        return if is_known_path { Err(respond::no_such_method()) } else { Ok(respond::page_not_found()) };
     }
+
     if let Some(route) = route {
         negotiate::routable_as(&call.headers, route.content_type)?;
         let parameters = call.query.pairs();
@@ -62,6 +65,7 @@ pub(crate) async fn dispatch(call: &mut Call) -> Result<Response<Body>, Status> 
         }
         return Ok(response);
     }
+
     match parts.as_slice() {
         [] | ["index.html"] => Ok(index(call, &served)),
         ["version"] => negotiate::routable(&call.headers, false)
@@ -95,7 +99,8 @@ pub(crate) async fn dispatch(call: &mut Call) -> Result<Response<Body>, Status> 
     }
 }
 
-fn known(parts: &[&str], served: &Served) -> bool {
+/// Whether a path is served, so that a wrong method gets 405 instead of 404.
+fn is_known_path(parts: &[&str], served: &Served) -> bool {
     match parts {
         [] | ["version"] | ["api"] | ["apis"] => true,
         ["api", version] => served.of_version("", version).next().is_some(),
@@ -105,13 +110,13 @@ fn known(parts: &[&str], served: &Served) -> bool {
     }
 }
 
-/// One that the router looks at first.
+/// Like [`document()`], for the paths at which upstream's router checks `Accept` first.
 fn routed(call: &Call, bytes: Vec<u8>) -> Result<Response<Body>, Status> {
     negotiate::routable(&call.headers, false)?;
     document(call, bytes)
 }
 
-/// A discovery document in the medium that is accepted.
+/// Responds with a JSON discovery document, re-encoded in the media type that the client accepts.
 fn document(call: &Call, bytes: Vec<u8>) -> Result<Response<Body>, Status> {
     let accepted = negotiate::accept(&call.headers, negotiate::Offers::Plain)?;
     let bytes = match accepted.media {
@@ -121,10 +126,10 @@ fn document(call: &Call, bytes: Vec<u8>) -> Result<Response<Body>, Status> {
     Ok(respond::encoded(StatusCode::OK, &accepted, bytes, &call.headers, &call.query))
 }
 
-/// `/api` or `/apis`, classic or aggregated as the client wants.
+/// Serves `/api` if `core` is set and otherwise `/apis`, in the classic or aggregated form that the client requests.
 fn groups(call: &Call, served: &Served, core: bool) -> Result<Response<Body>, Status> {
-    match aggregated::wish(&call.headers) {
-        aggregated::Wish::Aggregated => {
+    match aggregated::requested_form(&call.headers) {
+        aggregated::RequestedForm::Aggregated => {
             let bytes = aggregated::document(served, core);
             let etag = etag(&bytes);
             let mut response = tagged(call, &etag, bytes, aggregated::CONTENT_TYPE);
@@ -132,7 +137,7 @@ fn groups(call: &Call, served: &Served, core: bool) -> Result<Response<Body>, St
             response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("public"));
             Ok(response)
         }
-        aggregated::Wish::Classic => {
+        aggregated::RequestedForm::Classic => {
             if core {
                 routed(call, classic::versions(&call.headers))
             } else {
@@ -142,7 +147,7 @@ fn groups(call: &Call, served: &Served, core: bool) -> Result<Response<Body>, St
     }
 }
 
-/// `GET /`: every path there is.
+/// Serves `/`, which lists the non-resource paths of the server.
 fn index(call: &Call, served: &Served) -> Response<Body> {
     let mut paths = vec![
         "/api".to_owned(),
@@ -162,6 +167,7 @@ fn index(call: &Call, served: &Served) -> Response<Body> {
         paths.push(format!("/apis/{}", group.name));
         paths.extend(group.versions.iter().map(|version| format!("/apis/{}/{version}", group.name)));
     }
+
     for check in &call.server.health_checks {
         let endpoints: &[&str] = match (check.ready_only(), check.live()) {
             (true, _) => &["readyz"],
@@ -171,6 +177,7 @@ fn index(call: &Call, served: &Served) -> Response<Body> {
         paths.extend(endpoints.iter().map(|endpoint| format!("/{endpoint}/{}", check.name())));
     }
     paths.extend(call.server.routes.iter().map(|route| route.path.to_owned()));
+
     paths.sort();
     paths.dedup();
     let document = serde_json::json!({ "paths": paths });

@@ -1,12 +1,12 @@
-//! `/version`.
+//! Builds the response of `/version`.
 
 use crate::respond;
 
-/// The Kubernetes release whose API is spoken. Clients parse it as a semantic version and judge
-/// their skew by it, so it is upstream's; coffer's own version is build metadata behind a `+`.
+/// The Kubernetes release whose API is served. Clients parse it as a semantic version to check their skew, so it is
+/// upstream's. Coffer's own version follows the `+` as build metadata.
 pub(crate) const GIT_VERSION: &str = concat!("v1.37.2+coffer-", env!("CARGO_PKG_VERSION"));
 
-/// The release without its patches, as OpenAPI documents name it.
+/// The release without its patch number, as OpenAPI documents name it.
 pub(crate) const MINOR_VERSION: &str = "1.37";
 
 pub(super) fn document() -> Vec<u8> {
@@ -23,7 +23,7 @@ pub(super) fn document() -> Vec<u8> {
     respond::indent(document.as_bytes())
 }
 
-/// Go's name of the processor.
+/// Returns Go's name for this processor architecture.
 fn architecture() -> &'static str {
     match std::env::consts::ARCH {
         "x86_64" => "amd64",

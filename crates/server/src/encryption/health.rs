@@ -1,18 +1,19 @@
-//! The health checks of a configuration.
+//! The health checks of the encryption configuration.
 
 use std::sync::{Arc, Weak};
 
 use async_trait::async_trait;
 
 use super::{Encryption, OnDisk};
-use crate::health::{HealthCheck, Simple};
+use crate::health::{FnCheck, HealthCheck};
 
-/// Those of a configuration that is reloaded: the plugins are those of the moment.
+/// Returns the checks of a configuration that is reloaded automatically. They probe whichever plugins are in use at
+/// the time.
 pub(super) fn reloaded(encryption: &Arc<Encryption>) -> Vec<Arc<dyn HealthCheck>> {
     vec![
         Arc::new(Providers(Arc::downgrade(encryption))),
-        // The server serves nobody before the hook has run.
-        Arc::new(Simple {
+        // This always passes, because the server handles no request before the reloader has started.
+        Arc::new(FnCheck {
             name: "poststarthook/start-encryption-provider-config-automatic-reload",
             ready_only: false,
             check: Box::new(|| Ok(())),
@@ -20,12 +21,12 @@ pub(super) fn reloaded(encryption: &Arc<Encryption>) -> Vec<Arc<dyn HealthCheck>
     ]
 }
 
-/// The check that says when the file is another.
+/// Returns the check that reports when the file differs from the configuration in use.
 pub(super) fn on_disk(encryption: &Arc<Encryption>) -> Arc<dyn HealthCheck> {
-    Arc::new(File(Arc::downgrade(encryption)))
+    Arc::new(FileMatches(Arc::downgrade(encryption)))
 }
 
-/// `kms-providers`, of whatever is in use.
+/// The check `kms-providers`, which probes the plugins of the current configuration.
 struct Providers(Weak<Encryption>);
 
 #[async_trait]
@@ -47,12 +48,12 @@ impl HealthCheck for Providers {
     }
 }
 
-/// Whether the file is what is in use. It never fails: what is in use goes on to work. Why it differs is
-/// in the log: everyone may read this.
-struct File(Weak<Encryption>);
+/// Reports in its detail that the file differs from the configuration in use. It never fails, because that
+/// configuration still works. The reason is only logged, because anyone may read health checks.
+struct FileMatches(Weak<Encryption>);
 
 #[async_trait]
-impl HealthCheck for File {
+impl HealthCheck for FileMatches {
     fn name(&self) -> &str {
         "encryption-config"
     }

@@ -1,4 +1,4 @@
-//! From the bytes of a file to a configuration that can be used.
+//! Turns the content of an encryption configuration file into transformers and connected plugins.
 
 use std::sync::Arc;
 
@@ -14,47 +14,47 @@ use super::InUse;
 use super::transform_metrics::TransformMetrics;
 use crate::kms::{PluginMetrics, PluginParts, Plugins};
 
-/// What configurations are loaded with.
+/// The settings and dependencies with which encryption configurations are loaded.
 #[derive(Clone)]
 pub struct LoaderParts {
-    /// What the file is called in errors.
+    /// The file's name in error messages.
     pub file: String,
     /// Whether the file takes effect whenever it changes.
     pub reload: Reload,
-    /// Time.
+    /// The clock for timeouts, polling and metrics.
     pub clock: Arc<dyn Clock>,
-    /// Of nonces and seeds.
+    /// The source of nonces and seeds.
     pub random: Arc<dyn Random>,
-    /// Where is counted.
+    /// The registry for the metrics of transformers and plugins.
     pub metrics: Arc<Registry>,
     /// The feature gate `KMSv1`.
     pub allow_kms_v1: bool,
 }
 
-/// Loads a configuration as often as its file changes.
+/// Loads the encryption configuration, at start and after each change of its file.
 pub struct Loader {
     parts: LoaderParts,
-    /// One for all loads: series of a plugin are dropped when they are too many.
+    /// Shared by all loads, so that the limit on the plugins' series holds across reloads.
     plugin_metrics: PluginMetrics,
     transform_metrics: Arc<TransformMetrics>,
 }
 
-/// Why a file cannot be used. No text holds bytes of a key.
+/// Why an encryption configuration cannot be loaded. No message holds bytes of a key.
 #[derive(Debug, thiserror::Error)]
 pub enum LoadError {
-    /// The file breaks rules.
+    /// The file is invalid.
     #[error(transparent)]
     Config(#[from] ConfigError),
-    /// The thread that calls plugins.
+    /// The thread that calls KMS plugins cannot be started.
     #[error("cannot start a thread: {0}")]
     Thread(std::io::Error),
-    /// The plugins could not be asked.
+    /// The task that first probes the KMS plugins panicked or was cancelled.
     #[error("a KMS plugin call failed")]
     Asking,
 }
 
 impl Loader {
-    /// Loads nothing yet.
+    /// Creates a loader and registers its metrics. Nothing is read yet.
     pub fn new(parts: LoaderParts) -> Self {
         Self {
             plugin_metrics: PluginMetrics::new(&parts.metrics, Arc::clone(&parts.clock)),
@@ -63,12 +63,12 @@ impl Loader {
         }
     }
 
-    /// What the file is called.
+    /// The file's name in error messages.
     pub fn file(&self) -> &str {
         &self.parts.file
     }
 
-    /// Where is counted.
+    /// The registry in which the loader records its metrics.
     pub fn metrics(&self) -> &Arc<Registry> {
         &self.parts.metrics
     }
@@ -81,14 +81,15 @@ impl Loader {
         &self.parts.clock
     }
 
-    /// Parses and builds. Each plugin has been asked once and is asked on: one that does not answer is
-    /// no failure, since it may come up later.
+    /// Parses the file's content and builds its transformers. Each KMS plugin is probed once, and those of v2 are
+    /// polled from then on. A plugin that does not respond is not an error, because it may start later.
     ///
     /// # Errors
-    /// When the file breaks a rule.
+    /// When the file is invalid, or the plugins' thread cannot run.
     pub async fn load(&self, bytes: &[u8]) -> Result<InUse, LoadError> {
         let LoaderParts { file, reload, clock, random, allow_kms_v1, .. } = &self.parts;
         let config = encryption::parse(file, bytes, *reload)?;
+
         let mut plugins = Plugins::new(PluginParts {
             clock: Arc::clone(clock),
             random: Arc::clone(random),
@@ -98,12 +99,14 @@ impl Loader {
         .map_err(LoadError::Thread)?;
         let transformers = Transformers::build_with(file, &config, Arc::clone(random), &mut plugins)?
             .observed(Arc::clone(clock), self.transform_metrics.clone());
+
         let plugins = tokio::task::spawn_blocking(move || {
             plugins.ask_once();
             plugins
         })
         .await
         .map_err(|_| LoadError::Asking)?;
+
         Ok(InUse {
             transformers: Arc::new(transformers),
             polling: Some(tokio::spawn(plugins.poll()).abort_handle()),

@@ -1,4 +1,4 @@
-//! What is counted about configurations, under upstream's names where it has one.
+//! The metrics of the encryption configuration, under upstream's names where it has them.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use coffer_types::time::Clock;
 use super::loader::Loader;
 use super::{InUse, OnDisk};
 
-/// The server has no identity of its own, as a kube-apiserver without one.
+/// The value of the label `apiserver_id_hash`. It is empty because the server has no identity.
 const SERVER: &str = "";
 
 pub(super) struct Metrics {
@@ -60,18 +60,18 @@ impl Metrics {
         self.last.set(&labels, self.clock.now().as_second() as f64);
     }
 
-    pub(super) fn in_use(&self, now: &InUse) {
+    pub(super) fn in_use(&self, current: &InUse) {
         self.info.remove(|_| true);
-        self.info.set(&[SERVER, now.hash()], 1.0);
+        self.info.set(&[SERVER, current.hash()], 1.0);
         self.keys.remove(|_| true);
-        for provider in now.rules().iter().flat_map(|rule| &rule.providers) {
+        for provider in current.rules().iter().flat_map(|rule| &rule.providers) {
             for key in &provider.keys {
                 self.keys.set(&[provider.provider.name(), &key.name, &key.check_value], 1.0);
             }
         }
     }
 
-    pub(super) fn on_disk(&self, now: &OnDisk) {
-        self.differs.set(&[], f64::from(u8::from(*now != OnDisk::InUse)));
+    pub(super) fn on_disk(&self, current: &OnDisk) {
+        self.differs.set(&[], f64::from(u8::from(*current != OnDisk::InUse)));
     }
 }

@@ -1,7 +1,7 @@
-//! The encryption configuration that is in use: loaded, told about, and replaced while the server runs.
+//! Loads the encryption configuration, reports on it, and replaces it while the server runs.
 //!
-//! When a new file takes its place is decided in [`coffer_config::encryption::reload`]; how a plugin is
-//! asked, in [`crate::kms`]. Absent on purpose: the file itself. It is a port, [`ConfigFile`].
+//! [`coffer_config::encryption::reload`] decides when a new file takes effect, and [`crate::kms`] calls the plugins.
+//! Absent on purpose: file I/O, which the caller provides as a [`ConfigFile`].
 
 mod health;
 mod loader;
@@ -24,31 +24,31 @@ use metrics::Metrics;
 pub use loader::{LoadError, Loader, LoaderParts};
 pub use reloader::{Reloader, SETTLE, Vet};
 
-/// The configuration's file.
+/// A configuration file that can be read and watched for changes.
 #[async_trait]
 pub trait ConfigFile: Send + Sync + 'static {
-    /// Everything in it; an error is text that names no content.
+    /// Reads the whole file. An error message must not quote its content.
     async fn read(&self) -> Result<SecretBytes, String>;
 
-    /// Completes when the file may have changed since it was last read. It need not notice: the file is
-    /// looked at every minute all the same.
+    /// Completes when the file may have changed since it was last read. It may miss a change, because the file is
+    /// also read every minute.
     async fn changed(&self);
 }
 
-/// A configuration with everything that it needs.
+/// A loaded encryption configuration, with its transformers and KMS plugins.
 pub struct InUse {
     transformers: Arc<Transformers>,
     plugins: Option<Plugins>,
-    /// Its plugins are asked as long as it is open.
+    /// The task that polls the plugins. It is aborted when the configuration is dropped.
     polling: Option<tokio::task::AbortHandle>,
     hash: String,
     rules: Vec<ShownRule>,
-    /// What it was loaded with, and from.
+    /// The loader's settings and the file's content, which [`Self::afresh`] loads again.
     source: Option<(LoaderParts, SecretBytes)>,
 }
 
 impl InUse {
-    /// No configuration: nothing is encrypted.
+    /// Returns the configuration of a server without a file, which encrypts nothing.
     fn none() -> Self {
         Self {
             transformers: Arc::new(Transformers::identity()),
@@ -60,35 +60,35 @@ impl InUse {
         }
     }
 
-    /// What encrypts.
+    /// The transformers that encrypt and decrypt stored values.
     pub fn transformers(&self) -> Arc<Transformers> {
         Arc::clone(&self.transformers)
     }
 
-    /// What identifies the file that it was read from; "" without one.
+    /// The hash of the file from which this was loaded, or "" if there is none.
     pub fn hash(&self) -> &str {
         &self.hash
     }
 
-    /// Its rules, with the check values of its keys.
+    /// The configuration's rules, with the check values of its keys.
     pub fn rules(&self) -> &[ShownRule] {
         &self.rules
     }
 
-    /// The same configuration as a server would have it that started now. A running one remembers data keys
-    /// that its plugins may no longer be able to open, and learns of their new keys only when it next asks.
+    /// Loads the same configuration again, as a server that started now would have it. A running server caches data
+    /// keys that its plugins may no longer be able to decrypt, and learns of their new keys only at the next poll.
     ///
     /// # Errors
-    /// When its plugins cannot be asked.
+    /// When the plugins cannot be set up again.
     pub async fn afresh(&self) -> Result<Self, LoadError> {
         let Some((parts, bytes)) = &self.source else { return Ok(Self::none()) };
         Loader::new(LoaderParts { metrics: Arc::default(), ..parts.clone() }).load(bytes.expose()).await
     }
 
-    /// Whether all of its plugins are well.
+    /// Checks that all KMS plugins of the configuration are healthy.
     ///
     /// # Errors
-    /// What the health check says of those that are not.
+    /// The health check's message about the unhealthy plugins.
     pub async fn check_plugins(&self) -> Result<(), String> {
         match self.plugins_check() {
             Some(check) => check.check().await,
@@ -96,7 +96,7 @@ impl InUse {
         }
     }
 
-    /// The check of its plugins.
+    /// Returns one health check for all plugins, or `None` for a server without a configuration.
     fn plugins_check(&self) -> Option<Arc<dyn HealthCheck>> {
         self.plugins.as_ref()?.health_checks(true).into_iter().next()
     }
@@ -110,29 +110,29 @@ impl Drop for InUse {
     }
 }
 
-/// How the file and what is in use stand to each other.
+/// Whether the file on disk matches the configuration in use.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum OnDisk {
-    /// The file holds what is in use.
+    /// The file holds the configuration that is in use.
     InUse,
-    /// It holds something else, or cannot be read.
+    /// The file holds another configuration, or cannot be read.
     Other {
-        /// Why it is not in use; for the log and for administrators.
+        /// Why the file is not in use, for the log and for administrators.
         why: String,
     },
 }
 
-/// What a server uses now. Everything that it tells is told from here.
+/// The server's current encryption configuration, and the source of its health checks and metrics.
 pub struct Encryption {
     current: ArcSwap<InUse>,
     reload: Reload,
     on_disk: Mutex<OnDisk>,
-    /// `None` without a configuration.
+    /// The metrics of the configuration, or `None` if the server has no configuration file.
     metrics: Option<Metrics>,
 }
 
 impl Encryption {
-    /// Nothing is encrypted, and there is no file.
+    /// Returns the state of a server without a configuration file, which encrypts nothing.
     pub fn none() -> Arc<Self> {
         Arc::new(Self {
             current: ArcSwap::from_pointee(InUse::none()),
@@ -142,7 +142,7 @@ impl Encryption {
         })
     }
 
-    /// Uses what `loader` loaded at the start.
+    /// Starts with the configuration that `loader` has `loaded` at startup.
     pub fn start(loader: &Loader, loaded: InUse) -> Arc<Self> {
         let metrics = Metrics::new(loader);
         metrics.in_use(&loaded);
@@ -155,12 +155,12 @@ impl Encryption {
         })
     }
 
-    /// What is in use at this moment. Who holds it keeps it usable.
+    /// Returns the current configuration. It stays usable for as long as the caller holds it, even after a reload.
     pub fn current(&self) -> Arc<InUse> {
         self.current.load_full()
     }
 
-    /// How the file stood to it when it was last looked at.
+    /// Whether the file matched the configuration in use when it was last read.
     pub fn on_disk(&self) -> OnDisk {
         self.on_disk.lock().clone()
     }
@@ -196,14 +196,14 @@ impl Encryption {
         }
     }
 
-    /// Whether that is news.
+    /// Records whether the file matches, and returns whether that differs from the last record.
     fn note_on_disk(&self, now: OnDisk) -> bool {
         if let Some(metrics) = &self.metrics {
             metrics.on_disk(&now);
         }
         let mut last = self.on_disk.lock();
-        let news = *last != now;
+        let is_changed = *last != now;
         *last = now;
-        news
+        is_changed
     }
 }

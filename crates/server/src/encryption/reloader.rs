@@ -1,4 +1,5 @@
-//! Looks at the file, and does what the table of reloading says.
+//! Watches the configuration file, and performs the actions of the state machine in
+//! [`coffer_config::encryption::reload`].
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,42 +15,43 @@ use tokio::task::JoinSet;
 use super::{ConfigFile, Encryption, InUse, Loader, OnDisk};
 use crate::kms::Plugins;
 
-/// After a change is noticed, before the file is read: who writes it in several steps is let finish.
+/// The delay between a change notification and the read, so that a writer that takes several steps can finish.
 pub const SETTLE: Duration = Duration::from_millis(100);
 
-/// Says why transformers must not be used although their plugins are well.
+/// A final check of new transformers whose plugins are healthy. An error rejects the reload.
 pub type Vet = Box<dyn Fn(Arc<Transformers>) -> BoxFuture<'static, Result<(), String>> + Send + Sync>;
 
-/// Keeps what is in use and the file the same, or says that they differ.
+/// Reloads the encryption configuration when its file changes, or reports that the file differs.
 pub struct Reloader {
-    /// Loads new content.
+    /// Builds a configuration from new content of the file.
     pub loader: Loader,
-    /// The file.
+    /// The configuration file that is watched.
     pub file: Arc<dyn ConfigFile>,
-    /// What is in use.
+    /// The current configuration, which a reload replaces.
     pub encryption: Arc<Encryption>,
-    /// Puts new transformers in the place of the old, for all resources.
+    /// Installs new transformers for all resources.
     pub swap: Box<dyn Fn(Arc<Transformers>) + Send + Sync>,
-    /// A last look at new transformers.
+    /// An optional final check of new transformers.
     pub vet: Option<Vet>,
 }
 
-/// What a look at the file has at hand.
+/// The data that the steps of one reload attempt pass to each other.
 #[derive(Default)]
-struct AtHand {
+struct Attempt {
     bytes: Option<SecretBytes>,
     new: Option<InUse>,
-    /// What went wrong.
+    /// The error of the step that failed, or "".
     why: String,
 }
 
 impl Reloader {
-    /// Runs for ever. Old configurations that are still in their grace go with it.
+    /// Runs until the future is dropped, which also closes the old configurations that are still in their grace
+    /// period.
     pub async fn run(self) {
         let mut failures = 0_u32;
         let mut closing = JoinSet::new();
         loop {
-            let succeeded = self.look(&mut closing).await;
+            let succeeded = self.attempt_reload(&mut closing).await;
             failures = if succeeded { 0 } else { failures.saturating_add(1) };
             while closing.try_join_next().is_some() {}
             let clock = self.loader.clock();
@@ -60,97 +62,102 @@ impl Reloader {
         }
     }
 
-    /// One look at the file, to its end; false when it was to be loaded and could not.
-    async fn look(&self, closing: &mut JoinSet<()>) -> bool {
-        let (mut phase, mut at_hand, mut failed) = (Phase::Waiting, AtHand::default(), false);
-        let mut event = self.read(&mut at_hand).await;
+    /// Reads the file and runs the state machine to its end. Returns false if a reload was attempted and failed.
+    async fn attempt_reload(&self, closing: &mut JoinSet<()>) -> bool {
+        let mut phase = Phase::Waiting;
+        let mut attempt = Attempt::default();
+        let mut failed = false;
+
+        let mut event = self.read(&mut attempt).await;
         loop {
             let (next, actions) = step(self.loader.reload(), phase, event);
             phase = next;
-            let mut happened = None;
+            let mut next_event = None;
             for action in actions {
                 failed |= *action == Action::CountFailure;
-                happened = self.act(*action, &mut at_hand, closing).await.or(happened);
+                next_event = self.act(*action, &mut attempt, closing).await.or(next_event);
             }
-            match happened {
+            match next_event {
                 Some(next) => event = next,
                 None => return !failed,
             }
         }
     }
 
-    async fn read(&self, at_hand: &mut AtHand) -> Event {
+    async fn read(&self, attempt: &mut Attempt) -> Event {
         match self.file.read().await {
             Ok(bytes) => {
                 let same = content_hash(bytes.expose()) == self.encryption.current().hash();
-                at_hand.bytes = Some(bytes);
+                attempt.bytes = Some(bytes);
                 if same { Event::SameFile } else { Event::OtherFile }
             }
             Err(error) => {
                 let file = self.loader.file();
-                at_hand.why =
+                attempt.why =
                     format!("error reading encryption provider configuration file {file:?}: {error}");
                 Event::Unread
             }
         }
     }
 
-    /// Does it, and says what came of it.
-    async fn act(&self, action: Action, at_hand: &mut AtHand, closing: &mut JoinSet<()>) -> Option<Event> {
+    /// Performs one action of the state machine, and returns the event that results from it, if any.
+    async fn act(&self, action: Action, attempt: &mut Attempt, closing: &mut JoinSet<()>) -> Option<Event> {
         match action {
-            Action::Build => return Some(self.build(at_hand).await),
-            Action::Check => return Some(self.check(at_hand).await),
-            Action::Swap => self.replace(at_hand.new.take()?, closing),
-            Action::Close => drop(at_hand.new.take()),
+            Action::Build => return Some(self.build(attempt).await),
+            Action::Check => return Some(self.check(attempt).await),
+            Action::Swap => self.replace(attempt.new.take()?, closing),
+            Action::Close => drop(attempt.new.take()),
             Action::CountSuccess => self.encryption.count(true),
             Action::CountFailure => self.encryption.count(false),
             Action::Agrees => {
                 self.encryption.note_on_disk(OnDisk::InUse);
             }
-            Action::Differs => self.tell_difference(std::mem::take(&mut at_hand.why)),
+            Action::Differs => self.report_difference(std::mem::take(&mut attempt.why)),
         }
         None
     }
 
-    async fn build(&self, at_hand: &mut AtHand) -> Event {
-        let bytes = at_hand.bytes.take().unwrap_or_default();
+    async fn build(&self, attempt: &mut Attempt) -> Event {
+        let bytes = attempt.bytes.take().unwrap_or_default();
         match self.loader.load(bytes.expose()).await {
             Ok(new) => {
-                at_hand.new = Some(new);
+                attempt.new = Some(new);
                 Event::Built
             }
             Err(error) => {
-                at_hand.why = error.to_string();
+                attempt.why = error.to_string();
                 Event::Refused
             }
         }
     }
 
-    async fn check(&self, at_hand: &mut AtHand) -> Event {
-        let Some(new) = &at_hand.new else { return Event::Unwell };
-        let well = match self.plugins_well(new).await {
+    /// Checks the health of the new configuration's plugins, and then runs [`Self::vet`].
+    async fn check(&self, attempt: &mut Attempt) -> Event {
+        let Some(new) = &attempt.new else { return Event::Unwell };
+        let result = match self.await_healthy_plugins(new).await {
             Ok(()) => match &self.vet {
                 Some(vet) => vet(new.transformers()).await,
                 None => Ok(()),
             },
-            unwell => unwell,
+            unhealthy => unhealthy,
         };
-        match well {
+        match result {
             Ok(()) => Event::Well,
             Err(error) => {
-                at_hand.why = error;
+                attempt.why = error;
                 Event::Unwell
             }
         }
     }
 
-    /// Asks until they are well or the time is over.
-    async fn plugins_well(&self, new: &InUse) -> Result<(), String> {
+    /// Probes the new configuration's plugins until they are healthy or the time limit passes.
+    async fn await_healthy_plugins(&self, new: &InUse) -> Result<(), String> {
         let (Some(check), Some(plugins)) = (new.plugins_check(), &new.plugins) else { return Ok(()) };
         let clock = self.loader.clock();
         let limit = health_limit(plugins.close_grace_period());
+
         let mut last = String::new();
-        let asking = async {
+        let probing = async {
             while let Err(error) = check.check().await {
                 last = error;
                 clock.sleep(HEALTH_POLL).await;
@@ -158,7 +165,7 @@ impl Reloader {
         };
         tokio::select! {
             biased;
-            () = asking => return Ok(()),
+            () = probing => return Ok(()),
             () = clock.sleep(limit) => {}
         }
         Err(format!(
@@ -166,6 +173,7 @@ impl Reloader {
         ))
     }
 
+    /// Puts `new` into use, and keeps the old configuration open for its grace period.
     fn replace(&self, new: InUse, closing: &mut JoinSet<()>) {
         let new = Arc::new(new);
         (self.swap)(new.transformers());
@@ -174,6 +182,7 @@ impl Reloader {
             hash = new.hash(),
             "a new encryption configuration is in use"
         );
+
         let old = self.encryption.replace(new);
         let grace = old.plugins.as_ref().map(Plugins::close_grace_period).unwrap_or_default();
         let grace = self.loader.clock().sleep(grace);
@@ -184,13 +193,13 @@ impl Reloader {
         });
     }
 
-    fn tell_difference(&self, why: String) {
+    fn report_difference(&self, why: String) {
         let file = self.loader.file();
         let reloaded = self.loader.reload() == Reload::Automatic;
         let why = if why.is_empty() { "the file was changed".to_owned() } else { why };
-        let news = self.encryption.note_on_disk(OnDisk::Other { why: why.clone() });
-        match (news, reloaded) {
-            // The same failure once a minute, and more often before, is told once.
+        let is_new = self.encryption.note_on_disk(OnDisk::Other { why: why.clone() });
+        match (is_new, reloaded) {
+            // A failure that recurs at every attempt is logged prominently only the first time.
             (false, _) => tracing::debug!(file, error = why, "error processing encryption config file"),
             (true, true) => tracing::error!(file, error = why, "error processing encryption config file"),
             (true, false) => tracing::warn!(

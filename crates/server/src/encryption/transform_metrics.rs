@@ -1,4 +1,4 @@
-//! What is counted about encryption at rest, under upstream's names.
+//! The metrics of encryption at rest, under upstream's names.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,21 +7,20 @@ use coffer_crypto::kms::Direction;
 use coffer_crypto::{Failure, Successes, TransformObserver};
 use coffer_runtime::metrics::{Family, One, Registry};
 
-/// 5 µs, doubled.
+/// The buckets of durations in seconds, doubling from 5 µs.
 const DURATIONS: &[f64] = &[
     5e-6, 1e-5, 2e-5, 4e-5, 8e-5, 1.6e-4, 3.2e-4, 6.4e-4, 1.28e-3, 2.56e-3, 5.12e-3, 1.024e-2, 2.048e-2,
     4.096e-2, 8.192e-2, 0.16384, 0.32768, 0.65536, 1.31072, 2.62144, 5.24288, 10.48576, 20.97152, 41.94304,
     83.88608,
 ];
 
-/// Counts transformations.
+/// Counts and times the encryptions and decryptions of stored values.
 pub(super) struct TransformMetrics {
     operations: Arc<Family>,
     durations: Arc<Family>,
 }
 
 impl TransformMetrics {
-    /// In this registry.
     pub(super) fn new(registry: &Registry) -> Self {
         Self {
             operations: registry.counter(
@@ -41,7 +40,7 @@ impl TransformMetrics {
 
 impl TransformObserver for TransformMetrics {
     fn successes(&self, resource: &str, direction: Direction, prefix: &str) -> Box<dyn Successes> {
-        Box::new(Counted {
+        Box::new(SuccessSeries {
             operations: self.operations.one(&[resource, direction.name(), prefix, "OK"]),
             durations: self.durations.one(&[direction.name(), prefix]),
         })
@@ -52,13 +51,13 @@ impl TransformObserver for TransformMetrics {
     }
 }
 
-/// What is counted of one resource, direction and prefix.
-struct Counted {
+/// The series of the successful operations for one resource, direction and provider prefix.
+struct SuccessSeries {
     operations: One,
     durations: One,
 }
 
-impl Successes for Counted {
+impl Successes for SuccessSeries {
     fn count(&self, took: Duration) {
         self.operations.add(1.0);
         self.durations.observe(took.as_secs_f64());

@@ -22,7 +22,7 @@ pub struct Flag {
     pub name: &'static str,
     /// Whether the value is optional. Not recorded for honoured flags.
     pub is_bool: bool,
-    /// The effect.
+    /// What Coffer does with the flag.
     pub treatment: Treatment,
 }
 
@@ -88,6 +88,7 @@ impl Review {
     }
 }
 
+/// Whether one item of a flag's value is among the tolerated `values`. `NAME=true` stands for any switch that is on.
 fn is_among(item: &str, values: &[&str]) -> bool {
     // In a map of switches, a name alone means true.
     let is_switched_on = item.split_once('=').is_none_or(|(_, value)| value.eq_ignore_ascii_case("true"));

@@ -1,4 +1,4 @@
-//! Single objects as answers, in the form that the client wants.
+//! Negotiates the format of a response, and encodes a single object in it.
 
 use coffer_types::Status;
 use http::{Response, StatusCode};
@@ -11,7 +11,7 @@ use crate::resources::Resource;
 use crate::resources::info::ResourceInfo;
 use crate::{respond, wire};
 
-/// Negotiates the answer of a single object.
+/// Negotiates the format of a response that is a single object.
 pub(crate) fn accept_object(call: &Call, resource: &ResourceInfo) -> Result<Accepted, Status> {
     let accepted = negotiate::accept(&call.headers, resource.behaviour.offers)?;
     match accepted.shape {
@@ -27,7 +27,7 @@ pub(crate) fn accept_object(call: &Call, resource: &ResourceInfo) -> Result<Acce
     }
 }
 
-/// Negotiates the answer of a list.
+/// Negotiates the format of a response that is a list.
 pub(crate) fn accept_list(call: &Call, resource: &ResourceInfo) -> Result<Accepted, Status> {
     let accepted = negotiate::accept(&call.headers, resource.behaviour.offers)?;
     match accepted.shape {
@@ -50,7 +50,7 @@ fn go_type(resource: &ResourceInfo, suffix: &str) -> String {
     }
 }
 
-/// Writes one object in the negotiated form.
+/// Builds the response with one object, in the negotiated format.
 pub(crate) fn answer_object(
     call: &Call,
     resource: &Resource,

@@ -1,4 +1,4 @@
-//! Server-side apply: what one manager wants of an object, and what comes of it.
+//! Server-side apply: merges one manager's configuration into an object.
 
 use coffer_types::fields::{ApplyError, Conflicts};
 use coffer_types::status::{Cause, Details};
@@ -7,7 +7,8 @@ use coffer_types::{Status, Value};
 use super::options::FieldValidation;
 use super::write::{Scope, warnings_of};
 
-/// Applies a configuration to the stored object, or to nothing.
+/// Merges the configuration `applied` into `live`, or into an empty object if there is none. `strict` has the
+/// messages about the configuration's duplicate keys.
 pub(super) async fn run(
     scope: &mut Scope<'_>,
     live: Option<&Value>,
@@ -21,17 +22,19 @@ pub(super) async fn run(
         .writer(&api_version)
         .apply(wire, &info.kind, live, applied, scope.options.force)
         .await
-        .map_err(refused)?;
+        .map_err(apply_failure)?;
+
     let mut object = match outcome.object.take() {
         Some(tree) => wire.applied(tree).map_err(Status::plain)?,
         None => live.cloned().unwrap_or_else(Value::object),
     };
     outcome.finish(&mut object);
+
     if !strict.is_empty() {
         let text = format!("error converting YAML to JSON: {}", strict.join(", "));
         match scope.options.validation {
             FieldValidation::Ignore => {}
-            // Each retry finds the same: a warning is given once.
+            // A retry finds the same problems, and must not repeat the warnings.
             FieldValidation::Warn => {
                 for line in strict.iter().flat_map(|text| warnings_of(text)) {
                     if !scope.warnings.contains(&line) {
@@ -47,7 +50,7 @@ pub(super) async fn run(
     Ok(object)
 }
 
-fn refused(error: ApplyError) -> Status {
+fn apply_failure(error: ApplyError) -> Status {
     match error {
         ApplyError::BadRequest(text) => Status::bad_request(text),
         ApplyError::Conflicts(conflicts) => conflict(&conflicts),

@@ -1,8 +1,9 @@
-//! POST pods/NAME/binding: the pod gets its node.
+//! POST pods/NAME/binding: assigns a pod to a node.
 
 use async_trait::async_trait;
 use coffer_store::registry::{Current, Preconditions, Updater};
 use coffer_types::meta::Meta as _;
+use coffer_types::validation::field::{FieldError, Path, to_status};
 use coffer_types::{Map, Status, Value};
 use http::{Response, StatusCode};
 
@@ -24,10 +25,11 @@ pub(super) async fn handle(call: &mut Call, resource: &Resource) -> Result<Respo
     let wire =
         Wire::built_in("", "v1", "Binding", None).ok_or_else(|| Status::internal("no schema for Binding"))?;
     let decoded = wire.decode(&body, media)?;
+
     let mut scope = Scope::of_call(call, resource, options);
     let outcome = async {
-        let mut binding = scope.take_strict(decoded)?;
-        scope.settle_namespace(&mut binding)?;
+        let mut binding = scope.check_strict_errors(decoded)?;
+        scope.ensure_namespace(&mut binding)?;
         run(&mut scope, binding).await
     }
     .await;
@@ -35,6 +37,7 @@ pub(super) async fn handle(call: &mut Call, resource: &Resource) -> Result<Respo
     drop(scope);
     call.warnings.extend(warnings);
     outcome?;
+
     let mut status = Value::from([("kind", "Status"), ("apiVersion", "v1"), ("status", "Success")]);
     status.set(&["metadata"], Value::object());
     status.set(&["code"], 201);
@@ -42,7 +45,7 @@ pub(super) async fn handle(call: &mut Call, resource: &Resource) -> Result<Respo
     Ok(respond::encoded(StatusCode::CREATED, &accepted, bytes, &call.headers, &call.query))
 }
 
-/// Binds the scope's pod.
+/// Validates and admits a Binding, and assigns the scope's pod to its target.
 pub(crate) async fn run(scope: &mut Scope<'_>, mut binding: Value) -> Result<(), Status> {
     if binding.name() != scope.name {
         return Err(Status::bad_request("name in URL does not match name in Binding object"));
@@ -50,21 +53,20 @@ pub(crate) async fn run(scope: &mut Scope<'_>, mut binding: Value) -> Result<(),
     let node = binding.str_at(&["target", "name"]).to_owned();
     let kind = binding.str_at(&["target", "kind"]);
     if !matches!(kind, "" | "Node") {
-        let path = coffer_types::validation::field::Path::of(&["target", "kind"]);
-        let error =
-            coffer_types::validation::field::FieldError::not_supported(&path, kind, &["Node", "<empty>"]);
-        return Err(coffer_types::validation::field::to_status("", "Binding", binding.name(), &[error]));
+        let error = FieldError::not_supported(&Path::of(&["target", "kind"]), kind, &["Node", "<empty>"]);
+        return Err(to_status("", "Binding", binding.name(), &[error]));
     }
     if node.is_empty() {
-        let path = coffer_types::validation::field::Path::of(&["target", "name"]);
-        let error = coffer_types::validation::field::FieldError::required(&path, "");
-        return Err(coffer_types::validation::field::to_status("", "Binding", binding.name(), &[error]));
+        let error = FieldError::required(&Path::of(&["target", "name"]), "");
+        return Err(to_status("", "Binding", binding.name(), &[error]));
     }
+
     scope.mutate(Operation::Create, None, Some(&mut binding)).await?;
     scope.validate(Operation::Create, None, Some(&binding)).await?;
     if scope.options.dry_run {
         return Ok(());
     }
+
     let now = coffer_types::time::rfc3339(scope.server.clock.now());
     let annotations = binding.annotations().clone();
     let uid = Some(binding.uid().to_owned()).filter(|uid| !uid.is_empty());
@@ -74,10 +76,11 @@ pub(crate) async fn run(scope: &mut Scope<'_>, mut binding: Value) -> Result<(),
     registry.update(&scope.namespace, &scope.name, &preconditions, false, &mut assign).await.map(drop)
 }
 
+/// The update that sets a pod's node and its condition `PodScheduled`.
 struct Assign {
     name: String,
     node: String,
-    /// Those of the binding, which the pod gets.
+    /// The Binding's annotations, which are copied to the pod.
     annotations: Map,
     now: String,
 }
@@ -101,10 +104,12 @@ impl Updater for Assign {
                 crate::quote(assigned)
             )));
         }
+
         pod.set(&["spec", "nodeName"], self.node.as_str());
         for (key, value) in &self.annotations {
             pod.set(&["metadata", "annotations", key], value.clone());
         }
+
         let condition = Value::from([
             ("type", "PodScheduled"),
             ("status", "True"),
@@ -112,7 +117,7 @@ impl Updater for Assign {
         ]);
         let conditions = pod.object_at_mut(&["status"]).entry("conditions".to_owned()).or_default();
         if let Value::Array(conditions) = conditions {
-            conditions.retain(|one| one.str_at(&["type"]) != "PodScheduled");
+            conditions.retain(|existing| existing.str_at(&["type"]) != "PodScheduled");
             conditions.push(condition);
         } else {
             *conditions = Value::Array(vec![condition]);

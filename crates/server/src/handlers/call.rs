@@ -1,4 +1,4 @@
-//! One authorized request, and what is answered to it.
+//! An authorized request as its handler receives it, and the object that a handler returns.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,19 +25,19 @@ pub(crate) struct Call {
     pub(crate) query: Arc<Query>,
     pub(crate) headers: Arc<HeaderMap>,
     pub(crate) attributes: Attributes,
-    /// When it must have been answered, on the monotonic clock.
+    /// The request's deadline on the monotonic clock. Long-running requests have none.
     pub(crate) deadline: Option<Duration>,
-    /// Not yet read; behind a lock only so that handlers can share the call across threads.
+    /// The body, until it is read. The lock exists only to make the call `Sync`.
     pub(crate) body: Mutex<Option<Body>>,
     pub(crate) warnings: Vec<String>,
-    /// What the audit log is told.
+    /// Collects the annotations of the request's audit event.
     pub(crate) trail: Trail,
-    /// The connection once it has changed its protocol, where the client asks for that.
+    /// Yields the connection after a protocol upgrade, if the client requested one.
     pub(crate) upgrade: Option<OnUpgrade>,
 }
 
 impl Call {
-    /// The whole body.
+    /// Reads the whole request body. A second call returns nothing.
     pub(crate) async fn read_body(&mut self) -> Result<Bytes, Status> {
         let body = self.body.get_mut().take();
         match body {
@@ -46,7 +46,7 @@ impl Call {
         }
     }
 
-    /// Who is recorded as the manager of fields.
+    /// Returns the field manager of a write: the `fieldManager` option, or else a name from the user agent.
     pub(crate) fn manager(&self, options: &options::WriteOptions) -> String {
         if options.field_manager.is_empty() {
             let agent = self.headers.get(http::header::USER_AGENT);
@@ -57,18 +57,18 @@ impl Call {
     }
 }
 
-/// What is written as the answer to a write.
+/// The object with which a handler responds.
 pub(crate) enum Output {
-    /// As it is in the store now.
+    /// The object as the store has it.
     Stored(Arc<Stored>),
-    /// What would be in the store, or what never is.
+    /// An object that is not in the store, such as the result of a dry run or a Scale.
     Value(Value),
 }
 
-/// Longest name of a field manager.
+/// The limit on the bytes of a field manager's name.
 const MAX_MANAGER: usize = 128;
 
-/// The user agent up to the first slash, printable characters only.
+/// Derives a field manager from a user agent: the part before the first slash, without control characters.
 fn manager_of_agent(agent: &str) -> String {
     let mut manager = String::new();
     let name = agent.split('/').next().unwrap_or_default();

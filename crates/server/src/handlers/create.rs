@@ -1,4 +1,4 @@
-//! POST: a new object.
+//! POST: creates an object.
 
 use coffer_store::registry::ReadAt;
 use coffer_types::meta::Meta as _;
@@ -25,9 +25,10 @@ pub(super) async fn handle(call: &mut Call, resource: &Resource) -> Result<Respo
     let media = negotiate::content_type(&call.headers, resource.info.behaviour.offers)?;
     let body = call.read_body().await?;
     let options = WriteOptions::parse(&call.query, WriteVerb::Create)?;
+
     let mut scope = Scope::of_call(call, resource, options);
     let decoded = resource.wire.decode(&body, media)?;
-    let object = scope.take_strict(decoded);
+    let object = scope.check_strict_errors(decoded);
     let outcome = match object {
         Ok(object) => run(&mut scope, object).await,
         Err(status) => Err(status),
@@ -35,26 +36,28 @@ pub(super) async fn handle(call: &mut Call, resource: &Resource) -> Result<Respo
     let warnings = std::mem::take(&mut scope.warnings);
     drop(scope);
     call.warnings.extend(warnings);
+
     answer_object(call, resource, &accepted, StatusCode::CREATED, &outcome?)
 }
 
-/// Creates a decoded object.
+/// Admits, validates and stores a decoded object. If it has only a `generateName`, names are tried until one is free.
 pub(crate) async fn run(scope: &mut Scope<'_>, mut object: Value) -> Result<Output, Status> {
     scope.trail.name(object.name());
     meta::wipe_system_fields(&mut object);
-    scope.settle_namespace(&mut object)?;
-    scope.merge_owners(&mut object, false);
+    scope.ensure_namespace(&mut object)?;
+    scope.deduplicate_owners(&mut object, false);
     scope.record_manager(None, &mut object).await;
     scope.mutate(Operation::Create, None, Some(&mut object)).await?;
-    scope.merge_owners(&mut object, true);
+    scope.deduplicate_owners(&mut object, true);
+
     let generated = object.name().is_empty() && !object.meta_str("generateName").is_empty();
     if !generated {
-        return once(scope, object, false).await;
+        return attempt_create(scope, object, false).await;
     }
 
     let mut attempt = 1;
     loop {
-        match once(scope, object.clone(), true).await {
+        match attempt_create(scope, object.clone(), true).await {
             Err(status) if status.reason == "AlreadyExists" && attempt < GENERATE_ATTEMPTS => attempt += 1,
             Err(mut status) if status.reason == "AlreadyExists" => {
                 status.message.push_str(", the server was not able to generate a unique name for the object");
@@ -65,14 +68,15 @@ pub(crate) async fn run(scope: &mut Scope<'_>, mut object: Value) -> Result<Outp
     }
 }
 
-/// One attempt, under one name.
-async fn once(scope: &mut Scope<'_>, mut object: Value, generate: bool) -> Result<Output, Status> {
+/// Makes one attempt to create the object, under a new random name if `generate` is set.
+async fn attempt_create(scope: &mut Scope<'_>, mut object: Value, generate: bool) -> Result<Output, Status> {
     scope.fill_system_fields(&mut object)?;
     if generate {
         let name = scope.generate_name(object.meta_str("generateName"))?;
         object.set_meta_str("name", &name);
     }
-    let claims = service_addresses::settle(scope, &mut object, None).await?;
+
+    let claims = service_addresses::allocate(scope, &mut object, None).await?;
     let outcome = store(scope, object).await;
     if outcome.is_err() {
         claims.release(scope.server).await;
@@ -80,6 +84,7 @@ async fn once(scope: &mut Scope<'_>, mut object: Value, generate: bool) -> Resul
     outcome
 }
 
+/// Prepares and stores the object, or for a dry run only checks that its name is free.
 async fn store(scope: &mut Scope<'_>, mut object: Value) -> Result<Output, Status> {
     prepare(scope, &mut object).await?;
     let info = &scope.resource.info;
@@ -93,6 +98,7 @@ async fn store(scope: &mut Scope<'_>, mut object: Value) -> Result<Output, Statu
         };
     }
 
+    // An object that is too large for the store is retried without its managed fields.
     let mut created = registry.create(&scope.namespace, &name, &object, 0).await;
     if created.as_ref().is_err_and(is_too_large) && object.remove(&["metadata", "managedFields"]).is_some() {
         created = registry.create(&scope.namespace, &name, &object, 0).await;
@@ -100,14 +106,16 @@ async fn store(scope: &mut Scope<'_>, mut object: Value) -> Result<Output, Statu
     created.map(Output::Stored)
 }
 
-/// Everything between admission's changes and the store: also how PUT and PATCH create.
+/// Prepares and validates a new object after mutating admission, and runs validating admission. PUT and PATCH use it
+/// too when they create an object.
 pub(super) async fn prepare(scope: &mut Scope<'_>, object: &mut Value) -> Result<(), Status> {
     let strategy = &*scope.resource.strategy;
     strategy.prepare_create(object);
     let now = coffer_types::time::rfc3339(scope.server.clock.now());
     strategy.stamp("", object, None, &Stamp { user: &scope.attributes.user, now: &now });
+
     let name = object.name().to_owned();
-    scope.refuse_invalid(&name, &strategy.validate_create(object))?;
+    scope.reject_invalid(&name, &strategy.validate_create(object))?;
     let warnings = strategy.warnings(object, None);
     scope.warnings.extend(warnings);
     scope.validate(Operation::Create, None, Some(object)).await

@@ -1,4 +1,4 @@
-//! DELETE: at once, gracefully, or as far as finalizers let it.
+//! DELETE: removes an object at once, or marks it for deletion after its grace period and finalizers.
 
 use std::time::Duration;
 
@@ -22,21 +22,23 @@ use crate::respond;
 use crate::service_addresses;
 use crate::wire;
 
-/// How often a deletion is decided anew before the client is told of a conflict.
+/// How often a deletion is attempted on a changing object before the client gets a conflict.
 const ATTEMPTS: usize = 8;
 
 pub(super) async fn handle(call: &mut Call, resource: &Resource) -> Result<Response<Body>, Status> {
     let mut accepted = accept_object(call, &resource.info)?;
     let options = read_options(call).await?;
     if options.ignore_read_error {
-        return unread(call, resource, accepted, &options).await;
+        return delete_unreadable(call, resource, accepted, &options).await;
     }
+
     let write = WriteOptions { dry_run: options.dry_run, ..WriteOptions::default() };
     let mut scope = Scope::of_call(call, resource, write);
     let outcome = run(&mut scope, &options).await;
     let warnings = std::mem::take(&mut scope.warnings);
     drop(scope);
     call.warnings.extend(warnings);
+
     let deleted = outcome?;
     let code = if !deleted.gone && options.orphan_dependents == Some(false) {
         StatusCode::ACCEPTED
@@ -53,30 +55,34 @@ pub(super) async fn handle(call: &mut Call, resource: &Resource) -> Result<Respo
     answer_object(call, resource, &accepted, code, &deleted.output)
 }
 
-/// Verb that deleting what cannot be read needs beside `delete`.
-const UNREAD_VERB: &str = "unsafe-delete-ignore-read-errors";
+/// The verb that a user needs, in addition to `delete`, to delete an object that cannot be read.
+const UNSAFE_DELETE_VERB: &str = "unsafe-delete-ignore-read-errors";
 
-/// Deletes an object that cannot be read. Nobody can know its finalizers or what admission would say
-/// of it, so neither is asked; the store refuses when it can be read after all.
-async fn unread(
+/// Deletes an object that cannot be read. Its finalizers are unknown and admission cannot inspect it, so both are
+/// skipped. The store rejects the deletion if the object is readable after all.
+async fn delete_unreadable(
     call: &Call,
     resource: &Resource,
     mut accepted: Accepted,
     options: &DeleteOptions,
 ) -> Result<Response<Body>, Status> {
     let mut attributes = call.attributes.clone();
-    UNREAD_VERB.clone_into(&mut attributes.verb);
-    let (group, name) = (&resource.info.group, &call.info.name);
+    UNSAFE_DELETE_VERB.clone_into(&mut attributes.verb);
+    let group = &resource.info.group;
+    let name = &call.info.name;
     let forbidden = |why: String| Status::forbidden(group, &resource.info.plural, name, why);
     match call.server.authorizer.authorize(&attributes).await {
         (Decision::Allow(_), _) => {}
         (_, Some(error)) => {
-            return Err(forbidden(format!("error while checking permission for \"{UNREAD_VERB}\", {error}")));
+            return Err(forbidden(format!(
+                "error while checking permission for \"{UNSAFE_DELETE_VERB}\", {error}"
+            )));
         }
         (Decision::Deny(reason) | Decision::NoOpinion(reason), None) => {
-            return Err(forbidden(format!("not permitted to do \"{UNREAD_VERB}\", reason: {reason}")));
+            return Err(forbidden(format!("not permitted to do \"{UNSAFE_DELETE_VERB}\", reason: {reason}")));
         }
     }
+
     let namespace = call.storage_namespace(resource);
     resource.registry()?.delete_unreadable(&namespace, name, options.dry_run).await?;
     if !options.dry_run {
@@ -89,6 +95,7 @@ async fn unread(
             "an object that cannot be read was deleted unread"
         );
     }
+
     let mut status = Value::from([("kind", "Status"), ("apiVersion", "v1")]);
     status.set(&["metadata"], Value::object());
     status.set(&["status"], "Success");
@@ -100,7 +107,7 @@ async fn unread(
     Ok(respond::encoded(StatusCode::OK, &accepted, bytes, &call.headers, &call.query))
 }
 
-/// Options from the body, or from the query when there is no body.
+/// Reads the DeleteOptions from the body, or from the query if there is no body.
 pub(super) async fn read_options(call: &mut Call) -> Result<DeleteOptions, Status> {
     let body = call.read_body().await?;
     if body.is_empty() {
@@ -110,6 +117,7 @@ pub(super) async fn read_options(call: &mut Call) -> Result<DeleteOptions, Statu
     DeleteOptions::from_body(&wire::decode_delete_options(&body, media)?)
 }
 
+/// Builds the Status that reports a completed deletion.
 fn success(resource: &Resource, deleted: &Deleted) -> Value {
     let mut status = Value::from([("kind", "Status"), ("apiVersion", "v1")]);
     status.set(&["metadata"], Value::object());
@@ -121,21 +129,21 @@ fn success(resource: &Resource, deleted: &Deleted) -> Value {
     status
 }
 
-/// How a deletion ended.
+/// The result of a deletion.
 pub(crate) struct Deleted {
-    /// The object: its last state, or as it is now that it waits for its finalizers.
+    /// The object's last state if it is gone, and otherwise its current one.
     pub(crate) output: Output,
-    /// Whether it is gone.
+    /// Whether the object was removed. If not, it waits for its grace period or its finalizers.
     pub(crate) gone: bool,
     name: String,
     uid: String,
 }
 
-/// Deletes one object.
+/// Deletes the scope's object, or marks it for deletion if it has a grace period or finalizers.
 pub(crate) async fn run(scope: &mut Scope<'_>, options: &DeleteOptions) -> Result<Deleted, Status> {
     for _ in 0..ATTEMPTS {
         match attempt(scope, options).await {
-            // It has changed between the decision and the deletion, in a way that counts.
+            // The object has changed since the plan was made, in a way that invalidates it.
             Err(status) if status.code == INTERRUPTED => {}
             outcome => return outcome,
         }
@@ -144,6 +152,8 @@ pub(crate) async fn run(scope: &mut Scope<'_>, options: &DeleteOptions) -> Resul
     Err(Status::conflict(&info.group, &info.plural, &scope.name, super::update::MODIFIED))
 }
 
+/// Reads the object, plans its deletion and carries out the plan. Fails with [`INTERRUPTED`] if the object has
+/// changed in a way that needs a new plan.
 async fn attempt(scope: &mut Scope<'_>, options: &DeleteOptions) -> Result<Deleted, Status> {
     let resource = scope.resource;
     let registry = resource.registry()?;
@@ -151,22 +161,27 @@ async fn attempt(scope: &mut Scope<'_>, options: &DeleteOptions) -> Result<Delet
     let object = resource.wire.read(&stored)?;
     check_preconditions(scope, options, &object, &stored.revision.to_string())?;
     scope.deletion = Some(options.to_value());
-    let (name, uid) = (scope.name.clone(), object.uid().to_owned());
-    let waits = |output: Output| Deleted { output, gone: false, name: name.clone(), uid: uid.clone() };
+
+    let name = scope.name.clone();
+    let uid = object.uid().to_owned();
+    let still_present =
+        |output: Output| Deleted { output, gone: false, name: name.clone(), uid: uid.clone() };
+
     let plan = plan(resource, options, &object, scope.server.clock.now());
     let mut version = options.resource_version.as_deref();
     match plan {
         Plan::Pending => {
-            // A graceful deletion that is under way already asks nobody.
+            // A graceful deletion that is already under way does not pass admission again.
             if resource.strategy.grace_period(&object, options.grace_period_seconds).is_none() {
                 scope.admit_deletion(&object).await?;
             }
-            return Ok(waits(Output::Stored(stored)));
+            return Ok(still_present(Output::Stored(stored)));
         }
         Plan::Mark(_) => {
             let preconditions = preconditions(options);
-            let (namespace, name) = (scope.namespace.clone(), scope.name.clone());
-            let mut marker = Marker { scope, options, end: End::Marked };
+            let namespace = scope.namespace.clone();
+            let name = scope.name.clone();
+            let mut marker = Marker { scope, options, outcome: MarkOutcome::Marked };
             let result = if marker.scope.options.dry_run {
                 marker
                     .update(Current { object: Some(object.clone()), revision: stored.revision })
@@ -178,26 +193,30 @@ async fn attempt(scope: &mut Scope<'_>, options: &DeleteOptions) -> Result<Delet
                     .await
                     .map(Output::Stored)
             };
-            match (result, marker.end) {
-                (Ok(output), End::Marked) => return Ok(waits(output)),
-                // The mark was made on that version, and has moved it on.
-                (Ok(_), End::DeleteNow) => version = None,
-                (Err(status), End::Pending(existing)) if status.code == INTERRUPTED => {
-                    return Ok(waits(Output::Value(*existing)));
+
+            match (result, marker.outcome) {
+                (Ok(output), MarkOutcome::Marked) => return Ok(still_present(output)),
+                // The mark was written to the required version, and has changed that version.
+                (Ok(_), MarkOutcome::DeleteNow) => version = None,
+                (Err(status), MarkOutcome::Pending(existing)) if status.code == INTERRUPTED => {
+                    return Ok(still_present(Output::Value(*existing)));
                 }
-                (Err(status), End::DeleteNow) if status.code == INTERRUPTED => {}
-                (Ok(output), End::Pending(_)) => return Ok(waits(output)),
+                (Err(status), MarkOutcome::DeleteNow) if status.code == INTERRUPTED => {}
+                (Ok(output), MarkOutcome::Pending(_)) => return Ok(still_present(output)),
                 (Err(status), _) => return Err(status),
             }
         }
         Plan::Now => {}
     }
+
+    // Nothing holds the object, so it is removed now.
     if scope.options.dry_run {
         scope.admit_deletion(&object).await?;
         return Ok(Deleted { output: Output::Value(object), gone: true, name, uid });
     }
-    let (namespace, key) = (scope.namespace.clone(), scope.name.clone());
-    let mut check = Check { scope, options, version };
+    let namespace = scope.namespace.clone();
+    let key = scope.name.clone();
+    let mut check = FinalCheck { scope, options, version };
     let stored = registry.delete(&namespace, &key, &preconditions(options), &mut check).await?;
     if service_addresses::is_service(scope) {
         service_addresses::release(scope.server, &object, None).await;
@@ -206,11 +225,11 @@ async fn attempt(scope: &mut Scope<'_>, options: &DeleteOptions) -> Result<Delet
 }
 
 fn preconditions(options: &DeleteOptions) -> Preconditions {
-    // The version is compared by the steps, in the words that a deletion has for it.
+    // The version is checked by `check_preconditions` instead, which has upstream's message for a deletion.
     Preconditions { uid: options.uid.clone(), resource_version: None }
 }
 
-/// UID and version must be what the client expects.
+/// Fails with 409 unless the object has the UID and `resourceVersion` that the options require.
 pub(super) fn check_preconditions(
     scope: &Scope<'_>,
     options: &DeleteOptions,
@@ -219,17 +238,18 @@ pub(super) fn check_preconditions(
 ) -> Result<(), Status> {
     let info = &scope.resource.info;
     let conflict = |what: &str, wanted: &str, found: &str| -> Status {
-        // Two kinds look before everyone does, in words of their own.
-        let early = match info.kind.as_str() {
+        // Upstream checks these two kinds earlier, with a different message.
+        let own_prefix = match info.kind.as_str() {
             "Namespace" => Some("Precondition"),
             "CustomResourceDefinition" => Some("precondition"),
             _ => None,
         };
-        if let Some(word) = early {
+        if let Some(word) = own_prefix {
             let why =
                 format!("{word} failed: {what} in precondition: {wanted}, {what} in object meta: {found}");
             return Status::conflict(&info.group, &info.plural, &scope.name, why);
         }
+
         let hint = match what {
             "UID" => "been deleted and then recreated",
             _ => "been modified",
@@ -238,10 +258,11 @@ pub(super) fn check_preconditions(
             "the {what} in the precondition ({wanted}) does not match the {what} in record ({found}). \
              The object might have {hint}"
         );
-        // Events of both groups are one kind inside.
+        // Upstream reports the Events of both groups as the core kind.
         let group = if info.group == "events.k8s.io" { "" } else { &info.group };
         Status::conflict(group, &info.kind, &scope.name, why)
     };
+
     if let Some(wanted) = options.uid.as_deref().filter(|uid| *uid != object.uid()) {
         return Err(conflict("UID", wanted, object.uid()));
     }
@@ -251,51 +272,53 @@ pub(super) fn check_preconditions(
     Ok(())
 }
 
-/// What a deletion does to an object first.
+/// The first step of a deletion.
 #[derive(Debug, PartialEq)]
 enum Plan {
-    /// It goes at once.
+    /// The object is removed at once.
     Now,
-    /// It is on its way out already, and nothing changes.
+    /// The object is already being deleted, and nothing changes.
     Pending,
-    /// It is marked, and goes later.
+    /// The object is updated with a deletion timestamp, and is removed later.
     Mark(Box<Marked>),
 }
 
 #[derive(Debug, PartialEq)]
 struct Marked {
     object: Value,
-    /// It can go right after the mark: a graceful kind with no grace left and no finalizer.
+    /// Whether the object can be removed right after the mark: its kind is graceful, but it has no grace period left
+    /// and no finalizer.
     then_delete: bool,
 }
 
+/// Decides the first step of a deletion from the object's grace period and finalizers.
 fn plan(resource: &Resource, options: &DeleteOptions, object: &Value, now: Timestamp) -> Plan {
     let grace = resource.strategy.grace_period(object, options.grace_period_seconds);
     let mut marked = object.clone();
     let mut graceful = false;
     if let Some(grace) = grace {
-        match shortened(object, options.grace_period_seconds) {
-            Shortened::Pending => return Plan::Pending,
-            Shortened::Force => {}
-            Shortened::To(deletion, grace) => {
+        match grace_change(object, options.grace_period_seconds) {
+            GraceChange::Pending => return Plan::Pending,
+            GraceChange::Force => {}
+            GraceChange::To(deletion, grace) => {
                 marked.set(&["metadata", "deletionTimestamp"], deletion.as_str());
                 marked.set(&["metadata", "deletionGracePeriodSeconds"], grace);
                 graceful = true;
             }
-            Shortened::NotDeleting => {
+            GraceChange::NotDeleting => {
                 mark(&mut marked, now, grace);
                 graceful = true;
             }
         }
     }
+
     let existing: Vec<&str> = object.finalizers();
-    let wanted = finalizers::wanted(&existing, options);
-    let changes = wanted.is_some();
-    if let Some(wanted) = wanted {
+    if let Some(wanted) = finalizers::wanted(&existing, options) {
         set_finalizers(&mut marked, wanted);
     }
     resource.strategy.prepare_deletion(&mut marked);
     let held = !resource.strategy.is_released(&marked);
+
     if held && !graceful {
         if marked.deletion_timestamp().is_none() {
             if resource.strategy.marks_time_only() {
@@ -310,12 +333,10 @@ fn plan(resource: &Resource, options: &DeleteOptions, object: &Value, now: Times
             Plan::Mark(Box::new(Marked { object: marked, then_delete: false }))
         };
     }
-    if !graceful && !changes {
-        return Plan::Now;
-    }
     if !graceful {
         return Plan::Now;
     }
+
     let left = marked.at(&["metadata", "deletionGracePeriodSeconds"]).and_then(Value::as_i64).unwrap_or(0);
     Plan::Mark(Box::new(Marked { object: marked, then_delete: !held && left == 0 }))
 }
@@ -329,7 +350,7 @@ fn set_finalizers(object: &mut Value, finalizers: Vec<String>) {
     }
 }
 
-/// Sets the deletion time, `grace` seconds from now.
+/// Sets the deletion timestamp to `grace` seconds from now, and increments the generation if the object has one.
 fn mark(object: &mut Value, now: Timestamp, grace: i64) {
     let end = now.checked_add(Duration::from_secs(u64::try_from(grace).unwrap_or(0))).unwrap_or(now);
     object.set(&["metadata", "deletionTimestamp"], rfc3339(end).as_str());
@@ -341,46 +362,51 @@ fn mark(object: &mut Value, now: Timestamp, grace: i64) {
     }
 }
 
-/// What a second deletion of a graceful kind does.
-enum Shortened {
+/// How a deletion changes the grace period of an object whose kind is deleted gracefully.
+enum GraceChange {
+    /// The object is not being deleted yet.
     NotDeleting,
-    /// Nothing: the grace period was not shortened.
+    /// The request does not shorten the grace period, so nothing changes.
     Pending,
-    /// The object was marked without a grace period: it goes now.
+    /// The object has no usable grace period, so only finalizers can hold it.
     Force,
+    /// The grace period is shortened, to this deletion timestamp and this number of seconds.
     To(String, i64),
 }
 
-fn shortened(object: &Value, wanted: Option<i64>) -> Shortened {
-    let Some(deletion) = object.deletion_timestamp() else { return Shortened::NotDeleting };
+fn grace_change(object: &Value, wanted: Option<i64>) -> GraceChange {
+    let Some(deletion) = object.deletion_timestamp() else { return GraceChange::NotDeleting };
     let Some(grace) = object.at(&["metadata", "deletionGracePeriodSeconds"]).and_then(Value::as_i64) else {
-        return Shortened::Force;
+        return GraceChange::Force;
     };
-    let Some(wanted) = wanted.filter(|wanted| *wanted < grace) else { return Shortened::Pending };
+    let Some(wanted) = wanted.filter(|wanted| *wanted < grace) else { return GraceChange::Pending };
+
     let wanted = wanted.max(0);
     let end = deletion.parse::<Timestamp>().ok().and_then(|end| {
         end.checked_sub(Duration::from_secs(u64::try_from(grace - wanted).unwrap_or(0))).ok()
     });
     match end {
-        Some(end) => Shortened::To(rfc3339(end), wanted),
-        None => Shortened::Force,
+        Some(end) => GraceChange::To(rfc3339(end), wanted),
+        None => GraceChange::Force,
     }
 }
 
-/// Code of the status that ends an update which turned out to be none; it never leaves this file.
+/// The code of an internal `Status` that aborts a store operation because the plan has changed. It never leaves this
+/// file.
 const INTERRUPTED: u16 = 0;
 
-enum End {
+/// What [`Marker`] decided for the latest state of the object.
+enum MarkOutcome {
     Marked,
     DeleteNow,
     Pending(Box<Value>),
 }
 
-/// Marks the object, deciding anew on each fresh state.
+/// The update that marks an object for deletion. It plans again for each state that the store passes to it.
 struct Marker<'s, 'a> {
     scope: &'s mut Scope<'a>,
     options: &'s DeleteOptions,
-    end: End,
+    outcome: MarkOutcome,
 }
 
 #[async_trait]
@@ -392,34 +418,35 @@ impl Updater for Marker<'_, '_> {
         };
         check_preconditions(self.scope, self.options, &object, &current.revision.to_string())?;
         self.scope.admit_deletion(&object).await?;
+
         let interrupted = || Status::new(INTERRUPTED, "", "");
         match plan(self.scope.resource, self.options, &object, self.scope.server.clock.now()) {
             Plan::Now => {
-                self.end = End::DeleteNow;
+                self.outcome = MarkOutcome::DeleteNow;
                 Err(interrupted())
             }
             Plan::Pending => {
-                self.end = End::Pending(Box::new(object));
+                self.outcome = MarkOutcome::Pending(Box::new(object));
                 Err(interrupted())
             }
             Plan::Mark(marked) => {
-                self.end = if marked.then_delete { End::DeleteNow } else { End::Marked };
+                self.outcome = if marked.then_delete { MarkOutcome::DeleteNow } else { MarkOutcome::Marked };
                 Ok(marked.object)
             }
         }
     }
 }
 
-/// Admission's last word, and nothing may hold the object.
-struct Check<'s, 'a> {
+/// The final check before an object is removed: no finalizer may hold it, and admission must allow it.
+struct FinalCheck<'s, 'a> {
     scope: &'s mut Scope<'a>,
     options: &'s DeleteOptions,
-    /// The `resourceVersion` that it must still have.
+    /// The `resourceVersion` that the object must still have.
     version: Option<&'s str>,
 }
 
 #[async_trait]
-impl DeleteCheck for Check<'_, '_> {
+impl DeleteCheck for FinalCheck<'_, '_> {
     async fn check(&mut self, object: &Value) -> Result<(), Status> {
         let existing = object.finalizers();
         let held =

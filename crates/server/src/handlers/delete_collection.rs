@@ -1,4 +1,4 @@
-//! DELETE of a collection: what the selectors choose, one by one.
+//! DELETE of a collection: deletes the objects that match the selectors, one by one.
 
 use std::sync::Arc;
 
@@ -15,20 +15,22 @@ use super::{delete, list};
 use crate::body::Body;
 use crate::resources::Resource;
 
-/// Objects that are listed at one time.
+/// The page size with which objects are listed if the client sets no `limit`.
 const PAGE: usize = 10_000;
 
 pub(super) async fn handle(call: &mut Call, resource: &Arc<Resource>) -> Result<Response<Body>, Status> {
     let accepted = accept_list(call, &resource.info)?;
     let options = ListOptions::parse(&call.query, false)?;
     let deletion = delete::read_options(call).await?.for_collection()?;
+
     let registry = resource.registry()?;
     let selection = Selection::parse(&options, resource)?;
     let namespace = call.storage_namespace(resource);
     let at = options.list_at(selection.is_of_one_key(&namespace, resource))?;
     let name = selection.name();
     let predicate = selection.into_predicate();
-    let mut whole = None;
+
+    let mut deleted = None;
     let mut continue_token = options.continue_token.clone();
     let mut warnings = Vec::new();
     loop {
@@ -43,6 +45,7 @@ pub(super) async fn handle(call: &mut Call, resource: &Arc<Resource>) -> Result<
                 predicate: Arc::clone(&predicate),
             })
             .await?;
+
         for item in &page.items {
             let write = WriteOptions { dry_run: deletion.dry_run, ..WriteOptions::default() };
             let mut scope = Scope::of_call(call, resource, write);
@@ -57,20 +60,22 @@ pub(super) async fn handle(call: &mut Call, resource: &Arc<Resource>) -> Result<
                 Err(status) => return Err(status),
             }
         }
+
         continue_token = std::mem::take(&mut page.continue_token);
         page.remaining = None;
-        match &mut whole {
-            None => whole = Some(page),
-            Some(whole) => whole.items.append(&mut page.items),
+        match &mut deleted {
+            None => deleted = Some(page),
+            Some(deleted) => deleted.items.append(&mut page.items),
         }
         if continue_token.is_empty() || options.limit > 0 {
             break;
         }
     }
+
     call.warnings.append(&mut warnings);
-    let mut whole = whole.ok_or_else(|| Status::internal("a collection without a page"))?;
+    let mut deleted = deleted.ok_or_else(|| Status::internal("a collection without a page"))?;
     if options.limit > 0 {
-        whole.continue_token = continue_token;
+        deleted.continue_token = continue_token;
     }
-    list::answer(call, resource, &accepted, whole).await
+    list::answer(call, resource, &accepted, deleted).await
 }

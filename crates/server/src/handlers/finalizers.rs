@@ -1,14 +1,15 @@
-//! Which finalizers a deletion adds or removes. Pure.
+//! Decides which of the garbage collector's finalizers a deletion adds or removes.
 
 use super::options::DeleteOptions;
 
-/// Dependents stay behind.
+/// The finalizer that makes the garbage collector keep an object's dependents.
 pub(super) const ORPHAN: &str = "orphan";
 
-/// Dependents go first.
+/// The finalizer that makes the garbage collector delete an object's dependents first.
 pub(super) const FOREGROUND: &str = "foregroundDeletion";
 
-/// The finalizers after the options have been heard, or `None` when nothing changes.
+/// Returns the finalizers that an object must have under the options' propagation policy, or `None` if it has them
+/// already.
 pub(super) fn wanted(existing: &[&str], options: &DeleteOptions) -> Option<Vec<String>> {
     let has = |name: &str| existing.contains(&name);
     let policy = options.propagation_policy.as_deref();
@@ -24,6 +25,7 @@ pub(super) fn wanted(existing: &[&str], options: &DeleteOptions) -> Option<Vec<S
         (None, Some(_)) => false,
         (None, None) => has(FOREGROUND) && !orphan,
     };
+
     let mut wanted: Vec<String> = existing
         .iter()
         .filter(|name| !matches!(**name, ORPHAN | FOREGROUND))

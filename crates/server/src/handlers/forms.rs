@@ -1,4 +1,4 @@
-//! The object of a write in its other forms, for webhooks and policies.
+//! Converts and encodes the object of a write in other versions, for admission webhooks and policies.
 
 use async_trait::async_trait;
 use coffer_types::codec::autoscaling;
@@ -15,7 +15,7 @@ use crate::wire::{Wire, events};
 
 const EVENTS_GROUP: &str = "events.k8s.io";
 
-/// The forms of one write's object.
+/// Implements [`Forms`] for the resource of one write.
 pub(super) struct ResourceForms<'a> {
     server: &'a Server,
     resource: &'a Resource,
@@ -33,7 +33,7 @@ impl<'a> ResourceForms<'a> {
         Self { server, resource, attributes, kind: kind_of(&resource.info, subresource) }
     }
 
-    /// The codec of a kind: the resource's own, or a built-in one's.
+    /// Returns the codec of a kind: the resource's own, or that of another built-in kind.
     fn wire(&self, kind: &GroupVersionKind) -> Result<Wire, String> {
         let info = &self.resource.info;
         let own = kind.group == info.group && kind.kind == info.kind;
@@ -45,7 +45,7 @@ impl<'a> ResourceForms<'a> {
     }
 }
 
-/// The kind that a write of a resource or its subresource is about.
+/// Returns the kind of the body in a write to a resource or to its subresource.
 fn kind_of(info: &ResourceInfo, subresource: &str) -> GroupVersionKind {
     match info.subresource(subresource) {
         Some(part) if !part.version.is_empty() => {
@@ -64,18 +64,24 @@ impl Forms for ResourceForms<'_> {
 
     fn equivalents(&self) -> Vec<Equivalent> {
         let attributes = self.attributes;
-        let (group, plural) = (attributes.group.as_str(), attributes.resource.as_str());
+        let group = attributes.group.as_str();
+        let plural = attributes.resource.as_str();
         let served = self.server.resources.load();
-        let same = |info: &ResourceInfo| {
+
+        let is_other_version = |info: &ResourceInfo| {
             let events = |group: &str| matches!(group, "" | EVENTS_GROUP);
             info.plural == plural
                 && (info.group == group || (plural == "events" && events(group) && events(&info.group)))
                 && (info.group != group || info.version != attributes.version)
         };
-        let has = |info: &ResourceInfo| {
+        let has_subresource = |info: &ResourceInfo| {
             attributes.subresource.is_empty() || info.subresource(&attributes.subresource).is_some()
         };
-        let others = served.all().map(|resource| &resource.info).filter(|info| same(info) && has(info));
+
+        let others = served
+            .all()
+            .map(|resource| &resource.info)
+            .filter(|info| is_other_version(info) && has_subresource(info));
         let others = others.map(|info| Equivalent {
             group: info.group.clone(),
             version: info.version.clone(),
@@ -90,13 +96,14 @@ impl Forms for ResourceForms<'_> {
         if object.api_version() == version && object.kind() == to.kind {
             return Ok(object.clone());
         }
-        let wrong = || {
+        let unknown_conversion = || {
             let (from, kind) = (object.api_version(), object.kind());
             format!("converting ({from} {kind}) to ({version} {}): unknown conversion", to.kind)
         };
         if object.kind() != to.kind {
-            return Err(wrong());
+            return Err(unknown_conversion());
         }
+
         match &self.resource.wire {
             Wire::BuiltIn(_) if to.kind == "Event" && to.group == EVENTS_GROUP => {
                 Ok(events::from_core(object.clone()))
@@ -105,12 +112,12 @@ impl Forms for ResourceForms<'_> {
             Wire::BuiltIn(_) if to.kind == "HorizontalPodAutoscaler" => {
                 Ok(if to.version == "v1" { autoscaling::to_v1(object) } else { autoscaling::to_v2(object) })
             }
-            Wire::BuiltIn(_) => Err(wrong()),
+            Wire::BuiltIn(_) => Err(unknown_conversion()),
             Wire::Custom(wire) => match &wire.converter {
                 Some(converter) => {
                     let converted = converter.convert(vec![object.clone()], &version).await;
                     let converted = converted.map_err(|status| status.message)?;
-                    converted.into_iter().next().ok_or_else(wrong)
+                    converted.into_iter().next().ok_or_else(unknown_conversion)
                 }
                 None => {
                     let mut object = object.clone();
@@ -143,12 +150,12 @@ impl Forms for ResourceForms<'_> {
 
     fn default(&self, object: &mut Value, kind: &GroupVersionKind) {
         if let Ok(wire) = self.wire(kind) {
-            wire.fill_in(object);
+            wire.fill_defaults(object);
         }
     }
 }
 
-/// The options of an operation as reviews carry them.
+/// Builds an options object of this `kind` for an AdmissionReview, leaving out null and empty members.
 pub(super) fn options(kind: &str, members: &[(&'static str, Value)]) -> Value {
     let mut options = Value::from([("kind", kind), ("apiVersion", "meta.k8s.io/v1")]);
     for (name, value) in members {

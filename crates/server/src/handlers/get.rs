@@ -1,4 +1,4 @@
-//! GET of one object: its stored bytes are transcoded, no object is built.
+//! GET of one object. Where possible, its stored bytes are transcoded without being decoded.
 
 use coffer_types::Status;
 use http::{Response, StatusCode};
@@ -12,9 +12,9 @@ use crate::resources::Resource;
 
 pub(super) async fn handle(call: &Call, resource: &Resource) -> Result<Response<Body>, Status> {
     let accepted = accept_object(call, &resource.info)?;
-    refuse_export(&call.query)?;
+    reject_export(&call.query)?;
     if call.info.name.contains('\0') {
-        // No key of the store holds it, so there is no such object.
+        // No key in the store can contain a NUL, so there is no such object.
         return Err(Status::not_found(&resource.info.group, &resource.info.plural, &call.info.name));
     }
     let at = options::get_at(call.query.text("resourceVersion"))?;
@@ -22,8 +22,8 @@ pub(super) async fn handle(call: &Call, resource: &Resource) -> Result<Response<
     answer_object(call, resource, &accepted, StatusCode::OK, &Output::Stored(stored))
 }
 
-/// An option of old.
-fn refuse_export(query: &Query) -> Result<(), Status> {
+/// Rejects the parameter `export`, which Kubernetes has removed.
+fn reject_export(query: &Query) -> Result<(), Status> {
     if !query.text("export").is_empty() && query.flag("export") == Some(true) {
         return Err(Status::bad_request(
             "the export parameter, deprecated since v1.14, is no longer supported",
@@ -33,7 +33,7 @@ fn refuse_export(query: &Query) -> Result<(), Status> {
 }
 
 impl Call {
-    /// The namespace as the store knows it: none for cluster-scoped objects, namespaces included.
+    /// Returns the namespace in the object's key: "" for cluster-scoped objects, including Namespaces.
     pub(crate) fn storage_namespace(&self, resource: &Resource) -> String {
         if resource.info.namespaced { self.info.namespace.clone() } else { String::new() }
     }

@@ -1,4 +1,4 @@
-//! LIST: no large answer is whole in memory, and most are written without decoding an object.
+//! LIST. Large responses are streamed, and most are written without decoding an object.
 
 use std::sync::Arc;
 
@@ -19,7 +19,7 @@ use crate::list_body::ListWriter;
 use crate::negotiate::{self, Accepted, Media, Shape};
 use crate::resources::Resource;
 use crate::respond;
-use crate::wire::Pieces;
+use crate::wire::TranscodedList;
 
 pub(super) async fn handle(call: &mut Call, resource: &Arc<Resource>) -> Result<Response<Body>, Status> {
     let accepted = accept_list(call, &resource.info)?;
@@ -38,7 +38,7 @@ pub(super) async fn handle(call: &mut Call, resource: &Arc<Resource>) -> Result<
     answer(call, resource, &accepted, page).await
 }
 
-/// Writes a page in the negotiated form.
+/// Builds the response with a page of objects, in the negotiated format.
 pub(super) async fn answer(
     call: &Call,
     resource: &Arc<Resource>,
@@ -50,14 +50,14 @@ pub(super) async fn answer(
     let stored_bytes: usize = page.items.iter().map(|stored| stored.bytes.len()).sum();
     if stored_bytes > respond::GZIP_THRESHOLD {
         page = match format.writer(page).await {
-            Ok(writer) => return respond::in_pieces(accepted, writer, &call.headers).await,
+            Ok(writer) => return respond::chunked_list(accepted, writer, &call.headers).await,
             Err(page) => page,
         };
     }
     Ok(respond::encoded(StatusCode::OK, accepted, format.document(&page)?, &call.headers, &call.query))
 }
 
-/// How one request wants its list.
+/// The format in which one request receives its list.
 #[derive(Clone)]
 struct Format {
     resource: Arc<Resource>,
@@ -85,7 +85,7 @@ impl Format {
         })
     }
 
-    /// A page as a whole document, not yet indented.
+    /// Encodes a page as one document, without indentation.
     fn document(&self, page: &List) -> Result<Vec<u8>, Status> {
         let Resource { wire, info, .. } = &*self.resource;
         let media = self.accepted.media;
@@ -98,11 +98,12 @@ impl Format {
         }
     }
 
-    /// What writes a large page piece by piece. `Err` gives the page back if it has to be encoded as a whole: when an
-    /// item cannot be encoded, which the client must learn first, or for protobuf that is not stored as such.
+    /// Returns a writer that streams a large page in chunks. `Err` gives the page back if it must be encoded as a
+    /// whole: when an item cannot be encoded, which the client must learn before the response starts, or for protobuf
+    /// that cannot be transcoded.
     async fn writer(&self, page: List) -> Result<ListWriter, List> {
         let page = match self.transcoded(page).await {
-            Ok(pieces) => return Ok(ListWriter::Transcoded(pieces)),
+            Ok(list) => return Ok(ListWriter::Transcoded(list)),
             Err(page) => page,
         };
 
@@ -116,7 +117,7 @@ impl Format {
             Shape::PartialList(version) => Part::Metadata(version.api_version()),
             _ => Part::Whole,
         };
-        if !self.resource.wire.is_sound(&page.items, part).await {
+        if !self.resource.wire.can_encode(&page.items, part).await {
             return Err(page);
         }
 
@@ -125,13 +126,13 @@ impl Format {
         Ok(ListWriter::Batched(Batches::new(page, syntax, Box::new(render))))
     }
 
-    async fn transcoded(&self, page: List) -> Result<Pieces, List> {
+    async fn transcoded(&self, page: List) -> Result<TranscodedList, List> {
         let Resource { wire, info, .. } = &*self.resource;
         let media = self.accepted.media;
         match self.accepted.shape {
             _ if self.is_indented => Err(page),
-            Shape::Object | Shape::Partial(_) => Pieces::of_objects(wire, info, page, media).await,
-            Shape::PartialList(version) => Pieces::of_metadata(wire, page, version, media).await,
+            Shape::Object | Shape::Partial(_) => TranscodedList::of_objects(wire, info, page, media).await,
+            Shape::PartialList(version) => TranscodedList::of_metadata(wire, page, version, media).await,
             Shape::Table(_) => Err(page),
         }
     }

@@ -1,4 +1,4 @@
-//! Answers authorized requests. One verb per file; the same code serves every resource.
+//! Serves authorized requests. Each verb has its own file, and the same code serves every resource.
 
 mod answer;
 mod applying;

@@ -1,4 +1,4 @@
-//! Stored objects as the server's own parts reach them.
+//! Gives the server's own controllers, authenticators and admission plugins access to the stored objects.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,13 +24,14 @@ use crate::ports::{
 use crate::resources::Resource;
 use crate::state::Server;
 
-/// Name under which the server's own writes are recorded in managedFields.
+/// The field manager of the server's own writes.
 const MANAGER: &str = "kube-apiserver";
 
-/// Pause before a broken watch starts over.
+/// The delay before a watch that failed to start is retried.
 const RESTART_PAUSE: Duration = Duration::from_millis(200);
 
-/// [`Objects`] over the served resources; usable once the server exists.
+/// Implements [`Objects`] on the served resources. Until the server is connected, calls fail with 503 and watches
+/// wait.
 pub(crate) struct StoredObjects {
     server: Arc<SetOnce<Arc<Server>>>,
     /// The user under whom deletions pass admission. Without one they skip it.
@@ -46,7 +47,7 @@ impl StoredObjects {
         Self { server: Arc::new(SetOnce::from(server)), deleter: Some(deleter) }
     }
 
-    /// Gives access to the server, once.
+    /// Connects this to the server once that is built. It must be called only once.
     pub(crate) fn connect(&self, server: Arc<Server>) {
         if self.server.set(server).is_err() {
             tracing::error!("the server was connected twice");
@@ -57,12 +58,14 @@ impl StoredObjects {
         self.server.get().ok_or_else(|| Status::new(503, "ServiceUnavailable", "the server is starting"))
     }
 
+    /// Finds a resource in its preferred version, or in its storage version if its CRD serves none.
     fn resource(&self, name: &GroupResource) -> Result<Arc<Resource>, Status> {
         let served = self.server()?.resources.load();
         let found = served.preferred(name).or_else(|| served.unserved.get(name)).cloned();
         found.ok_or_else(|| Status::not_found(&name.group, &name.resource, ""))
     }
 
+    /// Finds a resource in exactly the given version.
     fn version(
         &self,
         ServedResource { name, version, .. }: &ServedResource,
@@ -77,7 +80,7 @@ pub(super) async fn list(resource: &Resource, namespace: &str, at: ReadAt) -> Re
     page.items.iter().map(|stored| resource.wire.read(stored)).collect()
 }
 
-/// A write by the server itself.
+/// Builds the scope of a write by the server itself, which skips admission.
 pub(super) fn scope<'a>(
     server: &'a Server,
     resource: &'a Resource,
@@ -178,12 +181,14 @@ impl Objects for StoredObjects {
         mut object: Value,
     ) -> Result<Value, Status> {
         let resource = self.resource(resource)?;
-        let (namespace, name) = (object.namespace().to_owned(), object.name().to_owned());
+        let namespace = object.namespace().to_owned();
+        let name = object.name().to_owned();
         let mut scope = scope(self.server()?, &resource, "update", &namespace, &name, subresource);
         if subresource == "binding" {
             bind::run(&mut scope, object.clone()).await?;
             return Ok(object);
         }
+
         object.set_type(&resource.info.api_version(), &resource.info.kind);
         resource.strategy.default(&mut object);
         let done = update::run(&mut scope, &Write::Replace(object), false).await?;
@@ -203,6 +208,7 @@ impl Objects for StoredObjects {
             scope.attributes.user = deleter.clone();
             scope.admission = true;
         }
+
         let policy = deletion.propagation.map(|propagation| {
             match propagation {
                 Propagation::Background => "Background",
@@ -221,12 +227,17 @@ impl Objects for StoredObjects {
     }
 
     fn watch(&self, resource: &GroupResource, interest: Interest) -> BoxStream<'static, Change> {
-        let state =
-            Watching { server: Arc::clone(&self.server), resource: resource.clone(), interest, open: None };
+        let state = RestartingWatch {
+            server: Arc::clone(&self.server),
+            resource: resource.clone(),
+            interest,
+            open: None,
+        };
         stream::unfold(state, |mut state| async move {
             match state.next().await {
                 Some(change) => Some((change, state)),
-                // A follower that took the end for a broken watch would ask again without a pause.
+                // At shutdown the stream stays pending. A watcher would take its end for a failure, and retry without
+                // a pause.
                 None => std::future::pending().await,
             }
         })
@@ -262,17 +273,17 @@ impl Objects for StoredObjects {
         selector: &LabelSelector,
     ) -> Result<Vec<Value>, Status> {
         let resource = self.version(resource)?;
-        let predicate = Arc::new(Labelled(selector.clone()));
+        let predicate = Arc::new(LabelPredicate(selector.clone()));
         let wanted = ListRequest { predicate, ..everything(namespace, ReadAt::Any) };
         let page = resource.registry()?.list(wanted).await?;
         page.items.iter().map(|stored| resource.wire.read(stored)).collect()
     }
 }
 
-/// Selects without decoding.
-struct Labelled(LabelSelector);
+/// A label selector that is evaluated on the cached labels, without decoding the object.
+struct LabelPredicate(LabelSelector);
 
-impl Predicate for Labelled {
+impl Predicate for LabelPredicate {
     fn is_everything(&self) -> bool {
         self.0.is_everything()
     }
@@ -304,15 +315,16 @@ fn everything(namespace: &str, at: ReadAt) -> ListRequest {
     }
 }
 
-/// A watch that starts over whenever it breaks.
-struct Watching {
+/// A watch that lists again and resumes whenever it breaks.
+struct RestartingWatch {
     server: Arc<SetOnce<Arc<Server>>>,
     resource: GroupResource,
     interest: Interest,
     open: Option<(Arc<Resource>, coffer_store::registry::EventStream)>,
 }
 
-impl Watching {
+impl RestartingWatch {
+    /// Returns the next change, which is a `Change::Reset` after each restart. Returns `None` at shutdown.
     async fn next(&mut self) -> Option<Change> {
         loop {
             // Before the server exists there is nothing to watch.
@@ -320,6 +332,7 @@ impl Watching {
             if server.stop.is_cancelled() {
                 return None;
             }
+
             let Some((resource, events)) = &mut self.open else {
                 if let Some(reset) = self.start(&server).await {
                     return Some(reset);
@@ -330,6 +343,7 @@ impl Watching {
                 }
                 continue;
             };
+
             let retired = resource.retired.as_ref().unwrap_or(&server.stop);
             let event = tokio::select! {
                 biased;
@@ -347,13 +361,14 @@ impl Watching {
         }
     }
 
-    /// Lists and watches from there.
+    /// Lists the objects and starts a watch from that revision. Returns the list, or `None` if either fails.
     async fn start(&mut self, server: &Server) -> Option<Change> {
         let resource = server.resources.preferred(&self.resource)?;
         let registry = resource.registry().ok()?;
         let predicate: Arc<dyn Predicate> = Arc::new(self.interest);
         let wanted = ListRequest { predicate: Arc::clone(&predicate), ..everything("", ReadAt::Any) };
         let page = registry.list(wanted).await.ok()?;
+
         let events = registry
             .watch(WatchOptions {
                 namespace: String::new(),
@@ -366,6 +381,7 @@ impl Watching {
             })
             .await
             .ok()?;
+
         let objects =
             page.items.iter().filter_map(|stored| read(&resource, self.interest, stored).ok()).collect();
         self.open = Some((resource, events));
@@ -403,9 +419,9 @@ mod tests {
 
     use super::*;
 
-    /// Of Secrets, those of another type are not even decoded for who wants token Secrets.
+    /// A watcher of token Secrets does not even cause Secrets of another type to be decoded.
     #[test]
-    fn a_follower_is_told_of_what_it_is_interested_in() {
+    fn an_interest_selects_objects_by_their_cached_fields() {
         let of_type = |kind: &str| Stored {
             namespace: "ns".to_owned(),
             name: "a".to_owned(),

@@ -1,4 +1,4 @@
-//! The options of each verb, decoded from the query (or a body) and checked.
+//! Decodes and validates the options of each verb, from the query or from the body.
 
 use std::time::Duration;
 
@@ -12,12 +12,12 @@ use crate::query::Query;
 /// What happens to unknown and duplicate fields.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) enum FieldValidation {
-    /// Dropped.
+    /// They are dropped silently.
     Ignore,
-    /// Dropped with a warning.
+    /// They are dropped, with a warning.
     #[default]
     Warn,
-    /// Refused.
+    /// The request is rejected.
     Strict,
 }
 
@@ -27,13 +27,13 @@ pub(crate) struct WriteOptions {
     pub(crate) dry_run: bool,
     pub(crate) field_manager: String,
     pub(crate) validation: FieldValidation,
-    /// `fieldValidation` as it was asked for.
-    pub(crate) asked_validation: String,
-    /// Server-side apply takes over fields of others.
+    /// The `fieldValidation` parameter as the client sent it, which admission receives.
+    pub(crate) raw_validation: String,
+    /// Whether a server-side apply takes over the fields of other managers instead of failing with a conflict.
     pub(crate) force: bool,
 }
 
-/// Which verb's options, for the error.
+/// The verb whose options are parsed. It selects the rules, and the kind that an error names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum WriteVerb {
     Create,
@@ -52,7 +52,7 @@ impl WriteVerb {
 }
 
 impl WriteOptions {
-    /// Decodes and checks.
+    /// Decodes and validates the options of a write from the query.
     pub(crate) fn parse(query: &Query, verb: WriteVerb) -> Result<Self, Status> {
         let mut errors = FieldErrors::new();
         let field_manager = query.text("fieldManager");
@@ -68,6 +68,7 @@ impl WriteOptions {
                 ));
             }
         }
+
         errors.extend(meta::field_manager(field_manager, &Path::new("fieldManager")));
         let dry_run = dry_run(query.all("dryRun"), &mut errors);
         let validation = match query.text("fieldValidation") {
@@ -80,26 +81,26 @@ impl WriteOptions {
                 FieldValidation::Warn
             }
         };
-        refuse(verb.kind(), &errors)?;
+
+        reject_if_invalid(verb.kind(), &errors)?;
         Ok(Self {
             dry_run,
             field_manager: field_manager.to_owned(),
             validation,
-            asked_validation: query.text("fieldValidation").to_owned(),
+            raw_validation: query.text("fieldValidation").to_owned(),
             force: force.unwrap_or(false),
         })
     }
-}
 
-impl WriteOptions {
-    /// As reviews carry them; a patch is told as an update, or as the creation that it is.
+    /// Returns the options as an AdmissionReview carries them. For a patch, `kind` is that of the update or creation that
+    /// it causes.
     pub(crate) fn to_value(&self, kind: &str) -> Value {
         super::forms::options(
             kind,
             &[
                 ("dryRun", dry_run_list(self.dry_run)),
                 ("fieldManager", self.field_manager.as_str().into()),
-                ("fieldValidation", self.asked_validation.as_str().into()),
+                ("fieldValidation", self.raw_validation.as_str().into()),
             ],
         )
     }
@@ -121,7 +122,7 @@ fn dry_run_list(dry_run: bool) -> Value {
     if dry_run { Value::from(vec![Value::from("All")]) } else { Value::Null }
 }
 
-fn refuse(kind: &str, errors: &[FieldError]) -> Result<(), Status> {
+fn reject_if_invalid(kind: &str, errors: &[FieldError]) -> Result<(), Status> {
     if errors.is_empty() { Ok(()) } else { Err(to_status("meta.k8s.io", kind, "", errors)) }
 }
 
@@ -135,12 +136,12 @@ pub(crate) struct DeleteOptions {
     pub(crate) propagation_policy: Option<String>,
     pub(crate) dry_run: bool,
     pub(crate) ignore_read_error: bool,
-    /// Whether `preconditions` was there at all.
+    /// Whether the body had a `preconditions` field, even an empty one.
     pub(crate) has_preconditions: bool,
 }
 
 impl DeleteOptions {
-    /// From the query, which counts only when there is no body.
+    /// Decodes and validates the options in the query, which apply only if there is no body.
     pub(crate) fn from_query(query: &Query) -> Result<Self, Status> {
         let mut errors = FieldErrors::new();
         let options = Self {
@@ -156,7 +157,7 @@ impl DeleteOptions {
         options.check(errors)
     }
 
-    /// From a decoded body.
+    /// Validates the options in a decoded DeleteOptions body.
     pub(crate) fn from_body(body: &Value) -> Result<Self, Status> {
         let mut errors = FieldErrors::new();
         let text = |path: &[&str]| body.at(path).and_then(Value::as_str).map(str::to_owned);
@@ -174,7 +175,7 @@ impl DeleteOptions {
         options.check(errors)
     }
 
-    /// As reviews carry them.
+    /// Returns the options as an AdmissionReview carries them.
     pub(crate) fn to_value(&self) -> Value {
         let text = |text: &Option<String>| text.clone().map(Value::from).unwrap_or_default();
         let mut preconditions = Value::Null;
@@ -186,6 +187,7 @@ impl DeleteOptions {
                 }
             }
         }
+
         super::forms::options(
             "DeleteOptions",
             &[
@@ -200,9 +202,10 @@ impl DeleteOptions {
     }
 
     fn check(mut self, mut errors: FieldErrors) -> Result<Self, Status> {
-        // Upstream takes less than no time for a second.
+        // Upstream treats a negative grace period as one second.
         self.grace_period_seconds =
             self.grace_period_seconds.map(|seconds| if seconds < 0 { 1 } else { seconds });
+
         let path = Path::new("propagationPolicy");
         if let Some(policy) = &self.propagation_policy {
             if self.orphan_dependents.is_some() {
@@ -213,6 +216,7 @@ impl DeleteOptions {
                 errors.insert(0, FieldError::not_supported(&path, policy, &supported));
             }
         }
+
         if self.ignore_read_error {
             let others = [
                 (self.propagation_policy.is_some(), "propagationPolicy"),
@@ -221,31 +225,33 @@ impl DeleteOptions {
                 (self.has_preconditions, "preconditions"),
             ];
             for (_, other) in others.iter().filter(|(set, _)| *set) {
-                errors.push(Self::unread(&format!("cannot be set together with .{other}")));
+                errors
+                    .push(Self::ignore_read_error_invalid(&format!("cannot be set together with .{other}")));
             }
         }
-        refuse("DeleteOptions", &errors)?;
+
+        reject_if_invalid("DeleteOptions", &errors)?;
         Ok(self)
     }
 
-    /// What a collection is deleted with: never unread.
+    /// Returns the options for deleting a collection, which must not ignore read errors.
     pub(crate) fn for_collection(self) -> Result<Self, Status> {
         if self.ignore_read_error {
             let text = "is not allowed with DELETECOLLECTION, try again after removing the option";
-            refuse("DeleteOptions", &FieldErrors::from([Self::unread(text)]))?;
+            reject_if_invalid("DeleteOptions", &FieldErrors::from([Self::ignore_read_error_invalid(text)]))?;
         }
         Ok(self)
     }
 
-    fn unread(text: &str) -> FieldError {
+    fn ignore_read_error_invalid(text: &str) -> FieldError {
         FieldError::invalid(&Path::new(IGNORE_READ_ERROR), true, text)
     }
 }
 
-/// The option that deletes what cannot be read.
+/// The option that allows the deletion of an object that cannot be read.
 pub(crate) const IGNORE_READ_ERROR: &str = "ignoreStoreReadErrorWithClusterBreakingPotential";
 
-/// Options of get, list and watch.
+/// Options of a list, a watch or the deletion of a collection.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct ListOptions {
     pub(crate) label_selector: String,
@@ -261,7 +267,7 @@ pub(crate) struct ListOptions {
 }
 
 impl ListOptions {
-    /// Decodes and checks.
+    /// Decodes and validates the options from the query. `watch` selects the rules of a watch.
     pub(crate) fn parse(query: &Query, watch: bool) -> Result<Self, Status> {
         let limit = integer(query, "limit")?.unwrap_or(0);
         let timeout = integer(query, "timeoutSeconds")?.filter(|seconds| *seconds > 0);
@@ -281,59 +287,71 @@ impl ListOptions {
     }
 
     fn check(self) -> Result<Self, Status> {
-        let mut errors = FieldErrors::new();
-        let path = Path::new("resourceVersionMatch");
-        let matching = self.resource_version_match.as_str();
-        let forbidden = |text: &str| FieldError::forbidden(&path, text);
-        if self.watch {
-            if self.send_initial_events.is_some() {
-                if matching != "NotOlderThan" {
-                    errors.push(forbidden(
-                        "sendInitialEvents requires setting resourceVersionMatch to NotOlderThan",
-                    ));
-                }
-            } else if !matching.is_empty() {
-                errors.push(forbidden(
-                    "resourceVersionMatch is forbidden for watch unless sendInitialEvents is provided",
-                ));
-            }
-            if !matches!(matching, "" | "NotOlderThan") {
-                errors.push(FieldError::not_supported(&path, matching, &["NotOlderThan"]));
-            }
-            if !matching.is_empty() && !self.continue_token.is_empty() {
-                errors.push(forbidden("resourceVersionMatch is forbidden when continue is provided"));
-            }
-        } else {
-            if !matching.is_empty() {
-                if self.resource_version.is_empty() {
-                    errors.push(forbidden(
-                        "resourceVersionMatch is forbidden unless resourceVersion is provided",
-                    ));
-                }
-                if !self.continue_token.is_empty() {
-                    errors.push(forbidden("resourceVersionMatch is forbidden when continue is provided"));
-                }
-                if !matches!(matching, "Exact" | "NotOlderThan") {
-                    errors.push(FieldError::not_supported(&path, matching, &["Exact", "NotOlderThan", ""]));
-                }
-                if matching == "Exact" && self.resource_version == "0" {
-                    errors.push(forbidden(
-                        "resourceVersionMatch \"exact\" is forbidden for resourceVersion \"0\"",
-                    ));
-                }
-            }
-            if self.send_initial_events.is_some() {
-                errors.push(FieldError::forbidden(
-                    &Path::new("sendInitialEvents"),
-                    "sendInitialEvents is forbidden for list",
-                ));
-            }
-        }
-        refuse("ListOptions", &errors)?;
+        let errors = if self.watch { self.watch_errors() } else { self.list_errors() };
+        reject_if_invalid("ListOptions", &errors)?;
         Ok(self)
     }
 
-    /// Which state a list reads; `one_key` when it can find one object at most.
+    /// Returns the combinations of options that a watch does not allow.
+    fn watch_errors(&self) -> FieldErrors {
+        let path = Path::new("resourceVersionMatch");
+        let matching = self.resource_version_match.as_str();
+        let forbidden = |text: &str| FieldError::forbidden(&path, text);
+
+        let mut errors = FieldErrors::new();
+        if self.send_initial_events.is_some() {
+            if matching != "NotOlderThan" {
+                errors.push(forbidden(
+                    "sendInitialEvents requires setting resourceVersionMatch to NotOlderThan",
+                ));
+            }
+        } else if !matching.is_empty() {
+            errors.push(forbidden(
+                "resourceVersionMatch is forbidden for watch unless sendInitialEvents is provided",
+            ));
+        }
+        if !matches!(matching, "" | "NotOlderThan") {
+            errors.push(FieldError::not_supported(&path, matching, &["NotOlderThan"]));
+        }
+        if !matching.is_empty() && !self.continue_token.is_empty() {
+            errors.push(forbidden("resourceVersionMatch is forbidden when continue is provided"));
+        }
+        errors
+    }
+
+    /// Returns the combinations of options that a list does not allow.
+    fn list_errors(&self) -> FieldErrors {
+        let path = Path::new("resourceVersionMatch");
+        let matching = self.resource_version_match.as_str();
+        let forbidden = |text: &str| FieldError::forbidden(&path, text);
+
+        let mut errors = FieldErrors::new();
+        if !matching.is_empty() {
+            if self.resource_version.is_empty() {
+                errors
+                    .push(forbidden("resourceVersionMatch is forbidden unless resourceVersion is provided"));
+            }
+            if !self.continue_token.is_empty() {
+                errors.push(forbidden("resourceVersionMatch is forbidden when continue is provided"));
+            }
+            if !matches!(matching, "Exact" | "NotOlderThan") {
+                errors.push(FieldError::not_supported(&path, matching, &["Exact", "NotOlderThan", ""]));
+            }
+            if matching == "Exact" && self.resource_version == "0" {
+                errors
+                    .push(forbidden("resourceVersionMatch \"exact\" is forbidden for resourceVersion \"0\""));
+            }
+        }
+        if self.send_initial_events.is_some() {
+            errors.push(FieldError::forbidden(
+                &Path::new("sendInitialEvents"),
+                "sendInitialEvents is forbidden for list",
+            ));
+        }
+        errors
+    }
+
+    /// Returns the revision at which a list is read. `one_key` says that the list can match at most one object.
     pub(crate) fn list_at(&self, one_key: bool) -> Result<ReadAt, Status> {
         let revision = revision(&self.resource_version)
             .map_err(|text| Status::bad_request(format!("invalid resource version: {text}")))?;
@@ -349,7 +367,7 @@ impl ListOptions {
     }
 }
 
-/// Which state a get reads. Garbage is a 500 without a reason, as upstream.
+/// Returns the revision at which a get is read. A malformed version is a 500 without a reason, as upstream.
 pub(crate) fn get_at(resource_version: &str) -> Result<ReadAt, Status> {
     Ok(match revision(resource_version).map_err(Status::plain)? {
         None => ReadAt::Latest,
@@ -358,7 +376,7 @@ pub(crate) fn get_at(resource_version: &str) -> Result<ReadAt, Status> {
     })
 }
 
-/// A revision, `None` when it is unset; the error is the text of upstream's field error.
+/// Parses a `resourceVersion`, which is `None` if it is empty. The error is the message of upstream's field error.
 pub(crate) fn revision(text: &str) -> Result<Option<i64>, String> {
     if text.is_empty() {
         return Ok(None);
@@ -368,7 +386,7 @@ pub(crate) fn revision(text: &str) -> Result<Option<i64>, String> {
         .map_err(|error| format!("resourceVersion: Invalid value: {}: {error}", go_quote(text)))
 }
 
-/// Go's `strconv.ParseUint`, within what a revision can be.
+/// Parses a revision as Go's `strconv.ParseUint` does, with the same errors.
 pub(crate) fn parse_unsigned(text: &str) -> Result<i64, String> {
     let digits = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
     let failed = |why: &str| format!("strconv.ParseUint: parsing {}: {why}", go_quote(text));
@@ -376,11 +394,11 @@ pub(crate) fn parse_unsigned(text: &str) -> Result<i64, String> {
         return Err(failed("invalid syntax"));
     }
     let value: u64 = text.parse().map_err(|_| failed("value out of range"))?;
-    // Upstream keeps 64 bits; no store ever gets so far, so the largest revision stands for them.
+    // Upstream accepts all 64 bits. No store gets that far, so larger values become the largest revision.
     Ok(i64::try_from(value).unwrap_or(i64::MAX))
 }
 
-/// Go's `strconv.ParseInt` of an optional parameter.
+/// Parses an optional integer parameter, with the errors of Go's `strconv.ParseInt`.
 fn integer(query: &Query, key: &str) -> Result<Option<i64>, Status> {
     match query.first(key) {
         None => Ok(None),
@@ -474,7 +492,7 @@ mod tests {
         }
     }
 
-    /// The case of TestValidateListOptions that is called "rev resolve to 0 if not recursive".
+    /// The case "rev resolve to 0 if not recursive" of upstream's TestValidateListOptions.
     #[test]
     fn a_limit_does_not_make_a_list_of_one_object_exact() {
         for (query, expected) in [
@@ -486,7 +504,7 @@ mod tests {
         }
     }
 
-    // TestEtcdParseResourceVersion
+    // The cases of upstream's TestEtcdParseResourceVersion.
     #[test]
     fn revisions_are_read_as_upstream() {
         for (text, expected) in [

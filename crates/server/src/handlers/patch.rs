@@ -1,4 +1,4 @@
-//! PATCH.
+//! PATCH: parses the patch, and applies it through the steps that it shares with PUT.
 
 use coffer_types::Status;
 use http::header::CONTENT_TYPE;
@@ -20,6 +20,7 @@ pub(super) async fn handle(call: &mut Call, resource: &Resource) -> Result<Respo
     let kind = Kind::parse(content_type, resource.info.behaviour.offers)?;
     let body = call.read_body().await?;
     let options = WriteOptions::parse(&call.query, WriteVerb::Patch { apply: kind == Kind::Apply })?;
+
     let mut scope = Scope::of_call(call, resource, options);
     let outcome = async {
         let patch = Patch::parse(kind, &body, &mut scope)?;
@@ -30,6 +31,7 @@ pub(super) async fn handle(call: &mut Call, resource: &Resource) -> Result<Respo
     let warnings = std::mem::take(&mut scope.warnings);
     drop(scope);
     call.warnings.extend(warnings);
+
     let done = outcome?;
     let code = if done.created { StatusCode::CREATED } else { StatusCode::OK };
     answer_object(call, resource, &accepted, code, &done.output)

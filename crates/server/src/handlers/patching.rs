@@ -1,4 +1,4 @@
-//! What a patch makes of an object. Server-side apply is in [`super::applying`].
+//! Parses patches and applies them to objects. Server-side apply is in [`super::applying`].
 
 use coffer_types::codec::limits::MAX_STRICT_ERRORS;
 use coffer_types::fields::numbers;
@@ -15,7 +15,7 @@ use super::write::Scope;
 use crate::negotiate::Offers;
 use crate::wire;
 
-/// Which form of patch.
+/// The type of a patch, as its `Content-Type` names it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
     Json,
@@ -56,25 +56,29 @@ fn unsupported(offers: Offers) -> Status {
 pub(crate) struct Patch {
     pub(crate) kind: Kind,
     body: Value,
-    /// Keys that an applied configuration has twice.
+    /// The messages about duplicate keys in the configuration of a server-side apply.
     strict: Vec<String>,
 }
 
 impl Patch {
+    /// Decodes a patch and checks its shape. Unknown and duplicate fields are handled as `fieldValidation` requests.
     pub(super) fn parse(kind: Kind, bytes: &[u8], scope: &mut Scope<'_>) -> Result<Self, Status> {
         if kind == Kind::Apply {
             return Self::parse_applied(bytes);
         }
+
         let mut decoded = match wire::decode_untyped(bytes) {
             Ok(decoded) => decoded,
             Err(error) => {
                 return Err(match kind {
-                    // Upstream parses a merge patch late, and drops the library's words.
+                    // Upstream parses a merge patch late, and drops the parser's message.
                     Kind::Merge | Kind::Strategic | Kind::Json => Status::bad_request("invalid JSON patch"),
                     Kind::Apply => Status::bad_request(format!("error decoding patch: {error}")),
                 });
             }
         };
+
+        // A JSON patch must be an array, and the other types must be objects.
         if kind == Kind::Json && !matches!(decoded.object, Value::Array(_) | Value::Null) {
             return Err(Status::bad_request(format!(
                 "error decoding patch: json: cannot unmarshal {} into Go value of type []handlers.jsonPatchOp",
@@ -99,6 +103,7 @@ impl Patch {
                 decoded.object.json_kind()
             )));
         }
+
         if !decoded.strict_errors.is_empty() {
             match scope.options.validation {
                 FieldValidation::Ignore => {}
@@ -114,7 +119,8 @@ impl Patch {
         Ok(Self { kind, body: decoded.object, strict: Vec::new() })
     }
 
-    /// An applied configuration. What is wrong with its keys is told after it was merged, as upstream does.
+    /// Decodes the configuration of a server-side apply. As upstream, its duplicate keys are reported only after the
+    /// merge.
     fn parse_applied(bytes: &[u8]) -> Result<Self, Status> {
         let decoded = wire::decode_yaml(bytes)
             .map_err(|error| Status::bad_request(format!("error encoding patch: {error}")))?;
@@ -129,7 +135,8 @@ impl Patch {
         Ok(Self { kind: Kind::Apply, body, strict: decoded.strict_errors })
     }
 
-    /// The object that the patch makes of nothing; only apply can.
+    /// Builds the object that the patch creates when none exists. Only a server-side apply can, and other patches get
+    /// 404.
     pub(super) async fn new_object(&self, scope: &mut Scope<'_>) -> Result<Value, Status> {
         let info = &scope.resource.info;
         if self.kind != Kind::Apply {
@@ -147,13 +154,14 @@ impl Patch {
         Ok(new)
     }
 
-    /// The object that the patch makes of `old`.
+    /// Applies the patch to `old`, and returns the typed and defaulted result.
     pub(super) async fn apply(&self, scope: &mut Scope<'_>, old: &Value) -> Result<Value, Status> {
         if self.kind == Kind::Apply {
             let mut new = applying::run(scope, Some(old), &self.body, &self.strict).await?;
             check_identity(scope, &mut new)?;
             return Ok(new);
         }
+
         let mut document = patches::to_json_form(old);
         let patched = match self.kind {
             Kind::Json => {
@@ -167,13 +175,14 @@ impl Patch {
             }
             Kind::Apply => document,
         };
+
         scope.resource.wire.check_patched(&patched)?;
         let decoded = scope.resource.wire.retype(&patched).map_err(|error| invalid(&error))?;
         if !decoded.strict.is_empty() {
             match scope.options.validation {
                 FieldValidation::Ignore => {}
                 FieldValidation::Warn => {
-                    // Each retry finds the same: a warning is given once.
+                    // A retry finds the same problems, and must not repeat the warnings.
                     for text in decoded.strict {
                         if !scope.warnings.contains(&text) {
                             scope.warnings.push(text);
@@ -185,15 +194,17 @@ impl Patch {
                 }
             }
         }
+
         let mut new = decoded.object;
         check_identity(scope, &mut new)?;
         Ok(new)
     }
 }
 
-/// The patched object must still be the one of the URL.
+/// Checks that the patched object still has the name and namespace in the URL.
 fn check_identity(scope: &Scope<'_>, new: &mut Value) -> Result<(), Status> {
-    let (own, wanted) = (new.name().to_owned(), scope.name.as_str());
+    let own = new.name().to_owned();
+    let wanted = scope.name.as_str();
     if own != wanted {
         return Err(Status::bad_request(if own.is_empty() {
             format!(
@@ -203,10 +214,11 @@ fn check_identity(scope: &Scope<'_>, new: &mut Value) -> Result<(), Status> {
             format!("the name of the object ({own}) does not match the name on the URL ({wanted})")
         }));
     }
-    scope.settle_namespace(new)
+    scope.ensure_namespace(new)
 }
 
-/// 422 about the patched object. Upstream prints the whole object here, secrets included; it is redacted.
+/// Returns the 422 for an invalid result of a patch. Upstream prints the whole object here, secrets included, but
+/// this redacts it.
 fn invalid(text: &str) -> Status {
     let error = FieldError::invalid(&Path::new("patch"), Shown::redacted(), text);
     to_status("", "", "", &[error])
@@ -235,8 +247,8 @@ fn strategic_failure(error: StrategicError) -> Status {
     }
 }
 
-/// Reads the operations of a JSON patch as Go reads structs: null is an empty one, a wrong type is an error, and
-/// what no operation has is given back.
+/// Checks the operations of a JSON patch as Go decodes structs: null becomes an empty operation, and a wrong type is
+/// an error. Returns a message for each unknown member.
 fn unknown_members(operations: &mut [Value]) -> Result<Vec<String>, Status> {
     let mistyped = |found: &Value, into: &str| {
         Status::bad_request(format!(

@@ -1,4 +1,4 @@
-//! GET pods/NAME/log: what a container printed, as its kubelet tells it.
+//! GET pods/NAME/log: streams a container's log from its kubelet.
 
 use coffer_types::meta::Meta as _;
 use coffer_types::validation::field::{FieldError, FieldErrors, Path, to_status};
@@ -14,30 +14,32 @@ use crate::query::{Query, escape};
 use crate::resources::Resource;
 use crate::respond;
 
-/// How much of a kubelet's refusal is told.
-const REFUSAL_LIMIT: usize = 50_000;
+/// The limit on the bytes of a kubelet's error response that are passed to the client.
+const MAX_ERROR_BYTES: usize = 50_000;
 
 pub(super) async fn handle(call: &Call, resource: &Resource) -> Result<Response<Body>, Status> {
     let kubelets = call.server.kubelets.as_ref().ok_or_else(respond::no_such_resource)?;
     let name = &call.info.name;
-    let errors = faults(&call.query)?;
+    let errors = validate_options(&call.query)?;
     if !errors.is_empty() {
         return Err(to_status("", "PodLogOptions", name, &errors));
     }
+
     let pod = pod_of(call, resource).await?;
     let container = container_of(&pod, call.query.text("container"))?;
     let Some(address) = kubelet_of(call, kubelets, &pod).await? else { return Ok(plain(body::full(""))) };
     let path = path_of(&pod, &container, &call.query);
-    let answer =
-        kubelets.ask(Method::GET, &address, &path, HeaderMap::new()).await.map_err(Status::internal)?;
-    let code = answer.status().as_u16();
+
+    let response =
+        kubelets.send(Method::GET, &address, &path, HeaderMap::new()).await.map_err(Status::internal)?;
+    let code = response.status().as_u16();
     if !(200..=206).contains(&code) {
-        let text = Limited::new(answer.into_body(), REFUSAL_LIMIT).collect().await;
+        let text = Limited::new(response.into_body(), MAX_ERROR_BYTES).collect().await;
         let text =
             text.map(|text| String::from_utf8_lossy(&text.to_bytes()).into_owned()).unwrap_or_default();
-        return Err(refused(code, name, text));
+        return Err(kubelet_failure(code, name, text));
     }
-    Ok(plain(body::incoming(answer.into_body())))
+    Ok(plain(body::incoming(response.into_body())))
 }
 
 fn plain(body: Body) -> Response<Body> {
@@ -46,7 +48,8 @@ fn plain(body: Body) -> Response<Body> {
     response
 }
 
-fn refused(code: u16, name: &str, text: String) -> Status {
+/// Translates a kubelet's error response into the Status that upstream returns for it.
+fn kubelet_failure(code: u16, name: &str, text: String) -> Status {
     match code {
         400 => Status::bad_request(text),
         500 => Status::internal(text),
@@ -66,7 +69,7 @@ fn refused(code: u16, name: &str, text: String) -> Status {
     }
 }
 
-/// The parameters that are numbers.
+/// Parses an optional integer parameter.
 fn number(query: &Query, name: &str) -> Result<Option<i64>, Status> {
     match query.text(name) {
         "" => Ok(None),
@@ -76,28 +79,29 @@ fn number(query: &Query, name: &str) -> Result<Option<i64>, Status> {
     }
 }
 
-fn faults(query: &Query) -> Result<FieldErrors, Status> {
+/// Validates the options in the query. A malformed number is a 400 instead of a field error.
+fn validate_options(query: &Query) -> Result<FieldErrors, Status> {
     let mut errors = FieldErrors::new();
-    let mut least = |name: &str, least: i64, detail: &str| -> Result<(), Status> {
-        if let Some(number) = number(query, name)?.filter(|number| *number < least) {
+    let mut require_at_least = |name: &str, minimum: i64, detail: &str| -> Result<(), Status> {
+        if let Some(number) = number(query, name)?.filter(|number| *number < minimum) {
             errors.push(FieldError::invalid(&Path::new(name), number, detail));
         }
         Ok(())
     };
-    least("tailLines", 0, "must be greater than or equal to 0")?;
-    least("limitBytes", 1, "must be greater than 0")?;
-    let both = !query.text("sinceSeconds").is_empty() && !query.text("sinceTime").is_empty();
-    if !both {
-        least("sinceSeconds", 1, "must be greater than 0")?;
-    }
-    if both {
+
+    require_at_least("tailLines", 0, "must be greater than or equal to 0")?;
+    require_at_least("limitBytes", 1, "must be greater than 0")?;
+    let has_both_starts = !query.text("sinceSeconds").is_empty() && !query.text("sinceTime").is_empty();
+    if has_both_starts {
         let detail = "at most one of `sinceTime` or `sinceSeconds` may be specified";
         errors.push(FieldError::forbidden(&Path::new(""), detail));
+    } else {
+        require_at_least("sinceSeconds", 1, "must be greater than 0")?;
     }
     Ok(errors)
 }
 
-/// What the kubelet is asked for.
+/// Builds the path and query of the request to the kubelet.
 fn path_of(pod: &Value, container: &str, query: &Query) -> String {
     let mut parameters = Vec::new();
     for name in ["follow", "previous", "timestamps"] {
@@ -144,10 +148,10 @@ mod tests {
                 "[]: Forbidden: at most one of `sinceTime` or `sinceSeconds` may be specified",
             ),
         ] {
-            let errors = faults(&Query::parse(query)).expect("numbers");
+            let errors = validate_options(&Query::parse(query)).expect("numbers");
             let texts: Vec<String> = errors.iter().map(ToString::to_string).collect();
             assert_eq!(texts.join(", "), expected, "{query}");
         }
-        assert_eq!(faults(&Query::parse("tailLines=x")).err().map(|status| status.code), Some(400));
+        assert_eq!(validate_options(&Query::parse("tailLines=x")).err().map(|status| status.code), Some(400));
     }
 }

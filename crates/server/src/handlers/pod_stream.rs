@@ -1,6 +1,7 @@
 //! pods/exec, attach and portforward: admission of the CONNECT, then a tunnel to the pod's kubelet.
 //!
-//! The protocol inside, SPDY or WebSocket, is between client and kubelet. Nothing of it is read or logged.
+//! The tunnelled protocol, SPDY or WebSocket, is between the client and the kubelet. None of its bytes are parsed or
+//! logged.
 
 use coffer_types::meta::Meta as _;
 use coffer_types::{Status, Value};
@@ -19,43 +20,48 @@ use crate::query::{Query, escape};
 use crate::resources::Resource;
 use crate::{quote, respond, websocket};
 
-/// The options that ask for a stream, and what a kubelet calls them.
+/// The options that request a stream, each with the kubelet's name for it.
 const STREAMS: [(&str, &str); 4] =
     [("stdin", "input"), ("stdout", "output"), ("stderr", "error"), ("tty", "tty")];
 
 pub(super) async fn handle(call: &mut Call, pods: &Resource) -> Result<Response<Body>, Status> {
     let options = admitted(call, pods).await?;
-    // A WebSocket begins with a GET, and who may only read must not get a shell.
+
+    // A WebSocket starts with a GET, and a user who may only read must not get a shell.
     let creating = Attributes { verb: "create".to_owned(), ..call.attributes.clone() };
     if let (Decision::Deny(reason) | Decision::NoOpinion(reason), _) =
         call.server.authorizer.authorize(&creating).await
     {
         return Err(Status::forbidden("", "pods", &creating.name, reason));
     }
+
     let kubelets = call.server.kubelets.as_ref().ok_or_else(respond::no_such_resource)?;
     let pod = pod_of(call, pods).await?;
     let path = path_of(&call.info.subresource, &pod, &options)?;
     let unbound = || Status::bad_request(format!("pod {} does not have a host assigned", pod.name()));
     let address = kubelet_of(call, kubelets, &pod).await?.ok_or_else(unbound)?;
     let client = call.upgrade.clone().ok_or_else(|| Status::bad_request("Upgrade request required"))?;
-    let answer = kubelets.ask(call.method.clone(), &address, &path, handshake(&call.headers)).await;
-    let mut answer = answer.map_err(|why| Status::plain(format!("error dialing backend: {why}")))?;
-    *answer.headers_mut() = handshake(answer.headers());
-    match answer.status() {
-        // Only now: before it the kubelet would take the client's bytes for our requests (CVE-2018-1002105).
+
+    let response =
+        kubelets.send(call.method.clone(), &address, &path, handshake_headers(&call.headers)).await;
+    let mut response = response.map_err(|why| Status::plain(format!("error dialing backend: {why}")))?;
+    *response.headers_mut() = handshake_headers(response.headers());
+    match response.status() {
+        // The tunnel starts only after a 101. Otherwise the kubelet would take the client's bytes for requests of
+        // this server (CVE-2018-1002105).
         StatusCode::SWITCHING_PROTOCOLS => {
-            let tunnel = tunnel(client, hyper::upgrade::on(&mut answer));
+            let tunnel = tunnel(client, hyper::upgrade::on(&mut response));
             tokio::spawn(call.server.stop.clone().run_until_cancelled_owned(tunnel));
-            Ok(answer.map(|_| body::full("")))
+            Ok(response.map(|_| body::full("")))
         }
         code if code.as_u16() < 400 => {
             Err(Status::plain(format!("invalid upgrade response: status code {}", code.as_u16())))
         }
-        _ => Ok(answer.map(body::incoming)),
+        _ => Ok(response.map(body::incoming)),
     }
 }
 
-/// The options of the request, as admission lets them pass.
+/// Parses the request's options, passes them through admission, and returns the result.
 async fn admitted(call: &mut Call, pods: &Resource) -> Result<Value, Status> {
     let described = pods.info.subresource(&call.info.subresource).ok_or_else(respond::no_such_resource)?;
     let mut options = options_of(&described.name, &call.query)?;
@@ -63,13 +69,14 @@ async fn admitted(call: &mut Call, pods: &Resource) -> Result<Value, Status> {
     let mut scope = Scope::of_call(call, pods, WriteOptions::default());
     let outcome = match scope.mutate(Operation::Connect, None, Some(&mut options)).await {
         Ok(()) => scope.validate(Operation::Connect, None, Some(&options)).await,
-        refused => refused,
+        rejected => rejected,
     };
     let warnings = scope.warnings;
     call.warnings.extend(warnings);
     outcome.map(|()| options)
 }
 
+/// Builds the PodPortForwardOptions, PodExecOptions or PodAttachOptions that the query describes.
 fn options_of(subresource: &str, query: &Query) -> Result<Value, Status> {
     let mut options = Value::object();
     if subresource == "portforward" {
@@ -82,6 +89,7 @@ fn options_of(subresource: &str, query: &Query) -> Result<Value, Status> {
         }
         return Ok(options);
     }
+
     for (stream, _) in STREAMS.into_iter().filter(|(stream, _)| query.flag(stream) == Some(true)) {
         options.set(&[stream], true);
     }
@@ -92,7 +100,8 @@ fn options_of(subresource: &str, query: &Query) -> Result<Value, Status> {
     Ok(options)
 }
 
-/// What the kubelet is asked for: made of the admitted options, never of the client's query.
+/// Builds the path and query of the request to the kubelet, from the admitted options and never from the client's
+/// query.
 fn path_of(subresource: &str, pod: &Value, options: &Value) -> Result<String, Status> {
     let place = format!("{}/{}", pod.namespace(), pod.name());
     if subresource == "portforward" {
@@ -100,6 +109,7 @@ fn path_of(subresource: &str, pod: &Value, options: &Value) -> Result<String, St
         let ports: Vec<String> = ports.map(|port| format!("port={port}")).collect();
         return Ok(format!("/portForward/{place}?{}", ports.join("&")));
     }
+
     let container = container_of(pod, options.str_at(&["container"]))?;
     let words = options.items_at(&["command"]).iter().filter_map(Value::as_str);
     let mut parameters: Vec<String> = words.map(|word| format!("command={}", escape(word))).collect();
@@ -108,8 +118,9 @@ fn path_of(subresource: &str, pod: &Value, options: &Value) -> Result<String, St
     Ok(format!("/{subresource}/{place}/{}?{}", escape(&container), parameters.join("&")))
 }
 
-/// The headers by which both ends agree on a protocol. Credentials go no further, and no redirect comes back.
-fn handshake(headers: &HeaderMap) -> HeaderMap {
+/// Keeps only the headers with which both ends negotiate a protocol, so that no credential reaches the kubelet and no
+/// redirect reaches the client.
+fn handshake_headers(headers: &HeaderMap) -> HeaderMap {
     let passes = |name: &str| {
         matches!(
             name,
@@ -146,7 +157,10 @@ mod tests {
         let offered = "v5.channel.k8s.io, base64url.bearer.authorization.k8s.io.bWFkZS11cA,v4.channel.k8s.io";
         let headers = HeaderMap::from_iter([(SEC_WEBSOCKET_PROTOCOL, offered.parse().expect("a header"))]);
 
-        assert_eq!(handshake(&headers)[SEC_WEBSOCKET_PROTOCOL], "v5.channel.k8s.io, v4.channel.k8s.io");
-        assert!(handshake(&HeaderMap::new()).is_empty());
+        assert_eq!(
+            handshake_headers(&headers)[SEC_WEBSOCKET_PROTOCOL],
+            "v5.channel.k8s.io, v4.channel.k8s.io"
+        );
+        assert!(handshake_headers(&HeaderMap::new()).is_empty());
     }
 }

@@ -1,4 +1,4 @@
-//! Where a request for a pod's logs or streams leads: the pod, its container, its kubelet.
+//! Finds the pod, container and kubelet for a request for logs or a stream.
 
 use coffer_store::registry::ReadAt;
 use coffer_types::meta::Meta as _;
@@ -10,13 +10,13 @@ use crate::ports::GroupResource;
 use crate::resources::Resource;
 use crate::respond;
 
-/// The pod in the path.
+/// Reads the pod that the request's path names.
 pub(super) async fn pod_of(call: &Call, pods: &Resource) -> Result<Value, Status> {
     let stored = pods.registry()?.get(&call.info.namespace, &call.info.name, ReadAt::Latest).await?;
     pods.wire.read(&stored)
 }
 
-/// Where the pod's kubelet listens; `None` while it has no node.
+/// Returns the address of the pod's kubelet, or `None` while the pod has no node.
 pub(super) async fn kubelet_of(
     call: &Call,
     kubelets: &Kubelets,
@@ -32,13 +32,14 @@ pub(super) async fn kubelet_of(
     kubelets.address(&nodes.wire.read(&stored)?).map(Some).map_err(Status::internal)
 }
 
-/// The container that is meant.
+/// Returns the name of the requested container. An empty `wanted` selects the pod's only regular container.
 pub(super) fn container_of(pod: &Value, wanted: &str) -> Result<String, Status> {
     let all =
         ["initContainers", "containers", "ephemeralContainers"].map(|field| pod.items_at(&["spec", field]));
     let names: Vec<&str> = all.into_iter().flatten().map(|container| container.str_at(&["name"])).collect();
+    let [_, regular, _] = all;
     let unnamed = || format!("a container name must be specified for pod {}", pod.name());
-    Err(Status::bad_request(match (wanted, all[1]) {
+    Err(Status::bad_request(match (wanted, regular) {
         ("", [only]) => return Ok(only.str_at(&["name"]).to_owned()),
         ("", []) => unnamed(),
         ("", _) => format!("{}, choose one of: [{}]", unnamed(), names.join(" ")),

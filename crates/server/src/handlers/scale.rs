@@ -1,4 +1,4 @@
-//! The `scale` subresource: a Scale stands for a few fields of the object.
+//! The `scale` subresource, which reads and writes an object's replica count through a Scale.
 
 use async_trait::async_trait;
 use coffer_store::registry::{Current, Preconditions, ReadAt, Updater};
@@ -21,10 +21,10 @@ use crate::ports::Operation;
 use crate::resources::Resource;
 use crate::resources::scale::Scale;
 
-/// Stands in a Scale for a number that the object does not have.
+/// The placeholder in a Scale for a replica count that the object does not have.
 const ABSENT: i64 = i32::MIN as i64;
 
-/// Answers a request to `scale`.
+/// Serves a get, update or patch of the `scale` subresource.
 pub(super) async fn handle(
     call: &mut Call,
     resource: &Resource,
@@ -41,14 +41,14 @@ pub(super) async fn handle(
             let options = WriteOptions::parse(&call.query, WriteVerb::Update)?;
             let decoded = scale.resource.wire.decode(&body, media)?;
             write(call, resource, scale, options, |scope| {
-                let object = scope.take_strict(decoded)?;
+                let object = scope.check_strict_errors(decoded)?;
                 named_as_url(scope, object).map(Change::Replace)
             })
             .await?
         }
         _ => {
             let content_type = call.headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok());
-            // What a patch of a Scale may be is the object's.
+            // The parent resource decides which types of patch are allowed.
             let offers = resource.info.behaviour.offers;
             let kind = Kind::parse(content_type.unwrap_or_default(), offers)?;
             let body = call.read_body().await?;
@@ -73,6 +73,8 @@ async fn read(call: &Call, resource: &Resource, scale: &Scale) -> Result<Value, 
     Ok(object)
 }
 
+/// Updates the object through its Scale, and returns the new Scale. `change` builds the change from the request's
+/// body.
 async fn write(
     call: &mut Call,
     resource: &Resource,
@@ -93,6 +95,7 @@ async fn write(
     outcome
 }
 
+/// Attempts the write, and retries it without managed fields if the object is too large for the store.
 async fn run<'a>(
     scope: &mut Scope<'a>,
     scale_scope: &mut Scope<'a>,
@@ -122,30 +125,35 @@ async fn attempt<'a>(
     };
     let resource = scope.resource;
     let registry = resource.registry()?;
-    let (namespace, name, dry_run) = (scope.namespace.clone(), scope.name.clone(), scope.options.dry_run);
-    let mut step = Step { scope, scale_scope, scale, change };
+    let namespace = scope.namespace.clone();
+    let name = scope.name.clone();
+    let dry_run = scope.options.dry_run;
+
+    let mut updater = ScaleUpdater { scope, scale_scope, scale, change };
     let output = if dry_run {
         let stored = registry.get(&namespace, &name, ReadAt::Latest).await?;
         let current = Current { revision: stored.revision, object: Some(registry.decode(&stored)?) };
-        step.update(current).await.map(Output::Value)?
+        updater.update(current).await.map(Output::Value)?
     } else {
-        registry.update(&namespace, &name, &preconditions, false, &mut step).await.map(Output::Stored)?
+        registry.update(&namespace, &name, &preconditions, false, &mut updater).await.map(Output::Stored)?
     };
+
     let object = resource.wire.served(decoded(resource, output)?);
     scale.of(&object).map(|(scale, _)| scale).map_err(Status::bad_request)
 }
 
-struct Step<'s, 'a> {
-    /// The write of the object.
+/// The update that applies a changed Scale to the latest state of its object.
+struct ScaleUpdater<'s, 'a> {
+    /// The scope of the write to the object.
     scope: &'s mut Scope<'a>,
-    /// The same, as what it is to the Scale.
+    /// The scope of the same request as a write to the Scale, which is what admission sees.
     scale_scope: &'s mut Scope<'a>,
     scale: &'s Scale,
     change: &'s Change,
 }
 
 #[async_trait]
-impl Updater for Step<'_, '_> {
+impl Updater for ScaleUpdater<'_, '_> {
     async fn update(&mut self, current: Current) -> Result<Value, Status> {
         let info = &self.scope.resource.info;
         let Some(old) = current.object else {
@@ -153,47 +161,55 @@ impl Updater for Step<'_, '_> {
         };
         let old = self.scope.resource.wire.served(old);
         let mut new = self.scaled(&old).await?;
+
         let scope = &mut *self.scope;
         check_version(scope, self.change, &mut new, current.revision)?;
         meta::take_over(&mut new, &old);
         let strategy = &*scope.resource.strategy;
         strategy.prepare_update("", &mut new, &old);
-        scope.refuse_invalid(&scope.name, &strategy.validate_update("", &new, &old))?;
+        scope.reject_invalid(&scope.name, &strategy.validate_update("", &new, &old))?;
         scope.warnings.extend(strategy.warnings(&new, Some(&old)));
-        let of = |object: &Value| self.scale.of(object).map(|(scale, _)| scale).map_err(Status::plain);
-        let (new_scale, old_scale) = (of(&new)?, of(&old)?);
+
+        let scale_of = |object: &Value| self.scale.of(object).map(|(scale, _)| scale).map_err(Status::plain);
+        let new_scale = scale_of(&new)?;
+        let old_scale = scale_of(&old)?;
         self.scale_scope.validate(Operation::Update, Some(&old_scale), Some(&new_scale)).await?;
         Ok(new)
     }
 }
 
-impl Step<'_, '_> {
-    /// The object as the changed Scale wants it.
+impl ScaleUpdater<'_, '_> {
+    /// Applies the change to the Scale of `old`, runs mutating admission on it, and returns `old` with the new
+    /// replica count.
     async fn scaled(&mut self, old: &Value) -> Result<Value, Status> {
-        let (scale, scope) = (self.scale, &mut *self.scale_scope);
+        let scale = self.scale;
+        let scope = &mut *self.scale_scope;
         let (mut old_scale, found) = scale.of(old).map_err(Status::plain)?;
         if !found {
             old_scale.set(&["spec", "replicas"], ABSENT);
         }
         let unreadable = |error: coffer_types::fields::SetError| Status::plain(error.to_string());
         scale.managed.to_scale(old, &mut old_scale).map_err(unreadable)?;
+
         let mut new_scale = match self.change {
             Change::Replace(object) => object.clone(),
             Change::Patch(patch) => patch.apply(scope, &old_scale).await?,
         };
-        scope.merge_owners(&mut new_scale, false);
+        scope.deduplicate_owners(&mut new_scale, false);
         if !self.change.is_apply() {
             scope.record_manager(Some(&old_scale), &mut new_scale).await;
         }
         scope.mutate(Operation::Update, Some(&old_scale), Some(&mut new_scale)).await?;
-        scope.merge_owners(&mut new_scale, true);
+        scope.deduplicate_owners(&mut new_scale, true);
         ignore_timestamps(&mut new_scale, &old_scale);
+
         let replicas = new_scale.at(&["spec", "replicas"]).and_then(Value::as_i64).unwrap_or(0);
-        scope.refuse_invalid(&scope.name, &scale.validate(replicas))?;
+        scope.reject_invalid(&scope.name, &scale.validate(replicas))?;
         if replicas == ABSENT {
             let field = crate::quote(&scale.paths.spec);
             return Err(Status::bad_request(format!("the spec replicas field {field} cannot be empty")));
         }
+
         let mut new = old.clone();
         scale.paths.set(&mut new, replicas).map_err(Status::plain)?;
         if !new_scale.resource_version().is_empty() {

@@ -1,4 +1,4 @@
-//! Which objects a list, watch or collection deletion is about.
+//! The label and field selectors of a list, a watch or the deletion of a collection.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use crate::resources::Resource;
 use crate::route::path_segment_error;
 use crate::wire::{CustomWire, Wire};
 
-/// Parsed selectors.
+/// The parsed selectors of one request.
 pub(super) struct Selection {
     labels: LabelSelector,
     fields: FieldSelector,
@@ -21,7 +21,7 @@ pub(super) struct Selection {
 }
 
 impl Selection {
-    /// Parses the selectors and refuses fields that the resource does not select by.
+    /// Parses the selectors, and rejects fields by which the resource cannot be selected.
     pub(super) fn parse(options: &ListOptions, resource: &Resource) -> Result<Self, Status> {
         let labels = LabelSelector::parse(&options.label_selector)
             .map_err(|error| Status::bad_request(error.to_string()))?;
@@ -35,13 +35,13 @@ impl Selection {
         Ok(Self { labels, fields, custom })
     }
 
-    /// The one name that is wanted, if any.
+    /// Returns the name that the field selector requires, if it requires a valid one.
     pub(super) fn name(&self) -> Option<String> {
         let possible = |name: &&str| !name.is_empty() && path_segment_error(name).is_none();
         self.fields.exact("metadata.name").filter(possible).map(str::to_owned)
     }
 
-    /// Whether it can find one object at most.
+    /// Whether the selection can match at most one object.
     pub(super) fn is_of_one_key(&self, namespace: &str, resource: &Resource) -> bool {
         self.name().is_some() && !(resource.info.namespaced && namespace.is_empty())
     }
@@ -82,14 +82,23 @@ mod tests {
         Selection { labels: LabelSelector::parse(labels).expect("labels"), custom: None, fields }
     }
 
-    // TestSelectionPredicate, and TestSelectionPredicateEmpty without what a feature gate adds.
+    // The cases of upstream's TestSelectionPredicate and TestSelectionPredicateEmpty, except those behind a feature
+    // gate.
     #[test]
     fn selection_predicate() {
         for (case, labels, fields, its_labels, its_fields, matches, name) in [
-            ("A", "name=foo", "uid=12345", &[("name", "foo")][..], &[("uid", "12345")][..], true, None),
-            ("B", "name=foo", "uid=12345", &[("name", "foo")], &[], false, None),
-            ("C", "name=foo", "uid=12345", &[], &[("uid", "12345")], false, None),
-            ("D", "", "metadata.name=12345", &[], &[], true, Some("12345")),
+            (
+                "label and field",
+                "name=foo",
+                "uid=12345",
+                &[("name", "foo")][..],
+                &[("uid", "12345")][..],
+                true,
+                None,
+            ),
+            ("field is missing", "name=foo", "uid=12345", &[("name", "foo")], &[], false, None),
+            ("label is missing", "name=foo", "uid=12345", &[], &[("uid", "12345")], false, None),
+            ("its name", "", "metadata.name=12345", &[], &[], true, Some("12345")),
             ("another name", "", "metadata.name=1234", &[], &[], false, Some("1234")),
             ("its namespace", "", "metadata.namespace=ns", &[], &[], true, None),
             ("label alone", "name=foo", "", &[("name", "foo")], &[], true, None),

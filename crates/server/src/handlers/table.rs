@@ -14,12 +14,12 @@ use crate::wire;
 /// What each row carries besides its cells.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) enum Include {
-    /// Nothing.
+    /// The row has only its cells.
     None,
-    /// The metadata.
+    /// The row has the object's metadata.
     #[default]
     Metadata,
-    /// The object.
+    /// The row has the whole object.
     Object,
 }
 
@@ -37,7 +37,7 @@ impl Include {
     }
 }
 
-/// A table of one object.
+/// Encodes a Table with one row, for a single object.
 pub(super) fn of_one(
     call: &Call,
     resource: &Resource,
@@ -55,7 +55,7 @@ pub(super) fn of_one(
     Ok(table(Some(columns(resource)), meta, rows, version, media))
 }
 
-/// A table of a page.
+/// Encodes a Table with a row for each object of a page.
 pub(super) fn of_list(
     resource: &Resource,
     page: &List,
@@ -76,7 +76,7 @@ pub(super) fn of_list(
     Ok(table(Some(columns(resource)), meta, rows, version, media))
 }
 
-/// A table of one event's object; only a watch's first carries the columns.
+/// Encodes a Table for the object of a watch event. Only the `first` event of a watch has the column definitions.
 pub(super) fn of_event(
     resource: &Resource,
     stored: &Stored,
@@ -92,7 +92,7 @@ pub(super) fn of_event(
     Ok(table(first.then(|| columns(resource)), meta, rows, version, media))
 }
 
-/// The table of a bookmark: one row whose object has nothing but a version.
+/// Encodes the Table of a bookmark event: one row whose object has only a `resourceVersion`.
 pub(super) fn bookmark(
     resource: &Resource,
     event: &Event,

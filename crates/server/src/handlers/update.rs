@@ -1,4 +1,4 @@
-//! PUT, and the steps that PUT and PATCH share: from the stored object to the new one.
+//! PUT, and the steps from the stored object to the new one that PUT and PATCH share.
 
 use async_trait::async_trait;
 use coffer_store::registry::{Current, DeleteCheck, Preconditions, ReadAt, Updater};
@@ -22,13 +22,14 @@ use crate::resources::Resource;
 use crate::resources::strategy::Stamp;
 use crate::service_addresses::{self, Claims};
 
-/// Upstream's words for a lost race.
+/// Upstream's message for a write that is based on an outdated `resourceVersion`.
 pub(super) const MODIFIED: &str =
     "the object has been modified; please apply your changes to the latest version and try again";
 
-/// Code of the status that ends an update which became a deletion; it never leaves this file.
-const EMPTIED: u16 = 0;
-/// The same of a deletion which found the object changed.
+/// The code of an internal `Status` that aborts an update because nothing holds the deleted object any more, so it
+/// must be removed instead. It never leaves this file.
+const RELEASED: u16 = 0;
+/// The code of an internal `Status` that aborts that removal because another writer has changed the object.
 const OVERTAKEN: u16 = 1;
 
 pub(super) async fn handle(call: &mut Call, resource: &Resource) -> Result<Response<Body>, Status> {
@@ -36,10 +37,11 @@ pub(super) async fn handle(call: &mut Call, resource: &Resource) -> Result<Respo
     let media = negotiate::content_type(&call.headers, resource.info.behaviour.offers)?;
     let body = call.read_body().await?;
     let options = WriteOptions::parse(&call.query, WriteVerb::Update)?;
+
     let mut scope = Scope::of_call(call, resource, options);
     let decoded = resource.wire.decode(&body, media)?;
     let outcome = async {
-        let object = scope.take_strict(decoded)?;
+        let object = scope.check_strict_errors(decoded)?;
         let object = named_as_url(&scope, object)?;
         let create = resource.info.behaviour.create_on_update && scope.subresource.is_empty();
         run(&mut scope, &Change::Replace(object), create).await
@@ -48,15 +50,17 @@ pub(super) async fn handle(call: &mut Call, resource: &Resource) -> Result<Respo
     let warnings = std::mem::take(&mut scope.warnings);
     drop(scope);
     call.warnings.extend(warnings);
+
     let done = outcome?;
     let code = if done.created { StatusCode::CREATED } else { StatusCode::OK };
     answer_object(call, resource, &accepted, code, &done.output)
 }
 
-/// The object's name and namespace must be the URL's.
+/// Checks that the object has the name and namespace in the URL. A missing namespace is filled in.
 pub(super) fn named_as_url(scope: &Scope<'_>, mut object: Value) -> Result<Value, Status> {
-    scope.settle_namespace(&mut object)?;
-    let (own, wanted) = (object.name(), scope.name.as_str());
+    scope.ensure_namespace(&mut object)?;
+    let own = object.name();
+    let wanted = scope.name.as_str();
     if own == wanted {
         return Ok(object);
     }
@@ -67,11 +71,11 @@ pub(super) fn named_as_url(scope: &Scope<'_>, mut object: Value) -> Result<Value
     }))
 }
 
-/// What makes the new object of the old one.
+/// How an update derives the new object from the stored one.
 pub(crate) enum Change {
-    /// PUT.
+    /// A PUT replaces the object with this one.
     Replace(Value),
-    /// PATCH.
+    /// A PATCH applies this patch to the object.
     Patch(Patch),
 }
 
@@ -81,26 +85,28 @@ impl Change {
     }
 }
 
-/// How a write ended.
+/// The result of an update: the object, and whether it had to be created.
 pub(crate) struct Done {
     pub(crate) output: Output,
     pub(crate) created: bool,
 }
 
-/// Updates, creating a missing object when `create` says so.
+/// Applies `change` to the scope's object. A missing object is created if `create` is set.
 pub(crate) async fn run(scope: &mut Scope<'_>, change: &Change, create: bool) -> Result<Done, Status> {
     loop {
         match attempt(scope, change, create).await {
+            // An object that is too large for the store is retried without its managed fields.
             Err(status) if scope.tracks_fields && !change.is_apply() && is_too_large(&status) => {
                 scope.tracks_fields = false;
             }
-            // Whoever was faster has got on: this ends.
+            // Each retry means that another writer has made progress, so this needs no limit.
             Err(status) if status.code == OVERTAKEN => {}
             outcome => return outcome,
         }
     }
 }
 
+/// Makes one attempt at the update, and releases the Service addresses that it leaves unused.
 async fn attempt(scope: &mut Scope<'_>, change: &Change, create: bool) -> Result<Done, Status> {
     let preconditions = match change {
         Change::Replace(object) if !object.uid().is_empty() => {
@@ -110,16 +116,25 @@ async fn attempt(scope: &mut Scope<'_>, change: &Change, create: bool) -> Result
     };
     let resource = scope.resource;
     let registry = resource.registry()?;
-    let (namespace, name, dry_run) = (scope.namespace.clone(), scope.name.clone(), scope.options.dry_run);
-    let mut step =
-        Step { scope, change, created: false, emptied: None, claims: Claims::default(), replaced: None };
-    let result = if dry_run {
-        step.rehearse(&namespace, &name, create).await
-    } else {
-        registry.update(&namespace, &name, &preconditions, create, &mut step).await.map(Output::Stored)
+    let namespace = scope.namespace.clone();
+    let name = scope.name.clone();
+    let dry_run = scope.options.dry_run;
+
+    let mut updater = ObjectUpdater {
+        scope,
+        change,
+        created: false,
+        released_object: None,
+        claims: Claims::default(),
+        replaced: None,
     };
-    let (created, emptied) = (step.created, step.emptied.take());
-    let (claims, replaced) = (std::mem::take(&mut step.claims), step.replaced.take());
+    let result = if dry_run {
+        updater.dry_run(&namespace, &name, create).await
+    } else {
+        registry.update(&namespace, &name, &preconditions, create, &mut updater).await.map(Output::Stored)
+    };
+    let ObjectUpdater { created, released_object, claims, replaced, .. } = updater;
+
     match (&result, replaced) {
         (Err(_), _) => claims.release(scope.server).await,
         (Ok(_), Some(replaced)) if !dry_run => {
@@ -127,24 +142,25 @@ async fn attempt(scope: &mut Scope<'_>, change: &Change, create: bool) -> Result
         }
         _ => {}
     }
-    match (result, emptied) {
+
+    match (result, released_object) {
         (Ok(output), _) => Ok(Done { output, created }),
-        (Err(status), Some(object)) if status.code == EMPTIED => {
-            let output = remove_emptied(scope, object).await?;
+        (Err(status), Some(object)) if status.code == RELEASED => {
+            let output = remove_released(scope, object).await?;
             Ok(Done { output, created: false })
         }
         (Err(status), _) => Err(status),
     }
 }
 
-/// Deletes an object whose last finalizer an update took away.
-async fn remove_emptied(scope: &Scope<'_>, object: Value) -> Result<Output, Status> {
+/// Removes a deleted object whose last finalizer the update has removed.
+async fn remove_released(scope: &Scope<'_>, object: Value) -> Result<Output, Status> {
     if scope.options.dry_run {
         return Ok(Output::Value(object));
     }
     let preconditions = Preconditions { uid: Some(object.uid().to_owned()), ..Preconditions::default() };
     let registry = scope.resource.registry()?;
-    let mut check = StillEmpty(scope.resource, object.resource_version().to_owned());
+    let mut check = StillReleased { resource: scope.resource, version: object.resource_version().to_owned() };
     match registry.delete(&scope.namespace, &scope.name, &preconditions, &mut check).await {
         Ok(_) => {
             if service_addresses::is_service(scope) {
@@ -152,40 +168,47 @@ async fn remove_emptied(scope: &Scope<'_>, object: Value) -> Result<Output, Stat
             }
             Ok(Output::Value(object))
         }
-        // Somebody else was as quick; the outcome is the same.
+        // Another request has removed the object, which has the same result.
         Err(status) if status.code == 404 => Ok(Output::Value(object)),
         Err(status) => Err(status),
     }
 }
 
-/// The deletion goes ahead unless somebody has changed the object and holds it: the stored one
-/// still carries the finalizer that the update took away, so its version is what is compared.
-/// If so, the update is made again, of what is there now.
-struct StillEmpty<'a>(&'a Resource, String);
+/// Allows the removal unless another writer has changed the object and something still holds it. The update is then
+/// repeated.
+///
+/// The stored object still has the finalizer that the update removed, so an unchanged version is enough.
+struct StillReleased<'a> {
+    resource: &'a Resource,
+    /// The `resourceVersion` on which the update was based.
+    version: String,
+}
 
 #[async_trait]
-impl DeleteCheck for StillEmpty<'_> {
+impl DeleteCheck for StillReleased<'_> {
     async fn check(&mut self, object: &Value) -> Result<(), Status> {
-        let resource = self.0;
-        let released = resource.strategy.is_released(object) || object.resource_version() == self.1;
+        let released =
+            self.resource.strategy.is_released(object) || object.resource_version() == self.version;
         if released { Ok(()) } else { Err(Status::new(OVERTAKEN, "", "")) }
     }
 }
 
-struct Step<'s, 'a> {
+/// Computes the new object for each state that the store passes to it, and records what the caller must do
+/// afterwards.
+struct ObjectUpdater<'s, 'a> {
     scope: &'s mut Scope<'a>,
     change: &'s Change,
     created: bool,
-    /// The object, once the update has turned into its deletion.
-    emptied: Option<Value>,
-    /// Addresses that the last attempt claimed.
+    /// The new object, if the update has turned into its removal.
+    released_object: Option<Value>,
+    /// The Service addresses that the last attempt claimed.
     claims: Claims,
-    /// A Service that lets go of addresses, before and after.
+    /// The old and the new Service, if the update changes its cluster IPs.
     replaced: Option<Box<(Value, Value)>>,
 }
 
 #[async_trait]
-impl Updater for Step<'_, '_> {
+impl Updater for ObjectUpdater<'_, '_> {
     async fn update(&mut self, current: Current) -> Result<Value, Status> {
         match current.object {
             None => self.create().await,
@@ -197,9 +220,9 @@ impl Updater for Step<'_, '_> {
     }
 }
 
-impl Step<'_, '_> {
-    /// Everything but the store's write.
-    async fn rehearse(&mut self, namespace: &str, name: &str, create: bool) -> Result<Output, Status> {
+impl ObjectUpdater<'_, '_> {
+    /// Performs a dry run: every step of the update except the write to the store.
+    async fn dry_run(&mut self, namespace: &str, name: &str, create: bool) -> Result<Output, Status> {
         let registry = self.scope.resource.registry()?;
         let current = match registry.get(namespace, name, ReadAt::Latest).await {
             Ok(stored) => Current { revision: stored.revision, object: Some(registry.decode(&stored)?) },
@@ -209,12 +232,14 @@ impl Step<'_, '_> {
         self.update(current).await.map(Output::Value)
     }
 
+    /// Builds, admits and validates the object for an update that finds none. The user also needs the verb `create`.
     async fn create(&mut self) -> Result<Value, Status> {
         let scope = &mut *self.scope;
         let mut object = match self.change {
             Change::Replace(object) => object.clone(),
             Change::Patch(patch) => patch.new_object(scope).await?,
         };
+
         let mut attributes = scope.attributes.clone();
         "create".clone_into(&mut attributes.verb);
         if scope.admission
@@ -223,24 +248,27 @@ impl Step<'_, '_> {
         {
             return Err(crate::authz::forbidden(&attributes, &reason));
         }
+
         let replaces = matches!(self.change, Change::Replace(_));
         object.set_meta_str("resourceVersion", "");
         meta::wipe_system_fields(&mut object);
-        scope.merge_owners(&mut object, false);
+        scope.deduplicate_owners(&mut object, false);
         if replaces {
             scope.record_manager(None, &mut object).await;
         }
         scope.mutate(Operation::Create, None, Some(&mut object)).await?;
-        // Its key is made of the name in the URL, whatever admission has called it.
+
+        // The key comes from the name in the URL, so admission must not have changed the name.
         let mut object = named_as_url(scope, object)?;
         scope.fill_system_fields(&mut object)?;
         std::mem::take(&mut self.claims).release(scope.server).await;
-        self.claims = service_addresses::settle(scope, &mut object, None).await?;
+        self.claims = service_addresses::allocate(scope, &mut object, None).await?;
         create::prepare(scope, &mut object).await?;
         self.created = true;
         Ok(object)
     }
 
+    /// Builds, admits and validates the new state of `old`, which is stored at `revision`.
     async fn change(&mut self, old: Value, revision: i64) -> Result<Value, Status> {
         let scope = &mut *self.scope;
         self.created = false;
@@ -248,42 +276,49 @@ impl Step<'_, '_> {
             Change::Replace(object) => object.clone(),
             Change::Patch(patch) => patch.apply(scope, &old).await?,
         };
-        scope.merge_owners(&mut new, false);
+
+        scope.deduplicate_owners(&mut new, false);
         if !self.change.is_apply() {
             scope.record_manager(Some(&old), &mut new).await;
         }
         scope.mutate(Operation::Update, Some(&old), Some(&mut new)).await?;
         check_version(scope, self.change, &mut new, revision)?;
         meta::take_over(&mut new, &old);
-        scope.merge_owners(&mut new, true);
+        scope.deduplicate_owners(&mut new, true);
+
+        // An earlier attempt may have claimed other addresses.
         std::mem::take(&mut self.claims).release(scope.server).await;
-        self.claims = service_addresses::settle(scope, &mut new, Some(&old)).await?;
+        self.claims = service_addresses::allocate(scope, &mut new, Some(&old)).await?;
+
         let strategy = &*scope.resource.strategy;
         let subresource = scope.subresource.clone();
         strategy.prepare_update(&subresource, &mut new, &old);
         let now = coffer_types::time::rfc3339(scope.server.clock.now());
         let stamp = Stamp { user: &scope.attributes.user, now: &now };
         strategy.stamp(&subresource, &mut new, Some(&old), &stamp);
-        // A write that changes nothing but times is none.
+        // A write that changes only the timestamps of managed fields must be a no-op.
         ignore_timestamps(&mut new, &old);
+
         let mut warnings = Vec::new();
         let errors = strategy.validate_update_warning(&subresource, &new, &old, &mut warnings);
         scope.warnings.extend(warnings);
-        scope.refuse_invalid(&scope.name, &errors)?;
+        scope.reject_invalid(&scope.name, &errors)?;
         scope.warnings.extend(strategy.warnings(&new, Some(&old)));
         scope.validate(Operation::Update, Some(&old), Some(&new)).await?;
+
         if old.deletion_timestamp().is_some() && strategy.is_released(&new) {
-            self.emptied = Some(new);
-            return Err(Status::new(EMPTIED, "", ""));
+            self.released_object = Some(new);
+            return Err(Status::new(RELEASED, "", ""));
         }
-        if service_addresses::lets_go(scope, &old, &new) {
+        if service_addresses::changes_cluster_ips(scope, &old, &new) {
             self.replaced = Some(Box::new((old, new.clone())));
         }
         Ok(new)
     }
 }
 
-/// The `resourceVersion` of the new object must be the stored one, or unset where that overwrites.
+/// Checks that the new object's `resourceVersion` is the stored `revision`, and then sets it to that. A patch may
+/// omit it, and so may a PUT of a resource that allows unconditional updates.
 pub(super) fn check_version(
     scope: &Scope<'_>,
     change: &Change,

@@ -1,4 +1,4 @@
-//! WATCH: events as frames. One encoding of an event serves every watcher of the same format.
+//! WATCH: streams events as frames. An event is encoded once for all watchers of the same format.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -27,10 +27,11 @@ use crate::resources::Resource;
 use crate::websocket::{self, Handshake};
 use crate::wire;
 
-/// Shortest watch when the client names no length; upstream takes a random one from here to twice this.
+/// The shortest duration of a watch without a timeout. As upstream, each gets a random one between this and twice
+/// this.
 const MIN_WATCH: Duration = Duration::from_secs(1800);
 
-/// Frames that are sent as one piece when they are ready together.
+/// The size up to which frames that are ready together are sent as one chunk.
 const BATCH_BYTES: usize = 64 * 1024;
 
 pub(super) async fn handle(call: &mut Call, resource: &Arc<Resource>) -> Result<Response<Body>, Status> {
@@ -43,10 +44,10 @@ pub(super) async fn handle(call: &mut Call, resource: &Arc<Resource>) -> Result<
     let selection = Selection::parse(&options, resource)?;
     let from = revision(&options.resource_version).map_err(Status::plain)?;
     // `/watch/…/NAME` is a watch of one object.
-    let in_path = call.info.parts.get(1).filter(|_| call.info.path.contains("/watch/")).cloned();
+    let name_in_path = call.info.parts.get(1).filter(|_| call.info.path.contains("/watch/")).cloned();
     let timeout = match options.timeout {
         Some(timeout) => timeout,
-        None => MIN_WATCH + MIN_WATCH.mul_f64(fraction(call)?),
+        None => MIN_WATCH + MIN_WATCH.mul_f64(random_fraction(call)?),
     };
     let handshake = if websocket::is_requested(&call.headers) {
         Some(Handshake::new(&call.headers, call.upgrade.take())?)
@@ -55,13 +56,13 @@ pub(super) async fn handle(call: &mut Call, resource: &Arc<Resource>) -> Result<
     };
 
     let from_now = from.is_none_or(|from| from == 0);
-    // Without a version the present state comes first, as if it had been asked for.
+    // Without a `resourceVersion`, the existing objects are sent first, as with `sendInitialEvents`.
     let initial = options.send_initial_events.or(from_now.then_some(true));
     let stream = resource
         .registry()?
         .watch(WatchOptions {
             namespace: call.storage_namespace(resource),
-            name: in_path.or_else(|| selection.name()),
+            name: name_in_path.or_else(|| selection.name()),
             from,
             send_initial_events: initial,
             bookmarks: options.bookmarks,
@@ -106,14 +107,14 @@ fn message(media: Media, frame: Bytes) -> Message {
     Message::Text(text.unwrap_or_else(|_| String::from_utf8_lossy(&frame).into_owned().into()))
 }
 
-/// A random number in [0, 1), so that watches do not all end together.
-fn fraction(call: &Call) -> Result<f64, Status> {
+/// Returns a random number in [0, 1), with which the timeouts of watches are spread.
+fn random_fraction(call: &Call) -> Result<f64, Status> {
     let mut bytes = [0_u8; 2];
     call.server.random.fill(&mut bytes).map_err(Status::internal)?;
     Ok(f64::from(u16::from_be_bytes(bytes)) / 65_536.0)
 }
 
-/// Turns events into frames.
+/// Encodes the events of one watch as frames.
 struct Encoder {
     resource: Arc<Resource>,
     accepted: Accepted,
@@ -124,7 +125,8 @@ struct Encoder {
 }
 
 impl Encoder {
-    /// The number of the format among an event's shared encodings, if it is shared.
+    /// Returns the index of this watch's format among the encodings that are cached on an event, or `None` if it is
+    /// not cached.
     fn format(&self) -> Option<usize> {
         if !self.resource.wire.shares_events() {
             return None;
@@ -248,8 +250,9 @@ impl Stream for EventFrames {
 /// The body of a watch over plain HTTP.
 struct WatchBody {
     frames: EventFrames,
-    /// The timeout, and the end of the server or of the CRD's spec. In this set they are polled when they are due
-    /// and not after every event, for which all watches would take the same two locks.
+    /// The futures that end the watch: its timeout, and the server's shutdown or a change of the CRD's spec. In this
+    /// set they are polled only when they are woken. Polling them after every event would make all watches contend
+    /// for the same two locks.
     ends: FuturesUnordered<Sleep>,
 }
 

@@ -1,4 +1,4 @@
-//! What every write shares: who writes what, admission, and the steps around a strategy.
+//! The context and the steps that all writes share: admission, field management and generated metadata.
 
 use std::borrow::Cow;
 use std::time::Duration;
@@ -16,47 +16,47 @@ use crate::resources::Resource;
 use crate::state::Server;
 use crate::wire::{Decoded, Writer};
 
-/// Characters of a generated name's suffix, upstream's alphabet.
+/// The characters of a generated name's suffix, as upstream.
 const SUFFIX_ALPHABET: &[u8; 27] = b"bcdfghjklmnpqrstvwxz2456789";
 
 /// Length of a generated name's suffix.
 const SUFFIX_LENGTH: usize = 5;
 
-/// Longest base of a generated name.
+/// A longer `generateName` is truncated to this many bytes.
 const MAX_GENERATED_BASE: usize = 58;
 
-/// One write, from HTTP or from inside the server.
+/// The context of one write, which comes from a request or from the server itself.
 pub(crate) struct Scope<'a> {
     pub(crate) server: &'a Server,
     pub(crate) resource: &'a Resource,
-    /// Who and what; the verb is the request's.
+    /// The user and the target of the write. The verb is that of the request.
     pub(crate) attributes: Attributes,
-    /// Namespace as the store knows it.
+    /// The namespace in the object's key, which is "" for cluster-scoped objects.
     pub(crate) namespace: String,
-    /// Name, "" on create.
+    /// The object's name, or "" when a POST creates it.
     pub(crate) name: String,
-    /// Subresource, or "".
+    /// The subresource that is written, or "".
     pub(crate) subresource: String,
     pub(crate) options: WriteOptions,
-    /// Who is recorded in managedFields.
+    /// The field manager that is recorded in `managedFields`.
     pub(crate) manager: String,
-    /// Whether managedFields are kept at all: an object that is too large for the store goes without.
+    /// Whether `managedFields` are kept. They are dropped from an object that is otherwise too large for the store.
     pub(crate) tracks_fields: bool,
-    /// Whether admission is asked; most of the server's own writes skip it.
+    /// Whether admission runs. Most of the server's own writes skip it.
     pub(crate) admission: bool,
-    /// When the request must have been answered, on the monotonic clock.
+    /// The request's deadline on the monotonic clock.
     pub(crate) deadline: Option<Duration>,
-    /// What the audit log is told.
+    /// Collects the annotations of the request's audit event.
     pub(crate) trail: Trail,
-    /// What a deletion was asked with.
+    /// The DeleteOptions of a deletion, for admission.
     pub(crate) deletion: Option<Value>,
-    /// Whether the object is one of a collection that is deleted.
+    /// Whether the object is deleted as part of a collection.
     pub(crate) of_collection: bool,
     pub(crate) warnings: Vec<String>,
 }
 
 impl<'a> Scope<'a> {
-    /// The write that a request asks for.
+    /// Builds the scope of the write that a request makes.
     pub(crate) fn of_call(call: &'a Call, resource: &'a Resource, options: WriteOptions) -> Self {
         Self {
             server: &call.server,
@@ -77,8 +77,9 @@ impl<'a> Scope<'a> {
         }
     }
 
-    /// What a decoder found beyond the schema: an error, warnings or nothing, as the client wants.
-    pub(crate) fn take_strict(&mut self, decoded: Decoded) -> Result<Value, Status> {
+    /// Returns the decoded object, after turning its unknown and duplicate fields into an error or warnings, as
+    /// `fieldValidation` requests.
+    pub(crate) fn check_strict_errors(&mut self, decoded: Decoded) -> Result<Value, Status> {
         if !decoded.strict.is_empty() {
             match self.options.validation {
                 FieldValidation::Ignore => {}
@@ -101,8 +102,9 @@ impl<'a> Scope<'a> {
         Ok(decoded.object)
     }
 
-    /// The object must be in the request's namespace; an absent one is filled in.
-    pub(crate) fn settle_namespace(&self, object: &mut Value) -> Result<(), Status> {
+    /// Checks that the object is in the request's namespace. A missing namespace is filled in, and that of a
+    /// cluster-scoped object is removed.
+    pub(crate) fn ensure_namespace(&self, object: &mut Value) -> Result<(), Status> {
         let own = object.namespace();
         if own == self.namespace {
             return Ok(());
@@ -112,7 +114,7 @@ impl<'a> Scope<'a> {
             return Ok(());
         }
         if self.namespace.is_empty() {
-            // The kind has none.
+            // The resource is cluster-scoped.
             object.remove(&["metadata", "namespace"]);
             return Ok(());
         }
@@ -121,7 +123,8 @@ impl<'a> Scope<'a> {
         ))
     }
 
-    /// Mutating admission.
+    /// Runs mutating admission on `object`. The plugins run a second time if one requests reinvocation, and those
+    /// that must be last run once at the end.
     pub(crate) async fn mutate(
         &mut self,
         operation: Operation,
@@ -136,6 +139,7 @@ impl<'a> Scope<'a> {
         if !self.admission {
             return Ok(());
         }
+
         let attributes = self.admission_attributes(object.as_deref().or(old));
         let parts = self.admission_parts(&attributes, operation, object.as_deref());
         let mut warnings = Vec::new();
@@ -148,6 +152,7 @@ impl<'a> Scope<'a> {
                 }
                 Ok::<(), Status>(())
             };
+
             round(&mut object, &mut warnings).await?;
             if context.reinvocation.is_wanted() {
                 context.reinvocation.begin_second();
@@ -160,12 +165,13 @@ impl<'a> Scope<'a> {
         };
         let outcome = outcome.await;
         self.warnings.append(&mut warnings);
-        // Nobody moves an object out of the namespace that it is stored under.
+
+        // Admission must not move the object out of the namespace under which it is stored.
         let written = object.filter(|_| operation != Operation::Connect);
-        outcome.and_then(|()| written.map_or(Ok(()), |object| self.settle_namespace(object)))
+        outcome.and_then(|()| written.map_or(Ok(()), |object| self.ensure_namespace(object)))
     }
 
-    /// Validating admission.
+    /// Runs every validating admission plugin, and stops at the first rejection.
     pub(crate) async fn validate(
         &mut self,
         operation: Operation,
@@ -175,6 +181,7 @@ impl<'a> Scope<'a> {
         if !self.admission {
             return Ok(());
         }
+
         let attributes = self.admission_attributes(object.or(old));
         let parts = self.admission_parts(&attributes, operation, object);
         let mut warnings = Vec::new();
@@ -191,12 +198,14 @@ impl<'a> Scope<'a> {
         outcome
     }
 
-    /// Both steps of admission, for a deletion: upstream runs them right before each write.
+    /// Runs mutating and validating admission for a deletion. As upstream, callers do so right before each write.
     pub(crate) async fn admit_deletion(&mut self, object: &Value) -> Result<(), Status> {
         self.mutate(Operation::Delete, Some(object), None).await?;
         self.validate(Operation::Delete, Some(object), None).await
     }
 
+    /// Returns the request's attributes for admission. A missing name comes from the object, and a Namespace is its
+    /// own namespace.
     fn admission_attributes(&self, object: Option<&Value>) -> Cow<'_, Attributes> {
         let mut attributes = Cow::Borrowed(&self.attributes);
         if attributes.name.is_empty()
@@ -212,13 +221,13 @@ impl<'a> Scope<'a> {
         attributes
     }
 
-    /// What the context of a plugin is made of.
+    /// Builds the owned values from which the context of the admission plugins borrows.
     fn admission_parts<'r>(
         &'r self,
         attributes: &'r Attributes,
         operation: Operation,
         object: Option<&Value>,
-    ) -> Parts<'r> {
+    ) -> AdmissionParts<'r> {
         let name = match (self.of_collection, self.attributes.name.as_str()) {
             (true, _) => "",
             (false, "") => object.map(Value::name).unwrap_or_default(),
@@ -231,7 +240,7 @@ impl<'a> Scope<'a> {
             Operation::Connect => Value::Null,
         };
         let forms = ResourceForms::new(self.server, self.resource, attributes, &self.subresource);
-        Parts { forms, name: name.to_owned(), options, reinvocation: Reinvocation::default() }
+        AdmissionParts { forms, name: name.to_owned(), options, reinvocation: Reinvocation::default() }
     }
 
     fn admission_request<'r>(
@@ -246,7 +255,7 @@ impl<'a> Scope<'a> {
         Admission { attributes, operation, kind, old, dry_run: self.options.dry_run, context }
     }
 
-    /// Records who wrote which fields, from `old` to `object`.
+    /// Updates the `managedFields` of `object` with the changes from `old`, or removes them if they are not tracked.
     pub(crate) async fn record_manager(&self, old: Option<&Value>, object: &mut Value) {
         if !self.tracks_fields {
             object.remove(&["metadata", "managedFields"]);
@@ -256,7 +265,7 @@ impl<'a> Scope<'a> {
         self.writer(&api_version).record(&self.resource.wire, old, object).await;
     }
 
-    /// Who writes.
+    /// Describes this write for field management.
     pub(super) fn writer<'w>(&'w self, api_version: &'w str) -> Writer<'w> {
         Writer {
             manager: &self.manager,
@@ -267,12 +276,12 @@ impl<'a> Scope<'a> {
         }
     }
 
-    /// Owner references that name one owner twice are merged with a warning.
-    pub(crate) fn merge_owners(&mut self, object: &mut Value, after_admission: bool) {
+    /// Removes duplicate owner references, with a warning.
+    pub(crate) fn deduplicate_owners(&mut self, object: &mut Value, after_admission: bool) {
         self.warnings.extend(meta::deduplicate_owner_references(object, after_admission));
     }
 
-    /// UID and creation time of a new object.
+    /// Sets the UID and the creation timestamp of a new object.
     pub(crate) fn fill_system_fields(&self, object: &mut Value) -> Result<(), Status> {
         let uid = random::uuid(&*self.server.random).map_err(Status::internal)?;
         object.set_meta_str("uid", &uid);
@@ -281,7 +290,7 @@ impl<'a> Scope<'a> {
         Ok(())
     }
 
-    /// A name for an object that has only a `generateName`.
+    /// Generates a name from a `generateName` prefix and a random suffix.
     pub(crate) fn generate_name(&self, base: &str) -> Result<String, Status> {
         let mut end = base.len().min(MAX_GENERATED_BASE);
         while !base.is_char_boundary(end) {
@@ -300,24 +309,24 @@ impl<'a> Scope<'a> {
         Ok(name)
     }
 
-    /// The 422, when there is something wrong with the object.
-    pub(crate) fn refuse_invalid(&self, name: &str, errors: &FieldErrors) -> Result<(), Status> {
+    /// Fails with 422 if there are any validation `errors`.
+    pub(crate) fn reject_invalid(&self, name: &str, errors: &FieldErrors) -> Result<(), Status> {
         let info = &self.resource.info;
-        // Events of both groups are one kind inside.
+        // Upstream reports the Events of both groups as the core kind.
         let group = if info.group == "events.k8s.io" { "" } else { &info.group };
         if errors.is_empty() { Ok(()) } else { Err(to_status(group, &info.kind, name, errors)) }
     }
 }
 
-/// What a plugin is told of a write beside the object.
-struct Parts<'a> {
+/// The values that admission plugins receive alongside the object.
+struct AdmissionParts<'a> {
     forms: ResourceForms<'a>,
     name: String,
     options: Value,
     reinvocation: Reinvocation,
 }
 
-impl Parts<'_> {
+impl AdmissionParts<'_> {
     fn context<'c>(&'c self, scope: &'c Scope<'_>) -> Context<'c> {
         Context {
             forms: &self.forms,
@@ -330,19 +339,20 @@ impl Parts<'_> {
     }
 }
 
-/// A strict error as warnings: what a YAML parser says in one text of several lines is one for each.
+/// Splits a strict decoding error into warnings. The YAML parser reports several problems in one message, one per
+/// line.
 pub(super) fn warnings_of(text: &str) -> impl Iterator<Item = String> {
     let text = text.strip_prefix("yaml: unmarshal errors:\n").unwrap_or(text);
     text.split('\n').map(str::trim).filter(|line| !line.is_empty()).map(str::to_owned)
 }
 
-/// Whether a write failed because the store takes no object that large. Upstream tries once more without
-/// managed fields, which can be large, unless they are what the write is about.
+/// Whether a write failed because the object is too large for the store. Upstream then retries without managed
+/// fields, except for a server-side apply.
 pub(super) fn is_too_large(status: &Status) -> bool {
     status.code == 500 && status.message == "etcdserver: request is too large"
 }
 
-/// The object that a write answers with, decoded.
+/// Returns the result of a write as a decoded object.
 pub(crate) fn decoded(resource: &Resource, output: Output) -> Result<Value, Status> {
     match output {
         Output::Value(value) => Ok(value),

@@ -1,8 +1,8 @@
-//! Calls that wait for their answer, from code that does not.
+//! Makes the async calls to KMS plugins from synchronous code.
 //!
-//! Encryption is a plain function, called deep inside reads and writes. Few of these need the
-//! plugin; those that do wait here, while a thread of its own makes the call. The async
-//! runtime is told, so that other requests go on.
+//! Encryption is a synchronous function, called deep inside reads and writes. The few calls that need the plugin
+//! block here while a dedicated thread performs them. Tokio is notified of the blocking, so that other requests
+//! continue.
 
 use std::sync::mpsc::sync_channel;
 
@@ -22,7 +22,7 @@ impl CallThread {
         Ok(Self(Some(runtime)))
     }
 
-    /// Makes a call and waits for it. What bounds the time is in the call.
+    /// Runs `call` on the thread and blocks until it ends. The call must enforce its own timeout.
     pub(super) fn wait<T: Send + 'static>(
         &self,
         call: impl Future<Output = Result<T, CallError>> + Send + 'static,
@@ -31,7 +31,7 @@ impl CallThread {
         let runtime = self.0.as_ref().ok_or_else(closed)?;
         let (sender, receiver) = sync_channel(1);
         runtime.spawn(async move {
-            // Nobody waits any more only when the process ends.
+            // The receiver is gone only if the process is ending.
             let _ = sender.send(call.await);
         });
         let wait = move || receiver.recv().unwrap_or_else(|_| Err(closed()));
@@ -41,7 +41,7 @@ impl CallThread {
         }
     }
 
-    /// Where connections live.
+    /// Returns the thread's runtime, on which the plugins' connections must be created.
     pub(super) fn handle(&self) -> Option<Handle> {
         self.0.as_ref().map(|runtime| runtime.handle().clone())
     }
@@ -49,7 +49,7 @@ impl CallThread {
 
 impl Drop for CallThread {
     fn drop(&mut self) {
-        // The plain way blocks, which an async context must not.
+        // Dropping a runtime blocks, which is not allowed in an async context.
         if let Some(runtime) = self.0.take() {
             runtime.shutdown_background();
         }

@@ -1,7 +1,6 @@
-//! Both versions of the plugin protocol, as a client over a Unix socket.
+//! The gRPC clients for both versions of the KMS plugin protocol, over a Unix socket.
 //!
-//! A call waits for the plugin to come up, as long as its time allows: a plugin that starts
-//! after the server, or starts anew, is no error.
+//! A call retries the connection until its timeout, so a plugin may start after the server or restart.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -26,10 +25,10 @@ use super::calls::CallThread;
 use super::endpoint::socket_name;
 use super::metrics::Metrics;
 
-/// Between two tries to connect.
+/// The delay between two attempts to connect.
 const RETRY: Duration = Duration::from_millis(50);
 
-/// A plugin's socket, connected when it is needed.
+/// The connection to a plugin's socket, which is established at its first use.
 #[derive(Clone)]
 pub(super) struct Connection {
     provider: Arc<str>,
@@ -53,11 +52,11 @@ impl Connection {
             async move { connect(&socket).await.map(TokioIo::new) }
         });
         let runtime = calls.handle().ok_or("the client is closed")?;
-        // The channel's tasks start where it is made.
+        // The channel spawns its tasks on the runtime in which it is created.
         let _entered = runtime.enter();
         Ok(Self {
             provider: provider.into(),
-            // Only the authority is used: Go's clients name Unix sockets so.
+            // Only the authority is used. Go's clients send `localhost` for a Unix socket too.
             channel: Endpoint::from_static("http://localhost").connect_with_connector_lazy(connect),
             timeout,
             clock: Arc::clone(clock),
@@ -65,62 +64,62 @@ impl Connection {
         })
     }
 
-    /// One question, one answer, in the plugin's time.
-    fn call<Q, A>(&self, path: &'static str, question: Q) -> Result<A, (Code, CallError)>
+    /// Calls the gRPC method `path`, and blocks until it returns or the plugin's timeout passes.
+    fn call<Q, R>(&self, path: &'static str, request: Q) -> Result<R, (Code, CallError)>
     where
         Q: Message + Clone + 'static,
-        A: Message + Default + 'static,
+        R: Message + Default + 'static,
     {
         let this = self.clone();
         let call = async move {
-            let answered = this.in_time(path, question).await;
-            Ok(answered.map_err(|status| (status.code(), call_error(&status))))
+            let result = this.call_with_timeout(path, request).await;
+            Ok(result.map_err(|status| (status.code(), call_error(&status))))
         };
         match self.calls.wait(call) {
-            Ok(answered) => answered,
+            Ok(result) => result,
             Err(error) => Err((Code::Cancelled, error)),
         }
     }
 
-    async fn in_time<Q, A>(&self, path: &'static str, question: Q) -> Result<A, Status>
+    async fn call_with_timeout<Q, R>(&self, path: &'static str, request: Q) -> Result<R, Status>
     where
         Q: Message + Clone + 'static,
-        A: Message + Default + 'static,
+        R: Message + Default + 'static,
     {
         tokio::select! {
-            answered = self.until_connected(path, question) => answered,
+            result = self.until_connected(path, request) => result,
             () = self.clock.sleep(self.timeout) => Err(Status::deadline_exceeded("context deadline exceeded")),
         }
     }
 
-    async fn until_connected<Q, A>(&self, path: &'static str, question: Q) -> Result<A, Status>
+    async fn until_connected<Q, R>(&self, path: &'static str, request: Q) -> Result<R, Status>
     where
         Q: Message + Clone + 'static,
-        A: Message + Default + 'static,
+        R: Message + Default + 'static,
     {
         loop {
-            match self.once(path, question.clone()).await {
-                // Statuses that the plugin sent have no cause on this side. Every method may be
-                // called twice: none changes anything in the plugin.
+            match self.call_once(path, request.clone()).await {
+                // A status with a source is a transport error, not a response of the plugin. Retrying is safe,
+                // because no method changes the plugin's state.
                 Err(status) if std::error::Error::source(&status).is_some() => {
                     tracing::debug!(provider = %self.provider, %status, "the KMS plugin is not reached");
                     self.clock.sleep(RETRY).await;
                 }
-                answered => return answered,
+                result => return result,
             }
         }
     }
 
-    async fn once<Q, A>(&self, path: &'static str, question: Q) -> Result<A, Status>
+    async fn call_once<Q, R>(&self, path: &'static str, request: Q) -> Result<R, Status>
     where
         Q: Message + 'static,
-        A: Message + Default + 'static,
+        R: Message + Default + 'static,
     {
         let mut client = Grpc::new(self.channel.clone());
         client.ready().await.map_err(|error| Status::from_error(error.into()))?;
-        let codec = ProstCodec::<Q, A>::default();
-        let answer = client.unary(Request::new(question), PathAndQuery::from_static(path), codec).await?;
-        Ok(answer.into_inner())
+        let codec = ProstCodec::<Q, R>::default();
+        let response = client.unary(Request::new(request), PathAndQuery::from_static(path), codec).await?;
+        Ok(response.into_inner())
     }
 }
 
@@ -136,7 +135,7 @@ async fn connect(socket: &str) -> std::io::Result<UnixStream> {
     platform::connect(socket.as_ref()).await
 }
 
-/// In the words of Go's client.
+/// Converts a gRPC status into the error that Go's client would report.
 fn call_error(status: &Status) -> CallError {
     CallError::new(code_name(status.code()), status.message())
 }
@@ -163,7 +162,7 @@ fn code_name(code: Code) -> &'static str {
     }
 }
 
-/// Version 2.
+/// The client of a KMS v2 plugin, which records the duration of each call.
 pub(super) struct ClientV2 {
     connection: Connection,
     metrics: Arc<Metrics>,
@@ -174,89 +173,90 @@ impl ClientV2 {
         Self { connection, metrics }
     }
 
-    fn call<Q, A>(&self, path: &'static str, question: Q) -> Result<A, CallError>
+    fn call<Q, R>(&self, path: &'static str, request: Q) -> Result<R, CallError>
     where
         Q: Message + Clone + 'static,
-        A: Message + Default + 'static,
+        R: Message + Default + 'static,
     {
         let started = self.connection.clock.monotonic();
-        let answered = self.connection.call(path, question);
+        let result = self.connection.call(path, request);
         let took = self.connection.clock.monotonic().saturating_sub(started);
-        let code = answered.as_ref().map_or_else(|(code, _)| *code, |_| Code::Ok);
+        let code = result.as_ref().map_or_else(|(code, _)| *code, |_| Code::Ok);
         self.metrics.called(&self.connection.provider, path, code_name(code), took);
-        answered.map_err(|(_, error)| error)
+        result.map_err(|(_, error)| error)
     }
 }
 
 impl KmsV2Service for ClientV2 {
     fn status(&self) -> Result<KmsStatus, CallError> {
-        let answer: v2::StatusResponse = self.call(v2::STATUS_METHOD, v2::StatusRequest {})?;
-        let v2::StatusResponse { version, healthz, key_id } = answer;
+        let response: v2::StatusResponse = self.call(v2::STATUS_METHOD, v2::StatusRequest {})?;
+        let v2::StatusResponse { version, healthz, key_id } = response;
         Ok(KmsStatus { version, healthz, key_id })
     }
 
     fn encrypt(&self, uid: &str, plaintext: &SecretBytes) -> Result<KmsEncrypted, CallError> {
-        let question = v2::EncryptRequest { plaintext: plaintext.expose().to_vec(), uid: uid.to_owned() };
-        let answer: v2::EncryptResponse = self.call(v2::ENCRYPT_METHOD, question)?;
-        let v2::EncryptResponse { ciphertext, key_id, annotations } = answer;
+        let request = v2::EncryptRequest { plaintext: plaintext.expose().to_vec(), uid: uid.to_owned() };
+        let response: v2::EncryptResponse = self.call(v2::ENCRYPT_METHOD, request)?;
+        let v2::EncryptResponse { ciphertext, key_id, annotations } = response;
         Ok(KmsEncrypted { ciphertext, key_id, annotations })
     }
 
     fn decrypt(&self, uid: &str, encrypted: &KmsEncrypted) -> Result<SecretBytes, CallError> {
         let KmsEncrypted { ciphertext, key_id, annotations } = encrypted.clone();
-        let question = v2::DecryptRequest { ciphertext, uid: uid.to_owned(), key_id, annotations };
-        let answer: v2::DecryptResponse = self.call(v2::DECRYPT_METHOD, question)?;
-        Ok(SecretBytes::new(answer.plaintext))
+        let request = v2::DecryptRequest { ciphertext, uid: uid.to_owned(), key_id, annotations };
+        let response: v2::DecryptResponse = self.call(v2::DECRYPT_METHOD, request)?;
+        Ok(SecretBytes::new(response.plaintext))
     }
 }
 
-/// Version 1.
+/// The client of a KMS v1 plugin.
 pub(super) struct ClientV1 {
     connection: Connection,
-    /// Whether the plugin has said once that it speaks our version.
-    agreed: AtomicBool,
+    /// Whether the plugin has confirmed that it implements this version of the protocol.
+    is_version_checked: AtomicBool,
 }
 
 impl ClientV1 {
     pub(super) fn new(connection: Connection) -> Self {
-        Self { connection, agreed: AtomicBool::new(false) }
+        Self { connection, is_version_checked: AtomicBool::new(false) }
     }
 
-    fn agree(&self) -> Result<(), CallError> {
-        if self.agreed.load(Ordering::Acquire) {
+    /// Checks the plugin's protocol version, unless an earlier check has succeeded.
+    fn check_version(&self) -> Result<(), CallError> {
+        if self.is_version_checked.load(Ordering::Acquire) {
             return Ok(());
         }
-        let question = v1::VersionRequest { version: v1::VERSION.to_owned() };
-        let answer: v1::VersionResponse =
-            self.connection.call(v1::VERSION_METHOD, question).map_err(|(_, error)| CallError {
+        let request = v1::VersionRequest { version: v1::VERSION.to_owned() };
+        let response: v1::VersionResponse =
+            self.connection.call(v1::VERSION_METHOD, request).map_err(|(_, error)| CallError {
                 text: format!("failed get version from remote KMS provider: {error}"),
             })?;
-        if answer.version != v1::VERSION {
+        if response.version != v1::VERSION {
             let text = format!(
                 "KMS provider api version {} is not supported, only {} is supported now",
-                answer.version,
+                response.version,
                 v1::VERSION
             );
             return Err(CallError { text });
         }
-        self.agreed.store(true, Ordering::Release);
+        self.is_version_checked.store(true, Ordering::Release);
         Ok(())
     }
 }
 
 impl KmsV1Service for ClientV1 {
     fn encrypt(&self, plaintext: &SecretBytes) -> Result<Vec<u8>, CallError> {
-        self.agree()?;
-        let question =
+        self.check_version()?;
+        let request =
             v1::EncryptRequest { version: v1::VERSION.to_owned(), plain: plaintext.expose().to_vec() };
-        let answer: Result<v1::EncryptResponse, _> = self.connection.call(v1::ENCRYPT_METHOD, question);
-        answer.map(|answer| answer.cipher).map_err(|(_, error)| error)
+        let response: Result<v1::EncryptResponse, _> = self.connection.call(v1::ENCRYPT_METHOD, request);
+        response.map(|response| response.cipher).map_err(|(_, error)| error)
     }
 
     fn decrypt(&self, ciphertext: &[u8]) -> Result<SecretBytes, CallError> {
-        self.agree()?;
-        let question = v1::DecryptRequest { version: v1::VERSION.to_owned(), cipher: ciphertext.to_vec() };
-        let answer: Result<v1::DecryptResponse, _> = self.connection.call(v1::DECRYPT_METHOD, question);
-        answer.map(|answer| SecretBytes::new(answer.plain)).map_err(|(_, error)| error)
+        self.check_version()?;
+        let request = v1::DecryptRequest { version: v1::VERSION.to_owned(), cipher: ciphertext.to_vec() };
+        let response: Result<v1::DecryptResponse, _> = self.connection.call(v1::DECRYPT_METHOD, request);
+        response.map(|response| SecretBytes::new(response.plain)).map_err(|(_, error)| error)
     }
 }

@@ -1,7 +1,8 @@
-//! From the endpoint of a configuration to a socket.
+//! Finds the socket that the `endpoint` of a KMS provider names.
 
-/// The path of a `unix:` URL, which validation has parsed: what stands behind the host, decoded.
-/// `/@NAME` is the socket `NAME` of Linux's abstract namespace, and is returned as `@NAME`.
+/// Returns the percent-decoded path of a `unix:` URL.
+///
+/// The path `/@NAME` means the socket `NAME` in Linux's abstract namespace, and is returned as `@NAME`.
 pub fn socket_name(endpoint: &str) -> Result<String, String> {
     if endpoint.is_empty() {
         return Err("remote KMS provider can't use empty string as endpoint".to_owned());
@@ -10,6 +11,7 @@ pub fn socket_name(endpoint: &str) -> Result<String, String> {
     if !scheme.eq_ignore_ascii_case("unix") {
         return Err(format!("unsupported scheme {scheme:?} for remote KMS provider"));
     }
+
     let rest = rest.split(['?', '#']).next().unwrap_or_default();
     let path = match rest.strip_prefix("//") {
         Some(authority) => authority.find('/').map_or("", |start| &authority[start..]),
@@ -32,7 +34,7 @@ fn percent_decoded(path: &str) -> String {
 mod tests {
     use super::*;
 
-    /// Upstream's TestParseEndpoint, and what Go's URLs do besides.
+    /// The cases of upstream's TestParseEndpoint, and further URLs that Go accepts.
     #[test]
     fn test_parse_endpoint() {
         let check = |endpoint: &str, expected: Result<&str, &str>| {

@@ -1,4 +1,4 @@
-//! What is counted about plugins, under upstream's names.
+//! The metrics of KMS plugins, under upstream's names.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -9,21 +9,21 @@ use coffer_runtime::metrics::{Family, Registry};
 use coffer_types::time::Clock;
 use parking_lot::Mutex;
 
-/// 5 µs, doubled: upstream's buckets of making keys.
+/// Upstream's buckets for the seconds that generating a data key takes, doubling from 5 µs.
 const GENERATION: &[f64] = &[
     5e-6, 1e-5, 2e-5, 4e-5, 8e-5, 1.6e-4, 3.2e-4, 6.4e-4, 1.28e-3, 2.56e-3, 5.12e-3, 1.024e-2, 2.048e-2,
     4.096e-2,
 ];
-/// A minute, doubled.
+/// The buckets for the seconds between two requests for a data key, doubling from a minute.
 const INTER_ARRIVAL: &[f64] = &[60., 120., 240., 480., 960., 1920., 3840., 7680., 15360., 30720.];
-/// 0.1 ms, doubled.
+/// The buckets for the seconds that a call to a plugin takes, doubling from 0.1 ms.
 const CALLS: &[f64] = &[
     1e-4, 2e-4, 4e-4, 8e-4, 1.6e-3, 3.2e-3, 6.4e-3, 1.28e-2, 2.56e-2, 5.12e-2, 0.1024, 0.2048, 0.4096,
     0.8192, 1.6384, 3.2768, 6.5536, 13.1072, 26.2144, 52.4288,
 ];
-/// How many sets of labels with a key's hash are kept, as upstream.
-const MOST_KEYS: usize = 100;
-/// The server has no identity of its own, as a kube-apiserver without one.
+/// The limit on the label sets with the hash of a key ID, as upstream.
+const MAX_KEY_LABELS: usize = 100;
+/// The value of the label `apiserver_id_hash`. It is empty because the server has no identity.
 const SERVER: &str = "";
 
 /// The metrics of all plugins.
@@ -40,8 +40,9 @@ pub(super) struct Metrics {
     status_last: Arc<Family>,
     invalid: Arc<Family>,
     sources: Arc<Family>,
-    /// Labels that hold a key's hash, the least recently used first.
+    /// The label sets of `key_total` and `key_last`, the least recently used first.
     used: Mutex<VecDeque<[String; 4]>>,
+    /// The label sets of `status_last`, the least recently used first.
     in_status: Mutex<VecDeque<[String; 3]>>,
 }
 
@@ -113,7 +114,7 @@ impl Metrics {
         }
     }
 
-    /// A call of version 2 ended.
+    /// Records the duration and the status code of a call to a KMS v2 plugin.
     pub(super) fn called(&self, provider: &str, method: &str, code: &str, took: Duration) {
         self.calls.observe(&[provider, method, code], took.as_secs_f64());
     }
@@ -123,15 +124,15 @@ impl Metrics {
     }
 }
 
-/// Makes `labels` the most recently used, and drops the series of those that are too many.
-fn renew<const N: usize>(recent: &mut VecDeque<[String; N]>, labels: [&str; N], families: &[&Family]) {
-    // Mostly it is the last one again.
+/// Marks `labels` as the most recently used. Beyond the limit, it removes the oldest label set from `families`.
+fn mark_used<const N: usize>(recent: &mut VecDeque<[String; N]>, labels: [&str; N], families: &[&Family]) {
+    // Usually the same key is used again.
     if recent.back().is_some_and(|last| last.each_ref().map(String::as_str) == labels) {
         return;
     }
     recent.retain(|known| known.each_ref().map(String::as_str) != labels);
     recent.push_back(labels.map(str::to_owned));
-    if MOST_KEYS < recent.len()
+    if MAX_KEY_LABELS < recent.len()
         && let Some(oldest) = recent.pop_front()
     {
         for family in families {
@@ -155,14 +156,14 @@ impl KmsObserver for Metrics {
 
     fn key_used(&self, direction: Direction, provider: &str, key_id_hash: &str) {
         let labels = [direction.name(), provider, key_id_hash, SERVER];
-        renew(&mut self.used.lock(), labels, &[&self.key_total, &self.key_last]);
+        mark_used(&mut self.used.lock(), labels, &[&self.key_total, &self.key_last]);
         self.key_total.increment(&labels);
         self.key_last.set(&labels, self.now());
     }
 
     fn key_in_status(&self, provider: &str, key_id_hash: &str) {
         let labels = [provider, key_id_hash, SERVER];
-        renew(&mut self.in_status.lock(), labels, &[&self.status_last]);
+        mark_used(&mut self.in_status.lock(), labels, &[&self.status_last]);
         self.status_last.set(&labels, self.now());
     }
 

@@ -1,7 +1,7 @@
 //! The KMS plugins of an encryption configuration: connections, health checks and polling.
 //!
-//! What is stored and which key writes is decided in `coffer_crypto::kms`; here are the
-//! calls, the clock's turns and the counting.
+//! `coffer_crypto::kms` defines the stored format and chooses the write key. This module has the calls, the timers
+//! and the metrics.
 
 mod calls;
 mod client;
@@ -28,42 +28,42 @@ use probe::{Probe, Probed};
 
 pub use endpoint::socket_name;
 
-/// What plugins are connected with.
+/// The dependencies with which KMS plugins are connected.
 pub struct PluginParts {
-    /// Ends calls that take too long, and times everything else.
+    /// The clock for the timeouts of calls, for polling and for metrics.
     pub clock: Arc<dyn Clock>,
-    /// Of seeds, nonces and call names.
+    /// The source of seeds, nonces and the UIDs of calls.
     pub random: Arc<dyn Random>,
-    /// Where is counted.
+    /// The metrics in which the plugins' calls and keys are recorded.
     pub metrics: PluginMetrics,
     /// The feature gate `KMSv1`.
     pub allow_v1: bool,
 }
 
-/// What is counted about plugins: one for all loads of a configuration.
+/// The metrics of KMS plugins. One instance is shared by all loads of a configuration.
 #[derive(Clone)]
 pub struct PluginMetrics(Arc<Metrics>);
 
 impl PluginMetrics {
-    /// Counts in `registry`.
+    /// Registers the metrics in `registry`.
     pub fn new(registry: &Registry, clock: Arc<dyn Clock>) -> Self {
         Self(Arc::new(Metrics::new(registry, clock)))
     }
 }
 
-/// The plugins of one load of a configuration.
+/// The KMS plugins of one loaded encryption configuration.
 pub struct Plugins {
     parts: PluginParts,
     metrics: Arc<Metrics>,
     calls: Arc<CallThread>,
     probes: Vec<Arc<Probe>>,
-    /// Twice this is how long an old set may still be in use after a new one took its place.
+    /// The sum of the plugins' timeouts, from which [`Self::close_grace_period`] follows.
     timeouts: Duration,
     has_v1: bool,
 }
 
 impl Plugins {
-    /// No plugin yet; the configuration brings them.
+    /// Creates an empty set. Plugins are added while the configuration's transformers are built.
     ///
     /// # Errors
     /// When the thread that makes the calls cannot be started.
@@ -78,9 +78,9 @@ impl Plugins {
         })
     }
 
-    /// Asks every plugin once. One that is not well is no failure: it is asked again.
+    /// Probes every plugin once. An unhealthy one is only logged, because it is probed again later.
     ///
-    /// Blocks as long as they take to answer.
+    /// This blocks until every plugin has responded or timed out.
     pub fn ask_once(&self) {
         for probe in &self.probes {
             if let Err(error) = probe.check() {
@@ -89,8 +89,8 @@ impl Plugins {
         }
     }
 
-    /// Goes on asking the plugins of version 2: each answer moves their keys. Those of version 1
-    /// have no state; only health checks ask them.
+    /// Returns a future that polls the v2 plugins for ever, because their status can rotate the write key. The v1
+    /// plugins have no such state, and only health checks probe them.
     pub fn poll(&self) -> impl Future<Output = ()> + Send + 'static {
         let clock = Arc::clone(&self.parts.clock);
         let polled = self.probes.iter().filter(|probe| probe.has_state());
@@ -100,20 +100,21 @@ impl Plugins {
         }
     }
 
-    /// The checks, as upstream names them: one for each plugin when one of them is of version 1 and
-    /// the configuration is not reloaded, else one for all.
+    /// Returns the plugins' health checks under upstream's names. Each plugin gets its own if one of them is v1 and
+    /// the configuration is not `reloaded`. Otherwise one check covers them all.
     pub fn health_checks(&self, reloaded: bool) -> Vec<Arc<dyn HealthCheck>> {
         if reloaded || !self.has_v1 {
             if self.probes.is_empty() && !reloaded {
                 return Vec::new();
             }
-            return vec![Arc::new(probe::All::new(self.probes.clone()))];
+            return vec![Arc::new(probe::AllPluginsCheck::new(self.probes.clone()))];
         }
         let each = self.probes.iter().enumerate();
-        each.map(|(index, probe)| Arc::new(probe::One::new(index, probe)) as Arc<dyn HealthCheck>).collect()
+        each.map(|(index, probe)| Arc::new(probe::PluginCheck::new(index, probe)) as Arc<dyn HealthCheck>)
+            .collect()
     }
 
-    /// How long the old set stays open after a reload.
+    /// How long these plugins stay connected after a reload has replaced them, so that calls in flight can finish.
     pub fn close_grace_period(&self) -> Duration {
         self.timeouts * 2
     }
@@ -125,18 +126,21 @@ impl KmsPlugins for Plugins {
         if v1 && !self.parts.allow_v1 {
             return Err(KMS_V1_DEPRECATED.to_owned());
         }
+
         let timeout = Duration::from_nanos(u64::try_from(kms.timeout).unwrap_or_default());
         let connection = Connection::new(&kms.name, &kms.endpoint, timeout, &self.parts.clock, &self.calls)
             .map_err(|error| {
             let version = if v1 { "KMSv1" } else { "KMSv2" };
             format!("could not configure {version}-Plugin's probe {:?}, error: {error}", kms.name)
         })?;
+
         let (probed, layer): (Probed, Arc<dyn Layer>) = if v1 {
             let service = Arc::new(ClientV1::new(connection));
             let size = kms.cache_size.unwrap_or_default();
-            let (clock, random) = (Arc::clone(&self.parts.clock), Arc::clone(&self.parts.random));
+            let clock = Arc::clone(&self.parts.clock);
+            let random = Arc::clone(&self.parts.random);
             let layer = KmsV1::new(service.clone(), size, clock, random, self.metrics.clone());
-            // Its health check makes two calls.
+            // The health check of a v1 plugin makes two calls.
             self.timeouts += timeout * 2;
             self.has_v1 = true;
             tracing::warn!(
@@ -155,6 +159,7 @@ impl KmsPlugins for Plugins {
             self.timeouts += timeout;
             (Probed::V2(provider.clone()), provider)
         };
+
         self.probes.push(Arc::new(Probe::new(probed, Arc::clone(&self.parts.clock))));
         Ok(layer)
     }

@@ -1,4 +1,4 @@
-//! Asking plugins how they are, for health checks and because the answer moves their keys.
+//! Probes KMS plugins, for health checks and because the status of a v2 plugin can rotate the write key.
 
 use std::sync::Arc;
 
@@ -12,20 +12,20 @@ use parking_lot::Mutex;
 use super::client::ClientV1;
 use crate::health::HealthCheck;
 
-/// What a plugin of version 1 is asked to encrypt; the answer is not compared.
+/// The plaintext that a v1 plugin encrypts and decrypts in a probe. The result is not compared with it.
 const PING: &[u8] = b"ping";
 
-/// Who is asked.
+/// The plugin that a probe calls.
 pub(super) enum Probed {
     V1 { name: String, service: Arc<ClientV1> },
     V2(Arc<KmsV2>),
 }
 
-/// A plugin with its last answer.
+/// A plugin with the cached result of its last probe.
 pub(super) struct Probe {
     probed: Probed,
     clock: Arc<dyn Clock>,
-    /// Held while the plugin is asked: who comes meanwhile gets the answer of the one before.
+    /// Locked during a probe, so that concurrent callers wait and then share its result.
     last: Mutex<LastAnswer>,
 }
 
@@ -41,27 +41,28 @@ impl Probe {
         }
     }
 
-    /// Whether answers change what is written.
+    /// Whether a probe can change the write key, which is so for v2.
     pub(super) fn has_state(&self) -> bool {
         matches!(self.probed, Probed::V2(_))
     }
 
-    /// Asks, unless the last answer still counts. Blocks as long as the plugin takes.
+    /// Probes the plugin, unless the cached result is still fresh. Blocks until the plugin responds or times out.
     pub(super) fn check(&self) -> Result<(), String> {
         let mut last = self.last.lock();
-        if let Some(answer) = last.fresh(self.clock.monotonic()) {
-            return answer;
+        if let Some(result) = last.fresh(self.clock.monotonic()) {
+            return result;
         }
-        // Two texts, as upstream: the bare error is what is remembered.
-        let (told, remembered) = match self.ask() {
+        // As upstream, this caller gets the full message, and later ones get the cached bare error.
+        let (returned, cached) = match self.call_plugin() {
             Ok(()) => (Ok(()), Ok(())),
-            Err((told, remembered)) => (Err(told), Err(remembered)),
+            Err((returned, cached)) => (Err(returned), Err(cached)),
         };
-        last.keep(remembered, self.clock.monotonic());
-        told
+        last.keep(cached, self.clock.monotonic());
+        returned
     }
 
-    fn ask(&self) -> Result<(), (String, String)> {
+    /// Calls the plugin. An error has the full message and the bare one.
+    fn call_plugin(&self) -> Result<(), (String, String)> {
         match &self.probed {
             Probed::V2(provider) => provider.probe().map_err(|error| (error.text, error.remembered)),
             Probed::V1 { name, service } => {
@@ -81,48 +82,50 @@ impl Probe {
     }
 }
 
-/// As [`Probe::check`], in a thread of its own: the process need not wait for it to end.
+/// Runs [`Probe::check`] in a thread of its own, for which the process does not wait at exit.
 async fn check(probe: &Arc<Probe>) -> Result<(), String> {
     let probe = Arc::clone(probe);
     let (sender, receiver) = tokio::sync::oneshot::channel();
     let started = std::thread::Builder::new().name("kms-plugin-check".to_owned()).spawn(move || {
-        // Who asked may have gone.
+        // The caller may have been cancelled.
         let _ = sender.send(probe.check());
     });
     started.map_err(|error| format!("cannot start a thread: {error}"))?;
     receiver.await.unwrap_or_else(|_| Err("the check was interrupted".to_owned()))
 }
 
-/// Asks at the pace of the last answer, for ever.
+/// Probes a plugin for ever, at an interval that depends on whether it was last healthy.
 pub(super) async fn poll(probe: Arc<Probe>, clock: Arc<dyn Clock>) {
-    // The plugin was asked at the start.
-    let mut well = probe.last.lock().fresh(clock.monotonic()).is_some_and(|answer| answer.is_ok());
+    // The plugin was already probed when the configuration was loaded.
+    let mut was_healthy = probe.last.lock().fresh(clock.monotonic()).is_some_and(|result| result.is_ok());
     loop {
-        clock.sleep(poll::next(well)).await;
+        clock.sleep(poll::next(was_healthy)).await;
         let checked = check(&probe).await;
         match &checked {
             Err(error) => tracing::warn!(provider = probe.name(), error, "the KMS plugin is unhealthy"),
-            Ok(()) if !well => tracing::info!(provider = probe.name(), "the KMS plugin is healthy again"),
+            Ok(()) if !was_healthy => {
+                tracing::info!(provider = probe.name(), "the KMS plugin is healthy again")
+            }
             Ok(()) => {}
         }
-        well = checked.is_ok();
+        was_healthy = checked.is_ok();
     }
 }
 
-/// The check of one plugin, by its place in the file.
-pub(super) struct One {
+/// The health check of one plugin, named after its position in the configuration.
+pub(super) struct PluginCheck {
     name: String,
     probe: Arc<Probe>,
 }
 
-impl One {
+impl PluginCheck {
     pub(super) fn new(index: usize, probe: &Arc<Probe>) -> Self {
         Self { name: format!("kms-provider-{index}"), probe: Arc::clone(probe) }
     }
 }
 
 #[async_trait]
-impl HealthCheck for One {
+impl HealthCheck for PluginCheck {
     fn name(&self) -> &str {
         &self.name
     }
@@ -136,22 +139,22 @@ impl HealthCheck for One {
     }
 }
 
-/// The check of all plugins.
-pub(super) struct All(Vec<Arc<Probe>>);
+/// The health check that covers all plugins.
+pub(super) struct AllPluginsCheck(Vec<Arc<Probe>>);
 
-impl All {
+impl AllPluginsCheck {
     pub(super) fn new(probes: Vec<Arc<Probe>>) -> Self {
         Self(probes)
     }
 }
 
 #[async_trait]
-impl HealthCheck for All {
+impl HealthCheck for AllPluginsCheck {
     fn name(&self) -> &str {
         "kms-providers"
     }
 
-    /// One after the other, as upstream.
+    /// Probes the plugins one after the other, as upstream does.
     async fn check(&self) -> Result<(), String> {
         let mut errors = Vec::new();
         for (index, probe) in self.0.iter().enumerate() {

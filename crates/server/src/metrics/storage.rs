@@ -1,7 +1,7 @@
-//! What is counted about stored objects, their caches and the store below, under upstream's names.
+//! The metrics of stored objects, their watch caches and the store, under upstream's names.
 //!
-//! The numbers are counted in [`coffer_store`] and only shown here. Labels name resources that are
-//! stored, and nothing that a client says. Absent on purpose: what Kubernetes 1.37 hides by default.
+//! [`coffer_store`] does the counting, and this module only exports the numbers. Labels name stored resources, and
+//! never anything that a client sends. Absent on purpose: the metrics that Kubernetes 1.37 hides by default.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,19 +13,19 @@ use coffer_store::statistics::{
 };
 use coffer_types::time::Clock;
 
-/// A resource version in a metric, as upstream: the format's numbers hold no more digits.
+/// Resource versions are exported modulo this, as upstream, because a float cannot hold more digits exactly.
 const RESOURCE_VERSION_MODULUS: u64 = 1_000_000_000_000_000;
 
-/// How long the store is asked for its size, as upstream.
-const SIZE_PATIENCE: Duration = Duration::from_secs(1);
+/// The timeout for querying the store's size, as upstream.
+const SIZE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Resources are found without an index, always.
+/// The value of the label `index`. It is empty because lists never use an index.
 const NO_INDEX: &str = "";
 
 /// Metrics of all stored resources.
 pub(super) struct StorageMetrics {
-    /// Those with a series for each resource.
-    by_resource: Vec<(Arc<Family>, Show)>,
+    /// The families that have series for each resource, each with the way to fill it.
+    by_resource: Vec<(Arc<Family>, Extractor)>,
     size: Arc<Family>,
     lease_objects: Arc<Family>,
     round_trips: Arc<Family>,
@@ -33,11 +33,13 @@ pub(super) struct StorageMetrics {
     unreadable: Arc<Family>,
 }
 
-/// What of a resource a family shows; the labels begin with its group and name.
-enum Show {
+/// How a family gets its values from the statistics of one resource.
+enum Extractor {
+    /// One counter or gauge, labelled with the group and the resource.
     Number(fn(&Statistics) -> u64),
+    /// One histogram, labelled with the group and the resource.
     Observed(fn(&Statistics) -> &Observed),
-    /// Any number of series of its own.
+    /// Any number of series, which the function adds with their labels.
     Series(fn(&Statistics, &mut Counted)),
 }
 
@@ -84,65 +86,70 @@ impl StorageMetrics {
         }
     }
 
-    /// Takes the numbers as they are now; those of resources that are gone go away.
+    /// Replaces all series with the current statistics, which drops those of resources that no longer exist.
     #[allow(clippy::cast_precision_loss, reason = "the format knows no other numbers")]
     pub(super) async fn set(&self, storage: &Storage, clock: &dyn Clock) {
         let all = storage.statistics();
-        for (family, show) in &self.by_resource {
+        for (family, extractor) in &self.by_resource {
             let mut counted = Counted::default();
-            for one in &all {
-                let labels = [one.group.as_str(), one.resource.as_str()];
-                match show {
-                    Show::Number(number) => counted.number(&labels, number(one) as f64),
-                    Show::Observed(observed) => observe(&mut counted, &labels, observed(one)),
-                    Show::Series(series) => series(one, &mut counted),
+            for statistics in &all {
+                let labels = [statistics.group.as_str(), statistics.resource.as_str()];
+                match extractor {
+                    Extractor::Number(number) => counted.number(&labels, number(statistics) as f64),
+                    Extractor::Observed(observed) => observe(&mut counted, &labels, observed(statistics)),
+                    Extractor::Series(series) => series(statistics, &mut counted),
                 }
             }
             family.replace(counted);
         }
+
         let mut leases = Counted::default();
         observe(&mut leases, &[], &storage.lease_objects());
         self.lease_objects.replace(leases);
+
         let mut trips = Counted::default();
         trips.number(&[], storage.round_trips() as f64);
         self.round_trips.replace(trips);
+
         let mut writes = Counted::default();
         for (key, count) in storage.key_writes() {
             writes.number(&["aesgcm", &key], count as f64);
         }
         self.key_writes.replace(writes);
+
         let mut unreadable = Counted::default();
         for (resource, count) in storage.unreadable() {
             unreadable.number(&[&resource], count as f64);
         }
         self.unreadable.replace(unreadable);
+
         let mut size = Counted::default();
         for (number, kv) in storage.clusters().all().iter().enumerate() {
-            // A store that does not answer has no size now.
+            // The size of a store that fails or times out is omitted.
             tokio::select! {
                 found = kv.size() => {
                     if let Ok(bytes) = found {
                         size.number(&[&format!("etcd-{number}")], bytes as f64);
                     }
                 }
-                () = clock.sleep(SIZE_PATIENCE) => {}
+                () = clock.sleep(SIZE_TIMEOUT) => {}
             }
         }
         self.size.replace(size);
     }
 }
 
-/// Nothing that was never observed is shown.
+/// Adds the series of a histogram, unless it has no observations.
 fn observe(counted: &mut Counted, labels: &[&str], observed: &Observed) {
     if observed.count != 0 {
         counted.observed(labels, observed.buckets.clone(), observed.count, observed.sum);
     }
 }
 
-type Families = Vec<(Arc<Family>, Show)>;
+type Families = Vec<(Arc<Family>, Extractor)>;
 
 fn gauges(registry: &Registry) -> Families {
-    let gauge = |name, help, number| (registry.gauge(name, help, RESOURCE), Show::Number(number));
+    let gauge = |name, help, number| (registry.gauge(name, help, RESOURCE), Extractor::Number(number));
     vec![
         gauge("apiserver_resource_objects", "Stored objects.", |cache| cache.objects as u64),
         gauge(
@@ -160,7 +167,7 @@ fn gauges(registry: &Registry) -> Families {
 }
 
 fn counters(registry: &Registry) -> Families {
-    let counter = |name, help, number| (registry.counter(name, help, RESOURCE), Show::Number(number));
+    let counter = |name, help, number| (registry.counter(name, help, RESOURCE), Extractor::Number(number));
     vec![
         counter("watch_cache_capacity_increase_total", "How often the history was doubled.", |cache| {
             cache.capacity_increases
@@ -212,7 +219,7 @@ fn counters(registry: &Registry) -> Families {
 
 fn histograms(registry: &Registry) -> Families {
     let histogram = |name, help, bounds, observed| {
-        (registry.histogram(name, help, RESOURCE, bounds), Show::Observed(observed))
+        (registry.histogram(name, help, RESOURCE, bounds), Extractor::Observed(observed))
     };
     let mut families = vec![
         histogram(
@@ -235,7 +242,7 @@ fn histograms(registry: &Registry) -> Families {
             &["group", "resource", "stage"],
             DISPATCH_SECONDS,
         ),
-        Show::Series(|cache, counted| {
+        Extractor::Series(|cache, counted| {
             observe(counted, &[&cache.group, &cache.resource, "total"], &cache.dispatch);
         }),
     ));
@@ -246,13 +253,14 @@ fn histograms(registry: &Registry) -> Families {
             &["streamed", "group", "resource"],
             REQUEST_SECONDS,
         ),
-        Show::Series(|cache, counted| {
+        Extractor::Series(|cache, counted| {
             observe(counted, &["false", &cache.group, &cache.resource], &cache.store_list_seconds);
         }),
     ));
     families
 }
 
+/// Registers the families about requests to the store and about consistent reads.
 #[allow(clippy::cast_precision_loss, reason = "the format knows no other numbers")]
 fn requests(registry: &Registry) -> Families {
     vec![
@@ -263,9 +271,9 @@ fn requests(registry: &Registry) -> Families {
                 OPERATION,
                 REQUEST_SECONDS,
             ),
-            Show::Series(|cache, counted| {
-                for asked in &cache.requests {
-                    observe(counted, &[asked.operation.name(), &cache.group, &cache.resource], &asked.took);
+            Extractor::Series(|cache, counted| {
+                for request in &cache.requests {
+                    observe(counted, &[request.operation.name(), &cache.group, &cache.resource], &request.took);
                 }
             }),
         ),
@@ -275,10 +283,10 @@ fn requests(registry: &Registry) -> Families {
                 "Requests to the store, by operation and resource. One that shared a round trip counts as one.",
                 OPERATION,
             ),
-            Show::Series(|cache, counted| {
-                for asked in &cache.requests {
-                    let labels = [asked.operation.name(), &cache.group, &cache.resource];
-                    counted.number(&labels, asked.took.count as f64);
+            Extractor::Series(|cache, counted| {
+                for request in &cache.requests {
+                    let labels = [request.operation.name(), &cache.group, &cache.resource];
+                    counted.number(&labels, request.took.count as f64);
                 }
             }),
         ),
@@ -288,10 +296,10 @@ fn requests(registry: &Registry) -> Families {
                 "Requests to the store that failed, by operation and resource.",
                 OPERATION,
             ),
-            Show::Series(|cache, counted| {
-                for asked in cache.requests.iter().filter(|asked| asked.errors != 0) {
-                    let labels = [asked.operation.name(), &cache.group, &cache.resource];
-                    counted.number(&labels, asked.errors as f64);
+            Extractor::Series(|cache, counted| {
+                for request in cache.requests.iter().filter(|request| request.errors != 0) {
+                    let labels = [request.operation.name(), &cache.group, &cache.resource];
+                    counted.number(&labels, request.errors as f64);
                 }
             }),
         ),
@@ -301,7 +309,7 @@ fn requests(registry: &Registry) -> Families {
                 "Comparisons of the watch cache with the store, by result.",
                 &["group", "resource", "status"],
             ),
-            Show::Series(|cache, counted| {
+            Extractor::Series(|cache, counted| {
                 for (status, count) in cache.consistency_checks.iter().filter(|(_, count)| *count != 0) {
                     counted.number(&[&cache.group, &cache.resource, status.name()], *count as f64);
                 }
@@ -313,7 +321,7 @@ fn requests(registry: &Registry) -> Families {
                 "Consistent lists, by whether they fell back to the store because the cache was behind.",
                 &["group", "resource", "success", "fallback"],
             ),
-            Show::Series(|cache, counted| {
+            Extractor::Series(|cache, counted| {
                 let reads = &cache.consistent_reads;
                 for (success, fallback, count) in [
                     ("true", "false", reads.cached),
@@ -339,7 +347,7 @@ fn lists(registry: &Registry) -> Families {
                 "Lists, by the source that served them.",
                 LISTED_BY_INDEX,
             ),
-            Show::Series(|cache, counted| by_storage(cache, counted, true, |lists| lists.lists)),
+            Extractor::Series(|cache, counted| by_storage(cache, counted, true, |lists| lists.lists)),
         ),
         (
             registry.counter(
@@ -347,7 +355,7 @@ fn lists(registry: &Registry) -> Families {
                 "Objects that were read for lists.",
                 LISTED_BY_INDEX,
             ),
-            Show::Series(|cache, counted| by_storage(cache, counted, true, |lists| lists.fetched)),
+            Extractor::Series(|cache, counted| by_storage(cache, counted, true, |lists| lists.fetched)),
         ),
         (
             registry.counter(
@@ -355,7 +363,7 @@ fn lists(registry: &Registry) -> Families {
                 "Objects of the store that were evaluated against selectors for lists.",
                 LISTED,
             ),
-            Show::Series(|cache, counted| by_storage(cache, counted, false, |lists| lists.evaluated)),
+            Extractor::Series(|cache, counted| by_storage(cache, counted, false, |lists| lists.evaluated)),
         ),
         (
             registry.counter(
@@ -363,12 +371,13 @@ fn lists(registry: &Registry) -> Families {
                 "Objects that lists returned.",
                 LISTED,
             ),
-            Show::Series(|cache, counted| by_storage(cache, counted, false, |lists| lists.returned)),
+            Extractor::Series(|cache, counted| by_storage(cache, counted, false, |lists| lists.returned)),
         ),
     ]
 }
 
-/// A series for each place that has answered lists.
+/// Adds one series for the store and one for the watch cache, each only if it has served a list. `indexed` adds the
+/// label `index`.
 #[allow(clippy::cast_precision_loss, reason = "the format knows no other numbers")]
 fn by_storage(cache: &Statistics, counted: &mut Counted, indexed: bool, number: fn(&Lists) -> u64) {
     for (storage, lists) in [("etcd", &cache.store_lists), ("watchcache", &cache.cache_lists)] {

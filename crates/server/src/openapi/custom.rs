@@ -1,4 +1,4 @@
-//! The schemas of custom resources, as their definitions have them: descriptions and all.
+//! Publishes the schemas of custom resources as their CRDs define them, including descriptions.
 
 use coffer_types::Value as Tree;
 use coffer_types::codec::json;
@@ -10,7 +10,7 @@ use super::schemas::{self, Components, reference};
 use crate::crd::selectable::SelectableField;
 use crate::resources::info::ResourceInfo;
 
-/// Adds the kind and its list, and gives their names.
+/// Adds the schemas of a custom kind and of its list to `components`, and returns their names.
 pub(super) fn add(
     info: &ResourceInfo,
     definition: Option<&Tree>,
@@ -18,22 +18,26 @@ pub(super) fn add(
 ) -> (String, String) {
     let reversed: Vec<&str> = info.group.rsplit('.').collect();
     let package = format!("{}.{}", reversed.join("."), info.version);
-    let (name, list) = (format!("{package}.{}", info.kind), format!("{package}.{}", info.list_kind));
+    let name = format!("{package}.{}", info.kind);
+    let list = format!("{package}.{}", info.list_kind);
     let object_meta = metadata_of("Namespace", components);
     let list_meta = metadata_of("NamespaceList", components);
+
     let known = definition.and_then(|definition| of_version(definition, &info.version));
     let has_schema = known.is_some();
     let mut schema = known.unwrap_or_default();
-    spell_out(&mut schema, &object_meta);
+    expand_extensions(&mut schema, &object_meta);
     schema.entry("type").or_insert_with(|| "object".into());
-    // Without a schema nothing is said of fields: kubectl takes those that are named for all there are.
+    // Without a schema, no field is listed. Otherwise kubectl would reject every field that is not.
     if has_schema {
         add_object_fields(&mut schema, &object_meta);
     }
+
     let selectable = definition.map(|definition| selectable_fields(definition, &info.version));
     let selectable = selectable.filter(|fields| !fields.is_empty());
     let kind_of = |kind: &str| json!([{ "group": info.group, "version": info.version, "kind": kind }]);
     schema.insert("x-kubernetes-group-version-kind".into(), kind_of(&info.kind));
+
     let mut list_schema = json!({
             "type": "object",
             "required": ["items"],
@@ -49,15 +53,17 @@ pub(super) fn add(
         schema.insert(SELECTABLE.into(), fields.clone().into());
         list_schema[SELECTABLE] = fields.into();
     }
+
     components.insert(name.clone(), schema.into());
     components.insert(list.clone(), list_schema);
     (name, list)
 }
 
-/// The schema of one version as it is published.
+/// Converts the `openAPIV3Schema` of one version into its published form.
 pub(super) fn published(schema: &Tree, components: &mut Components) -> Option<Value> {
-    let (mut schema, object_meta) = (as_json(schema)?, metadata_of("Namespace", components));
-    spell_out(&mut schema, &object_meta);
+    let mut schema = as_json(schema)?;
+    let object_meta = metadata_of("Namespace", components);
+    expand_extensions(&mut schema, &object_meta);
     add_object_fields(&mut schema, &object_meta);
     Some(schema.into())
 }
@@ -71,7 +77,7 @@ fn selectable_fields(definition: &Tree, version: &str) -> Vec<Value> {
     fields.into_iter().map(|field| json!({ "fieldPath": field.name })).collect()
 }
 
-/// A reference to what every kind's `metadata` is, as one of them has it.
+/// Returns a reference to the type of `metadata` in a core `kind`: ObjectMeta for an object, or ListMeta for a list.
 fn metadata_of(kind: &str, components: &mut Components) -> Value {
     let field = lookup("", "v1", kind).and_then(|kind| kind.message.field("metadata"));
     match field.map(|field| field.shape) {
@@ -80,7 +86,7 @@ fn metadata_of(kind: &str, components: &mut Components) -> Value {
     }
 }
 
-/// The fields that every object has.
+/// Adds `apiVersion`, `kind` and `metadata` to the properties of a schema.
 fn add_object_fields(schema: &mut Map<String, Value>, object_meta: &Value) {
     let properties = schema.entry("properties").or_insert_with(|| Map::new().into());
     if let Value::Object(properties) = properties {
@@ -94,9 +100,9 @@ fn add_object_fields(schema: &mut Map<String, Value>, object_meta: &Value) {
     }
 }
 
-/// Says of each number or text, and of each object within another, what it is, as upstream does for
-/// clients that do not know the extensions.
-fn spell_out(schema: &mut Map<String, Value>, object_meta: &Value) {
+/// Expands `x-kubernetes-int-or-string` and `x-kubernetes-embedded-resource` into plain OpenAPI at every depth, as
+/// upstream does for clients that do not know the extensions.
+fn expand_extensions(schema: &mut Map<String, Value>, object_meta: &Value) {
     let extended = |schema: &Map<String, Value>, name: &str| schema.get(name) == Some(&Value::Bool(true));
     if extended(schema, "x-kubernetes-int-or-string") {
         schema.entry("anyOf").or_insert_with(|| json!([{ "type": "integer" }, { "type": "string" }]));
@@ -105,10 +111,10 @@ fn spell_out(schema: &mut Map<String, Value>, object_meta: &Value) {
         match (key.as_str(), value) {
             ("properties", Value::Object(fields)) => {
                 for field in fields.values_mut().filter_map(Value::as_object_mut) {
-                    spell_out(field, object_meta);
+                    expand_extensions(field, object_meta);
                 }
             }
-            ("items" | "additionalProperties", Value::Object(inner)) => spell_out(inner, object_meta),
+            ("items" | "additionalProperties", Value::Object(inner)) => expand_extensions(inner, object_meta),
             _ => {}
         }
     }

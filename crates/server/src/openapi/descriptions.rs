@@ -1,15 +1,15 @@
-//! What every object has in common, in our own words, for `kubectl explain`.
+//! Coffer's own descriptions of the fields that all objects share, for `kubectl explain`.
 
 use serde_json::{Value, json};
 
-/// Fields of an object itself.
+/// The descriptions of an object's top-level fields.
 const OBJECT: &[(&str, &str)] = &[
     ("apiVersion", "APIVersion defines the group and version whose schema this object follows."),
     ("kind", "Kind names the schema of this object within its group and version, in CamelCase."),
     ("metadata", "Standard object's metadata."),
 ];
 
-/// Fields of `metadata`.
+/// The descriptions of the fields of `metadata`.
 const METADATA: &[(&str, &str)] = &[
     ("name", "Name is unique among the objects of a kind in a namespace, and never changes."),
     (
@@ -43,7 +43,8 @@ const METADATA: &[(&str, &str)] = &[
     ("managedFields", "ManagedFields record which manager set which fields, and when."),
 ];
 
-/// Describes a field of the message with Go's name `message`, if it is one that all objects share.
+/// Adds a description to the `schema` of a field, if all objects share that field. `message` is the Go name of the
+/// type that has the field, and `is_object` says whether that type is a top-level object.
 pub(super) fn describe(message: &str, field: &str, is_object: bool, schema: Value) -> Value {
     let table = match message {
         "k8s.io/apimachinery/pkg/apis/meta/v1.ObjectMeta" => METADATA,
@@ -56,13 +57,13 @@ pub(super) fn describe(message: &str, field: &str, is_object: bool, schema: Valu
     }
 }
 
-/// The same for an object of a custom kind.
+/// Like [`describe`], for a top-level field of a custom resource.
 pub(super) fn describe_own(field: &str, schema: Value) -> Value {
     describe("", field, true, schema)
 }
 
 fn described(text: &str, mut schema: Value) -> Value {
-    // Nothing may stand beside a reference.
+    // A `$ref` must have no sibling keys.
     if schema.get("$ref").is_some() {
         schema = json!({ "allOf": [schema] });
     }

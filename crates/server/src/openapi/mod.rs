@@ -1,5 +1,5 @@
-//! OpenAPI v3: for each group and version a document of its operations and the schemas of its kinds;
-//! and v2, where all of them are one document.
+//! Serves OpenAPI. Version 3 has one document for each group and version, with its operations and schemas. Version 2
+//! has one document for all of them.
 
 mod custom;
 mod descriptions;
@@ -25,7 +25,7 @@ use crate::ports::GroupResource;
 use crate::resources::Served;
 use crate::respond;
 
-/// Answers `/openapi/v3` and below.
+/// Serves the index at `/openapi/v3` if `path` is empty, and otherwise the document of one group and version.
 pub(crate) async fn answer(call: &Call, served: &Served, path: &str) -> Result<Response<Body>, Status> {
     let hashes = served.openapi.get_or_init(|| hashes(served));
     if path.is_empty() {
@@ -38,6 +38,7 @@ pub(crate) async fn answer(call: &Call, served: &Served, path: &str) -> Result<R
         let bytes = json!({ "paths": paths }).to_string().into_bytes();
         return Ok(tagged(call, &etag(&bytes), bytes, "application/json"));
     }
+
     let (Some(hash), Some((_, group, version))) =
         (hashes.get(path), group_versions(served).into_iter().find(|(known, _, _)| known == path))
     else {
@@ -46,6 +47,8 @@ pub(crate) async fn answer(call: &Call, served: &Served, path: &str) -> Result<R
     if !accepts(call, VERSION_3_PROTOBUF) {
         return Ok(not_acceptable());
     }
+
+    // A client with an outdated hash is redirected to the current one.
     let wanted = call.query.text("hash");
     if !wanted.is_empty() && wanted != *hash {
         let mut response = respond::raw(StatusCode::MOVED_PERMANENTLY, "application/json", "");
@@ -54,24 +57,30 @@ pub(crate) async fn answer(call: &Call, served: &Served, path: &str) -> Result<R
         }
         return Ok(response);
     }
+
     let definitions = definitions(served, &group).await?;
     let bytes = document(served, &group, &version, &definitions);
     let mut response = tagged(call, hash, bytes, "application/json");
     response.headers_mut().append(VARY, HeaderValue::from_static("Accept"));
     if !wanted.is_empty() {
-        response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("public, immutable"));
-        let year = std::time::Duration::from_secs(365 * 24 * 3600);
-        if let Ok(expires) = call.server.clock.now().checked_add(year) {
-            let text = expires.strftime("%a, %d %b %Y %H:%M:%S GMT").to_string();
-            if let Ok(value) = HeaderValue::from_str(&text) {
-                response.headers_mut().insert(EXPIRES, value);
-            }
-        }
+        mark_immutable(&mut response, call);
     }
     Ok(response)
 }
 
-/// Whether JSON will do, or the protobuf of this name, in whose place JSON is given.
+/// Lets clients cache a response for a year. This is safe for a URL that contains the document's hash.
+fn mark_immutable(response: &mut Response<Body>, call: &Call) {
+    response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("public, immutable"));
+    let year = std::time::Duration::from_secs(365 * 24 * 3600);
+    if let Ok(expires) = call.server.clock.now().checked_add(year) {
+        let text = expires.strftime("%a, %d %b %Y %H:%M:%S GMT").to_string();
+        if let Ok(value) = HeaderValue::from_str(&text) {
+            response.headers_mut().insert(EXPIRES, value);
+        }
+    }
+}
+
+/// Whether the client accepts JSON, or a media type whose name contains `protobuf`.
 fn accepts(call: &Call, protobuf: &str) -> bool {
     let values = call.headers.get_all(ACCEPT).iter().filter_map(|value| value.to_str().ok());
     let mut clauses = values.flat_map(|value| value.split(',')).map(|clause| {
@@ -88,8 +97,8 @@ fn not_acceptable() -> Response<Body> {
     response
 }
 
-/// Documents of built-in kinds by their content; those of custom resources by the versions of their
-/// definitions, which are all that changes them and are not read for it.
+/// Computes the hash of each v3 document, by its path. A built-in group is hashed by its content. A custom group is
+/// hashed by the `resourceVersion`s of its CRDs, so that the CRDs need not be read.
 fn hashes(served: &Served) -> BTreeMap<String, String> {
     let hash = |(path, group, version): (String, String, String)| {
         let hash = if served.is_custom_group(&group) {
@@ -109,10 +118,10 @@ fn hashes(served: &Served) -> BTreeMap<String, String> {
     group_versions(served).into_iter().map(hash).collect()
 }
 
-/// Definitions by their names.
+/// CRDs by name.
 type Definitions = BTreeMap<String, coffer_types::Value>;
 
-/// The definitions of a group's custom resources.
+/// Reads the CRDs of a group's custom resources. A built-in group has none.
 async fn definitions(served: &Served, group: &str) -> Result<Definitions, Status> {
     let mut found = Definitions::new();
     let definitions =
@@ -129,7 +138,7 @@ async fn definitions(served: &Served, group: &str) -> Result<Definitions, Status
                 Ok(stored) => {
                     found.insert(name, definitions.wire.read(&stored)?);
                 }
-                // It went meanwhile.
+                // The CRD has been deleted in the meantime.
                 Err(status) if status.code == 404 => {}
                 Err(status) => return Err(status),
             }
@@ -138,14 +147,14 @@ async fn definitions(served: &Served, group: &str) -> Result<Definitions, Status
     Ok(found)
 }
 
-/// What media types of `/openapi/v3` as protobuf have in their names.
+/// The substring that identifies the protobuf media types of `/openapi/v3`. Clients that request one get JSON.
 const VERSION_3_PROTOBUF: &str = "proto-openapi.spec.v3";
-/// The same of `/openapi/v2`.
+/// The substring that identifies the protobuf media types of `/openapi/v2`.
 const VERSION_2: &str = "proto-openapi.spec.v2";
-/// Media type of `/openapi/v2` as protobuf; the older spelling is taken too.
+/// The `Content-Type` of `/openapi/v2` as protobuf. Requests may also use the older spelling.
 const VERSION_2_PROTOBUF: &str = "application/com.github.proto-openapi.spec.v2.v1.0+protobuf";
 
-/// Answers `/openapi/v2`.
+/// Serves `/openapi/v2`, as JSON or protobuf.
 pub(crate) async fn answer_version_2(call: &Call, served: &Served) -> Result<Response<Body>, Status> {
     if !accepts(call, VERSION_2) {
         return Ok(not_acceptable());
@@ -156,9 +165,12 @@ pub(crate) async fn answer_version_2(call: &Call, served: &Served) -> Result<Res
         .iter()
         .filter_map(|value| value.to_str().ok())
         .any(|value| value.contains(VERSION_2) && value.contains("protobuf"));
+
     let hashes = served.openapi.get_or_init(|| hashes(served));
     let tag = etag(hashes.values().map(String::as_str).collect::<String>().as_bytes());
-    let (mut paths, mut components) = (Map::new(), schemas::Components::new());
+
+    let mut paths = Map::new();
+    let mut components = schemas::Components::new();
     let mut known = Definitions::new();
     for (_, group, version) in group_versions(served) {
         if served.is_custom_group(&group) {
@@ -166,6 +178,7 @@ pub(crate) async fn answer_version_2(call: &Call, served: &Served) -> Result<Res
         }
         describe(served, &group, &version, &known, &mut paths, &mut components);
     }
+
     let document = version_2::document(paths, components);
     let (bytes, kind) = match wants_protobuf {
         true => (version_2::encode(&document), VERSION_2_PROTOBUF),
@@ -174,7 +187,7 @@ pub(crate) async fn answer_version_2(call: &Call, served: &Served) -> Result<Res
     Ok(tagged(call, &tag, bytes, kind))
 }
 
-/// Path below `/openapi/v3/`, group and version of every document.
+/// Lists the path below `/openapi/v3/`, the group and the version of every document.
 fn group_versions(served: &Served) -> Vec<(String, String, String)> {
     let mut all = Vec::new();
     for group in served.groups() {
@@ -190,7 +203,7 @@ fn group_versions(served: &Served) -> Vec<(String, String, String)> {
     all
 }
 
-/// Adds the paths and schemas of a group's version.
+/// Adds the paths and the schemas of every resource in one version of a group.
 fn describe(
     served: &Served,
     group: &str,
@@ -207,17 +220,17 @@ fn describe(
             let mut name = |kind: &str| {
                 schemas::add_kind(&info.group, &info.version, kind, components).unwrap_or_default()
             };
-            (
-                name(&info.kind),
-                if info.verbs.contains(&"list") { name(&info.list_kind) } else { String::new() },
-            )
+            let object = name(&info.kind);
+            let list = if info.verbs.contains(&"list") { name(&info.list_kind) } else { String::new() };
+            (object, list)
         };
         paths::add(resource, names, components, paths);
     }
 }
 
 fn document(served: &Served, group: &str, version: &str, definitions: &Definitions) -> Vec<u8> {
-    let (mut paths, mut components) = (Map::new(), schemas::Components::new());
+    let mut paths = Map::new();
+    let mut components = schemas::Components::new();
     describe(served, group, version, definitions, &mut paths, &mut components);
     schemas::name_for(group, version, &mut components);
     let document = json!({

@@ -1,4 +1,4 @@
-//! The operations of each resource: paths, parameters, bodies and answers.
+//! Describes the operations of each resource: their paths, parameters, request bodies and responses.
 
 use serde_json::{Map, Value, json};
 
@@ -7,7 +7,7 @@ use crate::negotiate::Offers;
 use crate::resources::Resource;
 use crate::resources::info::ResourceInfo;
 
-/// Parameters by name, in path or query, and their type.
+/// A parameter's name, its location (`path` or `query`) and its type.
 type Parameter = (&'static str, &'static str, &'static str);
 
 const NAME: Parameter = ("name", "path", "string");
@@ -31,7 +31,7 @@ const DELETE: &[Parameter] = &[
 
 const RESOURCE_VERSION: Parameter = ("resourceVersion", "query", "string");
 
-/// What a list takes, and the deletion of a collection too.
+/// The parameters of a list, which the deletion of a collection takes too.
 const SELECT: &[Parameter] = &[
     ("continue", "query", "string"),
     ("fieldSelector", "query", "string"),
@@ -44,9 +44,9 @@ const SELECT: &[Parameter] = &[
 ];
 const WATCH: &[Parameter] = &[("allowWatchBookmarks", "query", "boolean"), ("watch", "query", "boolean")];
 
-/// The kinds of meta.k8s.io that operations speak.
+/// The names of the schemas that a resource's operations send and receive.
 #[derive(Clone)]
-struct Spoken {
+struct SchemaNames {
     object: String,
     list: String,
     status: String,
@@ -54,7 +54,8 @@ struct Spoken {
     patch: String,
 }
 
-/// Every path of a resource, with its subresources.
+/// Adds every path of a resource and of its subresources to `paths`. `object` and `list` are the names of its
+/// schemas.
 pub(super) fn add(
     resource: &Resource,
     (object, list): (String, String),
@@ -68,12 +69,14 @@ pub(super) fn add(
     if info.verbs.contains(&"patch") {
         components.entry(PATCH.to_owned()).or_insert_with(|| json!({ "type": "object" }));
     }
-    let (mut status, mut options) = (String::new(), String::new());
+    let mut status = String::new();
+    let mut options = String::new();
     if info.verbs.contains(&"delete") {
         status = meta("Status", components);
         options = meta("DeleteOptions", components);
     }
-    let spoken = Spoken { object, list, status, options, patch: PATCH.to_owned() };
+    let names = SchemaNames { object, list, status, options, patch: PATCH.to_owned() };
+
     let root = match info.group.as_str() {
         "" => format!("/api/{}", info.version),
         group => format!("/apis/{group}/{}", info.version),
@@ -83,78 +86,88 @@ pub(super) fn add(
         true => format!("{root}/namespaces/{{namespace}}/{plural}"),
         false => format!("{root}/{plural}"),
     };
-    let operations =
-        |target: &Target<'_>, spoken: &Spoken, verbs: &[&str], paths: &mut Map<String, Value>| {
+
+    let add_path =
+        |target: &Target<'_>, names: &SchemaNames, verbs: &[&str], paths: &mut Map<String, Value>| {
             let found: Vec<(&str, Operation)> = VERBS
                 .iter()
-                .filter(|(verb, _, of)| *of == target.of && verbs.contains(verb))
-                .map(|(verb, method, _)| (*method, operation(info, target, spoken, verb)))
+                .filter(|(verb, _, level)| *level == target.level && verbs.contains(verb))
+                .map(|(verb, method, _)| (*method, operation(info, target, names, verb)))
                 .collect();
             if !found.is_empty() {
-                paths.insert(target.path.clone(), hoisted(found));
+                paths.insert(target.path.clone(), path_item(found));
             }
         };
     let verbs: Vec<&str> = info.verbs.clone();
-    let target =
-        |path: String, of, subresource| Target { path, of, subresource, everywhere: false, body: None };
-    operations(&target(collection.clone(), Of::Collection, ""), &spoken, &verbs, paths);
-    operations(&target(format!("{collection}/{{name}}"), Of::Object, ""), &spoken, &verbs, paths);
+    let target = |path: String, level, subresource| Target {
+        path,
+        level,
+        subresource,
+        all_namespaces: false,
+        body: None,
+    };
+
+    add_path(&target(collection.clone(), Level::Collection, ""), &names, &verbs, paths);
+    add_path(&target(format!("{collection}/{{name}}"), Level::Object, ""), &names, &verbs, paths);
     if info.namespaced && verbs.contains(&"list") {
-        let everywhere =
-            Target { everywhere: true, ..target(format!("{root}/{plural}"), Of::Collection, "") };
-        operations(&everywhere, &spoken, &["list"], paths);
+        let all_namespaces =
+            Target { all_namespaces: true, ..target(format!("{root}/{plural}"), Level::Collection, "") };
+        add_path(&all_namespaces, &names, &["list"], paths);
     }
+
     for subresource in &info.subresources {
         let group = if subresource.version.is_empty() { &info.group } else { &subresource.group };
         let version = if subresource.version.is_empty() { &info.version } else { &subresource.version };
         let own = subresource.kind == info.kind && subresource.version.is_empty();
         let object = match own {
-            true => spoken.object.clone(),
+            true => names.object.clone(),
             false => add_kind(group, version, &subresource.kind, components).unwrap_or_default(),
         };
-        let of = if subresource.verbs.contains(&"create") { Of::Collection } else { Of::Object };
+        let level = if subresource.verbs.contains(&"create") { Level::Collection } else { Level::Object };
         let path = format!("{collection}/{{name}}/{}", subresource.name);
         let body = (!own).then(|| (group.clone(), version.clone(), subresource.kind.clone()));
-        let target = Target { path, of, subresource: &subresource.name, everywhere: false, body };
-        operations(&target, &Spoken { object, ..spoken.clone() }, &subresource.verbs, paths);
+        let target = Target { path, level, subresource: &subresource.name, all_namespaces: false, body };
+        add_path(&target, &SchemaNames { object, ..names.clone() }, &subresource.verbs, paths);
     }
 }
 
-/// What a path stands for.
+/// Whether a path addresses a collection or one object, which decides the verbs that it can have.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Of {
+enum Level {
     Collection,
     Object,
 }
 
+/// One path whose operations are described.
 struct Target<'r> {
     path: String,
-    of: Of,
+    level: Level,
     subresource: &'r str,
-    /// The collection of all namespaces.
-    everywhere: bool,
+    /// Whether the path lists a namespaced resource across all namespaces.
+    all_namespaces: bool,
     /// Group, version and kind of the body when they are not the resource's.
     body: Option<(String, String, String)>,
 }
 
-/// Verb, method, and what it is done to.
-const VERBS: &[(&str, &str, Of)] = &[
-    ("list", "get", Of::Collection),
-    ("create", "post", Of::Collection),
-    ("deletecollection", "delete", Of::Collection),
-    ("get", "get", Of::Object),
-    ("update", "put", Of::Object),
-    ("patch", "patch", Of::Object),
-    ("delete", "delete", Of::Object),
+/// Each verb with its HTTP method and the level of the path that serves it.
+const VERBS: &[(&str, &str, Level)] = &[
+    ("list", "get", Level::Collection),
+    ("create", "post", Level::Collection),
+    ("deletecollection", "delete", Level::Collection),
+    ("get", "get", Level::Object),
+    ("update", "put", Level::Object),
+    ("patch", "patch", Level::Object),
+    ("delete", "delete", Level::Object),
 ];
 
 struct Operation {
     parameters: Vec<Parameter>,
+    /// All fields of the operation other than its parameters.
     rest: Map<String, Value>,
 }
 
-/// A path: parameters that all its operations take stand beside them.
-fn hoisted(operations: Vec<(&str, Operation)>) -> Value {
+/// Builds a path item from its operations by method. The parameters that all of them take move up to the path.
+fn path_item(operations: Vec<(&str, Operation)>) -> Value {
     let mut common: Vec<Parameter> = operations
         .first()
         .map(|(_, first)| first.parameters.iter())
@@ -164,6 +177,7 @@ fn hoisted(operations: Vec<(&str, Operation)>) -> Value {
         .copied()
         .collect();
     common.sort_unstable();
+
     let mut path = Map::new();
     for (method, Operation { parameters, mut rest }) in operations {
         let mut own: Vec<Parameter> =
@@ -192,13 +206,42 @@ fn described(parameters: &[Parameter]) -> Value {
     parameters.iter().map(one).collect()
 }
 
-fn operation(info: &ResourceInfo, target: &Target<'_>, spoken: &Spoken, verb: &str) -> Operation {
+/// Describes one verb at one path.
+fn operation(info: &ResourceInfo, target: &Target<'_>, names: &SchemaNames, verb: &str) -> Operation {
+    let custom = info.behaviour.offers == Offers::Custom;
+    let action = match verb {
+        "create" => "post",
+        "update" => "put",
+        other => other,
+    };
+    let (group, version, kind) = match &target.body {
+        // The subresources of a custom resource are labelled with its kind, whatever their body is.
+        Some((group, version, kind)) if !custom => (group, version, kind),
+        _ => (&info.group, &info.version, &info.kind),
+    };
+
+    let mut rest = Map::new();
+    rest.insert("tags".into(), json!([format!("{}_{}", camel(&info.group, false), info.version)]));
+    rest.insert("operationId".into(), operation_id(info, target, verb).into());
+    rest.insert("responses".into(), responses(info, names, verb).into());
+    rest.insert("x-kubernetes-action".into(), action.into());
+    rest.insert(
+        "x-kubernetes-group-version-kind".into(),
+        json!({ "group": group, "version": version, "kind": kind }),
+    );
+    if let Some(body) = request_body(info, names, verb) {
+        rest.insert("requestBody".into(), body);
+    }
+    Operation { parameters: parameters(info, target, verb), rest }
+}
+
+fn parameters(info: &ResourceInfo, target: &Target<'_>, verb: &str) -> Vec<Parameter> {
     let custom = info.behaviour.offers == Offers::Custom;
     let mut parameters = vec![PRETTY];
-    if info.namespaced && !target.everywhere {
+    if info.namespaced && !target.all_namespaces {
         parameters.push(NAMESPACE);
     }
-    if target.of == Of::Object || !target.subresource.is_empty() {
+    if target.level == Level::Object || !target.subresource.is_empty() {
         parameters.push(NAME);
     }
     match verb {
@@ -211,7 +254,13 @@ fn operation(info: &ResourceInfo, target: &Target<'_>, spoken: &Spoken, verb: &s
         "get" if custom => parameters.push(RESOURCE_VERSION),
         _ => {}
     }
-    let answers: &[&str] = match verb {
+    parameters
+}
+
+/// Describes the responses of a verb, by status code.
+fn responses(info: &ResourceInfo, names: &SchemaNames, verb: &str) -> Map<String, Value> {
+    let custom = info.behaviour.offers == Offers::Custom;
+    let codes: &[&str] = match verb {
         "create" => &["200", "201", "202"],
         "update" => &["200", "201"],
         "patch" if custom => &["200"],
@@ -219,12 +268,13 @@ fn operation(info: &ResourceInfo, target: &Target<'_>, spoken: &Spoken, verb: &s
         "delete" => &["200", "202"],
         _ => &["200"],
     };
-    let answer = match verb {
-        "list" => &spoken.list,
-        "delete" if info.behaviour.returns_deleted => &spoken.object,
-        "delete" | "deletecollection" => &spoken.status,
-        _ => &spoken.object,
+    let schema = match verb {
+        "list" => &names.list,
+        "delete" if info.behaviour.returns_deleted => &names.object,
+        "delete" | "deletecollection" => &names.status,
+        _ => &names.object,
     };
+
     let mut media = vec!["application/json", "application/yaml"];
     if !custom {
         media.push("application/vnd.kubernetes.protobuf");
@@ -235,8 +285,9 @@ fn operation(info: &ResourceInfo, target: &Target<'_>, spoken: &Spoken, verb: &s
             ]);
         }
     }
+
     let mut responses = Map::new();
-    for code in answers {
+    for code in codes {
         let description = match *code {
             "201" => "Created",
             "202" => "Accepted",
@@ -244,34 +295,21 @@ fn operation(info: &ResourceInfo, target: &Target<'_>, spoken: &Spoken, verb: &s
         };
         responses.insert(
             (*code).to_owned(),
-            json!({ "description": description, "content": content(&media, answer) }),
+            json!({ "description": description, "content": content(&media, schema) }),
         );
     }
     responses.insert("401".into(), json!({ "description": "Unauthorized" }));
-    let action = match verb {
-        "create" => "post",
-        "update" => "put",
-        other => other,
-    };
-    let (group, version, kind) = match &target.body {
-        // Those of custom resources are named by the resource's kind, whatever they speak.
-        Some((group, version, kind)) if !custom => (group, version, kind),
-        _ => (&info.group, &info.version, &info.kind),
-    };
-    let mut rest = Map::new();
-    rest.insert("tags".into(), json!([format!("{}_{}", camel(&info.group, false), info.version)]));
-    rest.insert("operationId".into(), operation_id(info, target, verb).into());
-    rest.insert("responses".into(), responses.into());
-    rest.insert("x-kubernetes-action".into(), action.into());
-    rest.insert(
-        "x-kubernetes-group-version-kind".into(),
-        json!({ "group": group, "version": version, "kind": kind }),
-    );
+    responses
+}
+
+/// Describes the request body of a verb, if it takes one.
+fn request_body(info: &ResourceInfo, names: &SchemaNames, verb: &str) -> Option<Value> {
+    let custom = info.behaviour.offers == Offers::Custom;
     let any: &[&str] = if custom { &["application/json", "application/yaml"] } else { &["*/*"] };
-    let body = match verb {
-        "create" | "update" => Some(json!({ "content": content(any, &spoken.object), "required": true })),
+    match verb {
+        "create" | "update" => Some(json!({ "content": content(any, &names.object), "required": true })),
         "delete" | "deletecollection" if !(custom && verb == "deletecollection") => {
-            Some(json!({ "content": content(any, &spoken.options) }))
+            Some(json!({ "content": content(any, &names.options) }))
         }
         "patch" => {
             let mut media = vec![
@@ -282,14 +320,10 @@ fn operation(info: &ResourceInfo, target: &Target<'_>, spoken: &Spoken, verb: &s
             if !custom {
                 media.push("application/strategic-merge-patch+json");
             }
-            Some(json!({ "content": content(&media, &spoken.patch), "required": true }))
+            Some(json!({ "content": content(&media, &names.patch), "required": true }))
         }
         _ => None,
-    };
-    if let Some(body) = body {
-        rest.insert("requestBody".into(), body);
     }
-    Operation { parameters, rest }
 }
 
 fn content(media: &[&str], schema: &str) -> Value {
@@ -297,7 +331,7 @@ fn content(media: &[&str], schema: &str) -> Value {
     media.iter().map(one).collect::<Map<_, _>>().into()
 }
 
-/// `readCoreV1NamespacedSecretStatus`.
+/// Builds an operation's ID as upstream does, such as `readCoreV1NamespacedSecretStatus`.
 fn operation_id(info: &ResourceInfo, target: &Target<'_>, verb: &str) -> String {
     let (action, collection) = match verb {
         "get" => ("read", ""),
@@ -306,26 +340,27 @@ fn operation_id(info: &ResourceInfo, target: &Target<'_>, verb: &str) -> String 
         other => (other, ""),
     };
     let group = camel(&info.group, true);
-    let version = capital(&info.version);
-    let namespaced = if info.namespaced && !target.everywhere { "Namespaced" } else { "" };
-    let everywhere = if target.everywhere { "ForAllNamespaces" } else { "" };
-    let subresource = capital(target.subresource);
-    format!("{action}{group}{version}{collection}{namespaced}{}{subresource}{everywhere}", info.kind)
+    let version = capitalize(&info.version);
+    let namespaced = if info.namespaced && !target.all_namespaces { "Namespaced" } else { "" };
+    let all_namespaces = if target.all_namespaces { "ForAllNamespaces" } else { "" };
+    let subresource = capitalize(target.subresource);
+    format!("{action}{group}{version}{collection}{namespaced}{}{subresource}{all_namespaces}", info.kind)
 }
 
-/// `RbacAuthorization` for `rbac.authorization.k8s.io`, `ExternalSecretsIo` for `external-secrets.io`.
-fn camel(group: &str, first: bool) -> String {
+/// Converts a group's name to camel case: `RbacAuthorization` for `rbac.authorization.k8s.io`, and
+/// `ExternalSecretsIo` for `external-secrets.io`.
+fn camel(group: &str, capitalize_first: bool) -> String {
     let name = match group {
         "" => "core",
         group => group.strip_suffix(".k8s.io").unwrap_or(group),
     };
     let mut parts = name.split(['.', '-']);
     let head = parts.next().unwrap_or_default();
-    let head = if first { capital(head) } else { head.to_owned() };
-    parts.map(capital).fold(head, |text, part| text + &part)
+    let head = if capitalize_first { capitalize(head) } else { head.to_owned() };
+    parts.map(capitalize).fold(head, |text, part| text + &part)
 }
 
-fn capital(text: &str) -> String {
+fn capitalize(text: &str) -> String {
     let mut rest = text.chars();
     rest.next().map_or_else(String::new, |first| first.to_ascii_uppercase().to_string() + rest.as_str())
 }

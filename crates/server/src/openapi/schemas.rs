@@ -1,20 +1,20 @@
-//! The schemas of built-in kinds, made from the tables that the codecs use.
+//! The schemas of built-in kinds, generated from the tables that the codecs use.
 //!
-//! Hardly described: descriptions are upstream's prose.
+//! Most fields have no description, because upstream's prose is not copied.
 
 use coffer_types::schema::{Field, Kind, ListType, Message, Shape, Type, Union, kinds};
 use serde_json::{Map, Value, json};
 
 use super::descriptions::describe;
 
-/// `components.schemas` of a document: only what its paths lead to.
+/// The `components.schemas` of a document. It has only the schemas that the document's paths refer to.
 pub(super) type Components = Map<String, Value>;
 
-/// Adds a message with all that it refers to, and gives its name.
+/// Adds the schema of a message and of every type that it refers to, and returns its name.
 pub(super) fn add(message: &'static Message, components: &mut Components) -> String {
     let name = component_name(message.name);
     if !components.contains_key(&name) {
-        // Some contain themselves.
+        // The placeholder ends the recursion for a type that contains itself.
         components.insert(name.clone(), Value::Null);
         let schema = of_message(message, components);
         components.insert(name.clone(), schema);
@@ -22,7 +22,7 @@ pub(super) fn add(message: &'static Message, components: &mut Components) -> Str
     name
 }
 
-/// Adds the kind of that name, if it is a built-in one.
+/// Adds the schema of a built-in kind and returns its name, or `None` if there is no such kind.
 pub(super) fn add_kind(
     group: &str,
     version: &str,
@@ -32,7 +32,8 @@ pub(super) fn add_kind(
     coffer_types::schema::lookup(group, version, kind).map(|kind| add(kind.message, components))
 }
 
-/// Kinds that every group has are named for the core group and the document's own.
+/// Shortens the `x-kubernetes-group-version-kind` of kinds that every group has, such as DeleteOptions, to the core
+/// group and the document's own.
 pub(super) fn name_for(group: &str, version: &str, components: &mut Components) {
     const META: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.";
     for (_, schema) in components.iter_mut().filter(|(name, _)| name.starts_with(META)) {
@@ -43,12 +44,12 @@ pub(super) fn name_for(group: &str, version: &str, components: &mut Components) 
     }
 }
 
-/// `{"$ref": ...}`.
+/// Builds a `$ref` to the schema with this name.
 pub(super) fn reference(name: &str) -> Value {
     json!({ "$ref": format!("#/components/schemas/{name}") })
 }
 
-/// `io.k8s.api.core.v1.Secret` for Go's `k8s.io/api/core/v1.Secret`.
+/// Converts a Go type name into a schema name, such as `k8s.io/api/core/v1.Secret` into `io.k8s.api.core.v1.Secret`.
 fn component_name(go: &str) -> String {
     let (domain, rest) = go.split_once('/').unwrap_or(("", go));
     let domain: Vec<&str> = domain.rsplit('.').collect();
@@ -59,6 +60,7 @@ fn of_message(message: &'static Message, components: &mut Components) -> Value {
     let mut properties = Map::new();
     let mut required = Vec::new();
     properties_of(message, &mut properties, &mut required, components);
+
     let mut schema = Map::new();
     schema.insert("type".into(), "object".into());
     if !properties.is_empty() {
@@ -104,13 +106,14 @@ fn properties_of(
     }
 }
 
+/// Builds the schema of one field of `owner`: a single value, a list or a map, with its extensions for merging.
 fn property(owner: &'static Message, field: &Field, components: &mut Components) -> Value {
     match field.shape {
         Shape::One(one) => {
             let mut schema = of_type(owner, one, components);
-            restrict(&mut schema, field);
+            add_enum(&mut schema, field);
             if let Some(default) = default_of(field, one) {
-                // Nothing may stand beside a reference.
+                // A `$ref` must have no sibling keys.
                 if schema.get("$ref").is_some() {
                     schema = json!({ "allOf": [schema] });
                 }
@@ -123,12 +126,12 @@ fn property(owner: &'static Message, field: &Field, components: &mut Components)
             if field.patch.listed {
                 set(&mut schema, "x-kubernetes-list-type", "atomic".into());
             }
-            extend(&mut schema, field);
+            add_patch_extensions(&mut schema, field);
             schema
         }
         Shape::List(item) => {
             let mut items = of_type(owner, item, components);
-            restrict(&mut items, field);
+            add_enum(&mut items, field);
             let mut schema = json!({ "type": "array", "items": items });
             match field.patch.list {
                 ListType::Set => set(&mut schema, "x-kubernetes-list-type", "set".into()),
@@ -141,17 +144,17 @@ fn property(owner: &'static Message, field: &Field, components: &mut Components)
             if !field.patch.list_keys.is_empty() {
                 set(&mut schema, "x-kubernetes-list-map-keys", json!(field.patch.list_keys));
             }
-            extend(&mut schema, field);
+            add_patch_extensions(&mut schema, field);
             schema
         }
         Shape::Map(value) => {
             let mut values = of_type(owner, value, components);
-            restrict(&mut values, field);
+            add_enum(&mut values, field);
             let mut schema = json!({ "type": "object", "additionalProperties": values });
             if field.patch.atomic {
                 set(&mut schema, "x-kubernetes-map-type", "atomic".into());
             }
-            extend(&mut schema, field);
+            add_patch_extensions(&mut schema, field);
             schema
         }
     }
@@ -163,14 +166,14 @@ fn set(schema: &mut Value, key: &str, value: Value) {
     }
 }
 
-fn restrict(schema: &mut Value, field: &Field) {
+fn add_enum(schema: &mut Value, field: &Field) {
     if !field.values.is_empty() {
         set(schema, "enum", json!(field.values));
     }
 }
 
-/// How a strategic merge patch treats the field.
-fn extend(schema: &mut Value, field: &Field) {
+/// Adds the extensions that say how a strategic merge patch treats the field.
+fn add_patch_extensions(schema: &mut Value, field: &Field) {
     let patch = &field.patch;
     if !patch.merge_key.is_empty() {
         set(schema, "x-kubernetes-patch-merge-key", patch.merge_key.into());
@@ -184,7 +187,7 @@ fn extend(schema: &mut Value, field: &Field) {
     }
 }
 
-/// What an absent field is: as marked, else Go's zero value where JSON always shows it.
+/// Returns a field's `default`: the declared one, or else Go's zero value if JSON always includes the field.
 fn default_of(field: &Field, one: Type) -> Option<Value> {
     if !field.patch.default.is_empty() {
         return serde_json::from_str(field.patch.default).ok();
@@ -203,7 +206,7 @@ fn default_of(field: &Field, one: Type) -> Option<Value> {
     }
 }
 
-/// Kinds of apimachinery that are no struct with fields of its own.
+/// The schema names of apimachinery's types that have a JSON encoding of their own.
 const TIME: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.Time";
 const MICRO_TIME: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.MicroTime";
 const FIELDS_V1: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.FieldsV1";
@@ -236,7 +239,7 @@ fn of_type(owner: &'static Message, one: Type, components: &mut Components) -> V
             named(INT_OR_STRING, schema, components)
         }
         Type::StringList => json!({ "type": "array", "items": { "type": "string" } }),
-        Type::RawJson => named(&beside(owner, "JSON"), json!({}), components),
+        Type::RawJson => named(&sibling_name(owner, "JSON"), json!({}), components),
         Type::Any => json!({}),
         Type::Either(union, _) => {
             let name = match union {
@@ -244,14 +247,14 @@ fn of_type(owner: &'static Message, one: Type, components: &mut Components) -> V
                 Union::List => "JSONSchemaPropsOrArray",
                 Union::Strings => "JSONSchemaPropsOrStringArray",
             };
-            named(&beside(owner, name), json!({}), components)
+            named(&sibling_name(owner, name), json!({}), components)
         }
         Type::Message(message) => reference(&add(message, components)),
     }
 }
 
-/// The name of a type of the same package.
-fn beside(owner: &'static Message, name: &str) -> String {
+/// Returns the schema name of the type `name` in the same Go package as `owner`.
+fn sibling_name(owner: &'static Message, name: &str) -> String {
     let own = component_name(owner.name);
     let package = own.rsplit_once('.').map_or("", |(package, _)| package);
     format!("{package}.{name}")

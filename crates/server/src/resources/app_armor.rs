@@ -13,6 +13,7 @@ pub(super) fn copy_annotations(pod: &mut Value) {
     let Some(spec) = pod.get_mut("spec").filter(|spec| spec.str_at(&["os", "name"]) != "windows") else {
         return;
     };
+
     let inherited = spec.at(FIELD).cloned();
     for list in ["initContainers", "containers"] {
         for container in spec.get_mut(list).and_then(Value::as_array_mut).into_iter().flatten() {
@@ -26,6 +27,7 @@ pub(super) fn copy_annotations(pod: &mut Value) {
     }
 }
 
+/// Parses the value of an AppArmor annotation into an `appArmorProfile`, or returns `None` if it is invalid.
 fn profile(annotation: &str) -> Option<Value> {
     match annotation {
         "unconfined" => Some([("type", "Unconfined")].into()),

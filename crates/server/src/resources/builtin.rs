@@ -1,15 +1,15 @@
 //! The table of built-in resources.
 //!
-//! Names, short names, categories and verbs are upstream's; what coffer does not
-//! serve (`pods/proxy`, `nodes/proxy`, …) is not listed.
+//! Names, short names, categories and verbs are upstream's. What Coffer does not serve, such as `pods/proxy` and
+//! `nodes/proxy`, is not listed.
 
 use super::info::Behaviour;
-use super::row::{Built, PLAIN, Sub, core, status};
+use super::row::{BuiltInResource, PLAIN, Subresource, core, status};
 
 const REVIEW: &[&str] = &["create"];
 
-const fn stream(name: &'static str, kind: &'static str) -> Sub {
-    Sub { name, body: None, kind, verbs: &["create", "get"] }
+const fn stream(name: &'static str, kind: &'static str) -> Subresource {
+    Subresource { name, body: None, kind, verbs: &["create", "get"] }
 }
 
 const fn rbac(
@@ -18,8 +18,8 @@ const fn rbac(
     singular: &'static str,
     namespaced: bool,
     go_type: &'static str,
-) -> Built {
-    Built {
+) -> BuiltInResource {
+    BuiltInResource {
         group: "rbac.authorization.k8s.io",
         namespaced,
         stored: Some(("rbac.authorization.k8s.io", "v1", kind)),
@@ -34,53 +34,59 @@ const fn review(
     plural: &'static str,
     singular: &'static str,
     namespaced: bool,
-) -> Built {
-    Built { group, namespaced, verbs: REVIEW, stored: None, ..core(kind, plural, singular, &[], "") }
+) -> BuiltInResource {
+    BuiltInResource {
+        group,
+        namespaced,
+        verbs: REVIEW,
+        stored: None,
+        ..core(kind, plural, singular, &[], "")
+    }
 }
 
 /// Every built-in resource.
-pub(crate) fn all() -> impl Iterator<Item = &'static Built> {
+pub(crate) fn all() -> impl Iterator<Item = &'static BuiltInResource> {
     BUILT_IN.iter().chain(super::stored::STORED)
 }
 
 /// Whether a built-in resource has this name. A CRD can have it too, for example one from before its API was built in.
 pub(crate) fn contains(group: &str, plural: &str) -> bool {
-    all().any(|built| built.group == group && built.plural == plural)
+    all().any(|resource| resource.group == group && resource.plural == plural)
 }
 
-const BUILT_IN: &[Built] = &[
+const BUILT_IN: &[BuiltInResource] = &[
     core("ConfigMap", "configmaps", "configmap", &["cm"], "core.ConfigMap"),
-    Built {
+    BuiltInResource {
         behaviour: Behaviour { create_on_update: true, go_type: "core.Endpoints", ..PLAIN },
         ..core("Endpoints", "endpoints", "endpoints", &["ep"], "core.Endpoints")
     },
-    Built {
+    BuiltInResource {
         behaviour: Behaviour { create_on_update: true, go_type: "core.Event", ..PLAIN },
         ..core("Event", "events", "event", &["ev"], "core.Event")
     },
-    Built {
+    BuiltInResource {
         namespaced: false,
         verbs: &["create", "delete", "get", "list", "patch", "update", "watch"],
         subresources: &[
-            Sub { name: "finalize", body: None, kind: "Namespace", verbs: &["update"] },
+            Subresource { name: "finalize", body: None, kind: "Namespace", verbs: &["update"] },
             status("Namespace"),
         ],
         behaviour: Behaviour { returns_deleted: true, go_type: "core.Namespace", ..PLAIN },
         ..core("Namespace", "namespaces", "namespace", &["ns"], "core.Namespace")
     },
-    Built {
+    BuiltInResource {
         namespaced: false,
         subresources: &[status("Node")],
         ..core("Node", "nodes", "node", &["no"], "core.Node")
     },
-    Built {
+    BuiltInResource {
         categories: &["all"],
         subresources: &[
             stream("attach", "PodAttachOptions"),
-            Sub { name: "binding", body: None, kind: "Binding", verbs: REVIEW },
-            Sub { name: "eviction", body: Some(("policy", "v1")), kind: "Eviction", verbs: REVIEW },
+            Subresource { name: "binding", body: None, kind: "Binding", verbs: REVIEW },
+            Subresource { name: "eviction", body: Some(("policy", "v1")), kind: "Eviction", verbs: REVIEW },
             stream("exec", "PodExecOptions"),
-            Sub { name: "log", body: None, kind: "Pod", verbs: &["get"] },
+            Subresource { name: "log", body: None, kind: "Pod", verbs: &["get"] },
             stream("portforward", "PodPortForwardOptions"),
             status("Pod"),
         ],
@@ -88,8 +94,8 @@ const BUILT_IN: &[Built] = &[
         ..core("Pod", "pods", "pod", &["po"], "core.Pod")
     },
     core("Secret", "secrets", "secret", &[], "core.Secret"),
-    Built {
-        subresources: &[Sub {
+    BuiltInResource {
+        subresources: &[Subresource {
             name: "token",
             body: Some(("authentication.k8s.io", "v1")),
             kind: "TokenRequest",
@@ -98,7 +104,7 @@ const BUILT_IN: &[Built] = &[
         behaviour: Behaviour { returns_deleted: true, go_type: "core.ServiceAccount", ..PLAIN },
         ..core("ServiceAccount", "serviceaccounts", "serviceaccount", &["sa"], "core.ServiceAccount")
     },
-    Built {
+    BuiltInResource {
         categories: &["all"],
         subresources: &[status("Service")],
         behaviour: Behaviour {
@@ -109,7 +115,7 @@ const BUILT_IN: &[Built] = &[
         },
         ..core("Service", "services", "service", &["svc"], "core.Service")
     },
-    Built {
+    BuiltInResource {
         group: "events.k8s.io",
         behaviour: Behaviour { create_on_update: true, go_type: "core.Event", ..PLAIN },
         ..core("Event", "events", "event", &["ev"], "core.Event")
@@ -144,7 +150,7 @@ const BUILT_IN: &[Built] = &[
         "subjectaccessreview",
         false,
     ),
-    Built {
+    BuiltInResource {
         group: "coordination.k8s.io",
         stored: Some(("coordination.k8s.io", "v1", "Lease")),
         behaviour: Behaviour {
@@ -159,7 +165,7 @@ const BUILT_IN: &[Built] = &[
     rbac("ClusterRole", "clusterroles", "clusterrole", false, "rbac.ClusterRole"),
     rbac("RoleBinding", "rolebindings", "rolebinding", true, "rbac.RoleBinding"),
     rbac("Role", "roles", "role", true, "rbac.Role"),
-    Built {
+    BuiltInResource {
         group: "apiextensions.k8s.io",
         categories: &["api-extensions"],
         namespaced: false,
@@ -181,7 +187,7 @@ const BUILT_IN: &[Built] = &[
     },
 ];
 
-/// Groups and their versions in the order of discovery.
+/// The built-in groups and their versions, in the order in which discovery lists them.
 pub(crate) fn groups_in_order() -> &'static [(&'static str, &'static [&'static str])] {
     &[
         ("", &["v1"]),

@@ -1,6 +1,6 @@
-//! Custom resources: what is established is served without a restart.
+//! Serves the custom resources of established CRDs, without a restart.
 //!
-//! Whether a definition is established is decided by a controller, not here.
+//! The controller in `controllers/custom_resources.rs` decides whether a CRD is established.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -33,7 +33,7 @@ use crate::wire::{CustomWire, Wire};
 /// Verbs of a custom resource, in upstream's order.
 const VERBS: &[&str] = &["delete", "deletecollection", "get", "list", "patch", "create", "update", "watch"];
 
-/// Verbs of a subresource.
+/// The verbs of the `status` and `scale` subresources.
 const STATUS_VERBS: &[&str] = &["get", "patch", "update"];
 
 fn definitions() -> GroupResource {
@@ -47,16 +47,17 @@ pub(crate) fn has_store(definition: &Value) -> bool {
     is_established(definition) && !builtin::contains(group, definition.str_at(&["spec", "names", "plural"]))
 }
 
-/// Follows the definitions.
+/// Watches the CRDs, and keeps the served custom resources in step with them.
 pub(crate) struct CustomResources {
     server: Arc<Server>,
     storage: Arc<Storage>,
     objects: Arc<dyn Objects>,
-    /// Definitions that changed or could not be served. The others are not kept, because their schemas are large.
+    /// The CRDs that changed or could not be served. The others are not kept, because their schemas are large.
     pending: BTreeMap<String, Value>,
     served: BTreeMap<String, Vec<Arc<Resource>>>,
     opened: BTreeMap<String, Opened>,
-    /// Stores of earlier specs. Their watches end once the new ones are served, so that a client that resumes finds those.
+    /// The stores of earlier specs. They are dropped, which ends their watches, only once the new ones are served. A
+    /// client that resumes its watch then finds the new store.
     replaced: Vec<CustomStore>,
 }
 
@@ -68,9 +69,9 @@ struct Opened {
 }
 
 impl CustomResources {
-    /// Starts to follow the definitions, until the server stops.
+    /// Spawns the task that watches the CRDs until the server stops.
     pub(crate) fn start(server: Arc<Server>, storage: Arc<Storage>, objects: Arc<dyn Objects>) {
-        let mut follower = Self {
+        let mut watcher = Self {
             server,
             storage,
             objects,
@@ -79,7 +80,7 @@ impl CustomResources {
             opened: BTreeMap::new(),
             replaced: Vec::new(),
         };
-        tokio::spawn(async move { follower.run().await });
+        tokio::spawn(async move { watcher.run().await });
     }
 
     async fn run(&mut self) {
@@ -108,7 +109,8 @@ impl CustomResources {
         }
     }
 
-    /// Serves what is established, and nothing else.
+    /// Builds the resources of the pending CRDs, publishes all custom resources, and closes the stores that are no
+    /// longer needed.
     fn publish(&mut self) {
         for (name, definition) in std::mem::take(&mut self.pending) {
             let current = self.served.remove(&name).filter(|resources| {
@@ -166,27 +168,19 @@ impl CustomResources {
         Ok(())
     }
 
-    /// One resource for each served version.
+    /// Builds one resource for each served version of a CRD. If none is served, it keeps the storage version as
+    /// `unserved` instead.
     fn resources(&mut self, definition: &Value) -> Result<Vec<Arc<Resource>>, String> {
         self.open(definition)?;
         let Opened { store, unserved } = self.opened.get_mut(definition.name()).ok_or("no store is open")?;
 
-        let CustomStore { group, plural, storage_version, .. } = &*store;
+        let group = &store.group;
         let kind = definition.str_at(&["spec", "names", "kind"]).to_owned();
         let namespaced = definition.str_at(&["spec", "scope"]) == "Namespaced";
         let versions = definition::versions(definition);
         let terminating = definition.deletion_timestamp().is_some();
-        let mut managed = ReplicasPaths::default();
-        for version in versions {
-            let names = ScalePaths::of_version(version).map(|paths| paths.names());
-            let api_version = coffer_types::meta::api_version(group, version.str_at(&["name"]));
-            managed.insert(api_version, names.as_deref());
-        }
-        let managed = Arc::new(managed);
-        let texts = |path: &[&str]| -> Vec<String> {
-            let items = definition.at(path).and_then(Value::as_array).unwrap_or_default();
-            items.iter().filter_map(Value::as_str).map(str::to_owned).collect()
-        };
+        let managed = Arc::new(replicas_paths(group, versions));
+
         let mut resources = Vec::new();
         let has = |version: &Value, flag: &str| version.get(flag).and_then(Value::as_bool) == Some(true);
         let is_served = versions.iter().any(|version| has(version, "served"));
@@ -195,31 +189,9 @@ impl CustomResources {
             let name = version.str_at(&["name"]).to_owned();
             let scale = ScalePaths::of_version(version);
             let has_status = version.at(&["subresources", "status"]).is_some_and(|status| !status.is_null());
-            let mut list_kind = definition.str_at(&["spec", "names", "listKind"]).to_owned();
-            if list_kind.is_empty() {
-                list_kind = format!("{kind}List");
-            }
-            let info = ResourceInfo {
-                group: group.clone(),
-                version: name.clone(),
-                kind: kind.clone(),
-                list_kind,
-                plural: plural.clone(),
-                singular: definition.str_at(&["spec", "names", "singular"]).to_owned(),
-                short_names: texts(&["spec", "names", "shortNames"]),
-                categories: texts(&["spec", "names", "categories"]),
-                namespaced,
-                verbs: VERBS.to_vec(),
-                subresources: subresources(&kind, has_status, scale.is_some()),
-                storage_version: format!("{group}/{storage_version}/{kind}"),
-                behaviour: Behaviour {
-                    create_on_update: false,
-                    unconditional_update: false,
-                    returns_deleted: false,
-                    go_type: "",
-                    offers: Offers::Custom,
-                },
-            };
+            let info =
+                resource_info(definition, store, &name, subresources(&kind, has_status, scale.is_some()));
+
             let (wire, registry) = store.versions.get(&name).cloned().ok_or("no such version")?;
             let strategy =
                 CustomStrategy { namespaced, has_status, scale: scale.clone(), wire: Arc::clone(&wire) };
@@ -239,12 +211,65 @@ impl CustomResources {
                 retired: Some(store.retired.clone()),
             }));
         }
+
         *unserved = resources.pop_if(|_| !is_served);
         Ok(resources)
     }
 }
 
-/// What a client of a deprecated version is told.
+/// Collects the path of the replica count in each version of a CRD, for the managed fields of `scale`.
+fn replicas_paths(group: &str, versions: &[Value]) -> ReplicasPaths {
+    let mut managed = ReplicasPaths::default();
+    for version in versions {
+        let names = ScalePaths::of_version(version).map(|paths| paths.names());
+        let api_version = coffer_types::meta::api_version(group, version.str_at(&["name"]));
+        managed.insert(api_version, names.as_deref());
+    }
+    managed
+}
+
+/// Describes one version of a custom resource for discovery and the handlers.
+fn resource_info(
+    definition: &Value,
+    store: &CustomStore,
+    version: &str,
+    subresources: Vec<SubresourceInfo>,
+) -> ResourceInfo {
+    let CustomStore { group, plural, storage_version, .. } = store;
+    let kind = definition.str_at(&["spec", "names", "kind"]);
+    let mut list_kind = definition.str_at(&["spec", "names", "listKind"]).to_owned();
+    if list_kind.is_empty() {
+        list_kind = format!("{kind}List");
+    }
+    let strings = |path: &[&str]| -> Vec<String> {
+        let items = definition.at(path).and_then(Value::as_array).unwrap_or_default();
+        items.iter().filter_map(Value::as_str).map(str::to_owned).collect()
+    };
+
+    ResourceInfo {
+        group: group.clone(),
+        version: version.to_owned(),
+        kind: kind.to_owned(),
+        list_kind,
+        plural: plural.clone(),
+        singular: definition.str_at(&["spec", "names", "singular"]).to_owned(),
+        short_names: strings(&["spec", "names", "shortNames"]),
+        categories: strings(&["spec", "names", "categories"]),
+        namespaced: definition.str_at(&["spec", "scope"]) == "Namespaced",
+        verbs: VERBS.to_vec(),
+        subresources,
+        storage_version: format!("{group}/{storage_version}/{kind}"),
+        behaviour: Behaviour {
+            create_on_update: false,
+            unconditional_update: false,
+            returns_deleted: false,
+            go_type: "",
+            offers: Offers::Custom,
+        },
+    }
+}
+
+/// Returns the warning for a deprecated version: the CRD's own, or one that recommends the best newer version.
 fn deprecation(version: &Value, versions: &[Value], group: &str, kind: &str) -> Option<String> {
     let flag = |version: &Value, name: &str| version.get(name).and_then(Value::as_bool) == Some(true);
     if !flag(version, "deprecated") {
@@ -253,6 +278,7 @@ fn deprecation(version: &Value, versions: &[Value], group: &str, kind: &str) -> 
     if let Some(warning) = version.get("deprecationWarning").and_then(Value::as_str) {
         return Some(warning.to_owned());
     }
+
     let name = |version: &Value| version.str_at(&["name"]).to_owned();
     let own = name(version);
     let better = versions
@@ -288,7 +314,8 @@ fn subresources(kind: &str, has_status: bool, has_scale: bool) -> Vec<Subresourc
     subresources
 }
 
-/// How a version is preferred: general availability, then beta, then alpha, each by number; others last, by name.
+/// Returns a key that is greater for a more preferred version: stable, then beta, then alpha, each by number. Other
+/// names come last, alphabetically.
 fn version_rank(version: &str) -> (u8, u64, u64, std::cmp::Reverse<String>) {
     let parse = || -> Option<(u8, u64, u64)> {
         let rest = version.strip_prefix('v')?;
@@ -310,7 +337,7 @@ fn version_rank(version: &str) -> (u8, u64, u64, std::cmp::Reverse<String>) {
     (rank, major, minor, std::cmp::Reverse(name))
 }
 
-/// Rules of CustomResourceDefinitions.
+/// The defaults and validation of CustomResourceDefinitions.
 pub(crate) struct DefinitionStrategy;
 
 const DEFINITION_RULES: MetaRules =
@@ -341,7 +368,7 @@ impl Strategy for DefinitionStrategy {
         }
         let finalizers = new.at(&["metadata", "finalizers"]).cloned();
         resource::prepare_status_update(new, old);
-        // The controller that empties a definition lets go of it through its status.
+        // Unlike other metadata, a CRD's finalizers may be changed through its status.
         match finalizers {
             Some(finalizers) => new.set(&["metadata", "finalizers"], finalizers),
             None => {
@@ -352,7 +379,7 @@ impl Strategy for DefinitionStrategy {
 
     fn validate_update(&self, subresource: &str, new: &Value, old: &Value) -> FieldErrors {
         let mut errors = meta::validate(new, DEFINITION_RULES);
-        // Once as every kind, once as this one.
+        // Upstream validates the update twice, generically and for this kind.
         errors.extend(meta::validate_update(new, old, DEFINITION_RULES));
         errors.extend(meta::validate_update(new, old, DEFINITION_RULES));
         if subresource.is_empty() {
@@ -383,7 +410,7 @@ impl Strategy for DefinitionStrategy {
     }
 }
 
-/// Rules of one version of a custom resource.
+/// The validation of one version of a custom resource.
 struct CustomStrategy {
     namespaced: bool,
     has_status: bool,
@@ -412,8 +439,8 @@ impl Strategy for CustomStrategy {
         let mut errors = meta::validate(object, self.rules());
         errors.extend(self.wire.validate(object, None, false));
         errors.extend(self.validate_scale(object, false));
-        let said = self.wire.validate_rules(object, None, &errors);
-        errors.extend(said.errors);
+        let findings = self.wire.validate_rules(object, None, &errors);
+        errors.extend(findings.errors);
         errors
     }
 
@@ -437,14 +464,14 @@ impl Strategy for CustomStrategy {
         warnings: &mut Vec<String>,
     ) -> FieldErrors {
         let mut errors = meta::validate(new, self.rules());
-        // Once as every kind, once as this one.
+        // Upstream validates the update twice, generically and for this kind.
         errors.extend(meta::validate_update(new, old, self.rules()));
         errors.extend(meta::validate_update(new, old, self.rules()));
         errors.extend(self.wire.validate(new, Some(old), !subresource.is_empty()));
         errors.extend(self.validate_scale(new, !subresource.is_empty()));
-        let said = self.wire.validate_rules(new, Some(old), &errors);
-        errors.extend(said.errors);
-        warnings.extend(said.warnings);
+        let findings = self.wire.validate_rules(new, Some(old), &errors);
+        errors.extend(findings.errors);
+        warnings.extend(findings.warnings);
         errors
     }
 

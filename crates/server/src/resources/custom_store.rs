@@ -92,7 +92,7 @@ impl CustomStore {
         })
     }
 
-    /// Whether the store was opened for this CRD with its present spec.
+    /// Whether the store was opened for this CRD with its current spec.
     pub(super) fn is_for(&self, definition: &Value) -> bool {
         self.fingerprint == fingerprint(definition)
     }

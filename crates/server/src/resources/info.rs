@@ -1,4 +1,4 @@
-//! What is known of a resource without its store and its codec.
+//! The description of a resource, apart from its store and its codec.
 
 use crate::negotiate::Offers;
 use crate::ports::{GroupResource, ServedResource};
@@ -7,7 +7,7 @@ use crate::ports::{GroupResource, ServedResource};
 pub(crate) const ALL_VERBS: &[&str] =
     &["create", "delete", "deletecollection", "get", "list", "patch", "update", "watch"];
 
-/// What discovery says of a resource, and how it behaves.
+/// A resource's entry in discovery, and the ways in which its handlers behave.
 #[derive(Debug, Clone)]
 pub(crate) struct ResourceInfo {
     /// API group; "" is core.
@@ -18,38 +18,32 @@ pub(crate) struct ResourceInfo {
     pub(crate) kind: String,
     /// Kind of a list.
     pub(crate) list_kind: String,
-    /// Plural, the name in paths.
+    /// The plural name, which appears in paths.
     pub(crate) plural: String,
-    /// Singular.
     pub(crate) singular: String,
-    /// Short names.
     pub(crate) short_names: Vec<String>,
-    /// Categories.
     pub(crate) categories: Vec<String>,
     /// Whether objects live in namespaces.
     pub(crate) namespaced: bool,
-    /// Verbs.
     pub(crate) verbs: Vec<&'static str>,
-    /// Subresources.
     pub(crate) subresources: Vec<SubresourceInfo>,
-    /// `group/version/kind` that is stored, for `storageVersionHash`; "" when nothing is.
+    /// The `group/version/kind` in which objects are stored, for `storageVersionHash`. It is "" if nothing is stored.
     pub(crate) storage_version: String,
-    /// Details of behaviour.
     pub(crate) behaviour: Behaviour,
 }
 
-/// How a resource differs from the others.
+/// The details in which the handlers treat resources differently.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Behaviour {
     /// PUT creates a missing object.
     pub(crate) create_on_update: bool,
     /// PUT without a `resourceVersion` overwrites.
     pub(crate) unconditional_update: bool,
-    /// DELETE answers with the object instead of a Status.
+    /// DELETE returns the object instead of a Status.
     pub(crate) returns_deleted: bool,
     /// Go's type, as upstream prints it in negotiation errors.
     pub(crate) go_type: &'static str,
-    /// What can be answered.
+    /// The media types and shapes in which objects can be returned.
     pub(crate) offers: Offers,
 }
 
@@ -64,34 +58,33 @@ pub(crate) struct SubresourceInfo {
     pub(crate) version: String,
     /// Kind of the body.
     pub(crate) kind: String,
-    /// Verbs.
     pub(crate) verbs: Vec<&'static str>,
 }
 
 impl ResourceInfo {
-    /// Group and plural.
+    /// The resource's group and plural name.
     pub(crate) fn name(&self) -> GroupResource {
         GroupResource::new(&self.group, &self.plural)
     }
 
-    /// As the server's own parts know it.
+    /// Returns the description that controllers and admission plugins use.
     pub(crate) fn served(&self) -> ServedResource {
         let (version, kind) = (self.version.clone(), self.kind.clone());
         ServedResource { name: self.name(), version, kind, namespaced: self.namespaced }
     }
 
-    /// `v1` or `group/version`.
+    /// The `apiVersion` of the objects: `v1` in the core group, and otherwise `group/version`.
     pub(crate) fn api_version(&self) -> String {
         coffer_types::meta::api_version(&self.group, &self.version)
     }
 
-    /// The subresource of that name.
+    /// Finds a subresource by its name.
     pub(crate) fn subresource(&self, name: &str) -> Option<&SubresourceInfo> {
         self.subresources.iter().find(|subresource| subresource.name == name)
     }
 }
 
-/// Whether objects are stored below their group: custom resources, their definitions and APIServices.
+/// Whether the keys of a resource include its group. That is so for custom resources, CRDs and APIServices.
 pub(crate) fn is_extension(info: &ResourceInfo) -> bool {
     info.behaviour.offers == Offers::Custom
         || matches!(info.group.as_str(), "apiextensions.k8s.io" | "apiregistration.k8s.io")

@@ -1,4 +1,4 @@
-//! What is served: one entry per resource, with its store and its rules.
+//! The set of served resources, each with its store, its codec and its rules.
 
 mod app_armor;
 pub(crate) mod builtin;
@@ -27,53 +27,53 @@ use crate::negotiate::Offers;
 use crate::ports::{CreateOnly, GroupResource, ServedResource};
 use crate::wire::Wire;
 
-/// One served resource.
+/// One version of a served resource.
 pub(crate) struct Resource {
-    /// Description.
     pub(crate) info: ResourceInfo,
-    /// Its store; `None` when nothing is stored.
+    /// The resource's store, or `None` if it stores nothing.
     pub(crate) registry: Option<Arc<dyn Registry>>,
-    /// How its objects are read and written.
+    /// Decodes and encodes the resource's objects.
     pub(crate) wire: Wire,
-    /// Its rules.
+    /// Defaults and validates the resource's objects.
     pub(crate) strategy: Arc<dyn Strategy>,
-    /// What answers a POST when nothing is stored.
+    /// The handler of a POST, for a resource that stores nothing.
     pub(crate) create_only: Option<Arc<dyn CreateOnly>>,
-    /// What answers a POST to a subresource, by its name.
+    /// The handlers of the subresources that store nothing, by name.
     pub(crate) create_only_subresources: BTreeMap<String, Arc<dyn CreateOnly>>,
-    /// How its objects are printed.
+    /// Renders the resource's objects as the rows of a Table.
     pub(crate) printer: Printer,
-    /// The subresource `scale`.
+    /// The `scale` subresource, if the resource has one.
     pub(crate) scale: Option<Box<scale::Scale>>,
-    /// Nothing new may be created: the definition of the custom resource is being deleted.
+    /// Whether the resource's CRD is being deleted, so that no object may be created.
     pub(crate) terminating: bool,
-    /// What a client is told of a deprecated version.
+    /// The warning that every request gets if this version is deprecated.
     pub(crate) deprecation: Option<String>,
-    /// `resourceVersion` of the definition of a custom resource.
+    /// The `resourceVersion` of a custom resource's CRD, or "" for a built-in resource.
     pub(crate) definition_version: String,
-    /// Of a custom resource: cancelled when the spec of its CRD has changed, or the server stops. That ends its watches.
+    /// Ends the watches of a custom resource. It is cancelled when the spec of the CRD changes or the server stops.
     pub(crate) retired: Option<CancellationToken>,
 }
 
 impl Resource {
-    /// The store. Asked for only where the verbs say that there is one.
+    /// Returns the resource's store, or 405 if it stores nothing.
     pub(crate) fn registry(&self) -> Result<&Arc<dyn Registry>, coffer_types::Status> {
         self.registry.as_ref().ok_or_else(crate::respond::no_such_method)
     }
 
-    /// The verbs as discovery tells them.
-    pub(crate) fn told_verbs(&self) -> Vec<&'static str> {
-        let ends = |verb: &&&str| !self.terminating || !matches!(**verb, "create" | "patch" | "update");
-        self.info.verbs.iter().filter(ends).copied().collect()
+    /// Returns the verbs that discovery lists. While the CRD is terminating, they exclude those that write objects.
+    pub(crate) fn discovery_verbs(&self) -> Vec<&'static str> {
+        let is_available =
+            |verb: &&&str| !self.terminating || !matches!(**verb, "create" | "patch" | "update");
+        self.info.verbs.iter().filter(is_available).copied().collect()
     }
 }
 
-/// Everything that is served at one moment.
+/// A snapshot of all served resources.
 #[derive(Default)]
 pub(crate) struct Served {
-    /// What can be listed and deleted, each in its preferred version.
+    /// The resources that can be listed and deleted, each in its preferred version.
     collected: Arc<[ServedResource]>,
-    /// Everything, in each version.
+    /// Every resource in every served version.
     pub(crate) versions: Arc<[ServedResource]>,
     resources: BTreeMap<(String, String, String), Arc<Resource>>,
     /// Whether the CRDs have been read since the start. Until then, a missing resource may still exist.
@@ -82,8 +82,7 @@ pub(crate) struct Served {
     pub(crate) unserved: Unserved,
     /// Groups of custom resources.
     custom_groups: Vec<CustomGroup>,
-    /// What tells a version of an OpenAPI document from the one before, by its path; found out when
-    /// somebody asks.
+    /// The hash of each OpenAPI v3 document by its path, computed at the first request for one.
     pub(crate) openapi: OnceLock<BTreeMap<String, String>>,
 }
 
@@ -93,13 +92,12 @@ pub(crate) type Unserved = BTreeMap<GroupResource, Arc<Resource>>;
 /// A group that only custom resources have.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct CustomGroup {
-    /// Name.
     pub(crate) name: String,
-    /// Versions, preferred first.
+    /// The served versions, the preferred one first.
     pub(crate) versions: Vec<String>,
 }
 
-/// Group with its versions, preferred first, in the order of discovery.
+/// An API group with its versions, the preferred one first.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Group {
     pub(crate) name: String,
@@ -121,13 +119,14 @@ impl Served {
         let info = &resource.info;
         let name = info.name();
         let preferred = self.preferred(&name).is_some_and(|other| Arc::ptr_eq(other, resource));
-        // The two kinds of Event are one and the same store.
+        // The Events of both groups share one store, which is listed under the core group.
         let alias = info.group == "events.k8s.io";
         let collected = preferred && !alias && info.verbs.contains(&"list") && info.verbs.contains(&"delete");
         collected.then(|| info.served())
     }
 
-    /// Every resource that can be listed and deleted; the same allocation until that changes.
+    /// Returns every resource that can be listed and deleted. Each snapshot always returns the same allocation, so
+    /// callers can detect a change by its address.
     pub(crate) fn collected(&self) -> Arc<[ServedResource]> {
         Arc::clone(&self.collected)
     }
@@ -136,7 +135,7 @@ impl Served {
         self.resources.get(&(group.to_owned(), version.to_owned(), plural.to_owned()))
     }
 
-    /// The resource in whichever version is preferred.
+    /// Finds a resource in the most preferred version that serves it.
     pub(crate) fn preferred(&self, name: &GroupResource) -> Option<&Arc<Resource>> {
         let find = |version: &str| self.find(&name.group, version, &name.resource);
         let built_in = groups_in_order().iter().filter(|(group, _)| *group == name.group);
@@ -182,11 +181,11 @@ impl Served {
     }
 }
 
-/// The resources, swapped as a whole when a custom one comes or goes.
+/// The current [`Served`] snapshot, which is replaced as a whole when a CRD changes.
 #[derive(Default)]
 pub(crate) struct Resources {
     served: ArcSwap<Served>,
-    /// One writer at a time.
+    /// Serializes the replacements of the snapshot.
     writing: Mutex<()>,
 }
 

@@ -1,4 +1,4 @@
-//! The columns of a resource's table and the cells of a row.
+//! The columns and cells with which a resource is shown in a Table.
 
 use std::sync::Arc;
 
@@ -13,9 +13,9 @@ use crate::crd::columns::Columns;
 /// How one resource is printed.
 #[derive(Debug, Clone)]
 pub(crate) enum Printer {
-    /// As upstream prints the kind of that group.
+    /// With upstream's columns for this group and kind.
     BuiltIn(&'static str, &'static str),
-    /// By the columns of a definition.
+    /// With the printer columns of a CRD's version.
     Custom(Arc<Columns>),
 }
 

@@ -1,11 +1,11 @@
-//! One row of the tables of built-in resources.
+//! The types and constructors from which the tables of built-in resources are written.
 
 use super::info::{ALL_VERBS, Behaviour, ResourceInfo, SubresourceInfo};
 use crate::negotiate::Offers;
 
-/// One row.
+/// One row of the tables: a built-in resource in one version.
 #[derive(Debug)]
-pub(crate) struct Built {
+pub(crate) struct BuiltInResource {
     pub(crate) group: &'static str,
     pub(crate) version: &'static str,
     pub(crate) kind: &'static str,
@@ -15,15 +15,15 @@ pub(crate) struct Built {
     pub(crate) categories: &'static [&'static str],
     pub(crate) namespaced: bool,
     pub(crate) verbs: &'static [&'static str],
-    pub(crate) subresources: &'static [Sub],
-    /// Group, version and kind in the store; `None` when nothing is stored.
+    pub(crate) subresources: &'static [Subresource],
+    /// The group, version and kind in which objects are stored, or `None` if nothing is stored.
     pub(crate) stored: Option<(&'static str, &'static str, &'static str)>,
     pub(crate) behaviour: Behaviour,
 }
 
-/// One subresource of a row.
+/// A subresource of a built-in resource.
 #[derive(Debug)]
-pub(crate) struct Sub {
+pub(crate) struct Subresource {
     pub(crate) name: &'static str,
     /// Group and version of the body, when they are not the resource's.
     pub(crate) body: Option<(&'static str, &'static str)>,
@@ -33,6 +33,7 @@ pub(crate) struct Sub {
 
 pub(super) const STATUS_VERBS: &[&str] = &["get", "patch", "update"];
 
+/// The behaviour of most built-in resources, from which a row states its differences.
 pub(super) const PLAIN: Behaviour = Behaviour {
     create_on_update: false,
     unconditional_update: true,
@@ -41,21 +42,22 @@ pub(super) const PLAIN: Behaviour = Behaviour {
     offers: Offers::BuiltIn,
 };
 
-pub(super) const fn status(kind: &'static str) -> Sub {
-    Sub { name: "status", body: None, kind, verbs: STATUS_VERBS }
+pub(super) const fn status(kind: &'static str) -> Subresource {
+    Subresource { name: "status", body: None, kind, verbs: STATUS_VERBS }
 }
 
-pub(super) const SCALE: Sub =
-    Sub { name: "scale", body: Some(("autoscaling", "v1")), kind: "Scale", verbs: STATUS_VERBS };
+pub(super) const SCALE: Subresource =
+    Subresource { name: "scale", body: Some(("autoscaling", "v1")), kind: "Scale", verbs: STATUS_VERBS };
 
+/// Builds the row of a namespaced, stored resource in the core group, with all verbs.
 pub(super) const fn core(
     kind: &'static str,
     plural: &'static str,
     singular: &'static str,
     short_names: &'static [&'static str],
     go_type: &'static str,
-) -> Built {
-    Built {
+) -> BuiltInResource {
+    BuiltInResource {
         group: "",
         version: "v1",
         kind,
@@ -71,8 +73,8 @@ pub(super) const fn core(
     }
 }
 
-impl Built {
-    /// The row as discovery and the handlers use it.
+impl BuiltInResource {
+    /// Converts the row into the description that discovery and the handlers use.
     pub(crate) fn info(&self) -> ResourceInfo {
         let owned = |texts: &[&str]| texts.iter().map(|text| (*text).to_owned()).collect();
         ResourceInfo {

@@ -1,4 +1,4 @@
-//! What serves the `scale` subresource of a workload or a custom resource.
+//! Describes the `scale` subresource of a workload or a custom resource.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,19 +17,19 @@ use crate::crd::scale::ScalePaths;
 use crate::negotiate::Offers;
 use crate::wire::Wire;
 
-/// The subresource of one version.
+/// The `scale` subresource of one version of a resource.
 pub(crate) struct Scale {
-    /// The fields of the object that a Scale stands for.
+    /// The paths of the object's fields that a Scale exposes.
     pub(crate) paths: ScalePaths,
-    /// Who owns the wanted number, in every version of the object.
+    /// The path of the replica count in every version of the object, for translating managed fields.
     pub(crate) managed: Arc<ReplicasPaths>,
-    /// How Scales are read, written and printed; nothing is stored.
+    /// The pseudo-resource with which Scales are decoded, encoded and printed. It has no store.
     pub(crate) resource: Resource,
     built_in: bool,
 }
 
 impl Scale {
-    /// The subresource of a version whose objects are described by `object`.
+    /// Builds the subresource of the resource that `object` describes.
     pub(crate) fn new(paths: ScalePaths, managed: Arc<ReplicasPaths>, object: &ResourceInfo) -> Option<Self> {
         let wire = Wire::built_in("autoscaling", "v1", "Scale", None)?;
         let info = ResourceInfo {
@@ -48,7 +48,7 @@ impl Scale {
             info,
             registry: None,
             wire,
-            strategy: Arc::new(Nothing),
+            strategy: Arc::new(NoRules),
             create_only: None,
             create_only_subresources: BTreeMap::new(),
             printer: Printer::Custom(Arc::new(Columns::of_version(&paths.columns()))),
@@ -61,22 +61,27 @@ impl Scale {
         Some(Self { paths, managed, resource, built_in: object.behaviour.offers != Offers::Custom })
     }
 
-    /// The subresource of a built-in kind, if it has one.
+    /// Builds the subresource of a built-in kind, if it has one.
     pub(crate) fn built_in(object: &ResourceInfo) -> Option<Self> {
         object.subresource("scale")?;
-        let (paths, mut managed) = (ScalePaths::built_in(), ReplicasPaths::default());
+        let paths = ScalePaths::built_in();
+        let mut managed = ReplicasPaths::default();
         managed.insert(object.api_version(), Some(&paths.names()));
         Self::new(paths, Arc::new(managed), object)
     }
 
-    /// What is wrong with a wanted number as that of a Scale; a custom resource refuses it as its own.
+    /// Rejects a negative replica count for a built-in kind. For a custom resource, the object's own validation does
+    /// that.
     pub(crate) fn validate(&self, replicas: i64) -> FieldErrors {
-        let path = Path::of(&["spec", "replicas"]);
-        let negative = || FieldError::invalid(&path, replicas, "must be greater than or equal to 0");
-        (self.built_in && replicas < 0).then(negative).into_iter().collect()
+        let mut errors = FieldErrors::new();
+        if self.built_in && replicas < 0 {
+            let path = Path::of(&["spec", "replicas"]);
+            errors.push(FieldError::invalid(&path, replicas, "must be greater than or equal to 0"));
+        }
+        errors
     }
 
-    /// The Scale of an object, and whether the object says how many are wanted.
+    /// Returns the Scale of an object, and whether the object has a desired replica count.
     pub(crate) fn of(&self, object: &Value) -> Result<(Value, bool), String> {
         let (mut scale, found) = self.paths.scale(object)?;
         if let Some(selector) = object.at(&["spec", "selector"]).filter(|_| self.built_in) {
@@ -86,10 +91,10 @@ impl Scale {
     }
 }
 
-/// A Scale has no rules: those of the object hold.
-struct Nothing;
+/// The strategy of a Scale, which does nothing because that of the scaled object applies.
+struct NoRules;
 
-impl Strategy for Nothing {
+impl Strategy for NoRules {
     fn default(&self, _object: &mut Value) {}
 
     fn prepare_create(&self, _object: &mut Value) {}

@@ -1,17 +1,17 @@
-//! The kinds that are stored for others: no part of coffer acts on them.
+//! The table of the built-in kinds that are stored mainly for other programs, such as kube-controller-manager.
 
 use super::info::Behaviour;
-use super::row::{Built, PLAIN, SCALE, STATUS_VERBS, Sub, core, status};
+use super::row::{BuiltInResource, PLAIN, SCALE, STATUS_VERBS, Subresource, core, status};
 
-/// A row; the names are the kind, the plural and the singular.
+/// Builds the row of a namespaced resource that is stored in the version in which it is served.
 const fn stored(
     group: &'static str,
     version: &'static str,
     (kind, plural, singular): (&'static str, &'static str, &'static str),
     short_names: &'static [&'static str],
     go_type: &'static str,
-) -> Built {
-    Built {
+) -> BuiltInResource {
+    BuiltInResource {
         group,
         version,
         stored: Some((group, version, kind)),
@@ -19,9 +19,9 @@ const fn stored(
     }
 }
 
-/// Every such kind.
-pub(super) const STORED: &[Built] = &[
-    Built {
+/// The rows of these kinds. For a kind with two versions, the newer is first.
+pub(super) const STORED: &[BuiltInResource] = &[
+    BuiltInResource {
         subresources: &[status("PersistentVolumeClaim")],
         behaviour: Behaviour { returns_deleted: true, go_type: "core.PersistentVolumeClaim", ..PLAIN },
         ..stored(
@@ -32,7 +32,7 @@ pub(super) const STORED: &[Built] = &[
             "core.PersistentVolumeClaim",
         )
     },
-    Built {
+    BuiltInResource {
         namespaced: false,
         subresources: &[status("PersistentVolume")],
         behaviour: Behaviour { returns_deleted: true, go_type: "core.PersistentVolume", ..PLAIN },
@@ -44,11 +44,11 @@ pub(super) const STORED: &[Built] = &[
             "core.PersistentVolume",
         )
     },
-    Built {
+    BuiltInResource {
         behaviour: Behaviour { returns_deleted: true, go_type: "core.PodTemplate", ..PLAIN },
         ..stored("", "v1", ("PodTemplate", "podtemplates", "podtemplate"), &[], "core.PodTemplate")
     },
-    Built {
+    BuiltInResource {
         categories: &["all"],
         subresources: &[SCALE, status("ReplicationController")],
         ..stored(
@@ -59,7 +59,7 @@ pub(super) const STORED: &[Built] = &[
             "core.ReplicationController",
         )
     },
-    Built {
+    BuiltInResource {
         subresources: &[status("ResourceQuota")],
         behaviour: Behaviour { returns_deleted: true, go_type: "core.ResourceQuota", ..PLAIN },
         ..stored(
@@ -70,7 +70,7 @@ pub(super) const STORED: &[Built] = &[
             "core.ResourceQuota",
         )
     },
-    Built {
+    BuiltInResource {
         behaviour: Behaviour { create_on_update: true, go_type: "core.LimitRange", ..PLAIN },
         ..stored("", "v1", ("LimitRange", "limitranges", "limitrange"), &["limits"], "core.LimitRange")
     },
@@ -81,27 +81,27 @@ pub(super) const STORED: &[Built] = &[
         &[],
         "apps.ControllerRevision",
     ),
-    Built {
+    BuiltInResource {
         categories: &["all"],
         subresources: &[status("DaemonSet")],
         ..stored("apps", "v1", ("DaemonSet", "daemonsets", "daemonset"), &["ds"], "apps.DaemonSet")
     },
-    Built {
+    BuiltInResource {
         categories: &["all"],
         subresources: &[SCALE, status("Deployment")],
         ..stored("apps", "v1", ("Deployment", "deployments", "deployment"), &["deploy"], "apps.Deployment")
     },
-    Built {
+    BuiltInResource {
         categories: &["all"],
         subresources: &[SCALE, status("ReplicaSet")],
         ..stored("apps", "v1", ("ReplicaSet", "replicasets", "replicaset"), &["rs"], "apps.ReplicaSet")
     },
-    Built {
+    BuiltInResource {
         categories: &["all"],
         subresources: &[SCALE, status("StatefulSet")],
         ..stored("apps", "v1", ("StatefulSet", "statefulsets", "statefulset"), &["sts"], "apps.StatefulSet")
     },
-    Built {
+    BuiltInResource {
         categories: &["all"],
         subresources: &[status("HorizontalPodAutoscaler")],
         ..stored(
@@ -112,7 +112,7 @@ pub(super) const STORED: &[Built] = &[
             "autoscaling.HorizontalPodAutoscaler",
         )
     },
-    Built {
+    BuiltInResource {
         categories: &["all"],
         stored: Some(("autoscaling", "v2", "HorizontalPodAutoscaler")),
         subresources: &[status("HorizontalPodAutoscaler")],
@@ -124,20 +124,25 @@ pub(super) const STORED: &[Built] = &[
             "autoscaling.HorizontalPodAutoscaler",
         )
     },
-    Built {
+    BuiltInResource {
         categories: &["all"],
         subresources: &[status("CronJob")],
         ..stored("batch", "v1", ("CronJob", "cronjobs", "cronjob"), &["cj"], "batch.CronJob")
     },
-    Built {
+    BuiltInResource {
         categories: &["all"],
         subresources: &[status("Job")],
         ..stored("batch", "v1", ("Job", "jobs", "job"), &[], "batch.Job")
     },
-    Built {
+    BuiltInResource {
         namespaced: false,
         subresources: &[
-            Sub { name: "approval", body: None, kind: "CertificateSigningRequest", verbs: STATUS_VERBS },
+            Subresource {
+                name: "approval",
+                body: None,
+                kind: "CertificateSigningRequest",
+                verbs: STATUS_VERBS,
+            },
             status("CertificateSigningRequest"),
         ],
         ..stored(
@@ -148,7 +153,7 @@ pub(super) const STORED: &[Built] = &[
             "certificates.CertificateSigningRequest",
         )
     },
-    Built {
+    BuiltInResource {
         namespaced: false,
         ..stored(
             "networking.k8s.io",
@@ -158,7 +163,7 @@ pub(super) const STORED: &[Built] = &[
             "networking.IngressClass",
         )
     },
-    Built {
+    BuiltInResource {
         subresources: &[status("Ingress")],
         ..stored(
             "networking.k8s.io",
@@ -168,7 +173,7 @@ pub(super) const STORED: &[Built] = &[
             "networking.Ingress",
         )
     },
-    Built {
+    BuiltInResource {
         namespaced: false,
         ..stored(
             "networking.k8s.io",
@@ -185,7 +190,7 @@ pub(super) const STORED: &[Built] = &[
         &["netpol"],
         "networking.NetworkPolicy",
     ),
-    Built {
+    BuiltInResource {
         namespaced: false,
         subresources: &[status("ServiceCIDR")],
         ..stored(
@@ -196,7 +201,7 @@ pub(super) const STORED: &[Built] = &[
             "networking.ServiceCIDR",
         )
     },
-    Built {
+    BuiltInResource {
         subresources: &[status("PodDisruptionBudget")],
         behaviour: Behaviour { unconditional_update: false, go_type: "policy.PodDisruptionBudget", ..PLAIN },
         ..stored(
@@ -207,7 +212,7 @@ pub(super) const STORED: &[Built] = &[
             "policy.PodDisruptionBudget",
         )
     },
-    Built {
+    BuiltInResource {
         namespaced: false,
         behaviour: Behaviour {
             unconditional_update: false,
@@ -217,7 +222,7 @@ pub(super) const STORED: &[Built] = &[
         },
         ..stored("storage.k8s.io", "v1", ("CSIDriver", "csidrivers", "csidriver"), &[], "storage.CSIDriver")
     },
-    Built {
+    BuiltInResource {
         namespaced: false,
         subresources: &[status("CSINode")],
         behaviour: Behaviour {
@@ -228,7 +233,7 @@ pub(super) const STORED: &[Built] = &[
         },
         ..stored("storage.k8s.io", "v1", ("CSINode", "csinodes", "csinode"), &[], "storage.CSINode")
     },
-    Built {
+    BuiltInResource {
         behaviour: Behaviour { unconditional_update: false, go_type: "storage.CSIStorageCapacity", ..PLAIN },
         ..stored(
             "storage.k8s.io",
@@ -238,7 +243,7 @@ pub(super) const STORED: &[Built] = &[
             "storage.CSIStorageCapacity",
         )
     },
-    Built {
+    BuiltInResource {
         namespaced: false,
         behaviour: Behaviour { returns_deleted: true, go_type: "storage.StorageClass", ..PLAIN },
         ..stored(
@@ -249,7 +254,7 @@ pub(super) const STORED: &[Built] = &[
             "storage.StorageClass",
         )
     },
-    Built {
+    BuiltInResource {
         namespaced: false,
         subresources: &[status("VolumeAttachment")],
         behaviour: Behaviour {
@@ -266,7 +271,7 @@ pub(super) const STORED: &[Built] = &[
             "storage.VolumeAttachment",
         )
     },
-    Built {
+    BuiltInResource {
         namespaced: false,
         behaviour: Behaviour { returns_deleted: true, go_type: "storage.VolumeAttributesClass", ..PLAIN },
         ..stored(
@@ -277,7 +282,7 @@ pub(super) const STORED: &[Built] = &[
             "storage.VolumeAttributesClass",
         )
     },
-    Built {
+    BuiltInResource {
         namespaced: false,
         categories: &["api-extensions"],
         behaviour: Behaviour {
@@ -293,7 +298,7 @@ pub(super) const STORED: &[Built] = &[
             "admissionregistration.MutatingAdmissionPolicy",
         )
     },
-    Built {
+    BuiltInResource {
         namespaced: false,
         categories: &["api-extensions"],
         behaviour: Behaviour {
@@ -313,7 +318,7 @@ pub(super) const STORED: &[Built] = &[
             "admissionregistration.MutatingAdmissionPolicyBinding",
         )
     },
-    Built {
+    BuiltInResource {
         namespaced: false,
         categories: &["api-extensions"],
         behaviour: Behaviour {
@@ -329,7 +334,7 @@ pub(super) const STORED: &[Built] = &[
             "admissionregistration.MutatingWebhookConfiguration",
         )
     },
-    Built {
+    BuiltInResource {
         namespaced: false,
         categories: &["api-extensions"],
         subresources: &[status("ValidatingAdmissionPolicy")],
@@ -346,7 +351,7 @@ pub(super) const STORED: &[Built] = &[
             "admissionregistration.ValidatingAdmissionPolicy",
         )
     },
-    Built {
+    BuiltInResource {
         namespaced: false,
         categories: &["api-extensions"],
         behaviour: Behaviour {
@@ -366,7 +371,7 @@ pub(super) const STORED: &[Built] = &[
             "admissionregistration.ValidatingAdmissionPolicyBinding",
         )
     },
-    Built {
+    BuiltInResource {
         namespaced: false,
         categories: &["api-extensions"],
         behaviour: Behaviour {
@@ -386,7 +391,7 @@ pub(super) const STORED: &[Built] = &[
             "admissionregistration.ValidatingWebhookConfiguration",
         )
     },
-    Built {
+    BuiltInResource {
         namespaced: false,
         ..stored(
             "scheduling.k8s.io",
@@ -396,7 +401,7 @@ pub(super) const STORED: &[Built] = &[
             "scheduling.PriorityClass",
         )
     },
-    Built {
+    BuiltInResource {
         namespaced: false,
         behaviour: Behaviour {
             create_on_update: true,
@@ -419,7 +424,7 @@ pub(super) const STORED: &[Built] = &[
         &[],
         "discovery.EndpointSlice",
     ),
-    Built {
+    BuiltInResource {
         namespaced: false,
         behaviour: Behaviour { returns_deleted: true, go_type: "resource.DeviceClass", ..PLAIN },
         ..stored(
@@ -430,7 +435,7 @@ pub(super) const STORED: &[Built] = &[
             "resource.DeviceClass",
         )
     },
-    Built {
+    BuiltInResource {
         namespaced: false,
         subresources: &[status("DeviceTaintRule")],
         behaviour: Behaviour { unconditional_update: false, go_type: "resource.DeviceTaintRule", ..PLAIN },
@@ -444,7 +449,7 @@ pub(super) const STORED: &[Built] = &[
             "resource.DeviceTaintRule",
         )
     },
-    Built {
+    BuiltInResource {
         subresources: &[status("ResourceClaim")],
         behaviour: Behaviour { returns_deleted: true, go_type: "resource.ResourceClaim", ..PLAIN },
         ..stored(
@@ -455,7 +460,7 @@ pub(super) const STORED: &[Built] = &[
             "resource.ResourceClaim",
         )
     },
-    Built {
+    BuiltInResource {
         behaviour: Behaviour { returns_deleted: true, go_type: "resource.ResourceClaimTemplate", ..PLAIN },
         ..stored(
             "resource.k8s.io",
@@ -465,7 +470,7 @@ pub(super) const STORED: &[Built] = &[
             "resource.ResourceClaimTemplate",
         )
     },
-    Built {
+    BuiltInResource {
         namespaced: false,
         behaviour: Behaviour { returns_deleted: true, go_type: "resource.ResourceSlice", ..PLAIN },
         ..stored(
@@ -476,7 +481,7 @@ pub(super) const STORED: &[Built] = &[
             "resource.ResourceSlice",
         )
     },
-    Built {
+    BuiltInResource {
         namespaced: false,
         subresources: &[status("FlowSchema")],
         ..stored(
@@ -487,7 +492,7 @@ pub(super) const STORED: &[Built] = &[
             "flowcontrol.FlowSchema",
         )
     },
-    Built {
+    BuiltInResource {
         namespaced: false,
         subresources: &[status("PriorityLevelConfiguration")],
         ..stored(
@@ -498,7 +503,7 @@ pub(super) const STORED: &[Built] = &[
             "flowcontrol.PriorityLevelConfiguration",
         )
     },
-    Built {
+    BuiltInResource {
         namespaced: false,
         subresources: &[status("StorageVersionMigration")],
         behaviour: Behaviour {
@@ -516,7 +521,7 @@ pub(super) const STORED: &[Built] = &[
             "storagemigration.StorageVersionMigration",
         )
     },
-    Built {
+    BuiltInResource {
         namespaced: false,
         categories: &["api-extensions"],
         subresources: &[status("APIService")],

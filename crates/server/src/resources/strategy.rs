@@ -10,29 +10,31 @@ use coffer_types::validation::kinds::{self, KindRules};
 use coffer_types::validation::meta::{self, MetaRules};
 use coffer_types::validation::{node, plain, pod, rbac, secret};
 use coffer_types::{SecretBytes, Value};
+use x509_parser::prelude::FromDer as _;
 
 use crate::admission::expressions::conditions;
 use crate::admission::policies::checks;
 use crate::ports::UserInfo;
 
-/// What is special about the objects of one resource.
+/// The rules of one resource: how its objects are defaulted, prepared, validated and deleted.
 pub(crate) trait Strategy: Send + Sync + 'static {
-    /// Defaults and conversions right after an object was decoded.
+    /// Fills in the defaults of an object that has just been decoded.
     fn default(&self, object: &mut Value);
 
-    /// Sets what a client may not choose.
+    /// Resets the fields of a new object that a client may not choose, such as its status.
     fn prepare_create(&self, object: &mut Value);
 
-    /// What is wrong with a new object.
+    /// Validates a new object.
     fn validate_create(&self, object: &Value) -> FieldErrors;
 
-    /// Takes over from `old` what this kind of update may not change.
+    /// Copies from `old` the fields that an update through `subresource` may not change.
     fn prepare_update(&self, subresource: &str, new: &mut Value, old: &Value);
 
-    /// What is wrong with a changed object.
+    /// Validates an update of `old` through `subresource`, which is "" for the object itself.
     fn validate_update(&self, subresource: &str, new: &Value, old: &Value) -> FieldErrors;
 
-    /// As [`Self::validate_update`]; tells as well what was wrong before and is let pass.
+    /// Like [`Self::validate_update`], and also adds a warning for each violation that is tolerated because `old` had
+    /// it.
     fn validate_update_warning(
         &self,
         subresource: &str,
@@ -43,48 +45,49 @@ pub(crate) trait Strategy: Send + Sync + 'static {
         self.validate_update(subresource, new, old)
     }
 
-    /// Sets who wrote the object and when, where a kind says so: after it was prepared.
+    /// Sets the fields in which a kind records the user or the time of a write. It runs after the object was
+    /// prepared.
     fn stamp(&self, _subresource: &str, _new: &mut Value, _old: Option<&Value>, _stamp: &Stamp<'_>) {}
 
-    /// What the client is told about an object that is accepted.
+    /// Returns the warnings for the client about a valid object.
     fn warnings(&self, _new: &Value, _old: Option<&Value>) -> Vec<String> {
         Vec::new()
     }
 
-    /// Fields that this kind of write ignores, so nobody comes to own them by it.
+    /// The fields that a write through `subresource` ignores, and that its field manager therefore does not own.
     fn reset_fields(&self, _subresource: &str) -> &'static [&'static [&'static str]] {
         &[]
     }
 
-    /// Seconds between a deletion and its end, for kinds that end gracefully.
+    /// Returns the grace period of a deletion in seconds, given the one that the client `wanted`. `None` for a kind
+    /// that is not deleted gracefully.
     fn grace_period(&self, _object: &Value, _wanted: Option<i64>) -> Option<i64> {
         None
     }
 
-    /// Whether a first deletion sets the time only: no grace period, no new generation.
+    /// Whether marking an object for deletion sets only the timestamp, without a grace period or a new generation.
     fn marks_time_only(&self) -> bool {
         false
     }
 
-    /// What a deletion changes besides the deletion time.
+    /// Makes the changes that a deletion causes besides the timestamp, such as a Namespace's phase.
     fn prepare_deletion(&self, _object: &mut Value) {}
 
-    /// Whether nothing holds an object that is being deleted.
+    /// Whether a deleted object can be removed, because it has no finalizer and no grace period.
     fn is_released(&self, object: &Value) -> bool {
         let grace = object.at(&["metadata", "deletionGracePeriodSeconds"]).and_then(Value::as_i64);
         object.finalizers().is_empty() && grace.unwrap_or(0) == 0
     }
 }
 
-/// Who writes, and when.
+/// The user and the time of a write, for [`Strategy::stamp`].
 pub(crate) struct Stamp<'a> {
-    /// The user.
     pub(crate) user: &'a UserInfo,
-    /// The time, as it is stored.
+    /// The current time in RFC 3339.
     pub(crate) now: &'a str,
 }
 
-/// A built-in kind.
+/// The strategy of the built-in kinds that have no entry in the table of [`KindRules`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum BuiltIn {
     Secret,
@@ -99,12 +102,12 @@ pub(crate) enum BuiltIn {
     ClusterRole,
     RoleBinding,
     ClusterRoleBinding,
-    /// Nothing is stored.
+    /// A kind that stores nothing, such as a TokenReview.
     Review,
 }
 
 impl BuiltIn {
-    /// The kind of that name.
+    /// Returns the strategy for a kind. Any other name is treated as a review.
     pub(crate) fn of(kind: &str) -> Self {
         match kind {
             "Secret" => Self::Secret,
@@ -190,7 +193,7 @@ impl Strategy for BuiltIn {
             Self::ServiceAccount => meta::validate(object, rules),
             Self::Review => return FieldErrors::new(),
         };
-        // What holds by the rules of Secrets holds by the generic ones.
+        // The rules of Secrets include the generic ones.
         if errors.is_empty() && *self != Self::Secret {
             errors = meta::validate(object, rules.generic());
         }
@@ -214,10 +217,11 @@ impl Strategy for BuiltIn {
 
     fn validate_update(&self, subresource: &str, new: &Value, old: &Value) -> FieldErrors {
         let rules = self.rules();
-        // What holds by the rules of Secrets holds by the generic ones.
+        // The rules of Secrets include the generic ones.
         if *self == Self::Secret && secret::validate_update(new, old, rules).is_empty() {
             return FieldErrors::new();
         }
+
         let mut errors = meta::validate(new, rules.generic());
         errors.extend(meta::validate_update(new, old, rules.generic()));
         errors.extend(match (self, subresource) {
@@ -279,11 +283,10 @@ impl Strategy for BuiltIn {
         let grace = wanted.or(own).unwrap_or(0);
         let unscheduled = object.str_at(&["spec", "nodeName"]).is_empty();
         let ended = matches!(object.str_at(&["status", "phase"]), "Failed" | "Succeeded");
-        Some(match () {
-            () if unscheduled || ended => 0,
-            () if grace < 0 => 1,
-            () => grace,
-        })
+        if unscheduled || ended {
+            return Some(0);
+        }
+        Some(if grace < 0 { 1 } else { grace })
     }
 
     fn marks_time_only(&self) -> bool {
@@ -306,20 +309,20 @@ impl Strategy for BuiltIn {
     }
 }
 
-/// The rules of a built-in kind.
+/// Returns the strategy of a built-in kind.
 pub(crate) fn of(group: &str, version: &str, kind: &str) -> Arc<dyn Strategy> {
     match kinds::of(group, kind) {
         Some(rules) if (group, version) == ("autoscaling", "v1") => Arc::new(OlderAutoscaler(rules)),
-        Some(rules) => Arc::new(Stored(rules)),
+        Some(rules) => Arc::new(TableStrategy(rules)),
         None => Arc::new(BuiltIn::of(kind)),
     }
 }
 
-/// A kind that is stored for others.
-struct Stored(&'static KindRules);
+/// The strategy of a kind whose rules are in the table of [`KindRules`].
+struct TableStrategy(&'static KindRules);
 
-impl Stored {
-    /// What is wrong with the expressions of a kind that has some.
+impl TableStrategy {
+    /// Validates the CEL expressions of a webhook configuration or an admission policy.
     fn validate_expressions(&self, object: &Value) -> FieldErrors {
         match self.0.kind {
             "MutatingWebhookConfiguration" | "ValidatingWebhookConfiguration" => {
@@ -332,7 +335,7 @@ impl Stored {
     }
 }
 
-impl Strategy for Stored {
+impl Strategy for TableStrategy {
     fn default(&self, object: &mut Value) {
         self.0.default(object);
     }
@@ -382,7 +385,8 @@ impl Strategy for Stored {
     }
 }
 
-/// A HorizontalPodAutoscaler of the older version: the rules are about what it is in the newer one.
+/// The strategy of an `autoscaling/v1` HorizontalPodAutoscaler, which applies the rules of `v2` to the converted
+/// object.
 struct OlderAutoscaler(&'static KindRules);
 
 impl Strategy for OlderAutoscaler {
@@ -390,7 +394,7 @@ impl Strategy for OlderAutoscaler {
         if let Some(kind) = coffer_types::schema::lookup("autoscaling", "v1", "HorizontalPodAutoscaler") {
             coffer_types::defaults::apply(kind.message, object);
         }
-        // The percentage that is meant where nothing else is said.
+        // The round trip through `v2` fills in the default CPU target.
         *object = autoscaling::to_v1(&autoscaling::to_v2(object));
     }
 
@@ -419,7 +423,7 @@ impl Strategy for OlderAutoscaler {
     }
 }
 
-/// When a volume came into its phase.
+/// Maintains a PersistentVolume's `lastPhaseTransitionTime`, unless the client has set a new one.
 fn stamp_phase(subresource: &str, new: &mut Value, old: Option<&Value>, now: &str) {
     const TIME: [&str; 2] = ["status", "lastPhaseTransitionTime"];
     let Some(old) = old else { return new.set(&TIME, now) };
@@ -451,7 +455,8 @@ fn stamp_scheduling_gates(pod: &mut Value, now: &str) {
     pod.set(&["status", "conditions"], vec![condition]);
 }
 
-/// When a taint of devices came to have its effect.
+/// Sets a DeviceTaintRule's `timeAdded` if it is missing, or if the effect changes while the client keeps the old
+/// time.
 fn stamp_taint(subresource: &str, new: &mut Value, old: Option<&Value>, now: &str) {
     const TIME: [&str; 3] = ["spec", "taint", "timeAdded"];
     const EFFECT: [&str; 3] = ["spec", "taint", "effect"];
@@ -466,7 +471,7 @@ fn stamp_taint(subresource: &str, new: &mut Value, old: Option<&Value>, now: &st
         return;
     };
     let same_time = new.at(&TIME) == old.at(&TIME);
-    if absent || same_time && new.at(&EFFECT) != old.at(&EFFECT) {
+    if absent || (same_time && new.at(&EFFECT) != old.at(&EFFECT)) {
         let unchanged = new.at(&["metadata", "generation"]) == old.at(&["metadata", "generation"]);
         let before = old.at(&["metadata", "generation"]).and_then(Value::as_i64).unwrap_or_default();
         new.set(&TIME, now);
@@ -476,7 +481,7 @@ fn stamp_taint(subresource: &str, new: &mut Value, old: Option<&Value>, now: &st
     }
 }
 
-/// Who asks for a certificate is for the server to say.
+/// Records the requesting user in a CertificateSigningRequest, replacing whatever the client sent.
 fn stamp_requester(request: &mut Value, user: &UserInfo) {
     for field in ["username", "uid", "groups", "extra"] {
         request.remove(&["spec", field]);
@@ -493,7 +498,8 @@ fn stamp_requester(request: &mut Value, user: &UserInfo) {
     }
 }
 
-/// When each condition was written, and when it came to be what it is.
+/// Fills in the missing times of a CertificateSigningRequest's conditions. An unchanged status keeps its transition
+/// time.
 fn stamp_conditions(new: &mut Value, old: &Value, now: &str) {
     let before = old.at(&["status", "conditions"]).and_then(Value::as_array).unwrap_or_default();
     let conditions = new.get_mut("status").and_then(|status| status.get_mut("conditions"));
@@ -512,7 +518,7 @@ fn stamp_conditions(new: &mut Value, old: &Value, now: &str) {
     }
 }
 
-/// `new[path]` becomes what it was.
+/// Restores the field at `path` from `old`, or removes it if `old` has none.
 fn keep(new: &mut Value, old: &Value, path: &[&str]) {
     match old.at(path) {
         Some(value) => new.set(path, value.clone()),
@@ -522,7 +528,7 @@ fn keep(new: &mut Value, old: &Value, path: &[&str]) {
     }
 }
 
-/// Whether a TLS Secret's key belongs to its certificate.
+/// Checks that the private key of a TLS Secret belongs to its certificate.
 struct KeyPair;
 
 impl secret::PairCheck for KeyPair {
@@ -533,11 +539,13 @@ impl secret::PairCheck for KeyPair {
         let Some(leaf) = chain.first() else { return Ok(()) };
         let (_, leaf) = x509_parser::parse_x509_certificate(leaf)
             .map_err(|_| "x509: malformed certificate".to_owned())?;
+
         let public = leaf.public_key();
         let Some(own) = key.public_key() else { return Ok(()) };
         if own.as_ref() == public.raw {
             return Ok(());
         }
+
         let same_type = x509_parser::x509::SubjectPublicKeyInfo::from_der(own.as_ref())
             .is_ok_and(|(_, own)| own.algorithm.algorithm == public.algorithm.algorithm);
         Err(if same_type {
@@ -547,8 +555,6 @@ impl secret::PairCheck for KeyPair {
         })
     }
 }
-
-use x509_parser::prelude::FromDer as _;
 
 #[cfg(test)]
 mod tests {

@@ -20,7 +20,7 @@ use tokio_rustls::server::TlsStream;
 use tokio_util::sync::CancellationToken;
 
 use super::cut_off::{StreamExecutor, Timer};
-use super::gather::{ROOM, gather};
+use super::gather::{MAX_BUFFERED, gather};
 use super::limited_body::SendDeadline;
 use super::linger::Lingering;
 use super::pipeline::{Peer, Pipeline};
@@ -34,25 +34,27 @@ pub const HEADER_DEADLINE: Duration = Duration::from_secs(32);
 /// How long a connection without an open request is kept, upstream's `IdleTimeout`.
 pub const IDLE_DEADLINE: Duration = Duration::from_secs(90);
 
-/// How long an idle client has to take leave.
-const GOODBYE_DEADLINE: Duration = Duration::from_secs(10);
+/// How long a client has to close an idle connection after a graceful shutdown, and to read the last bytes.
+const CLOSE_DEADLINE: Duration = Duration::from_secs(10);
 
 /// Requests that one HTTP/2 connection may have open, as upstream.
 const MAX_STREAMS: u32 = 250;
 
-/// Size of one request's headers. In HTTP/1.1, hyper buffers as much of a response that is not being read.
+/// The limit on the size of one request's headers. In HTTP/1.1, hyper also buffers this much of a response that is
+/// not being read.
 const MAX_HEADERS: u32 = 400 * 1024;
 
-/// Header fields of one HTTP/1.1 request. A proxy sends one for each group of a user, who can have a thousand.
+/// The limit on the header fields of one HTTP/1.1 request. A proxy sends one for each group of a user, who can have a
+/// thousand.
 const MAX_HEADER_FIELDS: usize = 2000;
 
-/// A peer that is silent for so long is asked whether it still lives, and gets as long to answer.
+/// An HTTP/2 peer that is silent for this long is pinged, and has as long again to respond.
 const KEEP_ALIVE: Duration = Duration::from_secs(30);
 
-/// Bytes of records that wait for the socket: all that is gathered, with what TLS adds.
-const RECORDS: usize = 2 * ROOM;
+/// The limit on the TLS records that wait for the socket. It covers a full write buffer and the overhead of TLS.
+const TLS_BUFFER: usize = 2 * MAX_BUFFERED;
 
-/// Serves until the connection ends, is idle for too long, or `stop`.
+/// Serves requests until the connection ends or is idle for too long. `stop` starts a graceful shutdown.
 pub(super) async fn serve(
     mut stream: TlsStream<TcpStream>,
     address: SocketAddr,
@@ -61,73 +63,84 @@ pub(super) async fn serve(
     stop: CancellationToken,
 ) {
     let session = stream.get_mut().1;
-    session.set_buffer_limit(Some(RECORDS));
+    session.set_buffer_limit(Some(TLS_BUFFER));
     let certificates = session.peer_certificates().unwrap_or_default();
     let certificates = certificates.iter().map(|certificate| certificate.to_vec()).collect();
     let peer = Arc::new(Peer { certificates, user: None, address: Some(address.ip().to_canonical()) });
     let http2 = session.alpn_protocol() == Some(b"h2");
+
     let builder = builder(http2, &clock);
+
+    // Each request counts as open until its response body has been sent.
     let activity = Arc::new(Activity::default());
     let service = {
-        let (activity, clock) = (Arc::clone(&activity), Arc::clone(&clock));
+        let activity = Arc::clone(&activity);
+        let clock = Arc::clone(&clock);
         hyper::service::service_fn(move |request: http::Request<hyper::body::Incoming>| {
             let open = Activity::begin(&activity);
             let (request, unread) = unread::track(request);
             let clock = Arc::clone(&clock);
-            let answer = Arc::clone(&pipeline).handle(request, Arc::clone(&peer));
+            let response = Arc::clone(&pipeline).handle(request, Arc::clone(&peer));
             async move {
-                let mut answer = answer.await;
+                let mut response = response.await;
                 if let Some(unread) = unread {
-                    unread.discard(answer.headers_mut(), &*clock).await;
+                    unread.discard(response.headers_mut(), &*clock).await;
                 }
-                let timer = answer.extensions().get().and_then(|SendDeadline(deadline)| {
+                let timer = response.extensions().get().and_then(|SendDeadline(deadline)| {
                     Timer::start(clock.sleep(deadline.saturating_sub(clock.monotonic())))
                 });
-                let answer = answer.map(|body| Answering { body, _open: open, _timer: timer });
-                Ok::<_, std::convert::Infallible>(answer)
+                let response = response.map(|body| ResponseBody { body, _open: open, _timer: timer });
+                Ok::<_, std::convert::Infallible>(response)
             }
         })
     };
+
     let (stream, sending) = gather(Lingering::new(stream, Arc::clone(&clock)));
     if !http2 {
-        sending.resign();
+        sending.flush_directly();
     }
     let connection = builder.serve_connection_with_upgrades(TokioIo::new(stream), service);
     tokio::pin!(connection);
-    let (mut stopping, mut leaving, mut limit) = (false, false, HEADER_DEADLINE);
+
+    // Drive the connection, and send its buffered writes after each poll. Without any request it is cut off after
+    // `HEADER_DEADLINE`. Once idle, it is shut down gracefully, and cut off if the client does not close it.
+    let mut stopping = false;
+    let mut closing_idle = false;
+    let mut limit = HEADER_DEADLINE;
     loop {
         let idle = activity.open.load(Ordering::Acquire) == 0;
         tokio::select! {
-            result = poll_fn(|context| {
-                let result = connection.as_mut().poll(context);
-                if result.is_pending() {
-                    sending.poll(context, 0 < activity.open.load(Ordering::Acquire));
+                    result = poll_fn(|context| {
+                        let result = connection.as_mut().poll(context);
+                        if result.is_pending() {
+                            sending.poll(context, 0 < activity.open.load(Ordering::Acquire));
+                        }
+                        result
+                    }) => {
+                        if let Err(error) = result {
+                            tracing::debug!(%address, %error, "connection ended");
+                        }
+                        tokio::select! {
+                            () = sending.send_rest() => {}
+                            () = clock.sleep(CLOSE_DEADLINE) => {}
+                        }
+                        return;
+                    }
+                    () = stop.cancelled(), if !stopping => {
+                        stopping = true;
+                        connection.as_mut().graceful_shutdown();
+                    }
+                    () = activity.changed.notified() => limit = IDLE_DEADLINE,
+                    () = clock.sleep(limit), if idle => {
+                        if closing_idle || limit == HEADER_DEADLINE {
+                            tracing::debug!(%address, "connection cut off: no request");
+                            return;
+                        }
+                        closing_idle = true;
+        limit = CLOSE_DEADLINE;
+                        connection.as_mut().graceful_shutdown();
+                    }
                 }
-                result
-            }) => {
-                if let Err(error) = result {
-                    tracing::debug!(%address, %error, "connection ended");
-                }
-                tokio::select! {
-                    () = sending.rest() => {}
-                    () = clock.sleep(GOODBYE_DEADLINE) => {}
-                }
-                return;
-            }
-            () = stop.cancelled(), if !stopping => {
-                stopping = true;
-                connection.as_mut().graceful_shutdown();
-            }
-            () = activity.changed.notified() => limit = IDLE_DEADLINE,
-            () = clock.sleep(limit), if idle => {
-                if leaving || limit == HEADER_DEADLINE {
-                    tracing::debug!(%address, "connection cut off: no request");
-                    return;
-                }
-                (leaving, limit) = (true, GOODBYE_DEADLINE);
-                connection.as_mut().graceful_shutdown();
-            }
-        }
     }
 }
 
@@ -155,23 +168,23 @@ fn builder(http2: bool, clock: &Arc<dyn Clock>) -> Builder<StreamExecutor> {
 #[derive(Default)]
 struct Activity {
     open: AtomicUsize,
-    /// Told when the first one begins and when the last one ends.
+    /// Notified when the count of open requests leaves or reaches zero.
     changed: Notify,
 }
 
-/// One open request, from its headers to the end of its answer.
-struct Open(Arc<Activity>);
+/// Counts one request as open until it is dropped.
+struct OpenRequest(Arc<Activity>);
 
 impl Activity {
-    fn begin(activity: &Arc<Self>) -> Open {
+    fn begin(activity: &Arc<Self>) -> OpenRequest {
         if activity.open.fetch_add(1, Ordering::AcqRel) == 0 {
             activity.changed.notify_one();
         }
-        Open(Arc::clone(activity))
+        OpenRequest(Arc::clone(activity))
     }
 }
 
-impl Drop for Open {
+impl Drop for OpenRequest {
     fn drop(&mut self) {
         if self.0.open.fetch_sub(1, Ordering::AcqRel) == 1 {
             self.0.changed.notify_one();
@@ -179,14 +192,14 @@ impl Drop for Open {
     }
 }
 
-/// The body of an answer; its request is open until it has been sent.
-struct Answering {
+/// A response body that keeps its request open, and its timer running, until it has been sent.
+struct ResponseBody {
     body: Body,
-    _open: Open,
+    _open: OpenRequest,
     _timer: Option<Timer>,
 }
 
-impl http_body::Body for Answering {
+impl http_body::Body for ResponseBody {
     type Data = Bytes;
     type Error = BoxError;
 

@@ -1,9 +1,8 @@
-//! What a connection writes, gathered: answers that are ready together go out together.
+//! Buffers the writes of a connection, so that responses that are ready together are sent together.
 //!
-//! HTTP/2 flushes after nearly every answer, and over TLS each flush is a record and a system call.
-//! Here a flush is only noted, and everything is written at once when the connection has done what it
-//! could. If more requests are open, it gets one more turn before that, behind all tasks that are ready
-//! to run: they may have answers to send.
+//! HTTP/2 flushes after nearly every response, and over TLS each flush costs a record and a system call. Here a flush
+//! does nothing, and the buffer is written once the connection's future has returned `Pending`. If more requests are
+//! open, the task first yields once, because other tasks may be about to finish their responses.
 
 use std::future::poll_fn;
 use std::io::{self, IoSlice};
@@ -14,36 +13,35 @@ use std::task::{Context, Poll, ready};
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// How much is gathered at first: as much as one TLS record holds.
+/// The initial capacity of the buffer, which is the size of one TLS record.
 const RECORD: usize = 16 * 1024;
 
-/// How much is gathered at most: records that go to the system together. Four large frames of HTTP/2 have
-/// room with what stands before each; one by one each would end in a record of nine bytes.
-/// What is larger than this is not copied.
-pub(super) const ROOM: usize = 4 * (RECORD + 9);
+/// The largest size of the buffer: four full HTTP/2 frames with their headers of nine bytes. Written one by one, each
+/// frame would end in a record of nine bytes. A larger write bypasses the buffer.
+pub(super) const MAX_BUFFERED: usize = 4 * (RECORD + 9);
 
-/// A stream whose writes are gathered; the connection's half.
+/// The half of a buffered stream that hyper reads and writes.
 pub(super) struct Gathering<S>(Arc<Mutex<Gathered<S>>>);
 
-/// The half of whoever drives the connection.
+/// The half of a buffered stream with which the connection's task sends the buffer.
 pub(super) struct Sending<S>(Arc<Mutex<Gathered<S>>>);
 
 struct Gathered<S> {
     stream: S,
     bytes: Vec<u8>,
-    /// How many of them have been written.
+    /// How many of `bytes` have been written to the stream.
     written: usize,
-    /// Whether the others have had their turn.
+    /// Whether the task has already yielded once for the buffered bytes.
     waited: bool,
     /// Whether something has been written since the last flush.
     unflushed: bool,
-    /// Whether a flush is carried out, and [`Sending`] does nothing.
+    /// Whether a flush sends the buffer at once, in which case [`Sending`] does nothing.
     direct: bool,
-    /// Why writing failed, until the connection is told.
+    /// The error of a failed write, until it is returned to hyper.
     failed: Option<io::Error>,
 }
 
-/// The two halves of a stream. They may only be used by the same task.
+/// Splits a stream into the half for hyper and the half that sends. Both must be used by the same task.
 pub(super) fn gather<S>(stream: S) -> (Gathering<S>, Sending<S>) {
     let bytes = Vec::new();
     let gathered =
@@ -53,14 +51,14 @@ pub(super) fn gather<S>(stream: S) -> (Gathering<S>, Sending<S>) {
 }
 
 impl<S: AsyncWrite + Unpin> Sending<S> {
-    /// Leaves flushing to the connection's half, which may then go to another task. That is for HTTP/1.1: it has
-    /// one answer at a time, and its stream outlives it when the protocol is changed.
-    pub(super) fn resign(&self) {
+    /// Makes each flush send the buffer, so that hyper's half may move to another task. This is for HTTP/1.1, which
+    /// has one response at a time, and whose stream outlives the connection after a protocol upgrade.
+    pub(super) fn flush_directly(&self) {
         self.0.lock().direct = true;
     }
 
-    /// To be called whenever the connection has been polled and is not done. `more` says whether there
-    /// may be more to send in a moment.
+    /// Sends the buffer. Call it whenever the connection's future has returned `Pending`. If `more` responses may
+    /// follow soon, it first yields once.
     pub(super) fn poll(&self, context: &mut Context<'_>, more: bool) {
         let mut gathered = self.0.lock();
         let gathered = &mut *gathered;
@@ -71,6 +69,7 @@ impl<S: AsyncWrite + Unpin> Sending<S> {
             context.waker().wake_by_ref();
             return;
         }
+
         match gathered.poll_send(context) {
             Poll::Pending => {}
             Poll::Ready(Ok(())) => gathered.waited = false,
@@ -78,26 +77,24 @@ impl<S: AsyncWrite + Unpin> Sending<S> {
                 gathered.bytes = Vec::new();
                 gathered.unflushed = false;
                 gathered.failed = Some(error);
-                // It finds out at its next read or write.
+                // Wake the connection, which gets the error from its next read or write.
                 context.waker().wake_by_ref();
             }
         }
     }
-}
 
-impl<S: AsyncWrite + Unpin> Sending<S> {
-    /// Sends the rest once the connection is done, which may not have come to its orderly end.
-    pub(super) async fn rest(&self) {
+    /// Sends what is still buffered after the connection's future has ended, which may happen without a shutdown.
+    pub(super) async fn send_rest(&self) {
         if self.0.lock().direct {
             return;
         }
-        // Whom it was meant for is gone when that fails.
+        // A failure means that the client is gone.
         let _ = poll_fn(|context| self.0.lock().poll_send(context)).await;
     }
 }
 
 impl<S: AsyncWrite + Unpin> Gathered<S> {
-    /// Hands all that is gathered to the stream.
+    /// Writes the whole buffer to the stream, without flushing it.
     fn poll_write_out(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         while self.written < self.bytes.len() {
             let rest = &self.bytes[self.written..];
@@ -115,31 +112,34 @@ impl<S: AsyncWrite + Unpin> Gathered<S> {
 
     fn poll_send(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         ready!(self.poll_write_out(context))?;
-        // A connection that is idle keeps no room.
+        // Free the buffer, so that an idle connection holds no memory.
         self.bytes = Vec::new();
         ready!(Pin::new(&mut self.stream).poll_flush(context))?;
         self.unflushed = false;
         Poll::Ready(Ok(()))
     }
 
-    fn poll_gather(&mut self, context: &mut Context<'_>, pieces: &[IoSlice<'_>]) -> Poll<io::Result<usize>> {
+    /// Appends `slices` to the buffer, after writing it out if they do not fit.
+    fn poll_gather(&mut self, context: &mut Context<'_>, slices: &[IoSlice<'_>]) -> Poll<io::Result<usize>> {
         if let Some(error) = self.failed.take() {
             return Poll::Ready(Err(error));
         }
-        let total: usize = pieces.iter().map(|piece| piece.len()).sum();
-        if ROOM < self.bytes.len() + total {
+
+        let total: usize = slices.iter().map(|slice| slice.len()).sum();
+        if MAX_BUFFERED < self.bytes.len() + total {
             ready!(self.poll_write_out(context))?;
-            if ROOM < total {
+            if MAX_BUFFERED < total {
                 self.unflushed = true;
-                return Pin::new(&mut self.stream).poll_write_vectored(context, pieces);
+                return Pin::new(&mut self.stream).poll_write_vectored(context, slices);
             }
         }
+
         if self.bytes.capacity() < self.bytes.len() + total {
-            let room = if self.bytes.len() + total <= RECORD { RECORD } else { ROOM };
-            self.bytes.reserve_exact(room - self.bytes.len());
+            let capacity = if self.bytes.len() + total <= RECORD { RECORD } else { MAX_BUFFERED };
+            self.bytes.reserve_exact(capacity - self.bytes.len());
         }
-        for piece in pieces {
-            self.bytes.extend_from_slice(piece);
+        for slice in slices {
+            self.bytes.extend_from_slice(slice);
         }
         Poll::Ready(Ok(total))
     }
@@ -167,16 +167,16 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Gathering<S> {
     fn poll_write_vectored(
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
-        pieces: &[IoSlice<'_>],
+        slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        self.0.lock().poll_gather(context, pieces)
+        self.0.lock().poll_gather(context, slices)
     }
 
     fn is_write_vectored(&self) -> bool {
         true
     }
 
-    /// What is gathered is sent by [`Sending`].
+    /// Does nothing unless flushes are direct, because [`Sending`] sends the buffer.
     fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let mut gathered = self.0.lock();
         match gathered.failed.take() {
@@ -200,13 +200,13 @@ mod tests {
 
     use super::*;
 
-    /// Takes so many bytes at a time, and notes what it was given.
+    /// A stream that records its writes and flushes.
     #[derive(Default)]
     struct Recorder {
         writes: Vec<Vec<u8>>,
         flushes: usize,
-        /// Bytes that it takes before it is full.
-        room: usize,
+        /// The bytes that it accepts before it blocks.
+        capacity: usize,
         broken: bool,
     }
 
@@ -225,11 +225,11 @@ mod tests {
             if self.broken {
                 return Poll::Ready(Err(io::ErrorKind::BrokenPipe.into()));
             }
-            let count = bytes.len().min(self.room);
+            let count = bytes.len().min(self.capacity);
             if count == 0 {
                 return Poll::Pending;
             }
-            self.room -= count;
+            self.capacity -= count;
             self.writes.push(bytes[..count].to_vec());
             Poll::Ready(Ok(count))
         }
@@ -254,19 +254,19 @@ mod tests {
         }
     }
 
-    struct World {
+    struct Fixture {
         connection: Gathering<Recorder>,
         sending: Sending<Recorder>,
         woken: Arc<Woken>,
     }
 
-    impl World {
-        fn new(room: usize) -> Self {
-            let (connection, sending) = gather(Recorder { room, ..Recorder::default() });
+    impl Fixture {
+        fn new(capacity: usize) -> Self {
+            let (connection, sending) = gather(Recorder { capacity, ..Recorder::default() });
             Self { connection, sending, woken: Arc::default() }
         }
 
-        /// Writes and flushes, as a connection does with each answer; the bytes that were taken.
+        /// Writes and flushes, as a connection does for each response. Returns the number of bytes accepted.
         fn write(&mut self, bytes: &[u8]) -> Poll<io::Result<usize>> {
             let waker = Waker::from(Arc::clone(&self.woken));
             let mut context = Context::from_waker(&waker);
@@ -280,7 +280,7 @@ mod tests {
             self.sending.poll(&mut Context::from_waker(&waker), more);
         }
 
-        /// The lengths of what was written, and how often that was flushed and the task woken.
+        /// Returns the length of each write, the number of flushes, and the number of times that the task was woken.
         fn seen(&self) -> (Vec<usize>, usize, usize) {
             let gathered = self.sending.0.lock();
             let lengths = gathered.stream.writes.iter().map(Vec::len).collect();
@@ -296,98 +296,98 @@ mod tests {
     }
 
     #[test]
-    fn answers_of_one_turn_are_one_write() {
-        let mut world = World::new(usize::MAX);
+    fn responses_of_one_poll_are_one_write() {
+        let mut fixture = Fixture::new(usize::MAX);
         for _ in 0..3 {
-            assert_eq!(taken(world.write(b"answer")), 6);
+            assert_eq!(taken(fixture.write(b"answer")), 6);
         }
-        assert_eq!(world.seen(), (vec![], 0, 0));
-        world.turn(false);
-        assert_eq!(world.seen(), (vec![18], 1, 0));
-        world.turn(false);
-        assert_eq!(world.seen(), (vec![18], 1, 0), "nothing is left");
+        assert_eq!(fixture.seen(), (vec![], 0, 0));
+        fixture.turn(false);
+        assert_eq!(fixture.seen(), (vec![18], 1, 0));
+        fixture.turn(false);
+        assert_eq!(fixture.seen(), (vec![18], 1, 0), "nothing is left");
     }
 
     #[test]
     fn open_requests_get_one_turn_and_no_more() {
-        let mut world = World::new(usize::MAX);
-        taken(world.write(b"one"));
-        world.turn(true);
-        assert_eq!(world.seen(), (vec![], 0, 1), "the task comes again");
-        taken(world.write(b"two"));
-        world.turn(true);
-        assert_eq!(world.seen(), (vec![6], 1, 1));
-        // The next answers wait anew.
-        taken(world.write(b"three"));
-        world.turn(true);
-        assert_eq!(world.seen(), (vec![6], 1, 2));
+        let mut fixture = Fixture::new(usize::MAX);
+        taken(fixture.write(b"one"));
+        fixture.turn(true);
+        assert_eq!(fixture.seen(), (vec![], 0, 1), "the task comes again");
+        taken(fixture.write(b"two"));
+        fixture.turn(true);
+        assert_eq!(fixture.seen(), (vec![6], 1, 1));
+        // The next response gets its own yield.
+        taken(fixture.write(b"three"));
+        fixture.turn(true);
+        assert_eq!(fixture.seen(), (vec![6], 1, 2));
     }
 
     #[test]
-    fn what_is_larger_than_the_room_is_not_copied_and_order_is_kept() {
-        let mut world = World::new(usize::MAX);
-        taken(world.write(b"head"));
-        assert_eq!(taken(world.write(&[7; ROOM + 1])), ROOM + 1);
-        assert_eq!(world.seen(), (vec![4, ROOM + 1], 0, 0));
-        world.turn(true);
-        assert_eq!(world.seen(), (vec![4, ROOM + 1], 1, 0), "flushed without a turn");
-        // Many small ones fill the room.
-        for _ in 0..ROOM / 1000 + 1 {
-            taken(world.write(&[7; 1000]));
+    fn a_write_larger_than_the_buffer_is_not_copied_and_keeps_its_order() {
+        let mut fixture = Fixture::new(usize::MAX);
+        taken(fixture.write(b"head"));
+        assert_eq!(taken(fixture.write(&[7; MAX_BUFFERED + 1])), MAX_BUFFERED + 1);
+        assert_eq!(fixture.seen(), (vec![4, MAX_BUFFERED + 1], 0, 0));
+        fixture.turn(true);
+        assert_eq!(fixture.seen(), (vec![4, MAX_BUFFERED + 1], 1, 0), "flushed without a turn");
+        // Many small writes fill the buffer.
+        for _ in 0..MAX_BUFFERED / 1000 + 1 {
+            taken(fixture.write(&[7; 1000]));
         }
-        assert_eq!(world.seen().0, [4, ROOM + 1, ROOM / 1000 * 1000]);
+        assert_eq!(fixture.seen().0, [4, MAX_BUFFERED + 1, MAX_BUFFERED / 1000 * 1000]);
     }
 
     #[test]
     fn four_frames_are_one_write() {
-        let mut world = World::new(usize::MAX);
+        let mut fixture = Fixture::new(usize::MAX);
         for _ in 0..8 {
-            taken(world.write(&[7; 9]));
-            taken(world.write(&[7; RECORD]));
+            taken(fixture.write(&[7; 9]));
+            taken(fixture.write(&[7; RECORD]));
         }
-        assert_eq!(world.seen().0, [ROOM]);
-        world.turn(false);
-        assert_eq!(world.seen().0, [ROOM, ROOM]);
-        assert_eq!(world.sending.0.lock().bytes.capacity(), 0, "nothing is kept");
+        assert_eq!(fixture.seen().0, [MAX_BUFFERED]);
+        fixture.turn(false);
+        assert_eq!(fixture.seen().0, [MAX_BUFFERED, MAX_BUFFERED]);
+        assert_eq!(fixture.sending.0.lock().bytes.capacity(), 0, "nothing is kept");
     }
 
     #[test]
     fn a_full_socket_holds_the_connection_back() {
-        let mut world = World::new(ROOM + 10);
+        let mut fixture = Fixture::new(MAX_BUFFERED + 10);
         for _ in 0..8 {
-            taken(world.write(&[7; RECORD]));
+            taken(fixture.write(&[7; RECORD]));
         }
-        assert!(world.write(&[7; RECORD]).is_pending());
-        world.turn(false);
-        world.sending.0.lock().stream.room = usize::MAX;
-        world.turn(false);
-        let (lengths, flushes, _) = world.seen();
+        assert!(fixture.write(&[7; RECORD]).is_pending());
+        fixture.turn(false);
+        fixture.sending.0.lock().stream.capacity = usize::MAX;
+        fixture.turn(false);
+        let (lengths, flushes, _) = fixture.seen();
         assert_eq!((lengths.iter().sum::<usize>(), flushes), (8 * RECORD, 1));
     }
 
     #[test]
-    fn a_broken_socket_is_told_to_the_connection() {
-        let mut world = World::new(usize::MAX);
-        taken(world.write(b"answer"));
-        world.sending.0.lock().stream.broken = true;
-        world.turn(false);
-        assert_eq!(*world.woken.0.lock(), 1);
-        assert!(matches!(world.write(b"more"), Poll::Ready(Err(_))));
+    fn a_broken_socket_is_reported_to_the_connection() {
+        let mut fixture = Fixture::new(usize::MAX);
+        taken(fixture.write(b"answer"));
+        fixture.sending.0.lock().stream.broken = true;
+        fixture.turn(false);
+        assert_eq!(*fixture.woken.0.lock(), 1);
+        assert!(matches!(fixture.write(b"more"), Poll::Ready(Err(_))));
     }
 
     #[tokio::test]
     async fn the_rest_goes_out_when_the_connection_ended_early() {
-        let mut world = World::new(usize::MAX);
-        taken(world.write(b"answer"));
-        world.sending.rest().await;
-        assert_eq!(world.seen(), (vec![6], 1, 0));
+        let mut fixture = Fixture::new(usize::MAX);
+        taken(fixture.write(b"answer"));
+        fixture.sending.send_rest().await;
+        assert_eq!(fixture.seen(), (vec![6], 1, 0));
     }
 
     #[tokio::test]
     async fn what_is_gathered_goes_out_before_the_end() {
-        let mut world = World::new(usize::MAX);
-        taken(world.write(b"goodbye"));
-        poll_fn(|context| Pin::new(&mut world.connection).poll_shutdown(context)).await.expect("closed");
-        assert_eq!(world.seen(), (vec![7], 1, 0));
+        let mut fixture = Fixture::new(usize::MAX);
+        taken(fixture.write(b"goodbye"));
+        poll_fn(|context| Pin::new(&mut fixture.connection).poll_shutdown(context)).await.expect("closed");
+        assert_eq!(fixture.seen(), (vec![7], 1, 0));
     }
 }

@@ -1,8 +1,8 @@
 //! Connections that have not finished their TLS handshake.
 //!
-//! A silent client costs a socket for as long as its handshake may take. There is room for a fixed
-//! number of them, and when it is used up the oldest makes place for the newest: whoever wants to be
-//! served shakes hands within milliseconds, and never waits behind those who do not.
+//! A silent client holds a socket until its handshake times out. The number of such connections is limited, and at
+//! the limit the oldest is cut off for the newest. A real client finishes its handshake within milliseconds, and so
+//! never waits behind silent ones.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,48 +10,49 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
-/// Room for a fixed number of connections.
+/// A bounded table of the connections that are in their handshake.
 #[derive(Clone)]
 pub(super) struct HalfOpen(Arc<Mutex<Table>>);
 
 struct Table {
-    room: usize,
+    capacity: usize,
     next: u64,
-    /// By age. Cancelling the token cuts the connection off.
+    /// The connections, oldest first. Cancelling a token cuts its connection off.
     waiting: BTreeMap<u64, CancellationToken>,
 }
 
-/// A place in the table; leaves it when dropped.
-pub(super) struct Place {
+/// A connection's entry in the table, which is removed when this is dropped.
+pub(super) struct Registration {
     table: HalfOpen,
     number: u64,
-    /// Cancelled when the place is needed for a newer connection.
-    pub(super) taken_back: CancellationToken,
+    /// Cancelled when the entry is evicted for a newer connection.
+    pub(super) evicted: CancellationToken,
 }
 
 impl HalfOpen {
-    pub(super) fn with_room(room: usize) -> Self {
-        Self(Arc::new(Mutex::new(Table { room, next: 0, waiting: BTreeMap::new() })))
+    pub(super) fn with_capacity(capacity: usize) -> Self {
+        Self(Arc::new(Mutex::new(Table { capacity, next: 0, waiting: BTreeMap::new() })))
     }
 
-    /// A place for a new connection, that of the oldest one if there is no other.
-    pub(super) fn enter(&self) -> Place {
+    /// Adds a new connection, and evicts the oldest if the table is full.
+    pub(super) fn enter(&self) -> Registration {
         let mut table = self.0.lock();
-        while table.room <= table.waiting.len() {
+        while table.capacity <= table.waiting.len() {
             match table.waiting.pop_first() {
                 Some((_, oldest)) => oldest.cancel(),
                 None => break,
             }
         }
+
         let number = table.next;
         table.next += 1;
-        let taken_back = CancellationToken::new();
-        table.waiting.insert(number, taken_back.clone());
-        Place { table: self.clone(), number, taken_back }
+        let evicted = CancellationToken::new();
+        table.waiting.insert(number, evicted.clone());
+        Registration { table: self.clone(), number, evicted }
     }
 }
 
-impl Drop for Place {
+impl Drop for Registration {
     fn drop(&mut self) {
         self.table.0.lock().waiting.remove(&self.number);
     }
@@ -62,17 +63,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_oldest_makes_place_for_the_newest() {
-        let table = HalfOpen::with_room(2);
+    fn the_oldest_is_evicted_for_the_newest() {
+        let table = HalfOpen::with_capacity(2);
         let (first, second) = (table.enter(), table.enter());
-        assert!(!first.taken_back.is_cancelled());
+        assert!(!first.evicted.is_cancelled());
         let third = table.enter();
-        assert!(first.taken_back.is_cancelled());
-        assert!(!second.taken_back.is_cancelled() && !third.taken_back.is_cancelled());
-        // One that is done leaves its place to the next.
+        assert!(first.evicted.is_cancelled());
+        assert!(!second.evicted.is_cancelled() && !third.evicted.is_cancelled());
+        // A connection that finishes its handshake frees its entry.
         drop(second);
         let fourth = table.enter();
-        assert!(!third.taken_back.is_cancelled() && !fourth.taken_back.is_cancelled());
+        assert!(!third.evicted.is_cancelled() && !fourth.evicted.is_cancelled());
         assert_eq!(table.0.lock().waiting.len(), 2);
     }
 }

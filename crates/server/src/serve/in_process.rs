@@ -1,4 +1,4 @@
-//! A connection to the server without a socket, for what runs in the same process.
+//! A connection to the server without a socket, for clients in the same process.
 
 use std::convert::Infallible;
 use std::pin::Pin;
@@ -12,10 +12,9 @@ use super::pipeline::{Peer, Pipeline};
 use crate::body::{self, Body, BoxError};
 use crate::ports::UserInfo;
 
-/// A `tower` service that answers as the server does, for one fixed user.
+/// A `tower` service that passes requests to the server as one fixed user.
 ///
-/// Authentication is skipped, since the caller holds this handle; authorization
-/// and everything behind it is not.
+/// Authentication is skipped, because holding this handle is the credential. Authorization and admission still apply.
 #[derive(Clone)]
 pub struct InProcess {
     pipeline: Arc<Pipeline>,
@@ -45,7 +44,7 @@ where
         let pipeline = Arc::clone(&self.pipeline);
         let peer = Arc::clone(&self.peer);
         let request = request.map(body::incoming);
-        let answer = pipeline.handle(request, peer);
-        Box::pin(async move { Ok(answer.await) })
+        let response = pipeline.handle(request, peer);
+        Box::pin(async move { Ok(response.await) })
     }
 }

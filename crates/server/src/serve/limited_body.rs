@@ -15,7 +15,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use crate::body::{Body, BoxError};
 use crate::respond::Unlimited;
 
-/// The size of the frames into which a large one is cut, because the connection would buffer a frame of any size.
+/// A larger frame is split into frames of this size, because the connection would buffer a frame of any size.
 const FRAME: usize = 64 * 1024;
 
 /// An extension of a response: the monotonic time at which the connection stops sending its body.

@@ -1,8 +1,8 @@
-//! A connection that is closed so that the client can still read the last answer.
+//! Closes a connection so that the client can still read the last response.
 //!
-//! An answer may go out before the request's body has been read: 413, 401, a deadline. A socket that
-//! is closed with unread bytes resets the connection, and the reset overtakes the answer. So the
-//! writing side is closed first, and what still comes in is thrown away, for a moment and up to a size.
+//! A response may be sent before the request's body has been read, such as a 413, a 401 or a timeout. Closing a
+//! socket with unread bytes resets the connection, and the client may then lose the response. So the writing side is
+//! closed first, and incoming bytes are discarded up to a limit of time and size.
 
 use std::io;
 use std::pin::Pin;
@@ -15,19 +15,19 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio_rustls::server::TlsStream;
 
-/// How long a client that goes on sending is listened to.
+/// How long incoming bytes are discarded after the writing side is closed.
 pub const LINGER: Duration = Duration::from_secs(1);
 
-/// How much of it is thrown away: a client that sends more than this beyond a refused body may
-/// miss the answer.
+/// The limit on discarded bytes. A client that sends more of a rejected body may miss the response.
 pub(super) const LINGER_BYTES: usize = 16 * 1024 * 1024;
 
-/// A TLS connection whose end lingers.
+/// A TLS stream whose shutdown discards incoming bytes for a while.
 pub(super) struct Lingering {
     stream: TlsStream<TcpStream>,
     clock: Arc<dyn Clock>,
-    /// Set once the writing side is closed.
+    /// The timer that ends the lingering. It starts when the writing side is closed.
     until: Option<Sleep>,
+    /// How many more bytes may be discarded.
     left: usize,
 }
 
@@ -81,16 +81,17 @@ impl AsyncWrite for Lingering {
                 none.insert(this.clock.sleep(LINGER))
             }
         };
+
         let mut bytes = [0_u8; 16 * 1024];
         while 0 < this.left && until.as_mut().poll(context).is_pending() {
-            // From the socket itself: nobody needs the plaintext.
+            // Read from the TCP socket, because the bytes need not be decrypted.
             let mut buffer = ReadBuf::new(&mut bytes);
             match Pin::new(&mut *this.stream.get_mut().0).poll_read(context, &mut buffer) {
                 Poll::Pending => return Poll::Pending,
                 Poll::Ready(Ok(())) if !buffer.filled().is_empty() => {
                     this.left = this.left.saturating_sub(buffer.filled().len());
                 }
-                // The client is done, or gone.
+                // The client has closed its side, or the connection has failed.
                 Poll::Ready(_) => break,
             }
         }

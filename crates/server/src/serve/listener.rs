@@ -1,4 +1,4 @@
-//! Accepts connections and shakes hands within a deadline.
+//! Accepts connections, and performs their TLS handshakes within a deadline.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +17,7 @@ use super::{connection, cut_off};
 /// A client that has not finished the TLS handshake by then is cut off.
 pub const HANDSHAKE_DEADLINE: Duration = Duration::from_secs(10);
 
-/// Connections in their handshake at one time. One more, and the oldest of them is cut off.
+/// The limit on connections that are in their TLS handshake. Beyond it, the oldest is cut off.
 pub const MAX_HALF_OPEN: usize = 1024;
 
 /// How long open requests may take to end once the server stops.
@@ -26,7 +26,7 @@ const DRAIN_DEADLINE: Duration = Duration::from_secs(10);
 /// Pause after a failed accept (no file descriptors left, mostly), so that the loop does not spin.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
-/// Serves until `stop`, then lets open requests end.
+/// Accepts and serves connections until `stop` is cancelled, and then lets open requests finish.
 pub(crate) async fn serve(
     listener: TcpListener,
     tls: Arc<ServerConfig>,
@@ -35,7 +35,7 @@ pub(crate) async fn serve(
     stop: CancellationToken,
 ) {
     let acceptor = TlsAcceptor::from(tls);
-    let half_open = HalfOpen::with_room(MAX_HALF_OPEN);
+    let half_open = HalfOpen::with_capacity(MAX_HALF_OPEN);
     let connections = TaskTracker::new();
     loop {
         let accepted = tokio::select! {
@@ -50,25 +50,26 @@ pub(crate) async fn serve(
                 continue;
             }
         };
-        let place = half_open.enter();
+
+        let registration = half_open.enter();
         let acceptor = acceptor.clone();
         let pipeline = Arc::clone(&pipeline);
         let clock = Arc::clone(&clock);
         let stop = stop.clone();
         connections.spawn(async move {
             let stream = tokio::select! {
-                stream = shake_hands(acceptor, socket) => stream,
+                stream = handshake(acceptor, socket) => stream,
                 () = clock.sleep(HANDSHAKE_DEADLINE) => {
                     tracing::debug!(%address, "TLS handshake timed out");
                     return;
                 }
-                () = place.taken_back.cancelled() => {
+                () = registration.evicted.cancelled() => {
                     tracing::debug!(%address, "TLS handshake cut off: too many are under way");
                     return;
                 }
                 () = stop.cancelled() => return,
             };
-            drop(place);
+            drop(registration);
             match stream {
                 Ok(stream) => {
                     cut_off::supervise(connection::serve(stream, address, pipeline, clock, stop)).await
@@ -77,6 +78,7 @@ pub(crate) async fn serve(
             }
         });
     }
+
     drop(listener);
     connections.close();
     tokio::select! {
@@ -87,7 +89,7 @@ pub(crate) async fn serve(
 
 type Stream = tokio_rustls::server::TlsStream<TcpStream>;
 
-async fn shake_hands(acceptor: TlsAcceptor, socket: TcpStream) -> std::io::Result<Stream> {
+async fn handshake(acceptor: TlsAcceptor, socket: TcpStream) -> std::io::Result<Stream> {
     socket.set_nodelay(true)?;
     acceptor.accept(socket).await
 }

@@ -1,4 +1,4 @@
-//! From a socket, or from inside the process, to a handler and back.
+//! Carries requests from a socket or an in-process client to their handlers, and the responses back.
 
 pub mod connection;
 mod cut_off;

@@ -1,6 +1,7 @@
-//! From a connection to a handler: limits, classification, authentication, authorization, deadlines.
+//! The filters between a connection and a handler: classification, deadlines, authentication, limits and
+//! authorization.
 //!
-//! Nothing of a body is read before the user is known and allowed.
+//! No byte of a body is read before the user is authenticated and authorized.
 
 use std::net::IpAddr;
 use std::panic::AssertUnwindSafe;
@@ -35,34 +36,34 @@ use crate::route::RequestInfo;
 use crate::state::Server;
 use crate::websocket::Closed;
 
-/// Longest that a write may take.
+/// The upper limit on the timeout of a write.
 const WRITE_DEADLINE: Duration = Duration::from_secs(34);
 
-/// Reads in flight, upstream's default.
+/// The default limit on reads in flight, as upstream.
 pub const MAX_READS: usize = 400;
 
-/// Health probes in flight. They have places of their own: a server that has much to do is well.
+/// The limit on health probes in flight. They have their own, so that a busy server does not appear unhealthy.
 const MAX_PROBES: usize = 20;
 
-/// Nobody keeps the administrators out, as upstream.
+/// Members of this group are exempt from the limits on requests in flight, as upstream.
 const PRIVILEGED_GROUP: &str = "system:masters";
 
 const AUDIT_ID: HeaderName = HeaderName::from_static("audit-id");
 
-/// Longest audit ID that is taken over from a client.
+/// The length of the longest `Audit-ID` that is accepted from a client.
 const MAX_AUDIT_ID: usize = 64;
 
-/// Who is at the other end of a connection.
+/// The client at the other end of a connection.
 pub(crate) struct Peer {
     /// Client certificate chain in DER, leaf first, unverified.
     pub(crate) certificates: Vec<Vec<u8>>,
     /// The user of an in-process connection.
     pub(crate) user: Option<UserInfo>,
-    /// The other end of a socket.
+    /// The client's IP address, or `None` for an in-process connection.
     pub(crate) address: Option<IpAddr>,
 }
 
-/// What a request begins with.
+/// The parts of a request other than its body.
 struct Head {
     method: Method,
     uri: http::Uri,
@@ -81,18 +82,18 @@ pub(crate) struct Pipeline {
     pub(crate) options: Options,
 }
 
-/// What is known about a request once it is answered.
+/// What the filters learn about a request, for its response headers, its logs and the sending of its body.
 #[derive(Default)]
-struct Record {
-    /// Warning headers.
+struct RequestRecord {
+    /// The messages for `Warning` headers.
     warnings: Vec<String>,
-    /// Who asked, and who vouched for them; `None` when the request did not get that far.
+    /// The user's name and the authenticator that identified them, once the request is authenticated.
     user: Option<(String, &'static str)>,
-    /// As whom the request was carried out, when that is somebody else.
+    /// The name of the impersonated user, if there is one.
     acting_as: Option<String>,
-    /// Where the audit log wants the request.
+    /// The request's entry in the audit log, if the policy logs it.
     entry: Option<Entry>,
-    /// The request's place among those in flight.
+    /// The request's permit under the limit on requests in flight.
     slot: Option<OwnedSemaphorePermit>,
     /// When the response must have been sent, on the monotonic clock. Long-running requests have no deadline.
     deadline: Option<Duration>,
@@ -114,16 +115,17 @@ impl Pipeline {
         }
     }
 
-    /// Answers one request. Never fails: a panic in a handler is an answer too.
+    /// Serves one request. It never fails, because even a panic in a handler becomes a response.
     pub(crate) fn handle(
         self: Arc<Self>,
         request: Request<Body>,
         peer: Arc<Peer>,
     ) -> BoxFuture<'static, Response<Body>> {
-        Box::pin(async move { self.answer(request, peer).await })
+        Box::pin(async move { self.serve(request, peer).await })
     }
 
-    async fn answer(&self, request: Request<Body>, peer: Arc<Peer>) -> Response<Body> {
+    /// Classifies a request, runs the filters and the handler, and then adds the common headers, metrics and logs.
+    async fn serve(&self, request: Request<Body>, peer: Arc<Peer>) -> Response<Body> {
         let started = self.server.clock.monotonic();
         let (mut parts, body) = request.into_parts();
         let parts = Head {
@@ -136,10 +138,12 @@ impl Pipeline {
         let audit_id = &parts.audit_id;
         let query = Arc::new(Query::parse(parts.uri.query().unwrap_or_default()));
         let info = RequestInfo::new(&parts.method, parts.uri.path(), &query).map(Arc::new);
-        let mut record = Record::default();
-        let answer = match &info {
+
+        let mut record = RequestRecord::default();
+        let result = match &info {
             None if query::unescape(parts.uri.path(), false).is_none() => {
-                // Before upstream's own code sees it.
+                // Upstream's HTTP library rejects such a path before any filter runs, so it gets no headers or
+                // metrics.
                 return respond::raw(StatusCode::BAD_REQUEST, "text/plain; charset=utf-8", "400 Bad Request");
             }
             None => Ok(unclassified(parts.uri.path())),
@@ -147,7 +151,7 @@ impl Pipeline {
             Some(info) => {
                 let run = self.run(&parts, body, info, &query, &peer, &mut record);
                 match AssertUnwindSafe(run).catch_unwind().await {
-                    Ok(answer) => answer,
+                    Ok(result) => result,
                     Err(_panic) => {
                         tracing::error!(method = %parts.method, path = %info.path, "a handler panicked");
                         record.audit(Entry::panicked);
@@ -159,7 +163,8 @@ impl Pipeline {
                 }
             }
         };
-        let mut response = answer.unwrap_or_else(|status| {
+
+        let mut response = result.unwrap_or_else(|status| {
             if status.code >= 500 {
                 tracing::warn!(
                     method = %parts.method, path = parts.uri.path(), code = status.code,
@@ -167,8 +172,9 @@ impl Pipeline {
                     internal = crate::cause::for_log(&status), "request failed"
                 );
             }
-            record.refusal(&status, &parts, &query)
+            record.reject(&status, &parts, &query)
         });
+
         let headers = response.headers_mut();
         if info.is_some() {
             headers.entry(CACHE_CONTROL).or_insert(HeaderValue::from_static("no-cache, private"));
@@ -182,6 +188,7 @@ impl Pipeline {
         for warning in warnings::headers(std::mem::take(&mut record.warnings)) {
             headers.append(http::header::WARNING, warning);
         }
+
         if let Some(info) = &info {
             let elapsed = self.server.clock.monotonic().saturating_sub(started);
             self.server.metrics.request(info, response.status().as_u16(), elapsed);
@@ -191,6 +198,7 @@ impl Pipeline {
             user = record.user(), authenticator = record.authenticator(),
             acting_as = record.acting_as.as_deref().unwrap_or_default(), "request"
         );
+
         if let Some(deadline) = record.deadline {
             response = limited_body::limit(response, record.slot, deadline, &self.server.clock);
         }
@@ -200,7 +208,7 @@ impl Pipeline {
         }
     }
 
-    /// The filters in their order, then the handler.
+    /// Boxes [`Self::filters`].
     fn run<'a>(
         &'a self,
         parts: &'a Head,
@@ -208,12 +216,13 @@ impl Pipeline {
         info: &'a Arc<RequestInfo>,
         query: &'a Arc<Query>,
         peer: &'a Peer,
-        record: &'a mut Record,
+        record: &'a mut RequestRecord,
     ) -> BoxFuture<'a, Result<Response<Body>, Status>> {
-        // Boxed: the compiler cannot tell that a future of this depth may change threads.
+        // Without the box, the compiler cannot prove that a future of this depth is `Send`.
         Box::pin(self.filters(parts, body, info, query, peer, record))
     }
 
+    /// Runs the filters in their order and then the handler, all within the request's deadline.
     async fn filters(
         &self,
         parts: &Head,
@@ -221,9 +230,9 @@ impl Pipeline {
         info: &Arc<RequestInfo>,
         query: &Arc<Query>,
         peer: &Peer,
-        record: &mut Record,
+        record: &mut RequestRecord,
     ) -> Result<Response<Body>, Status> {
-        // Cheap and before authentication: a client that announces too much is not even asked who it is.
+        // The declared length is checked before authentication, because the check is cheap.
         let deadline = if content_length(parts).is_some_and(|length| length > body::MAX_BODY as u64) {
             Err(body::too_large())
         } else {
@@ -232,30 +241,37 @@ impl Pipeline {
                 .transpose()
         };
         let deadline = deadline.inspect_err(|_| record.entry = self.entry(parts, info, peer, None))?;
-        let must_end = deadline.map(|(limit, _)| self.server.clock.monotonic() + limit);
-        record.deadline = must_end;
+        let expires_at = deadline.map(|(limit, _)| self.server.clock.monotonic() + limit);
+        record.deadline = expires_at;
+
         let run = async {
             let authenticated = self.authenticate(parts, info, peer).await;
             record.entry = self.entry(parts, info, peer, authenticated.as_ref().ok());
             let (authenticated, authenticator) = authenticated?;
             record.warnings.extend(authenticated.warnings);
             record.user = Some((authenticated.user.name.clone(), authenticator));
+
             // An impersonated request needs several decisions, which a reload must not separate.
             let impersonates = parts.headers.contains_key("impersonate-user");
             let snapshot = impersonates.then(|| self.server.authorizer.snapshot()).flatten();
             let authorizer = snapshot.as_deref().unwrap_or(&*self.server.authorizer);
             let user = match Self::impersonated(authorizer, parts, info, authenticated.user, record).await {
                 Ok(user) => user,
-                Err(status) => return Ok(unsniffable(record.refusal(&status, parts, query))),
+                Err(status) => return Ok(with_nosniff(record.reject(&status, parts, query))),
             };
             record.note_acting_as(&user);
-            let Some(Slot(slot)) = self.slot(&parts.method, info, &user) else { return Ok(too_many()) };
+
+            let Some(Slot(slot)) = self.slot(&parts.method, info, &user) else {
+                return Ok(too_many_requests());
+            };
             record.slot = slot;
+
             let attributes = attributes(info, user);
-            if let Some(refusal) = Self::refusal(authorizer, &attributes, query, parts, record).await? {
-                return Ok(refusal);
+            if let Some(denial) = Self::authorize(authorizer, &attributes, query, parts, record).await? {
+                return Ok(denial);
             }
-            // Custom resources are not behind that router.
+
+            // Upstream's router checks `Accept` for built-in resources only.
             if info.resource_request && !self.server.resources.is_custom_group(&info.group) {
                 negotiate::routable(&parts.headers, matches!(info.verb.as_str(), "list" | "watch"))?;
             }
@@ -266,18 +282,19 @@ impl Pipeline {
                 query: Arc::clone(query),
                 headers: Arc::clone(&parts.headers),
                 attributes,
-                deadline: must_end,
+                deadline: expires_at,
                 body: Mutex::new(Some(body)),
                 warnings: Vec::new(),
                 trail: record.trail(),
                 upgrade: parts.upgrade.clone(),
             };
-            let answer = dispatch(&mut call).await;
+            let result = dispatch(&mut call).await;
             record.warnings.append(&mut call.warnings);
-            answer
+            result
         };
+
         let run = std::pin::pin!(run);
-        match must_end.zip(deadline) {
+        match expires_at.zip(deadline) {
             None => run.await,
             Some((end, (_, text))) => {
                 deadline::until(&*self.server.clock, end, run).await.unwrap_or_else(|| Err(timed_out(text)))
@@ -302,44 +319,51 @@ impl Pipeline {
         })
     }
 
-    /// The entry in the audit log, if there is a log and it wants the request.
+    /// Starts the request's entry in the audit log, if there is a log and its policy covers the request.
     fn entry(
         &self,
         parts: &Head,
         info: &RequestInfo,
         peer: &Peer,
-        who: Option<&(Authenticated, &str)>,
+        authenticated: Option<&(Authenticated, &str)>,
     ) -> Option<Entry> {
         let Head { audit_id: id, uri, headers, .. } = parts;
-        let received =
-            Received { id, uri, headers, address: peer.address, info, user: who.map(|(who, _)| &who.user) };
+        let received = Received {
+            id,
+            uri,
+            headers,
+            address: peer.address,
+            info,
+            user: authenticated.map(|(authenticated, _)| &authenticated.user),
+        };
         let entry = self.audit_log.as_ref()?.begin(&received)?;
-        if let Some((_, authenticator)) = who {
+        if let Some((_, authenticator)) = authenticated {
             entry.trail.annotate("coffer.dev/authenticator", || (*authenticator).to_owned());
         }
         Some(entry)
     }
 
-    /// The user whom the request wants to act as, when it may.
+    /// Returns the user as whom the request runs: the impersonated one if that is requested and allowed, and
+    /// otherwise `user`.
     async fn impersonated(
         authorizer: &dyn Authorizer,
         parts: &Head,
         info: &RequestInfo,
         user: UserInfo,
-        record: &mut Record,
+        record: &mut RequestRecord,
     ) -> Result<UserInfo, Status> {
         match impersonation::wanted(&parts.headers)? {
             None => Ok(user),
             Some(wanted) => {
-                let asking = attributes(info, user);
-                let user = impersonation::authorize(authorizer, &wanted, &asking).await?;
+                let request = attributes(info, user);
+                let user = impersonation::authorize(authorizer, &wanted, &request).await?;
                 record.audit(|entry| entry.impersonates(&user));
                 Ok(user)
             }
         }
     }
 
-    /// A place among the requests in flight; `None` when there is none left.
+    /// Takes a slot under the limit on requests in flight. Returns `None` if none is free and the user is not exempt.
     fn slot(&self, method: &Method, info: &RequestInfo, user: &UserInfo) -> Option<Slot> {
         if is_long_running(info) {
             return Some(Slot(None));
@@ -355,13 +379,14 @@ impl Pipeline {
         }
     }
 
-    /// The 403, or the 500 of an authorizer that failed; `None` when the request may pass.
-    async fn refusal(
+    /// Authorizes the request. Returns `None` if it is allowed, and otherwise the 403, or a 500 if an authorizer
+    /// failed.
+    async fn authorize(
         authorizer: &dyn Authorizer,
         attributes: &Attributes,
         query: &Query,
         parts: &Head,
-        record: &mut Record,
+        record: &mut RequestRecord,
     ) -> Result<Option<Response<Body>>, Status> {
         let selectors = match attributes.verb.as_str() {
             "list" | "watch" | "deletecollection" => {
@@ -374,13 +399,15 @@ impl Pipeline {
             Decision::Allow(reason) => (true, reason),
             Decision::Deny(reason) | Decision::NoOpinion(reason) => (false, reason),
         };
+
         let trail = record.trail();
         if let Some(error) = error.filter(|_| !allowed) {
             trail.annotate("authorization.k8s.io/reason", || "internal error".to_owned());
             let uri = crate::quote(parts.uri.path_and_query().map_or("", |uri| uri.as_str()));
-            let message = escape(&format!("Internal Server Error: {uri}: {error}"));
+            let message = escape_html(&format!("Internal Server Error: {uri}: {error}"));
             return Ok(Some(respond::text(StatusCode::INTERNAL_SERVER_ERROR, &message)));
         }
+
         trail.annotate("authorization.k8s.io/decision", || {
             if allowed { "allow" } else { "forbid" }.to_owned()
         });
@@ -388,8 +415,8 @@ impl Pipeline {
         if allowed {
             return Ok(None);
         }
-        let response = record.refusal(&authz::forbidden(attributes, &reason), parts, query);
-        Ok(Some(unsniffable(response)))
+        let response = record.reject(&authz::forbidden(attributes, &reason), parts, query);
+        Ok(Some(with_nosniff(response)))
     }
 
     fn audit_id(&self, headers: &http::HeaderMap) -> String {
@@ -401,7 +428,7 @@ impl Pipeline {
     }
 }
 
-impl Record {
+impl RequestRecord {
     fn audit(&mut self, note: impl FnOnce(&mut Entry)) {
         if let Some(entry) = &mut self.entry {
             note(entry);
@@ -412,9 +439,9 @@ impl Record {
         self.entry.as_ref().map(|entry| entry.trail.clone()).unwrap_or_default()
     }
 
-    /// The answer that tells a status, which is noted.
-    fn refusal(&mut self, status: &Status, parts: &Head, query: &Query) -> Response<Body> {
-        self.audit(|entry| entry.refused(status));
+    /// Builds the response for a failure, and records the failure in the audit entry.
+    fn reject(&mut self, status: &Status, parts: &Head, query: &Query) -> Response<Body> {
+        self.audit(|entry| entry.rejected(status));
         respond::failure(status, &parts.headers, query)
     }
 
@@ -433,12 +460,14 @@ impl Record {
     }
 }
 
-/// Ends an entry of the audit log: now, or with the body or the WebSocket of a `long` answer.
-fn audited(response: Response<Body>, mut entry: Entry, long: bool) -> Response<Body> {
-    entry.answered(response.status().as_u16(), long);
-    if !long {
+/// Records the response in the audit entry and ends it: at once, or for a long-running request when its body or
+/// WebSocket ends.
+fn audited(response: Response<Body>, mut entry: Entry, is_long_running_request: bool) -> Response<Body> {
+    entry.response_started(response.status().as_u16(), is_long_running_request);
+    if !is_long_running_request {
         return response;
     }
+
     if let Some(Closed(closed)) = response.extensions().get().cloned() {
         tokio::spawn(async move {
             closed.cancelled().await;
@@ -446,6 +475,7 @@ fn audited(response: Response<Body>, mut entry: Entry, long: bool) -> Response<B
         });
         return response;
     }
+
     let holding = move |frame| {
         let _until_the_end = &entry;
         frame
@@ -453,36 +483,36 @@ fn audited(response: Response<Body>, mut entry: Entry, long: bool) -> Response<B
     response.map(|body| body.map_frame(holding).boxed_unsync())
 }
 
-/// A verb in the path without what it is about.
+/// Builds upstream's 500 for a path that has a verb but no resource, such as `/api/v1/watch`.
 fn unclassified(path: &str) -> Response<Body> {
     let quoted = coffer_types::validation::field::go_quote(path);
     respond::text(
         StatusCode::INTERNAL_SERVER_ERROR,
-        &escape(&format!(
+        &escape_html(&format!(
             "Internal Server Error: {quoted}: failed to create RequestInfo: unable to determine kind and \
              namespace from url, {path}"
         )),
     )
 }
 
-/// With the header by which browsers take a refusal for what it says it is.
-fn unsniffable(mut response: Response<Body>) -> Response<Body> {
+/// Adds `X-Content-Type-Options: nosniff`, so that a browser does not interpret an error as another media type.
+fn with_nosniff(mut response: Response<Body>) -> Response<Body> {
     let nosniff = HeaderValue::from_static("nosniff");
     response.headers_mut().insert(http::header::X_CONTENT_TYPE_OPTIONS, nosniff);
     response
 }
 
-/// A place among the requests in flight; watches need none.
+/// The admission of a request under the limits. It has no permit if the request is exempt from them.
 struct Slot(Option<OwnedSemaphorePermit>);
 
-fn too_many() -> Response<Body> {
+fn too_many_requests() -> Response<Body> {
     let mut response =
         respond::text(StatusCode::TOO_MANY_REQUESTS, "Too many requests, please try again later.");
     response.headers_mut().insert(http::header::RETRY_AFTER, HeaderValue::from_static("1"));
     response
 }
 
-/// What authorization sees of a request.
+/// Builds the attributes on which a request is authorized.
 fn attributes(info: &RequestInfo, user: UserInfo) -> Attributes {
     Attributes {
         user,
@@ -499,7 +529,7 @@ fn attributes(info: &RequestInfo, user: UserInfo) -> Attributes {
     }
 }
 
-fn escape(text: &str) -> String {
+fn escape_html(text: &str) -> String {
     text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")
 }
 
@@ -520,7 +550,7 @@ fn content_length(parts: &Head) -> Option<u64> {
     parts.headers.get(CONTENT_LENGTH)?.to_str().ok()?.parse().ok()
 }
 
-/// How long the request may take, and what is said when it took longer.
+/// Returns the request's timeout, which `?timeout` can shorten, and the message of the 504 for exceeding it.
 fn request_deadline(
     method: &Method,
     query: &Query,
@@ -529,14 +559,14 @@ fn request_deadline(
     const READ: &str = "Timeout: request did not complete within the allotted timeout";
     const WRITE: &str =
         "Timeout: request did not complete within requested timeout - context deadline exceeded";
-    let asked = match query.text("timeout") {
+    let timeout = match query.text("timeout") {
         "" => limit,
         text => duration::parse_non_negative(text).map_err(|error| {
             Status::bad_request(format!("invalid timeout specified in the request URL - {error}"))
         })?,
     };
-    let asked = if asked.is_zero() { limit } else { asked.min(limit) };
-    Ok(if is_read(method) { (asked, READ) } else { (asked.min(WRITE_DEADLINE), WRITE) })
+    let timeout = if timeout.is_zero() { limit } else { timeout.min(limit) };
+    Ok(if is_read(method) { (timeout, READ) } else { (timeout.min(WRITE_DEADLINE), WRITE) })
 }
 
 fn timed_out(text: &str) -> Status {

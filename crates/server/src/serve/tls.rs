@@ -1,4 +1,5 @@
-//! TLS: a certificate that can be swapped, and client certificates that are asked for but not judged here.
+//! The listener's TLS: a certificate that can be replaced, and client certificates that are requested but verified
+//! later.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,7 +22,7 @@ use super::options::Options;
 pub struct ServerCertificate(ArcSwap<CertifiedKey>);
 
 impl ServerCertificate {
-    /// From a chain (leaf first) and its key.
+    /// Creates the certificate from a chain, leaf first, and its private key.
     pub fn new(
         chain: Vec<CertificateDer<'static>>,
         key: PrivateKeyDer<'static>,
@@ -63,7 +64,8 @@ fn certified(
     CertifiedKey::from_der(chain, key, &provider)
 }
 
-/// The TLS settings of the listener: HTTP/2 and HTTP/1.1, client certificates requested.
+/// Builds the listener's default TLS configuration, which offers HTTP/2 and HTTP/1.1 and requests client
+/// certificates.
 pub fn server_config(certificate: Arc<ServerCertificate>) -> Result<Arc<ServerConfig>, rustls::Error> {
     server_config_with(certificate, &Options::default())
 }
@@ -74,7 +76,7 @@ pub(crate) fn server_config_with(
     options: &Options,
 ) -> Result<Arc<ServerConfig>, rustls::Error> {
     let provider = Arc::new(options.tls.clone());
-    let verifier = Arc::new(Requested(Arc::clone(&provider)));
+    let verifier = Arc::new(AnyClientCertificate(Arc::clone(&provider)));
     let mut config = ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()?
         .with_client_cert_verifier(verifier)
@@ -84,14 +86,14 @@ pub(crate) fn server_config_with(
     Ok(Arc::new(config))
 }
 
-/// Takes any certificate whose key the client proves to hold.
+/// Accepts any client certificate whose key the client proves to hold.
 ///
-/// Whether the chain leads to a known CA is authentication's question: a bad
-/// certificate must become a 401, not a broken handshake.
+/// Authentication checks whether the chain leads to a known CA. A bad certificate must cause a 401, not a failed
+/// handshake.
 #[derive(Debug)]
-struct Requested(Arc<CryptoProvider>);
+struct AnyClientCertificate(Arc<CryptoProvider>);
 
-impl ClientCertVerifier for Requested {
+impl ClientCertVerifier for AnyClientCertificate {
     fn client_auth_mandatory(&self) -> bool {
         false
     }

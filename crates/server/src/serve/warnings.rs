@@ -1,36 +1,40 @@
-//! The `Warning` headers of an answer: each text once, and all together of a bounded length.
+//! Builds the `Warning` headers of a response, without duplicates and with a bounded total length.
 
 use std::collections::BTreeSet;
 
 use http::HeaderValue;
 
-/// Runes of all warnings of one answer; above it each is cut to [`CUT`].
-const TOTAL: usize = 4096;
+/// The limit on the characters of all warnings of one response. Above it, each is truncated to [`TRUNCATED_CHARACTERS`].
+const MAX_TOTAL_CHARACTERS: usize = 4096;
 
-/// Runes to which a warning is cut when there are too many.
-const CUT: usize = 256;
+/// The number of characters to which each warning is truncated when together they are too long.
+const TRUNCATED_CHARACTERS: usize = 256;
 
-/// The headers, in the order of the warnings. Upstream makes them one by one and starts over with cut
-/// texts at the first that is too much; a cut text is sent as long as the others are below the limit.
+/// Builds the headers, in the order of the warnings.
+///
+/// As upstream, all warnings are truncated if together they exceed the limit. Those after the first that exceeded it
+/// are sent only while the total is below the limit.
 pub(super) fn headers(warnings: Vec<String>) -> Vec<HeaderValue> {
     let mut seen = BTreeSet::new();
     let distinct: Vec<&str> =
         warnings.iter().map(String::as_str).filter(|text| !text.is_empty() && seen.insert(*text)).collect();
-    let mut whole = 0;
-    let first_too_much = distinct.iter().position(|text| {
-        whole += if header(text).is_some() { text.chars().count() } else { 0 };
-        whole > TOTAL
+
+    let mut total = 0;
+    let first_over_limit = distinct.iter().position(|text| {
+        total += if header(text).is_some() { text.chars().count() } else { 0 };
+        total > MAX_TOTAL_CHARACTERS
     });
-    let Some(first_too_much) = first_too_much else {
+    let Some(first_over_limit) = first_over_limit else {
         return distinct.into_iter().filter_map(header).collect();
     };
+
     let mut headers = Vec::new();
     let mut written = 0;
     for (index, text) in distinct.into_iter().enumerate() {
-        if index > first_too_much && written >= TOTAL {
+        if index > first_over_limit && written >= MAX_TOTAL_CHARACTERS {
             break;
         }
-        let cut = text.char_indices().nth(CUT).map_or(text, |(end, _)| &text[..end]);
+        let cut = text.char_indices().nth(TRUNCATED_CHARACTERS).map_or(text, |(end, _)| &text[..end]);
         if let Some(header) = header(cut) {
             written += cut.chars().count();
             headers.push(header);
@@ -39,7 +43,7 @@ pub(super) fn headers(warnings: Vec<String>) -> Vec<HeaderValue> {
     headers
 }
 
-/// `299 - "text"`; none for a text with control characters.
+/// Formats a warning as `299 - "text"`. Returns `None` if it has control characters.
 fn header(text: &str) -> Option<HeaderValue> {
     if text.chars().any(char::is_control) {
         return None;
@@ -81,13 +85,13 @@ mod tests {
         let sizes = |warnings: &[&str]| -> Vec<usize> {
             texts(warnings).iter().map(|text| text.chars().count() - "299 - \"\"".len()).collect()
         };
-        let long = "x".repeat(TOTAL);
-        assert_eq!(sizes(&[&long]), [TOTAL]);
-        assert_eq!(sizes(&[&long, "y"]), [CUT, 1]);
-        assert_eq!(sizes(&[&format!("{long}x"), "y"]), [CUT, 1]);
+        let long = "x".repeat(MAX_TOTAL_CHARACTERS);
+        assert_eq!(sizes(&[&long]), [MAX_TOTAL_CHARACTERS]);
+        assert_eq!(sizes(&[&long, "y"]), [TRUNCATED_CHARACTERS, 1]);
+        assert_eq!(sizes(&[&format!("{long}x"), "y"]), [TRUNCATED_CHARACTERS, 1]);
         let many: Vec<String> = (0..40).map(|number| format!("{number:03}{}", "x".repeat(1000))).collect();
         let many: Vec<&str> = many.iter().map(String::as_str).collect();
-        // The fifth is too much: five are cut, and more follow until the limit is reached.
-        assert_eq!(sizes(&many), vec![CUT; TOTAL / CUT]);
+        // The fifth exceeds the limit. All five are truncated, and more follow until the limit is reached.
+        assert_eq!(sizes(&many), vec![TRUNCATED_CHARACTERS; MAX_TOTAL_CHARACTERS / TRUNCATED_CHARACTERS]);
     }
 }

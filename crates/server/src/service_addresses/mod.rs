@@ -1,5 +1,7 @@
-//! Addresses of Services: each is held by an IPAddress object, so that two servers on one store
-//! never give out the same. Absent: two families at once, and ports for health checks.
+//! Allocates the cluster IPs and node ports of Services.
+//!
+//! Each IP is held by an IPAddress object, so that two servers on one store never allocate the same one. Absent:
+//! dual-stack Services, and health check node ports.
 
 pub(crate) mod range;
 
@@ -17,12 +19,12 @@ use crate::handlers::write::Scope;
 use crate::ports::{GroupResource, Interest};
 use crate::state::Server;
 
-/// How often an address is tried before the range counts as full.
+/// How many random addresses are tried before the range counts as full.
 const ATTEMPTS: usize = 64;
-/// Ports of nodes, upstream's default range.
+/// The range of node ports, which is upstream's default.
 const NODE_PORTS: std::ops::RangeInclusive<i64> = 30_000..=32_767;
 
-/// Addresses that one write has claimed, until it is known how it ended.
+/// The addresses that one write has claimed. They must be released if the write fails.
 #[derive(Debug, Default)]
 pub(crate) struct Claims(Vec<String>);
 
@@ -31,8 +33,9 @@ pub(crate) fn is_service(scope: &Scope<'_>) -> bool {
     info.group.is_empty() && info.plural == "services" && scope.subresource.is_empty()
 }
 
-/// Gives a Service that is created or changed what it has not chosen: before it is checked.
-pub(crate) async fn settle(
+/// Allocates the cluster IP and the node ports of a new or updated Service, before it is validated. It does nothing
+/// for other resources.
+pub(crate) async fn allocate(
     scope: &Scope<'_>,
     new: &mut Value,
     old: Option<&Value>,
@@ -42,11 +45,12 @@ pub(crate) async fn settle(
         return Ok(claims);
     }
     if let Some(old) = old {
-        keep_given(new, old);
+        keep_allocated(new, old);
     }
     normalize(new, old);
+
     let kind = new.str_at(&["spec", "type"]).to_owned();
-    if kind != "ExternalName" && !new.str_at(&["spec", "clusterIP"]).eq("None") {
+    if kind != "ExternalName" && new.str_at(&["spec", "clusterIP"]) != "None" {
         let before = old.map(|old| old.str_at(&["spec", "clusterIP"]).to_owned()).unwrap_or_default();
         let wanted = new.str_at(&["spec", "clusterIP"]).to_owned();
         if wanted.is_empty() || (wanted != before && wanted.parse::<Ipv4Addr>().is_ok()) {
@@ -58,10 +62,11 @@ pub(crate) async fn settle(
     if kind != "ExternalName" {
         set_families(new);
     }
+
     if matches!(kind.as_str(), "NodePort" | "LoadBalancer")
         && new.at(&["spec", "allocateLoadBalancerNodePorts"]).and_then(Value::as_bool) != Some(false)
     {
-        let outcome = give_ports(scope, new).await;
+        let outcome = allocate_node_ports(scope, new).await;
         if let Err(status) = outcome {
             claims.release(scope.server).await;
             return Err(status);
@@ -71,7 +76,7 @@ pub(crate) async fn settle(
 }
 
 impl Claims {
-    /// The write failed: nobody has the addresses.
+    /// Releases the claimed addresses, after the write has failed.
     pub(crate) async fn release(self, server: &Server) {
         for address in self.0 {
             release_address(server, &address).await;
@@ -79,30 +84,30 @@ impl Claims {
     }
 }
 
-/// Whether an update leaves an address behind.
-pub(crate) fn lets_go(scope: &Scope<'_>, old: &Value, new: &Value) -> bool {
+/// Whether an update changes the cluster IPs of a Service, so that old ones may have to be released.
+pub(crate) fn changes_cluster_ips(scope: &Scope<'_>, old: &Value, new: &Value) -> bool {
     let path = ["spec", "clusterIPs"];
     is_service(scope) && old.at(&path) != new.at(&path)
 }
 
-/// Lets a deletion go ahead.
-struct Anything;
+/// The check that allows every deletion.
+struct AlwaysDelete;
 
 #[async_trait]
-impl DeleteCheck for Anything {
+impl DeleteCheck for AlwaysDelete {
     async fn check(&mut self, _object: &Value) -> Result<(), Status> {
         Ok(())
     }
 }
 
-/// The addresses of a Service that is gone or has let go of them.
+/// Releases the cluster IPs of `old` that `new` does not have, or all of them if the Service was deleted.
 pub(crate) async fn release(server: &Server, old: &Value, new: Option<&Value>) {
-    let of = |service: &Value| -> Vec<String> {
+    let cluster_ips = |service: &Value| -> Vec<String> {
         let all = service.at(&["spec", "clusterIPs"]).and_then(Value::as_array).unwrap_or_default();
         all.iter().filter_map(Value::as_str).filter(|text| *text != "None").map(str::to_owned).collect()
     };
-    let kept = new.map(of).unwrap_or_default();
-    for address in of(old).into_iter().filter(|address| !kept.contains(address)) {
+    let kept = new.map(cluster_ips).unwrap_or_default();
+    for address in cluster_ips(old).into_iter().filter(|address| !kept.contains(address)) {
         release_address(server, &address).await;
     }
 }
@@ -114,15 +119,15 @@ fn addresses() -> GroupResource {
 async fn release_address(server: &Server, address: &str) {
     let Some(resource) = server.resources.preferred(&addresses()) else { return };
     let Ok(registry) = resource.registry() else { return };
-    match registry.delete("", address, &Preconditions::default(), &mut Anything).await {
+    match registry.delete("", address, &Preconditions::default(), &mut AlwaysDelete).await {
         Ok(_) => {}
         Err(status) if status.code == 404 => {}
         Err(error) => tracing::warn!(address, %error, "the address of a service cannot be released"),
     }
 }
 
-/// A client that sends an older form back keeps what was given out.
-fn keep_given(new: &mut Value, old: &Value) {
+/// Copies the allocated IPs, IP families and node ports from `old` wherever the update omits them.
+fn keep_allocated(new: &mut Value, old: &Value) {
     let kind = |service: &Value| service.str_at(&["spec", "type"]).to_owned();
     if kind(new) != "ExternalName" && kind(old) != "ExternalName" {
         if new.str_at(&["spec", "clusterIP"]).is_empty() {
@@ -141,6 +146,7 @@ fn keep_given(new: &mut Value, old: &Value) {
             }
         }
     }
+
     let has_ports = |kind: String| matches!(kind.as_str(), "NodePort" | "LoadBalancer");
     if !has_ports(kind(new)) || !has_ports(kind(old)) {
         return;
@@ -159,7 +165,7 @@ fn keep_given(new: &mut Value, old: &Value) {
     }
 }
 
-/// `clusterIP` and `clusterIPs` say the same.
+/// Makes `clusterIPs` agree with `clusterIP`, for clients that set only the latter.
 fn normalize(new: &mut Value, old: Option<&Value>) {
     let single = new.str_at(&["spec", "clusterIP"]).to_owned();
     let before = old.map(|old| old.str_at(&["spec", "clusterIP"]).to_owned());
@@ -169,7 +175,7 @@ fn normalize(new: &mut Value, old: Option<&Value>) {
     } else if before.is_some_and(|before| before != single)
         && old.and_then(|old| old.at(&["spec", "clusterIPs"])) == new.at(&["spec", "clusterIPs"])
     {
-        // Only the single one was changed.
+        // The update has changed only `clusterIP`.
         if single.is_empty() {
             new.remove(&["spec", "clusterIPs"]);
         } else {
@@ -178,7 +184,7 @@ fn normalize(new: &mut Value, old: Option<&Value>) {
     }
 }
 
-/// One family, unless the Service says otherwise; without a selector and an address, none is chosen for it.
+/// Defaults a Service to single-stack IPv4.
 fn set_families(service: &mut Value) {
     if service.at(&["spec", "ipFamilies"]).is_none() {
         service.set(&["spec", "ipFamilies"], vec![Value::from("IPv4")]);
@@ -188,7 +194,8 @@ fn set_families(service: &mut Value) {
     }
 }
 
-/// Claims one address by creating the object that holds it.
+/// Allocates the address `wanted`, or a random free one if that is empty, and adds it to `claims`. A dry run claims
+/// nothing.
 async fn claim(
     scope: &Scope<'_>,
     service: &Value,
@@ -196,7 +203,7 @@ async fn claim(
     claims: &mut Claims,
 ) -> Result<String, Status> {
     let range = scope.server.service_range;
-    let refuse = |why: String| {
+    let invalid = |why: String| {
         let path = Path::of(&["spec", "clusterIPs"]);
         let shown = Shown::verbatim(format!("[{}]", crate::quote(wanted)));
         to_status("", "Service", service.name(), &[FieldError::invalid(&path, shown, why)])
@@ -208,10 +215,10 @@ async fn claim(
             "failed to allocate IP {wanted}: the provided IP ({wanted}) is not in the valid range. The range of valid \
              IPs is {range}"
         );
-        return Err(refuse(why));
+        return Err(invalid(why));
     }
     let already_allocated =
-        || refuse(format!("failed to allocate IP {wanted}: provided IP is already allocated"));
+        || invalid(format!("failed to allocate IP {wanted}: provided IP is already allocated"));
 
     // A Service that the replicator has copied from another site has no IPAddress here.
     let others = other_services(scope, service).await?;
@@ -235,9 +242,9 @@ async fn claim(
         if scope.options.dry_run {
             return Ok(address);
         }
-        match hold(scope, service, &address).await {
-            Ok(new) => {
-                if new {
+        match reserve(scope, service, &address).await {
+            Ok(is_new) => {
+                if is_new {
                     claims.0.push(address.clone());
                 }
                 return Ok(address);
@@ -250,13 +257,15 @@ async fn claim(
     Err(Status::internal("failed to allocate a serviceIP: range is full"))
 }
 
-/// Creates the object that holds an address; false where the Service has it already.
-async fn hold(scope: &Scope<'_>, service: &Value, address: &str) -> Result<bool, Status> {
+/// Creates the IPAddress that reserves `address` for a Service. Returns false if that Service already holds it, and
+/// fails with `AlreadyExists` if another does.
+async fn reserve(scope: &Scope<'_>, service: &Value, address: &str) -> Result<bool, Status> {
     let resource = scope
         .server
         .resources
         .preferred(&addresses())
         .ok_or_else(|| Status::internal("no resource of addresses"))?;
+
     let mut object = Value::object();
     object.set_type("networking.k8s.io/v1", "IPAddress");
     object.set_meta_str("name", address);
@@ -273,10 +282,11 @@ async fn hold(scope: &Scope<'_>, service: &Value, address: &str) -> Result<bool,
     ] {
         object.set_str(&["spec", "parentRef", field], value);
     }
+
     let registry = resource.registry()?;
     match registry.create("", address, &object, 0).await {
         Err(status) if status.reason == "AlreadyExists" => {
-            // What a server that stopped half-way has claimed for this very Service is its own.
+            // A server that stopped halfway through a write may have left an IPAddress for this same Service.
             let Ok(stored) = registry.get("", address, ReadAt::Latest).await else { return Err(status) };
             let held = registry.decode(&stored)?;
             let parent = |field: &str| held.str_at(&["spec", "parentRef", field]).to_owned();
@@ -310,26 +320,28 @@ async fn other_services(scope: &Scope<'_>, service: &Value) -> Result<Vec<Value>
     Ok(others)
 }
 
-/// Gives ports of nodes to those that have none.
-async fn give_ports(scope: &Scope<'_>, service: &mut Value) -> Result<(), Status> {
-    let of = |service: &Value| -> Vec<i64> {
+/// Validates the node ports that a Service has chosen, and allocates a random free one to each port without one.
+async fn allocate_node_ports(scope: &Scope<'_>, service: &mut Value) -> Result<(), Status> {
+    let node_ports = |service: &Value| -> Vec<i64> {
         let ports = service.at(&["spec", "ports"]).and_then(Value::as_array).unwrap_or_default();
         ports.iter().filter_map(|port| port.get("nodePort")?.as_i64()).filter(|port| *port != 0).collect()
     };
-    let mut used: BTreeSet<i64> = other_services(scope, service).await?.iter().flat_map(of).collect();
+    let mut used: BTreeSet<i64> = other_services(scope, service).await?.iter().flat_map(node_ports).collect();
+
     let path = Path::of(&["spec", "ports"]);
-    for (index, port) in of(service).into_iter().enumerate() {
-        let fault = match () {
-            () if used.contains(&port) => "provided port is already allocated",
-            () if !NODE_PORTS.contains(&port) => {
-                "provided port is not in the valid range. The range of valid ports is 30000-32767"
-            }
-            () => continue,
+    for (index, port) in node_ports(service).into_iter().enumerate() {
+        let fault = if used.contains(&port) {
+            "provided port is already allocated"
+        } else if !NODE_PORTS.contains(&port) {
+            "provided port is not in the valid range. The range of valid ports is 30000-32767"
+        } else {
+            continue;
         };
         let path = path.index(index).child("nodePort");
         return Err(to_status("", "Service", service.name(), &[FieldError::invalid(&path, port, fault)]));
     }
-    used.extend(of(service));
+
+    used.extend(node_ports(service));
     let ports = service.get_mut("spec").and_then(|spec| spec.get_mut("ports")).and_then(Value::as_array_mut);
     for port in ports.into_iter().flatten() {
         if port.get("nodePort").and_then(Value::as_i64).unwrap_or_default() != 0 {

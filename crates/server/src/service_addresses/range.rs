@@ -1,9 +1,9 @@
-//! The addresses that Services may have.
+//! The range from which Services get their cluster IPs.
 
 use std::fmt;
 use std::net::Ipv4Addr;
 
-/// A range of addresses, such as `10.0.0.0/24`.
+/// A range of IPv4 addresses in CIDR notation, such as `10.0.0.0/24`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Range {
     base: u32,
@@ -11,7 +11,7 @@ pub struct Range {
 }
 
 impl Default for Range {
-    /// `10.0.0.0/24`, upstream's.
+    /// Returns `10.0.0.0/24`, which is upstream's default.
     fn default() -> Self {
         Self { base: u32::from(Ipv4Addr::new(10, 0, 0, 0)), bits: 24 }
     }
@@ -41,7 +41,7 @@ impl fmt::Display for Range {
 }
 
 impl Range {
-    /// The address of the server itself.
+    /// The first usable address, which belongs to the Service `kubernetes`.
     pub fn first(&self) -> Ipv4Addr {
         Ipv4Addr::from(self.base + 1)
     }
@@ -55,7 +55,7 @@ impl Range {
         0 < offset && offset < self.size() - 1
     }
 
-    /// Any of the addresses but the first, which is the server's.
+    /// Maps a random number to a usable address other than [`Self::first`].
     pub(super) fn any(&self, random: u32) -> Ipv4Addr {
         Ipv4Addr::from(self.base + 2 + random % (self.size() - 3))
     }

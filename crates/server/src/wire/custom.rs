@@ -1,4 +1,4 @@
-//! Objects of custom resources: JSON trees with only `metadata` of a known shape.
+//! The codec of custom resources, whose objects are JSON trees in which only `metadata` has a fixed type.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use crate::crd::{defaults, embedded, list_type, prune, validate};
 use crate::negotiate::Media;
 use crate::quote;
 
-/// One served version of a custom resource.
+/// The codec of one version of a custom resource.
 pub(crate) struct CustomWire {
     pub(crate) group: String,
     pub(crate) version: String,
@@ -36,15 +36,14 @@ pub(crate) struct CustomWire {
     pub(crate) schemas: Arc<Schemas>,
     /// The key of the served version in `schemas`.
     api_version: String,
-    /// Fields by which objects are selected besides name and namespace.
+    /// The version's `selectableFields`, by which objects can be selected in addition to name and namespace.
     selectable: Vec<SelectableField>,
-    /// What converts objects on their way to and from the store, so that what is read here is converted
-    /// already.
+    /// The CRD's conversion webhook. If there is one, the registry converts objects before this codec reads them.
     pub(crate) converter: Option<Arc<Converter>>,
 }
 
 impl CustomWire {
-    /// The wire of one entry of `spec.versions`, which comes with its position.
+    /// Builds the codec of one entry of `spec.versions`, given with its position.
     pub(crate) fn new(
         [group, kind]: [&str; 2],
         namespaced: bool,
@@ -67,7 +66,7 @@ impl CustomWire {
         }
     }
 
-    /// Every field by which objects are selected.
+    /// Lists every field that a field selector may use.
     pub(crate) fn fields(&self) -> Vec<&str> {
         let own = self.selectable.iter().map(|field| field.name.as_str());
         let namespace = self.namespaced.then_some("metadata.namespace");
@@ -94,6 +93,7 @@ impl CustomWire {
         self.schemas.of(&self.api_version)
     }
 
+    /// Decodes a request body, checks its `apiVersion` and `kind`, and prunes and defaults it.
     pub(super) fn decode(&self, body: &[u8], media: Media) -> Result<Decoded, Status> {
         let tree = match media {
             Media::Json => json::decode_untyped(body),
@@ -120,8 +120,10 @@ impl CustomWire {
                 tree.object.json_kind()
             )));
         }
+
         let mut object = tree.object;
-        let (api_version, kind) = (object.api_version().to_owned(), object.kind().to_owned());
+        let api_version = object.api_version().to_owned();
+        let kind = object.kind().to_owned();
         if kind.is_empty() {
             return Err(unrecognized(&format!("Object 'Kind' is missing in '{}'", "<content redacted>")));
         }
@@ -136,6 +138,7 @@ impl CustomWire {
                 self.api_version()
             )));
         }
+
         object.set_type(&self.api_version, &self.kind);
         self.accept(object, tree.strict_errors).map_err(|why| {
             Status::bad_request(format!(
@@ -149,7 +152,8 @@ impl CustomWire {
 
     pub(super) fn check_patched(&self, tree: &Value) -> Result<(), Status> {
         let own = self.api_version();
-        let (api_version, kind) = (tree.api_version(), tree.kind());
+        let api_version = tree.api_version();
+        let kind = tree.kind();
         let (group, _) = split_api_version(api_version);
         let invalid = |field: &str, found: &str, wanted: &str| {
             let error = FieldError::invalid(&Path::new(field), found, format!("must be {wanted}"));
@@ -164,17 +168,20 @@ impl CustomWire {
         Ok(())
     }
 
-    /// What an apply has made of an object: a `null` that was applied is for validation to refuse.
+    /// Types, prunes and defaults the result of a server-side apply. An applied `null` is kept, so that validation
+    /// rejects it.
     pub(super) fn applied(&self, object: Value) -> Result<Value, String> {
         self.typed(object, Vec::new(), defaults::fill).map(|decoded| decoded.object)
     }
 
-    /// Types the metadata, prunes and defaults.
+    /// Decodes an object's metadata by its schema, and prunes and defaults the rest. Messages about unknown fields
+    /// are added to `strict`.
     pub(super) fn accept(&self, object: Value, strict: Vec<String>) -> Result<Decoded, String> {
         self.typed(object, strict, defaults::apply)
     }
 
-    /// A patched tree with metadata of the known shape, and nothing else looked at.
+    /// Checks that the result of an admission patch is an object with a kind, and decodes its metadata. Nothing is
+    /// pruned or defaulted.
     pub(super) fn reshape(tree: &Value) -> Result<Value, String> {
         if tree.as_object().is_none() {
             return Err(format!(
@@ -211,6 +218,7 @@ impl CustomWire {
             );
             object.set(&["metadata"], typed.object);
         }
+
         object.set_type(&self.api_version, &self.kind);
         if let Some(schema) = self.schema() {
             let unknown = prune::prune(&mut object, schema);
@@ -220,8 +228,8 @@ impl CustomWire {
         Ok(Decoded { object, strict })
     }
 
-    /// A stored object as this version serves it. It is pruned and defaulted at its first read, and shares the stored
-    /// bytes unless that changes it. `None` if it cannot be read, or has no name.
+    /// Returns the JSON of a stored object as this version serves it, or `None` if it cannot be read or has no name.
+    /// It is pruned and defaulted at its first read, and shares the stored bytes unless that changes it.
     pub(super) fn prepared<'s>(&self, stored: &'s Stored) -> Option<&'s PreparedJson> {
         stored.findings.prepared(self.index, || PreparedJson::new(self.prepare(&stored.bytes)?))
     }
@@ -233,7 +241,7 @@ impl CustomWire {
         }
 
         let mut json = Vec::with_capacity(2 * stored.len());
-        json::encode_untyped(&self.settled(stored).ok()?, &mut json);
+        json::encode_untyped(&self.decode_served(stored).ok()?, &mut json);
         let json = SecretBytes::new(json);
         if json.expose() == unchanged {
             return Some(unchanged);
@@ -242,15 +250,15 @@ impl CustomWire {
         Some(Bytes::from_owner(SecretBytes::new(json.expose().to_vec())))
     }
 
-    /// A stored object in the served version, decoded.
+    /// Decodes a stored object in the served version.
     pub(super) fn read(&self, stored: &Stored) -> Result<Value, Status> {
         match self.prepared(stored) {
             Some(prepared) => super::decode_custom(prepared.json()).map_err(Status::internal),
-            None => self.settled(&stored.bytes),
+            None => self.decode_served(&stored.bytes),
         }
     }
 
-    /// The type and the metadata of a stored object, without `managedFields`. No schema changes those.
+    /// Decodes only the type and the metadata of a stored object, without `managedFields`. No schema affects those.
     pub(super) fn metadata(&self, stored: &Stored) -> Result<Value, Status> {
         let metadata = transcode::decode_json_metadata(&stored.bytes).map_err(Status::internal)?;
         let mut object = Value::from([("metadata", metadata)]);
@@ -259,21 +267,22 @@ impl CustomWire {
     }
 
     /// Decodes, prunes and defaults a stored object, and gives it the served version.
-    fn settled(&self, stored: &[u8]) -> Result<Value, Status> {
+    fn decode_served(&self, stored: &[u8]) -> Result<Value, Status> {
         let object = super::decode_custom(stored).map_err(Status::internal)?;
         if self.converter.is_some() {
             return Ok(object);
         }
-        self.schemas.settle(object).map(|object| self.served(object)).map_err(Status::plain)
+        self.schemas.prune_and_default(object).map(|object| self.served(object)).map_err(Status::plain)
     }
 
-    /// A decoded object in the served version.
+    /// Converts a decoded object to the served version, without a webhook.
     pub(super) fn served(&self, mut object: Value) -> Value {
         self.schemas.rename(&mut object, &self.api_version, &self.kind);
         object
     }
 
-    /// What the rules of the schema say against an object of which `found` is wrong otherwise.
+    /// Evaluates the schema's CEL rules on an object. If the errors `found` so far include one that blocks the rules,
+    /// it returns an error that says so instead.
     pub(crate) fn validate_rules(&self, object: &Value, old: Option<&Value>, found: &FieldErrors) -> Said {
         let Some(schema) = self.schema() else { return Said::default() };
         let Some(rules) = self.schemas.rules(&self.api_version) else { return Said::default() };
@@ -283,7 +292,8 @@ impl CustomWire {
         }
     }
 
-    /// What the schema says against an object, or against its status alone, that was `old`.
+    /// Validates an object against the schema, or only its status if `status_only` is set. `old` is the stored object
+    /// of an update.
     pub(crate) fn validate(&self, object: &Value, old: Option<&Value>, status_only: bool) -> FieldErrors {
         let Some(schema) = self.schema() else { return FieldErrors::new() };
         let mut errors = if status_only {
@@ -295,7 +305,7 @@ impl CustomWire {
             errors.extend(embedded::validate(object, schema));
             errors
         };
-        // What was there twice before may stay so.
+        // Duplicates in sets and maps are tolerated if the old object already had some.
         if old.is_none_or(|old| list_type::validate(old, schema).is_empty()) {
             errors.extend(list_type::validate(object, schema));
         }
@@ -303,20 +313,20 @@ impl CustomWire {
     }
 }
 
-/// How the objects of a CRD are stored.
+/// Encodes and decodes the stored objects of a CRD.
 pub(crate) struct CustomCodec {
-    /// The version that is written.
+    /// The codec of the storage version.
     pub(crate) stored: Arc<CustomWire>,
 }
 
 impl CustomCodec {
-    /// A stored object, in the version that it is stored in.
+    /// Decodes, prunes and defaults a stored object, in the version in which it is stored.
     pub(super) fn decode(&self, stored: &[u8]) -> Result<Value, String> {
         let object = super::decode_custom(stored).map_err(|error| error.0)?;
-        self.stored.schemas.settle(object)
+        self.stored.schemas.prune_and_default(object)
     }
 
-    /// The stored form of an object of any version.
+    /// Encodes an object of any version in the storage version.
     pub(super) fn encode(&self, object: &Value) -> Result<Vec<u8>, String> {
         let wire = &self.stored;
         let mut object = Cow::Borrowed(object);
@@ -331,7 +341,7 @@ impl CustomCodec {
     }
 }
 
-/// The tables of ObjectMeta.
+/// Returns the schema of ObjectMeta.
 fn meta_message() -> Option<&'static Message> {
     let secret = schema::lookup("", "v1", "Secret")?;
     match secret.message.field("metadata")?.shape {

@@ -3,7 +3,7 @@
 use coffer_types::Value;
 use coffer_types::meta::Meta as _;
 
-/// Name in `events.k8s.io/v1`, name in the core group.
+/// The fields whose names differ: first in `events.k8s.io/v1`, then in the core group.
 const RENAMED: &[(&str, &str)] = &[
     ("note", "message"),
     ("regarding", "involvedObject"),
@@ -14,14 +14,14 @@ const RENAMED: &[(&str, &str)] = &[
     ("reportingController", "reportingComponent"),
 ];
 
-/// The core Event of an `events.k8s.io/v1` Event.
+/// Converts an `events.k8s.io/v1` Event to a core Event.
 pub(crate) fn to_core(mut event: Value) -> Value {
     rename(&mut event, |(new, core)| (new, core));
     event.set_type("v1", "Event");
     event
 }
 
-/// The `events.k8s.io/v1` Event of a core Event.
+/// Converts a core Event to an `events.k8s.io/v1` Event.
 pub(crate) fn from_core(mut event: Value) -> Value {
     rename(&mut event, |(new, core)| (core, new));
     event.set_type("events.k8s.io/v1", "Event");
@@ -40,12 +40,12 @@ fn rename(
     }
 }
 
-/// An Event of either group as the core group has it.
+/// Returns a copy of an Event of either group as a core Event.
 pub(crate) fn core_event(event: &Value) -> Value {
     if is_core(event) { event.clone() } else { to_core(event.clone()) }
 }
 
-/// Whether an Event came by the core group.
+/// Whether an Event is in the core group's form.
 pub(crate) fn is_core(event: &Value) -> bool {
     event.api_version() == "v1"
 }

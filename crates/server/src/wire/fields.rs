@@ -1,4 +1,4 @@
-//! Field management: who wrote which field.
+//! Connects field management, which tracks the manager of each field, to a resource's schemas and conversions.
 
 use std::sync::{Arc, OnceLock};
 
@@ -12,7 +12,7 @@ use super::{Wire, events};
 use crate::conversion::Converter;
 
 impl Wire {
-    /// How the objects are merged; a custom resource has a schema for each version.
+    /// Returns the schema by which objects are merged. A custom resource has one for each `api_version`.
     pub(crate) fn schema(&self, api_version: &str) -> Schema<'_> {
         match self {
             Self::BuiltIn(wire) => Schema::Message(wire.kind.message),
@@ -22,7 +22,7 @@ impl Wire {
         }
     }
 
-    /// What converts the objects between versions, if that is a webhook.
+    /// Returns the resource's conversion webhook, if it has one.
     fn converter(&self) -> Option<&Arc<Converter>> {
         match self {
             Self::BuiltIn(_) => None,
@@ -31,22 +31,22 @@ impl Wire {
     }
 }
 
-/// Who writes, and what.
+/// One write as field management sees it: its manager, version, subresource and time.
 pub(crate) struct Writer<'a> {
-    /// Name of the manager.
+    /// The name of the field manager.
     pub(crate) manager: &'a str,
-    /// Version of the object.
+    /// The `apiVersion` in which the object is written.
     pub(crate) api_version: &'a str,
-    /// Subresource, or "".
+    /// The subresource that is written, or "".
     pub(crate) subresource: &'a str,
     /// Fields that this kind of write ignores.
     pub(crate) reset: &'static [&'static [&'static str]],
-    /// When.
+    /// The time of the write.
     pub(crate) now: Timestamp,
 }
 
 impl Writer<'_> {
-    /// Records that the writer changed `object` from `old`.
+    /// Records in the `managedFields` of `object` that this manager has made the changes from `old`.
     pub(crate) async fn record(&self, wire: &Wire, old: Option<&Value>, object: &mut Value) {
         let nothing = Value::object();
         let old = old.unwrap_or(&nothing);
@@ -57,14 +57,14 @@ impl Writer<'_> {
         loop {
             let mut recorded = object.clone();
             self.with(wire, &conversions, |write| update(old, &mut recorded, &write));
-            if !conversions.done(wire).await {
+            if !conversions.perform_missing(wire).await {
                 *object = recorded;
                 return;
             }
         }
     }
 
-    /// What the writer's configuration makes of `live`, or of nothing.
+    /// Merges this manager's configuration `applied` into `live`, or into an empty object if there is none.
     pub(crate) async fn apply(
         &self,
         wire: &Wire,
@@ -77,7 +77,7 @@ impl Writer<'_> {
         loop {
             let outcome =
                 self.with(wire, &conversions, |write| Apply { write, kind, force }.run(live, applied));
-            if !conversions.done(wire).await {
+            if !conversions.perform_missing(wire).await {
                 return outcome;
             }
         }
@@ -89,8 +89,8 @@ impl Writer<'_> {
             wire,
             conversions,
             api_version: self.api_version,
-            // A custom resource's status ignores the same in every version.
-            everywhere: matches!(wire, Wire::Custom(_)) && !self.subresource.is_empty(),
+            // A custom resource's subresource ignores the same fields in every version.
+            resets_every_version: matches!(wire, Wire::Custom(_)) && !self.subresource.is_empty(),
             reset: self.reset,
             set: OnceLock::new(),
         };
@@ -104,22 +104,25 @@ impl Writer<'_> {
     }
 }
 
-/// Conversions that a webhook has to make. Field management is a pure function and cannot wait: what it
-/// lacks is noted, made, and the function is run again.
+/// The conversions for which field management needs a webhook. It is synchronous and cannot wait for one, so the
+/// missing conversions are recorded, performed afterwards, and it is run again.
 #[derive(Default)]
 struct Conversions(Mutex<Vec<Conversion>>);
 
 struct Conversion {
     object: Value,
     api_version: String,
-    /// `None` while it is to be made.
+    /// The webhook's result, or `None` until it has been called.
     outcome: Option<Result<Value, String>>,
 }
 
 impl Conversions {
+    /// Returns the result of a conversion. If there is none yet, it records the request and fails.
     fn find(&self, object: Value, api_version: &str) -> Result<Value, String> {
         let mut all = self.0.lock();
-        let found = all.iter().find(|one| one.api_version == api_version && one.object == object);
+        let found = all
+            .iter()
+            .find(|conversion| conversion.api_version == api_version && conversion.object == object);
         if let Some(found) = found {
             return found.outcome.clone().unwrap_or_else(|| Err("the conversion is to be made".to_owned()));
         }
@@ -127,18 +130,19 @@ impl Conversions {
         Err("the conversion is to be made".to_owned())
     }
 
-    /// Makes the conversions that were lacking; `false` when none was.
-    async fn done(&self, wire: &Wire) -> bool {
+    /// Calls the webhook for the conversions that have no result yet. Returns whether there were any.
+    async fn perform_missing(&self, wire: &Wire) -> bool {
         let Some(converter) = wire.converter() else { return false };
-        let lacking: Vec<(usize, Value, String)> = {
+        let missing: Vec<(usize, Value, String)> = {
             let all = self.0.lock();
-            let open = all.iter().enumerate().filter(|(_, one)| one.outcome.is_none());
-            open.map(|(index, one)| (index, one.object.clone(), one.api_version.clone())).collect()
+            let open = all.iter().enumerate().filter(|(_, conversion)| conversion.outcome.is_none());
+            open.map(|(index, conversion)| (index, conversion.object.clone(), conversion.api_version.clone()))
+                .collect()
         };
-        if lacking.is_empty() {
+        if missing.is_empty() {
             return false;
         }
-        for (index, object, api_version) in lacking {
+        for (index, object, api_version) in missing {
             let converted = converter.convert(vec![object], &api_version).await;
             let outcome = converted.map_err(|status| status.message);
             let outcome =
@@ -149,13 +153,14 @@ impl Conversions {
     }
 }
 
-/// The versions of one kind, for field management.
+/// The schemas and conversions of one kind's versions, as field management needs them.
 struct KindVersions<'a> {
     wire: &'a Wire,
     conversions: &'a Conversions,
     /// The version that is written.
     api_version: &'a str,
-    everywhere: bool,
+    /// Whether `reset` applies in every version, and not only in the one that is written.
+    resets_every_version: bool,
     reset: &'static [&'static [&'static str]],
     set: OnceLock<Set>,
 }
@@ -196,7 +201,7 @@ impl Versions for KindVersions<'_> {
     }
 
     fn reset(&self, api_version: &str) -> Option<&Set> {
-        let applies = self.everywhere || api_version == self.api_version;
+        let applies = self.resets_every_version || api_version == self.api_version;
         applies.then(|| self.set.get_or_init(|| Set::of_fields(self.reset)))
     }
 }

@@ -1,4 +1,4 @@
-//! Watch frames: a line of JSON, or a length and a protobuf WatchEvent.
+//! Encodes watch events as frames: a line of JSON, or a length followed by a protobuf WatchEvent.
 
 use bytes::Bytes;
 use coffer_types::codec::transcode;
@@ -8,10 +8,10 @@ use coffer_types::{Status, Value, schema};
 use super::{Wire, encode_as};
 use crate::negotiate::Media;
 
-/// What marks the bookmark after the initial events.
+/// The annotation of the bookmark that follows the initial events.
 const INITIAL_EVENTS_END: &str = "k8s.io/initial-events-end";
 
-/// One event with its encoded object.
+/// Builds the frame of one event from its type and its encoded object.
 pub(crate) fn event_frame(media: Media, event_type: &str, object: &[u8]) -> Bytes {
     match media {
         // A watch is never negotiated to YAML.
@@ -28,7 +28,7 @@ pub(crate) fn event_frame(media: Media, event_type: &str, object: &[u8]) -> Byte
     }
 }
 
-/// The object of a bookmark: nothing but its kind and a version.
+/// Encodes the object of a bookmark event, which has only its type and a `resourceVersion`.
 pub(crate) fn bookmark(
     api_version: &str,
     kind: &str,
@@ -43,6 +43,7 @@ pub(crate) fn bookmark(
     if initial_events_end {
         object.set(&["metadata", "annotations", INITIAL_EVENTS_END], "true");
     }
+
     let tables = match wire {
         Some(Wire::BuiltIn(built_in)) => Some(built_in.kind),
         _ if kind == "PartialObjectMetadata" => schema::lookup("meta.k8s.io", "v1", kind),

@@ -1,4 +1,4 @@
-//! Lists: as whole documents, and in pieces where they are large.
+//! Encodes lists: as whole documents, or in chunks if they are large.
 
 use std::sync::Arc;
 
@@ -12,12 +12,14 @@ use crate::negotiate::{Media, MetaVersion};
 use crate::resources::info::ResourceInfo;
 
 impl Wire {
-    /// A page as a whole document.
+    /// Encodes a page as one document. It copies or transcodes the stored bytes if it can, and otherwise decodes each
+    /// object.
     pub(crate) fn list(&self, info: &ResourceInfo, page: &List, media: Media) -> Result<Vec<u8>, Status> {
         let custom = matches!(self, Self::Custom(_));
         if custom && media == Media::Protobuf {
             return Err(Status::internal("no protobuf for a custom resource"));
         }
+
         let api_version = info.api_version();
         let head = head(page, &api_version, &info.list_kind, Part::Whole, custom);
         if let (Self::Custom(wire), Media::Json) = (self, media)
@@ -38,11 +40,12 @@ impl Wire {
             }
             items.push(object);
         }
+
         let mut list = Value::object();
         list.set_type(&api_version, &info.list_kind);
         let mut meta = list_meta(page);
         if custom && page.continue_token.is_empty() {
-            // Lists of custom resources always carry it.
+            // A list of custom resources has `continue` even when it is empty, as upstream.
             meta.set(&["continue"], "");
         }
         list.set(&["metadata"], meta);
@@ -54,7 +57,7 @@ impl Wire {
         Ok(encode(kind, &list, media))
     }
 
-    /// A page of metadata.
+    /// Encodes a page as a PartialObjectMetadataList.
     pub(crate) fn partial_list(
         &self,
         page: &List,
@@ -66,6 +69,7 @@ impl Wire {
             let head = head(page, version.api_version(), PARTIAL_LIST, part, true);
             return document(&head, matches!(self, Self::Custom(_)), sources, media);
         }
+
         let mut items = Vec::with_capacity(page.items.len());
         for stored in &page.items {
             items.push(partial_tree(&self.read(stored)?, version));
@@ -78,22 +82,22 @@ impl Wire {
         Ok(encode_as(kind, version.api_version(), &list, media))
     }
 
-    /// Whether every item of a page can be encoded. Each revision of an object is tried once, and other requests get
-    /// their turn meanwhile.
-    pub(crate) async fn is_sound(&self, items: &[Arc<Stored>], part: Part) -> bool {
-        let mut turn = Turn::default();
+    /// Whether every item of a page can be encoded. The result is cached for each revision of an object, and the task
+    /// yields regularly.
+    pub(crate) async fn can_encode(&self, items: &[Arc<Stored>], part: Part) -> bool {
+        let mut budget = YieldBudget::default();
         for stored in items {
-            if !self.is_sound_object(stored, part) {
+            if !self.can_encode_object(stored, part) {
                 return false;
             }
-            if turn.is_over_after(stored) {
+            if budget.is_spent_after(stored) {
                 tokio::task::yield_now().await;
             }
         }
         true
     }
 
-    fn is_sound_object(&self, stored: &Stored, part: Part) -> bool {
+    fn can_encode_object(&self, stored: &Stored, part: Part) -> bool {
         let part = if matches!(self, Self::Custom(_)) { part } else { Part::Whole };
         match (self, self.source(stored, part)) {
             (_, Some(source)) => stored.findings.sound(|| {
@@ -111,25 +115,25 @@ impl Wire {
 
 const PARTIAL_LIST: &str = "PartialObjectMetadataList";
 
-/// Bytes of stored objects that a request works on before other requests get their turn.
-const TURN_BYTES: usize = 256 * 1024;
+/// The bytes of stored objects that a request processes before it yields to other tasks.
+const YIELD_BYTES: usize = 256 * 1024;
 
-/// Counts the bytes of a request's turn.
+/// Counts the bytes that a request has processed since it last yielded.
 #[derive(Default)]
-struct Turn(usize);
+struct YieldBudget(usize);
 
-impl Turn {
-    fn is_over_after(&mut self, stored: &Stored) -> bool {
+impl YieldBudget {
+    fn is_spent_after(&mut self, stored: &Stored) -> bool {
         self.0 += stored.bytes.len();
-        let is_over = TURN_BYTES <= self.0;
-        if is_over {
+        let is_spent = YIELD_BYTES <= self.0;
+        if is_spent {
             self.0 = 0;
         }
-        is_over
+        is_spent
     }
 }
 
-/// A JSON list of custom objects, copied from their prepared bytes; `None` if one of them has none.
+/// Builds a JSON list of custom objects by copying their prepared bytes. Returns `None` if one of them has none.
 fn prepared_list(wire: &CustomWire, head: &ListHead<'_>, items: &[Arc<Stored>]) -> Option<Vec<u8>> {
     let mut size = 0;
     for stored in items {
@@ -176,7 +180,7 @@ fn document(
     let mut out = Vec::new();
     match media {
         Media::Json => {
-            // Values grow by a third in base64, names of fields take the rest.
+            // Base64 adds a third to the values, and the field names take the rest.
             out.reserve(size + size / 2 + 256);
             transcode::list_json(head, custom, sources, &mut out).map_err(|error| unreadable(&error))?;
         }
@@ -202,22 +206,24 @@ fn list_meta(page: &List) -> Value {
     meta
 }
 
-/// Bytes of objects that are brought near together.
-const NEAR: usize = 16 * 1024;
-/// What memory brings at a time.
-const LINE: usize = 64;
+/// The bytes of objects that are prefetched together.
+const PREFETCH_BYTES: usize = 16 * 1024;
+/// The size of a CPU cache line.
+const CACHE_LINE: usize = 64;
 
-/// Looks at items from `first` on, and gives the first that was not looked at.
+/// Loads the items from index `first` on into the CPU cache, and returns the index of the first that was not loaded.
 ///
-/// Nobody has looked at most objects of a large list for long. Whoever reads them one after the other
-/// waits for memory at each; looked at together, they come together.
-fn bring_near(items: &[Arc<Stored>], first: usize) -> usize {
-    let (mut bytes, mut seen, mut next) = (0, 0, first);
+/// Most objects of a large list are not in the cache. Encoding them one by one would stall on memory for each,
+/// whereas the loads of this loop overlap.
+fn prefetch(items: &[Arc<Stored>], first: usize) -> usize {
+    let mut bytes = 0;
+    let mut seen = 0;
+    let mut next = first;
     for stored in &items[first..] {
-        seen ^= stored.bytes.iter().step_by(LINE).fold(0, |all, byte| all ^ byte);
+        seen ^= stored.bytes.iter().step_by(CACHE_LINE).fold(0, |all, byte| all ^ byte);
         next += 1;
         bytes += stored.bytes.len();
-        if NEAR <= bytes {
+        if PREFETCH_BYTES <= bytes {
             break;
         }
     }
@@ -225,11 +231,10 @@ fn bring_near(items: &[Arc<Stored>], first: usize) -> usize {
     next
 }
 
-/// A list that is transcoded from its stored bytes piece by piece, so that it never lies in memory as a whole.
+/// A list that is transcoded from its stored bytes in chunks, so that its encoding is never in memory as a whole.
 ///
-/// It is certain from the beginning that every item can be written: a client that has got a part of
-/// the answer cannot be told any more what is wrong with the rest.
-pub(crate) struct Pieces {
+/// Every item is checked before the first chunk, because an error cannot be reported once the response has started.
+pub(crate) struct TranscodedList {
     wire: Wire,
     page: List,
     api_version: String,
@@ -237,23 +242,23 @@ pub(crate) struct Pieces {
     part: Part,
     media: Media,
     typed_items: bool,
-    /// Of a protobuf list.
+    /// The planned size of each item of a protobuf list, whose total length comes first. It is empty for JSON.
     plans: Vec<Planned>,
     stage: Stage,
 }
 
-/// What comes next.
+/// The part of the list that is written next.
 #[derive(Clone, Copy)]
 enum Stage {
-    /// What stands before the items.
+    /// The head of the list, before its items.
     Begin,
-    /// The item of this index, or what stands after the last.
+    /// The item at this index, or the tail of the list after the last item.
     Item(usize),
     Done,
 }
 
-impl Pieces {
-    /// A page of whole objects; `Err` gives it back if it cannot be transcoded.
+impl TranscodedList {
+    /// Prepares a page of whole objects. `Err` gives the page back if it cannot be transcoded.
     pub(crate) async fn of_objects(
         wire: &Wire,
         info: &ResourceInfo,
@@ -261,7 +266,8 @@ impl Pieces {
         media: Media,
     ) -> Result<Self, List> {
         let typed_items = matches!(wire, Wire::Custom(_));
-        let (api_version, kind) = (info.api_version(), info.list_kind.clone());
+        let api_version = info.api_version();
+        let kind = info.list_kind.clone();
         Self {
             wire: wire.clone(),
             page,
@@ -277,14 +283,15 @@ impl Pieces {
         .await
     }
 
-    /// A page of metadata; `Err` as for whole objects.
+    /// Prepares a page as a PartialObjectMetadataList. `Err` gives the page back if it cannot be transcoded.
     pub(crate) async fn of_metadata(
         wire: &Wire,
         page: List,
         version: MetaVersion,
         media: Media,
     ) -> Result<Self, List> {
-        let (api_version, kind) = (version.api_version().to_owned(), PARTIAL_LIST.to_owned());
+        let api_version = version.api_version().to_owned();
+        let kind = PARTIAL_LIST.to_owned();
         let part = Part::Metadata(version.api_version());
         Self {
             wire: wire.clone(),
@@ -301,13 +308,13 @@ impl Pieces {
         .await
     }
 
-    /// Makes sure that every item can be written.
+    /// Checks that every item can be transcoded, and gives the page back if not.
     async fn checked(mut self) -> Result<Self, List> {
         let has_sources =
             || self.page.items.iter().all(|stored| self.wire.source(stored, self.part).is_some());
         let plans = match self.media {
             Media::Json => {
-                (has_sources() && self.wire.is_sound(&self.page.items, self.part).await).then(Vec::new)
+                (has_sources() && self.wire.can_encode(&self.page.items, self.part).await).then(Vec::new)
             }
             Media::Protobuf => self.planned().await,
             Media::Yaml => None,
@@ -323,7 +330,7 @@ impl Pieces {
 
     async fn planned(&self) -> Option<Vec<Planned>> {
         let mut plans = Vec::with_capacity(self.page.items.len());
-        let mut turn = Turn::default();
+        let mut budget = YieldBudget::default();
         for stored in &self.page.items {
             let source = self.wire.source(stored, self.part)?;
             let plan = || transcode::plan_protobuf(&source, self.part).ok();
@@ -333,15 +340,15 @@ impl Pieces {
             };
             plans.push(planned?);
 
-            // Only the metadata of custom resources is decoded to plan it.
-            if self.custom() && turn.is_over_after(stored) {
+            // Planning is expensive only for custom resources, whose metadata must be decoded.
+            if self.custom() && budget.is_spent_after(stored) {
                 tokio::task::yield_now().await;
             }
         }
         Some(plans)
     }
 
-    /// Whether writing an item decodes a part of it, as is needed for the metadata of JSON.
+    /// Whether writing an item decodes a part of it, which is so for the metadata of custom resources.
     pub(crate) fn decodes(&self) -> bool {
         self.custom()
     }
@@ -350,14 +357,15 @@ impl Pieces {
         matches!(self.wire, Wire::Custom(_))
     }
 
-    /// Appends to `out` until it has about `full` bytes; whether anything is left.
+    /// Appends to `out` until it has about `full` bytes, and returns whether anything is left.
     ///
     /// # Errors
-    /// None is known to be possible.
+    /// When an item cannot be transcoded, which the check at construction should have ruled out.
     pub(crate) fn write(&mut self, full: usize, out: &mut Vec<u8>) -> Result<bool, Status> {
         let custom = self.custom();
         let head = head(&self.page, &self.api_version, &self.kind, self.part, self.typed_items);
         let protobuf = self.media == Media::Protobuf;
+
         let mut next = match self.stage {
             Stage::Begin => {
                 if protobuf {
@@ -371,10 +379,11 @@ impl Pieces {
             Stage::Item(next) => next,
             Stage::Done => return Ok(false),
         };
-        let mut near = next;
+
+        let mut prefetched = next;
         let rest = self.page.items[next..].iter().zip(next..).map_while(|(stored, index)| {
-            if near <= index {
-                near = bring_near(&self.page.items, index);
+            if prefetched <= index {
+                prefetched = prefetch(&self.page.items, index);
             }
             self.wire.source(stored, self.part)
         });
@@ -393,10 +402,12 @@ impl Pieces {
             transcode::items_json(&head, next == 0, rest, full, out).map_err(|error| unreadable(&error))?
         };
         next += written;
+
         if next < self.page.items.len() {
             self.stage = Stage::Item(next);
             return Ok(true);
         }
+
         if protobuf {
             transcode::end_protobuf(out);
         } else {

@@ -1,4 +1,4 @@
-//! The schemas of a custom resource's versions, and what they make of objects.
+//! The schemas of a custom resource's versions, with which objects are pruned and defaulted.
 
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
@@ -11,11 +11,11 @@ use crate::crd::schema::Schema;
 use crate::crd::validations::{self, Validations};
 use crate::crd::{defaults, prune};
 
-/// The schemas of all versions of a definition, by `apiVersion`.
+/// The schemas of all versions of a CRD, by `apiVersion`. A version may have none.
 pub(crate) struct Schemas(BTreeMap<String, Option<Version>>);
 
-/// One version's schema. Its decoded forms are over ten times the size of its JSON, and many definitions never have
-/// an object, so each form is built at its first use.
+/// One version's schema. Its decoded forms are over ten times the size of its JSON, and many CRDs never have an
+/// object, so each form is built at its first use.
 struct Version {
     json: Box<[u8]>,
     tree: OnceLock<Value>,
@@ -41,12 +41,12 @@ impl Version {
 }
 
 impl Schemas {
-    /// From the `apiVersion` and `openAPIV3Schema` of each version.
+    /// Builds the set from the `apiVersion` and `openAPIV3Schema` of each version.
     pub(crate) fn new<'a>(trees: impl IntoIterator<Item = (String, Option<&'a Value>)>) -> Self {
         Self(trees.into_iter().map(|(version, tree)| (version, tree.map(Version::new))).collect())
     }
 
-    /// Whether the definition has this version.
+    /// Whether the CRD has this version.
     pub(crate) fn contains(&self, api_version: &str) -> bool {
         self.0.contains_key(api_version)
     }
@@ -55,17 +55,17 @@ impl Schemas {
         self.0.get(api_version)?.as_ref()
     }
 
-    /// The schema of a version as the definition has it, if it has one.
+    /// Returns a version's `openAPIV3Schema` as the CRD has it, if it has one.
     pub(crate) fn tree(&self, api_version: &str) -> Option<&Value> {
         self.version(api_version).map(Version::tree)
     }
 
-    /// The schema of a version, if it has one.
+    /// Returns a version's parsed structural schema, if it has one.
     pub(crate) fn of(&self, api_version: &str) -> Option<&Schema> {
         self.version(api_version).map(Version::schema)
     }
 
-    /// The rules of a version, if it has any.
+    /// Returns a version's compiled CEL rules, if it has any.
     pub(super) fn rules(&self, api_version: &str) -> Option<&Validations> {
         let version = self.version(api_version)?;
         let compile = || {
@@ -75,8 +75,9 @@ impl Schemas {
         version.rules.get_or_init(compile).as_ref()
     }
 
-    /// An object as it is read from the store, in the version that it is stored in.
-    pub(crate) fn settle(&self, mut object: Value) -> Result<Value, String> {
+    /// Prunes and defaults an object from the store by the schema of its own version. Fails if the CRD has no such
+    /// version.
+    pub(crate) fn prune_and_default(&self, mut object: Value) -> Result<Value, String> {
         match self.0.get(object.api_version()) {
             None => {
                 return Err(format!(
@@ -94,13 +95,14 @@ impl Schemas {
     }
 
     /// Fills in the defaults of the version that an object is in.
-    pub(super) fn fill_in(&self, object: &mut Value) {
+    pub(super) fn fill_defaults(&self, object: &mut Value) {
         if let Some(schema) = self.of(object.api_version()) {
             defaults::apply(object, schema);
         }
     }
 
-    /// The object in another version, when nothing converts but the version's name.
+    /// Converts an object to another version without a webhook: sets its type, and prunes it by that version's
+    /// schema.
     pub(super) fn rename(&self, object: &mut Value, api_version: &str, kind: &str) {
         if object.api_version() == api_version && object.kind() == kind {
             return;
@@ -109,7 +111,8 @@ impl Schemas {
         self.trim(object, api_version);
     }
 
-    /// Drops from an object that has come into a version what the version does not have.
+    /// Prunes an object that was converted to `api_version`: removes the fields and nulls that this version does not
+    /// allow.
     pub(crate) fn trim(&self, object: &mut Value, api_version: &str) {
         if let Some(schema) = self.of(api_version) {
             let _dropped = prune::prune(object, schema);
@@ -128,7 +131,7 @@ mod tests {
         let tree = json::decode_untyped(tree).unwrap().object;
         let schemas = Schemas::new(["a/v1", "a/v2"].map(|version| (version.to_owned(), Some(&tree))));
         let object = json::decode_untyped(br#"{"apiVersion":"a/v1","unknown":1}"#).unwrap().object;
-        let settled = schemas.settle(object).unwrap();
+        let settled = schemas.prune_and_default(object).unwrap();
         assert!(settled.get("n") == Some(&Value::Float(1.5)) && settled.get("unknown").is_none());
         assert!(schemas.version("a/v2").unwrap().tree.get().is_none());
         assert!(schemas.tree("a/v2") == Some(&tree));

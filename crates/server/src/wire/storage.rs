@@ -1,4 +1,4 @@
-//! The stored form of objects, and what selectors see of them.
+//! Encodes objects for the store, decodes them, and extracts the fields that selectors use.
 
 use coffer_store::registry::{Attributes, ObjectCodec};
 use coffer_types::codec::stored::{self, Encoding};
@@ -7,13 +7,13 @@ use coffer_types::meta::Meta as _;
 use coffer_types::schema::{self, Kind};
 use coffer_types::{SecretBytes, Value};
 
-use super::{CustomCodec, Form, encode, events};
+use super::{CustomCodec, StoredForm, encode, events};
 use crate::negotiate::Media;
 
 /// How the objects of one resource are stored.
 pub(crate) enum StorageCodec {
-    /// A built-in kind, as it is served, and what it is written in unless it is always JSON.
-    BuiltIn(&'static Kind, Form, Media),
+    /// A built-in kind: its served schema, how its stored form differs, and the storage media type.
+    BuiltIn(&'static Kind, StoredForm, Media),
     /// A custom resource.
     Custom(CustomCodec),
 }
@@ -21,19 +21,19 @@ pub(crate) enum StorageCodec {
 impl StorageCodec {
     /// The codec of a built-in kind.
     pub(crate) fn built_in(group: &str, version: &str, kind: &str, media: Media) -> Option<Self> {
-        let form = Form::of(group, version, kind);
+        let form = StoredForm::of(group, version, kind);
         schema::lookup(group, version, kind).map(|kind| Self::BuiltIn(kind, form, media))
     }
 }
 
-/// The served object of stored bytes.
-pub(super) fn decode(kind: &'static Kind, form: Form, stored: &[u8]) -> Result<Value, DecodeError> {
+/// Decodes the stored bytes of a built-in object into its served version.
+pub(super) fn decode(kind: &'static Kind, form: StoredForm, stored: &[u8]) -> Result<Value, DecodeError> {
     match form {
-        Form::Same | Form::Version(_) | Form::Json => stored::decode(kind, stored),
-        Form::Autoscaler => stored::decode(tables(kind.group, "v2", kind.kind)?, stored)
+        StoredForm::Same | StoredForm::Version(_) | StoredForm::Json => stored::decode(kind, stored),
+        StoredForm::Autoscaler => stored::decode(tables(kind.group, "v2", kind.kind)?, stored)
             .map(|object| autoscaling::to_v1(&object)),
-        Form::CoreEvent => stored::decode(core_event()?, stored).map(events::from_core),
-        Form::Definition => {
+        StoredForm::CoreEvent => stored::decode(core_event()?, stored).map(events::from_core),
+        StoredForm::Definition => {
             // Upstream writes v1beta1; v1 is read as well.
             let (api_version, _) = json::peek_type(stored)?;
             let (_, version) = coffer_types::meta::split_api_version(&api_version);
@@ -53,14 +53,14 @@ fn core_event() -> Result<&'static Kind, DecodeError> {
     tables("", "v1", "Event")
 }
 
-/// The stored bytes of a served object.
+/// Encodes a served built-in object in its stored form.
 fn encode_built_in(
     kind: &'static Kind,
-    form: Form,
+    form: StoredForm,
     media: Media,
     object: &Value,
 ) -> Result<Vec<u8>, DecodeError> {
-    // Whoever made the object need not have named its type.
+    // The caller may not have set the object's `apiVersion` and `kind`.
     let named = |kind: &'static Kind, version: &str, mut object: Value, media| {
         object.set_type(&coffer_types::meta::api_version(kind.group, version), kind.kind);
         match media {
@@ -69,16 +69,16 @@ fn encode_built_in(
         }
     };
     Ok(match form {
-        Form::Same if is_older_autoscaler(object) => {
+        StoredForm::Same if is_older_autoscaler(object) => {
             named(kind, kind.version, autoscaling::to_v2(object), media)
         }
-        Form::Same if media == Media::Protobuf => proto::encode_enveloped(kind, object),
-        Form::Same => named(kind, kind.version, object.clone(), media),
-        Form::Autoscaler => return Err(DecodeError("it is stored in its newer version".to_owned())),
-        Form::Json => encode(Some(kind), object, Media::Json),
-        Form::Version(version) => named(kind, version, object.clone(), media),
-        Form::CoreEvent => named(core_event()?, "v1", events::to_core(object.clone()), media),
-        Form::Definition => encode(
+        StoredForm::Same if media == Media::Protobuf => proto::encode_enveloped(kind, object),
+        StoredForm::Same => named(kind, kind.version, object.clone(), media),
+        StoredForm::Autoscaler => return Err(DecodeError("it is stored in its newer version".to_owned())),
+        StoredForm::Json => encode(Some(kind), object, Media::Json),
+        StoredForm::Version(version) => named(kind, version, object.clone(), media),
+        StoredForm::CoreEvent => named(core_event()?, "v1", events::to_core(object.clone()), media),
+        StoredForm::Definition => encode(
             Some(tables(kind.group, "v1beta1", kind.kind)?),
             &definitions::to_stored(object),
             Media::Json,
@@ -86,9 +86,9 @@ fn encode_built_in(
     })
 }
 
-/// Stored bytes in the form in which they are looked at without being decoded: the message of `tables`, or JSON.
-/// `None` when they are in it.
-fn usual_form(tables: Option<&'static Kind>, stored: &[u8]) -> Result<Option<SecretBytes>, DecodeError> {
+/// Re-encodes stored bytes in the form that the transcoder reads: protobuf of `tables`, or JSON without them. Returns
+/// `None` if they are in that form already.
+fn to_transcodable(tables: Option<&'static Kind>, stored: &[u8]) -> Result<Option<SecretBytes>, DecodeError> {
     Ok(Some(SecretBytes::new(match tables {
         Some(kind) if stored::is_message_of(kind, stored) => return Ok(None),
         None if Encoding::of(stored) == Encoding::Json => return Ok(None),
@@ -97,7 +97,8 @@ fn usual_form(tables: Option<&'static Kind>, stored: &[u8]) -> Result<Option<Sec
     })))
 }
 
-/// A custom resource as it was stored. None is protobuf: that would be an object of another resource.
+/// Decodes a stored custom resource from JSON or CBOR. Protobuf is rejected, because it would be an object of another
+/// resource.
 pub(crate) fn decode_custom(stored: &[u8]) -> Result<Value, DecodeError> {
     match Encoding::of(stored) {
         Encoding::Cbor => stored::decode_untyped(stored),
@@ -105,7 +106,8 @@ pub(crate) fn decode_custom(stored: &[u8]) -> Result<Value, DecodeError> {
     }
 }
 
-/// Both versions of the kind have one store, whose codec is the newer's.
+/// Whether this is an `autoscaling/v1` HorizontalPodAutoscaler. Both versions share one store, whose codec is that of
+/// `v2`.
 fn is_older_autoscaler(object: &Value) -> bool {
     object.api_version() == "autoscaling/v1" && object.kind() == "HorizontalPodAutoscaler"
 }
@@ -128,30 +130,36 @@ impl ObjectCodec for StorageCodec {
     }
 
     fn attributes(&self, stored: &[u8]) -> Result<Attributes, String> {
-        let (tables, more) = match self {
-            Self::BuiltIn(kind, Form::Same | Form::Version(_), _) => (Some(*kind), selectable(kind.kind)),
-            Self::BuiltIn(_, Form::CoreEvent, _) => (core_event().ok(), selectable("Event")),
-            Self::BuiltIn(_, Form::Definition | Form::Json | Form::Autoscaler, _) | Self::Custom(_) => {
-                (None, &[] as Selectable)
+        let (tables, selectable_fields) = match self {
+            Self::BuiltIn(kind, StoredForm::Same | StoredForm::Version(_), _) => {
+                (Some(*kind), selectable(kind.kind))
             }
+            Self::BuiltIn(_, StoredForm::CoreEvent, _) => (core_event().ok(), selectable("Event")),
+            Self::BuiltIn(_, StoredForm::Definition | StoredForm::Json | StoredForm::Autoscaler, _)
+            | Self::Custom(_) => (None, &[] as Selectable),
         };
-        let paths: Vec<&[&str]> = more.iter().map(|(_, path)| *path).collect();
-        let usual = usual_form(tables, stored).map_err(|error| error.0)?;
-        let stored = usual.as_ref().map_or(stored, SecretBytes::expose);
+
+        let paths: Vec<&[&str]> = selectable_fields.iter().map(|(_, path)| *path).collect();
+        let reencoded = to_transcodable(tables, stored).map_err(|error| error.0)?;
+        let stored = reencoded.as_ref().map_or(stored, SecretBytes::expose);
         let found = transcode::attributes(tables, stored, &paths).map_err(|error| error.0)?;
-        let mut fields: Vec<(&'static str, String)> =
-            more.iter().zip(found.fields).map(|((name, path), text)| (*name, or_false(path, text))).collect();
+
+        let mut fields: Vec<(&'static str, String)> = selectable_fields
+            .iter()
+            .zip(found.fields)
+            .map(|((name, path), text)| (*name, or_false(path, text)))
+            .collect();
         source_of_event(&mut fields);
         Ok(Attributes {
             labels: found.labels,
             fields,
-            needs_decoding: usual.is_some(),
+            needs_decoding: reencoded.is_some(),
             ..Attributes::default()
         })
     }
 }
 
-/// An Event that names no source is of whoever reported it.
+/// Defaults the selectable field `source` of an Event to its `reportingComponent`.
 fn source_of_event(fields: &mut [(&'static str, String)]) {
     let named = |wanted: &str| fields.iter().position(|(name, _)| *name == wanted);
     let (Some(source), Some(reporter)) = (named("source"), named("reportingComponent")) else { return };
@@ -160,7 +168,7 @@ fn source_of_event(fields: &mut [(&'static str, String)]) {
     }
 }
 
-/// Booleans that are left out when they are false can be selected as `false`.
+/// Returns `false` for an omitted boolean field, so that a selector can match it.
 fn or_false(path: &[&str], text: String) -> String {
     let is_flag = matches!(path.last(), Some(&"unschedulable" | &"hostNetwork"));
     if is_flag && text.is_empty() { "false".to_owned() } else { text }
@@ -168,7 +176,8 @@ fn or_false(path: &[&str], text: String) -> String {
 
 type Selectable = &'static [(&'static str, &'static [&'static str])];
 
-/// Fields by which a kind is selected, besides name and namespace.
+/// Returns the fields by which a kind can be selected in addition to name and namespace, each with its path in the
+/// object.
 fn selectable(kind: &str) -> Selectable {
     match kind {
         "Secret" => &[("type", &["type"])],

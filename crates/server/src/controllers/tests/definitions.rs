@@ -22,7 +22,7 @@ fn crds() -> GroupResource {
 #[test]
 fn definitions_get_their_names() {
     let first = definition("foos", "Foo");
-    let mut controller = custom_resources::Naming::default();
+    let mut controller = custom_resources::CrdLifecycle::default();
     let actions = controller.step(Event::Changed(crds(), Change::Reset(vec![first.clone()])));
     assert_eq!(
         show(&actions),
@@ -30,6 +30,7 @@ fn definitions_get_their_names() {
             "customresourcedefinitions /foos.g.io: NamesAccepted=True:NoConflicts Established=True:InitialNamesAccepted"
         ]
     );
+
     let Action::Edit(_, edit) = &actions[0] else { panic!("an edit") };
     let mut accepted = first;
     edit.apply(&mut accepted, NOW.parse().expect("a time"));
@@ -37,6 +38,7 @@ fn definitions_get_their_names() {
     let condition = &accepted.at(&["status", "conditions"]).and_then(Value::as_array).expect("conditions")[0];
     assert_eq!(condition.str_at(&["message"]), "no conflicts found");
     assert_eq!(condition.str_at(&["lastTransitionTime"]), NOW);
+
     let change = |object: &Value| Event::Changed(crds(), Change::Applied(Box::new(object.clone())));
     assert_eq!(show(&controller.step(change(&accepted))), [""; 0]);
 
@@ -60,6 +62,7 @@ fn definitions_get_their_names() {
         assert_eq!(conditions[0].message, message);
         assert_eq!(conditions[1].message, "not all names are accepted");
     }
+
     let mut short = definition("bazs", "Baz");
     short.set(&["spec", "names", "shortNames"], vec![Value::from("foo"), Value::from("bz")]);
     let actions = controller.step(change(&short));
@@ -99,7 +102,7 @@ fn definitions_are_emptied_before_they_go() {
     let change = |object: &Value| Event::Changed(crds(), Change::Applied(Box::new(object.clone())));
     let terminating = |status: &str| format!("customresourcedefinitions /foos.g.io: Terminating={status}");
     check(
-        &mut custom_resources::Naming::default(),
+        &mut custom_resources::CrdLifecycle::default(),
         vec![
             (change(&going), vec![&terminating("True:InstanceDeletionInProgress"), "empty foos.g.io"]),
             (Event::Resync, vec![]),
@@ -131,7 +134,7 @@ fn a_pending_status_is_written_once_and_holds_its_names() {
     };
     let rejected = "customresourcedefinitions /bazs.g.io: NamesAccepted=False:ListKindConflict Established=False:NotAccepted";
     check(
-        &mut custom_resources::Naming::default(),
+        &mut custom_resources::CrdLifecycle::default(),
         vec![
             (change(definition("foos", "Foo")), vec![&accepted("foos")]),
             (change(definition("bars", "Bar")), vec![&accepted("bars")]),

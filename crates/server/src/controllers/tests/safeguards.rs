@@ -1,4 +1,4 @@
-//! What keeps a controller from deleting too much, or too little.
+//! Tests the safeguards that keep a controller from deleting too much, or too little.
 
 use super::*;
 
@@ -60,8 +60,8 @@ async fn a_dependent_that_was_adopted_or_orphaned_is_not_collected() {
 
 #[tokio::test]
 async fn a_namespace_that_was_created_again_is_not_emptied() {
-    for (latest, expected) in [(dying("a"), true), (namespace("a"), false)] {
-        let events = vec![reset("namespaces", &[dying("a")])];
+    for (latest, expected) in [(terminating_namespace("a"), true), (namespace("a"), false)] {
+        let events = vec![reset("namespaces", &[terminating_namespace("a")])];
         let stored = [(core("namespaces"), latest), (core("secrets"), object("a/s", &[]))];
         assert_eq!(writes(namespace_deletion::NamespaceDeletion::default(), events, &stored).await, expected);
     }
@@ -80,7 +80,7 @@ async fn a_crd_that_was_created_again_is_not_emptied() {
             (custom_resources::definitions(), latest),
             (GroupResource::new("g.io", "foos"), object("a/f", &[])),
         ];
-        assert_eq!(writes(custom_resources::Naming::default(), events, &stored).await, expected);
+        assert_eq!(writes(custom_resources::CrdLifecycle::default(), events, &stored).await, expected);
     }
 }
 
@@ -121,7 +121,7 @@ fn a_namespace_is_emptied_only_after_the_delay() {
     check(
         &mut namespace_deletion::NamespaceDeletion::after(Duration::from_secs(5)),
         vec![
-            (reset("namespaces", &[dying("a")]), vec!["later 5"]),
+            (reset("namespaces", &[terminating_namespace("a")]), vec!["later 5"]),
             (Event::Resync, vec![]),
             (Event::Emptied { namespace: "a".to_owned(), report: Report::pending() }, vec!["empty a"]),
         ],

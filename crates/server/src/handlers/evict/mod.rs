@@ -38,7 +38,7 @@ pub(super) async fn handle(call: &mut Call, resource: &Resource) -> Result<Respo
 
     let mut scope = Scope::of_call(call, resource, options);
     let outcome = async {
-        let eviction = scope.take_strict(decoded)?;
+        let eviction = scope.check_strict_errors(decoded)?;
         let options = admit(&mut scope, eviction).await?;
         // Admission sees the Eviction, and not the deletion that it causes.
         scope.admission = false;
@@ -57,7 +57,7 @@ pub(super) async fn handle(call: &mut Call, resource: &Resource) -> Result<Respo
 
 /// Validates the Eviction, runs admission, and returns the options of the deletion.
 async fn admit(scope: &mut Scope<'_>, mut eviction: Value) -> Result<DeleteOptions, Status> {
-    scope.settle_namespace(&mut eviction)?;
+    scope.ensure_namespace(&mut eviction)?;
     scope.mutate(Operation::Create, None, Some(&mut eviction)).await?;
     if eviction.name() != scope.name {
         return Err(Status::bad_request("name in URL does not match name in Eviction object"));
@@ -75,6 +75,7 @@ async fn admit(scope: &mut Scope<'_>, mut eviction: Value) -> Result<DeleteOptio
     Ok(options)
 }
 
+/// Deletes the pod if it may go. A finished or pending pod needs no budget.
 async fn evict(scope: &mut Scope<'_>, options: &DeleteOptions) -> Result<(), Status> {
     let mut attempts = 1;
     loop {
@@ -94,6 +95,7 @@ async fn evict(scope: &mut Scope<'_>, options: &DeleteOptions) -> Result<(), Sta
     }
 }
 
+/// Deletes a pod that may be serving, after charging the budget that selects it, if there is one.
 async fn evict_running(scope: &mut Scope<'_>, pod: &Value, options: &DeleteOptions) -> Result<(), Status> {
     let budgets = scope.server.resources.preferred(&GroupResource::new("policy", "poddisruptionbudgets"));
     let budgets = budgets.ok_or_else(|| Status::internal("PodDisruptionBudgets are not served"))?;
@@ -127,7 +129,8 @@ async fn evict_running(scope: &mut Scope<'_>, pod: &Value, options: &DeleteOptio
     remove(scope, options.clone()).await
 }
 
-/// A pod that is evicted without a charge must not have become ready since it was read.
+/// Adds the precondition that the pod is unchanged. A pod that is evicted without a charge must not have become ready
+/// since it was read.
 fn if_unchanged(pod: &Value, options: &DeleteOptions) -> DeleteOptions {
     let mut options = options.clone();
     options.resource_version.get_or_insert_with(|| pod.resource_version().to_owned());

@@ -4,7 +4,8 @@ use coffer_lang::label_selector::LabelSelector;
 use coffer_types::meta::Meta as _;
 use coffer_types::{Status, Value};
 
-/// The evictions that a budget may list before its controller has confirmed them. It bounds the object's size.
+/// The limit on the evictions that a budget lists before its controller has confirmed them. It bounds the object's
+/// size.
 const MAX_UNCONFIRMED: usize = 2000;
 /// After how many seconds a client should try again while the budget's controller is behind.
 const RETRY_SECONDS: i32 = 10;
@@ -104,6 +105,7 @@ fn violation(cause: String) -> Status {
         .with_cause(CAUSE, cause, "")
 }
 
+/// Explains why a budget allows no disruption, for the cause of the 429.
 fn why_exhausted(budget: &Value) -> String {
     let reported = condition(budget, ALLOWED, "False")
         .map(|condition| (condition.str_at(&["reason"]), condition.str_at(&["message"])))

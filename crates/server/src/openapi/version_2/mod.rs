@@ -1,4 +1,4 @@
-//! OpenAPI v2: all documents of version 3 as one, in the words of version 2.
+//! Converts the paths and schemas of OpenAPI v3 into one OpenAPI v2 document.
 
 mod protobuf;
 mod schema;
@@ -10,7 +10,7 @@ use crate::discovery::version::MINOR_VERSION;
 
 pub(super) use protobuf::encode;
 
-/// One document of all paths and schemas, as version 3 has them.
+/// Builds the v2 document from the paths and schemas of all v3 documents.
 pub(super) fn document(paths: Map<String, Value>, components: Components) -> Value {
     json!({
         "swagger": "2.0",
@@ -47,7 +47,7 @@ fn path_item(mut item: Value) -> Value {
     item
 }
 
-/// Parameters say their type themselves.
+/// Moves the `schema` of each parameter into the parameter itself, as v2 requires.
 fn parameters(all: &mut Value) {
     for parameter in all.as_array_mut().into_iter().flatten().filter_map(Value::as_object_mut) {
         if let Some(Value::Object(schema)) = parameter.remove("schema") {
@@ -56,35 +56,40 @@ fn parameters(all: &mut Value) {
     }
 }
 
-/// A body is a parameter, and media types stand beside it.
+/// Converts an operation to v2. Its request body becomes a parameter, and its media types move to `consumes` and
+/// `produces`.
 fn operation(operation: &mut Value) {
     let Value::Object(members) = operation else { return };
     let mut produces = Vec::new();
-    for answer in members["responses"].as_object_mut().into_iter().flat_map(Map::values_mut) {
-        let (media, schema) = content(answer);
-        if let (Some(schema), Value::Object(answer)) = (schema, answer) {
-            answer.insert("schema".into(), schema);
+    for response in members["responses"].as_object_mut().into_iter().flat_map(Map::values_mut) {
+        let (media, schema) = content(response);
+        if let (Some(schema), Value::Object(response)) = (schema, response) {
+            response.insert("schema".into(), schema);
             produces = media;
         }
     }
+
     let mut consumes = match produces.iter().any(|media| media == PROTOBUF) {
         true => vec![json!("*/*")],
         false => produces.clone(),
     };
-    let mut own = members.remove("parameters").unwrap_or_else(|| json!([]));
-    parameters(&mut own);
-    if let (Some(mut body), Value::Array(own)) = (members.remove("requestBody"), &mut own) {
+    let mut own_parameters = members.remove("parameters").unwrap_or_else(|| json!([]));
+    parameters(&mut own_parameters);
+    if let (Some(mut body), Value::Array(own_parameters)) =
+        (members.remove("requestBody"), &mut own_parameters)
+    {
         let (media, schema) = content(&mut body);
         consumes = media;
         let mut parameter = json!({ "name": "body", "in": "body", "schema": schema });
         if body["required"] == true {
             parameter["required"] = true.into();
         }
-        own.insert(0, parameter);
+        own_parameters.insert(0, parameter);
     }
-    if own.as_array().is_some_and(|own| !own.is_empty()) {
-        members.insert("parameters".into(), own);
+    if own_parameters.as_array().is_some_and(|own_parameters| !own_parameters.is_empty()) {
+        members.insert("parameters".into(), own_parameters);
     }
+
     members.insert("consumes".into(), consumes.into());
     members.insert("produces".into(), produces.into());
     members.insert("schemes".into(), json!(["https"]));
@@ -92,7 +97,7 @@ fn operation(operation: &mut Value) {
 
 const PROTOBUF: &str = "application/vnd.kubernetes.protobuf";
 
-/// Takes the `content` away: its media types, and the schema that they share.
+/// Removes `content` from a response or request body, and returns its media types and the schema that they share.
 fn content(holder: &mut Value) -> (Vec<Value>, Option<Value>) {
     let Some(Value::Object(content)) = holder.as_object_mut().and_then(|members| members.remove("content"))
     else {

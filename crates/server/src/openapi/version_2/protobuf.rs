@@ -1,35 +1,38 @@
-//! The document as protobuf: gnostic's messages of `openapi.v2` (github.com/google/gnostic-models).
+//! Encodes the OpenAPI v2 document as protobuf, in gnostic's `openapi.v2` messages
+//! (github.com/google/gnostic-models).
 
 use prost::encoding::{WireType, encode_key, encode_varint};
 use serde_json::Value;
 
-/// What a member of a message is.
+/// How a JSON member is encoded as a protobuf field.
 #[derive(Clone, Copy)]
 enum Shape {
     Text,
     Bool,
     Int,
     Double,
-    /// Each text of a list.
+    /// A list of strings, as a repeated field.
     Texts,
-    /// The text of a schema's `type`, or a list of them, in a message of its own.
+    /// A schema's `type`, which is a string or a list of them, in a wrapper message.
     Types,
-    /// Each value of a list, as YAML; JSON is YAML too.
+    /// A list of arbitrary values, each as a YAML string. JSON is valid YAML.
     AnyValues,
     One(&'static Message),
     List(&'static Message),
-    /// Named messages, in a message of their own that holds each as field 1.
+    /// A JSON object, as a wrapper message whose repeated field 1 has the pairs of name and message.
     Named(&'static Message),
-    /// Named messages, in a message of their own that holds each under this number.
+    /// Like [`Shape::Named`], with the pairs in the field of this number.
     NamedAs(u32, &'static Message),
-    /// In messages that choose: the first of these numbers is the outermost.
+    /// A message nested in `oneof` wrappers with these field numbers, the outermost first.
     Within(&'static [u32], &'static Message),
+    /// A list of parameters, each in the wrappers for its location.
     Parameters,
 }
 
 struct Message {
+    /// The JSON name, field number and shape of each member. The name "" stands for the whole value.
     members: &'static [(&'static str, u32, Shape)],
-    /// The number of what begins with `x-`.
+    /// The field number of the vendor extensions, whose names start with `x-`.
     extension: Option<u32>,
 }
 
@@ -77,12 +80,12 @@ static OPERATION: Message = Message {
         ("produces", 6, Shape::Texts),
         ("consumes", 7, Shape::Texts),
         ("parameters", 8, Shape::Parameters),
-        ("responses", 9, Shape::Named(&ANSWER)),
+        ("responses", 9, Shape::Named(&RESPONSE_VALUE)),
         ("schemes", 10, Shape::Texts),
     ],
     extension: Some(13),
 };
-static ANSWER: Message = Message { members: &[("", 1, Shape::One(&RESPONSE))], extension: None };
+static RESPONSE_VALUE: Message = Message { members: &[("", 1, Shape::One(&RESPONSE))], extension: None };
 static RESPONSE: Message = Message {
     members: &[("description", 1, Shape::Text), ("schema", 2, Shape::Within(&[1], &SCHEMA))],
     extension: Some(5),
@@ -148,7 +151,7 @@ static SCHEMA: Message = Message {
     extension: Some(31),
 };
 
-/// The document of version 2 as protobuf.
+/// Encodes the OpenAPI v2 document as protobuf.
 pub(crate) fn encode(document: &Value) -> Vec<u8> {
     let mut out = Vec::new();
     DOCUMENT.write(document, &mut out);
@@ -208,7 +211,7 @@ impl Shape {
             }
             Self::Parameters => {
                 for parameter in items(value) {
-                    // A parameter of an item, then what kind it is of.
+                    // The wrappers select a parameter rather than a reference, and then its location.
                     let (choice, message): (&'static [u32], _) = match parameter["in"].as_str() {
                         Some("body") => (&[1, 1], &BODY),
                         Some("path") => (&[1, 2, 4], &PATH),
@@ -242,7 +245,7 @@ fn nested(number: u32, out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
     put(number, &inner, out);
 }
 
-/// A message with a name as field 1, and what `write` adds.
+/// Writes a nested message that has `name` as field 1, followed by what `write` adds.
 fn put_named(number: u32, name: &str, out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
     nested(number, out, |out| {
         put(1, name.as_bytes(), out);
@@ -250,7 +253,7 @@ fn put_named(number: u32, name: &str, out: &mut Vec<u8>, write: impl FnOnce(&mut
     });
 }
 
-/// `Any { yaml = 2 }`.
+/// Writes a value as gnostic's `Any`, whose field 2 holds YAML.
 fn any(number: u32, value: &Value, out: &mut Vec<u8>) {
     nested(number, out, |out| put(2, value.to_string().as_bytes(), out));
 }

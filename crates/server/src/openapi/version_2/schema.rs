@@ -1,20 +1,20 @@
-//! Schemas in the words of version 2, where only one type, or none, may be said.
+//! Converts schemas to OpenAPI v2, in which a schema has at most one type.
 //!
-//! What kubectl of version 2 stumbles over is left out, as apiextensions-apiserver does
+//! Constructs that break kubectl's v2 validation are removed, as in apiextensions-apiserver
 //! (`pkg/controller/openapi/v2`).
 
 use serde_json::{Map, Value, json};
 
 use super::super::schemas::{INT_OR_STRING, QUANTITY};
 
-/// A named schema.
+/// Converts the top-level schema with this name.
 pub(super) fn definition(name: &str, mut schema: Value) -> Value {
     match name {
         INT_OR_STRING => json!({ "type": "string", "format": "int-or-string" }),
         QUANTITY => json!({ "type": "string" }),
         _ => {
-            if whole_and_open(&schema) {
-                // With the fields of every object kubectl would refuse all others.
+            if is_open_kind(&schema) {
+                // If the standard fields were listed, kubectl would reject all others.
                 let kinds = schema["x-kubernetes-group-version-kind"].take();
                 return json!({ "type": "object", "x-kubernetes-group-version-kind": kinds });
             }
@@ -24,8 +24,8 @@ pub(super) fn definition(name: &str, mut schema: Value) -> Value {
     }
 }
 
-/// A custom resource that keeps whatever it is given.
-fn whole_and_open(schema: &Value) -> bool {
+/// Whether this is the schema of a kind that preserves unknown fields at its top level.
+fn is_open_kind(schema: &Value) -> bool {
     schema.get("x-kubernetes-group-version-kind").is_some() && keeps_unknown(schema)
 }
 
@@ -37,10 +37,12 @@ fn nullable(schema: &Value) -> bool {
     schema.get("nullable") == Some(&Value::Bool(true))
 }
 
-/// A schema in any place.
+/// Converts a schema and its nested schemas in place.
 pub(super) fn convert(schema: &mut Value) {
     let open = keeps_unknown(schema);
     let Value::Object(members) = schema else { return };
+
+    // In v2, a reference is not wrapped in `allOf`, and points into `definitions`.
     if let Some(Value::Array(all)) = members.remove("allOf")
         && let [Value::Object(only)] = &all[..]
         && only.contains_key("$ref")
@@ -50,18 +52,20 @@ pub(super) fn convert(schema: &mut Value) {
     if let Some(Value::String(reference)) = members.get_mut("$ref") {
         *reference = reference.replace("#/components/schemas/", "#/definitions/");
     }
-    for word in ["oneOf", "anyOf", "not", "default"] {
-        members.remove(word);
+
+    // Remove what v2 cannot express. A schema that would then reject valid values loses its type and fields.
+    for keyword in ["oneOf", "anyOf", "not", "default"] {
+        members.remove(keyword);
     }
     if members.remove("nullable") == Some(Value::Bool(true)) {
-        for word in ["type", "items", "properties"] {
-            members.remove(word);
+        for keyword in ["type", "items", "properties"] {
+            members.remove(keyword);
         }
     }
     if open {
         members.remove("items");
         members.remove("properties");
-        // Nothing is said of an object within either.
+        // The fields of an embedded resource are gone too, so they cannot be required.
         if members.get("x-kubernetes-embedded-resource") == Some(&Value::Bool(true))
             && let Some(Value::Array(required)) = members.get_mut("required")
         {
@@ -72,9 +76,10 @@ pub(super) fn convert(schema: &mut Value) {
     if (kind == Some("array") && !members.contains_key("items")) || (kind == Some("object") && open) {
         members.remove("type");
     }
-    require_less(members);
-    for (word, value) in members {
-        match word.as_str() {
+
+    unrequire_nullable(members);
+    for (keyword, value) in members {
+        match keyword.as_str() {
             "properties" => value.as_object_mut().into_iter().flat_map(Map::values_mut).for_each(convert),
             "items" | "additionalProperties" => convert(value),
             _ => {}
@@ -82,8 +87,8 @@ pub(super) fn convert(schema: &mut Value) {
     }
 }
 
-/// Where null may stand nothing is said of the type, and so nothing can be required.
-fn require_less(members: &mut Map<String, Value>) {
+/// Removes the nullable properties from `required`, because v2 cannot express that null is a valid value.
+fn unrequire_nullable(members: &mut Map<String, Value>) {
     let Some(Value::Array(mut required)) = members.remove("required") else { return };
     if let Some(Value::Object(properties)) = members.get("properties") {
         required.retain(|name| !name.as_str().and_then(|name| properties.get(name)).is_some_and(nullable));

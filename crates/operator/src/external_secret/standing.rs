@@ -78,8 +78,8 @@ impl CredentialStatus {
         }
     }
 
-    /// The record of credentials that the target gets after `run`, or `None` if it would be empty. `leased` is the
-    /// end of the first lease that a store has issued.
+    /// The record of credentials that the target gets after `run`. It is `None` if it would be empty, or if the
+    /// GeneratorState of a kept credential is unknown. `leased` is the first expiry of a lease from a store.
     pub(super) fn credentials(
         &self,
         run: &Run,
@@ -117,17 +117,11 @@ impl Controller {
         };
 
         let policy = Policy::of(&self.shared, object, spec);
-        let is_emergency = policy.leaked.iter().any(|name| {
-            self.shared.caches.generator_states.get(&ObjectKey::new(&object.key.namespace, name)).is_some()
-        });
+        let states = &self.shared.caches.generator_states;
+        let is_recorded = |name: &String| states.get(&ObjectKey::new(&object.key.namespace, name)).is_some();
+        let is_emergency = policy.leaked.iter().any(is_recorded);
         let share = Share::of(&object.annotations);
-        // An emergency ignores a pause and all times, so a mistake in those does not stop it. After any other
-        // mistake, the policy has no emergency.
-        let first_mistake = |is_emergency: bool| {
-            let mut errors = settings::errors(object, spec).into_iter();
-            errors.find(|error| !is_emergency || error.name == CHECK).map(|error| error.message)
-        };
-        let invalid = first_mistake(is_emergency);
+        let invalid = first_mistake(object, spec, is_emergency);
         let mut credential_status =
             CredentialStatus { retirement: policy.retirement, invalid, ..CredentialStatus::default() };
 
@@ -182,19 +176,15 @@ impl Controller {
         let current = record.as_ref().and_then(Rotation::current);
         if current.is_some_and(|it| policy.leaked_generations.contains(&it.number)) {
             credential_status.has_leaked_values = true;
-            credential_status.invalid = first_mistake(true);
+            credential_status.invalid = first_mistake(object, spec, true);
         }
         credential_status.read(spec, &credentials, &terms, share.unwrap_or_default());
         // A credential whose generator has a new address is due at once, unless an undo has chosen the former
         // address.
-        if has_moved
-            && credential_status.undone.is_none()
-            && !writer::never_refreshes(spec)
-            && !spec.target.immutable
-        {
-            credential_status
-                .due
-                .extend(self.moved_entries(object, &credentials).map(|key| (key, Timestamp::UNIX_EPOCH)));
+        let is_replaceable = !writer::never_refreshes(spec) && !spec.target.immutable;
+        if has_moved && credential_status.undone.is_none() && is_replaceable {
+            let moved = self.moved_entries(object, &credentials);
+            credential_status.due.extend(moved.map(|key| (key, Timestamp::UNIX_EPOCH)));
         }
         credential_status.hold = hold;
         credential_status.is_blocked = is_blocked;
@@ -206,10 +196,31 @@ impl Controller {
         let mut blocked = Rotation::default();
         blocked.stuck = true;
         let record = record.or(is_blocked.then_some(blocked));
-        self.shared.metrics.rotations.set(&object.key, credential_status.expires, record.as_ref());
-        self.with_memory(object, |memory| {
-            memory.has_credentials = credential_status.expires.is_some() || record.is_some()
-        });
+        self.export_rotation(object, credential_status.expires, record.as_ref());
+        self.show_rotation(object, &policy, record, has_companion);
+        Ok(credential_status)
+    }
+
+    /// Sets the expiry and rotation metrics of `object`, and notes whether its next reconcile has to update them.
+    fn export_rotation(
+        &self,
+        object: &ExternalSecret,
+        expires: Option<Timestamp>,
+        record: Option<&Rotation>,
+    ) {
+        self.shared.metrics.rotations.set(&object.key, expires, record);
+        self.with_memory(object, |memory| memory.has_credentials = expires.is_some() || record.is_some());
+    }
+
+    /// Updates the Rotation object of `object` from `record`. Once `coffer.dev/retire` and its credentials are gone,
+    /// that object stays only while the rotation is stuck or a revocation is unconfirmed.
+    fn show_rotation(
+        &self,
+        object: &ExternalSecret,
+        policy: &Policy,
+        record: Option<Rotation>,
+        has_companion: bool,
+    ) {
         let is_shown = |record: &Rotation| {
             policy.is_annotated || policy.is_leaving || record.stuck || !record.unconfirmed.is_empty()
         };
@@ -218,7 +229,6 @@ impl Controller {
         } else {
             self.show_unrecorded(object);
         }
-        Ok(credential_status)
     }
 
     /// The entries whose generator has got another address, as after a failover. The target still has the old one.
@@ -258,6 +268,15 @@ impl Controller {
             self.mirror.set(&object.key, None);
         }
     }
+}
+
+/// The message of the first mistake in the annotations of `object` that forbids a refresh.
+///
+/// An emergency ignores a pause and all times, so only a mistake in the login check stops it. After any other
+/// mistake, the policy has no emergency.
+fn first_mistake(object: &ExternalSecret, spec: &Spec, is_emergency: bool) -> Option<String> {
+    let mut errors = settings::errors(object, spec).into_iter();
+    errors.find(|error| !is_emergency || error.name == CHECK).map(|error| error.message)
 }
 
 /// The cause of a refresh, as a rotation's history records it. `replaced` says why the refresh has replaced its

@@ -89,6 +89,7 @@ pub(super) fn decide<'a>(
         None => return unwanted.stored.clone().map(|_| Removal::Leave(Reason::Unverifiable(Doubt::Store))),
     };
 
+    // From here on, the policy is `Delete`. A value that is absent anyway is not reported as left behind.
     let leave =
         |reason| Ok(if content == Some(Content::Absent) { Removal::Forget } else { Removal::Leave(reason) });
     let needed = |user| match Reason::StillNeeded(user) {
@@ -149,6 +150,7 @@ pub(super) fn decide<'a>(
     if *marker == Marker::Missing || receipt.ownership == Ownership::Adopted && !object.adopts() {
         return leave(Reason::NotOurs);
     }
+    // An edit must not delete a value that was written once and that the source cannot give again.
     let is_reproducible = matches!(content, Content::Equal | Content::Absent) || unwanted.lacks_source;
     if observed.occasion == Occasion::Push
         && !is_reproducible
@@ -157,22 +159,26 @@ pub(super) fn decide<'a>(
         return needed(User::OnlyCopy);
     }
 
-    let is_unchanged = match content {
+    match observed.occasion {
+        _ if !is_unchanged(receipt, *content, *marker) => leave(Reason::Unverifiable(Doubt::Value)),
+        Occasion::Deletion { may_orphan: true } => leave(Reason::Unverifiable(Doubt::Cascade)),
+        _ => Ok(Removal::Delete(Proof { unwanted, location, store })),
+    }
+}
+
+/// Whether the store's `content` and `marker` show that the address still has the value of `receipt`.
+fn is_unchanged(receipt: &Receipt, content: Content, marker: Marker) -> bool {
+    match content {
         Content::Equal | Content::Unchanged => true,
         // A secret whose newest version is deleted still has older ones.
         Content::Absent => receipt.ownership.is_written(),
         // ESO records nothing that could show more than the marker.
         _ if matches!(receipt.ownership, Ownership::Legacy | Ownership::Uncertain) => {
-            *marker == Marker::Present
+            marker == Marker::Present
         }
         _ if receipt.ownership == Ownership::Intended => {
-            receipt.version.is_none() && *marker == Marker::Present
+            receipt.version.is_none() && marker == Marker::Present
         }
         _ => receipt.vouches(),
-    };
-    match observed.occasion {
-        _ if !is_unchanged => leave(Reason::Unverifiable(Doubt::Value)),
-        Occasion::Deletion { may_orphan: true } => leave(Reason::Unverifiable(Doubt::Cascade)),
-        _ => Ok(Removal::Delete(Proof { unwanted, location, store })),
     }
 }

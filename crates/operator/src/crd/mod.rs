@@ -32,7 +32,8 @@ pub fn all_serving_v1beta1() -> Vec<Json> {
     each(true).collect()
 }
 
-/// [`all`] or [`all_serving_v1beta1`], decoded one at a time. Together they take several megabytes.
+/// Yields the CRDs of [`all`], or with `serve_v1beta1` those of [`all_serving_v1beta1`]. They are decoded one at a
+/// time, because together they take several megabytes.
 pub fn each(serve_v1beta1: bool) -> impl Iterator<Item = Json> {
     GENERATED.lines().map(move |line| {
         let mut crd: Json = serde_json::from_str(line).expect("generated CRDs are JSON");
@@ -52,6 +53,7 @@ pub fn each(serve_v1beta1: bool) -> impl Iterator<Item = Json> {
     })
 }
 
+/// Sets the [`V1BETA1_DEFAULTS`] on the fields of those names, at any depth of `schema`.
 fn add_v1beta1_defaults(schema: &mut Json) {
     for (name, child) in schema.as_object_mut().into_iter().flatten() {
         match V1BETA1_DEFAULTS.iter().find(|(field, _)| field == name) {

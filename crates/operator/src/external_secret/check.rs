@@ -155,7 +155,8 @@ impl Controller {
         });
     }
 
-    /// How long the refresh still has to wait after a failed or delayed login check, or `None` if it may run.
+    /// Returns `None` if the refresh may run. During the pause after a failed or delayed login check, it returns the
+    /// time until the next reconcile, which can come before that pause ends.
     pub(super) async fn paused(&self, object: &ExternalSecret) -> Option<Duration> {
         let pause = self.with_memory(object, |memory| memory.pause.clone())?;
         if pause.version != self.pause_version(object) || pause.until <= self.shared.clock.monotonic() {
@@ -189,10 +190,10 @@ fn delay_of(object: &ExternalSecret, spec: &Spec, changes: &[Change]) -> Option<
 
     let mut delayed = Vec::new();
     for change in changes {
-        if let Ok(Probe::Generated(by, values)) = &change.new {
+        if let Ok(Probe::Generated(resolved, values)) = &change.new {
             // By default, the credential that this one replaces has only a third of its lifetime left.
             let limit = change.lifetime.map_or(Duration::MAX, |it| it / 4);
-            let length = by.generator().delivery_delay(by.spec()).min(limit);
+            let length = resolved.generator().delivery_delay(resolved.spec()).min(limit);
             if !length.is_zero() {
                 delayed.push((length, hash::data_hash(values)));
             }

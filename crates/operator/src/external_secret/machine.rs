@@ -205,7 +205,7 @@ pub(crate) enum Ending {
     DeletionRefused,
     /// The creation policy is `Merge`, and the target does not exist.
     MergeTargetMissing,
-    /// A store or a generator returned an error.
+    /// A store or a generator returned an error, or a source gives nothing after an edit and may be mistyped.
     FetchFailed,
     /// Another controller owns the Secret.
     OwnedByForeigner,

@@ -436,8 +436,9 @@ impl Refresh<'_> {
             memory.has_credentials |= product.credentials.as_ref().is_some_and(|it| it.expires().is_some());
         });
 
-        // If a rotation is taking over from hand-made values, they are saved first so that it can be undone.
         let is_put_back = product.trigger.is_none() && stored.delivered().is_some() && stored.is_wiped();
+
+        // If a rotation is taking over from hand-made values, they are saved first so that it can be undone.
         if let Some(original) = stored.target.as_ref().filter(|_| run.takes_over && !object.is_bound())
             && let Err(error) =
                 keep_original(shared, object, replaced_values(spec, original, &product)).boxed().await

@@ -5,6 +5,9 @@
 //!
 //! An ExternalSecret's target holds its values too. [`Stored`] compares the two and imports what the record lacks, and
 //! [`NextGeneration`] is what one refresh delivers.
+//!
+//! A *writer* is the ExternalSecret or PushSecret for which values are generated. A value is *opaque* if it is known
+//! only in its rendered form, as after an import from a template that has encoded it.
 
 mod deletion;
 mod evidence;

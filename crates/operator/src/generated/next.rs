@@ -130,19 +130,19 @@ impl NextGeneration {
         output: &SecretMap,
         kept: SecretMap,
     ) {
-        let mut holders = KeyFinder::new(spec, input, output);
+        let mut finder = KeyFinder::new(spec, input, output);
         let generation = &mut self.generation;
         generation.entries.sort_by_key(|entry| entry.source.index);
         for entry in &mut generation.entries {
             entry.keys.retain(|key| entry.opaque && kept.contains_key(key));
-            entry.keys.extend(holders.of(entry.values.values()));
+            entry.keys.extend(finder.of(entry.values.values()));
         }
 
         generation.drawn_keys.retain(|key| kept.contains_key(key));
         for (_, value) in
             generation.draws.iter().filter(|(call, _)| Draws::is_credential(call)).take(MAX_LOCATED)
         {
-            generation.drawn_keys.extend(holders.of([value]));
+            generation.drawn_keys.extend(finder.of([value]));
         }
 
         if kept.is_empty() {

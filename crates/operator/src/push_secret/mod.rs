@@ -8,6 +8,19 @@
 //!
 //! The receipts are in the status (`ledger`). A push may be repeated at any time, because generated values change
 //! only with their `generation`. `docs/syncing/push-secrets.md` states the invariants.
+//!
+//! These terms are used throughout:
+//!
+//! | Term | Meaning |
+//! |---|---|
+//! | entry | One source key, or the whole source, with the remote key and property that it is pushed to. |
+//! | address | The remote secret, or property of one, to which a store leads an entry. |
+//! | target | An address that the spec wants, with the value for it and what its store has. |
+//! | receipt | What the status records about one address, such as who has written its value. |
+//! | stale | Describes a receipt whose address the spec no longer wants. |
+//! | intent | A receipt that is saved before a write, while the result is unknown. |
+//! | way back | The backup of a value that a write displaces: a version in the store, or a copy in a Secret. |
+//! | record | The Secret that keeps generated values for their delivery. |
 
 mod accounts;
 mod act;

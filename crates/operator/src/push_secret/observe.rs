@@ -286,8 +286,10 @@ impl<'a> Observer<'a> {
             locks.acquire(&self.stores.object.meta.namespace, names, &*self.stores.view.clock).await;
     }
 
-    /// Reads what the store has at the address of `target`, unless the write would follow whatever the result. An
-    /// unchanged value costs one inspection. The other reads are needed only before a value is replaced.
+    /// Reads what the store has at the address of `target`. The read is skipped if the PushSecret may overwrite the
+    /// value anyway and the store could not show a change.
+    ///
+    /// An unchanged value costs one inspection. The other reads are needed only for a value that differs.
     async fn examine_target(&self, remote: &Remote, target: &Target) -> Result<Stored, Error> {
         let object = &self.stores.object;
         let entry = &target.next.entry;

@@ -44,13 +44,13 @@ impl std::fmt::Display for Action {
 pub struct Effect {
     /// What would happen.
     pub action: Action,
-    /// `KIND/NAME`, or "" if it concerns the whole PushSecret.
+    /// The store as `KIND/NAME`, or "" if the effect concerns the whole PushSecret.
     pub store: String,
-    /// `REMOTE_KEY` or `REMOTE_KEY/PROPERTY`, or "" if it concerns no single entry.
+    /// The entry as `REMOTE_KEY` or `REMOTE_KEY/PROPERTY`, or "" if the effect concerns no single entry.
     pub entry: String,
     /// The resolved address, if it is known.
     pub address: Option<Address>,
-    /// The cause. May be empty.
+    /// Why the operator would do this, or "".
     pub detail: String,
     /// Whether the operator may first copy the present value into one of its own Secrets.
     #[serde(skip)]

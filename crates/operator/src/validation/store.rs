@@ -24,6 +24,7 @@ pub(crate) fn admit_store(object: &Json, cluster: bool) -> Result<Vec<String>, E
         .map_err(|error| Error::caused_by(ErrorKind::InvalidSpec, "", error))
 }
 
+/// Reports the result of [`admit_store`] as problems. A provider that this build lacks only gets a warning.
 pub(super) fn check_store(manifest: &Json, cluster: bool) -> Vec<Problem> {
     // The operator's image can have providers that this build lacks.
     let mut providers = manifest["spec"]["provider"].as_object().into_iter().flatten();

@@ -16,9 +16,9 @@ use super::copies::CopyRefresher;
 use crate::credential::holders::{Inquiry, Inspection, MAX_HOLDERS, Rollout, Sighting};
 use crate::credential::plan::findings::{NoHolderProof, Report, StuckHolders, shortened};
 
-/// The pause between two searches is a tenth of the task's age, but at least this.
+/// The shortest pause between two searches for holders. The pause grows as a tenth of the task's age.
 const MIN_PAUSE: Duration = Duration::from_secs(2);
-/// The upper limit of that tenth.
+/// The limit to which the pause between two searches grows. Only a slower search causes a longer one.
 const MAX_PAUSE: Duration = Duration::from_secs(300);
 /// A search result that is older than this no longer justifies a revocation.
 const PROOF_LIFETIME: Duration = Duration::from_secs(30);

@@ -91,8 +91,8 @@ pub(crate) async fn attempt(
     let evidence = match values {
         // The values of a credential that has returned are gone. The next survey shows whether the server still has it.
         _ if stored.record.has_returned => Evidence::Response,
-        // This arm excludes the state of a leftover, which has no destination, because the command that revokes a
-        // leftover takes the end of its state for a revocation.
+        // The generator cannot end the credential. The state of a leftover has no destination and is not given up
+        // here, because the command that has created it would report its disappearance as a revocation.
         _ if cause.is(Cause::StaysValid) && stored.destination.is_some() => match saved {
             Some(saved)
                 if confirm(stored, &resolved, &saved.values, false, &context).await? == Evidence::Refused =>

@@ -21,9 +21,9 @@ use crate::credential::plan::clients::Clients;
 use crate::credential::plan::findings::shortened;
 use crate::credential::plan::sessions::{Coverage, Finding, WatchedLogin};
 
-/// The pause after a failure, and between two lists of the pods, is a tenth of the watch's age, but at least this.
+/// The shortest pause after a failure, and between two lists of the pods. The pause is a tenth of the watch's age.
 const MIN_PAUSE: Duration = Duration::from_secs(2);
-/// The upper limit of that tenth.
+/// The longest pause after a failure, and between two lists of the pods.
 const MAX_PAUSE: Duration = Duration::from_secs(60);
 /// A watch that has waited this long for a connection reports that it is blind, and continues to wait.
 const CONNECTION_WAIT: Duration = Duration::from_secs(30);

@@ -106,8 +106,8 @@ impl Owner<'_> {
                 return Ok(None);
             };
             let Record { deadline, term, .. } = Record::of(&object);
-            // A lease whose service is unreachable counts as valid. That must not prolong the outage that the undo
-            // ends.
+            // A lease whose service is unreachable counts as valid, because rejecting the undo would prolong the
+            // outage that it is meant to end.
             if deadline.is_some()
                 || term.is_some_and(|term| term.expires <= now)
                 || Box::pin(super::lease::is_lost(self.shared, &key, &object)).await?

@@ -24,8 +24,8 @@ use crate::credential::holders::PodAddress;
 
 /// A client stops holding a login after this much watched time without a session.
 const QUIET: Duration = Duration::from_secs(24 * 3600);
-/// The same time for a client that also uses a later login, as a pooler does. Recorded quiet times are rounded down to
-/// multiples of it, so that a hold causes few writes.
+/// Replaces [`QUIET`] for a client that also uses a later login, as a pooler does. Recorded quiet times are rounded
+/// down to multiples of it, so that a hold causes few writes.
 const SHARED_QUIET: Duration = Duration::from_secs(300);
 /// A pooler can open a few connections at once for a client that has just gone. Connections within this time count as
 /// one.

@@ -21,9 +21,10 @@ use crate::context::view::View;
 use crate::generated::{Generation, writer};
 use crate::generator::Resolved;
 
-/// During a pause, the present credential is tried after a tenth of the time so far, but at least after this.
+/// The shortest time between two reconciles during a [`Pause`]. If they try the present credential, that time is a
+/// tenth of the pause's age.
 const MIN_WATCH: Duration = Duration::from_secs(2);
-/// The upper limit of that tenth.
+/// The longest time between two reconciles during a [`Pause`].
 const MAX_WATCH: Duration = Duration::from_secs(60);
 /// The key of the CA certificate in the ConfigMap or Secret that the annotation names.
 const AUTHORITY_KEY: &str = "ca.crt";

@@ -20,7 +20,7 @@ use coffer_server::ports::Objects;
 use coffer_server::security::{Security, SecurityConfig};
 use coffer_server::serve::options::Options;
 use coffer_store::clusters::Clusters;
-use coffer_store::key::DEFAULT_PREFIX;
+use coffer_store::key::{DEFAULT_PREFIX, KeyError};
 use coffer_store::stored_resource::StoredResource;
 use coffer_store::{Storage, StorageConfig};
 use coffer_types::random::Random;
@@ -33,7 +33,7 @@ use crate::encryption::Configured;
 use crate::error::{Error, ErrorKind};
 use crate::key_guard;
 use crate::policy::{self, CheckTimeouts};
-use crate::routes::{at_rest, audit, backup, in_use, stored};
+use crate::routes;
 use crate::store::StorageSettings;
 use crate::takeover::Survey;
 
@@ -122,26 +122,12 @@ pub struct ControlPlane {
 impl ControlPlane {
     /// Opens the stored resources and starts the controllers. It does not listen yet.
     pub fn start(options: ServerOptions) -> Result<Self, Error> {
-        let ServerOptions {
-            clusters,
-            prefix,
-            encryption,
-            security,
-            mut access,
-            controllers: selection,
-            clock,
-            random,
-            storage: settings,
-            admission,
-            serving,
-            endpoint,
-            kubelets,
-            audit_log,
-            health_checks,
-        } = options;
+        let ServerOptions { clusters, prefix, security, mut access, clock, random, .. } = options;
+        let settings = options.storage;
+        let selection = options.controllers;
 
         // Open the storage, behind the guard of the write key.
-        let Configured { encryption, watched, metrics } = encryption;
+        let Configured { encryption, watched, metrics } = options.encryption;
         let (guard, transformers) =
             key_guard::Guard::new(&clusters, &prefix, encryption.current().transformers(), &clock);
         let storage = Storage::with(StorageConfig {
@@ -159,27 +145,18 @@ impl ControlPlane {
             service_range: security.service_range,
             writing: settings.writing,
         })
-        .map_err(|error| Error::from_source(ErrorKind::InvalidPrefix, error))?;
+        .map_err(invalid_prefix)?;
         let objects = foundation.objects();
 
         // Set up authentication and authorization.
-        if clusters.all().iter().any(|kv| kv.embedded().is_none()) {
-            access.share_store();
-        }
-        if selection.is_empty() {
-            access.omit_own_roles();
-        }
-        if !selection.contains(OptionalController::LegacyTokenCleaner) {
-            // A period of zero still tracks the use of tokens, which is kube-apiserver's part.
-            access.legacy_token_period = access.legacy_token_period.and(Some(Duration::ZERO));
-        }
+        adjust_access(&mut access, &clusters, &selection);
         let security = Security::with(security, &access, objects.clone(), clock.clone(), random.clone())
             .map_err(|error| Error::from_source(ErrorKind::Security, error))?;
 
         // Add admission, the audit log and Coffer's own routes to the request policy.
         let mut policy = policy::policy(&security);
-        policy.kubelets = kubelets;
-        policy.admission = admission.chain(Dependencies {
+        policy.kubelets = options.kubelets;
+        policy.admission = options.admission.chain(Dependencies {
             objects: objects.clone(),
             clock: clock.clone(),
             random,
@@ -187,22 +164,14 @@ impl ControlPlane {
             authorizer: security.authorizer.clone(),
             enabled: Default::default(),
         });
-        policy.audit_log = audit_log.map(|(rules, sink)| AuditLog::new(rules, sink, clock.clone(), &metrics));
-        policy.routes.push(at_rest::route(
-            clusters.of(StoredResource::SECRETS).clone(),
-            &prefix,
-            encryption.clone(),
-            watched.as_ref(),
-        ));
-        policy.routes.extend(backup::routes(&clusters));
-        policy.routes.push(audit::route(&clusters, &prefix, &encryption, &clock));
-        policy.routes.push(stored::route(&clusters, &prefix, &encryption));
-        if let Some(watched) = &watched {
-            policy.routes.push(in_use::route(encryption.clone(), watched));
-            policy.health_checks.push(guard.clone());
-        }
+        policy.audit_log =
+            options.audit_log.map(|(rules, sink)| AuditLog::new(rules, sink, clock.clone(), &metrics));
+        policy.routes.extend(routes::all(&clusters, &prefix, &encryption, watched.as_ref(), &clock));
 
         // Add the health checks, and build the server.
+        if watched.is_some() {
+            policy.health_checks.push(guard.clone());
+        }
         let policy_fed = Arc::new(AtomicBool::new(false));
         let bootstrap =
             Arc::new(Bootstrap::new(objects.clone(), [policy_fed.clone(), security.policy_ready]));
@@ -210,14 +179,12 @@ impl ControlPlane {
         let timeouts = CheckTimeouts::new(settings.health_timeout, settings.ready_timeout);
         policy.health_checks.extend(policy::store_checks(&clusters, &clock, &prefix, timeouts));
         policy.health_checks.extend(encryption.health_checks());
-        policy.health_checks.extend(health_checks);
-        let server = foundation.build_with(policy, serving);
+        policy.health_checks.extend(options.health_checks);
+        let server = foundation.build_with(policy, options.serving);
 
         let leases = clusters.of(StoredResource::of("", "masterleases")).clone();
-        let endpoints =
-            endpoint.map(|address| Reconciler::new(address, leases, &prefix, objects.clone(), clock.clone()));
-        let endpoints =
-            endpoints.transpose().map_err(|error| Error::from_source(ErrorKind::InvalidPrefix, error))?;
+        let reconciler = |address| Reconciler::new(address, leases, &prefix, objects.clone(), clock.clone());
+        let endpoints = options.endpoint.map(reconciler).transpose().map_err(invalid_prefix)?;
 
         // Start the background tasks and the controllers.
         let stop = CancellationToken::new();
@@ -229,13 +196,8 @@ impl ControlPlane {
         tasks.spawn(access.run(objects.clone(), clock.clone()));
         tasks.spawn(controllers::feed_policy(security.rbac, objects.clone(), policy_fed));
         tasks.spawn(controllers::feed_node_graph(security.node, objects.clone()));
-        for controller in security.controllers.into_iter().filter(|controller| selection.runs(&**controller))
-        {
-            match controller.optional().and_then(OptionalController::deletes_as) {
-                Some(account) => tasks.spawn(run_deleter(controller, account, server.clone(), clock.clone())),
-                None => tasks.spawn(controllers::run(controller, objects.clone(), clock.clone())),
-            };
-        }
+        let selected = security.controllers.into_iter().filter(|controller| selection.runs(&**controller));
+        spawn_controllers(&mut tasks, selected, &server, &objects, &clock);
 
         let runs_controllers = !selection.is_empty();
         let survey =
@@ -300,6 +262,39 @@ impl ControlPlane {
         self.stop.cancel();
         self.tasks.shutdown().await;
         self.server.shutdown();
+    }
+}
+
+/// Adapts `access` to the kind of store, and to the controllers that run in this server.
+fn adjust_access(access: &mut Access, clusters: &Clusters, selection: &Selection) {
+    if clusters.all().iter().any(|kv| kv.embedded().is_none()) {
+        access.share_store();
+    }
+    if selection.is_empty() {
+        access.omit_own_roles();
+    }
+    if !selection.contains(OptionalController::LegacyTokenCleaner) {
+        // A period of zero still tracks the use of tokens, which is kube-apiserver's part.
+        access.legacy_token_period = access.legacy_token_period.and(Some(Duration::ZERO));
+    }
+}
+
+fn invalid_prefix(error: KeyError) -> Error {
+    Error::from_source(ErrorKind::InvalidPrefix, error)
+}
+
+fn spawn_controllers(
+    tasks: &mut JoinSet<()>,
+    selected: impl Iterator<Item = Box<dyn Controller>>,
+    server: &ApiServer,
+    objects: &Arc<dyn Objects>,
+    clock: &Arc<dyn Clock>,
+) {
+    for controller in selected {
+        match controller.optional().and_then(OptionalController::deletes_as) {
+            Some(account) => tasks.spawn(run_deleter(controller, account, server.clone(), clock.clone())),
+            None => tasks.spawn(controllers::run(controller, objects.clone(), clock.clone())),
+        };
     }
 }
 

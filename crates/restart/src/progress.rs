@@ -51,8 +51,7 @@ pub(crate) fn of<'a>(
             && (pod.created < started || (by_template && pod.restarted_at != controller.restarted_at))
     };
     let behind = member.live().filter(|pod| is_behind(pod)).count();
-    let trouble =
-        |pod: &Pod| pod.health.trouble(now, probation.map_or(Duration::ZERO, |_| health::PROBATION));
+    let trouble = |pod: &Pod| trouble(pod, probation, now);
     let unproven = |pod: &Pod| symptoms::unproven(pod, probation?, now);
 
     // A new pod that keeps failing fails the restart.
@@ -91,17 +90,18 @@ pub(crate) fn of<'a>(
     let mut state =
         format!("{} of {} replaced and ready", done.min(controller.wanted), count(controller.wanted, "pod"));
     state.extend(symptom.iter().chain(&controller.refusal).map(|symptom| format!("; {symptom}")));
-    // A StatefulSet lacks the pods that come after one that does not work.
-    let is_quiet = symptom.is_none()
+    // A pod is replaced only while no new one is in trouble, and none is absent or terminating. A StatefulSet may
+    // lack pods, because it does not create those after one that does not work.
+    let may_replace = symptom.is_none()
         && (controller.wanted <= member.pods.len() || controller.resource == STATEFUL_SETS)
         && member.pods.iter().all(|pod| !pod.terminating);
     let broken =
-        member.live().filter(|pod| is_quiet && is_broken(pod, started)).min_by_key(|pod| ordinal(pod));
+        member.live().filter(|pod| may_replace && is_broken(pod, started)).min_by_key(|pod| ordinal(pod));
 
     if restart.method == Method::Eviction {
-        let is_complete = is_available && controller.wanted <= member.pods.len();
+        let is_at_full_strength = is_available && controller.wanted <= member.pods.len();
         // As a StatefulSet's controller does, start at the last pod.
-        let healthy = member.live().filter(|pod| is_quiet && is_complete && is_behind(pod));
+        let healthy = member.live().filter(|pod| may_replace && is_at_full_strength && is_behind(pod));
         let healthy = healthy.max_by_key(|pod| ordinal(pod));
         if healthy.is_some() && has_lost_successor(member, started, restart) {
             let why = "it was scaled down before a new pod had worked; to try the present value, delete another pod";
@@ -117,14 +117,8 @@ pub(crate) fn of<'a>(
             return Progress::Rolling(state, Some(pod));
         }
         state += &format!("; unless the old pod {} becomes ready, only an eviction replaces it", pod.name);
-        // A container that crashes gets the new value at its next start, but an init container does not run again.
-        let hangs = trouble(pod).is_some_and(|(verdict, _)| verdict == Verdict::Unknown)
-            && pod.steady_since().is_some_and(|since| since + GRACE <= now);
-        let crashes = trouble(pod).is_some_and(|(verdict, _)| verdict == Verdict::Stale);
-        let own =
-            || member.lacking().filter(|it| it.pod.name == pod.name && restart.inputs.contains(it.input));
-        let keeps_old_value = own().next().is_some() && own().all(|it| it.is_kept);
-        let is_stuck = outdated.contains(pod.name.as_str()) && (hangs || crashes && keeps_old_value);
+        let is_stuck =
+            outdated.contains(pod.name.as_str()) && cannot_recover(member, pod, restart, probation);
         if is_stuck && started + SLOW <= now {
             return Progress::Failed(format!("{state}: run coffer restart with --evict"));
         }
@@ -134,6 +128,27 @@ pub(crate) fn of<'a>(
         return Progress::Failed(format!("no progress within {}: {state}", span(controller.deadline)));
     }
     Progress::Rolling(state, None)
+}
+
+/// The verdict on a pod that is not healthy, and its symptom. A pod without a readiness probe is in doubt at first only
+/// if the restart has a `probation`.
+fn trouble(pod: &Pod, probation: Option<Duration>, now: i64) -> Option<(Verdict, String)> {
+    pod.health.trouble(now, probation.map_or(Duration::ZERO, |_| health::PROBATION))
+}
+
+/// Whether an old `pod` that does not work will never read the new values, because it hangs, or because it keeps the
+/// old ones across its crashes.
+fn cannot_recover(member: &Member<'_>, pod: &Pod, restart: &Restart, probation: Option<Duration>) -> bool {
+    let verdict = trouble(pod, probation, member.now).map(|(verdict, _)| verdict);
+    let hangs = verdict == Some(Verdict::Unknown)
+        && pod.steady_since().is_some_and(|since| since + GRACE <= member.now);
+    let crashes = verdict == Some(Verdict::Stale);
+
+    // A container that crashes gets the new value at its next start, but an init container does not run again.
+    let stale_reads =
+        || member.lacking().filter(|read| read.pod.name == pod.name && restart.inputs.contains(read.input));
+    let keeps_old_value = stale_reads().next().is_some() && stale_reads().all(|read| read.is_kept);
+    hangs || crashes && keeps_old_value
 }
 
 /// Whether the restart of `attempt` has been idle for a while, with no pod that is trying its values or is about

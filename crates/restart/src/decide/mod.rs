@@ -225,7 +225,8 @@ fn note_progress(record: &mut Record, snapshot: &Snapshot<'_>, decisions: &[Deci
 fn update_queues(record: &mut Record, member: &Member<'_>, decision: &Decision, policy: &Policy) {
     let inputs = BTreeSet::from_iter(decision.inputs.iter().filter(|_| decision.status != Status::Idle));
 
-    // In any other change, it is done if it has the value, and leaves the queue if it is not restarted for it.
+    // For the changes that its decision is not about, the workload is done once it has the value. If it still lacks the
+    // value, only a caller that is responsible for that input takes it out of the queue.
     for (input, queue) in record.queues.iter_mut().filter(|(input, _)| !inputs.contains(input)) {
         let keeps_old_value = member.lacking().any(|it| it.input == input && it.is_kept);
         if !keeps_old_value {

@@ -128,12 +128,14 @@ impl<'a> Need<'a> {
         };
         let is_due = matches!(status, Status::Start(_) | Status::Waiting(_));
 
+        // Unless a new restart is due, the decision is also about the objects of the attempt in progress.
         let mut inputs = self.causes.clone();
         match attempt.filter(|_| !is_due) {
             Some(Attempt { restart: Some(restart), .. }) => inputs.extend(restart.inputs.iter().cloned()),
             other => inputs.extend(other.into_iter().flat_map(Attempt::inputs).cloned()),
         }
 
+        // A repair is a restart, due or running, of a workload whose earlier attempt has failed or is in trouble.
         let has_failure = self.own.iter().any(|it| it.halts() && self.has_present_value(it));
         let is_failing = attempt.is_some_and(|it| it.trouble.is_some() && !it.is_ignored);
         let is_repair = match is_due {
@@ -144,6 +146,7 @@ impl<'a> Need<'a> {
         let untried = &member.lacked() - &facts.tried;
         let is_risky = member.risks_downtime() && !untried.is_empty();
 
+        // Work is left for Coffer if it has to evict stale pods, restart again, or remove an obstructing pod.
         let evicts = match (&status, restart.and_then(|it| it.restart.as_ref())) {
             (Status::Start(method), _) => *method == Method::Eviction,
             (_, Some(it)) => it.method == Method::Eviction,
@@ -151,6 +154,8 @@ impl<'a> Need<'a> {
         };
         let started = restart.filter(|_| !is_due).map_or(facts.now, |it| it.started);
         let has_newer = !is_due && restart.is_some_and(|it| self.has_newer_value(it));
+        let has_work =
+            (evicts && !self.causes.is_empty()) || has_newer || progress::is_obstructed(member, started);
 
         Decision {
             workload: member.controller.object.clone(),
@@ -161,9 +166,7 @@ impl<'a> Need<'a> {
                 && matches!(status, Status::Failed(_) | Status::Stuck(Hindrance::Reverted, _)),
             is_repair,
             is_cut_over: self.is_cut_over(),
-            has_work: (evicts && !self.causes.is_empty())
-                || has_newer
-                || progress::is_obstructed(member, started),
+            has_work,
             rank: Rank {
                 can_wait: !is_repair || (is_risky && !self.is_urgent),
                 wave: member.controller.schedule.wave.unwrap_or_default(),

@@ -166,6 +166,7 @@ fn read(tree: &Value, patterns: &mut Patterns) -> Schema {
     }
 }
 
+/// Reads the keywords of one node that restrict its value. Returns `None` if it has none, so that nothing is allocated.
 fn rules(tree: &Value, patterns: &mut Patterns) -> Option<Box<Rules>> {
     const NAMES: [&str; 18] = [
         "enum",

@@ -255,6 +255,7 @@ impl Validator {
             return;
         }
         self.rules(node, schema, &location, value, old.filter(|old| !old.is_null()), correlation);
+
         match value {
             Value::Array(items) => {
                 let (Some(below), Some(schema_below)) = (&node.items, schema.items.as_deref()) else {
@@ -272,6 +273,7 @@ impl Validator {
             }
             Value::Object(members) => {
                 for (name, member) in members {
+                    // A member has the rules of its declared property, or else those of `additionalProperties`.
                     let (below, schema, location) = match (node.properties.get(name), &node.additional) {
                         (Some(below), _) => match schema.property(name) {
                             Some(property) => (below, property, location.child(name)),
@@ -286,6 +288,7 @@ impl Validator {
                     if self.budget < 0 {
                         return;
                     }
+
                     let old = old.and_then(|old| old.get(name));
                     // The object's own `apiVersion` and `kind` come from the request, so they are never ratcheted.
                     if correlation.is_root() && matches!(name.as_str(), "apiVersion" | "kind") {

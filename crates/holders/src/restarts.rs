@@ -114,7 +114,7 @@ impl Restarts {
         }
     }
 
-    /// Restarts the consumers of all `secrets` concurrently, without progress. It only records urgent failures.
+    /// Restarts the consumers of all `secrets` concurrently. It reports no progress, and records only urgent failures.
     pub(crate) async fn run_side_by_side(&mut self, mut secrets: Vec<ObjectKey>) {
         secrets.retain(|it| !self.urgent_failures.contains_key(it));
         let results = join_all(secrets.iter().map(|it| self.roll_silently(it))).await;
@@ -123,8 +123,8 @@ impl Restarts {
         }
     }
 
-    /// Restarts the consumers of `secret`, unless its urgent rollout has failed before. That skips some failed
-    /// workloads each time, so repeating it would give a bad value to all.
+    /// Restarts the consumers of `secret`, unless its urgent rollout has failed before. Each urgent rollout skips
+    /// some failed workloads, so repeating it would give a bad value to all.
     async fn attempt(&mut self, secret: ObjectKey, progress: &mut (dyn FnMut(&str) + Send)) -> Attempt {
         if let Some(failure) = self.urgent_failures.get(&secret) {
             return failure.clone();

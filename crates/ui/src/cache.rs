@@ -60,8 +60,7 @@ pub(crate) struct Snapshot {
     took: Duration,
     /// When the next read may start.
     due: Duration,
-    /// When the next read may start if the document is `superseded`. It is never later than `due` after a
-    /// successful read.
+    /// When the next read may start if the document is `superseded`.
     rested: Duration,
     /// Whether another report shows a change that makes this document out of date.
     superseded: bool,

@@ -53,6 +53,9 @@ pub struct Console {
 
 impl Console {
     /// Creates a console on `listener`, with a new random token.
+    ///
+    /// # Errors
+    /// If `listener` is not on a loopback address, or there is no randomness.
     pub fn new(listener: TcpListener, settings: Settings, random: &dyn Random) -> io::Result<Self> {
         Ok(Self { guard: guard::Guard::new(listener.local_addr()?, random)?, listener, settings })
     }

@@ -33,8 +33,8 @@ enum Value<'a> {
     Name(&'a str, &'a str),
     Text(&'a str),
     Number(usize),
-    /// Whether it is not stuck, its stage and the time of its delivery. So the stuck ones come first, and of the
-    /// finished ones the oldest.
+    /// Whether a rotation is not stuck, its stage and the time of its delivery. Stuck rotations therefore sort first,
+    /// and the oldest leads among the finished ones.
     Rotation(bool, u8, &'a str),
     /// The time from which the age counts. The reports' times are in UTC, so their strings sort like the times.
     Age(Reverse<&'a str>),

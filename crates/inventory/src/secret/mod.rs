@@ -94,7 +94,7 @@ pub struct Outline {
     pub timeline: Timeline,
     pub secret_type: String,
     pub deleting: bool,
-    /// Whether the data differs from what an operator last wrote, or `None` if none has marked it.
+    /// Whether the data differs from what an operator last wrote, or `None` if the Secret has no hash of that.
     pub edited: Option<bool>,
     /// Whether an ExternalSecret has written it. A pushed copy can have the same annotations.
     pub was_synced: bool,
@@ -307,7 +307,7 @@ impl Secret {
         self.metadata.annotations.as_ref()?.get(name).map(String::as_str)
     }
 
-    /// Whether the data differs from what an operator last wrote, or `None` if none has marked it.
+    /// Whether the data differs from what an operator last wrote, or `None` if the Secret has no hash of that.
     pub fn is_edited(&self) -> Option<bool> {
         compare::is_edited(&self.metadata, &self.data)
     }

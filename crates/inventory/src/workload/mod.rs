@@ -132,6 +132,7 @@ impl Controller {
             (Method::RestartAt, spec.restart_at)
         };
 
+        // Find the first reason why a change of the template would not replace all pods safely.
         let replicas = Replicas::of(resource.kind, object);
         let Replicas { wanted, present, updated, available, is_observed } = replicas;
         let is_parallel = resource == STATEFUL_SETS && spec.is_parallel;
@@ -143,6 +144,7 @@ impl Controller {
         ];
         let obstacle = obstacles.into_iter().find_map(|(applies, why)| applies.then_some(why));
 
+        // Work out whether a rollout starts a new pod first, and how many pods it may stop at once.
         let surges = resource == kinds::DEPLOYMENTS && !spec.max_surge.is_some_and(Amount::is_zero);
         let rounds_up = resource == DAEMON_SETS || resource == STATEFUL_SETS;
         let limits = spec.max_unavailable.iter().map(|limit| limit.share_of(wanted, rounds_up));

@@ -231,13 +231,15 @@ impl Shared {
         for (rows_read, row) in rows.range((from, 0)..(visible + 1, 0))?.enumerate() {
             let (row, value) = row?;
             let row = row.value();
+            let (revision, _) = row;
             let is_chunk_full = CHUNK_ROWS <= rows_read || CHUNK_BYTES <= bytes;
-            if row.0 != last && is_chunk_full {
-                history.next = row.0;
+            // A chunk ends only between two revisions, so that it never has a part of a transaction.
+            if revision != last && is_chunk_full {
+                history.next = revision;
                 break;
             }
 
-            last = row.0;
+            last = revision;
             let row = decode(row, value.value())?;
             if !wanted(&row.kv.key) {
                 continue;

@@ -68,6 +68,8 @@ impl Store {
         }
     }
 
+    /// Applies `updater` to the expected state of an object, and writes the result if the store still has that state.
+    /// After a conflict, it starts again from the stored one.
     pub(super) async fn update_object(
         &self,
         namespace: &str,
@@ -108,6 +110,7 @@ impl Store {
 
             let plain = self.objects.encode(Cow::Owned(object))?;
             if !state.stale && has_same_bytes(&state, &plain) {
+                // Before the write is skipped, the store has to confirm that the cached object is current.
                 if !state.confirmed {
                     state = self.read(&key).await?;
                     if !has_same_bytes(&state, &plain) {

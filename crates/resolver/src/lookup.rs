@@ -19,7 +19,8 @@ pub trait Lookup: Send + Sync {
     /// The labels of a namespace, if it exists.
     fn namespace_labels(&self, name: &str) -> Option<Arc<Labels>>;
 
-    /// The UID of a namespace, if it is known. It keeps cached logins from a later namespace of the same name.
+    /// The UID of a namespace, if it is known. It distinguishes a recreated namespace from the earlier one, whose
+    /// cached credentials it must not get.
     fn namespace_uid(&self, _name: &str) -> Option<String> {
         None
     }

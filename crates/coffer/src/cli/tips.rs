@@ -1,4 +1,4 @@
-//! Tips for a command line that means something else than the most similar command.
+//! Tips for common mistakes on the command line, for which clap's suggestion by spelling would mislead.
 
 use std::ffi::OsString;
 
@@ -27,6 +27,7 @@ pub(super) fn add(mut error: Error, root: &Command, arguments: &[OsString]) -> E
     error
 }
 
+/// Returns the tips for a parsing `error`. `command` is the top-level subcommand on the command line, if there is one.
 fn tips(error: &Error, command: Option<&str>) -> &'static [&'static str] {
     if error.kind() == ErrorKind::InvalidSubcommand
         && let Some(ContextValue::String(unknown)) = error.get(ContextKind::InvalidSubcommand)

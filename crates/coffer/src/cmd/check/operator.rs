@@ -72,8 +72,8 @@ impl OperatorDeployment {
         })
     }
 
-    /// Reports whether this Deployment runs. Returns `None` if its Lease is held, because the Lease has its own
-    /// finding.
+    /// Reports whether this Deployment runs. Returns `None` if it has a ready pod and its Lease is held, because that
+    /// Lease has its own finding.
     fn finding(&self, leases: &[OperatorLease], commands: &Commands) -> Option<Finding> {
         let Self { key, image, .. } = self;
         let command = |program| commands.line(program, &key.namespace, &format!("deployment/{}", key.name));

@@ -98,8 +98,8 @@ fn warn_of(damage: &[String]) {
     damage.iter().for_each(|damage| say(&format!("coffer: warning: {}", escaped(damage))));
 }
 
-/// Adds the keys from the escrow of `--escrow-from`, or else of `backup`. A missing or unreadable escrow is an error
-/// only if no other source has supplied a key.
+/// Adds the keys from the escrow of `backup`, and from that of `--escrow-from` if it is given. A missing or unreadable
+/// escrow is an error only if no other source has supplied a key.
 fn add_escrows(
     collection: &mut Collection,
     backup: &Backup,

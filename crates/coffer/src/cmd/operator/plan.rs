@@ -106,8 +106,10 @@ pub(super) async fn run(
     Ok(if is_safe { Exit::Done } else { Exit::Problem })
 }
 
-/// Decides whether SecretStores may log in with the caller's cloud identity. Without `--ambient-credentials`, it warns
-/// and prompts on a terminal. Elsewhere it allows the login, because existing pipelines depend on that.
+/// Decides whether the `borrowers`, which are SecretStores, may log in with the caller's cloud identity.
+///
+/// `--ambient-credentials` decides if it is given. Otherwise this warns, and prompts on a terminal. Without a terminal
+/// it allows the login, because existing pipelines depend on that.
 async fn lends_identity(ambient: Option<AmbientStores>, borrowers: Vec<Borrower>) -> bool {
     match ambient {
         Some(AmbientStores::ClusterStores) => return false,

@@ -40,7 +40,7 @@ pub(super) fn refusal(subject: &Subject, refusal: &Refusal) -> Failure {
     }
 }
 
-/// Returns the exit code for the `outcome` of a rotation, as a failure with advice if the report needs one.
+/// Returns the exit code for the `outcome` of a rotation, or a failure with that code if there is advice to print.
 pub(super) fn conclude(subject: &Subject, progress: &Progress, outcome: &Outcome) -> Result<Exit, Failure> {
     let exit = match outcome.completion() {
         Completion::Success => Exit::Done,

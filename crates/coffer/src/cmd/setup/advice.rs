@@ -258,6 +258,7 @@ impl Advice<'_> {
         remarks.into_iter().map(|it| vec![it]).collect()
     }
 
+    /// Describes how rotations would affect the workloads, and which other objects may hold the Secret's values.
     fn workload_remarks(&self) -> Vec<String> {
         let mut remarks = Vec::new();
         for job in &self.findings.failing_later {
@@ -270,6 +271,7 @@ impl Advice<'_> {
                  coffer.dev/restart-window on it."
             ));
         }
+
         if self.application.consumers.is_empty() && self.application.unlisted.is_none() {
             remarks
                 .push(format!("No workload reads Secret {}, so none was checked.", self.application.name()));
@@ -285,6 +287,7 @@ impl Advice<'_> {
                  record of a release; a rollback to that release brings the old password back."
             ));
         }
+
         if self.seems_superuser() {
             remarks.push(
                 "The application seems to log in as the server's superuser. Do not run the statements above for that \

@@ -52,6 +52,7 @@ fn is_rendered(document: &Json) -> bool {
     matches!(document["kind"].as_str(), Some("ExternalSecret" | "PushSecret"))
 }
 
+/// Checks the kind, the fields and the `apiVersion` of `document` against the `crds`, and returns the first mistake.
 fn first_mistake(document: &Json, crds: &[Json]) -> Option<Mistake> {
     let api_version = document["apiVersion"].as_str().unwrap_or_default();
     let (group, version) = api_version.split_once('/').unwrap_or_default();

@@ -26,7 +26,7 @@ use crate::report::row::Records;
 use crate::search::copies::lag::{Lag, Mirrors};
 use crate::search::options::Options;
 
-/// After an evaluation, a Secret's next one is delayed by one second for each this many objects that concern it. That
+/// After an evaluation, a Secret waits one second before the next for every so many objects that concern it. That
 /// bounds the work for a Secret that all pods share, however often they change.
 pub(super) const OBJECTS_PER_SECOND: usize = 1000;
 /// The seconds after the last write of a restart record for which its queues count. That covers a daily window, but a

@@ -172,8 +172,8 @@ impl CopyInNamespace<'_> {
         }
     }
 
-    /// Notes that no pod uses a ConfigMap. No search covers its other readers. That is no evidence, so it holds no
-    /// rotation, but a person who revokes by hand can check them.
+    /// Notes that no pod uses a ConfigMap, whose other readers no search covers. That does not block a rotation, but
+    /// it makes the verdict unknown for a person who revokes by hand, and can check those readers.
     fn note_unused_config_map(&self, copy: &mut OtherCopy) {
         if self.is_config_map() && self.has_no_pods() && !self.subject.is_absent() {
             let has_given_value = self.context.options().mode().has_given_value();

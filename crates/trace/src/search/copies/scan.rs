@@ -210,7 +210,7 @@ pub(crate) struct Scan {
     releases: Vec<Revision>,
     /// The number of the newest revision of each release.
     newest: HashMap<ObjectKey, u64>,
-    /// The listed pods. They are kept only before a revocation, and in a wait that reads containers.
+    /// The pods that have not ended. They are kept only before a revocation, and in a wait that reads containers.
     pub(super) pods: Vec<Pod>,
     /// The last write of each Secret and ConfigMap. They are kept only in a wait that reads containers.
     pub(super) writes: HashMap<ObjectRef, LastWrite>,

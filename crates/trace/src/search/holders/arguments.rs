@@ -20,7 +20,7 @@ pub(super) struct Argument<'a> {
 }
 
 /// Finds the `wanted` names in the flags and literal variables of a pod's containers, if the name of that flag or
-/// variable suggests a Secret.
+/// variable suggests a Secret. If it suggests a certificate, only a value of the form `NAMESPACE/NAME` counts.
 pub(super) fn of<'a>(pod_spec: &'a Json, wanted: &Wanted) -> Vec<Argument<'a>> {
     let mut found = Vec::new();
     for container in items(&pod_spec["initContainers"]).iter().chain(items(&pod_spec["containers"])) {

@@ -141,8 +141,8 @@ impl Matches {
 
     /// Returns the matches of the Secret `key` together with the `implied` ones, sorted.
     ///
-    /// `is_used` says whether the inventory has a consumer. Without one, a deployment tool that passes the name on
-    /// counts as a holder, since it may have passed it to a consumer that is not seen.
+    /// `is_used` says whether the inventory has a consumer. If it has none and no other match is a holder, a tool that
+    /// passes the name on counts as one, since it may have passed it to a consumer that is not seen.
     pub(crate) fn of(&self, key: &ObjectKey, implied: Vec<Match>, is_used: bool) -> Vec<Match> {
         let found = self.by_secret.get(key).into_iter().flatten().cloned();
         let mut all = Vec::from_iter(BTreeSet::from_iter(found.chain(implied)));

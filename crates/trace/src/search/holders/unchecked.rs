@@ -148,7 +148,8 @@ impl Acknowledged {
         self.ignored.iter().any(|it| it.covers(copy, &self.home))
     }
 
-    /// Returns a gap for each list of an inventory that has failed. A wait can acknowledge any but that of the pods.
+    /// Returns a gap for each list of an inventory that has failed, unless a wait has acknowledged it. The list of the
+    /// pods cannot be acknowledged.
     pub(crate) fn failures(&self, inventory: &[Search], is_waiting: bool) -> Vec<Gap> {
         let gap = |search: &Search| {
             if is_waiting && search.resource != kinds::PODS.plural {

@@ -10,6 +10,7 @@ use super::documents::Manifest;
 pub(super) struct Overlays<'a>(BTreeSet<(&'a str, &'a str)>);
 
 impl<'a> Overlays<'a> {
+    /// Collects the targets of the patch files and of the kustomizations among `manifests`.
     pub(super) fn new(manifests: &'a [Manifest<'a>]) -> Self {
         let mut patched = BTreeSet::new();
         for manifest in manifests {

@@ -7,8 +7,10 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use coffer_control_plane::{ControlPlane, DataDir, ErrorKind, ServerOptions, certificate};
+use coffer_control_plane::{ControlPlane, DataDir, Error, ErrorKind, ServerOptions, certificate};
 use coffer_keys::escrow::Recipients;
+use coffer_node::NodeConfig;
+use coffer_node::settings::Settings;
 use coffer_runtime::clock::SystemClock;
 use coffer_runtime::random::SystemRandom;
 use coffer_server::authn::{service_account_groups, service_account_username};
@@ -19,6 +21,7 @@ use coffer_store::kv::Kv;
 use coffer_trace::text::quote;
 use coffer_types::random::Random;
 use coffer_types::time::Clock;
+use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
@@ -153,14 +156,9 @@ impl LocalCluster {
         server.audit_log = audit_log;
         let components = Arc::new(readiness::Components::default());
         server.health_checks.push(components.clone());
-        let control_plane = ControlPlane::start(server).map_err(|error| match error.kind() {
-            ErrorKind::Security => Failure::problem(format!("{}: {error}", data.pki_path().display())).next(
-                "restore that directory from a backup, or move it away: new keys are then generated, which \
-                 invalidates existing tokens and kubeconfigs",
-            ),
-            _ => error.into(),
-        })?;
+        let control_plane = ControlPlane::start(server).map_err(|error| startup_failure(&data, error))?;
 
+        // The server starts to listen, and its certificates are renewed from now on.
         let certificate =
             certificate::from_pem("pki/server.crt", file("server.crt")?.expose(), &file("server.key")?)?;
         let stop = CancellationToken::new();
@@ -176,7 +174,7 @@ impl LocalCluster {
         // The runtime is checked before the operator starts, so that a rejected start interrupts no work.
         let node_client = client(node_user(&options.node_name));
         let metrics = control_plane.metrics.clone();
-        let mut node = node::config(node_client, options.node_name.clone(), data.node(), metrics);
+        let node = node::config(node_client, options.node_name.clone(), data.node(), metrics);
         let settings = node::settings::embedded(&options.runtime, node_server, &node).await?;
 
         operator::install(&client(admin()), "its own API server", &*clock, operator::V1beta1::Stored).await?;
@@ -202,30 +200,9 @@ impl LocalCluster {
             recipients,
             metrics: control_plane.metrics.clone(),
         };
-        keys.announce();
-        let reported = components.clone();
-        let report = move |is_current| reported.escrow.store(is_current, Ordering::Release);
-        // The server is announced only afterwards, so that even the first snapshot has the escrow.
-        if let Some(escrow) = keys.start_escrow(report).await {
-            let escrow = stop.clone().run_until_cancelled_owned(Box::pin(escrow));
-            tasks.spawn(async move {
-                escrow.await;
-                Ok(())
-            });
-        }
-        tasks.spawn(keys.run(stop.clone()));
+        start_keys(keys, &components, &stop, &mut tasks).await;
 
-        let (started, registered) = tokio::sync::oneshot::channel();
-        node.started = Some(started);
-        let node_ready = components.node.clone();
-        tokio::spawn(async move { registered.await.map(|_| node_ready.cancel()) });
-        let node_stop = stop.clone();
-        let url = format!("https://{address}");
-        tasks.spawn(async move {
-            coffer_node::run_with(node, settings, node_stop)
-                .await
-                .map_err(|error| node::failure(&url, &error))
-        });
+        tasks.spawn(run_node(node, settings, address, components.node.clone(), stop.clone()));
 
         Ok(Self {
             address,
@@ -297,6 +274,54 @@ impl LocalCluster {
         }
         node::clear(&self.node_name, &self.data.node()).await
     }
+}
+
+/// Converts an error at the API server's start. For invalid keys or certificates, the advice says how to replace them.
+fn startup_failure(data: &DataDir, error: Error) -> Failure {
+    match error.kind() {
+        ErrorKind::Security => Failure::problem(format!("{}: {error}", data.pki_path().display())).next(
+            "restore that directory from a backup, or move it away: new keys are then generated, which \
+             invalidates existing tokens and kubeconfigs",
+        ),
+        _ => error.into(),
+    }
+}
+
+/// Adds the key manager to `tasks`, and the task that keeps the escrow up to date if there is one.
+async fn start_keys(
+    keys: Embedded,
+    components: &Arc<readiness::Components>,
+    stop: &CancellationToken,
+    tasks: &mut JoinSet<Result<(), Failure>>,
+) {
+    keys.announce();
+    let reported = components.clone();
+    let report = move |is_current| reported.escrow.store(is_current, Ordering::Release);
+    // The server is announced only afterwards, so that even the first snapshot has the escrow.
+    if let Some(escrow) = keys.start_escrow(report).await {
+        let escrow = stop.clone().run_until_cancelled_owned(Box::pin(escrow));
+        tasks.spawn(async move {
+            escrow.await;
+            Ok(())
+        });
+    }
+    tasks.spawn(keys.run(stop.clone()));
+}
+
+/// Returns the task that runs the node until `stop`. `ready` is cancelled once the node has started.
+fn run_node(
+    mut config: NodeConfig,
+    settings: Settings,
+    api_server: SocketAddr,
+    ready: CancellationToken,
+    stop: CancellationToken,
+) -> impl Future<Output = Result<(), Failure>> {
+    let (started, registered) = oneshot::channel();
+    config.started = Some(started);
+    tokio::spawn(async move { registered.await.map(|_| ready.cancel()) });
+
+    let url = format!("https://{api_server}");
+    async move { coffer_node::run_with(config, settings, stop).await.map_err(|error| node::failure(&url, &error)) }
 }
 
 fn admin() -> UserInfo {

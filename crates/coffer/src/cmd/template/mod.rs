@@ -96,22 +96,25 @@ fn manifests(
         let [kind, name] = [&manifest["kind"], &manifest["metadata"]["name"]]
             .map(|field| field.as_str().unwrap_or_default());
         let object = match kind {
-            "ExternalSecret" => render_offline(&manifest, data, &sources, engine)
-                .map_err(String::from).and_then(with_valid_keys)
-                .map(|object| if readable && object["kind"] == "Secret" { with_string_data(object) } else { object }),
+            "ExternalSecret" => {
+                let rendered = render_offline(&manifest, data, &sources, engine).map_err(String::from);
+                rendered.and_then(with_valid_keys).map(|object| {
+                    if readable && object["kind"] == "Secret" { with_string_data(object) } else { object }
+                })
+            }
             "PushSecret" => push_secret::render(&manifest, data, &sources, engine).map(|entries| {
-                json!({"pushSecret": name, "entries": entries.iter().map(|entry| pushed(entry, readable)).collect::<Json>()})
+                let entries: Json = entries.iter().map(|entry| pushed(entry, readable)).collect();
+                json!({"pushSecret": name, "entries": entries})
             }),
-            "ClusterExternalSecret" | "ClusterPushSecret" => Err("only ExternalSecrets and PushSecrets can be rendered".to_owned()),
+            "ClusterExternalSecret" | "ClusterPushSecret" => {
+                Err("only ExternalSecrets and PushSecrets can be rendered".to_owned())
+            }
             _ => continue,
         };
         objects.push(object.map_err(|error| {
             let lacks_values = data.is_empty() && has_valid_template(&manifest, &sources, engine);
-            input.invalid(format!("{kind} {name:?}: {error}")).next(if lacks_values {
-                GIVE_VALUES
-            } else {
-                ""
-            })
+            let advice = if lacks_values { GIVE_VALUES } else { "" };
+            input.invalid(format!("{kind} {name:?}: {error}")).next(advice)
         })?);
     }
 

@@ -417,41 +417,54 @@ impl Follower<'_> {
     /// PushSecrets, are added to `found`.
     fn links(&self, source: &Subject, is_root: bool, found: &mut Found) -> Vec<Link> {
         let Some(secret) = &source.secret else { return Vec::new() };
+
+        let mut links = self.mirror_links(source, secret, found);
+        for reader in remote::through_api(self.inventory, &source.key) {
+            let through =
+                format!("{} reads {} through the kubernetes provider", reader.external.object, source.key);
+            links.push(self.reader_link(
+                CopyKind::KubernetesProvider,
+                source,
+                &reader,
+                reader.property,
+                through,
+            ));
+        }
+        links.extend(self.push_links(source, secret, is_root, found));
+        links
+    }
+
+    /// Returns a link to the target of `reader`, an ExternalSecret that gets the value of `key` in `source`.
+    fn reader_link(
+        &self,
+        kind: CopyKind,
+        source: &Subject,
+        reader: &Reader<'_>,
+        key: &str,
+        through: String,
+    ) -> Link {
         let changed = source.timeline.as_ref().and_then(Timeline::last_change);
-        let version = secret.metadata.resource_version.as_deref().unwrap_or_default();
+        let synced = reader.external.source.last_sync.parse().ok().map(jiff::Timestamp::as_second);
 
-        // A reader of one key should have that key, and any other reader all of them.
-        let keys = |key: &str| {
-            if secret.data.contains_key(key) {
-                vec![key.to_owned()]
-            } else {
-                secret.data.keys().cloned().collect()
-            }
-        };
-        let reading = |kind, reader: &Reader<'_>, key: &str, through: String| {
-            let synced = reader.external.source.last_sync.parse().ok().map(jiff::Timestamp::as_second);
-            let if_lacking = if changed < synced { Verdict::Unknown } else { Verdict::Stale };
-            // Its template may leave keys out. A rotation still finds an old value in it, and its stale pods.
-            let has_read_change = kind == CopyKind::KubernetesProvider
-                && self.options.rotation_start.is_some()
-                && reader.external.source.ready
-                && changed.is_some_and(|it| Some(it.saturating_add_unsigned(WINDOW.as_secs())) < synced);
-            let keys = if has_read_change { Vec::new() } else { keys(key) };
-            Link {
-                keys,
-                if_lacking,
-                support: Support::of(reader.external),
-                arrival: Arrival::of_reader(reader.external, changed),
-                ..Link::new(kind, reader.target.clone(), through)
-            }
-        };
-        let mut note = |copy: OtherCopy, replaces: bool| {
-            if replaces || !found.contains_key(&copy.object) {
-                found.insert(copy.object.clone(), Followed { copy, subject: None });
-            }
-        };
+        // The reader's template may leave keys out, so a rotation expects none once the reader has read the change.
+        // It still finds an old value in the target, and its stale pods.
+        let has_read_change = kind == CopyKind::KubernetesProvider
+            && self.options.rotation_start.is_some()
+            && reader.external.source.ready
+            && changed.is_some_and(|it| Some(it.saturating_add_unsigned(WINDOW.as_secs())) < synced);
 
-        // The mirrors that a controller keeps.
+        Link {
+            keys: if has_read_change { Vec::new() } else { expected_keys(source, key) },
+            if_lacking: if changed < synced { Verdict::Unknown } else { Verdict::Stale },
+            support: Support::of(reader.external),
+            arrival: Arrival::of_reader(reader.external, changed),
+            ..Link::new(kind, reader.target.clone(), through)
+        }
+    }
+
+    /// Returns a link to each mirror of `source`, whose present version is `secret`. If some Secrets could not be
+    /// listed, each controller that may have made further mirrors is added to `found`.
+    fn mirror_links(&self, source: &Subject, secret: &Secret, found: &mut Found) -> Vec<Link> {
         let mut links = Vec::new();
         let table = &self.options.reference_table;
         let unstated = table.mirrors_of(secret).next().map(|_| ObjectKey::new("", &source.key.name));
@@ -462,27 +475,30 @@ impl Follower<'_> {
             let is_allowed = table.allows_mirror(secret, controller, &target.namespace);
             let support = if is_allowed { Support::Confirmed } else { Support::Nothing };
             links.push(Link {
-                keys: keys(""),
+                keys: expected_keys(source, ""),
                 arrival: Arrival::of_change(source.timeline.as_ref()),
                 support,
                 ..Link::new(CopyKind::Mirror, target.clone(), through)
             });
         }
+
         for controller in table.mirrors_of(secret).filter(|_| !self.scan.has_all_secrets()) {
             let message =
                 format!("it may copy {}, and the Secrets of other namespaces were not read", source.key);
             let copy = OtherCopy::new(CopyKind::Mirror, ObjectRef::new(CONTROLLER, "", controller));
-            note(OtherCopy { message, ..copy }, true);
+            found
+                .insert(copy.object.clone(), Followed { copy: OtherCopy { message, ..copy }, subject: None });
         }
+        links
+    }
 
-        // The readers through the `kubernetes` provider.
-        for reader in remote::through_api(self.inventory, &source.key) {
-            let through =
-                format!("{} reads {} through the kubernetes provider", reader.external.object, source.key);
-            links.push(reading(CopyKind::KubernetesProvider, &reader, reader.property, through));
-        }
+    /// Adds the PushSecrets of `source` to `found`, and returns a link to each Secret that receives one of their
+    /// pushes. `secret` is the present version of `source`, and `is_root` says whether that is the traced Secret.
+    fn push_links(&self, source: &Subject, secret: &Secret, is_root: bool, found: &mut Found) -> Vec<Link> {
+        let changed = source.timeline.as_ref().and_then(Timeline::last_change);
+        let version = secret.metadata.resource_version.as_deref().unwrap_or_default();
 
-        // The PushSecrets, and whatever receives their pushes.
+        let mut links = Vec::new();
         for referrer in self.inventory.references(&source.key, source.timeline.as_ref()) {
             let Usage::Pushed(push) = referrer.usage else { continue };
             let (verdict, message) = if referrer.is_former {
@@ -492,7 +508,10 @@ impl Follower<'_> {
             };
             let copy = OtherCopy::new(CopyKind::Pushed, referrer.object.clone());
             // A PushSecret that no longer selects a copy may be pushing the traced Secret now, so that entry stays.
-            note(OtherCopy { verdict, message: message.to_owned(), ..copy }, is_root || !referrer.is_former);
+            if is_root || !referrer.is_former || !found.contains_key(&copy.object) {
+                let copy = OtherCopy { verdict, message: message.to_owned(), ..copy };
+                found.insert(copy.object.clone(), Followed { copy, subject: None });
+            }
 
             let times = changed.zip(push.refreshed).filter(|_| verdict == Verdict::Current);
             let first_push = times.map(|(changed, latest)| {
@@ -509,14 +528,14 @@ impl Follower<'_> {
                         &destination.source_key
                     };
                     let through = format!("{through}, and {} reads it", reader.external.object);
-                    let link = reading(CopyKind::Pushed, &reader, key, through);
+                    let link = self.reader_link(CopyKind::Pushed, source, &reader, key, through);
                     links.push(Link { arrival: Arrival::of_reader(reader.external, first_push), ..link });
                 }
                 if let Some(namespace) = remote::secrets_of(self.inventory, &destination.store) {
                     let target = ObjectKey::new(namespace, &destination.key);
                     let link = Link::new(CopyKind::Pushed, target, format!("{through} into it"));
                     links.push(Link {
-                        keys: keys(&destination.source_key),
+                        keys: expected_keys(source, &destination.source_key),
                         if_lacking: Verdict::Unknown,
                         may_be_elsewhere: true,
                         arrival: Arrival::Reported(first_push.is_some()),
@@ -526,6 +545,15 @@ impl Follower<'_> {
             }
         }
         links
+    }
+}
+
+/// Returns the keys of `source` whose values a copy should have: `key` if `source` has that, and otherwise all.
+fn expected_keys(source: &Subject, key: &str) -> Vec<String> {
+    match &source.secret {
+        Some(secret) if secret.data.contains_key(key) => vec![key.to_owned()],
+        Some(secret) => secret.data.keys().cloned().collect(),
+        None => Vec::new(),
     }
 }
 

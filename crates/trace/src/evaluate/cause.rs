@@ -1,6 +1,7 @@
 //! The causes of findings, and their sentences. No verdict or hold depends on a sentence.
 //!
-//! Only `From<Life> for Trace` reads two of them, through the constants from which they are rendered.
+//! Only `From<Life> for Trace` and `Life::links` read a few of them, through the constants from which they are
+//! rendered.
 
 use std::fmt;
 

@@ -8,6 +8,7 @@ use coffer_inventory::verdict::{Evidence, State, Verdict};
 use serde::Serialize;
 
 use super::standing::Standing;
+use super::summary::CERTIFICATE_EXPIRED;
 use super::{AtRest, Life, Part, Severity};
 
 /// One object on a value's way from the store to the pods, with its state, for a diagram.
@@ -121,14 +122,19 @@ impl Life {
         self.findings_of(severity).any(|finding| finding.part == part)
     }
 
+    /// Returns the state of the Secret itself. A finding has no typed cause, so its message has to show that.
     fn secret_status(&self) -> Status {
         let source = self.sources().map(|source| source.verdict).max();
+        let messages = || self.findings.iter().filter(|it| it.part == Part::Secret).map(|it| &it.message);
+        let has_expired_certificate = messages().any(|message| message.starts_with(CERTIFICATE_EXPIRED));
+
         match (&self.secret, source) {
             (None, _) if self.has(Part::Secret, Severity::Warning) => (Verdict::Current, "optional"),
             (None, _) if self.at_rest == AtRest::default() => (Verdict::Stale, "missing"),
             (None, _) => (Verdict::Stale, "unreadable"),
             (Some(secret), _) if secret.deleting => (Verdict::Stale, "being deleted"),
-            _ if self.has(Part::Secret, Severity::Problem) => (Verdict::Stale, "certificate expired"),
+            _ if has_expired_certificate => (Verdict::Stale, "certificate expired"),
+            _ if self.has(Part::Secret, Severity::Problem) => (Verdict::Stale, "expired"),
             (_, Some(verdict)) => (verdict, verdict.label(true)),
             _ if self.has(Part::Sync, Severity::Undetermined) => (Verdict::Unknown, "unknown"),
             (_, None) => (Verdict::Current, "exists"),
@@ -194,6 +200,12 @@ mod tests {
 
     fn labels(life: &Life) -> Vec<String> {
         life.links().iter().map(|link| format!("{}: {}", link.object, link.label)).collect()
+    }
+
+    fn with_secret_finding(life: &Life, severity: Severity, message: &str) -> Life {
+        let finding =
+            Finding { severity, part: Part::Secret, message: message.to_owned(), ..Finding::default() };
+        Life { findings: vec![finding], ..life.clone() }
     }
 
     #[test]
@@ -266,5 +278,10 @@ mod tests {
         };
         let life = Life { secret: Some(SecretFacts::default()), source: Some(source), ..Life::default() };
         assert_eq!(labels(&life)[..3], ["vault: no value read", "es: not compared", "Secret/: unknown"]);
+
+        // An expiry is known without the store.
+        let label = |message| labels(&with_secret_finding(&life, Severity::Problem, message)).remove(2);
+        assert_eq!(label("the credential expired 5 s ago"), "Secret/: expired");
+        assert_eq!(label("the certificate expired 5 s ago"), "Secret/: certificate expired");
     }
 }

@@ -10,6 +10,8 @@ use super::standing::Standing;
 /// not affect the verdict.
 pub(crate) const OLD_VALUE_NOT_FOUND: &str = "the given old value was found nowhere";
 pub(crate) const CHECK_FILE: &str = "Check that the file has exactly that value and nothing else";
+/// The start of the finding on an expired certificate, by which a diagram distinguishes it from an expired credential.
+pub(crate) const CERTIFICATE_EXPIRED: &str = "the certificate expired";
 /// What every search for a given value lists as not checked, because no list of references or encodings is complete.
 pub(crate) const UNRECOGNIZED: &str = "unrecognized references and encodings";
 

@@ -13,6 +13,7 @@ use crate::evaluate::facts::Facts;
 use crate::evaluate::remedy::Remedy;
 use crate::output::AtRest;
 use crate::output::Severity::{Problem, Undetermined, Warning};
+use crate::output::summary::CERTIFICATE_EXPIRED;
 use crate::output::waiver::Waiver;
 use crate::search::options::Options;
 
@@ -128,7 +129,7 @@ pub(crate) fn certificate(
     options: &Options,
 ) -> Option<(Verdict, String)> {
     match expiry - inventory.now.as_second() {
-        left @ ..0 => Some((Verdict::Stale, format!("the certificate expired {} ago", text::span(-left)))),
+        left @ ..0 => Some((Verdict::Stale, format!("{CERTIFICATE_EXPIRED} {} ago", text::span(-left)))),
         left => (left.unsigned_abs() < options.expiry_warning.as_secs())
             .then(|| (Verdict::Current, format!("the certificate expires in {}", text::span(left)))),
     }

@@ -14,7 +14,7 @@ use coffer_inventory::text::count;
 use coffer_model::ObjectRef;
 
 use super::under_way::UnderWay;
-use crate::output::summary::OLD_VALUE_NOT_FOUND;
+use crate::output::summary::{DEPARTED, OLD_VALUE_NOT_FOUND};
 use crate::search::copies::OtherCopy;
 use crate::search::holders::unchecked::{ListGap, UncheckedHolder};
 use crate::search::losses::Loss;
@@ -310,7 +310,7 @@ impl ObjectCause {
                  coffer audit --etcd-servers URL --config FILE names a key to restore"
             }
             Self::AbsentAndOptional => "does not exist, and every use of it is optional",
-            Self::Departed => "is gone, and nothing uses it any more",
+            Self::Departed => DEPARTED,
             Self::AbsentAndUnused => "does not exist; use -n to select another namespace",
             Self::Absent => "does not exist",
             Self::Deleting => "is being deleted",

@@ -8,7 +8,7 @@ use coffer_inventory::verdict::{Evidence, State, Verdict};
 use serde::Serialize;
 
 use super::standing::Standing;
-use super::summary::CERTIFICATE_EXPIRED;
+use super::summary::{CERTIFICATE_EXPIRED, DEPARTED};
 use super::{AtRest, Life, Part, Severity};
 
 /// One object on a value's way from the store to the pods, with its state, for a diagram.
@@ -127,8 +127,10 @@ impl Life {
         let source = self.sources().map(|source| source.verdict).max();
         let messages = || self.findings.iter().filter(|it| it.part == Part::Secret).map(|it| &it.message);
         let has_expired_certificate = messages().any(|message| message.starts_with(CERTIFICATE_EXPIRED));
+        let has_departed = messages().any(|message| message.ends_with(DEPARTED));
 
         match (&self.secret, source) {
+            (None, _) if has_departed => (Verdict::Current, "deleted"),
             (None, _) if self.has(Part::Secret, Severity::Warning) => (Verdict::Current, "optional"),
             (None, _) if self.at_rest == AtRest::default() => (Verdict::Stale, "missing"),
             (None, _) => (Verdict::Stale, "unreadable"),
@@ -234,6 +236,15 @@ mod tests {
             "a-1: presumed current",
         ];
         assert_eq!(labels(&Life { consumers: consumers.to_vec(), ..Life::default() }), expected);
+
+        // An absent Secret that nothing needs is not called missing.
+        let label =
+            |message| labels(&with_secret_finding(&Life::default(), Severity::Warning, message)).remove(0);
+        assert_eq!(label("secret ns/db is gone, and nothing uses it any more"), "Secret/: deleted");
+        assert_eq!(
+            label("secret ns/db does not exist, and every use of it is optional"),
+            "Secret/: optional"
+        );
     }
 
     #[test]

@@ -16,7 +16,8 @@ use super::state::{self, Action, Health, Held, Named, WRITE_WINDOW};
 use super::{Direction, KmsEncrypted, KmsObserver, KmsStatus, KmsV2Service, key_id_hash};
 use crate::{Failure, Layer, Plain};
 
-/// How long a decrypted seed stays cached after it was decrypted or last used for a write.
+/// The age, since its decryption or last write, at which a cached seed may be evicted.
+/// Eviction happens only when an entry is added or refreshed, so reads can still find an older seed.
 const CACHE_TTL: Duration = Duration::from_secs(24 * 60 * 60);
 /// The maximum number of cached seeds. Upstream has no limit. A cluster has a few seeds for each key of
 /// the plugin and each restart of a server.

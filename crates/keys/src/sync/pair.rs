@@ -21,7 +21,8 @@ pub(crate) const NO_REPORT: &str = "{}";
 pub const DATA_KEY: &str = "status.json";
 /// The Lease of the replicator, in `kube-system`.
 pub const LEASE: &str = "etcd-sync-mirror";
-/// The empty Secret in `kube-system` that the Active writes under a new KMS key, for the Standby to read.
+/// The Secret in `kube-system` that the Active writes under a new KMS key, for the Standby to read.
+/// It holds only the time of that write.
 pub const KMS_PROBE: &str = "coffer-kms-probe";
 
 /// The keys of one site: `status.keyring` of its EtcdEncryptionConfig.

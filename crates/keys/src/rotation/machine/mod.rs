@@ -9,6 +9,7 @@
 //! | the nodes' files cannot be adopted | wait |
 //! | all servers have loaded the plan | record the loaded keys |
 //! | a needed key is not in the plan | derive it and add it for reading |
+//! | no node's file has a pruned key any more | delete its Secret |
 //! | a rule of `active.rs` or `standby.rs` applies | rotate, or follow the Active |
 //! | some server has not loaded the plan | wait |
 //! | a rule of `cleanup.rs` applies | migrate, audit and prune |

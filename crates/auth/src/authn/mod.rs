@@ -239,10 +239,7 @@ impl Authn {
 
     async fn identify_by_token(&self, token: &str) -> Result<Identified, String> {
         let audiences = (!self.api_audiences.is_empty()).then_some(self.api_audiences.as_slice());
-        match self.tokens.identify(token, audiences).await {
-            Ok(found) => found.ok_or_else(|| INVALID_TOKEN.to_owned()),
-            Err(error) => Err(error),
-        }
+        self.tokens.identify(token, audiences).await?.ok_or_else(|| INVALID_TOKEN.to_owned())
     }
 }
 

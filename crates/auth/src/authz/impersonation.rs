@@ -78,6 +78,7 @@ pub async fn authorize(
     let on_its_node =
         split_service_account_username(&requestor.name).is_some() && node.is_some_and(runs_on_node);
 
+    // Each constrained mode that fits the wanted identity is tried, from the narrowest to the widest.
     let mut first_error = None;
     for (mode, applies) in [
         ("associated-node", only_name && on_its_node),

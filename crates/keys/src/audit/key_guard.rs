@@ -75,13 +75,13 @@ impl KeyGuard {
     /// Whether the write key is still unconfirmed, and this value carries exactly its name.
     fn is_evidence(&self, stored: &[u8]) -> bool {
         // Another key's name may start with this one's and continue after a colon.
-        let has_no_longer_name = || {
+        let has_exact_name = || {
             stored_under(stored, None)
                 .is_some_and(|under| under.provider.prefix().len() + under.key_name.len() < self.prefix.len())
         };
         !self.confirmed.load(Ordering::Acquire)
             && stored.starts_with(self.prefix.as_bytes())
-            && has_no_longer_name()
+            && has_exact_name()
     }
 
     /// Records and returns whether a value decrypted. With a wrong key, 1 in 256 aescbc values yields garbage.

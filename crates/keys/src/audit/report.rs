@@ -16,7 +16,7 @@ pub struct Report {
     pub revision: Revision,
     /// Whether the audit had a configuration, and tried to decrypt every value with it.
     pub opened: bool,
-    /// Whether nothing was found: every live copy is stored as a write would store it now.
+    /// Whether nothing was found: every live value is stored as a write would store it now.
     pub clean: bool,
     /// The totals, ordered by resource, provider and key.
     pub copies: Vec<Copies>,
@@ -26,7 +26,7 @@ pub struct Report {
 }
 
 impl Report {
-    /// The verdict on the stored copies.
+    /// Returns `Healthy` if the audit is clean, and `Failed` otherwise.
     pub fn health(&self) -> Health {
         if self.clean { Health::Healthy } else { Health::Failed }
     }
@@ -43,7 +43,7 @@ impl Report {
     }
 }
 
-/// The copies of one resource under one key.
+/// The totals for the stored values of one resource under one encryption key.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Copies {
@@ -108,7 +108,7 @@ impl Finding {
     }
 }
 
-/// What is wrong with a live copy.
+/// What is wrong with a live value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Problem {

@@ -106,19 +106,7 @@ pub(crate) fn read(
             observe(&record);
             revision = revision.max(record.revision);
             let Some(key) = key_text(auditor, record.key) else { return };
-            let at = (record.revision, record.sub);
-            let mut newest = Newest { at, group: None, page: record.page, bytes: 0, verdict: None };
-            if !record.deleted {
-                let info = auditor.describe(&key, record.value);
-                newest.group = Some(tally.group(&info));
-                if !decrypts {
-                    newest.bytes = u32::try_from(record.value.len()).unwrap_or(u32::MAX);
-                    newest.verdict = match auditor.classify(&info, &key, record.value) {
-                        Verdict::Good => None,
-                        verdict => Some(Box::new(verdict)),
-                    };
-                }
-            }
+            let newest = index_entry(auditor, &mut tally, &key, &record);
             if let Some(Newest { group: Some(group), .. }) = index.note(record.key, newest) {
                 tally.count_old(group);
             }
@@ -152,12 +140,33 @@ pub(crate) fn read(
         &mut |read, length| progress(length + read, passes * length),
     )?;
 
+    // An undecryptable value may have been moved, so it is tried under the other etcd keys of its resource.
     if !suspects.is_empty() {
         for key in index.keys() {
             suspects.try_key(auditor, &String::from_utf8_lossy(key), &mut tally);
         }
     }
     Ok(tally.finish(revision, true, true))
+}
+
+/// Describes a record for the index. An auditor without keys also classifies the value, as it has no second pass.
+fn index_entry(auditor: &Auditor, tally: &mut Tally, key: &str, record: &Record<'_>) -> Newest {
+    let at = (record.revision, record.sub);
+    let mut entry = Newest { at, group: None, page: record.page, bytes: 0, verdict: None };
+    if record.deleted {
+        return entry;
+    }
+
+    let info = auditor.describe(key, record.value);
+    entry.group = Some(tally.group(&info));
+    if !auditor.has_keys() {
+        entry.bytes = u32::try_from(record.value.len()).unwrap_or(u32::MAX);
+        entry.verdict = match auditor.classify(&info, key, record.value) {
+            Verdict::Good => None,
+            verdict => Some(Box::new(verdict)),
+        };
+    }
+    entry
 }
 
 /// Returns the key as a string, if it is below the audited prefix.

@@ -8,7 +8,7 @@ use coffer_store::stored_resource::{StoredResource, stored_resource};
 use crate::inspect::{decode_object, envelope, identify, stored_under};
 use crate::place::misplaced_object;
 
-/// What is wrong with a stored copy, or that nothing is.
+/// The result of auditing one stored value.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Verdict {
     /// The value is stored as a write would store it now, or the audit has no keys and finds nothing wrong.

@@ -22,6 +22,7 @@ pub(super) fn parts(value: &[u8], under: Option<&StoredUnder>) -> Vec<Part> {
 
     let mut rest = value.len();
     let mut parts = Vec::new();
+    // `take` appends a part of at most `wanted` bytes, and returns the number of bytes that are left.
     let mut take = |name, wanted: usize| {
         let length = wanted.min(rest);
         rest -= length;
@@ -58,8 +59,8 @@ pub(super) fn parts(value: &[u8], under: Option<&StoredUnder>) -> Vec<Part> {
     for (name, length) in before {
         left = take(name, length);
     }
-    let behind: usize = after.iter().map(|(_, length)| length).sum();
-    take(name, left.saturating_sub(behind));
+    let trailer_length: usize = after.iter().map(|(_, length)| length).sum();
+    take(name, left.saturating_sub(trailer_length));
     for (name, length) in after {
         take(name, *length);
     }

@@ -4,6 +4,16 @@
 //! EtcdEncryptionConfig. An [`agent`] next to each API server applies the plan to its file and reports what
 //! the server has loaded. Keys travel only in Secrets; plans and reports contain check values.
 //! A manager that follows a KMS publishes no plan, and takes its decisions from `kms` instead.
+//!
+//! | Term | Meaning |
+//! |---|---|
+//! | revision | The number in a managed key's name, such as 3 for `key_3`. |
+//! | generation | The version of the plan. An agent reports the generation that its server has loaded. |
+//! | serial | The version of the machine's whole state, which includes the plan. |
+//! | target | The key that a rotation or rollback is about to make the write key. |
+//! | adopted key | A key that was in a node's file before rotation was set up. |
+//! | root, bundle | The secret that both sites share, and the public seed from which each derives one key with it. |
+//! | keyring | The names and check values of a site's keys, which it publishes for the other site. |
 
 pub mod agent;
 mod changes;

@@ -110,6 +110,8 @@ struct Inventory {
 pub fn recover(scan: Scan<'_>, mut sources: Sources, random: Arc<dyn Random>) -> Result<Recovered, Error> {
     let root = clean_prefix(&sources.prefix).map_err(Error::rejected)?;
     let known: Vec<KeyId> = sources.keys.keys().cloned().collect();
+
+    // The first pass collects the key names that the values use, and the seed bundles that can yield those keys.
     let mut inventory = Inventory::default();
     each_object(scan, &root, &mut |resource, _, value| inventory.add(resource, value, &known))?;
     if inventory.prefixes.is_empty() {
@@ -127,6 +129,7 @@ pub fn recover(scan: Scan<'_>, mut sources: Sources, random: Arc<dyn Random>) ->
         )));
     }
 
+    // The second pass finds out which keys decrypt the values of each resource.
     let mut search = KeySearch::new(&sources.keys, &inventory.prefixes, &random);
     each_object(scan, &root, &mut |resource, key, value| search.add(resource, key, value))?;
 
@@ -152,6 +155,7 @@ pub fn recover(scan: Scan<'_>, mut sources: Sources, random: Arc<dyn Random>) ->
         missing_plugins: missing_plugins(&sources.keys, &inventory),
     };
 
+    // The third pass verifies the new configuration by reading every encrypted value as a server would.
     each_object(scan, &root, &mut |resource, key, value| {
         if !value.starts_with(ENCRYPTED_PREFIX) {
             return;

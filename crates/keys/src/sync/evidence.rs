@@ -63,6 +63,8 @@ impl PairEvidence {
         let source = cluster_id(link, Side::Source).await?;
         let target = cluster_id(link, Side::Target).await?;
 
+        // `peer` is the source's own checkpoint, from its time as a Standby. The target's checkpoint records the
+        // revision of `peer` that it saw, so a later `peer` shows that data has since flowed the other way.
         let reversed = peer.as_ref().is_some_and(|peer| !target.is_empty() && peer.source == target);
         let peer_at = peer.as_ref().map_or(0, |peer| peer.stored_at);
         let record = stored.as_ref().and_then(|stored| stored.record.as_ref());
@@ -77,6 +79,7 @@ impl PairEvidence {
         let was_active_since = reversed && record.is_some_and(|record| record.peer_at < peer_at);
         let stored_at = stored.as_ref().map_or(0, |stored| stored.stored_at);
 
+        // The target's checkpoint applies unless the source was replaced or restored, or the target was promoted.
         let mut established = None;
         let mut is_restored = false;
         if let Some(checkpoint) = stored {
@@ -92,6 +95,7 @@ impl PairEvidence {
             }
         }
 
+        // The rules that the source had as a Standby are inherited, unless the user has dropped them.
         let source_scope = match &peer {
             Some(peer) => peer.scope(link, Side::Source).await?,
             None => None,
@@ -102,6 +106,7 @@ impl PairEvidence {
             None => rules.clone(),
         };
 
+        // In a failback, the source's checkpoint shows which of the target's values it had received.
         let received = match peer.filter(|peer| reversed && peer.complete && established.is_none()) {
             Some(peer) => verify_opposite(link, peer).await?,
             None => None,

@@ -88,6 +88,7 @@ pub(super) async fn run(writer: &Writer<'_>, mut checkpoint: Checkpoint) -> Resu
             rechecked_at = link.clock.monotonic();
         }
 
+        // A watch without events is healthy only if the source has no later revision.
         let is_alive = backlog.revision > 0 || link.source_revision(0).await? == reached;
         if is_alive {
             alive_at = now;

@@ -2,6 +2,18 @@
 //!
 //! It runs on the Standby and copies stored bytes one way: a full copy at one revision of the source, then a
 //! watch. Keys keep their names, because ciphertext is bound to them. The source is only read.
+//!
+//! | Term | Meaning |
+//! |---|---|
+//! | source, target | The Active's etcd and the Standby's. |
+//! | marker | The ConfigMap `kube-public/etcd-sync`, whose presence makes a cluster a Standby. |
+//! | checkpoint | The record in the target of the source's revision that it has reached. |
+//! | scope | The rules under which a checkpoint was written, as the target records them. |
+//! | claim | A replicator's exclusive right to write to the target. Next to volumes, a PersistentVolumeClaim. |
+//! | survey | The read-only comparison before a full copy, which finds the keys that need approval. |
+//! | gate | The check that holds a value back until the Standby can decrypt it. |
+//! | fence | The admission policy that keeps a Standby from running Jobs. |
+//! | first release | The earliest replicator, whose checkpoints have no scope and no evidence for later copies. |
 
 mod batch;
 mod check;

@@ -25,7 +25,7 @@ const GUARDS: usize = 3;
 /// overwritten, so that replication continues. A check reports what that leaves behind.
 const MAX_RACES: usize = 32;
 
-/// Writes under one claim and one set of rules.
+/// Writes changes to the target, for as long as one claim on the target and one set of rules are in effect.
 pub(super) struct Writer<'a> {
     pub(super) replicator: &'a Replicator,
     pub(super) link: &'a Link,
@@ -167,6 +167,7 @@ impl<'a> Writer<'a> {
     ) -> Result<bool, Error> {
         let link = self.link;
         let mut success = batch::operations(changes);
+        // Writing a key resolves an earlier rejection of its size. The checkpoint lists the unresolved keys.
         let resolved: Vec<String> = {
             let withheld = self.replicator.withheld.lock();
             let keys = changes.iter().filter(|_| !withheld.oversized.is_empty());

@@ -49,6 +49,7 @@ pub(super) async fn find(
         parse(&item.value).or_else(|| parse(gate.decrypt(link, &item.key, &item.value)?.expose()))
     };
 
+    // One scan of everything but Events collects the possible owners, and the objects that name an owner.
     let mut stored = StoredObjects::default();
     let mut dependents = Vec::new();
     let all = rules.span("");
@@ -78,6 +79,7 @@ pub(super) async fn find(
         link.clock.sleep(CATCH_UP).await;
     }
 
+    // Each candidate is read again, and counts only if it still has the same owners and is not being deleted.
     let mut orphans = Finding::default();
     for (key, owners) in dependents {
         let Some(item) = link.get(Side::Target, key.clone()).await? else { continue };

@@ -228,11 +228,13 @@ pub(super) fn pair(active: &Facts, standby: &Facts, state: &PairState) -> Result
     let proof = Demotable::prove(active, standby, state)?;
     let derives = check_lineages(active, standby, state.group.as_deref())?;
 
-    let begun = standby.is_pairing_with(active);
-    let is_standby =
+    // For a complete pair, the command only repairs and verifies. Otherwise it also marks the Standby, and records
+    // the end of the pairing.
+    let has_begun = standby.is_pairing_with(active);
+    let has_settled_marker =
         standby.marker.as_ref().is_some_and(|marker| marker.handover.is_none() && marker.pairing.is_none());
     let needs_derived_keys = !state.unmanaged && derives.contains(&false);
-    let is_new = !is_standby || !state.past.established || needs_derived_keys;
+    let is_incomplete = !has_settled_marker || !state.past.established || needs_derived_keys;
 
     let mut steps = Vec::new();
     let mut add = |needed: bool, step| steps.extend(needed.then_some(step));
@@ -241,17 +243,18 @@ pub(super) fn pair(active: &Facts, standby: &Facts, state: &PairState) -> Result
     for (role, site) in sites {
         add(site.fence == Fence::Outdated, Step::Fence(role));
     }
-    add(is_new && !begun, Step::Mark(proof));
+    add(is_incomplete && !has_begun, Step::Mark(proof));
     add(state.abandoned_pause, Step::EndPause);
 
     let awaits_replicator = !standby.replicating || state.past.rejected;
-    let resumes = is_new && standby.rotation.as_ref().is_some_and(|rotation| rotation.paused);
+    let resumes = is_incomplete && standby.rotation.as_ref().is_some_and(|rotation| rotation.paused);
     if state.unmanaged {
+        // The sites keep their own keys, so they need no root, agents or manager.
         add(resumes, Step::Resume);
         add(awaits_replicator, Step::AwaitReplicator);
         add(!state.verified, Step::Compare);
         add(true, Step::Review);
-        add(is_new, Step::RecordPairing);
+        add(is_incomplete, Step::RecordPairing);
         return Ok(steps);
     }
 
@@ -268,11 +271,11 @@ pub(super) fn pair(active: &Facts, standby: &Facts, state: &PairState) -> Result
     }
 
     add(resumes, Step::Resume);
-    add(is_new && !standby.replicating && !active_keys.settled, Step::AwaitDerivedKey);
+    add(is_incomplete && !standby.replicating && !active_keys.settled, Step::AwaitDerivedKey);
     add(awaits_replicator, Step::AwaitReplicator);
     add(!state.verified, Step::Verify);
     add(true, Step::Review);
-    add(is_new, Step::FinishPairing);
+    add(is_incomplete, Step::FinishPairing);
     Ok(steps)
 }
 

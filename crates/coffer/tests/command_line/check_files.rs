@@ -52,7 +52,8 @@ fn a_valid_application_passes() {
     assert_eq!(check_text("--strict", APP), (0, summary.to_owned()));
 }
 
-/// The text to replace and its replacement; a part of the line that is reported; the problem and its remedy.
+/// Each row has the text of `APP` to replace, its replacement, a part of the line that must be reported, and a part of
+/// the expected message.
 const ERRORS: &[(&str, &str, &str, &str)] = &[
     (
         "secretStoreRef:",
@@ -111,6 +112,7 @@ const ERRORS: &[(&str, &str, &str, &str)] = &[
     ("    vault:", "    valut:", "valut", "fix: did you mean vault?"),
 ];
 
+/// Mistakes that cause only a warning. The columns are those of `ERRORS`.
 const WARNINGS: &[(&str, &str, &str, &str)] = &[
     ("keep-for", "keepfor", "keepfor", "has no effect\n  fix: did you mean coffer.dev/keep-for?"),
     (
@@ -218,6 +220,7 @@ fn a_repository_may_have_charts_patches_variables_and_other_files() {
         ("repo/README.md", &chart),
     ]
     .map(|(name, text)| (name, text.as_bytes()));
+
     let (code, output) = check("--strict -f repo", &files);
     assert!(
         code == 0 && output.starts_with("Checked 13 manifests") && output.contains("1 Helm chart;"),
@@ -234,8 +237,8 @@ fn a_workload_has_to_read_the_user_name_that_changes() {
     let files = include_str!("check_files_login.yaml");
     assert_eq!(check_text("--strict", files).0, 0);
 
-    let (name_from_secret, fixed_name) =
-        ("valueFrom: {secretKeyRef: {name: db, key: username}}", "value: shop");
+    let name_from_secret = "valueFrom: {secretKeyRef: {name: db, key: username}}";
+    let fixed_name = "value: shop";
     let password_only = files.replace(name_from_secret, fixed_name);
     let (code, output) = check_text("--strict", &password_only);
     let line = 1 + files.lines().position(|line| line.contains("- name: web")).unwrap();

@@ -1,22 +1,24 @@
-//! `coffer config check` says what kube-apiserver says.
+//! `coffer config check` reports the same errors as kube-apiserver.
 
 use coffer_sim::encryption_configs as cases;
 use coffer_sim::peers::run;
 
 use super::fixture::{Fixture, coffer};
 
-/// Every case of the loader, through the program; each text is kube-apiserver's.
+/// Runs the program on every test case of the loader. The expected messages are kube-apiserver's.
 #[test]
 fn config_check_says_what_the_original_says() {
     let fixture = Fixture::new();
     let mut wrong = Vec::new();
-    let mut refused = 0;
+    let mut rejected = 0;
     let position = regex::Regex::new(r"(?m)^encryption\.yaml:\d+:\d+: ").expect("a pattern");
+
     for case in cases::all() {
         std::fs::write(fixture.path().join("encryption.yaml"), &case.config).expect("written");
         let ran = run(coffer(fixture.path()).args(["config", "check", "encryption.yaml"]));
         let findings = position.split(&ran.stderr).skip(1).map(str::trim_end);
         let errors = Vec::from_iter(findings.filter(|finding| !finding.starts_with("warning: ")));
+
         let is_expected = match errors.as_slice() {
             [] => case.expected.is_empty() && ran.stdout == "encryption.yaml: ok\n",
             // Nothing marks these files as encryption configurations.
@@ -27,13 +29,15 @@ fn config_check_says_what_the_original_says() {
                 errors.iter().flat_map(|error| error.split(": ")).all(|part| case.expected.contains(part))
             }
         };
-        refused += usize::from(!errors.is_empty());
+
+        rejected += usize::from(!errors.is_empty());
         if !is_expected || ran.code != i32::from(!errors.is_empty()) {
             wrong.push(format!("{}\n  expected {:?}\n  actual   {ran:?}", case.name, case.expected));
         }
     }
+
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
-    assert!(refused >= 15, "only {refused} cases are refused");
+    assert!(rejected >= 15, "only {rejected} cases are refused");
 }
 
 #[test]
@@ -58,8 +62,8 @@ fn warnings_fail_the_check_only_on_request() {
 fn the_kubeconfigs_of_webhooks_are_loaded_without_running_plugins() {
     let fixture = Fixture::new();
     let write = |name, content: String| std::fs::write(fixture.path().join(name), content).expect("written");
-    let (header, path) =
-        ("apiVersion: apiserver.config.k8s.io/v1", fixture.path().join("hook").display().to_string());
+    let header = "apiVersion: apiserver.config.k8s.io/v1";
+    let path = fixture.path().join("hook").display().to_string();
     write("admission", format!("{header}\nkind: WebhookAdmissionConfiguration\nkubeConfigFile: {path}"));
     write(
         "authorization",
@@ -69,11 +73,13 @@ fn the_kubeconfigs_of_webhooks_are_loaded_without_running_plugins() {
     timeout: 3s\n    failurePolicy: Deny\n    subjectAccessReviewVersion: v1"
         ),
     );
+
     let kubeconfig = |user: &str| {
         format!("clusters: [{{name: a, cluster: {{server: 'https://127.0.0.1:1'}}}}]\nusers: [{{name: a, user: {user}}}]
 contexts: [{{name: a, context: {{cluster: a, user: a}}}}]\ncurrent-context: a")
     };
     let plugin = "{exec: {apiVersion: client.authentication.k8s.io/v1beta1, command: ./absent}}";
+
     for (file, content, expected) in [
         ("authorization", kubeconfig(plugin), ""),
         ("authorization", kubeconfig("{tokenFile: absent}"), "authorization:7:44: cannot use the kubeconfig"),
@@ -96,6 +102,7 @@ fn every_file_is_checked() {
     let good = cases::all().into_iter().find(|case| case.expected.is_empty()).expect("a good case");
     std::fs::write(fixture.path().join("good.yaml"), good.config).expect("written");
     let check = |files: &[&str]| run(coffer(fixture.path()).args(["config", "check"]).args(files));
+
     let ran = check(&["file", "good.yaml", "missing"]);
     assert_eq!((ran.code, ran.stdout.as_str()), (3, "good.yaml: ok\n"));
     assert_eq!(

@@ -1,4 +1,4 @@
-//! Rules in CEL that nest as deep as they may, and deeper: the server answers and goes on.
+//! The server survives CEL rules that nest up to the limit and beyond it.
 
 use coffer_sim::peers::Process;
 use kube::config::{KubeConfigOptions, Kubeconfig};
@@ -45,11 +45,13 @@ fn rules_that_nest_deep_do_not_end_the_server() {
     let mut up = Process::start("up", coffer(fixture.path()).args(arguments), fixture.path());
     let log = fixture.path().join("up.log");
     up.wait_until(|| std::fs::read_to_string(&log).is_ok_and(|log| log.contains("is up")));
+
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     runtime.block_on(async {
         let kubeconfig = Kubeconfig::read_from(fixture.path().join("data/kubeconfig")).expect("a kubeconfig");
         let config = Config::from_custom_kubeconfig(kubeconfig, &KubeConfigOptions::default()).await;
         let client = Client::try_from(config.expect("a configuration")).expect("a client");
+
         for (depth, accepted) in [(40, true), (240, true), (300, false), (100_000, false)] {
             for (name, open, middle, close) in [
                 ("paren", "(", "true", ")"),

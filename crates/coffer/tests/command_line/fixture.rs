@@ -1,4 +1,4 @@
-//! A directory with everything that a transcript may name, and the program to run in it.
+//! A temporary directory with the files that the transcripts mention, and the means to run `coffer` in it.
 
 use std::net::TcpListener;
 use std::os::unix::fs::PermissionsExt;
@@ -9,17 +9,18 @@ use std::process::Command;
 use coffer_sim::peers::{Output, Pki, Process, free_port, run};
 use tempfile::TempDir;
 
-/// The directory, a port that is in use, a port where nothing listens, and a data directory in use.
+/// The environment of a command under test: a directory with sample files, a port that is taken, and a free port.
 pub(crate) struct Fixture {
-    /// Ends before its directory goes.
+    /// The server that locks the data directory `held`. It comes first so that it stops before the directory is
+    /// removed.
     holder: Option<Process>,
     directory: TempDir,
     pki: Pki,
-    listener: TcpListener,
-    free: u16,
+    taken_port: TcpListener,
+    free_port: u16,
 }
 
-/// The program in `directory`, with nothing of the user's environment.
+/// A command for `coffer` that runs in `directory`, without the user's environment.
 pub(crate) fn coffer(directory: &Path) -> Command {
     coffer_at(Path::new(env!("CARGO_BIN_EXE_coffer")), directory)
 }
@@ -38,10 +39,11 @@ fn coffer_at(program: &Path, directory: &Path) -> Command {
 impl Fixture {
     pub(crate) fn new() -> Self {
         let directory = tempfile::tempdir().expect("a directory");
-        let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+        let taken_port = TcpListener::bind("127.0.0.1:0").expect("a port");
         let at = directory.path();
         let pki = Pki::create(&at.join("pki"));
-        let free = free_port();
+        let unused = free_port();
+
         for (name, content) in [
             ("file", "text\n"),
             ("empty.token", "\n"),
@@ -55,17 +57,18 @@ impl Fixture {
             std::fs::create_dir_all(path.parent().expect("a parent")).expect("a directory");
             std::fs::write(path, content).expect("written");
         }
-        let down = pki.kubeconfig("admin", &format!("https://127.0.0.1:{free}"));
+
+        let down = pki.kubeconfig("admin", &format!("https://127.0.0.1:{unused}"));
         std::fs::copy(down, at.join("down.kubeconfig")).expect("copied");
-        Self { directory, pki, listener, free, holder: None }
+        Self { directory, pki, taken_port, free_port: unused, holder: None }
     }
 
     pub(crate) fn path(&self) -> &Path {
         self.directory.path()
     }
 
-    /// Starts a coffer on `held`.
-    fn hold(&mut self) {
+    /// Starts `coffer up` on the data directory `held`, unless it already runs.
+    fn lock_data_directory(&mut self) {
         if self.holder.is_some() {
             return;
         }
@@ -78,9 +81,9 @@ impl Fixture {
         self.holder = Some(process);
     }
 
-    /// The program as a user who may not write to `unwritable`. Root may write everywhere, so there the
-    /// program runs as somebody else, from a place where that user may read it.
-    fn powerless(&self) -> Command {
+    /// A command for `coffer` that cannot write to the directory `unwritable`. Root can write everywhere, so under root
+    /// a copy of the program runs as the user nobody.
+    fn unprivileged(&self) -> Command {
         let unwritable = self.path().join("unwritable");
         if !unwritable.exists() {
             std::fs::create_dir(&unwritable).expect("made");
@@ -90,11 +93,12 @@ impl Fixture {
             std::fs::copy(env!("CARGO_BIN_EXE_coffer"), self.path().join("coffer")).expect("copied");
             mode(self.path(), 0o755);
             mode(&unwritable, 0o555);
-            // Reading what the flags of `apiserver` name is not what is forbidden.
+            // The certificates and keys that the flags of `apiserver` refer to must stay readable.
             for entry in std::fs::read_dir(self.path().join("pki")).expect("a directory") {
                 mode(&entry.expect("an entry").path(), 0o644);
             }
         }
+
         let mut command = coffer_at(&self.path().join("coffer"), self.path());
         if rustix::process::geteuid().is_root() {
             const NOBODY: u32 = 65_534;
@@ -103,12 +107,15 @@ impl Fixture {
         command
     }
 
-    /// Runs `line`, which starts with `coffer`. `GOOD` stands for every flag that `apiserver`
-    /// needs, but those that the line names itself.
+    /// Runs a transcript's `line`, which starts with `coffer`.
+    ///
+    /// `GOOD` expands to the flags that `apiserver` needs, except those that the line sets itself. `DIR`, `TAKEN` and
+    /// `FREE` stand for the directory and the two ports, both in the line and in the returned output.
     pub(crate) fn run(&mut self, line: &str) -> Output {
         if line.contains("held") {
-            self.hold();
+            self.lock_data_directory();
         }
+
         let mut arguments = Vec::new();
         for word in line.split(' ').skip(1) {
             match word {
@@ -121,29 +128,31 @@ impl Fixture {
                 word => arguments.push(word.to_owned()),
             }
         }
-        let taken = self.listener.local_addr().expect("bound").port().to_string();
+
+        let taken = self.taken_port.local_addr().expect("bound").port().to_string();
         let arguments = arguments.iter().map(|word| {
             word.replace("DIR", &self.path().display().to_string())
                 .replace("TAKEN", &taken)
-                .replace("FREE", &self.free.to_string())
+                .replace("FREE", &self.free_port.to_string())
         });
-        let mut program = if line.contains("unwritable") { self.powerless() } else { coffer(self.path()) };
+        let mut program = if line.contains("unwritable") { self.unprivileged() } else { coffer(self.path()) };
         let ran = run(program.args(arguments));
-        let plain = |text: String| {
+
+        let with_placeholders = |text: String| {
             let holder = self.holder.as_ref().map(|holder| format!("process {}", holder.id()));
             text.replace(&self.path().display().to_string(), "DIR")
                 .replace(&format!(":{taken}"), ":TAKEN")
-                .replace(&format!(":{}", self.free), ":FREE")
+                .replace(&format!(":{}", self.free_port), ":FREE")
                 .replace(&holder.unwrap_or_else(|| "process -".to_owned()), "process PID")
         };
-        let plain = |text: String| {
-            // What is chosen at random.
-            let text = plain(text);
+        let normalize = |text: String| {
+            let text = with_placeholders(text);
+            // The demo's directory and a server's port are chosen at random.
             let text =
                 regex("coffer-demo-[0-9a-f]{16}").replace_all(&text, "coffer-demo-RANDOM").into_owned();
             regex("(API server  https://127.0.0.1):[0-9]+").replace_all(&text, "$1:PORT").into_owned()
         };
-        Output { code: ran.code, stdout: plain(ran.stdout), stderr: plain(ran.stderr) }
+        Output { code: ran.code, stdout: normalize(ran.stdout), stderr: normalize(ran.stderr) }
     }
 }
 

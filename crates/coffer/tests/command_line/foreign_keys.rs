@@ -1,4 +1,4 @@
-//! `coffer up` and an encryption configuration that opens nothing of what is stored.
+//! `coffer up` with an encryption configuration that decrypts none of the stored Secrets.
 
 use std::path::Path;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use super::operator::call;
 
 const UP: [&str; 5] = ["up", "--data-dir", "data", "--listen", "127.0.0.1:0"];
 const SECRET: &str = "/api/v1/namespaces/default/secrets/app";
-/// A key of somebody else.
+/// A configuration whose key has never been used for this store.
 const FOREIGN: &str = "\
 apiVersion: apiserver.config.k8s.io/v1
 kind: EncryptionConfiguration
@@ -36,7 +36,7 @@ fn end(mut process: Process) {
 }
 
 async fn client(directory: &Path) -> Client {
-    // The one provider of TLS in this process; a second call would only fail.
+    // Installing fails if another test of this process has already done it.
     let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
     let kubeconfig = Kubeconfig::read_from(directory.join("data/kubeconfig")).expect("valid");
     let config = Config::from_custom_kubeconfig(kubeconfig, &Default::default()).await.expect("valid");
@@ -49,7 +49,7 @@ async fn value(directory: &Path) -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn k27_up_uses_no_configuration_that_opens_no_stored_secret() {
+async fn up_uses_no_configuration_that_decrypts_no_stored_secret() {
     let directory = tempfile::tempdir().expect("a directory");
     let at = directory.path();
     let file = at.join("data/encryption.yaml");
@@ -59,19 +59,19 @@ async fn k27_up_uses_no_configuration_that_opens_no_stored_secret() {
     call(&own, "POST", "/api/v1/namespaces/default/secrets", secret).await.expect("created");
     let keys = std::fs::read(&file).expect("made");
 
-    // While it runs: refused, told, and the keys in use go on.
+    // A running server rejects the file, reports that in its metrics, and keeps its keys.
     std::fs::write(&file, FOREIGN).expect("written");
     let metrics = || async {
         let request = http::Request::get("/metrics").body(Vec::new()).expect("a request");
         own.request_text(request).await.expect("metrics")
     };
-    let refused = "automatic_reloads_total";
+    let reloads = "automatic_reloads_total";
     let mut text = String::new();
     for _ in 0..600 {
         text = metrics().await;
         let counted = text
             .lines()
-            .any(|line| line.contains(refused) && line.contains("failure") && !line.ends_with(" 0"));
+            .any(|line| line.contains(reloads) && line.contains("failure") && !line.ends_with(" 0"));
         // The failure is counted before the gauge is set.
         if counted && text.contains("coffer_encryption_config_file_differs 1") {
             break;
@@ -80,6 +80,7 @@ async fn k27_up_uses_no_configuration_that_opens_no_stored_secret() {
     }
     assert!(text.contains("coffer_encryption_config_file_differs 1"), "{text}");
     assert_eq!(value(at).await, "dmFsdWU=");
+
     let change = json!({"data": {"k": "bmV3"}});
     let request = http::Request::patch(SECRET)
         .header("content-type", "application/merge-patch+json")
@@ -88,7 +89,7 @@ async fn k27_up_uses_no_configuration_that_opens_no_stored_secret() {
     own.request::<Value>(request).await.expect("written under the key in use");
     end(up);
 
-    // At the start: nothing is written under a key that opens nothing, be it named or about to be made.
+    // A server does not start with a foreign key, and does not generate a new one if the file is missing.
     let path = file.display();
     let ran = run(coffer(at).args(UP));
     assert_eq!((ran.code, ran.stdout.as_str()), (1, ""), "{}", ran.stderr);
@@ -100,6 +101,7 @@ async fn k27_up_uses_no_configuration_that_opens_no_stored_secret() {
     let restore = "  restore the keys that they were written under from a backup, or specify another store\n";
     assert_eq!(next, restore);
     assert_eq!(std::fs::read_to_string(&file).expect("there"), FOREIGN, "the file stays as it was");
+
     std::fs::remove_file(&file).expect("removed");
     let ran = run(coffer(at).args(UP));
     let missing =

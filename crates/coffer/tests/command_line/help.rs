@@ -12,7 +12,8 @@ pub(crate) fn of(command: &str) -> String {
 /// The subcommands that a help lists.
 pub(crate) fn commands(help: &str) -> Vec<&str> {
     let sections = help.split("\n\n").filter_map(|it| it.split_once(":\n"));
-    let lines = sections.filter(|it| it.0.to_lowercase().ends_with("commands")).flat_map(|it| it.1.lines());
+    let command_sections = sections.filter(|(title, _)| title.to_lowercase().ends_with("commands"));
+    let lines = command_sections.flat_map(|(_, body)| body.lines());
     let names = lines.filter_map(|line| line.strip_prefix("  ")?.split(' ').next());
     names.filter(|name| !matches!(*name, "" | "help")).collect()
 }
@@ -22,15 +23,17 @@ fn every_command_is_listed_once_and_the_everyday_ones_first() {
     let help = of("coffer");
     let mut listed = commands(&help);
     assert_eq!(listed[..3], ["trace", "rotate", "restart"]);
+
     let error = run(coffer(&std::env::temp_dir()).args(["man", "unknown"])).stderr;
     let all = error.trim().split_once("there are: ").expect("the commands").1;
     let mut all = Vec::from_iter(all.split(", ").filter(|it| *it != "help"));
+
     all.sort_unstable();
     listed.sort_unstable();
     assert_eq!(listed, all);
 }
 
-/// `cli/examples.rs` tests that they parse.
+/// A test in `cli/examples.rs` checks that these examples parse.
 #[test]
 fn the_help_of_each_everyday_command_ends_with_examples() {
     let root = of("coffer");

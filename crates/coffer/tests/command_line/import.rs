@@ -114,8 +114,8 @@ fn the_values_of_another_tool_are_replaced_only_on_request_and_never_pruned() {
     cluster.create(json!({"metadata": {"name": "app"}}));
     let updated = "secret/app updated in namespace default";
 
-    let beside = cluster.import("B=hidden", "secret/app --prune --overwrite");
-    assert_prints(&beside, &[updated, "  added: B", "  kept, from helm: A"]);
+    let merged = cluster.import("B=hidden", "secret/app --prune --overwrite");
+    assert_prints(&merged, &[updated, "  added: B", "  kept, from helm: A"]);
     assert_fails(&cluster.import("A=hidden\nB=hidden-2", "secret/app"), 1, "A (from helm)");
     assert_eq!(cluster.stored("app"), ["A=hidden-helm", "B=hidden"]);
 

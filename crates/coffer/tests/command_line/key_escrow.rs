@@ -47,6 +47,7 @@ impl Site {
         self.write("data/encryption.yaml", &config.to_string());
     }
 
+    /// Starts `coffer` with the arguments in `line`, and waits until its log contains `ready`.
     fn start(&self, line: &str, ready: &str) -> Process {
         let name = line.split(' ').next().expect("a command");
         let log = self.path(&format!("{name}.log"));
@@ -64,7 +65,8 @@ impl Site {
         self.start(&format!("up --data-dir data --listen 127.0.0.1:0 --poll-interval 200ms {flags}"), "is up")
     }
 
-    /// Loses the server and its directory, and starts another from only the snapshot and the identity.
+    /// Stops the server, deletes its data, and starts another from only the snapshot and the identity. `code` and
+    /// `expected` are the exit code and a part of the output of `keys recover`.
     fn rebuild(&self, mut server: Process, snapshot: &str, code: i32, expected: &str) -> Process {
         server.signal(Signal::INT);
         assert_eq!(server.wait(), 0, "{}", server.log());
@@ -85,6 +87,7 @@ impl Site {
         (ran.code, ran.stdout + &ran.stderr)
     }
 
+    /// Runs `line`, asserts its exit code and that the output contains `expected`, and returns the output.
     #[track_caller]
     fn check(&self, line: &str, code: i32, expected: &str) -> String {
         let (found, shown) = self.run(line);
@@ -92,6 +95,7 @@ impl Site {
         shown
     }
 
+    /// Repeats `line` until it succeeds with `expected` in its output.
     fn until(&self, line: &str, expected: &str) {
         until(expected, || {
             let (code, shown) = self.run(line);
@@ -109,6 +113,7 @@ impl Site {
     }
 }
 
+/// An `aescbc` provider with the key `keyN` for each number N in `keys`.
 fn local(keys: &[u8]) -> Value {
     let key = |number: &u8| json!({"name": format!("key{number}"), "secret": STANDARD.encode([*number; 32])});
     json!({"aescbc": {"keys": Vec::from_iter(keys.iter().map(key))}})

@@ -19,13 +19,16 @@ fn an_export_outlives_its_node_and_recovers_a_backup_from_before_the_first_rotat
         assert!(ran.code == code && shown.contains(expected), "{line}: {}\n{shown}", ran.code);
         assert!(!shown.contains(IDENTITY), "{line}");
     };
+
     let arguments = ["up", "--data-dir", "data", "--listen", "127.0.0.1:0", "--escrow-recipient", RECIPIENT];
     let mut up = Process::start("up", coffer(at).args(arguments), at);
     up.wait_until(|| std::fs::read_to_string(at.join("up.log")).is_ok_and(|log| log.contains("is up")));
     std::fs::write(at.join("identity"), IDENTITY).expect("written");
+
     check("keys root create --root-file root.key", 0, "Created Secret");
     check("snapshot save before.db", 0, "");
     check("keys doctor", 0, "fix: set it up with: coffer keys init");
+
     // With one revision, the rotation prunes the adopted key.
     check("keys init --resources secrets --keep 1 --prune-delay 0s --rate 1000", 0, "");
     check("keys status --wait", 0, "");
@@ -45,6 +48,7 @@ fn an_export_outlives_its_node_and_recovers_a_backup_from_before_the_first_rotat
     std::fs::copy(at.join("data/encryption.yaml"), at.join("new.yaml")).expect("copied");
     check("keys export --config new.yaml --dry-run", 1, "the export lacks aesgcm/key1");
     check("keys export --config new.yaml --merge keys.age --identity identity --dry-run", 0, "2 keys");
+
     up.signal(Signal::INT);
     assert_eq!(up.wait(), 0, "{}", up.log());
     check("keys doctor", 4, "Unknown");

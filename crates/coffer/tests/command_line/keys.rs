@@ -1,4 +1,4 @@
-//! `coffer keys derive`, held to the vectors of the derivation.
+//! `coffer keys derive`, tested against the vectors of the derivation.
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
@@ -9,7 +9,7 @@ use super::fixture::{Fixture, coffer};
 
 const VECTORS: &str = include_str!("../../../crypto/tests/vectors/derivation.json");
 
-/// `text` as bytes.
+/// Decodes hexadecimal digits.
 fn unhex(text: &str) -> Vec<u8> {
     let digit = |byte: u8| char::from(byte).to_digit(16).expect("a digit") as u8;
     text.as_bytes().chunks(2).map(|pair| digit(pair[0]) << 4 | digit(pair[1])).collect()
@@ -47,14 +47,16 @@ fn every_vector_that_fits_a_command_line() {
         if vector.get("replicationGroupID").is_none() {
             continue;
         }
+
         let expected = |name: &str| format!("{}\n", vector[name].as_str().expect("text"));
         let ran = derive(&fixture, vector, &[]);
         assert_eq!((ran.code, ran.stdout, ran.stderr), (0, expected("keyBase64"), String::new()));
         let ran = derive(&fixture, vector, &["--check-only"]);
         assert_eq!((ran.code, ran.stdout, ran.stderr), (0, expected("keyCheckValue"), String::new()));
+
         let ran = derive(&fixture, vector, &["-o", "json"]);
         let shown: serde_json::Value = serde_json::from_str(&ran.stdout).expect("JSON");
-        for (field, of) in [
+        for (field, vector_field) in [
             ("key", "keyBase64"),
             ("keyCheckValue", "keyCheckValue"),
             ("rootCheckValue", "rootCheckValue"),
@@ -62,7 +64,7 @@ fn every_vector_that_fits_a_command_line() {
             ("algorithm", "derivationAlgorithm"),
             ("group", "replicationGroupID"),
         ] {
-            assert_eq!(shown[field], vector[of], "{field}");
+            assert_eq!(shown[field], vector[vector_field], "{field}");
         }
         seen += 1;
     }
@@ -98,6 +100,7 @@ fn what_cannot_be_derived() {
         assert_eq!((ran.code, ran.stdout.as_str()), (code, ""), "{more:?} {}", ran.stderr);
         assert_eq!(ran.stderr, expected, "{more:?}");
     };
+
     write(&fixture.path().join("good"), &[1; 32], 0o600);
     write(&fixture.path().join("long"), &[b'\n'; 33], 0o400);
     check(
@@ -119,6 +122,7 @@ fn what_cannot_be_derived() {
         "coffer: long: root secret must be 32 bytes, got 33 (a newline at its end?)\n  \
          copy it without the newline: head -c 32 FILE > NEW_FILE\n",
     );
+
     check(
         &["--seed=abc"],
         2,
@@ -137,6 +141,7 @@ fn what_cannot_be_derived() {
         "coffer: --algorithm: unsupported derivation algorithm \"hkdf-sha384-v1\"\n  \
          name hkdf-sha512-v1 or hkdf-sha256-v1\n",
     );
+
     let mut command = coffer(fixture.path());
     let ran = run(command.args(["keys", "derive", "--revision=18446744073709551616"]));
     assert_eq!(ran.code, 2, "{}", ran.stderr);

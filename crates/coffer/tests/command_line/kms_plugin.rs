@@ -1,4 +1,4 @@
-//! `coffer kms-plugin` and what keeps it from starting.
+//! `coffer kms-plugin`: its start-up errors, its socket and its health port.
 
 use std::io::Write as _;
 use std::os::linux::net::SocketAddrExt as _;
@@ -30,6 +30,7 @@ fn what_keeps_it_from_starting() {
     write(&at.join("broken"), "one: QUFB\n", 0o600);
     let socket = at.join("kms.sock");
     let listen = format!("--listen=unix://{}", socket.display());
+
     let check = |arguments: &[&str], code: i32, expected: &str| {
         let ran = run(coffer(at).arg("kms-plugin").args(arguments));
         assert_eq!((ran.code, ran.stdout.as_str()), (code, ""), "{arguments:?}: {}", ran.stderr);
@@ -37,6 +38,7 @@ fn what_keeps_it_from_starting() {
         assert_eq!(text, expected, "{arguments:?}");
         assert!(!text.contains("QUFB"), "{text}");
     };
+
     let missing = "coffer: cannot read missing: No such file or directory (os error 2)\n  specify a readable file with ";
     check(&["--key-file=missing", &listen], 3, &format!("{missing}--key-file\n"));
     check(
@@ -49,6 +51,7 @@ fn what_keeps_it_from_starting() {
         1,
         "coffer: broken: line 1: the key must be 32 bytes, got 3\n  its lines are NAME: BASE64, the first is the write key; generate a key with: openssl rand -base64 32\n",
     );
+
     check(
         &["--key-file=keys", "--listen=tcp://localhost:1"],
         2,
@@ -60,6 +63,7 @@ fn what_keeps_it_from_starting() {
         2,
         "coffer: --listen \"unix:///@\" has no path\n  write it as: --listen unix:///run/coffer/kms.sock\n",
     );
+
     check(
         &["--transit-address=localhost", "--transit-key=k", "--transit-token-file=token", &listen],
         2,
@@ -80,6 +84,7 @@ fn what_keeps_it_from_starting() {
         3,
         "coffer: cannot read missing: No such file or directory (os error 2)\n  set --transit-token-file to a readable file\n",
     );
+
     write(&at.join("empty"), "\n", 0o600);
     write(&at.join("largest"), &"a".repeat(16_384), 0o600);
     write(&at.join("large"), &"a".repeat(16_385), 0o600);
@@ -101,6 +106,7 @@ fn what_keeps_it_from_starting() {
             ),
         );
     }
+
     let in_use =
         "coffer: another plugin serves DIR/kms.sock\n  stop it, or specify another path with --listen\n";
     let other = UnixListener::bind(&socket).expect("can be bound");
@@ -115,7 +121,7 @@ fn what_keeps_it_from_starting() {
     );
 }
 
-/// What a dead plugin left is replaced; the socket is the owner's alone, and goes with the plugin.
+/// The plugin replaces a stale socket, restricts the new one to its owner, and removes it on exit.
 #[test]
 fn it_serves_until_it_is_asked_to_end() {
     let fixture = Fixture::new();
@@ -126,12 +132,15 @@ fn it_serves_until_it_is_asked_to_end() {
     let listen = format!("--listen=unix://{}", socket.display());
     let start =
         |name: &str| Process::start(name, coffer(at).args(["kms-plugin", "--key-file=keys", &listen]), at);
+
     let mut first = start("first");
     first.wait_until(|| UnixStream::connect(&socket).is_ok());
     assert_eq!(socket.metadata().expect("is there").permissions().mode() & 0o777, 0o600);
+
     let mut second = start("second");
     assert_eq!(second.wait(), 1);
     assert!(second.log().contains("another plugin serves"), "{}", second.log());
+
     first.signal(rustix::process::Signal::TERM);
     assert_eq!(first.wait(), 0, "{}", first.log());
     assert!(!socket.exists());
@@ -155,6 +164,7 @@ fn with_a_health_port_it_outlasts_its_backend_and_explains_an_old_servers_call()
          --transit-key=k --transit-role-id-file=id --transit-secret-id-file=id"
     );
     let mut plugin = Process::start("plugin", coffer(at).env("COFFER_LOG", "warn").args(line.split(' ')), at);
+
     let get = |path| request(&format!("http://{health}"), "GET", path, &[], "");
     plugin.wait_until(|| get("/healthz").is_some_and(|response| response.status == 200));
     assert_eq!(get("/readyz").expect("a response").status, 500);

@@ -1,4 +1,4 @@
-//! The command line as a user meets it: transcripts that are run again, and what scripts rely on.
+//! Tests of the command line: replayed transcripts, and the behaviour that scripts rely on.
 #![allow(missing_docs, reason = "tests")]
 
 mod check_files;

@@ -1,4 +1,4 @@
-//! `coffer operator` on a server that is there, not there, without definitions, or of somebody else.
+//! `coffer operator` with wrong credentials, missing CRDs and ignored environment variables.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -9,10 +9,10 @@ use serde_json::{Value, json};
 
 use super::fixture::coffer;
 
-/// The longest wait for anything.
-const PATIENCE: Duration = Duration::from_secs(180);
+/// The limit on each wait of a test.
+const TIMEOUT: Duration = Duration::from_secs(180);
 
-/// An API server of ours with the embedded store and no definitions.
+/// A `coffer apiserver` with the embedded store and no CRDs.
 struct Server {
     _process: Process,
     directory: tempfile::TempDir,
@@ -28,6 +28,7 @@ impl Server {
         let port = free_port();
         let url = format!("https://127.0.0.1:{port}");
         let kubeconfig = pki.kubeconfig("admin", &url);
+
         let file = |name: &str| pki.path(name).display().to_string();
         let mut command = coffer(at);
         command.args([
@@ -62,7 +63,7 @@ impl Server {
     }
 
     async fn client(&self) -> Client {
-        // The one provider of TLS in this process; a second call would only fail.
+        // Installing fails if another test of this process has already done it.
         let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
         let kubeconfig = Kubeconfig::read_from(&self.kubeconfig).expect("valid");
         let config = Config::from_custom_kubeconfig(kubeconfig, &Default::default()).await.expect("valid");
@@ -81,6 +82,7 @@ fn log(server: &Server, name: &str) -> String {
     std::fs::read_to_string(server.path().join(format!("{name}.log"))).unwrap_or_default()
 }
 
+/// Sends a JSON request. A `body` of null sends none.
 pub(super) async fn call(
     client: &Client,
     method: &str,
@@ -116,6 +118,7 @@ fn wrong_credentials_end_with_what_to_do() {
         ("token", json!({"token": "not-a-token"})),
         ("certificate", json!({"client-certificate": file("admin.crt"), "client-key": file("admin.key")})),
     ];
+
     for (name, user) in users {
         let path = server.kubeconfig_of(name, user).display().to_string();
         let arguments = ["operator", "--metrics-addr", "0", "--live-addr", "0", "--kubeconfig", &path];
@@ -132,10 +135,13 @@ fn wrong_credentials_end_with_what_to_do() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn o35_definitions_that_are_absent_are_waited_for_and_v1beta1_objects_are_read() {
+async fn absent_crds_are_waited_for_and_v1beta1_objects_are_read() {
     let server = Server::start();
-    let (metrics, live) = (free_port(), free_port());
-    let (metrics_flag, live_flag) = (format!("127.0.0.1:{metrics}"), format!("127.0.0.1:{live}"));
+    let metrics = free_port();
+    let live = free_port();
+    let metrics_flag = format!("127.0.0.1:{metrics}");
+    let live_flag = format!("127.0.0.1:{live}");
+
     let mut waiting =
         operator(&server, "waiting", &["--metrics-addr", &metrics_flag, "--live-addr", &live_flag]);
     waiting.wait_until(|| log(&server, "waiting").contains("deploy/crds\n"));
@@ -144,15 +150,17 @@ async fn o35_definitions_that_are_absent_are_waited_for_and_v1beta1_objects_are_
     assert_eq!(status(live, "/healthz"), "HTTP/1.1 200 OK");
     assert_eq!(status(live, "/readyz"), "HTTP/1.1 500 Internal Server Error");
 
-    // The definitions of an older operator: v1beta1 alone, with an object that is stored so.
+    // Install the CRDs of an older operator, which have only v1beta1, and store objects in that version.
     let client = server.client().await;
     let definitions = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
     for mut definition in coffer_operator::crd::all().into_iter().take(3) {
         let versions = definition["spec"]["versions"].as_array_mut().expect("versions");
         versions.retain(|version| version["name"] == "v1beta1");
-        (versions[0]["served"], versions[0]["storage"]) = (true.into(), true.into());
+        versions[0]["served"] = true.into();
+        versions[0]["storage"] = true.into();
         call(&client, "POST", definitions, definition).await.expect("created");
     }
+
     let old = json!({
         "apiVersion": "external-secrets.io/v1beta1", "kind": "ExternalSecret", "metadata": {"name": "old"},
         "spec": {
@@ -170,14 +178,14 @@ async fn o35_definitions_that_are_absent_are_waited_for_and_v1beta1_objects_are_
     for (plural, object) in [("externalsecrets", &old), ("secretstores", &store)] {
         let path = format!("{group}/v1beta1/namespaces/default/{plural}");
         let started = Instant::now();
-        // A definition that is new is not served at once.
+        // The server needs a moment before it serves a new CRD.
         while let Err(error) = call(&client, "POST", &path, object.clone()).await {
-            assert!(started.elapsed() < PATIENCE, "{plural}: {error}");
+            assert!(started.elapsed() < TIMEOUT, "{plural}: {error}");
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     }
 
-    // Ours are applied: the object is readable as v1 with every field, and the one that waited acts.
+    // Once Coffer's CRDs are installed, the object is readable as v1, and the waiting operator syncs it.
     let mut installer = operator(
         &server,
         "installer",
@@ -188,6 +196,7 @@ async fn o35_definitions_that_are_absent_are_waited_for_and_v1beta1_objects_are_
     let object = call(&client, "GET", &path, Value::Null).await.expect("readable as v1");
     assert_eq!(object["apiVersion"], "external-secrets.io/v1");
     assert_eq!(object["spec"]["data"], old["spec"]["data"]);
+
     waiting.wait_until(|| log(&server, "waiting").contains(" serves "));
     let expected = format!(
         "coffer: the operator serves all namespaces of {} until Ctrl-C; metrics http://{metrics_flag}/metrics, health http://{live_flag}/readyz",
@@ -196,16 +205,18 @@ async fn o35_definitions_that_are_absent_are_waited_for_and_v1beta1_objects_are_
     assert_eq!(log(&server, "waiting").lines().last(), Some(expected.as_str()));
     assert_eq!(status(live, "/readyz"), "HTTP/1.1 200 OK");
     assert_eq!(status(metrics, "/metrics"), "HTTP/1.1 200 OK");
+
     let started = Instant::now();
     loop {
         let secret = call(&client, "GET", "/api/v1/namespaces/default/secrets/old", Value::Null).await;
         if secret.is_ok_and(|secret| secret["data"]["k"] == "ZnJvbSB2MWJldGEx") {
             break;
         }
-        assert!(started.elapsed() < PATIENCE, "the object of before is not synced");
+        assert!(started.elapsed() < TIMEOUT, "the object of before is not synced");
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
-    // It stays served until other definitions are applied.
+
+    // v1beta1 stays served until someone changes the CRD.
     let path = format!("{group}/v1beta1/namespaces/default/externalsecrets/old");
     call(&client, "GET", &path, Value::Null).await.expect("still served");
     let definition = format!("{definitions}/externalsecrets.external-secrets.io");
@@ -214,11 +225,11 @@ async fn o35_definitions_that_are_absent_are_waited_for_and_v1beta1_objects_are_
     call(&client, "PUT", &definition, installed).await.expect("replaced");
     let started = Instant::now();
     while call(&client, "GET", &path, Value::Null).await.is_ok() {
-        assert!(started.elapsed() < PATIENCE, "v1beta1 is still served");
+        assert!(started.elapsed() < TIMEOUT, "v1beta1 is still served");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 
-    // And served again by a switch.
+    // `--unsafe-serve-v1beta1` turns it back on.
     let mut serving = operator(
         &server,
         "serving",
@@ -235,7 +246,7 @@ async fn o35_definitions_that_are_absent_are_waited_for_and_v1beta1_objects_are_
     let object = loop {
         match call(&client, "GET", &path, Value::Null).await {
             Ok(object) => break object,
-            Err(error) => assert!(started.elapsed() < PATIENCE, "v1beta1: {error}"),
+            Err(error) => assert!(started.elapsed() < TIMEOUT, "v1beta1: {error}"),
         }
         tokio::time::sleep(Duration::from_millis(20)).await;
     };
@@ -244,13 +255,15 @@ async fn o35_definitions_that_are_absent_are_waited_for_and_v1beta1_objects_are_
 
 #[test]
 fn ignored_variables_get_one_warning_at_the_start() {
-    let (server, port) = (Server::start(), free_port());
+    let server = Server::start();
+    let port = free_port();
     let mut command = coffer(server.path());
     command.args(["operator", "--install-crds", "--metrics-addr=0", "--kubeconfig"]).arg(&server.kubeconfig);
     command.arg(format!("--live-addr=127.0.0.1:{port}"));
     command.env_remove("COFFER_LOG").envs([("VAULT_SKIP_VERIFY", "true"), ("VAULT_TOKEN", "CANARY")]);
     let mut process = Process::start("operator", &mut command, server.path());
     process.wait_until(|| status(port, "/readyz").contains("200"));
+
     let log = log(&server, "operator");
     let warnings: Vec<_> = log.lines().filter(|line| line.contains("is ignored")).collect();
     assert_eq!(warnings.len(), 1, "{log}");

@@ -1,4 +1,4 @@
-//! Help, manual page, completion, and readers that go away.
+//! The help, the manual page, shell completions, closed pipes, and the list of providers.
 
 use std::process::Stdio;
 
@@ -26,6 +26,7 @@ fn every_command_has_a_help() {
         "man",
     ];
     let mut texts = std::collections::HashSet::new();
+
     for command in commands {
         let shared = match command {
             "" | "trace" => "namespace kubeconfig context output color",
@@ -35,6 +36,7 @@ fn every_command_has_a_help() {
             "keys derive" => "output",
             _ => "",
         };
+
         for flag in ["--help", "-h"] {
             let words = command.split_whitespace();
             let ran = run(coffer(fixture.path()).args(words).arg(flag));
@@ -42,7 +44,7 @@ fn every_command_has_a_help() {
             assert!(ran.stdout.contains("Usage: coffer"), "{command} {flag}: {}", ran.stdout);
             for flag in ["namespace", "kubeconfig", "context", "output", "color"] {
                 let shown = ran.stdout.contains(&format!("--{flag}"));
-                assert_eq!(shown, shared.split(' ').any(|acts| acts == flag), "{command}: --{flag}");
+                assert_eq!(shown, shared.split(' ').any(|name| name == flag), "{command}: --{flag}");
             }
             let long = ran.stdout.lines().find(|line| {
                 // The usage line is one line, so that it can be copied.
@@ -70,6 +72,7 @@ fn the_manual_page_and_the_completions_are_made() {
     let man = run(coffer(fixture.path()).arg("man"));
     assert_eq!((man.code, man.stderr.as_str()), (0, ""));
     assert!(man.stdout.contains(".TH coffer 1"), "{}", man.stdout);
+
     for (words, title, flag) in [
         ("demo", ".TH coffer-demo 1", "once"),
         ("trace", ".TH coffer-trace 1", "output"),
@@ -80,11 +83,13 @@ fn the_manual_page_and_the_completions_are_made() {
         let plain = page.stdout.replace('\\', "");
         assert!(plain.contains(title) && plain.contains(&format!("--{flag}")), "{words}: {plain}");
     }
+
     let page = run(coffer(fixture.path()).args(["man", "store", "check"])).stdout;
     let title = concat!(r#".TH coffer-store-check 1 "" "coffer "#, env!("CARGO_PKG_VERSION"), "\"");
     for part in [title, r"[\fB\-\-kubeconfig\fR \fIFILE\fR]", r"credentials\fR]", ".SH NOTES"] {
         assert!(page.contains(part), "{part}: {page}");
     }
+
     for (shell, sign) in
         [("bash", "complete -F _coffer"), ("zsh", "#compdef coffer"), ("fish", "complete -c coffer")]
     {
@@ -94,7 +99,7 @@ fn the_manual_page_and_the_completions_are_made() {
     }
 }
 
-/// `coffer man | head -1` says nothing of a broken pipe.
+/// `coffer man | head -1` must not report a broken pipe.
 #[test]
 fn a_reader_that_goes_away_is_no_error() {
     let fixture = Fixture::new();
@@ -115,6 +120,7 @@ fn providers_are_listed_without_a_cluster() {
         assert_eq!((ran.code, ran.stderr.as_str()), (0, ""));
         ran.stdout
     };
+
     let rows: Vec<String> =
         list("table").lines().map(|row| row.split_whitespace().collect::<Vec<_>>().join(" ")).collect();
     for row in [
@@ -124,6 +130,7 @@ fn providers_are_listed_without_a_cluster() {
     ] {
         assert!(rows.iter().any(|found| found == row), "{row}: {rows:#?}");
     }
+
     let json: serde_json::Value = serde_json::from_str(&list("json")).expect("JSON");
     assert_eq!(
         ["providers", "generators"].map(|list| json[list].as_array().map(Vec::len)),

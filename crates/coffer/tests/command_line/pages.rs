@@ -31,6 +31,7 @@ fn the_readme_has_no_command_that_nothing_runs() {
     let rotate = "coffer rotate es/db --wait";
     let excerpts = Vec::from_iter(readme::steps("shell-session").into_iter().map(|it| it.0));
     assert_eq!(excerpts, [rotate, "coffer audit --snapshot snapshot.db --config encryption.yaml"]);
+
     // `conformance rotate` runs the tutorial.
     let tutorial = read(&path("docs/rotation/tutorial.md"));
     let mut output = tutorial.split_once(&format!("$ {rotate}\n")).expect("the command").1.lines();
@@ -65,7 +66,7 @@ fn the_cargo_commands_of_the_readme_are_those_of_ci_and_the_suites() {
     }
 }
 
-/// Without ports, times and counts, which differ between runs.
+/// The words of `text` without numbers and units, because ports, times and counts differ between runs.
 fn words(text: &str) -> Vec<&str> {
     text.split(|it: char| !it.is_alphabetic()).filter(|word| !["", "s", "min"].contains(word)).collect()
 }
@@ -98,7 +99,8 @@ fn anchors(page: &str) -> BTreeSet<String> {
 fn links_and_their_anchors_resolve() {
     let link = Regex::new(r"\]\(([\w./-]*)(?:#([^)\s]+))?\)").expect("a pattern");
     let files = entries(&path("")).into_iter().chain(files_below(path("docs")));
-    let (mut known, mut broken) = (BTreeMap::new(), Vec::new());
+    let mut known = BTreeMap::new();
+    let mut broken = Vec::new();
     for page in files.filter(|it| it.extension().is_some_and(|extension| extension == "md")) {
         for found in prose(&read(&page)).flat_map(|line| link.captures_iter(line)) {
             let target = if found[1].is_empty() { page.clone() } else { page.with_file_name(&found[1]) };
@@ -107,7 +109,9 @@ fn links_and_their_anchors_resolve() {
                     known.entry(target).or_insert_with_key(|it| anchors(&read(it))).contains(anchor.as_str())
                 })
             });
-            broken.extend((!resolves).then(|| format!("{}: {}", page.display(), &found[0])));
+            if !resolves {
+                broken.push(format!("{}: {}", page.display(), &found[0]));
+            }
         }
     }
     assert!(!known.is_empty() && broken.is_empty(), "{broken:#?}");
@@ -151,10 +155,12 @@ fn the_table_of_names_has_exactly_those_of_the_source() {
     let names = |file: PathBuf| Vec::from_iter(name.find_iter(&read(&file)).map(|it| it.as_str().to_owned()));
     let rows = SECTIONS.iter().flat_map(|section| section.names);
     let listed = BTreeSet::from_iter(rows.map(|row| row.name.trim_end_matches(char::is_uppercase)));
+
     let roots = entries(&path("crates")).into_iter().map(|it| it.join("src")).chain([path("deploy/charts")]);
     let files = roots.filter(|it| it.is_dir()).flat_map(files_below);
     let outside_table = files.filter(|file| !file.starts_with(path("crates/model/src/annotations/names")));
     let source = Vec::from_iter(outside_table.flat_map(names));
+
     let used = BTreeSet::from_iter(source.iter().map(|name| {
         let is_prefix = |it: &&str| it.ends_with('-') && name.starts_with(*it);
         // kubectl removes an annotation with `NAME-`.

@@ -21,7 +21,7 @@ pub(crate) fn steps(language: &str) -> Vec<(String, String)> {
     steps.map(|(command, output)| (command.to_owned(), output.to_owned())).collect()
 }
 
-/// The shortened output of an example from a guide.
+/// The output that the README's `shell-session` blocks show for `command`.
 pub(crate) fn shown_for(command: &str) -> String {
     steps("shell-session").into_iter().find(|it| it.0 == command).expect("the command").1
 }

@@ -25,6 +25,7 @@ fn command(fixture: &Fixture, flags: &str, script: &str) -> Command {
     command
 }
 
+/// Waits until the process has logged `text`, and returns the rest of that line.
 fn wait_for(process: &Process, text: &str) -> String {
     until(text, || Some(process.log().split_once(text)?.1.split_once('\n')?.0.to_owned()))
 }
@@ -38,6 +39,7 @@ fn a_command_gets_values_signals_and_restarts_and_leaves_no_files() {
         fixture.path(),
     );
     wait_for(&up, "is up");
+
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     let secrets: Api<Secret> =
         Api::default_namespaced(runtime.block_on(super::running::client(&fixture, false)));
@@ -50,6 +52,7 @@ fn a_command_gets_values_signals_and_restarts_and_leaves_no_files() {
     for (name, value) in [("db", "one"), ("other", "a $b\n"), ("nul", "hidden\0")] {
         set(name, value);
     }
+
     for (flags, script, code, expected) in [
         ("--env-from secret/db --env-from Secret/other", r#"echo "[$K]"; exit 42"#, 42, "[a $b\n]"),
         ("--mount secret/db", "cd $COFFER_SECRETS_DIR; stat -Lc %a . db/K; cat db/K", 0, "700\n400\none"),
@@ -89,10 +92,12 @@ fn a_command_gets_values_signals_and_restarts_and_leaves_no_files() {
     let left = PathBuf::from(wait_for(&killed, "started one in "));
     let mut service = start("service", "--env secret/db/K --mount db --mount other --restart-on-change");
     let directory = PathBuf::from(wait_for(&service, "started one in "));
+
     set("db", "two");
     wait_for(&service, "started two");
     until("the new file", || (std::fs::read(left.join("db/K")).ok()? == b"two").then_some(()));
     assert!(!killed.log().contains("started two"));
+
     killed.kill();
     run(&mut command(&fixture, "--mount db", "true"));
     assert!(!left.exists(), "the next run removes the files of a killed one");
@@ -104,6 +109,7 @@ fn a_command_gets_values_signals_and_restarts_and_leaves_no_files() {
     set("other", "new");
     until("another restart", || (service.log().matches("started two").count() == 2).then_some(()));
     assert_eq!(std::fs::read(directory.join("other/K")).expect("written"), b"new");
+
     service.signal(Signal::USR1);
     wait_for(&service, "usr1");
     service.signal(Signal::TERM);
@@ -123,6 +129,7 @@ fn an_object_keeps_all_its_values_while_a_chosen_key_is_missing() {
         fixture.path(),
     );
     wait_for(&up, "is up");
+
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     let secrets: Api<Secret> =
         Api::default_namespaced(runtime.block_on(super::running::client(&fixture, false)));
@@ -136,16 +143,19 @@ fn an_object_keeps_all_its_values_while_a_chosen_key_is_missing() {
     };
     set("db", &[("user", "u1"), ("password", "p1")]);
     set("other", &[("K", "k1")]);
+
     let flags = "--env U=secret/db/user --env P=secret/db/password --env-from db --mount db \
                  --env secret/other/K --restart-on-change";
     let mut service = Process::start("service", &mut command(&fixture, flags, SCRIPT), fixture.path());
     wait_for(&service, "k1");
+
     set("db", &[("user", "u2")]);
     wait_for(&service, "has no key \"password\"");
     set("other", &[("K", "k2")]);
     wait_for(&service, "k2");
     set("db", &[("user", "u2"), ("password", "p2")]);
     wait_for(&service, "p2");
+
     let log = service.log();
     let starts = Vec::from_iter(log.lines().filter_map(|line| line.strip_prefix("started ")));
     assert_eq!(starts, ["u1 p1 u1 u1 k1", "u1 p1 u1 u1 k2", "u2 p2 u2 u2 k2"]);

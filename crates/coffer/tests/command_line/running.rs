@@ -1,4 +1,4 @@
-//! `coffer audit` and `coffer inspect` of an embedded store that a server holds: it is asked.
+//! `coffer audit` and `coffer inspect` query the server when it has locked the embedded store.
 
 use coffer_sim::peers::{Output, Process, run};
 use coffer_store::embedded::Lock;
@@ -15,7 +15,7 @@ use super::fixture::{Fixture, coffer};
 const KEY: &str = "/registry/secrets/default/db";
 const VALUE: &str = "correct-horse-battery-staple";
 
-/// A client of the server that the kubeconfig names; with nobody's credentials if so wanted.
+/// A client for the server of `data/kubeconfig`. An `anonymous` client sends no credentials.
 pub(crate) async fn client(fixture: &Fixture, anonymous: bool) -> Client {
     let mut kubeconfig = Kubeconfig::read_from(fixture.path().join("data/kubeconfig")).expect("a kubeconfig");
     if anonymous {
@@ -35,15 +35,16 @@ async fn store_a_secret(fixture: &Fixture) {
     secrets.create(&PostParams::default(), &secret).await.expect("created");
 }
 
-async fn refused(fixture: &Fixture, path: &str) -> u16 {
+async fn anonymous_status(fixture: &Fixture, path: &str) -> u16 {
     let request = http::Request::get(path).body(Vec::new()).expect("a request");
     match client(fixture, true).await.request::<Value>(request).await {
         Err(kube::Error::Api(status)) => status.code,
-        answer => panic!("{answer:?}"),
+        result => panic!("{result:?}"),
     }
 }
 
-fn ask(fixture: &Fixture, arguments: &[&str]) -> Output {
+/// Runs `coffer`, and asserts that it does not print the Secret's value.
+fn run_without_leak(fixture: &Fixture, arguments: &[&str]) -> Output {
     let output = run(coffer(fixture.path()).args(arguments));
     assert!(!format!("{}{}", output.stdout, output.stderr).contains(VALUE), "{arguments:?}");
     output
@@ -71,18 +72,20 @@ fn a_store_that_coffer_up_holds_is_audited_and_inspected_through_it() {
     runtime.block_on(store_a_secret(&fixture));
 
     let server = ["--api-server", "--kubeconfig", "data/kubeconfig"];
-    for place in [&["--data-dir", "data"][..], &["--data-dir", "data/store"], &server] {
-        let audit = ask(&fixture, &[&["audit", "-o", "json"], place].concat());
+    for source in [&["--data-dir", "data"][..], &["--data-dir", "data/store"], &server] {
+        let audit = run_without_leak(&fixture, &[&["audit", "-o", "json"], source].concat());
         let report = document(&audit);
         assert_eq!((audit.code, secrets(&report)), (0, json!([["aesgcm", 1]])), "{}", audit.stderr);
         assert_eq!((&report["opened"], &report["clean"]), (&json!(true), &json!(true)));
-        let inspect = ask(&fixture, &[&["inspect", KEY, "-o", "json"], place].concat());
+
+        let inspect = run_without_leak(&fixture, &[&["inspect", KEY, "-o", "json"], source].concat());
         let explained = document(&inspect);
         assert_eq!((inspect.code, &explained["provider"]), (0, &json!("aesgcm")), "{}", inspect.stderr);
         assert_eq!(explained["opened"]["object"]["data"], json!([["password", VALUE.len()]]));
-        let table = ask(&fixture, &[&["inspect", KEY], place].concat());
+        let table = run_without_leak(&fixture, &[&["inspect", KEY], source].concat());
         assert!(table.stdout.contains("decrypts with the write key"), "{}", table.stdout);
-        // What cannot be had from a server is refused, not ignored.
+
+        // Requests that a server cannot fulfil fail; their flags are not ignored.
         for (flags, code) in [
             (&["inspect", KEY, "--reveal"][..], 2),
             (&["inspect", KEY, "--config", "data/encryption.yaml"], 2),
@@ -90,38 +93,43 @@ fn a_store_that_coffer_up_holds_is_audited_and_inspected_through_it() {
             (&["inspect", "/registry/secrets/default/absent"], 3),
             (&["inspect", "/registry/secrets/default/a b&key=%"], 3),
         ] {
-            let output = ask(&fixture, &[flags, place].concat());
+            let output = run_without_leak(&fixture, &[flags, source].concat());
             assert_eq!((output.code, output.stdout.as_str()), (code, ""), "{flags:?}: {}", output.stderr);
         }
     }
+
     for path in ["/coffer/v1/audit", "/coffer/v1/inspect?key=/registry/secrets/default/db"] {
-        assert_eq!(runtime.block_on(refused(&fixture, path)), 403, "{path}");
+        assert_eq!(runtime.block_on(anonymous_status(&fixture, path)), 403, "{path}");
     }
 
-    // Once it has ended the store itself is read, and says the same.
+    // After the server has stopped, the store is read directly, with the same result.
     up.signal(Signal::INT);
     assert_eq!(up.wait(), 0, "{}", up.log());
-    let audit =
-        ask(&fixture, &["audit", "-o", "json", "--data-dir", "data", "--config", "data/encryption.yaml"]);
+    let audit = run_without_leak(
+        &fixture,
+        &["audit", "-o", "json", "--data-dir", "data", "--config", "data/encryption.yaml"],
+    );
     assert_eq!((audit.code, secrets(&document(&audit))), (0, json!([["aesgcm", 1]])), "{}", audit.stderr);
-    let gone = ask(&fixture, &[&["audit"][..], &server].concat());
+    let gone = run_without_leak(&fixture, &[&["audit"][..], &server].concat());
     assert_eq!(gone.code, 3, "{}", gone.stderr);
     assert!(gone.stderr.contains("cannot reach https://127.0.0.1:"), "{}", gone.stderr);
 
-    // Held by somebody who has left no kubeconfig: the way is told.
+    // If the process with the lock has left no kubeconfig, the error explains how to query it.
     std::fs::remove_file(fixture.path().join("data/kubeconfig")).expect("removed");
     let _held = Lock::take(&fixture.path().join("data/store")).expect("the lock");
     for command in [&["audit"][..], &["inspect", KEY]] {
-        let output = ask(&fixture, &[command, &["--data-dir", "data"]].concat());
+        let output = run_without_leak(&fixture, &[command, &["--data-dir", "data"]].concat());
         assert_eq!(output.code, 3);
-        let told = output.stderr.replace(&std::process::id().to_string(), "PID");
+        let message = output.stderr.replace(&std::process::id().to_string(), "PID");
         assert_eq!(
-            told,
+            message,
             "coffer: the data directory data/store is in use by process PID; stop that process or choose another \
              directory\n  or query that process: use --api-server --kubeconfig FILE instead of --data-dir\n"
         );
     }
-    let idle = ask(&fixture, &["audit", "--data-dir", "data", "--kubeconfig", "data/kubeconfig"]);
+
+    let idle =
+        run_without_leak(&fixture, &["audit", "--data-dir", "data", "--kubeconfig", "data/kubeconfig"]);
     assert_eq!(
         (idle.code, idle.stderr.as_str()),
         (2, "coffer: --kubeconfig has no effect without --api-server\n")

@@ -1,6 +1,6 @@
-//! Runs every command of `transcripts/` again and compares exit code and each line.
+//! Runs the commands in `transcripts/` again, and compares the exit code and each line of output.
 //!
-//! A file holds `$ COMMAND`, then `[exit N]`, then lines of standard output after `> ` and of
+//! A transcript has `$ COMMAND`, then `[exit N]`, then the lines of standard output after `> ` and those of
 //! standard error after `! `. With `COFFER_UPDATE=1` the files are written instead.
 
 use std::path::PathBuf;
@@ -24,6 +24,7 @@ fn check(name: &str) {
     let path = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/command_line/transcripts").join(name);
     let expected = std::fs::read_to_string(&path).expect("a transcript");
     let mut fixture = Fixture::new();
+
     let mut actual = String::new();
     let mut commands = 0;
     for line in expected.lines() {
@@ -37,10 +38,12 @@ fn check(name: &str) {
         }
     }
     assert!(commands > 0, "{name} holds no command");
+
     if coffer_sim::golden::updating() {
         std::fs::write(&path, actual).expect("written");
         return;
     }
+
     let wrong = expected.lines().zip(actual.lines()).find(|(expected, actual)| expected != actual);
     assert!(expected == actual, "{name}: expected, then actual: {wrong:?}\n\n{actual}");
 }

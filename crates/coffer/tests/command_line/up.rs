@@ -17,10 +17,11 @@ fn program() -> Command {
     super::fixture::coffer(&std::env::temp_dir())
 }
 
+/// A running `coffer up`, with helpers to write objects and to run commands against it.
 struct Up(Coffer);
 
 impl Up {
-    /// With the synced ExternalSecret `db`, which generates a password.
+    /// Starts a server, and waits until its ExternalSecret `db` has generated a password.
     fn with_password(flags: &[&str]) -> Self {
         let up = Self(Coffer::up(program, flags));
         up.create(
@@ -57,11 +58,11 @@ impl Up {
         );
     }
 
-    /// `key` is `NAMESPACE/NAME` or `NAME`.
+    /// Creates an object. `key` is `NAMESPACE/NAME`, or `NAME` for a cluster-scoped kind.
     fn create(&self, version: &str, kind: &str, key: &str, mut object: Value) {
         let (scope, name) = key
             .split_once('/')
-            .map_or((String::new(), key), |(it, name)| (format!("/namespaces/{it}"), name));
+            .map_or((String::new(), key), |(namespace, name)| (format!("/namespaces/{namespace}"), name));
         object["apiVersion"] = version.into();
         object["kind"] = kind.into();
         object["metadata"]["name"] = name.into();
@@ -73,6 +74,7 @@ impl Up {
         self.0.ask(&Vec::from_iter(line.split(' ')))
     }
 
+    /// Runs `coffer` with `line`, and asserts its exit code and that its output contains `text`.
     #[track_caller]
     fn check(&self, line: &str, code: i32, text: &str) {
         let ran = self.run(line);
@@ -100,6 +102,7 @@ fn a_rotation_finishes_and_its_dry_run_needs_the_same_permission() {
     let up = Up::with_password(&["--rotation-settling-time=1s"]);
     let before = up.get(SECRET)["data"].take();
     up.until_rotatable();
+
     let rbac = "rbac.authorization.k8s.io/v1";
     for (user, verbs, code, text) in [
         ("viewer", json!(["get", "list"]), 3, "cannot patch"),
@@ -119,6 +122,7 @@ fn a_rotation_finishes_and_its_dry_run_needs_the_same_permission() {
         until("the role", || (!up.run(&line).stderr.contains("cannot get")).then_some(()));
         up.check(&line, code, text);
     }
+
     up.check("rotate es/db --status", 1, "no rotation");
     up.check("rotate es/db --wait", 0, "Nobody holds an earlier value");
     assert!(up.get(SECRET)["data"] != before, "the password is unchanged");
@@ -281,6 +285,7 @@ fn kinds_that_cannot_be_listed_show_in_a_dry_run_and_can_be_waived_or_skipped() 
     let schema = json!({"openAPIV3Schema": {"type": "object"}});
     let versions =
         ["v1", "v2"].map(|it| json!({"name": it, "served": true, "storage": it == "v1", "schema": schema}));
+
     for (kind, plural) in [("Widget", "widgets"), ("Gadget", "gadgets")] {
         let name = format!("{plural}.example.com");
         let names = json!({"kind": kind, "plural": plural});
@@ -294,6 +299,7 @@ fn kinds_that_cannot_be_listed_show_in_a_dry_run_and_can_be_waived_or_skipped() 
         up.create("example.com/v1", kind, "one", json!({}));
         up.patch(&path, &json!({"spec": {"conversion": {"strategy": "Webhook", "webhook": webhook}}}));
     }
+
     until("both kinds in the dry run", || {
         let plan = up.run("rotate es/db --dry-run").stdout;
         (plan.contains(waiver) && plan.contains("List/gadgets.example.com")).then_some(())
@@ -344,15 +350,18 @@ fn a_rotation_needs_a_running_operator_for_its_namespace() {
 fn every_store_is_checked_and_the_worst_result_counts() {
     let up = Up(Coffer::up(program, &[]));
     up.check("store check -A", 0, "no stores");
+
     let fake = json!({"spec": {"provider": {"fake": {"data": []}}}});
     up.create(ESO, "ClusterSecretStore", "shared", fake.clone());
     up.create(ESO, "SecretStore", "default/good", fake);
     up.check("store check -A", 0, "2 of 2 passed");
+
     let vault = json!({"server": format!("http://127.0.0.1:{}", free_port()),
         "auth": {"tokenSecretRef": {"name": "absent", "key": "token"}}});
     up.create(ESO, "SecretStore", "kube-system/bad", json!({"spec": {"provider": {"vault": vault}}}));
     up.check("store check -A", 1, "failed   credentials: ");
     up.check("store check -A -o name", 1, "clustersecretstore/shared\nsecretstore/good\nsecretstore/bad\n");
+
     let json = |line| serde_json::from_str::<Value>(&up.run(line).stdout).expect("JSON");
     assert_eq!(json("store check -A -o json")["items"][2], json("store check -n kube-system bad -o json"));
     up.check("store check -A --as nobody", 3, "ask an administrator");

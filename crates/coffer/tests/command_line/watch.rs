@@ -1,4 +1,4 @@
-//! `coffer watch` on a volume that flips as the kubelet and the node flip it.
+//! `coffer watch` on a volume that is updated by swapping the `..data` link, as the kubelet does.
 
 use std::os::unix::fs::symlink;
 use std::path::Path;
@@ -8,7 +8,7 @@ use rustix::process::Signal;
 
 use super::fixture::coffer;
 
-/// Makes `version` the one that is read.
+/// Writes `files` to the directory `version`, points `..data` at it atomically, and removes the previous version.
 fn flip(volume: &Path, version: &str, files: &[(&str, &str)]) {
     let directory = volume.join(version);
     std::fs::create_dir_all(&directory).expect("made");
@@ -26,6 +26,7 @@ fn flip(volume: &Path, version: &str, files: &[(&str, &str)]) {
     }
 }
 
+/// Starts `coffer watch`, and waits until it is watching.
 fn watching(directory: &Path, name: &str, arguments: &[&str]) -> Process {
     let mut process = Process::start(name, coffer(directory).arg("watch").args(arguments), directory);
     let log = directory.join(format!("{name}.log"));
@@ -37,12 +38,13 @@ fn lines(path: &Path) -> Vec<String> {
     std::fs::read_to_string(path).unwrap_or_default().lines().map(str::to_owned).collect()
 }
 
-/// Each change once, however often; what is read is new when the command runs; and a flip to the same content is
-/// no change of a file.
+/// The command runs exactly once for each change, and reads the new content. An update that leaves a file's content
+/// as it was is a change of the volume, but not of that file.
 #[test]
-fn n17_a_command_runs_once_for_each_change_of_a_mounted_secret() {
+fn a_command_runs_once_for_each_change_of_a_mounted_secret() {
     let directory = tempfile::tempdir().expect("a directory");
-    let (at, volume) = (directory.path(), directory.path().join("v"));
+    let at = directory.path();
+    let volume = directory.path().join("v");
     std::fs::create_dir(&volume).expect("made");
     flip(&volume, "..0", &[("password", "zero"), ("user", "me")]);
     let append = "cat v/password >> ran; echo >> ran";
@@ -60,14 +62,16 @@ fn n17_a_command_runs_once_for_each_change_of_a_mounted_secret() {
         until("the line", || (printed(&both) == number).then_some(()));
         until("the command of the volume", || (lines(&at.join("whole.ran")).len() == number).then_some(()));
     }
-    // Only the other file changes, and then nothing but the directory.
+
+    // Only the other file changes. The update after that changes no file at all.
     flip(&volume, "..6", &[("password", "password 5"), ("user", "you")]);
     until("the line", || both.log().lines().any(|line| line == "v/user").then_some(()));
     // A watcher that has not seen this flip yet would merge it with the next.
     until("the command of the volume", || (lines(&at.join("whole.ran")).len() == 6).then_some(()));
     flip(&volume, "..7", &[("password", "password 5"), ("user", "you")]);
     until("the command of the volume", || (lines(&at.join("whole.ran")).len() == 7).then_some(()));
-    // It goes, and comes back as it was; then as another.
+
+    // The file's link is removed and recreated, which is no change. Then its content changes.
     std::fs::remove_file(volume.join("password")).expect("removed");
     symlink("..data/password", volume.join("password")).expect("linked");
     flip(&volume, "..8", &[("password", "last"), ("user", "you")]);

@@ -1,4 +1,4 @@
-//! The operator beside upstream's garbage collector: `cargo xtask conformance collector`.
+//! The operator together with upstream's garbage collector: `cargo xtask conformance collector`.
 
 use coffer_sim::peers::{
     ApiserverOptions, Controller, Etcd, KubeApiserver, KubeControllerManager, Kubectl, Process, Release,
@@ -25,7 +25,7 @@ impl Cluster {
         self.kubectl.ok(&Vec::from_iter(line.split(' ')))
     }
 
-    /// Null if it does not exist.
+    /// Reads `KIND/NAME`, or returns null if it does not exist.
     fn get(&self, object: &str) -> Json {
         serde_json::from_str(&self.run(&format!("get {object} --ignore-not-found -o=json")))
             .unwrap_or_default()
@@ -40,6 +40,7 @@ impl Cluster {
         });
     }
 
+    /// Applies the ExternalSecret `name`, which generates a password once into the Secret `target`.
     fn generate(&self, name: &str, target: &str) {
         let source = json!({"sourceRef": {"generatorRef": {"kind": "Password", "name": "p"}}});
         let spec = json!({"refreshPolicy": "CreatedOnce", "target": {"name": target}, "dataFrom": [source]});
@@ -52,6 +53,7 @@ impl Cluster {
         self.kubectl.apply(&object.to_string());
     }
 
+    /// Recreates `object` as a backup tool would, without its resource version and owners.
     fn restore(&self, mut object: Json) {
         object["metadata"]["resourceVersion"].take();
         object["metadata"]["ownerReferences"].take();
@@ -68,6 +70,7 @@ fn a_password_is_deleted_only_when_that_was_asked_for() {
     install_crds(&cluster.kubectl);
     let mut operator = cluster.operator("first");
     let _controllers = KubeControllerManager::start(&cluster.server);
+
     cluster.apply("generators.external-secrets.io/v1alpha1", "Password", "p", json!({"length": 24}));
     for name in ["renamed", "foreground", "orphan", "background"] {
         cluster.generate(name, name);
@@ -87,6 +90,7 @@ fn a_password_is_deleted_only_when_that_was_asked_for() {
         let held = || cluster.get(&format!("es/{name}"))["metadata"]["finalizers"][1].is_string();
         until("the collector", || (!held()).then_some(()));
     }
+
     let _operator = cluster.operator("second");
     cluster.run("wait --for=delete secret/foreground secret/background es/orphan --timeout=120s");
     for record in ["secret/foreground.generated", "secret/background.generated"] {
@@ -95,6 +99,7 @@ fn a_password_is_deleted_only_when_that_was_asked_for() {
         until("the record's end", || has_end().then_some(()));
         cluster.run(&format!("delete {record}"));
     }
+
     cluster.await_owners("renamed", "successor");
     assert!(cluster.get("secret/renamed")["data"] == renamed["data"]);
     let orphan = cluster.get("secret/orphan");

@@ -16,12 +16,12 @@ use serde_json::{Map, Value};
 
 use crate::quiet;
 
-/// How many specs its controller's suite has.
+/// The number of specs in the test suite of ESO's controller.
 const SPECS: u64 = 96;
-/// How long the suite and the binary may take.
-const PATIENCE: Duration = Duration::from_secs(900);
+/// The limit on the suite, and on each round of syncs.
+const TIMEOUT: Duration = Duration::from_secs(900);
 
-/// Where its sources are.
+/// The directory of ESO's source code.
 fn sources() -> PathBuf {
     let named = std::env::var_os("COFFER_EXTERNAL_SECRETS");
     PathBuf::from(named.expect("COFFER_EXTERNAL_SECRETS is set by `cargo xtask conformance operator`"))
@@ -34,38 +34,44 @@ fn its_controllers_own_suite_passes() {
     let pki = Pki::create(&directory.path().join("pki"));
     let etcd = Etcd::start();
     let coffer = Coffer::apiserver(quiet, &etcd, &pki, &ApiserverOptions::default());
+
     let report = directory.path().join("report.json");
     let mut command = Command::new(program("external-secrets.test"));
     command
         .arg(format!("-ginkgo.json-report={}", report.display()))
         .args(["-ginkgo.no-color", "-test.timeout=14m"])
-        // It finds its definitions from where its sources are.
+        // The suite finds its CRDs relative to its source directory.
         .current_dir(sources().join("pkg/controllers/externalsecret"))
         .env("USE_EXISTING_CLUSTER", "true")
         .env("KUBECONFIG", coffer.kubeconfig());
+
     let started = Instant::now();
     let mut suite = Process::start("suite", &mut command, directory.path());
     let code = loop {
         if let Some(code) = suite.ended() {
             break code;
         }
-        assert!(started.elapsed() < PATIENCE, "the suite still runs:\n{}", end(&suite.log()));
+        assert!(started.elapsed() < TIMEOUT, "the suite still runs:\n{}", end(&suite.log()));
         std::thread::sleep(Duration::from_millis(100));
     };
+
     let report = std::fs::read(&report).ok().and_then(|report| serde_json::from_slice::<Value>(&report).ok());
     let report = report.unwrap_or_else(|| panic!("no report, exit code {code}:\n{}", end(&suite.log())));
     let specs = report[0]["SpecReports"].as_array().expect("specs");
     let specs = specs.iter().filter(|spec| spec["LeafNodeType"] == "It");
-    let (mut passed, mut failures) = (0, String::new());
+    let mut passed = 0;
+    let mut failures = String::new();
     for spec in specs {
         match spec["State"].as_str() {
             Some("passed") => passed += 1,
             state => {
-                let (text, failure) = (&spec["LeafNodeText"], &spec["Failure"]["Message"]);
+                let text = &spec["LeafNodeText"];
+                let failure = &spec["Failure"]["Message"];
                 write!(failures, "{text}: {state:?}: {failure}\n\n").expect("a text");
             }
         }
     }
+
     eprintln!("{passed} specs passed in {:?}", started.elapsed());
     assert!(failures.is_empty(), "{failures}");
     assert_eq!((passed, code), (SPECS, 0));
@@ -75,19 +81,22 @@ fn its_controllers_own_suite_passes() {
 fn five_hundred_external_secrets_end_as_on_kube_apiserver() {
     let directory = tempfile::tempdir().expect("a directory");
     let pki = Pki::create(&directory.path().join("pki"));
-    let (etcd, other) = (Etcd::start(), Etcd::start());
+    let etcd = Etcd::start();
+    let other = Etcd::start();
     let coffer = Coffer::apiserver(quiet, &etcd, &pki, &ApiserverOptions::default());
-    let stock = KubeApiserver::start(&other, &ApiserverOptions::default());
-    let ours = followed("coffer", &coffer.kubectl(), coffer.kubeconfig());
-    let theirs = followed("kube-apiserver", &stock.kubectl(), stock.kubeconfig());
+    let upstream = KubeApiserver::start(&other, &ApiserverOptions::default());
+    let ours = sync_twice("coffer", &coffer.kubectl(), coffer.kubeconfig());
+    let theirs = sync_twice("kube-apiserver", &upstream.kubectl(), upstream.kubeconfig());
+
     assert_eq!(ours.len(), theirs.len());
     for (kind, objects) in &ours {
-        // One of the kubernetes provider's: `su7`, under a key that changes.
+        // `target-7` comes from the kubernetes provider. Its value is `su7`, and its key is the word of the round.
         if let Some(word) = kind.strip_suffix(": secrets") {
             assert_eq!(objects.len(), manifests::COUNT);
             assert_eq!(objects["target-7"]["data"], serde_json::json!({ word: "c3U3" }));
         }
     }
+
     let mut differences = String::new();
     for ((kind, ours), (_, theirs)) in ours.iter().zip(&theirs) {
         for name in ours.keys().chain(theirs.keys().filter(|name| !ours.contains_key(*name))) {
@@ -102,33 +111,35 @@ fn five_hundred_external_secrets_end_as_on_kube_apiserver() {
     assert!(differences.is_empty(), "{}", differences.chars().take(20_000).collect::<String>());
 }
 
-/// Objects by name, without what is made anew each time.
+/// A label such as `first: secrets`, and the objects of that round and kind by name, with volatile fields masked.
 type Objects = (String, Map<String, Value>);
 
-/// Lets the operator follow five hundred ExternalSecrets, then their changes, and tells what is there after each.
+/// Lets ESO sync five hundred ExternalSecrets and then an edit of each, and returns the objects after both rounds.
 #[expect(clippy::print_stderr, reason = "a long run tells what it did")]
-fn followed(server: &str, kubectl: &Kubectl, kubeconfig: &Path) -> Vec<Objects> {
+fn sync_twice(server: &str, kubectl: &Kubectl, kubeconfig: &Path) -> Vec<Objects> {
     let bundle = std::fs::read_to_string(sources().join("deploy/crds/bundle.yaml")).expect("the definitions");
-    given(kubectl, &["apply", "--server-side", "-f", "-"], &bundle);
+    run_with_manifests(kubectl, &["apply", "--server-side", "-f", "-"], &bundle);
     kubectl.ok(&["wait", "crd", "--all", "--for=condition=Established", "--timeout=60s"]);
-    given(kubectl, &["create", "-f", "-"], manifests::NAMESPACES);
-    given(kubectl, &["create", "-f", "-"], &manifests::sources(kubectl));
-    given(kubectl, &["create", "-f", "-"], &manifests::external_secrets("first"));
+    run_with_manifests(kubectl, &["create", "-f", "-"], manifests::NAMESPACES);
+    run_with_manifests(kubectl, &["create", "-f", "-"], &manifests::sources(kubectl));
+    run_with_manifests(kubectl, &["create", "-f", "-"], &manifests::external_secrets("first"));
 
     let directory = tempfile::tempdir().expect("a directory");
     let mut command = Command::new(program("external-secrets"));
-    // One worker, as by default: two of them write the fake provider's map at once.
+    // Keep the default of one worker, because two would race on the fake provider's map.
     command.env("KUBECONFIG", kubeconfig).args([
         format!("--metrics-addr=127.0.0.1:{}", free_port()).as_str(),
         "--client-qps=500",
         "--client-burst=1000",
     ]);
     let mut operator = Process::start("external-secrets", &mut command, directory.path());
+
     let mut found = Vec::new();
     for word in ["first", "second"] {
         if word == "second" {
-            given(kubectl, &["replace", "-f", "-"], &manifests::external_secrets(word));
+            run_with_manifests(kubectl, &["replace", "-f", "-"], &manifests::external_secrets(word));
         }
+
         let started = Instant::now();
         loop {
             let waiting = unsynced(kubectl);
@@ -136,7 +147,7 @@ fn followed(server: &str, kubectl: &Kubectl, kubeconfig: &Path) -> Vec<Objects> 
                 break;
             }
             assert!(
-                operator.ended().is_none() && started.elapsed() < PATIENCE,
+                operator.ended().is_none() && started.elapsed() < TIMEOUT,
                 "{server}, {word}: {} wait: {:?}\n{}",
                 waiting.len(),
                 &waiting[..waiting.len().min(5)],
@@ -145,6 +156,7 @@ fn followed(server: &str, kubectl: &Kubectl, kubeconfig: &Path) -> Vec<Objects> 
             std::thread::sleep(Duration::from_millis(500));
         }
         eprintln!("{server}, {word}: synced after {:?}", started.elapsed());
+
         for kind in ["secrets", "externalsecrets", "secretstores"] {
             let objects = objects(kubectl, kind);
             eprintln!("{server}, {word}: {} {kind}", objects.len());
@@ -155,18 +167,18 @@ fn followed(server: &str, kubectl: &Kubectl, kubeconfig: &Path) -> Vec<Objects> 
     found
 }
 
-fn given(kubectl: &Kubectl, arguments: &[&str], manifests: &str) {
+fn run_with_manifests(kubectl: &Kubectl, arguments: &[&str], manifests: &str) {
     let output = kubectl.run_with_input(arguments, manifests);
     assert_eq!(output.code, 0, "kubectl {arguments:?}: {}", output.stderr);
 }
 
-/// The end of a log.
+/// The last 40 lines of a log.
 pub(crate) fn end(log: &str) -> String {
     let lines: Vec<&str> = log.lines().collect();
     lines[lines.len().saturating_sub(40)..].join("\n")
 }
 
-/// The ExternalSecrets whose status does not tell that this state of theirs is synced.
+/// Describes each ExternalSecret whose status does not show its current generation as synced.
 fn unsynced(kubectl: &Kubectl) -> Vec<String> {
     let list = list(kubectl, "externalsecrets");
     assert_eq!(list.len(), manifests::COUNT);
@@ -214,7 +226,7 @@ fn with_names_of_owners(object: &Value, owners: &[Value]) -> Value {
     serde_json::from_str(&text).expect("JSON")
 }
 
-/// Takes away what is made anew each time, wherever it is.
+/// Replaces the fields that differ between runs, at any depth.
 fn mask(object: &mut Value) {
     object["metadata"]["uid"] = Value::String("masked".to_owned());
     mask_fields(object);
@@ -226,9 +238,9 @@ fn mask_fields(value: &mut Value) {
             for (name, field) in fields {
                 match name.as_str() {
                     "resourceVersion" | "creationTimestamp" | "time" | "lastTransitionTime"
-                    // The server that is a store, too.
+                    // These last two fields hold the address and the CA of the server, which is also a store.
                     | "refreshTime" | "url" | "caBundle" => *field = Value::String("masked".to_owned()),
-                    // Which of two that wrote in one second is first is chance.
+                    // The order of two managers that wrote within one second is arbitrary.
                     "managedFields" => sort(field),
                     _ => {}
                 }

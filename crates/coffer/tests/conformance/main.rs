@@ -1,4 +1,4 @@
-//! Runs that take long or need peers that are large: `cargo xtask conformance operator` starts them.
+//! Tests that take long or need large peers. `cargo xtask conformance operator` starts them.
 
 mod collector;
 mod external_secrets;

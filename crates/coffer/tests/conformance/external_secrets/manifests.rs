@@ -1,15 +1,15 @@
-//! What the operator is given to follow.
+//! The manifests that ESO is given to sync.
 
 use std::fmt::Write as _;
 
 use coffer_sim::peers::Kubectl;
 
-/// Where the ExternalSecrets and their Secrets are.
+/// The namespace of the ExternalSecrets and their Secrets.
 pub(super) const NAMESPACE: &str = "shop";
 /// How many ExternalSecrets there are.
 pub(super) const COUNT: usize = 500;
 
-/// The namespaces, and who reads Secrets in the one that is a store.
+/// Both namespaces, and a ServiceAccount that may read the Secrets of `vault`, which serves as a remote store.
 pub(super) const NAMESPACES: &str = r#"
 {apiVersion: v1, kind: Namespace, metadata: {name: shop}}
 ---
@@ -31,7 +31,7 @@ roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: reader}
 subjects: [{kind: ServiceAccount, name: reader, namespace: shop}]
 "#;
 
-/// The stores: one that holds its values itself, and one that is the server of `kubectl`.
+/// Two stores and the Secrets that must exist first. One store is fake, and the other reads the server of `kubectl`.
 pub(super) fn sources(kubectl: &Kubectl) -> String {
     let config = |path: &str| {
         kubectl.ok(&["config", "view", "--minify", "--raw", "--flatten", "-o", &format!("jsonpath={path}")])
@@ -59,12 +59,14 @@ spec:
       data:
 "#
     );
+
     for index in 0..20 {
         writeln!(text, "      - {{key: /plain/{index}, value: value-{index}}}").expect("a text");
         let document =
             format!(r#"{{"user":"u{index}","password":"p{index}","nested":{{"deep":[1,{index}]}}}}"#);
         writeln!(text, "      - {{key: /json/{index}, value: '{document}'}}").expect("a text");
     }
+
     for index in 0..10 {
         write!(
             text,
@@ -74,6 +76,7 @@ spec:
         )
         .expect("a text");
     }
+
     for index in (0..COUNT).filter(|index| index % KINDS.len() == MERGED) {
         write!(
             text,
@@ -85,8 +88,8 @@ spec:
     text
 }
 
-/// The kinds of ExternalSecrets: the specification after its store, with `N` for a number and `WORD` for a word that
-/// changes.
+/// The variants of ExternalSecrets, each as `STORE; SPEC`. `N` is the object's number, `M` selects one of the fake
+/// store's keys, `S` selects a source Secret, and `WORD` changes between the rounds.
 const KINDS: &[&str] = &[
     "fake; target: {name: target-N}, data: [{secretKey: value, remoteRef: {key: /plain/M}}]",
     "fake; target: {name: target-N, creationPolicy: Owner, deletionPolicy: Delete}, dataFrom: [{extract: {key: /json/M}}]",
@@ -100,10 +103,10 @@ const KINDS: &[&str] = &[
     "cluster; target: {name: target-N}, dataFrom: [{find: {tags: {half: '1'}}}]",
 ];
 
-/// The one of [`KINDS`] whose Secret is there before.
+/// The index in [`KINDS`] of the variant that merges into an existing Secret.
 const MERGED: usize = 3;
 
-/// All ExternalSecrets, with a word in what the operator is to change.
+/// The manifests of all ExternalSecrets, with `word` in place of `WORD`.
 pub(super) fn external_secrets(word: &str) -> String {
     let mut text = String::new();
     for index in 0..COUNT {

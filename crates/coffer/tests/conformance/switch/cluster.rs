@@ -38,13 +38,14 @@ impl Cluster {
         let etcd = Etcd::start();
         let server = KubeApiserver::start_with_roles(&etcd, &ApiserverOptions::default());
         server.pki().certificate("operator", ACCOUNT, &[], &[]);
-        // The group has the requests of Coffer's operator checked, and leaves out those of ESO.
+        // Only requests from this group are checked against the roles, so those of ESO are not.
         server.pki().certificate("coffer", ACCOUNT, &[Roles::GROUP], &[]);
-        // ESO's role lacks this until `allow_namespace_updates`.
+        // ESO's role does not allow patching a namespace until `allow_namespace_updates` is called.
         server.roles().expect_denied(|denial| {
             let namespace = denial.path.strip_prefix("/api/v1/namespaces/");
             denial.verb == "patch" && namespace.is_some_and(|name| !name.contains('/'))
         });
+
         let mut cluster = Self {
             kubectl: server.kubectl(),
             vault: OpenBao::start(),
@@ -82,7 +83,7 @@ impl Cluster {
         );
     }
 
-    /// The charts of later versions allow this, for the finalizers of ClusterExternalSecrets.
+    /// Lets ESO's role update namespaces. Later charts allow that, for the finalizers of ClusterExternalSecrets.
     pub(super) fn allow_namespace_updates(&self) {
         let rule = json!({"apiGroups": [""], "resources": ["namespaces"], "verbs": ["update", "patch"]});
         let patch = json!([{"op": "add", "path": "/rules/-", "value": rule}]).to_string();
@@ -143,12 +144,14 @@ impl Cluster {
         .replace("$VAULT", &format!("{:?}", self.vault.url()))
         .replace("$APISERVER", &format!("{:?}", self.server.url()))
         .replace("$CA", &BASE64_STANDARD.encode(authority));
+
         let mut encoded = Vec::new();
         json_codec::encode_untyped(
             &yaml::decode_untyped(table.as_bytes()).expect("YAML").object,
             &mut encoded,
         );
         let table: serde_json::Map<String, Json> = serde_json::from_slice(&encoded).expect("a map");
+
         let mut objects = vec![json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": team}})];
         for (heading, entries) in &table {
             objects.extend(
@@ -159,6 +162,7 @@ impl Cluster {
                     .map(|(name, body)| manifest(heading, team, name, body)),
             );
         }
+
         // A client-side apply leaves an annotation that only ESO copies to a Secret.
         let list = json!({"apiVersion": "v1", "kind": "List", "items": objects}).to_string();
         let output =
@@ -186,12 +190,14 @@ impl Cluster {
         if operator == Operator::Coffer {
             command.env("KUBECONFIG", self.server.pki().kubeconfig("coffer", self.server.url()));
         }
-        command
-            .args(&self.arguments)
-            .args((operator == Operator::Coffer).then_some("--live-addr=127.0.0.1:0"));
+        command.args(&self.arguments);
+        if operator == Operator::Coffer {
+            command.arg("--live-addr=127.0.0.1:0");
+        }
         Process::start(log, &mut command, self.directory.path())
     }
 
+    /// Runs `coffer operator COMMAND` with JSON output.
     pub(super) fn report(&self, command: &str) -> Output {
         run(self.command(env!("CARGO_BIN_EXE_coffer")).args(["operator", command, "-o", "json"]))
     }
@@ -215,11 +221,13 @@ impl Cluster {
     }
 }
 
+/// Expands an entry of `team.yaml`, which is listed under the heading `API_VERSION KIND`, into a whole object.
 fn manifest(heading: &str, namespace: &str, name: &str, body: &Json) -> Json {
     let (api_version, kind) = heading.split_once(' ').expect("an apiVersion and a kind");
     let mut object = body.clone();
     if api_version.contains("external-secrets.io") {
-        let (store, source) = (json!({"name": "vault"}), json!({"secret": {"name": "source"}}));
+        let store = json!({"name": "vault"});
+        let source = json!({"secret": {"name": "source"}});
         let mut spec = match kind {
             "ExternalSecret" => json!({"refreshInterval": INTERVAL, "secretStoreRef": store}),
             "PushSecret" => {

@@ -29,13 +29,16 @@ fn eso_and_coffer_take_turns_without_changing_a_secret() {
     let mut watch =
         cluster.kubectl.command(&["get", "--raw", "/api/v1/secrets?watch=true&timeoutSeconds=7200"]);
     let mut history = Process::start("history", &mut watch, cluster.directory.path());
-    let (mut teams, mut previous, mut failures) = (Vec::new(), Snapshot::default(), 0);
+    let mut teams = Vec::new();
+    let mut previous = Snapshot::default();
+    let mut failures = 0;
     let mut report = |problems: Vec<String>| {
         failures += problems.len();
         for problem in problems {
             eprintln!("{problem}");
         }
     };
+
     for (index, (operator, team_count)) in TURNS.into_iter().enumerate() {
         match index {
             // Later versions of ESO cannot work without it.
@@ -47,22 +50,26 @@ fn eso_and_coffer_take_turns_without_changing_a_secret() {
             6 => remove_finalizers(&cluster),
             _ => {}
         }
+
         for team in (teams.len()..team_count).map(|number| format!("team-{number}")) {
             cluster.add_team(&team);
             teams.push(team);
         }
         let label = format!("turn-{}-{operator:?}", index + 1);
         let snapshot = turn(&cluster, operator, &label, &teams);
+
         if index == 6 {
             // A later ESO adds its finalizer again, with an update that spells the spec in its own way.
             previous.facts.retain(|id, _| !(id.starts_with("SecretStore ") && id.ends_with(" generation")));
         }
         report(changes(&label, &previous.facts, &snapshot.facts));
         if index == 1 {
-            let (by_eso, by_coffer) = (previous.of_team(&teams[0]), snapshot.of_team(&teams[team_count - 1]));
+            let by_eso = previous.of_team(&teams[0]);
+            let by_coffer = snapshot.of_team(&teams[team_count - 1]);
             report(changes("created by ESO -> by Coffer", &by_eso, &by_coffer));
             report(by_coffer.into_keys().filter(|id| !by_eso.contains_key(id)).collect());
         }
+
         assert!(snapshot.pending.is_empty(), "{label} did not finish: {:#?}", snapshot.pending);
         assert!(300 <= snapshot.objects);
         if matches!(operator, Coffer) {
@@ -70,16 +77,21 @@ fn eso_and_coffer_take_turns_without_changing_a_secret() {
         }
         previous = snapshot;
     }
+
     assert_eq!(history.ended(), None, "the watch must cover all turns");
     report(transient_changes(&history.log()));
     delete_under_eso(&cluster, teams.last().expect("a team"));
     assert_eq!(failures, 0, "the differences are listed above");
 }
 
+/// Rotates the remote values, runs `operator` until every object has caught up or the turn times out, and returns the
+/// resulting state.
 fn turn(cluster: &Cluster, operator: Operator, label: &str, teams: &[String]) -> Snapshot {
-    let (started, since) = (Instant::now(), rfc3339(Timestamp::try_from(SystemTime::now()).expect("a time")));
+    let started = Instant::now();
+    let since = rfc3339(Timestamp::try_from(SystemTime::now()).expect("a time"));
     cluster.rotate(label);
     let mut process = cluster.start_operator(operator, label);
+
     loop {
         std::thread::sleep(Duration::from_secs(10));
         assert_eq!(process.ended(), None, "{}", process.log());
@@ -91,6 +103,7 @@ fn turn(cluster: &Cluster, operator: Operator, label: &str, teams: &[String]) ->
             break;
         }
     }
+
     // Taken before the shutdown, because ESO reports a reconcile that it cancels as failed.
     let snapshot = Snapshot::take(cluster, teams, &since, label);
     process.terminate();
@@ -98,7 +111,7 @@ fn turn(cluster: &Cluster, operator: Operator, label: &str, teams: &[String]) ->
     snapshot
 }
 
-/// The plan must predict the result of each next refresh.
+/// Lists the entries of `operator plan` that do not predict the result of the next refresh.
 fn plan_problems(cluster: &Cluster) -> Vec<String> {
     let output = cluster.report("plan");
     let plan: Json = serde_json::from_str(&output.stdout).unwrap_or_default();
@@ -109,7 +122,6 @@ fn plan_problems(cluster: &Cluster) -> Vec<String> {
     let wrong = |entry: &&Json| {
         let expected = match text(&entry["name"]) {
             "failing-key" | "failing-template" => "unknown",
-
             _ => "unchanged",
         };
         entry["verdict"] != expected
@@ -117,7 +129,8 @@ fn plan_problems(cluster: &Cluster) -> Vec<String> {
     entries.iter().filter(wrong).map(|entry| format!("plan: {entry}")).collect()
 }
 
-/// Only the objects that fail on purpose are at risk, and ESO is left with no record that nothing would delete.
+/// Lists the problems after `operator hand-back`. Only the objects that fail on purpose may be at risk, and each of
+/// Coffer's records needs an owner, because ESO would never delete it.
 fn hand_back_problems(cluster: &Cluster) -> Vec<String> {
     let output = cluster.report("hand-back");
     let Ok(report) = serde_json::from_str::<Json>(&output.stdout) else {
@@ -145,6 +158,7 @@ fn transient_changes(events: &str) -> Vec<String> {
         assert!(matches!(text(&event["type"]), "ADDED" | "MODIFIED"), "{event}");
         versions.entry(key(&event["object"])).or_default().push(event["object"]["data"].clone());
     }
+
     eprintln!("{} Secrets, {} writes", versions.len(), events.lines().count());
     assert!(!versions.is_empty());
     let unexpected = versions.into_iter().filter_map(|(key, mut versions)| {

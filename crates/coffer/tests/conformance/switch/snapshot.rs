@@ -53,19 +53,21 @@ impl Snapshot {
     }
 
     fn object(&mut self, object: &Json, since: &str) {
-        let (kind, name, status) =
-            (text(&object["kind"]), text(&object["metadata"]["name"]), &object["status"]);
+        let kind = text(&object["kind"]);
+        let name = text(&object["metadata"]["name"]);
+        let status = &object["status"];
         let id = format!("{kind} {}", key(object));
         let ready = &status["conditions"][0];
         let failing = name.starts_with("failing");
         let periodic =
             matches!(kind, "ExternalSecret" | "PushSecret") && !failing && !name.starts_with("generated");
-        if ready["status"] != if failing { "False" } else { "True" }
-            || periodic && text(&status["refreshTime"]) <= since
-        {
+        let expected_status = if failing { "False" } else { "True" };
+        let awaits_refresh = periodic && text(&status["refreshTime"]) <= since;
+        if ready["status"] != expected_status || awaits_refresh {
             self.pending.push(format!("{id}: {ready}, refreshed at {}", status["refreshTime"]));
         }
         self.objects += 1;
+
         let mut metadata = object["metadata"].clone();
         // Only Coffer records the selectors of a parent.
         if kind.starts_with("Cluster")
@@ -76,6 +78,7 @@ impl Snapshot {
                 metadata["annotations"].take();
             }
         }
+
         self.record(&id, &metadata, &["uid", "generation", "labels", "annotations"]);
         self.record(&id, ready, &["status", "reason"]);
         // Coffer appends the cause of a failure, or the number of absent entries, to ESO's message.
@@ -95,15 +98,17 @@ impl Snapshot {
             secret["metadata"]["annotations"]["reconcile.external-secrets.io/data-hash"].take();
             secret["metadata"]["resourceVersion"].take();
         }
+
         // Only Coffer records the refresh that generated a value.
         if let Some(annotations) = secret.pointer_mut("/metadata/annotations").and_then(Json::as_object_mut) {
             annotations.retain(|key, _| {
                 !["coffer.dev/provenance-", "coffer.dev/credentials-"].iter().any(|it| key.starts_with(it))
             });
-            // The same holds for the texts of a template, and for edited stores.
+            // Only Coffer records the texts of a template and the edits of stores.
             annotations.retain(|key, _| !key.starts_with("coffer.dev/templates-"));
             annotations.retain(|key, _| !key.starts_with("coffer.dev/stores-"));
         }
+
         // ESO removes those records at its first refresh of a Secret that Coffer generated or took over.
         // ESO 2.9 edits the stores, and Coffer then records them in a target that may be deleted.
         if ["/several-sources", "/merge", "/generated", "/template-from", "/partial"]
@@ -112,8 +117,8 @@ impl Snapshot {
         {
             secret["metadata"]["resourceVersion"].take();
         }
-        let owners = items(&secret["metadata"]["ownerReferences"]).iter();
 
+        let owners = items(&secret["metadata"]["ownerReferences"]).iter();
         secret["owners"] = owners
             .map(|owner| json!([owner["apiVersion"], owner["kind"], owner["name"], owner["controller"]]))
             .collect();
@@ -134,6 +139,7 @@ impl Snapshot {
                 self.record(&id, &secret["metadata"], &["version", "custom_metadata"]);
             }
         }
+
         let response =
             cluster.aws.call("secretsmanager.GetSecretValue", &json!({"SecretId": format!("pushed/{team}")}));
         if response.status != 200 {
@@ -154,7 +160,7 @@ impl Snapshot {
             for (id, value) in members.chain((!value.is_object()).then(|| (id.clone(), value))) {
                 let random =
                     id.contains("/generated") && (id.contains(" data ") || id.ends_with("data-hash"));
-                // ESO makes one version for each property, and Coffer one for all.
+                // ESO writes one version for each property, and Coffer one for all.
                 let is_joined = id.ends_with("/properties version");
                 let masked = random || is_joined || INDIVIDUAL.iter().any(|field| id.ends_with(field));
                 let value = if masked {
@@ -193,7 +199,7 @@ pub(super) fn changes(label: &str, before: &Facts, after: &Facts) -> Vec<String>
         .collect()
 }
 
-/// Whether `secret` is a record or a copy, which only Coffer has.
+/// Whether `secret` is one of Coffer's internal records or copies, which ESO does not have.
 pub(super) fn is_internal(secret: &Json) -> bool {
     secret["metadata"]["labels"]["coffer.dev/internal"].is_string()
 }

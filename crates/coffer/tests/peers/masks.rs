@@ -1,4 +1,4 @@
-//! Hides what differs from run to run.
+//! Masks the parts of an output that differ from run to run.
 
 use regex::Regex;
 
@@ -6,7 +6,7 @@ use regex::Regex;
 pub(crate) struct Masks(Vec<(Regex, &'static str)>);
 
 impl Masks {
-    /// What every answer has, and `more`.
+    /// Masks for UIDs, times and loopback addresses, followed by the patterns and replacements in `more`.
     pub(crate) fn new(more: &[(&str, &'static str)]) -> Self {
         let common = [
             (r"[0-9a-f]{8}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{12}", "UID"),
@@ -14,13 +14,16 @@ impl Masks {
             (r"127\.0\.0\.1:\d+", "SERVER"),
         ];
         let all = common.iter().chain(more);
-        Self(all.map(|(pattern, instead)| (Regex::new(pattern).expect("a pattern"), *instead)).collect())
+        Self(
+            all.map(|(pattern, replacement)| (Regex::new(pattern).expect("a pattern"), *replacement))
+                .collect(),
+        )
     }
 
-    /// The text without it.
+    /// Replaces every match of each pattern in `text`.
     pub(crate) fn apply(&self, text: &str) -> String {
-        self.0.iter().fold(text.to_owned(), |text, (pattern, instead)| {
-            pattern.replace_all(&text, *instead).into_owned()
+        self.0.iter().fold(text.to_owned(), |text, (pattern, replacement)| {
+            pattern.replace_all(&text, *replacement).into_owned()
         })
     }
 }

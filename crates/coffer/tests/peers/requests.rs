@@ -1,10 +1,9 @@
-//! Raw requests, well formed and not, to the stock kube-apiserver and to the built binary.
+//! Sends raw requests, valid and malformed, to kube-apiserver and to Coffer.
 //!
-//! Both get the same requests in the same order and must give the same status code, content type,
-//! warnings and body, with what differs from run to run masked. What differs on purpose or is not
-//! there yet is in [`DIFFERENCES`] with its reason; a row of it that no longer differs fails too, and so does
-//! one whose answer is another than the one in `differences/requests.json` (written from Coffer with
-//! `COFFER_UPDATE=1`).
+//! Both get the same requests in the same order, and must return the same status code, content type, warnings and
+//! body, after masking what differs from run to run. The exceptions are in [`DIFFERENCES`] with their reasons. The test
+//! also fails if one of them no longer differs, or if Coffer's response to it is not the one in
+//! `differences/requests.json`, which `COFFER_UPDATE=1` rewrites.
 
 mod apply;
 mod table;
@@ -23,10 +22,10 @@ pub(crate) use self::table::Request;
 use crate::masks::Masks;
 use crate::upstream::{STALE, block_on, both};
 
-/// How long one answer may take.
-const PATIENCE: Duration = Duration::from_secs(180);
+/// The limit on one request.
+const TIMEOUT: Duration = Duration::from_secs(180);
 
-/// Every table of a kind that both serve: the same columns, explained in each server's own words.
+/// The tables of the built-in kinds have the same columns on both servers, but Coffer has its own descriptions.
 #[test]
 fn tables_differ_in_the_words_about_their_columns_alone() {
     let paths = [
@@ -45,17 +44,21 @@ fn tables_differ_in_the_words_about_their_columns_alone() {
         "/apis/rbac.authorization.k8s.io/v1/clusterrolebindings",
         "/apis/apiextensions.k8s.io/v1/customresourcedefinitions",
     ];
-    let ask_all = async |kubeconfig: &Path| {
-        let (client, masks, mut tables) = (client(kubeconfig).await, Masks::new(&[]), Vec::new());
+    let send_all = async |kubeconfig: &Path| {
+        let client = client(kubeconfig).await;
+        let masks = Masks::new(&[]);
+        let mut tables = Vec::new();
         for path in paths {
-            let answer = ask(&client, &("GET", path, table::TABLE, ""), &masks).await;
-            let found = answer["body"][0]["columnDefinitions"].as_array().cloned();
-            tables.push(found.unwrap_or_else(|| panic!("{path}: {answer}")));
+            let response = ask(&client, &("GET", path, table::TABLE, ""), &masks).await;
+            let found = response["body"][0]["columnDefinitions"].as_array().cloned();
+            tables.push(found.unwrap_or_else(|| panic!("{path}: {response}")));
         }
         tables
     };
-    let (theirs, ours) = both("tables", |kubeconfig| block_on(ask_all(kubeconfig)));
+
+    let (theirs, ours) = both("tables", |kubeconfig| block_on(send_all(kubeconfig)));
     assert_eq!(theirs.len(), ours.len(), "{STALE}");
+
     let mut failures = String::new();
     for ((path, theirs), ours) in paths.iter().zip(theirs).zip(ours) {
         let columns = [theirs, ours];
@@ -79,25 +82,27 @@ fn tables_differ_in_the_words_about_their_columns_alone() {
 
 #[test]
 fn raw_requests_get_the_answers_of_kube_apiserver() {
-    let (from_stock, from_coffer) = both("requests", |kubeconfig| block_on(ask_all(kubeconfig)));
+    let (from_upstream, from_coffer) = both("requests", |kubeconfig| block_on(send_all(kubeconfig)));
     let requests: Vec<Request> = requests().copied().collect();
-    compare("requests.json", &requests, DIFFERENCES, &from_stock, &from_coffer);
+    compare("requests.json", &requests, DIFFERENCES, &from_upstream, &from_coffer);
 }
 
-/// Holds the answers of both against each other, and ours that differ on purpose against a file.
+/// Asserts that both servers have returned the same responses, except to the requests in `differences`. Coffer's
+/// responses to those must equal the ones in `differences/FILE`.
 pub(crate) fn compare(
     file: &str,
     requests: &[Request],
     differences: &[(&str, &str)],
-    from_stock: &[Value],
+    from_upstream: &[Value],
     from_coffer: &[Value],
 ) {
-    assert_eq!(from_stock.len(), requests.len(), "{STALE}");
+    assert_eq!(from_upstream.len(), requests.len(), "{STALE}");
+
     let mut failures = String::new();
     let mut own = serde_json::Map::new();
-    let ordered = |answers: &[Value]| answers.iter().cloned().map(managers_in_order).collect::<Vec<_>>();
-    let (from_stock, from_coffer) = (ordered(from_stock), ordered(from_coffer));
-    for (request, (expected, found)) in requests.iter().zip(from_stock.iter().zip(&from_coffer)) {
+    let ordered = |responses: &[Value]| responses.iter().cloned().map(managers_in_order).collect::<Vec<_>>();
+    let (from_upstream, from_coffer) = (ordered(from_upstream), ordered(from_coffer));
+    for (request, (expected, found)) in requests.iter().zip(from_upstream.iter().zip(&from_coffer)) {
         let title = title(request);
         let reason = differences.iter().find(|(named, _)| *named == title).map(|(_, reason)| reason);
         if let Some(error) = expected.get("error").or_else(|| found.get("error")) {
@@ -115,18 +120,19 @@ pub(crate) fn compare(
             }
         }
     }
+
     for (named, _) in differences {
         if !requests.iter().any(|request| title(request) == *named) {
             failures += &format!("{named}\n    is no request\n");
         }
     }
-    failures += &changed(file, &own);
+    failures += &changed_responses(file, &own);
     assert!(failures.is_empty(), "\n{failures}");
 }
 
-/// Managers stand in the order of time, then of names; which writes share a second is luck.
-pub(crate) fn managers_in_order(mut answer: Value) -> Value {
-    match &mut answer {
+/// Sorts all `managedFields` by manager. Servers sort them by whole seconds first, so their order depends on timing.
+pub(crate) fn managers_in_order(mut response: Value) -> Value {
+    match &mut response {
         Value::Object(members) => {
             for (name, member) in members.iter_mut() {
                 *member = managers_in_order(member.take());
@@ -143,29 +149,30 @@ pub(crate) fn managers_in_order(mut answer: Value) -> Value {
         Value::Array(items) => items.iter_mut().for_each(|item| *item = managers_in_order(item.take())),
         _ => {}
     }
-    answer
+    response
 }
 
-/// In the order in which they are sent.
+/// All requests, in the order in which they are sent.
 fn requests() -> impl Iterator<Item = &'static Request> {
     table::REQUESTS.iter().chain(apply::REQUESTS)
 }
 
-/// The answers of Coffer's own that are not the expected ones, which are in a file.
-pub(crate) fn changed(file: &str, own: &serde_json::Map<String, Value>) -> String {
+/// Lists Coffer's intentionally different responses, `own`, that are not those recorded in `differences/FILE`.
+pub(crate) fn changed_responses(file: &str, own: &serde_json::Map<String, Value>) -> String {
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/peers/differences").join(file);
     if updating() {
         let text = serde_json::to_string_pretty(own).expect("JSON");
         std::fs::write(&file, text + "\n").expect("written");
     }
+
     let text = std::fs::read_to_string(file).expect("Coffer's own answers");
     let expected: serde_json::Map<String, Value> = serde_json::from_str(&text).expect("JSON");
     let titles: std::collections::BTreeSet<&String> = own.keys().chain(expected.keys()).collect();
     let differing = titles.into_iter().filter(|title| own.get(*title) != expected.get(*title));
     differing
         .map(|title| {
-            let shown = |answers: &serde_json::Map<String, Value>| {
-                answers.get(title).map_or("nothing".to_owned(), Value::to_string)
+            let shown = |responses: &serde_json::Map<String, Value>| {
+                responses.get(title).map_or("nothing".to_owned(), Value::to_string)
             };
             format!(
                 "{title}\n    expected of coffer {}\n    found              {}\n",
@@ -176,7 +183,7 @@ pub(crate) fn changed(file: &str, own: &serde_json::Map<String, Value>) -> Strin
         .collect()
 }
 
-/// A request in one line, by which [`DIFFERENCES`] names it.
+/// Describes a request in one line, which identifies it in [`DIFFERENCES`].
 pub(crate) fn title((method, path, kind, body): &Request) -> String {
     [*method, *path, *kind, *body].into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join(" ")
 }
@@ -187,21 +194,22 @@ pub(crate) async fn client(kubeconfig: &Path) -> Client {
     let options = KubeConfigOptions::default();
     let config = kube::Config::from_custom_kubeconfig(kubeconfig, &options).await;
     let mut config = config.expect("a configuration");
-    // The first answer counts.
+    // A retry would hide the response that is to be compared.
     config.default_retry = false;
     Client::try_from(config).expect("a client")
 }
 
-async fn ask_all(kubeconfig: &Path) -> Vec<Value> {
+async fn send_all(kubeconfig: &Path) -> Vec<Value> {
     let client = client(kubeconfig).await;
     let masks = masks();
-    let mut answers = Vec::new();
+    let mut responses = Vec::new();
     for request in requests() {
-        answers.push(ask(&client, request, &masks).await);
+        responses.push(ask(&client, request, &masks).await);
     }
-    answers
+    responses
 }
 
+/// Sends a request, and returns its masked code, content type, warnings and body, or else an `error`.
 pub(crate) async fn ask(client: &Client, (method, path, kind, body): &Request, masks: &Masks) -> Value {
     let path = if path.starts_with("/api") || path.starts_with("/version") {
         (*path).to_owned()
@@ -210,19 +218,21 @@ pub(crate) async fn ask(client: &Client, (method, path, kind, body): &Request, m
     };
     let mut request = http::Request::builder().method(*method).uri(path);
     if !kind.is_empty() {
-        // What is read has no content; there the column says what is accepted.
+        // A GET has no body, so its media type is the one that it accepts.
         request = request.header(if *method == "GET" { "accept" } else { "content-type" }, *kind);
     }
     let request = request.body(Body::from(body.as_bytes().to_vec())).expect("a request");
-    let answer = tokio::time::timeout(PATIENCE, async {
+
+    let response = tokio::time::timeout(TIMEOUT, async {
         let (head, body) = client.send(request).await?.into_parts();
         Ok::<_, kube::Error>((head, body.collect_bytes().await))
     });
-    let (head, bytes) = match answer.await {
-        Ok(Ok(answer)) => answer,
+    let (head, bytes) = match response.await {
+        Ok(Ok(response)) => response,
         Ok(Err(error)) => return json!({ "error": error.to_string() }),
         Err(_) => return json!({ "error": "no answer in time" }),
     };
+
     let header = |name: &str| -> Vec<String> {
         let values = head.headers.get_all(name).iter();
         values.map(|value| masks.apply(&String::from_utf8_lossy(value.as_bytes()))).collect()
@@ -231,18 +241,20 @@ pub(crate) async fn ask(client: &Client, (method, path, kind, body): &Request, m
         Ok(bytes) => bytes,
         Err(error) => return json!({ "error": error.to_string() }),
     };
+
     let text = masks.apply(&String::from_utf8_lossy(&bytes));
-    // A watch answers with one document a line.
+    // A watch responds with one document on each line.
     let mut documents: Vec<Value> =
         text.lines().map(|line| serde_json::from_str(line).unwrap_or_else(|_| Value::from(line))).collect();
     for causes in documents.iter_mut().filter_map(|document| document.pointer_mut("/details/causes")) {
-        // Upstream walks a map to find who stands in the way.
+        // Upstream iterates over a map to find conflicts, so their order varies.
         if let Some(causes) = causes.as_array_mut()
             && causes.iter().all(|cause| cause["reason"] == "FieldManagerConflict")
         {
             causes.sort_by_key(|cause| cause["field"].to_string());
         }
     }
+
     json!({
         "code": head.status.as_u16(),
         "type": header("content-type"),
@@ -251,7 +263,7 @@ pub(crate) async fn ask(client: &Client, (method, path, kind, body): &Request, m
     })
 }
 
-/// What differs from run to run, and what is written in its place.
+/// Masks for the parts of a response that differ from run to run.
 pub(crate) fn masks() -> Masks {
     Masks::new(&[
         (r#"("(resourceVersion|continue|selfLink)":) ?"[^"]+""#, "${1}\"MASKED\""),
@@ -259,7 +271,7 @@ pub(crate) fn masks() -> Masks {
         (r#"(resourceVersion: \\?")\d+"#, "${1}VERSION"),
         (r"(not decodable revision=)\d+", "${1}VERSION"),
         (r#"("gen-)[a-z0-9]{5}""#, "${1}RANDOM\""),
-        // The words that explain a column are each server's own.
+        // Each server has its own descriptions of columns.
         (r#""description": ?"[^"]*","priority""#, "\"description\":\"TEXT\",\"priority\""),
         (r#""\d+s""#, "\"AGE\""),
     ])

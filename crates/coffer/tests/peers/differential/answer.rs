@@ -1,7 +1,7 @@
-//! What is answered, and what is left of it once all that differs from run to run is masked.
+//! Sends requests, and masks the parts of a response that differ from run to run.
 //!
-//! Of a UID it stays whether the theme has seen it before, and of an object's resource version whether it is a
-//! new one, the last one or an older one: a write that should have been none, or an object made anew, still shows.
+//! A masked UID still shows whether the theme has seen it before, and a masked resource version whether it is the
+//! object's new, last or an older one. So a needless write, or an object that was recreated, is still a difference.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::LazyLock;
@@ -17,8 +17,8 @@ use serde_json::{Map, Value, json};
 use super::protobuf;
 use super::request::{Compared, Request, Who};
 
-/// How long one answer may take.
-const PATIENCE: Duration = Duration::from_secs(180);
+/// The limit on one request.
+const TIMEOUT: Duration = Duration::from_secs(180);
 
 /// Headers whose values are compared.
 const COMPARED: [&str; 11] = [
@@ -35,17 +35,17 @@ const COMPARED: [&str; 11] = [
     "access-control-allow-origin",
 ];
 
-/// Headers that must be there or not.
+/// Headers of which only the presence is compared.
 const PRESENT: [&str; 3] = ["audit-id", "etag", "last-modified"];
 
-/// As it came.
+/// A response before masking.
 pub(super) struct Raw {
     pub(super) code: u16,
     pub(super) headers: http::HeaderMap,
     pub(super) body: Vec<u8>,
 }
 
-/// The two clients of one server.
+/// The authenticated and the anonymous client of one server.
 #[derive(Clone)]
 pub(super) struct Clients {
     pub(super) admin: Client,
@@ -53,7 +53,7 @@ pub(super) struct Clients {
 }
 
 impl Clients {
-    /// Sends one request; `filled` puts earlier answers into a text.
+    /// Sends one request. The caller has already resolved the references in `path`, `body` and `headers`.
     pub(super) async fn send(
         &self,
         request: &Request,
@@ -67,12 +67,12 @@ impl Clients {
         }
         let built = built.body(Body::from(body)).map_err(|error| error.to_string())?;
         let client = if request.who == Who::Admin { &self.admin } else { &self.nobody };
-        let answer = tokio::time::timeout(PATIENCE, async {
+        let response = tokio::time::timeout(TIMEOUT, async {
             let (head, body) = client.send(built).await.map_err(|error| error.to_string())?.into_parts();
             let body = body.collect_bytes().await.map_err(|error| error.to_string())?;
             Ok::<_, String>(Raw { code: head.status.as_u16(), headers: head.headers, body: body.to_vec() })
         });
-        answer.await.map_err(|_| "no answer in time".to_owned())?
+        response.await.map_err(|_| "no answer in time".to_owned())?
     }
 }
 
@@ -84,20 +84,22 @@ impl Raw {
     }
 }
 
-/// Masks the answers of one theme.
+/// Masks the responses of one theme.
 #[derive(Clone)]
 pub(super) struct Masker {
+    /// The UIDs that have appeared so far.
     uids: HashSet<String>,
-    /// Of each object its versions.
+    /// The resource versions that have appeared so far, by the UID of their object.
     versions: HashMap<String, Vec<String>>,
+    /// Each pattern with its replacement.
     patterns: Vec<(Regex, &'static str)>,
     /// The results of `patterns` so far. Most strings repeat, and unoptimized regular expressions are slow.
     masked: HashMap<String, String>,
     uid: Regex,
     token: Regex,
-    /// The words that explain a column, in YAML.
+    /// Matches the description of a table's column in YAML.
     column: Regex,
-    /// Whether versions count: what controllers rewrite has any number of them.
+    /// Whether resource versions are tracked. That is pointless if controllers rewrite the objects.
     steady: bool,
 }
 
@@ -109,7 +111,7 @@ impl Masker {
 
     fn compile() -> Self {
         let patterns = [
-            // Times of today; those of the requests are older.
+            // Current times. The fixed times in the requests are older, and stay.
             (r"20(2[6-9]|[3-9]\d)-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d{6})Z", "MICROTIME"),
             (r"20(2[6-9]|[3-9]\d)-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d+)?Z", "TIME"),
             (r"127\.0\.0\.1:\d+", "SERVER"),
@@ -133,7 +135,7 @@ impl Masker {
         Self {
             uids: HashSet::new(),
             versions: HashMap::new(),
-            patterns: patterns.map(|(pattern, instead)| (regex(pattern), instead)).to_vec(),
+            patterns: patterns.map(|(pattern, replacement)| (regex(pattern), replacement)).to_vec(),
             uid: regex("[0-9a-f]{8}-[0-9a-f]{4}-4[0-9a-f]{3}-[89ab][0-9a-f]{3}-[0-9a-f]{12}"),
             steady: true,
             masked: HashMap::new(),
@@ -142,7 +144,7 @@ impl Masker {
         }
     }
 
-    /// What is compared of an answer.
+    /// Returns the masked code, headers, format and body of a response.
     pub(super) fn masked(&mut self, raw: &Raw, compared: Compared) -> Value {
         let mut headers = Map::new();
         for name in COMPARED {
@@ -158,36 +160,40 @@ impl Masker {
                 headers.insert(name.to_owned(), "present".into());
             }
         }
+
         let (form, body) = if compared == Compared::Head { (form(raw), Value::Null) } else { self.body(raw) };
         json!({ "code": raw.code, "headers": headers, "form": form, "body": body })
     }
 
-    /// How the body is written, and its content.
+    /// Returns the name of the body's format, and its masked content.
     fn body(&mut self, raw: &Raw) -> (&'static str, Value) {
         let kind = raw.header("content-type");
         if kind.starts_with("application/vnd.kubernetes.protobuf") {
-            let frames = if kind.contains("stream=watch") {
+            let mut frames = if kind.contains("stream=watch") {
                 protobuf::dump_frames(&raw.body)
             } else {
                 protobuf::dump(&raw.body).map(|text| vec![text])
             };
-            let mut frames = frames;
             if let Some(frames) = &mut frames {
-                frames.retain(|text| !text.starts_with("1: \"BOOKMARK\"") || is_end(text));
+                frames.retain(|text| !text.starts_with("1: \"BOOKMARK\"") || ends_initial_events(text));
             }
             let texts = frames.map(|frames| frames.iter().map(|text| self.lines(text)).collect());
             return ("protobuf", texts.unwrap_or_else(|| "no protobuf".into()));
         }
+
         let text = String::from_utf8_lossy(&raw.body);
-        // A watch answers with one document a line.
+        // A watch responds with one document on each line.
         let documents: Result<Vec<Value>, _> = text.lines().map(serde_json::from_str).collect();
         if let Ok(mut documents) = documents
             && documents.iter().all(|document| document["type"].is_string() && document["object"].is_object())
         {
-            documents.retain(|document| document["type"] != "BOOKMARK" || is_end(&document.to_string()));
+            documents.retain(|document| {
+                document["type"] != "BOOKMARK" || ends_initial_events(&document.to_string())
+            });
             documents.iter_mut().for_each(|document| self.value(document));
             return ("events", documents.into());
         }
+
         if let Ok(mut value) = serde_json::from_str::<Value>(&text) {
             self.value(&mut value);
             return (json_form(&text), value);
@@ -195,7 +201,7 @@ impl Masker {
         ("text", self.lines(&self.column.replace_all(&text, "- description: TEXT\n  format:")))
     }
 
-    /// A text line by line.
+    /// Masks a text, and returns its lines.
     fn lines(&mut self, text: &str) -> Value {
         let mut lines: Vec<String> = text.split('\n').map(|line| self.text(line)).collect();
         sort_managers(&mut lines);
@@ -231,28 +237,30 @@ impl Masker {
         if fields.get("continue").and_then(Value::as_str).is_some_and(|text| !text.is_empty()) {
             fields.insert("continue".to_owned(), "TOKEN".into());
         }
+
         if let Some(Value::Array(causes)) = fields.get_mut("causes")
             && causes.iter().all(|cause| cause["reason"] == "FieldManagerConflict")
         {
-            // Upstream walks a map to find who stands in the way.
+            // Upstream iterates over a map to find conflicts, so their order varies.
             causes.sort_by_key(|cause| cause["field"].to_string());
         }
         if let Some(Value::Array(entries)) = fields.get_mut("managedFields") {
-            // In order of time; which writes share a second is luck.
+            // Servers sort these by whole seconds, so their order depends on timing.
             entries.sort_by_key(|entry| {
                 ["manager", "operation", "apiVersion", "subresource"].map(|key| entry[key].to_string())
             });
         }
         for rules in ["resourceRules", "nonResourceRules"] {
             if let Some(Value::Array(rules)) = fields.get_mut(rules) {
-                // In the order of bindings, which upstream keeps in a map.
+                // Upstream keeps the bindings in a map, so the order of the rules varies.
                 rules.sort_by_key(Value::to_string);
             }
         }
         if let Some(Value::Array(columns)) = fields.get_mut("columnDefinitions") {
-            // The words that explain a column are each server's own.
+            // Each server has its own descriptions of columns.
             columns.iter_mut().for_each(|column| column["description"] = "TEXT".into());
         }
+
         let mut keys: Vec<String> = fields.keys().cloned().collect();
         keys.sort();
         for key in keys {
@@ -262,7 +270,7 @@ impl Masker {
         }
     }
 
-    /// How this one of an object's versions relates to those seen so far.
+    /// Records a resource version of the object `uid`, and returns whether it is new, the last one or an older one.
     fn version(&mut self, uid: &str, version: &str) -> &'static str {
         let versions = self.versions.entry(uid.to_owned()).or_default();
         let found = versions.iter().rposition(|other| other == version);
@@ -282,8 +290,8 @@ impl Masker {
             if uids.insert(found[0].to_owned()) { "NEW UID" } else { "KNOWN UID" }
         });
         let masked = self.masked.entry(text.into_owned()).or_insert_with_key(|text| {
-            self.patterns.iter().fold(text.clone(), |text, (pattern, instead)| {
-                pattern.replace_all(&text, *instead).into_owned()
+            self.patterns.iter().fold(text.clone(), |text, (pattern, replacement)| {
+                pattern.replace_all(&text, *replacement).into_owned()
             })
         });
         masked.clone()
@@ -305,7 +313,7 @@ impl Masker {
     }
 }
 
-/// How a body is written, when its content is not compared.
+/// The name of a body's format, for a response whose content is not compared.
 fn form(raw: &Raw) -> &'static str {
     if raw.header("content-type").starts_with("application/vnd.kubernetes.protobuf") {
         "protobuf"
@@ -341,6 +349,7 @@ fn sort_managers(lines: &mut [String]) {
                 continue;
             }
         };
+
         let depth = indent(&lines[at]);
         let begins_entry = |line: &str| indent(line) == depth && line[depth..].starts_with(marker);
         at = start
@@ -364,8 +373,8 @@ fn only_managers_are_sorted() {
     }
 }
 
-/// Whether a bookmark ends the initial events; the others come when they come.
-fn is_end(text: &str) -> bool {
+/// Whether a bookmark marks the end of the initial events. Other bookmarks arrive at arbitrary times.
+fn ends_initial_events(text: &str) -> bool {
     text.contains("k8s.io/initial-events-end")
 }
 
@@ -399,7 +408,7 @@ fn entry_name(entry: &Value) -> Option<&str> {
         .find_map(|key| entry.pointer(key)?.as_str())
 }
 
-/// JSON pointers of what is not equal.
+/// The JSON pointers at which the two values differ.
 pub(super) fn differing(theirs: &Value, ours: &Value) -> Vec<String> {
     let mut found = Vec::new();
     walk(theirs, ours, String::new(), &mut found);

@@ -1,4 +1,4 @@
-//! Evictions, on both servers without controllers: the requests write each budget's status themselves.
+//! Evictions on both servers. No controllers run, so the requests write each budget's status themselves.
 
 use std::collections::HashMap;
 use std::path::Path;
@@ -10,7 +10,7 @@ use serde_json::{Map, Value, json};
 use super::answer::{Clients, Masker, differing};
 use super::protobuf::named;
 use super::request::{Compared, MERGE, PROTOBUF, Request, Theme};
-use super::{ask, clients, create_namespace, send, shown, tell};
+use super::{clients, create_namespace, describe_differences, run_theme, send, send_json};
 use crate::quiet;
 use crate::upstream::{STALE, block_on, recorded};
 
@@ -26,11 +26,12 @@ fn evictions_get_the_responses_of_kube_apiserver_and_never_exceed_a_budget() {
     options(&mut theme);
     callers(&mut theme);
     selectors(&mut theme);
+
     let observe = |kubeconfig: &Path| {
         block_on(async {
             let clients = clients(kubeconfig).await;
             create_namespace(&clients, &theme).await;
-            (tell(&clients, &theme).await, twenty_at_once(&clients).await)
+            (run_theme(&clients, &theme).await, twenty_at_once(&clients).await)
         })
     };
 
@@ -58,7 +59,7 @@ fn evictions_get_the_responses_of_kube_apiserver_and_never_exceed_a_budget() {
             failures.push(format!(
                 "{}\n{}",
                 request.title("eviction"),
-                shown(request, &fields, &theirs, &ours)
+                describe_differences(request, &fields, &theirs, &ours)
             ));
         }
     }
@@ -77,7 +78,7 @@ async fn twenty_at_once(clients: &Clients) -> Vec<Value> {
         evict(&mut race, &name, json!(null));
     }
     create_namespace(clients, &setup).await;
-    tell(clients, &setup).await;
+    run_theme(clients, &setup).await;
 
     let kept = HashMap::new();
     let responses = join_all(race.requests.iter().map(|request| send(clients, request, &kept))).await;
@@ -85,7 +86,8 @@ async fn twenty_at_once(clients: &Clients) -> Vec<Value> {
     responses.sort_by_key(|response| response.code);
     assert_eq!(Vec::from_iter(responses.iter().map(|it| it.code)), [&[201; 3][..], &[429; 17]].concat());
 
-    let list = async |path: &str| ask(clients, "GET", &path.replace("$NS", &setup.namespace), None).await.1;
+    let list =
+        async |path: &str| send_json(clients, "GET", &path.replace("$NS", &setup.namespace), None).await.1;
     let status = list(BUDGETS).await["items"][0]["status"].take();
     let pods = list(PODS).await;
     let metadata = pods["items"].as_array().expect("pods").iter().map(|pod| &pod["metadata"]);

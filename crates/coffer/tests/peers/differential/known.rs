@@ -1,19 +1,21 @@
-//! Where answers may differ: each with its row in docs/reference/api-server.md, and regular expressions of what differs.
+//! The intended differences from kube-apiserver. Each has a row in docs/reference/api-server.md, and regular
+//! expressions
+//! that match it.
 
-/// How many rows there may be.
+/// The limit on the number of known differences.
 pub(super) const AT_MOST: usize = 20;
 
-/// One difference.
+/// A known difference. All fields except `row` are regular expressions that must match in full.
 pub(super) struct Known {
     /// The first cell of its row in docs/reference/api-server.md.
     pub(super) row: &'static str,
-    /// The titles of the requests whose answers may differ.
+    /// Matches the titles of the requests whose responses may differ.
     pub(super) requests: &'static str,
-    /// JSON pointers into the answer that may differ.
+    /// Matches the JSON pointers into the masked response that may differ.
     pub(super) fields: &'static str,
-    /// What kube-apiserver says there; nothing when the field is absent.
+    /// Matches kube-apiserver's value at that pointer, which is empty if the field is absent.
     pub(super) theirs: &'static str,
-    /// What Coffer says there.
+    /// Matches Coffer's value at that pointer.
     pub(super) ours: &'static str,
 }
 
@@ -155,5 +157,5 @@ pub(super) const KNOWN: &[Known] = &[
     },
 ];
 
-/// The one row that need not be met: the same request to the same two builds differs in some runs only.
+/// The one difference that need not occur, because the same two builds differ in it only in some runs.
 pub(super) const NOT_IN_EVERY_RUN: &str = "apply that only drops fields of no owner";

@@ -1,11 +1,11 @@
-//! The differential run: one set of requests to kube-apiserver and to Coffer, both with one set of
-//! certificates, and the answers compared in status, headers and bodies.
+//! Sends the same requests to kube-apiserver and to Coffer, which share their certificates, and compares the status,
+//! headers and body of each response.
 //!
-//! The set is stated in [`themes`]. What differs on purpose is in [`known`], a row of docs/reference/api-server.md each; a
-//! row whose answers no longer differ fails the test, and so does a request that differs and is not named in
-//! `differences/differential.txt` with the same codes and fields (written with `COFFER_UPDATE=1`).
-//! Both transcripts are left below the target directory, in
-//! `tmp/differential`.
+//! The requests are in [`themes`]. The intended differences are in [`known`], and each has a row in
+//! docs/reference/api-server.md. The test fails if one of them no longer occurs. It also fails if a differing request
+//! is
+//! not listed with the same codes and fields in `differences/differential.txt`, which `COFFER_UPDATE=1` rewrites.
+//! Both transcripts are left in `tmp/differential` below the target directory.
 
 mod answer;
 mod eviction;
@@ -34,11 +34,11 @@ use self::request::{Compared, Request, Theme};
 use crate::quiet;
 use crate::upstream::{STALE, block_on, recorded};
 
-/// How many requests the set must hold.
+/// The minimum number of requests in all themes together.
 const AT_LEAST: usize = 5600;
 
 /// How long controllers may take to fill a namespace, on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(180);
+const TIMEOUT: Duration = Duration::from_secs(180);
 
 /// The masked responses to each theme's requests, by the theme's name.
 type Responses = BTreeMap<String, Vec<Result<Value, String>>>;
@@ -51,6 +51,7 @@ const NAMESPACE_CONTENT: [(&str, &str); 2] =
 const PKI_FILES: [&str; 7] =
     ["ca.crt", "apiserver.crt", "apiserver.key", "admin.crt", "admin.key", "sa.key", "sa.pub"];
 
+/// The recording of kube-apiserver: its certificates and keys, and its responses.
 #[derive(Serialize, Deserialize)]
 struct Upstream {
     pki: [String; PKI_FILES.len()],
@@ -62,8 +63,10 @@ fn fifteen_hundred_requests_get_the_answers_of_kube_apiserver() {
     let themes = themes::all();
     let count: usize = themes.iter().map(|theme| theme.requests.len()).sum();
     assert!(count >= AT_LEAST, "only {count} requests");
-    let mut upstream = recorded("differential", || block_on(ask_upstream(&themes)));
-    let mut ours = block_on(ask_coffer(&themes, &upstream.pki));
+
+    let mut upstream = recorded("differential", || block_on(run_on_upstream(&themes)));
+    let mut ours = block_on(run_on_coffer(&themes, &upstream.pki));
+
     let mut report = Report::new();
     for theme in &themes {
         let [theirs, ours] =
@@ -73,29 +76,30 @@ fn fifteen_hundred_requests_get_the_answers_of_kube_apiserver() {
             report.compare(&theme.name, request, theirs, ours);
         }
     }
+
     let failures = report.conclude();
     assert!(failures.is_empty(), "\n{}\n{} differences", failures.join("\n"), failures.len());
 }
 
-async fn ask_upstream(themes: &[Theme]) -> Upstream {
+async fn run_on_upstream(themes: &[Theme]) -> Upstream {
     let etcd = Etcd::start();
-    let stock = KubeApiserver::start(&etcd, &ApiserverOptions::default());
-    let theirs = clients(stock.kubeconfig()).await;
-    let (coffer, ours) = start_coffer(&etcd, stock.pki(), themes).await;
-    join_all(themes.iter().map(|theme| settle(&theirs, &ours, theme))).await;
+    let upstream = KubeApiserver::start(&etcd, &ApiserverOptions::default());
+    let theirs = clients(upstream.kubeconfig()).await;
+    let (coffer, ours) = start_coffer(&etcd, upstream.pki(), themes).await;
+    join_all(themes.iter().map(|theme| mirror_namespace(&theirs, &ours, theme))).await;
     drop((ours, coffer));
-    let pki = PKI_FILES.map(|name| std::fs::read_to_string(stock.pki().path(name)).expect("PEM"));
-    Upstream { pki, responses: ask_all(&theirs, themes).await }
+    let pki = PKI_FILES.map(|name| std::fs::read_to_string(upstream.pki().path(name)).expect("PEM"));
+    Upstream { pki, responses: run_themes(&theirs, themes).await }
 }
 
-async fn ask_coffer(themes: &[Theme], pki_files: &[String]) -> Responses {
+async fn run_on_coffer(themes: &[Theme], pki_files: &[String]) -> Responses {
     let etcd = Etcd::start();
     let pki = Pki::create(&etcd.directory().join("pki"));
     for (name, content) in PKI_FILES.iter().zip(pki_files) {
         std::fs::write(pki.path(name), content).expect("written");
     }
     let (_coffer, ours) = start_coffer(&etcd, &pki, themes).await;
-    ask_all(&ours, themes).await
+    run_themes(&ours, themes).await
 }
 
 /// Starts Coffer and waits until its controllers have filled each theme's namespace.
@@ -114,16 +118,19 @@ async fn start_coffer(etcd: &Etcd, pki: &Pki, themes: &[Theme]) -> (Coffer, Clie
     (coffer, ours)
 }
 
-async fn ask_all(clients: &Clients, themes: &[Theme]) -> Responses {
-    // Nodes before the others, lest a controller of Coffer miss their heartbeats; and what lists all groups
-    // before others define more.
+async fn run_themes(clients: &Clients, themes: &[Theme]) -> Responses {
+    // Themes with nodes run first, before a controller of Coffer misses their heartbeats. Themes that list all API
+    // groups
+    // run before others add CRDs.
     let (early, late): (Vec<&Theme>, Vec<&Theme>) = themes.iter().partition(|theme| {
         matches!(theme.name.as_str(), "nodes" | "subresources" | "transport" | "discovery")
     });
+
     let mut responses = Responses::new();
     for group in [early, late] {
         responses.extend(
-            join_all(group.iter().map(async |theme| (theme.name.clone(), tell(clients, theme).await))).await,
+            join_all(group.iter().map(async |theme| (theme.name.clone(), run_theme(clients, theme).await)))
+                .await,
         );
     }
     responses
@@ -131,28 +138,34 @@ async fn ask_all(clients: &Clients, themes: &[Theme]) -> Responses {
 
 async fn create_namespace(clients: &Clients, theme: &Theme) {
     let namespace = json!({ "metadata": { "name": theme.namespace } });
-    let made = ask(clients, "POST", "/api/v1/namespaces", Some(&namespace)).await;
-    assert_eq!(made.0, 201, "{}: {}", theme.namespace, made.1);
+    let created = send_json(clients, "POST", "/api/v1/namespaces", Some(&namespace)).await;
+    assert_eq!(created.0, 201, "{}: {}", theme.namespace, created.1);
 }
 
-/// Makes the namespace of a theme, and puts there what upstream's controllers would: none of them runs.
-async fn settle(theirs: &Clients, ours: &Clients, theme: &Theme) {
+/// Creates a theme's namespace on kube-apiserver, which runs without controllers. Copies into it what Coffer's
+/// controllers have created in theirs.
+async fn mirror_namespace(theirs: &Clients, ours: &Clients, theme: &Theme) {
     create_namespace(theirs, theme).await;
     for (plural, name) in NAMESPACE_CONTENT {
         let collection = format!("/api/v1/namespaces/{}/{plural}", theme.namespace);
-        let (_, mut object) = ask(ours, "GET", &format!("{collection}/{name}"), None).await;
+        let (_, mut object) = send_json(ours, "GET", &format!("{collection}/{name}"), None).await;
         let manager = object.pointer("/metadata/managedFields/0/manager").and_then(Value::as_str);
         let manager = manager.unwrap_or("nobody").to_owned();
         for field in ["uid", "resourceVersion", "creationTimestamp", "managedFields", "namespace"] {
             object["metadata"].as_object_mut().expect("an object").remove(field);
         }
         let path = format!("{collection}?fieldManager={manager}");
-        let made = ask(theirs, "POST", &path, Some(&object)).await;
-        assert_eq!(made.0, 201, "{path}: {}", made.1);
+        let created = send_json(theirs, "POST", &path, Some(&object)).await;
+        assert_eq!(created.0, 201, "{path}: {}", created.1);
     }
 }
 
-async fn ask(clients: &Clients, method: &'static str, path: &str, body: Option<&Value>) -> (u16, Value) {
+async fn send_json(
+    clients: &Clients,
+    method: &'static str,
+    path: &str,
+    body: Option<&Value>,
+) -> (u16, Value) {
     let request = Request { method, ..Request::default() };
     let body = body.map(|body| body.to_string().into_bytes()).unwrap_or_default();
     let headers = [("content-type", request::JSON.to_owned())];
@@ -160,18 +173,18 @@ async fn ask(clients: &Clients, method: &'static str, path: &str, body: Option<&
     (raw.code, serde_json::from_slice(&raw.body).unwrap_or_default())
 }
 
-/// Sends a theme's requests in order and gives the masked answers.
-async fn tell(clients: &Clients, theme: &Theme) -> Vec<Result<Value, String>> {
+/// Sends a theme's requests in order, and returns the masked responses. Consecutive timed watches run concurrently.
+async fn run_theme(clients: &Clients, theme: &Theme) -> Vec<Result<Value, String>> {
     let mut masker = Masker::new(theme.steady);
     let mut kept = HashMap::new();
-    let mut answers = Vec::new();
+    let mut responses = Vec::new();
     let mut rest = theme.requests.as_slice();
     while !rest.is_empty() {
-        let lasting = rest.iter().take_while(|request| request.lasts()).count();
-        let (together, more) = rest.split_at(lasting.max(1));
+        let timed_reads = rest.iter().take_while(|request| request.is_timed_read()).count();
+        let (together, more) = rest.split_at(timed_reads.max(1));
         let raws = join_all(together.iter().map(|request| send(clients, request, &kept))).await;
         for (request, raw) in together.iter().zip(raws) {
-            answers.push(raw.map(|raw| {
+            responses.push(raw.map(|raw| {
                 let masked = masker.masked(&raw, request.compared);
                 if let Some(name) = request.keep {
                     kept.insert(name, raw);
@@ -181,52 +194,55 @@ async fn tell(clients: &Clients, theme: &Theme) -> Vec<Result<Value, String>> {
         }
         rest = more;
     }
-    answers
+    responses
 }
 
+/// Sends a request with its references resolved from `kept`, and repeats it until its `until` condition holds.
 async fn send(
     clients: &Clients,
     request: &Request,
     kept: &HashMap<&'static str, Raw>,
 ) -> Result<Raw, String> {
-    let path = filled(&request.path, kept)?;
+    let path = resolved(&request.path, kept)?;
     let mut headers = Vec::new();
     for (name, value) in &request.headers {
-        headers.push((*name, filled(value, kept)?));
+        headers.push((*name, resolved(value, kept)?));
     }
     let body = match std::str::from_utf8(&request.body) {
-        Ok(text) => filled(text, kept)?.into_bytes(),
+        Ok(text) => resolved(text, kept)?.into_bytes(),
         Err(_) => request.body.clone(),
     };
+
     let started = Instant::now();
     loop {
         let raw = match clients.send(request, &path, body.clone(), &headers).await {
-            // The connection was closed, for being idle or after a body that nobody read.
+            // The server closed the connection, because it was idle or an earlier request's body was not read.
             Err(_) if request.method == "GET" => clients.send(request, &path, body.clone(), &headers).await?,
             other => other?,
         };
+
         let Some((pointer, expected)) = request.until else { return Ok(raw) };
         let found: Value = serde_json::from_slice(&raw.body).unwrap_or_default();
         if found.pointer(pointer).and_then(Value::as_str) == Some(expected) {
             return Ok(raw);
         }
-        if started.elapsed() > PATIENCE {
+        if started.elapsed() > TIMEOUT {
             return Err(format!("{pointer} is not {expected} in time"));
         }
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
 }
 
-/// The text with what earlier answers told in place of what refers to it.
-fn filled(text: &str, kept: &HashMap<&'static str, Raw>) -> Result<String, String> {
-    let mut filled = String::new();
+/// Replaces each `<<NAME/json/pointer>>` and `<<NAME@header>>` in `text` with that part of the kept response NAME.
+fn resolved(text: &str, kept: &HashMap<&'static str, Raw>) -> Result<String, String> {
+    let mut resolved = String::new();
     let mut rest = text;
     while let Some((before, after)) = rest.split_once("<<") {
         let (reference, after) = after.split_once(">>").ok_or("a reference without an end")?;
-        filled += before;
+        resolved += before;
         let split = reference.find(['/', '@']).ok_or_else(|| format!("{reference} names nothing"))?;
         let raw = kept.get(&reference[..split]).ok_or_else(|| format!("{reference} was not kept"))?;
-        filled += &match reference[split..].strip_prefix('@') {
+        resolved += &match reference[split..].strip_prefix('@') {
             Some(header) => raw.header(header),
             None => {
                 let body: Value = serde_json::from_slice(&raw.body).unwrap_or_default();
@@ -237,10 +253,10 @@ fn filled(text: &str, kept: &HashMap<&'static str, Raw>) -> Result<String, Strin
         };
         rest = after;
     }
-    Ok(filled + rest)
+    Ok(resolved + rest)
 }
 
-/// A known difference, ready to be looked for.
+/// The compiled patterns of a [`Known`] difference: requests, fields, theirs and ours.
 struct Matcher([Regex; 4]);
 
 impl Matcher {
@@ -249,9 +265,9 @@ impl Matcher {
         Self(patterns.map(|pattern| Regex::new(&format!("^(?s:{pattern})$")).expect("a pattern")))
     }
 
-    /// Whether a field of an answer differs as it is known to.
+    /// Whether this known difference accounts for the differing `field` of the request `title`.
     fn explains(&self, title: &str, field: &str, theirs: &Value, ours: &Value) -> bool {
-        let text = |answer: &Value| match answer.pointer(field) {
+        let text = |response: &Value| match response.pointer(field) {
             None => String::new(),
             Some(Value::String(text)) => text.clone(),
             Some(other) => other.to_string(),
@@ -261,12 +277,14 @@ impl Matcher {
     }
 }
 
-/// What was found so far.
+/// The results of comparing the responses so far.
 struct Report {
+    /// How often each title has occurred, so that repeated requests can be numbered.
     titles: HashMap<String, usize>,
+    /// The masked responses of kube-apiserver and of Coffer.
     transcripts: [String; 2],
     known: Vec<Matcher>,
-    /// How often each known difference was met.
+    /// How often each known difference has occurred.
     met: Vec<usize>,
     /// The requests that differ, a line each.
     differing: Vec<String>,
@@ -288,6 +306,7 @@ impl Report {
         }
     }
 
+    /// Compares both responses to one request, and records a failure for any difference that is not known.
     fn compare(
         &mut self,
         theme: &str,
@@ -301,11 +320,12 @@ impl Report {
         if *times > 1 {
             title += &format!(" (time {times})");
         }
+
         let (mut theirs, ours) = match (theirs, ours) {
             (Ok(theirs), Ok(ours)) => (theirs, ours),
             (theirs, ours) => {
                 let error =
-                    |answer: Result<Value, String>| answer.err().unwrap_or_else(|| "answered".to_owned());
+                    |response: Result<Value, String>| response.err().unwrap_or_else(|| "answered".to_owned());
                 self.failures.push(format!("{title}\n    is no test: {} | {}", error(theirs), error(ours)));
                 return;
             }
@@ -314,9 +334,11 @@ impl Report {
             let path = request.path.split('?').next().unwrap_or_default();
             common(&mut theirs, &ours, path, &mut self.omitted);
         }
-        for (transcript, answer) in self.transcripts.iter_mut().zip([&theirs, &ours]) {
-            writeln!(transcript, "{title}\n    {answer}").expect("written");
+
+        for (transcript, response) in self.transcripts.iter_mut().zip([&theirs, &ours]) {
+            writeln!(transcript, "{title}\n    {response}").expect("written");
         }
+
         let mut fields = differing(&theirs, &ours);
         if !fields.is_empty() {
             self.differing.push(format!(
@@ -326,23 +348,26 @@ impl Report {
                 fields.join(" ")
             ));
         }
+
         for (known, met) in self.known.iter().zip(&mut self.met) {
             let before = fields.len();
             fields.retain(|field| !known.explains(&title, field, &theirs, &ours));
             *met += before - fields.len();
         }
         if !fields.is_empty() {
-            self.failures.push(format!("{title}\n{}", shown(request, &fields, &theirs, &ours)));
+            self.failures
+                .push(format!("{title}\n{}", describe_differences(request, &fields, &theirs, &ours)));
         }
     }
 
-    /// Leaves the transcripts and gives the differences that are not known.
+    /// Writes the transcripts, checks the differences against the files that list them, and returns all failures.
     fn conclude(mut self) -> Vec<String> {
         let directory = Path::new(env!("CARGO_TARGET_TMPDIR")).join("differential");
         std::fs::create_dir_all(&directory).expect("a directory");
         for (name, transcript) in ["kube-apiserver.txt", "coffer.txt"].iter().zip(&self.transcripts) {
             std::fs::write(directory.join(name), transcript).expect("written");
         }
+
         let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/peers/differences/differential.txt");
         if updating() {
             std::fs::write(&file, self.differing.join("\n") + "\n").expect("written");
@@ -352,11 +377,13 @@ impl Report {
         for line in self.differing.iter().filter(|line| named.lines().all(|named| named != *line)) {
             self.failures.push(format!("{line}\n    is not in differential.txt"));
         }
+
         for (known, met) in KNOWN.iter().zip(&self.met) {
             if *met == 0 && known.row != NOT_IN_EVERY_RUN {
                 self.failures.push(format!("{}\n    no longer differs", known.row));
             }
         }
+
         let rows = std::fs::read_to_string(
             Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/api-server.md"),
         );
@@ -380,15 +407,15 @@ impl Report {
     }
 }
 
-/// The fields that differ, and their values where those cannot be of a Secret.
-fn shown(request: &Request, fields: &[String], theirs: &Value, ours: &Value) -> String {
+/// Lists the differing fields with both values. The values are omitted if they may belong to a Secret.
+fn describe_differences(request: &Request, fields: &[String], theirs: &Value, ours: &Value) -> String {
     let secret = request.path.contains("secret");
     let lines = fields.iter().map(|field| {
         if secret && field.starts_with("/body") {
             return format!("    {field}");
         }
-        let short = |answer: &Value| -> String {
-            let text = answer.pointer(field).map_or("nothing".to_owned(), Value::to_string);
+        let short = |response: &Value| -> String {
+            let text = response.pointer(field).map_or("nothing".to_owned(), Value::to_string);
             text.chars().take(1500).collect()
         };
         format!(
@@ -405,7 +432,7 @@ async fn clients(kubeconfig: &Path) -> Clients {
     let kubeconfig = Kubeconfig::read_from(kubeconfig).expect("a kubeconfig");
     let config = kube::Config::from_custom_kubeconfig(kubeconfig, &KubeConfigOptions::default()).await;
     let mut config = config.expect("a configuration");
-    // The first answer counts.
+    // A retry would hide the response that is to be compared.
     config.default_retry = false;
     let mut nobody = config.clone();
     nobody.auth_info = AuthInfo::default();

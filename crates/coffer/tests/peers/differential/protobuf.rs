@@ -1,5 +1,5 @@
-//! Protobuf without any schema: what is sent is put together by hand, and what comes is told apart by its
-//! wire format alone, so that a fault in Coffer's own tables cannot hide itself.
+//! Builds and dumps protobuf from its wire format alone. It uses no schema, so that a mistake in Coffer's own tables
+//! cannot cancel itself out.
 
 /// One field of a message that is sent.
 pub(super) enum Field<'a> {
@@ -8,7 +8,7 @@ pub(super) enum Field<'a> {
     Message(u32, Vec<u8>),
 }
 
-/// The bytes of a message.
+/// Encodes a message with these fields.
 pub(super) fn message(fields: &[Field<'_>]) -> Vec<u8> {
     let mut bytes = Vec::new();
     for field in fields {
@@ -24,7 +24,7 @@ pub(super) fn message(fields: &[Field<'_>]) -> Vec<u8> {
     bytes
 }
 
-/// An object as Kubernetes wraps it.
+/// Wraps an encoded object in Kubernetes' envelope.
 pub(super) fn envelope(api_version: &str, kind: &str, object: Vec<u8>) -> Vec<u8> {
     let kind = message(&[Field::Text(1, api_version), Field::Text(2, kind)]);
     let mut bytes = b"k8s\0".to_vec();
@@ -32,7 +32,7 @@ pub(super) fn envelope(api_version: &str, kind: &str, object: Vec<u8>) -> Vec<u8
     bytes
 }
 
-/// An object that has a name, and more fields.
+/// Encodes an object that has `name` in its metadata and the fields `more`, with its envelope.
 pub(super) fn named(api_version: &str, kind: &str, name: &str, more: &[Field<'_>]) -> Vec<u8> {
     // ObjectMeta.name is 1.
     let mut object = message(&[Field::Message(1, message(&[Field::Text(1, name)]))]);
@@ -54,14 +54,14 @@ fn varint(bytes: &mut Vec<u8>, mut value: u64) {
     bytes.push(value as u8);
 }
 
-/// The content of one object as lines, or `None` when it is not one.
+/// Renders an enveloped object as indented lines, or returns `None` if it is malformed.
 pub(super) fn dump(bytes: &[u8]) -> Option<String> {
     let mut text = "k8s\n".to_owned();
     lines(bytes.strip_prefix(b"k8s\0")?, 1, &mut text)?;
     Some(text)
 }
 
-/// The content of the frames of a watch.
+/// Renders each frame of a watch as indented lines, or returns `None` if one is malformed.
 pub(super) fn dump_frames(mut bytes: &[u8]) -> Option<Vec<String>> {
     let mut frames = Vec::new();
     while !bytes.is_empty() {
@@ -83,7 +83,7 @@ fn lines(mut bytes: &[u8], depth: usize, text: &mut String) -> Option<()> {
         match tag & 7 {
             0 => {
                 let value = read_varint(&mut bytes)?;
-                // The seconds of a time of today.
+                // A number in this range is taken for a current Unix time, and masked.
                 let today = (1_767_225_600..4_102_444_800).contains(&value);
                 let shown = if today { "SECONDS".to_owned() } else { value.to_string() };
                 *text += &format!("{start}: {shown}\n");
@@ -103,6 +103,7 @@ fn lines(mut bytes: &[u8], depth: usize, text: &mut String) -> Option<()> {
     Some(())
 }
 
+/// Renders a length-delimited field as a string if it is printable, or else as a nested message if it parses as one.
 fn content_lines(content: &[u8], depth: usize, start: &str, text: &mut String) {
     let printable = std::str::from_utf8(content).ok().filter(|text| !text.chars().any(char::is_control));
     if let Some(printable) = printable {

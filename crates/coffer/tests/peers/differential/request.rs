@@ -1,7 +1,7 @@
-//! What is asked: requests as data, grouped in themes.
+//! Requests as data, grouped in themes.
 //!
-//! A theme is a story of its own in a namespace of its own. A request may use what an earlier answer of its
-//! theme told, written `<<NAME/json/pointer>>` or `<<NAME@header>>`.
+//! A theme is a sequence of requests with its own namespace, which a path writes as `$NS`. A request may refer to a
+//! kept response of its theme, as `<<NAME/json/pointer>>` or `<<NAME@header>>`.
 
 use serde_json::Value;
 
@@ -18,29 +18,29 @@ pub(super) const TABLE: &str = "application/json;as=Table;v=v1;g=meta.k8s.io";
 pub(super) const PARTIAL: &str = "application/json;as=PartialObjectMetadata;v=v1;g=meta.k8s.io";
 pub(super) const PARTIALS: &str = "application/json;as=PartialObjectMetadataList;v=v1;g=meta.k8s.io";
 
-/// Who asks.
+/// The credentials with which a request is sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) enum Who {
     /// A member of system:masters, by certificate.
     #[default]
     Admin,
-    /// Nobody, unless a header says otherwise.
+    /// No client certificate. The request is anonymous unless a header authenticates it.
     Nobody,
 }
 
-/// How much of an answer must be equal.
+/// The parts of a response that must be equal on both servers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) enum Compared {
-    /// All of it.
+    /// The status, the headers and the body.
     #[default]
     Whole,
-    /// Of a list with named entries those that Coffer gives: it serves fewer kinds.
+    /// Like `Whole`, but named list entries that Coffer lacks are skipped, because it serves fewer kinds.
     Common,
-    /// Status and headers: the body is compared by a test of its own.
+    /// Only the status, the headers and the body's format.
     Head,
 }
 
-/// One request.
+/// A request, and how its response is used and compared.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Request {
     pub(super) method: &'static str,
@@ -49,9 +49,9 @@ pub(super) struct Request {
     pub(super) body: Vec<u8>,
     pub(super) who: Who,
     pub(super) compared: Compared,
-    /// The name under which its answer can be referred to.
+    /// The name under which later requests can refer to the response.
     pub(super) keep: Option<&'static str>,
-    /// It is asked again until this part of the answer is this text.
+    /// A JSON pointer and a string. The request is repeated until the response has that string there.
     pub(super) until: Option<(&'static str, &'static str)>,
 }
 
@@ -65,18 +65,19 @@ impl Request {
         self.header("accept", value)
     }
 
-    /// The media type of the body, in place of the usual one.
+    /// Replaces the content type. An empty `value` removes the header.
     pub(super) fn sent_as(&mut self, value: &str) -> &mut Self {
         self.headers.retain(|(name, _)| *name != "content-type");
         if value.is_empty() { self } else { self.header("content-type", value) }
     }
 
+    /// Keeps the response under `name`, for later requests to refer to.
     pub(super) fn keep(&mut self, name: &'static str) -> &mut Self {
         self.keep = Some(name);
         self
     }
 
-    /// Asks again until a controller has written this.
+    /// Repeats the request until the response has `text` at `pointer`, as when a controller has to write it first.
     pub(super) fn until(&mut self, pointer: &'static str, text: &'static str) -> &mut Self {
         self.until = Some((pointer, text));
         self
@@ -97,12 +98,12 @@ impl Request {
         self
     }
 
-    /// Whether it reads for a while and changes nothing: such requests, one after the other, are sent together.
-    pub(super) fn lasts(&self) -> bool {
+    /// Whether this is a read with a timeout whose response is not kept. Consecutive ones can be sent concurrently.
+    pub(super) fn is_timed_read(&self) -> bool {
         self.method == "GET" && self.path.contains("timeoutSeconds=") && self.keep.is_none()
     }
 
-    /// The request in one line.
+    /// Describes the request in one line, which identifies it in transcripts and in the lists of differences.
     pub(super) fn title(&self, theme: &str) -> String {
         let mut title = format!("{theme}: {} {}", self.method, self.path);
         if self.who == Who::Nobody {
@@ -119,7 +120,7 @@ impl Request {
     }
 }
 
-/// What can stand as a body.
+/// A value that can be sent as the body of a request.
 pub(super) trait IntoBody {
     fn into_body(self) -> Vec<u8>;
 }
@@ -154,10 +155,9 @@ impl IntoBody for Vec<u8> {
     }
 }
 
-/// Requests that share a namespace and what earlier answers told, in order.
+/// A sequence of requests that share a namespace and can refer to each other's responses.
 pub(super) struct Theme {
     pub(super) name: String,
-    /// Its namespace.
     pub(super) namespace: String,
     pub(super) requests: Vec<Request>,
     /// Whether nothing but these requests changes its objects.
@@ -206,7 +206,7 @@ impl Theme {
         self.push("DELETE", path, JSON, body)
     }
 
-    /// Any other method, without a body.
+    /// Adds a request with any other method, and without a body.
     pub(super) fn other(&mut self, method: &'static str, path: &str) -> &mut Request {
         self.push(method, path, "", "")
     }

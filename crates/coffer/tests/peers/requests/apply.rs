@@ -1,4 +1,4 @@
-//! Server-side apply, well formed and not.
+//! Valid and malformed requests for server-side apply.
 
 use super::table::{Request, TABLE};
 
@@ -6,7 +6,7 @@ const APPLY: &str = "application/apply-patch+yaml";
 const JSON: &str = "application/json";
 const MERGE: &str = "application/merge-patch+json";
 
-/// In the order in which they are sent, after those of the table.
+/// The requests, in the order in which they are sent. They follow those of the module `table`.
 pub(super) const REQUESTS: &[Request] = &[
     // Options and content types.
     ("PATCH", "/ssa", APPLY, "apiVersion: v1\nkind: Secret\nmetadata: {name: ssa}\n"),
@@ -95,7 +95,7 @@ pub(super) const REQUESTS: &[Request] = &[
         APPLY,
         r#"{"apiVersion":"v1","kind":"Secret","metadata":{"name":"ssa"}}"#,
     ),
-    // Creation, with and without writing.
+    // Creation, as a dry run and for real.
     (
         "PATCH",
         "/ssa?fieldManager=one&dryRun=All",
@@ -178,7 +178,7 @@ pub(super) const REQUESTS: &[Request] = &[
         APPLY,
         r#"{"apiVersion":"v1","kind":"Secret","metadata":{"name":"ssa"}}"#,
     ),
-    // What the write functions of a kind do with it: Secrets turn text into data.
+    // Conversions after the merge: a Secret's `stringData` becomes `data`.
     (
         "PATCH",
         "/ssa?fieldManager=ta",
@@ -221,7 +221,7 @@ pub(super) const REQUESTS: &[Request] = &[
         APPLY,
         "apiVersion: v1\nkind: Secret\nmetadata: {name: ssa}\nstringData: {yes: a}\n---\nkind: Nothing\n",
     ),
-    // Preconditions in what is applied.
+    // Preconditions in the applied object.
     (
         "PATCH",
         "/ssa?fieldManager=one",
@@ -347,7 +347,7 @@ pub(super) const REQUESTS: &[Request] = &[
         APPLY,
         r#"{"apiVersion":"apiextensions.k8s.io/v1","kind":"CustomResourceDefinition","metadata":{"name":"gizmos.example.com"},"spec":{"names":{"plural":"gizmos","kind":"Gizmo","shortNames":["gi"]}}}"#,
     ),
-    // A custom resource without a schema to speak of.
+    // A custom resource whose schema has no properties.
     (
         "PATCH",
         "/apis/example.com/v3/gizmos/g?fieldManager=one",
@@ -385,7 +385,7 @@ pub(super) const REQUESTS: &[Request] = &[
         APPLY,
         r#"{"apiVersion":"example.com/v3","kind":"Gizmo","metadata":{"name":"g"},"spec":{"x":1}}"#,
     ),
-    // By now the definition is established.
+    // The CRD is established by now.
     (
         "GET",
         "/apis/apiextensions.k8s.io/v1/customresourcedefinitions?fieldSelector=metadata.name%3Dgizmos.example.com&includeObject=None",

@@ -1,7 +1,7 @@
-//! The requests, and where the answers may differ.
+//! The raw requests, and those whose responses may differ.
 
-/// Method; path, below [`SECRETS`] unless it begins with `/api`; content type (of a GET: what is
-/// accepted); body.
+/// A request's method, path, media type and body. The path is below [`SECRETS`] unless it starts with `/api` or
+/// `/version`. The media type is the accepted one for a GET, and otherwise that of the body.
 pub(crate) type Request = (&'static str, &'static str, &'static str, &'static str);
 
 pub(super) const SECRETS: &str = "/api/v1/namespaces/requests/secrets";
@@ -16,7 +16,7 @@ pub(super) const TABLE: &str = "application/json;as=Table;v=v1;g=meta.k8s.io";
 const PARTIAL: &str = "application/json;as=PartialObjectMetadata;v=v1;g=meta.k8s.io";
 const PARTIAL_LIST: &str = "application/json;as=PartialObjectMetadataList;v=v1;g=meta.k8s.io";
 
-/// Requests whose answers differ, each with the reason.
+/// The requests whose responses differ, each with the reason.
 pub(super) const DIFFERENCES: &[(&str, &str)] = &[
     ("POST application/json []", BODY),
     (r#"POST application/json "text""#, BODY),
@@ -44,7 +44,7 @@ pub(super) const DIFFERENCES: &[(&str, &str)] = &[
 const BODY: &str =
     "upstream prints what was sent or what is stored; Coffer never prints the content of a Secret";
 
-/// In the order in which they are sent.
+/// The requests, in the order in which they are sent.
 pub(super) const REQUESTS: &[Request] = &[
     (
         "POST",
@@ -180,7 +180,7 @@ pub(super) const REQUESTS: &[Request] = &[
     ("GET", "?watch=1&timeoutSeconds=1&resourceVersionMatch=Exact&resourceVersion=1", "", ""),
     ("GET", "/api/v1/watch/namespaces/requests/secrets/missing?timeoutSeconds=1", "", ""),
     ("HEAD", "/a", "", ""),
-    // Change.
+    // Updates and patches.
     ("PUT", "/a", JSON, r#"{"metadata":{"name":"b"}}"#),
     ("PUT", "/a", JSON, r#"{"metadata":{"name":"a","namespace":"b"}}"#),
     ("PUT", "/missing", JSON, r#"{"metadata":{"name":"missing"}}"#),
@@ -228,7 +228,7 @@ pub(super) const REQUESTS: &[Request] = &[
     ("PATCH", "/a", MERGE, r#"{"immutable":false}"#),
     ("PATCH", "/a", MERGE, r#"{"data":{"p":"eA=="}}"#),
     ("PATCH", "/a", MERGE, r#"{"metadata":{"labels":{"still":"allowed"}}}"#),
-    // Removal.
+    // Deletion.
     ("DELETE", "/missing", "", ""),
     ("DELETE", "/a", JSON, r#"{"preconditions":{"uid":"x"}}"#),
     ("DELETE", "/a", JSON, r#"{"preconditions":{"resourceVersion":"1"}}"#),

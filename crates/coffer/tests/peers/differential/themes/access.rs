@@ -1,4 +1,4 @@
-//! Who asks, and what they may: authentication, impersonation, RBAC and the reviews.
+//! Authentication, impersonation, RBAC and the review APIs.
 
 use serde_json::json;
 
@@ -6,7 +6,7 @@ use super::super::request::{JSON, MERGE, PROTOBUF, Request, TABLE, Theme, YAML};
 
 pub(super) fn theme() -> Theme {
     let mut theme = Theme::new("access");
-    nobody(&mut theme);
+    without_certificate(&mut theme);
     roles(&mut theme);
     impersonation(&mut theme);
     escalation(&mut theme);
@@ -15,7 +15,7 @@ pub(super) fn theme() -> Theme {
     theme
 }
 
-fn nobody(theme: &mut Theme) {
+fn without_certificate(theme: &mut Theme) {
     for path in [
         "/api/v1/namespaces/$NS/secrets/s",
         "/api/v1/namespaces/$NS/secrets",
@@ -49,6 +49,7 @@ fn nobody(theme: &mut Theme) {
             theme.get(&path).by_nobody();
         }
     }
+
     theme.post("/api/v1/namespaces/$NS/secrets", json!({ "metadata": { "name": "s" } })).by_nobody();
     theme.put("/api/v1/namespaces/$NS/secrets/s", json!({})).by_nobody();
     theme.patch("/api/v1/namespaces/$NS/secrets/s", MERGE, "{}").by_nobody();
@@ -58,6 +59,7 @@ fn nobody(theme: &mut Theme) {
     theme.get("/api/v1/secrets").by_nobody().accept(PROTOBUF);
     theme.get("/api/v1/secrets").by_nobody().accept(TABLE);
     theme.get("/api/v1/secrets").by_nobody().accept("text/html");
+
     for authorization in [
         "Bearer nonsense",
         "bearer nonsense",
@@ -75,6 +77,7 @@ fn nobody(theme: &mut Theme) {
     ] {
         theme.get("/api/v1/secrets").by_nobody().header("authorization", authorization);
     }
+
     theme.get("/version").by_nobody().header("authorization", "Bearer nonsense").head_only();
     theme.get("/healthz").by_nobody().header("authorization", "Bearer nonsense");
     theme.get("/api/v1/secrets").by_nobody().header("authorization", "Bearer nonsense").accept(YAML);
@@ -109,8 +112,9 @@ fn roles(theme: &mut Theme) {
         "roleRef": { "apiGroup": "rbac.authorization.k8s.io", "kind": "ClusterRole", "name": "differ-missing" },
         "subjects": [{ "kind": "User", "name": "carol" }],
     }));
+
     theme.post("/api/v1/namespaces/$NS/configmaps", json!({ "metadata": { "name": "only" } }));
-    // Until both servers have seen the bindings.
+    // Wait until the server's authorizer has seen the bindings.
     theme
         .get("/api/v1/namespaces/$NS/configmaps/only")
         .header("impersonate-user", "alice")
@@ -147,6 +151,7 @@ fn impersonation(theme: &mut Theme) {
         as_user(theme.get("/api/v1/namespaces/$NS/pods/p/log"), user).head_only();
         as_user(theme.get("/api"), user);
     }
+
     as_user(theme.get(&format!("{maps}/only")), "x").header("impersonate-group", "crew");
     as_user(theme.get(&format!("{maps}/only")), "x")
         .header("impersonate-group", "other")
@@ -166,6 +171,7 @@ fn impersonation(theme: &mut Theme) {
         .header("impersonate-group", "g")
         .header("impersonate-uid", "1")
         .header("impersonate-extra-a", "b");
+
     let whoami = "/apis/authentication.k8s.io/v1/selfsubjectreviews";
     as_user(theme.post(whoami, "{}"), "alice")
         .header("impersonate-group", "b")
@@ -193,6 +199,7 @@ fn escalation(theme: &mut Theme) {
             "alice",
         );
     }
+
     for (kind, name) in [("Role", "reader"), ("Role", "none"), ("ClusterRole", "cluster-admin")] {
         as_user(theme.post(&format!("{root}/rolebindings?dryRun=All"), json!({
             "metadata": { "name": "n" }, "roleRef": { "apiGroup": "rbac.authorization.k8s.io", "kind": kind, "name": name },
@@ -231,11 +238,13 @@ fn reviews(theme: &mut Theme) {
             theme.post(&format!("{root}/{kind}"), json!({ "spec": spec }));
         }
     }
+
     theme.post(&format!("{root}/subjectaccessreviews"), json!({ "metadata": { "name": "n" }, "spec": { "user": "alice", "resourceAttributes": resource("get", "secrets", "") } }));
     theme.post(&format!("{root}/namespaces/$NS/localsubjectaccessreviews"), json!({ "metadata": { "namespace": "other" }, "spec": { "user": "alice", "resourceAttributes": resource("get", "secrets", "") } }));
     theme.post(&format!("{root}/namespaces/$NS/localsubjectaccessreviews"), json!({ "spec": { "user": "alice", "resourceAttributes": { "verb": "get", "resource": "secrets", "namespace": "other" } } }));
     theme.post(&format!("{root}/namespaces/nowhere/localsubjectaccessreviews"), json!({ "spec": { "user": "alice", "resourceAttributes": { "verb": "get", "resource": "secrets", "namespace": "nowhere" } } }));
     theme.post(&format!("{root}/localsubjectaccessreviews"), json!({ "spec": {} }));
+
     for body in ["", "{", "[]", "null"] {
         theme.post(&format!("{root}/selfsubjectaccessreviews"), body);
     }
@@ -253,6 +262,7 @@ fn reviews(theme: &mut Theme) {
             )
             .accept(accept);
     }
+
     let rules = format!("{root}/selfsubjectrulesreviews");
     for spec in [
         json!({}),
@@ -286,12 +296,14 @@ fn tokens(theme: &mut Theme) {
         theme.post(reviews, body);
     }
     theme.post("/apis/authentication.k8s.io/v1/tokenreviews?dryRun=x", json!({ "spec": { "token": "x" } }));
+
     let accounts = "/api/v1/namespaces/$NS/serviceaccounts";
     theme.post(accounts, json!({ "metadata": { "name": "robot" } }));
     theme.post(&format!("{accounts}/robot/token"), json!({ "spec": {} })).keep("token");
     theme
         .post(&format!("{accounts}/robot/token"), json!({ "spec": { "audiences": ["elsewhere"] } }))
         .keep("foreign");
+
     theme.post(reviews, json!({ "spec": { "token": "<<token/status/token>>" } }));
     theme.post(reviews, json!({ "spec": { "token": "<<token/status/token>>", "audiences": ["elsewhere"] } }));
     theme.post(reviews, json!({ "spec": { "token": "<<foreign/status/token>>" } }));
@@ -300,6 +312,7 @@ fn tokens(theme: &mut Theme) {
         json!({ "spec": { "token": "<<foreign/status/token>>", "audiences": ["elsewhere", "more"] } }),
     );
     theme.post(reviews, json!({ "spec": { "token": "<<token/status/token>>x" } }));
+
     let bearer = |request: &mut Request, token: &str| {
         request.by_nobody().header("authorization", format!("Bearer <<{token}/status/token>>"));
     };

@@ -1,4 +1,4 @@
-//! Server-side apply: conflicts, force, lists and what is refused.
+//! Server-side apply: conflicts, force, lists and invalid requests.
 
 use serde_json::{Value, json};
 
@@ -26,6 +26,7 @@ fn config_maps() -> Theme {
     };
     let by = |manager: &str| format!("{one}?fieldManager={manager}");
     let forced = |manager: &str| format!("{one}?fieldManager={manager}&force=true");
+
     for query in [
         "",
         "?fieldManager=",
@@ -38,6 +39,7 @@ fn config_maps() -> Theme {
     ] {
         theme.patch(&format!("{one}{query}"), APPLY, object(json!({})));
     }
+
     let long = "m".repeat(129);
     theme.patch(&by(&long), APPLY, object(json!({})));
     for kind in [
@@ -48,6 +50,7 @@ fn config_maps() -> Theme {
     ] {
         theme.patch(&format!("{}&dryRun=All", by("m")), kind, object(json!({})));
     }
+
     for body in [
         json!({}),
         json!(null),
@@ -82,6 +85,7 @@ fn config_maps() -> Theme {
     ] {
         theme.patch(&format!("{}&dryRun=All", by("m")), APPLY, body);
     }
+
     for text in [
         "",
         "{",
@@ -95,6 +99,7 @@ fn config_maps() -> Theme {
     ] {
         theme.patch(&format!("{}&dryRun=All", by("m")), APPLY, text);
     }
+
     for validation in ["Strict", "Warn", "Ignore"] {
         let path = format!("{}&dryRun=All&fieldValidation={validation}", by("m"));
         theme.patch(&path, APPLY, object(json!({ "odd": 1 })));
@@ -105,6 +110,7 @@ fn config_maps() -> Theme {
         );
         theme.patch(&path, APPLY, r#"{"apiVersion":"v1","kind":"ConfigMap","metadata":{"name":"c"},"data":{"a":"1"},"data":{"a":"2"}}"#);
     }
+
     theme.patch("/api/v1/namespaces/nowhere/configmaps/c?fieldManager=m", APPLY, object(json!({})));
     theme.patch(
         "/api/v1/namespaces/$NS/configmaps/UPPER?fieldManager=m",
@@ -116,6 +122,7 @@ fn config_maps() -> Theme {
     theme
 }
 
+/// Several managers take, share and release the fields of the ConfigMap at `one`.
 fn owners(
     theme: &mut Theme,
     one: &str,
@@ -134,6 +141,7 @@ fn owners(
     theme.patch(&by("one"), APPLY, data(json!({ "a": "2" })));
     theme.patch(&by("one"), APPLY, object(json!({})));
     theme.patch(&by("two"), APPLY, data(json!({ "b": "2" })));
+
     theme.patch(&format!("{one}?fieldManager=writer"), MERGE, r#"{"data":{"b":"3","w":"1"}}"#);
     theme.patch(&by("two"), APPLY, data(json!({ "b": "2" })));
     theme.patch(&by("two"), APPLY, data(json!({ "b": "3" })));
@@ -141,6 +149,7 @@ fn owners(
     theme.put(&format!("{one}?fieldManager=two"), object(json!({ "data": { "b": "4" } })));
     theme.patch(&by("two"), APPLY, data(json!({ "b": "5" })));
     theme.patch(&forced("two"), APPLY, data(json!({ "b": "5" })));
+
     theme.patch(&by("three"), APPLY, object(json!({ "metadata": { "labels": { "x": "1", "y": "2" }, "annotations": { "n": "m" } }, "binaryData": { "bin": "AAE=" } })));
     theme.patch(
         &by("four"),
@@ -148,6 +157,7 @@ fn owners(
         object(json!({ "metadata": { "labels": { "x": "2", "y": "3" }, "annotations": { "n": "o" } } })),
     );
     theme.patch(&by("three"), APPLY, object(json!({ "metadata": { "labels": { "y": "2" } } })));
+
     theme.patch(&by("five"), APPLY, object(json!({ "metadata": { "finalizers": ["example.com/a", "example.com/b"], "ownerReferences": [{ "apiVersion": "example.com/v1", "kind": "Owner", "name": "p", "uid": "1" }] } })));
     theme.patch(&by("six"), APPLY, object(json!({ "metadata": { "finalizers": ["example.com/b", "example.com/c"], "ownerReferences": [{ "apiVersion": "example.com/v1", "kind": "Owner", "name": "q", "uid": "1" }, { "apiVersion": "example.com/v1", "kind": "Owner", "name": "r", "uid": "2" }] } })));
     theme.patch(
@@ -163,6 +173,7 @@ fn owners(
     );
     theme.patch(&by("six"), APPLY, object(json!({})));
     theme.patch(&by("five"), APPLY, object(json!({})));
+
     theme.get(one).keep("now");
     theme.patch(&by("seven"), APPLY, object(json!({ "metadata": { "resourceVersion": "<<now/metadata/resourceVersion>>" }, "data": { "g": "1" } })));
     theme.patch(&by("seven"), APPLY, object(json!({ "metadata": { "resourceVersion": "<<now/metadata/resourceVersion>>" }, "data": { "g": "2" } })));
@@ -178,23 +189,26 @@ fn owners(
     );
     theme.patch(&by("seven"), APPLY, object(json!({ "immutable": true, "data": { "g": "2" } })));
     theme.patch(&by("seven"), APPLY, object(json!({ "immutable": true, "data": { "g": "3" } })));
+
     for accept in [YAML, TABLE, PARTIAL, PROTOBUF, "text/html"] {
         let same = object(json!({ "immutable": true, "data": { "g": "2" } }));
         let request = theme.patch(&by("seven"), APPLY, same).accept(accept);
         if matches!(accept, YAML | PROTOBUF) {
-            // Whose write is the older one is luck, and these tell it by their order.
+            // These formats list the managers in the order of their times, which depends on timing.
             request.head_only();
         }
     }
+
     theme.patch(one, MERGE, r#"{"metadata":{"managedFields":[{}]}}"#);
     theme.patch(&by("eight"), APPLY, object(json!({ "metadata": { "labels": { "y": "9" } } })));
     theme.patch(one, JSON, "{}");
     theme.delete(one);
+
     migration(theme);
-    ancients(theme);
+    many_updaters(theme);
 }
 
-/// From kubectl's client-side apply to its server-side one.
+/// Moves an object from kubectl's client-side apply to its server-side apply.
 fn migration(theme: &mut Theme) {
     let all = "/api/v1/namespaces/$NS/configmaps";
     let last = r#"{"apiVersion":"v1","kind":"ConfigMap","metadata":{"annotations":{},"name":"k","namespace":"differ-apply"},"data":{"a":"1","b":"2"}}"#;
@@ -210,9 +224,9 @@ fn migration(theme: &mut Theme) {
     theme.get(&format!("{all}/k"));
 }
 
-/// More than ten writers: the oldest become one. Their names are in the order of their writes, so
-/// that it does not matter which of them share a second.
-fn ancients(theme: &mut Theme) {
+/// With more than ten updaters, the server merges the oldest into one entry. Their names sort in the order of their
+/// writes, so it does not matter which of them share a second.
+fn many_updaters(theme: &mut Theme) {
     let all = "/api/v1/namespaces/$NS/configmaps";
     theme.post(
         &format!("{all}?fieldManager=w00"),
@@ -225,7 +239,7 @@ fn ancients(theme: &mut Theme) {
     theme.patch(&format!("{all}/old?fieldManager=w13"), MERGE, r#"{"data":{"k1":"y"}}"#);
 }
 
-/// Lists by key, sets, and atomic ones, of built-in kinds.
+/// Applies keyed lists, sets and atomic lists of built-in kinds.
 fn lists() -> Theme {
     let mut theme = Theme::new("applylists");
     let account = |manager: &str| format!("/api/v1/namespaces/$NS/serviceaccounts/a?fieldManager={manager}");
@@ -236,6 +250,7 @@ fn lists() -> Theme {
         object["metadata"] = json!({ "name": "a" });
         object
     };
+
     for (manager, content) in [
         ("one", json!({ "secrets": [{ "name": "x" }, { "name": "y" }] })),
         ("two", json!({ "secrets": [{ "name": "y" }, { "name": "z" }] })),
@@ -253,6 +268,7 @@ fn lists() -> Theme {
     ] {
         theme.patch(&account(manager), APPLY, with(content));
     }
+
     let rules = "/apis/rbac.authorization.k8s.io/v1/namespaces/$NS/roles/r";
     let role = |verbs: Value| {
         json!({
@@ -265,6 +281,7 @@ fn lists() -> Theme {
     theme.patch(&format!("{rules}?fieldManager=two"), APPLY, role(json!(["list"])));
     theme.patch(&format!("{rules}?fieldManager=two&force=true"), APPLY, role(json!(["list"])));
     theme.patch(&format!("{rules}?fieldManager=two"), APPLY, role(json!([])));
+
     let pods = "/api/v1/namespaces/$NS/pods/p";
     let pod =
         |spec: Value| json!({ "apiVersion": "v1", "kind": "Pod", "metadata": { "name": "p" }, "spec": spec });
@@ -274,6 +291,7 @@ fn lists() -> Theme {
             "containers": [{ "name": "c", "image": "i:1", "env": [{ "name": "A", "value": "1" }], "ports": [{ "containerPort": 80 }] }],
         })
     };
+
     theme.patch(&format!("{pods}?fieldManager=one"), APPLY, pod(base()));
     theme.patch(&format!("{pods}?fieldManager=one"), APPLY, pod(base()));
     theme.patch(
@@ -296,6 +314,7 @@ fn lists() -> Theme {
         APPLY,
         pod(json!({ "tolerations": [{ "key": "k", "operator": "Exists" }] })),
     );
+
     theme.patch(
         &format!("{pods}/status?fieldManager=kubelet"),
         APPLY,
@@ -312,6 +331,7 @@ fn lists() -> Theme {
         "apiVersion": "v1", "kind": "Pod", "metadata": { "name": "p" }, "spec": { "nodeName": "x" }, "status": {},
     }));
     theme.delete(&format!("{pods}?gracePeriodSeconds=0"));
+
     let lease = "/apis/coordination.k8s.io/v1/namespaces/$NS/leases/l";
     for (manager, holder) in [("one", "a"), ("two", "b"), ("two", "a")] {
         theme.patch(
@@ -326,7 +346,7 @@ fn lists() -> Theme {
     theme
 }
 
-/// Custom resources, whose lists are as their schema says.
+/// Applies a custom resource, whose lists merge as its schema declares.
 fn custom() -> Theme {
     let mut theme = Theme::new("applywidgets");
     super::definitions::define(&mut theme, "apply.example.com");
@@ -356,6 +376,7 @@ fn custom() -> Theme {
     ] {
         theme.patch(&format!("{one}?fieldManager={manager}&force={force}"), APPLY, widget(spec));
     }
+
     theme.patch(
         &format!("{one}?fieldManager=one&fieldValidation=Strict"),
         APPLY,
@@ -371,6 +392,7 @@ fn custom() -> Theme {
         APPLY,
         json!({ "apiVersion": "apply.example.com/v1", "kind": "Gadget", "metadata": { "name": "w" } }),
     );
+
     theme.patch(&format!("{one}?fieldManager=one"), APPLY, json!({ "apiVersion": "apply.example.com/v1", "kind": "Widget", "metadata": { "name": "w" }, "status": { "phase": "x" }, "spec": {} }));
     theme.patch(&format!("{one}/status?fieldManager=s"), APPLY, json!({ "apiVersion": "apply.example.com/v1", "kind": "Widget", "metadata": { "name": "w" }, "status": { "phase": "x" } }));
     theme.patch(&format!("{one}/status?fieldManager=t"), APPLY, json!({ "apiVersion": "apply.example.com/v1", "kind": "Widget", "metadata": { "name": "w" }, "status": { "phase": "y" } }));

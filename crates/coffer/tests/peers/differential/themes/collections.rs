@@ -77,6 +77,7 @@ fn selectors(theme: &mut Theme, all: &str) {
     let long = "x".repeat(64);
     theme.get(&format!("{all}?labelSelector={long}"));
     theme.get(&format!("{all}?labelSelector=a%3D{long}"));
+
     for selector in [
         "metadata.name%3Ds1",
         "metadata.name%3D%3Ds1",
@@ -112,6 +113,7 @@ fn selectors(theme: &mut Theme, all: &str) {
     }
     theme.get(&format!("{all}?fieldSelector=type%3DOpaque&labelSelector=tier%3Dback"));
     theme.get(&format!("{all}?labelSelector=tier&labelSelector=color"));
+
     let root = "/api/v1/namespaces/$NS";
     for (plural, selector) in [
         ("configmaps", "type%3DOpaque"),
@@ -133,6 +135,7 @@ fn selectors(theme: &mut Theme, all: &str) {
     ] {
         theme.get(&format!("{root}/{plural}?fieldSelector={selector}"));
     }
+
     theme.get("/api/v1/namespaces?fieldSelector=status.phase%3DTerminating,metadata.name%3D$NS");
     theme.get("/api/v1/namespaces?fieldSelector=name%3D$NS");
     theme.get("/api/v1/namespaces?fieldSelector=spec.finalizers%3Dx");
@@ -159,6 +162,7 @@ fn paging(theme: &mut Theme, all: &str) {
     theme.get(&format!("{all}?limit=2")).accept(PARTIALS);
     theme.get(&format!("{all}?limit=2")).accept("application/vnd.kubernetes.protobuf").head_only();
     theme.get("/api/v1/namespaces/$NS/configmaps?limit=1&continue=<<p1/metadata/continue>>");
+
     theme.get(&format!("{all}?limit=2&resourceVersion=0"));
     theme.get(&format!("{all}?limit=2&resourceVersion=<<last/metadata/resourceVersion>>"));
     theme.get(&format!("{all}?limit=2&resourceVersion=0&continue=<<p1/metadata/continue>>"));
@@ -167,15 +171,17 @@ fn paging(theme: &mut Theme, all: &str) {
     theme.get(&format!(
         "{all}?limit=2&resourceVersion=5&resourceVersionMatch=NotOlderThan&continue=<<p1/metadata/continue>>"
     ));
+
     for limit in ["0", "-1", "x", "1.5", "", "99999999999999999999", "6", "7"] {
         theme.get(&format!("{all}?limit={limit}"));
     }
+
     for token in [
         "",
         "x",
         "%20",
         "e30",
-        // {"v":"meta.k8s.io/v1"} and its kin.
+        // Encodings of {"v":"meta.k8s.io/v1"} and of variants with other fields.
         "eyJ2IjoibWV0YS5rOHMuaW8vdjEifQ",
         "eyJ2IjoibWV0YS5rOHMuaW8vdjEiLCJydiI6NX0",
         "eyJ2IjoibWV0YS5rOHMuaW8vdjEiLCJydiI6LTEsInN0YXJ0IjoiczJcdTAwMDAifQ",
@@ -197,6 +203,7 @@ fn versions(theme: &mut Theme, all: &str) {
         }
     }
     theme.get(&format!("{all}?resourceVersion=1&resourceVersionMatch=NotOlderThan"));
+
     for query in [
         "sendInitialEvents=true",
         "sendInitialEvents=false",

@@ -1,4 +1,4 @@
-//! Creation, beyond what the lifecycle of each kind tries.
+//! Creation, beyond the requests that `lifecycle` sends for every kind.
 
 use serde_json::{Value, json};
 
@@ -9,7 +9,7 @@ pub(super) fn themes() -> Vec<Theme> {
     vec![metadata(), kinds()]
 }
 
-/// The rules of metadata, with a ConfigMap that never comes to be.
+/// The validation of metadata, mostly in dry-run creations of a ConfigMap.
 fn metadata() -> Theme {
     let mut theme = Theme::new("metadata");
     let all = "/api/v1/namespaces/$NS/configmaps";
@@ -25,6 +25,7 @@ fn metadata() -> Theme {
     theme
         .post(all, json!({ "metadata": { "generateName": format!("gen-{}", "x".repeat(100)) } }))
         .head_only();
+
     let label = |key: &str, value: Value| json!({ "metadata": { "name": "n", "labels": { key: value } } });
     for (key, value) in [
         ("a", json!("b")),
@@ -47,6 +48,7 @@ fn metadata() -> Theme {
     ] {
         theme.post(&create, label(key, value));
     }
+
     for annotations in [
         json!({ "A/b": "" }),
         json!({ "a b": "c" }),
@@ -61,6 +63,7 @@ fn metadata() -> Theme {
             request.head_only();
         }
     }
+
     let owner = |changes: Value| {
         let mut owner = json!({ "apiVersion": "example.com/v1", "kind": "Owner", "name": "p", "uid": "u" });
         for (key, value) in changes.as_object().expect("an object") {
@@ -84,6 +87,7 @@ fn metadata() -> Theme {
     ] {
         theme.post(&create, json!({ "metadata": { "name": "n", "ownerReferences": owners } }));
     }
+
     for finalizers in [
         json!(["kubernetes"]),
         json!(["orphan", "foregroundDeletion"]),
@@ -96,6 +100,7 @@ fn metadata() -> Theme {
     ] {
         theme.post(&create, json!({ "metadata": { "name": "n", "finalizers": finalizers } }));
     }
+
     for managed in [
         json!([{}]),
         json!([{ "manager": "m", "operation": "Update", "apiVersion": "v1", "fieldsType": "FieldsV1", "fieldsV1": { "f:data": {} } }]),
@@ -108,6 +113,7 @@ fn metadata() -> Theme {
             json!({ "metadata": { "name": "n", "managedFields": managed }, "data": { "a": "b" } }),
         );
     }
+
     for (field, value) in [
         ("creationTimestamp", json!("2001-02-03T04:05:06Z")),
         ("creationTimestamp", json!("yesterday")),
@@ -131,6 +137,7 @@ fn metadata() -> Theme {
         object["metadata"][field] = value;
         theme.post(&create, object);
     }
+
     query_options(&mut theme, all);
     theme
 }
@@ -165,18 +172,20 @@ fn query_options(theme: &mut Theme, all: &str) {
     ] {
         theme.post(&format!("{all}?{query}"), &object);
     }
+
     let manager = "m".repeat(129);
     theme.post(&format!("{all}?dryRun=All&fieldManager={manager}"), &object);
     theme.post(&format!("{all}?dryRun=All"), &object).header("user-agent", "");
     theme.post(&format!("{all}?dryRun=All"), &object).header("user-agent", "a".repeat(200));
     theme.post(&format!("{all}?dryRun=All"), &object).header("user-agent", "curl/8.0");
     theme.post(&format!("{all}?dryRun=All"), &object).header("user-agent", "Mozilla/5.0 (X)");
+
     theme.post("/api/v1/namespaces/nowhere/configmaps", &object);
     theme.post("/api/v1/configmaps", &object);
     theme.post("/api/v1/namespaces/Bad_Name/configmaps", &object);
 }
 
-/// What only some kinds have.
+/// The validation of each kind's own fields, and the decoding of YAML, JSON and protobuf bodies.
 fn kinds() -> Theme {
     let mut theme = Theme::new("validation");
     let dry = |path: &str| format!("{path}?dryRun=All");
@@ -203,6 +212,7 @@ fn kinds() -> Theme {
         object["metadata"] = json!({ "name": "n" });
         theme.post(&maps, object);
     }
+
     let accounts = dry("/api/v1/namespaces/$NS/serviceaccounts");
     for content in [
         json!({ "secrets": [{ "name": "" }] }),
@@ -214,6 +224,7 @@ fn kinds() -> Theme {
         object["metadata"] = json!({ "name": "n" });
         theme.post(&accounts, object);
     }
+
     let leases = dry("/apis/coordination.k8s.io/v1/namespaces/$NS/leases");
     for spec in [
         json!({}),
@@ -236,6 +247,7 @@ fn kinds() -> Theme {
         theme.post(&leases, json!({ "metadata": { "name": "n" }, "spec": spec }));
     }
     theme.post(&leases, json!({ "metadata": { "name": "n" } }));
+
     let namespaces = dry("/api/v1/namespaces");
     for content in [
         json!({ "metadata": { "name": "a.b" } }),
@@ -249,9 +261,11 @@ fn kinds() -> Theme {
     ] {
         theme.post(&namespaces, content);
     }
+
     rbac(&mut theme);
     events(&mut theme);
     protobuf(&mut theme);
+
     theme.post(&maps, "metadata: {name: n}\ndata: {a: yes}\n").sent_as(YAML);
     theme.post(&maps, "metadata: {name: n}\ndata: {a: \"yes\", b: 'no', c: |\n  x\n  y\n}\n").sent_as(YAML);
     theme
@@ -269,6 +283,7 @@ fn kinds() -> Theme {
     theme
         .post(&format!("{maps}&fieldValidation=Strict"), "metadata: {name: n, odd: 1}\nodd: 2\n")
         .sent_as(YAML);
+
     theme.post(&maps, "metadata: {name: n}").sent_as("application/yaml; charset=utf-8");
     theme.post(&maps, r#"{"metadata":{"name":"n"}}"#).sent_as("application/json; charset=utf-8");
     theme.post(&maps, r#"{"metadata":{"name":"n"}}"#).sent_as("");
@@ -276,6 +291,7 @@ fn kinds() -> Theme {
     theme.post(&maps, r#"{"metadata":{"name":"n"}}"#).sent_as("application/json;");
     theme.post(&maps, r#"{"metadata":{"name":"n"}}"#).sent_as("*/*");
     theme.post(&maps, r#"{"metadata":{"name":"n"}}"#).sent_as("application");
+
     for text in [
         r#"{"metadata":{"name":"n"},"data":{"a":"\ud800"}}"#,
         r#"{"metadata":{"name":"n"},"data":{"a":"\u00e9\/\b\t"}}"#,
@@ -294,6 +310,7 @@ fn kinds() -> Theme {
     ] {
         theme.post(&maps, text);
     }
+
     let mut broken = br#"{"metadata":{"name":"n"},"data":{"a":""#.to_vec();
     broken.extend([0xff, 0xfe]);
     broken.extend(br#""}}"#);
@@ -321,12 +338,14 @@ fn rbac(theme: &mut Theme) {
         theme.post(&roles, json!({ "metadata": { "name": "n:a" }, "rules": [rule] }));
         theme.post(&cluster, json!({ "metadata": { "name": "differ:n" }, "rules": [rule] }));
     }
+
     for name in ["a:b", "a b", "a%b", "a/b", ".", "", "Ü"] {
         theme.post(&roles, json!({ "metadata": { "name": name } }));
     }
     theme.post(&cluster, json!({ "metadata": { "name": "n" }, "aggregationRule": {} }));
     theme.post(&cluster, json!({ "metadata": { "name": "n" }, "aggregationRule": { "clusterRoleSelectors": [{ "matchLabels": { "a b": "c" } }] } }));
     theme.post(&cluster, json!({ "metadata": { "name": "n" }, "aggregationRule": { "clusterRoleSelectors": [{ "matchExpressions": [{ "key": "k", "operator": "Odd" }] }] } }));
+
     let bindings = format!("{root}/namespaces/$NS/rolebindings?dryRun=All");
     let cluster = format!("{root}/clusterrolebindings?dryRun=All");
     let role = json!({ "apiGroup": "rbac.authorization.k8s.io", "kind": "Role", "name": "r" });
@@ -370,6 +389,7 @@ fn events(theme: &mut Theme) {
         object["metadata"] = json!({ "name": "n" });
         theme.post(old, object);
     }
+
     let new = "/apis/events.k8s.io/v1/namespaces/$NS/events?dryRun=All";
     let whole = || {
         json!({

@@ -1,4 +1,4 @@
-//! Custom resources: definitions good and bad, and objects under their schemas.
+//! Valid and invalid CRDs, and custom resources under their schemas.
 
 use serde_json::{Value, json};
 
@@ -38,6 +38,7 @@ pub(super) fn define(theme: &mut Theme, group: &str) {
         } },
         "status": { "type": "object", "properties": { "phase": { "type": "string" }, "seen": { "type": "integer" } } },
     } });
+
     let definition = json!({
         "apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition",
         "metadata": { "name": format!("widgets.{group}") },
@@ -56,12 +57,13 @@ pub(super) fn define(theme: &mut Theme, group: &str) {
             }],
         },
     });
+
     theme.post(DEFINITIONS, definition);
     theme.get(&format!("{DEFINITIONS}/widgets.{group}")).until("/status/conditions/1/status", "True");
     theme.get(&format!("/apis/{group}/v1/namespaces/$NS/widgets")).until("/kind", "WidgetList");
 }
 
-/// The definition that the kind of the lifecycle has.
+/// Defines the widgets on which `lifecycle` tests a custom resource.
 pub(super) fn widgets(theme: &mut Theme) {
     define(theme, "differ.example.com");
 }
@@ -76,7 +78,7 @@ pub(super) fn theme() -> Theme {
     theme
 }
 
-/// A definition with one thing changed.
+/// A valid CRD with `value` at the JSON pointer `pointer`.
 fn changed(pointer: &str, value: Value) -> Value {
     let mut definition = json!({
         "metadata": { "name": "gadgets.bad.example.com" },
@@ -122,6 +124,7 @@ fn bad_definitions(theme: &mut Theme) {
     for (pointer, value) in cases {
         theme.post(&create, changed(pointer, value));
     }
+
     let schemas = [
         json!({}),
         json!({ "type": "string" }),
@@ -151,6 +154,7 @@ fn bad_definitions(theme: &mut Theme) {
     for schema in schemas {
         theme.post(&create, changed("/spec/versions/0/schema", json!({ "openAPIV3Schema": schema })));
     }
+
     let columns = [
         json!([{ "name": "A", "type": "string", "jsonPath": ".spec.a" }]),
         json!([{ "name": "A", "type": "text", "jsonPath": ".spec.a" }]),
@@ -161,6 +165,7 @@ fn bad_definitions(theme: &mut Theme) {
     for columns in columns {
         theme.post(&create, changed("/spec/versions/0/additionalPrinterColumns", columns));
     }
+
     theme.post(&create, changed("/spec/group", json!("bad.k8s.io")));
     theme.post(&create, "{}");
     theme.post(&create, json!({ "spec": { "versions": "x" } }));
@@ -220,6 +225,7 @@ fn objects(theme: &mut Theme) {
     for spec in specs {
         theme.post(&create, with(spec));
     }
+
     theme.post(
         &create,
         json!({ "apiVersion": "schemas.example.com/v1", "kind": "Widget", "metadata": { "name": "w" } }),
@@ -231,6 +237,7 @@ fn objects(theme: &mut Theme) {
     );
     theme.post(&create, json!({ "apiVersion": "schemas.example.com/v2", "kind": "Widget", "metadata": { "name": "w" }, "spec": {} }));
     theme.post(&create, json!({ "apiVersion": "schemas.example.com/v1", "kind": "Gadget", "metadata": { "name": "w" }, "spec": {} }));
+
     theme.post(&format!("{create}&fieldValidation=Strict"), with(json!({ "unknown": 1 })));
     theme.post(&format!("{create}&fieldValidation=Strict"), r#"{"apiVersion":"schemas.example.com/v1","kind":"Widget","metadata":{"name":"w"},"spec":{"size":1,"size":2}}"#);
     theme.post(&create, "apiVersion: schemas.example.com/v1\nkind: Widget\nmetadata: {name: w}\nspec: {size: 1, size: 2, port: 0x10}\n").sent_as(YAML);
@@ -240,6 +247,7 @@ fn objects(theme: &mut Theme) {
             "apiVersion: schemas.example.com/v1\nkind: Widget\nmetadata: {name: w}\nspec: {code: yes}\n",
         )
         .sent_as(YAML);
+
     let mut full = with(
         json!({ "size": 5, "when": "2001-02-03T04:05:06Z", "parts": [{ "name": "p" }, { "name": "q" }] }),
     );
@@ -248,6 +256,7 @@ fn objects(theme: &mut Theme) {
     theme.get(all).accept(TABLE);
     theme.get(&format!("{all}?includeObject=Object")).accept(TABLE);
     theme.get(&format!("{all}?fieldSelector=spec.size%3D5"));
+
     let one = format!("{all}/w");
     theme.patch(&one, STRATEGIC, "{}");
     theme.patch(&one, MERGE, r#"{"spec":{"size":"x"}}"#);
@@ -261,6 +270,7 @@ fn objects(theme: &mut Theme) {
     theme.patch(&one, MERGE, r#"{"metadata":{"generation":77}}"#);
     theme.patch(&one, MERGE, r#"{"spec":null}"#);
     theme.patch(&one, MERGE, r#"{"apiVersion":"schemas.example.com/v2"}"#);
+
     theme.put(&one, with(json!({ "size": 7 })));
     theme.get(&one).keep("w");
     let mut replaced = with(json!({ "size": 7 }));
@@ -278,6 +288,7 @@ fn status(theme: &mut Theme) {
     theme.patch(&status, MERGE, r#"{"status":{"seen":"x"}}"#);
     theme.patch(&status, MERGE, r#"{"spec":{"size":9},"metadata":{"labels":{"a":"b"}}}"#);
     theme.patch(&status, PATCH, r#"[{"op":"replace","path":"/status/phase","value":"Done"}]"#);
+
     theme.get(one).keep("w");
     theme.put(
         &status,
@@ -290,6 +301,7 @@ fn status(theme: &mut Theme) {
     theme.put(&status, json!({
         "apiVersion": "schemas.example.com/v1", "kind": "Widget", "metadata": { "name": "w" }, "status": {},
     }));
+
     theme.post(&status, "{}");
     theme.delete(&status);
     theme.get(&status).accept(TABLE);
@@ -314,13 +326,15 @@ fn evolution(theme: &mut Theme) {
     ] {
         theme.patch(&format!("{one}?dryRun=All"), MERGE, patch);
     }
+
     theme.patch(&format!("{one}/status?dryRun=All"), MERGE, r#"{"status":{"storedVersions":[]}}"#);
     theme.patch(&format!("{one}/status?dryRun=All"), MERGE, r#"{"status":{"storedVersions":["v0"]}}"#);
     theme.get(&format!("{one}/status"));
     theme.get(&one).accept(TABLE);
-    // In the order of who wrote first, which is luck.
+    // YAML lists the managers in the order of their times, which depends on timing.
     theme.get(&one).accept(YAML).head_only();
     theme.patch(&one, JSON, "{}");
+
     theme.get("/apis/schemas.example.com");
     theme.get("/apis/schemas.example.com/v1");
     theme.get("/apis/schemas.example.com/v2");

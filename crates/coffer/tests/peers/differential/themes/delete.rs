@@ -17,10 +17,10 @@ pub(super) fn theme() -> Theme {
 
 fn options(theme: &mut Theme, all: &str) {
     let one = format!("{all}/d");
-    let make = |theme: &mut Theme| {
+    let create = |theme: &mut Theme| {
         theme.post(all, json!({ "metadata": { "name": "d", "labels": { "l": "d" } } }));
     };
-    make(theme);
+    create(theme);
     for query in [
         "dryRun=All",
         "dryRun=x",
@@ -43,6 +43,7 @@ fn options(theme: &mut Theme, all: &str) {
     ] {
         theme.delete(&format!("{one}?{query}"));
     }
+
     for body in [
         json!({ "apiVersion": "v1", "kind": "DeleteOptions", "dryRun": ["All"] }),
         json!({ "apiVersion": "meta.k8s.io/v1", "kind": "DeleteOptions", "dryRun": ["All"] }),
@@ -75,6 +76,7 @@ fn options(theme: &mut Theme, all: &str) {
     ] {
         theme.delete_with(&one, body);
     }
+
     theme.delete_with(&one, "{");
     theme.delete_with(&one, "dryRun: [All]\n").sent_as(YAML);
     theme.delete_with(&one, "dryRun: [\n").sent_as(YAML);
@@ -82,28 +84,32 @@ fn options(theme: &mut Theme, all: &str) {
     theme.delete_with(&one, r#"{"dryRun":["All"]}"#).sent_as("");
     theme.delete_with(&one, r#"{"dryRun":["All"],"dryRun":["All"]}"#);
     theme.delete_with(&format!("{one}?dryRun=All"), json!({ "propagationPolicy": "Orphan" }));
-    make(theme);
-    // DeleteOptions: preconditions 2 (uid 1), dryRun 5.
+
+    create(theme);
+    // In DeleteOptions, `preconditions` is field 2 with `uid` as its field 1, and `dryRun` is field 5.
     let wrong = message(&[Field::Message(2, message(&[Field::Text(1, "x")]))]);
     let dry = message(&[Field::Text(5, "All")]);
     theme.delete_with(&one, envelope("v1", "DeleteOptions", wrong)).sent_as(PROTOBUF);
     theme.delete_with(&one, envelope("v1", "DeleteOptions", dry.clone())).sent_as(PROTOBUF);
     theme.delete_with(&one, envelope("meta.k8s.io/v1", "DeleteOptions", dry)).sent_as(PROTOBUF);
     theme.delete_with(&one, "k8s").sent_as(PROTOBUF);
+
     for accept in [YAML, PROTOBUF, TABLE, PARTIAL, "text/html"] {
-        make(theme);
+        create(theme);
         theme.delete(&one).accept(accept);
     }
-    make(theme);
+    create(theme);
     theme.delete(&format!("{one}?orphanDependents=false"));
-    make(theme);
+    create(theme);
     theme.delete(&format!("{one}?propagationPolicy=Background&gracePeriodSeconds=0"));
     theme.delete(&one);
+
     theme.delete("/api/v1/configmaps/d");
     theme.delete("/api/v1/namespaces/nowhere/configmaps/d");
     theme.delete("/api/v1/namespaces/nowhere/configmaps");
     theme.delete(&format!("{all}/UPPER"));
     theme.delete(&format!("{all}/d/status"));
+
     for name in ["default", "kube-system", "kube-public", "kube-node-lease"] {
         theme.delete(&format!("/api/v1/namespaces/{name}?dryRun=All"));
     }
@@ -126,6 +132,7 @@ fn finalizers(theme: &mut Theme, all: &str) {
         theme.delete(&format!("{one}{policy}"));
         theme.get(&one);
     }
+
     let one = format!("{all}/held");
     theme.put(
         &one,
@@ -143,29 +150,32 @@ fn finalizers(theme: &mut Theme, all: &str) {
     theme.get(&one);
     theme.patch(&format!("{all}/heldboth"), MERGE, r#"{"metadata":{"finalizers":null}}"#);
     theme.get(&format!("{all}/heldboth"));
+
     let lease = "/apis/coordination.k8s.io/v1/namespaces/$NS/leases";
     theme.post(lease, json!({ "metadata": { "name": "l", "finalizers": ["example.com/hold"] } }));
     theme.delete(&format!("{lease}/l"));
     theme.patch(&format!("{lease}/l"), MERGE, r#"{"metadata":{"finalizers":null}}"#);
+
     let account = "/api/v1/namespaces/$NS/serviceaccounts";
     theme.post(account, json!({ "metadata": { "name": "a" } }));
     theme.delete(&format!("{account}/a"));
 }
 
 fn collections(theme: &mut Theme, all: &str) {
-    let make = |theme: &mut Theme, name: &str, metadata: Value| {
+    let create = |theme: &mut Theme, name: &str, metadata: Value| {
         let mut metadata = metadata;
         metadata["name"] = name.into();
         theme.post(all, json!({ "metadata": metadata }));
     };
     for index in 0..4 {
-        make(
+        create(
             theme,
             &format!("c{index}"),
             json!({ "labels": { "set": if index < 2 { "low" } else { "high" } } }),
         );
     }
-    make(theme, "c4", json!({ "labels": { "set": "kept" }, "finalizers": ["example.com/hold"] }));
+    create(theme, "c4", json!({ "labels": { "set": "kept" }, "finalizers": ["example.com/hold"] }));
+
     for query in [
         "dryRun=All&labelSelector=set",
         "dryRun=x",
@@ -187,6 +197,7 @@ fn collections(theme: &mut Theme, all: &str) {
     ] {
         theme.delete(&format!("{all}?{query}"));
     }
+
     theme.delete_with(&format!("{all}?labelSelector=set"), json!({ "preconditions": { "uid": "x" } }));
     theme.delete_with(
         &format!("{all}?labelSelector=set"),
@@ -195,6 +206,7 @@ fn collections(theme: &mut Theme, all: &str) {
     theme.delete_with(&format!("{all}?labelSelector=set"), json!({ "dryRun": ["All"] }));
     theme.delete_with(&format!("{all}?labelSelector=set"), "{");
     theme.delete_with(&format!("{all}?labelSelector=none"), "{}").sent_as("text/plain");
+
     theme.delete(&format!("{all}?labelSelector=set%3Dlow")).accept(TABLE);
     theme.delete(&format!("{all}?labelSelector=set%3Dhigh&limit=1"));
     theme.get(&format!("{all}?labelSelector=set"));
@@ -202,6 +214,7 @@ fn collections(theme: &mut Theme, all: &str) {
     theme.delete(&format!("{all}?labelSelector=set")).accept(PROTOBUF).head_only();
     theme.patch(&format!("{all}/c4"), MERGE, r#"{"metadata":{"finalizers":null}}"#);
     theme.get(&format!("{all}?labelSelector=set"));
+
     theme.delete("/api/v1/configmaps?labelSelector=none");
     theme.delete("/apis/rbac.authorization.k8s.io/v1/clusterroles?labelSelector=none");
     theme.delete("/api/v1/nodes?labelSelector=none");
@@ -209,7 +222,7 @@ fn collections(theme: &mut Theme, all: &str) {
 
 fn pods(theme: &mut Theme) {
     let all = "/api/v1/namespaces/$NS/pods";
-    let make = |theme: &mut Theme, name: &str, grace: Value, node: &str| {
+    let create = |theme: &mut Theme, name: &str, grace: Value, node: &str| {
         theme.post(
             all,
             json!({ "metadata": { "name": name }, "spec": {
@@ -218,10 +231,12 @@ fn pods(theme: &mut Theme) {
         } }),
         );
     };
-    make(theme, "unbound", json!(null), "");
+
+    create(theme, "unbound", json!(null), "");
     theme.delete(&format!("{all}/unbound"));
     theme.get(&format!("{all}/unbound"));
-    make(theme, "bound", json!(20), "differ-no-node");
+
+    create(theme, "bound", json!(20), "differ-no-node");
     let bound = format!("{all}/bound");
     theme.delete(&format!("{bound}?dryRun=All"));
     theme.delete(&bound);
@@ -233,9 +248,10 @@ fn pods(theme: &mut Theme) {
     theme.delete_with(&bound, json!({ "gracePeriodSeconds": 0, "preconditions": { "uid": "x" } }));
     theme.delete(&format!("{bound}?gracePeriodSeconds=0"));
     theme.get(&bound);
-    make(theme, "quick", json!(0), "differ-no-node");
+
+    create(theme, "quick", json!(0), "differ-no-node");
     theme.delete(&format!("{all}/quick"));
-    make(theme, "gone", json!(5), "differ-no-node");
+    create(theme, "gone", json!(5), "differ-no-node");
     theme.delete(&format!("{all}?fieldSelector=metadata.name%3Dgone"));
     theme.delete(&format!("{all}?gracePeriodSeconds=0&fieldSelector=metadata.name%3Dgone"));
 }

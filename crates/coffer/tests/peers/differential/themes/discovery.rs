@@ -1,4 +1,4 @@
-//! What tells of the API itself. Coffer serves fewer kinds: lists are compared in what both name.
+//! Discovery, OpenAPI and health endpoints. Coffer serves fewer kinds, so lists are compared in their common entries.
 
 use super::super::request::{PROTOBUF, Theme, YAML};
 
@@ -33,6 +33,7 @@ pub(super) fn theme() -> Theme {
         theme.get(path).accept(PROTOBUF).head_only();
         theme.get(path).accept(YAML).head_only();
     }
+
     for path in ["/api", "/apis"] {
         theme.get(path).accept(AGGREGATED).common();
         theme
@@ -57,6 +58,7 @@ pub(super) fn theme() -> Theme {
         theme.get(path).accept(AGGREGATED).header("accept-encoding", "gzip").head_only();
         theme.get(&format!("{path}?pretty=1")).common();
     }
+
     theme.get("/openapi/v3").head_only();
     theme.get("/openapi/v3").accept("text/html").head_only();
     theme.get("/openapi/v3/nothing");
@@ -72,9 +74,11 @@ pub(super) fn theme() -> Theme {
         .accept("application/com.github.proto-openapi.spec.v3.v1.0+protobuf")
         .head_only();
     theme.get("/openapi/v3/apis/coordination.k8s.io/v1").accept("*/*").head_only();
+
     theme.get("/openapi/v2").head_only();
     theme.get("/openapi/v2").accept("text/html").head_only();
     theme.get("/openapi/v2").accept("application/com.github.proto-openapi.spec.v2@v1.0+protobuf").head_only();
+
     theme.get("/version").head_only();
     theme.get("/version").accept("text/html").head_only();
     theme.get("/.well-known/openid-configuration");

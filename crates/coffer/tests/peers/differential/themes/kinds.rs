@@ -1,27 +1,27 @@
-//! The kinds that are asked about, each with an object of it.
+//! The kinds that the themes cover, each with a sample object.
 
 use serde_json::{Value, json};
 
 use super::super::protobuf::{Field, message};
 
-/// One kind, and what an object of it may hold.
+/// A kind, with the content of a sample object.
 pub(super) struct Kind {
-    /// Where it is served: `/api/v1` or `/apis/GROUP/VERSION`.
+    /// The path of its API group: `/api/v1` or `/apis/GROUP/VERSION`.
     pub(super) root: &'static str,
     pub(super) api_version: &'static str,
     pub(super) kind: &'static str,
     pub(super) plural: &'static str,
     pub(super) namespaced: bool,
-    /// An object without its metadata.
+    /// Returns the sample object without its metadata.
     pub(super) content: fn() -> Value,
-    /// A merge patch that changes it.
+    /// Returns a merge patch that changes the sample.
     pub(super) change: fn() -> Value,
-    /// The same content in protobuf, without metadata; nothing for custom resources.
+    /// Returns a sample's fields in protobuf, without metadata. They are empty for some kinds.
     pub(super) protobuf: fn() -> Vec<u8>,
 }
 
 impl Kind {
-    /// The collection, in the theme's namespace.
+    /// The path of the collection, in the theme's namespace if the kind has namespaces.
     pub(super) fn collection(&self) -> String {
         if self.namespaced {
             format!("{}/namespaces/$NS/{}", self.root, self.plural)
@@ -30,12 +30,12 @@ impl Kind {
         }
     }
 
-    /// One object.
+    /// The path of the object `name`.
     pub(super) fn path(&self, name: &str) -> String {
         format!("{}/{}", self.collection(), self.name(name))
     }
 
-    /// The name of an object: those without a namespace need one of their own.
+    /// The full name of the object `name`. Cluster-scoped objects get a prefix, and CRDs the name that they must have.
     pub(super) fn name(&self, name: &str) -> String {
         match self.plural {
             "customresourcedefinitions" => format!("{name}things.differ.example.com"),
@@ -44,7 +44,7 @@ impl Kind {
         }
     }
 
-    /// An object with metadata besides its name.
+    /// The sample object under `name`, with further `metadata`.
     pub(super) fn object_with(&self, name: &str, metadata: Value) -> Value {
         let mut object = (self.content)();
         if self.plural == "customresourcedefinitions" {
@@ -58,7 +58,7 @@ impl Kind {
         object
     }
 
-    /// An object.
+    /// The sample object under `name`.
     pub(super) fn object(&self, name: &str) -> Value {
         self.object_with(name, json!({}))
     }
@@ -174,7 +174,7 @@ pub(super) const CUSTOM: Kind = Kind {
     protobuf: nothing,
 };
 
-/// Every kind.
+/// The kinds whose whole lifecycle is compared.
 pub(super) const KINDS: &[Kind] = &[
     SECRETS,
     CONFIG_MAPS,

@@ -1,4 +1,4 @@
-//! The life of an object of each kind: every verb, medium and option once.
+//! The lifecycle of an object of each kind, with every verb, media type and option once.
 
 use serde_json::{Value, json};
 
@@ -8,7 +8,7 @@ use super::super::request::{
 };
 use super::kinds::{KINDS, Kind};
 
-/// One for each kind.
+/// One theme for each kind.
 pub(super) fn themes() -> Vec<Theme> {
     KINDS.iter().map(theme).collect()
 }
@@ -21,19 +21,23 @@ fn theme(kind: &Kind) -> Theme {
     if kind.plural == "widgets" {
         super::definitions::widgets(theme_ref);
     }
+
     created(theme_ref, kind);
     read(theme_ref, kind);
     updated(theme_ref, kind);
     patched(theme_ref, kind);
     applied(theme_ref, kind);
     deleted(theme_ref, kind);
+
     if !theme.steady {
-        // Whose write is the older one is luck, and other media than JSON tell it by their order; so is how
-        // many changes a watch sees.
+        // Controllers write to CRDs too. So the order of managers in YAML and protobuf depends on timing, and so does
+        // the
+        // number of events in a watch.
         for request in &mut theme.requests {
-            let other = |value: &String| value.starts_with(YAML) || value.starts_with(PROTOBUF);
-            let other = request.headers.iter().any(|(name, value)| *name == "accept" && other(value));
-            if other || request.lasts() {
+            let is_unsorted = |value: &String| value.starts_with(YAML) || value.starts_with(PROTOBUF);
+            let accepts_unsorted =
+                request.headers.iter().any(|(name, value)| *name == "accept" && is_unsorted(value));
+            if accepts_unsorted || request.is_timed_read() {
                 request.head_only();
             }
         }
@@ -41,14 +45,14 @@ fn theme(kind: &Kind) -> Theme {
     theme
 }
 
-/// A definition changes until its names are accepted.
+/// If the object is a CRD, waits until it is established, because it keeps changing until then.
 fn established(theme: &mut Theme, kind: &Kind, name: &str) {
     if kind.plural == "customresourcedefinitions" {
         theme.get(&kind.path(name)).until("/status/conditions/1/status", "True");
     }
 }
 
-/// Only objects that the theme made itself.
+/// A label selector for the objects that the theme has created itself.
 fn own(kind: &Kind) -> String {
     let label = if kind.root.starts_with("/apis/events") { "newevents" } else { kind.plural };
     format!("labelSelector=differ%3D{label}")
@@ -59,6 +63,7 @@ fn labelled(kind: &Kind, name: &str) -> Value {
     kind.object_with(name, json!({ "labels": { "differ": label, "name": name } }))
 }
 
+/// The sample object under `name`, in protobuf.
 fn bytes(kind: &Kind, name: &str) -> Vec<u8> {
     let name = kind.name(name);
     let mut object = message(&[Field::Message(1, message(&[Field::Text(1, &name)]))]);
@@ -75,21 +80,22 @@ fn created(theme: &mut Theme, kind: &Kind) {
     theme.post(&with("dryRun=All"), kind.object("dry"));
     theme.post(&with("dryRun=All"), kind.object("a"));
     theme.get(&kind.path("dry"));
-    let yaml = serde_yaml_like(&labelled(kind, "b"));
+
+    let yaml = to_yaml(&labelled(kind, "b"));
     theme.post(&all, yaml).sent_as(YAML).header("user-agent", "tool/1.2 (x)");
     established(theme, kind, "b");
     if kind.plural != "widgets" {
         theme.post(&all, bytes(kind, "p")).sent_as(PROTOBUF).accept(PROTOBUF);
-    }
-    if kind.plural != "widgets" {
         theme.post(&with("dryRun=All"), bytes(kind, "q")).sent_as(PROTOBUF);
     }
+
     theme.post(&with("dryRun=All"), kind.object("q")).accept(YAML);
     theme.post(&with("dryRun=All"), kind.object("q")).accept(TABLE);
     theme.post(&with("dryRun=All"), kind.object("q")).accept(PARTIAL);
     theme.post(&with("dryRun=All"), kind.object("q")).accept("text/html");
     theme.post(&with("dryRun=All"), kind.object("q")).sent_as("text/plain");
     theme.post(&with("dryRun=All"), kind.object("q")).sent_as(CBOR);
+
     let mut unknown = kind.object("u");
     unknown["bogus"] = 1.into();
     unknown["metadata"]["bogus"] = 2.into();
@@ -99,6 +105,7 @@ fn created(theme: &mut Theme, kind: &Kind) {
         theme.post(&with(&format!("dryRun=All&fieldValidation={validation}")), twice);
     }
     theme.post(&with("dryRun=All&fieldManager=robot"), kind.object("q"));
+
     for (field, value) in [
         ("kind", json!("Gadget")),
         ("apiVersion", json!("v9")),
@@ -130,6 +137,7 @@ fn created(theme: &mut Theme, kind: &Kind) {
         object[field] = value;
         theme.post(&with("dryRun=All"), object);
     }
+
     for body in ["", "{", "{}", "[]", "null", "1", "\"text\"", "{\"metadata\":{}}garbage", "\u{feff}{}"] {
         theme.post(&with("dryRun=All"), body);
     }
@@ -137,7 +145,7 @@ fn created(theme: &mut Theme, kind: &Kind) {
         theme.post(&with("dryRun=All"), body).sent_as(YAML);
     }
     if kind.plural == "widgets" {
-        // Upstream panics and closes the connection: there is no answer to compare with.
+        // Upstream panics on these bodies and closes the connection, so there is no response to compare.
         return;
     }
     for body in ["k8s", "k8s\0\u{1}", "{}", ""] {
@@ -145,18 +153,20 @@ fn created(theme: &mut Theme, kind: &Kind) {
     }
 }
 
-/// YAML that is JSON line by line.
-fn serde_yaml_like(object: &Value) -> String {
+/// Renders an object as YAML, with one line for each top-level field and its value in JSON.
+fn to_yaml(object: &Value) -> String {
     let fields = object.as_object().expect("an object");
     fields.iter().map(|(key, value)| format!("{key}: {value}\n")).collect()
 }
 
 fn read(theme: &mut Theme, kind: &Kind) {
-    let (all, a) = (kind.collection(), kind.path("a"));
+    let all = kind.collection();
+    let a = kind.path("a");
     let own = own(kind);
     theme.get(&a);
     theme.get(&kind.path("missing"));
     theme.get(&kind.path("UPPER"));
+
     for accept in
         [YAML, PROTOBUF, TABLE, PARTIAL, PARTIALS, "application/json;as=Table;v=v1beta1;g=meta.k8s.io"]
     {
@@ -177,6 +187,7 @@ fn read(theme: &mut Theme, kind: &Kind) {
     ] {
         theme.get(&a).accept(accept);
     }
+
     theme.get(&format!("{all}?{own}"));
     theme
         .get(&format!("{all}?{own}"))
@@ -189,14 +200,17 @@ fn read(theme: &mut Theme, kind: &Kind) {
     theme.get(&format!("{all}?{own}&fieldSelector=spec.bogus%3Da"));
     theme.get(&format!("{all}?labelSelector=differ+in+(none,nothing)"));
     theme.get(&format!("{all}?{own}&resourceVersion=0&resourceVersionMatch=Exact"));
+
     theme.get(&format!("{a}?resourceVersion=<<a/metadata/resourceVersion>>"));
     theme.get(&format!("{a}?resourceVersion=0"));
     theme.get(&format!("{a}?pretty=true"));
+
     theme.other("HEAD", &a);
     theme.other("OPTIONS", &a);
     theme.post(&a, kind.object("a"));
     theme.get(&format!("{a}/bogus"));
     theme.get(&format!("{a}/status"));
+
     theme
         .get(&format!("{all}?watch=1&timeoutSeconds=2&resourceVersion=<<a/metadata/resourceVersion>>&{own}"));
     theme.get(&format!("{all}?watch=1&timeoutSeconds=2&fieldSelector=metadata.name%3D{}", kind.name("a")));
@@ -218,6 +232,7 @@ fn updated(theme: &mut Theme, kind: &Kind) {
         }
         object
     };
+
     theme.get(&a).keep("now");
     theme.put(&a, &object);
     let current = json!("<<now/metadata/resourceVersion>>");
@@ -233,6 +248,7 @@ fn updated(theme: &mut Theme, kind: &Kind) {
             ("resourceVersion", current.clone()),
         ]),
     );
+
     theme.put(&a, rewritten(&[("name", json!("other"))]));
     theme.put(&a, rewritten(&[("name", json!(""))]));
     theme.put(&a, rewritten(&[("namespace", json!("other"))]));
@@ -252,6 +268,7 @@ fn updated(theme: &mut Theme, kind: &Kind) {
             ("resourceVersion", current.clone()),
         ]),
     );
+
     theme.get(&a).keep("now");
     let labels = object["metadata"]["labels"].clone();
     let mut more = labels.clone();
@@ -265,6 +282,7 @@ fn updated(theme: &mut Theme, kind: &Kind) {
         rewritten(&[("labels", more), ("resourceVersion", current.clone())]),
     );
     theme.put(&a, rewritten(&[("resourceVersion", current)]));
+
     theme.put(&kind.path("missing"), kind.object("missing"));
     theme.put(&a, "{");
     theme.put(&a, "");
@@ -278,7 +296,7 @@ fn patched(theme: &mut Theme, kind: &Kind) {
     theme.patch(&a, MERGE, (kind.change)());
     theme.patch(&a, MERGE, (kind.change)());
     theme.patch(&format!("{a}?dryRun=All"), MERGE, r#"{"metadata":{"labels":{"dry":"run"}}}"#);
-    // By now two have written, and the order in which protobuf names them is luck.
+    // The object has two managers by now, and their order in protobuf depends on timing.
     theme.patch(&a, MERGE, r#"{"metadata":{"annotations":{"x":"1"}}}"#).accept(PROTOBUF).head_only();
     theme.patch(&a, MERGE, r#"{"metadata":{"annotations":{"x":null}}}"#).accept(PARTIAL);
     theme.patch(&a, MERGE, r#"{"metadata":{"resourceVersion":"1"}}"#);
@@ -287,15 +305,18 @@ fn patched(theme: &mut Theme, kind: &Kind) {
     theme.patch(&a, MERGE, r#"{"kind":"Gadget"}"#);
     theme.patch(&a, MERGE, "{");
     theme.patch(&a, MERGE, "");
+
     theme.patch(&a, STRATEGIC, r#"{"metadata":{"labels":{"strategic":"yes"}}}"#);
     theme.patch(&a, STRATEGIC, r#"{"metadata":{"labels":{"strategic":null}}}"#);
     theme.patch(&a, STRATEGIC, r#"{"metadata":{"finalizers":["example.com/x"]}}"#);
     theme.patch(&a, STRATEGIC, r#"{"metadata":{"$deleteFromPrimitiveList/finalizers":["example.com/x"]}}"#);
+
     theme.patch(&a, PATCH, r#"[{"op":"add","path":"/metadata/labels/json","value":"yes"}]"#);
     theme.patch(&a, PATCH, r#"[{"op":"remove","path":"/metadata/labels/json"}]"#);
     theme.patch(&a, PATCH, r#"[{"op":"remove","path":"/metadata/labels/json"}]"#);
     theme.patch(&a, PATCH, r#"[{"op":"test","path":"/metadata/name","value":"none"}]"#);
     theme.patch(&a, PATCH, r#"{"op":"add"}"#);
+
     theme.patch(&a, JSON, "{}");
     theme.patch(&a, "", "{}");
     theme.patch(&kind.path("missing"), MERGE, "{}");
@@ -315,14 +336,17 @@ fn applied(theme: &mut Theme, kind: &Kind) {
     theme.patch(&applied("apply", "one", ""), APPLY, &object);
     established(theme, kind, "apply");
     theme.patch(&applied("apply", "one", ""), APPLY, &object);
+
     let other = kind.object_with("apply", json!({ "labels": { "one": "2", "two": "2" } }));
     theme.patch(&applied("apply", "two", ""), APPLY, &other);
     theme.patch(&applied("apply", "two", "&force=true"), APPLY, &other);
+
     let mut bare = json!({ "apiVersion": kind.api_version, "kind": kind.kind });
     bare["metadata"] = json!({ "name": kind.name("apply") });
     theme.patch(&applied("apply", "one", ""), APPLY, &bare);
     theme.patch(&kind.path("apply"), APPLY, &bare);
     theme.patch(&applied("other", "one", ""), APPLY, &bare);
+
     let mut unknown = object.clone();
     unknown["bogus"] = json!(1);
     theme.patch(&applied("apply", "one", ""), APPLY, unknown);
@@ -333,7 +357,8 @@ fn applied(theme: &mut Theme, kind: &Kind) {
 }
 
 fn deleted(theme: &mut Theme, kind: &Kind) {
-    let (a, apply) = (kind.path("a"), kind.path("apply"));
+    let a = kind.path("a");
+    let apply = kind.path("apply");
     theme.delete(&kind.path("missing"));
     for body in [
         json!({ "preconditions": { "uid": "00000000-0000-0000-0000-000000000000" } }),
@@ -350,15 +375,17 @@ fn deleted(theme: &mut Theme, kind: &Kind) {
     theme.delete_with(&a, json!({ "dryRun": ["All"], "gracePeriodSeconds": 0 }));
     theme.delete_with(&a, "").sent_as("text/plain");
     if kind.plural == "namespaces" || kind.plural == "customresourcedefinitions" {
-        // The rest is done by controllers, in their own time.
+        // Controllers finish the deletion of these kinds, so later responses would depend on timing.
         return;
     }
+
     theme.patch(&a, MERGE, r#"{"metadata":{"finalizers":["example.com/hold"]}}"#);
     theme.delete_with(&a, json!({ "propagationPolicy": "Background", "gracePeriodSeconds": 0 }));
     theme.delete(&a);
     theme.patch(&a, MERGE, r#"{"metadata":{"finalizers":["example.com/hold","example.com/more"]}}"#);
     theme.patch(&a, MERGE, r#"{"metadata":{"finalizers":null}}"#);
     theme.get(&a);
+
     theme.get(&apply).keep("last");
     theme
         .delete_with(&apply, json!({
@@ -367,6 +394,7 @@ fn deleted(theme: &mut Theme, kind: &Kind) {
         }))
         .accept(PROTOBUF);
     theme.get(&apply);
+
     if kind.namespaced {
         let all = kind.collection();
         theme.delete(&format!("{all}?labelSelector=%21"));

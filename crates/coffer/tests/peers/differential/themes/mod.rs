@@ -1,4 +1,4 @@
-//! The requests, a file for each theme.
+//! The requests of the differential test, grouped in themes.
 
 mod access;
 mod apply;
@@ -19,7 +19,7 @@ mod watch;
 
 use super::request::Theme;
 
-/// Every theme. They run beside each other, so none may see what another makes.
+/// Returns every theme. They run concurrently, so no theme may see the objects of another.
 pub(super) fn all() -> Vec<Theme> {
     let mut themes = lifecycle::themes();
     themes.extend(create::themes());

@@ -1,4 +1,4 @@
-//! Patches of each type: what they do, and what is refused.
+//! Valid and invalid patches of each type.
 
 use serde_json::{Value, json};
 
@@ -78,6 +78,7 @@ fn json_patches(theme: &mut Theme, one: &str) {
     ] {
         theme.patch(one, PATCH, operations);
     }
+
     theme.patch(one, PATCH, "[");
     theme.patch(one, PATCH, "");
     theme.patch(one, PATCH, "[]x");
@@ -129,6 +130,7 @@ fn merge_patches(theme: &mut Theme, one: &str) {
     ] {
         theme.patch(one, MERGE, patch);
     }
+
     for text in [
         "{",
         "",
@@ -172,6 +174,7 @@ fn strategic_patches(theme: &mut Theme, one: &str) {
     ] {
         theme.patch(one, STRATEGIC, patch);
     }
+
     theme.patch(one, STRATEGIC, "{");
     theme.patch(one, STRATEGIC, "");
     theme.patch(one, STRATEGIC, "{\"data\":{\"a\":\"1\",\"a\":\"2\"}}");
@@ -196,6 +199,7 @@ fn options(theme: &mut Theme, one: &str) {
     ] {
         theme.patch(&format!("{one}?{query}"), MERGE, r#"{"metadata":{"labels":{"o":"p"}}}"#);
     }
+
     for kind in [
         JSON,
         YAML,
@@ -210,6 +214,7 @@ fn options(theme: &mut Theme, one: &str) {
     ] {
         theme.patch(one, kind, r#"{"metadata":{"labels":{"k":"l"}}}"#);
     }
+
     theme.get(one).keep("now");
     theme.patch(
         one,
@@ -222,12 +227,13 @@ fn options(theme: &mut Theme, one: &str) {
         r#"{"metadata":{"resourceVersion":"<<now/metadata/resourceVersion>>","labels":{"k":"n"}}}"#,
     );
     theme.patch(one, MERGE, r#"{"metadata":{"uid":"<<now/metadata/uid>>"}}"#);
+
     theme.patch("/api/v1/namespaces/nowhere/configmaps/c", MERGE, "{}");
     theme.patch("/api/v1/configmaps/c", MERGE, "{}");
     theme.patch("/api/v1/namespaces/$NS/configmaps/UPPER", MERGE, "{}");
 }
 
-/// Lists that are merged by a key, of ServiceAccounts and Pods.
+/// Patches the lists of ServiceAccounts and Pods that are merged by a key.
 fn lists(theme: &mut Theme) {
     let accounts = "/api/v1/namespaces/$NS/serviceaccounts";
     theme.post(accounts, json!({ "metadata": { "name": "a" }, "secrets": [{ "name": "x" }], "imagePullSecrets": [{ "name": "p" }] }));
@@ -243,6 +249,7 @@ fn lists(theme: &mut Theme) {
     ] {
         theme.patch(&one, STRATEGIC, patch);
     }
+
     let pods = "/api/v1/namespaces/$NS/pods";
     theme.post(
         pods,
@@ -254,6 +261,7 @@ fn lists(theme: &mut Theme) {
     let pod = format!("{pods}/p");
     theme.patch(&pod, STRATEGIC, json!({ "spec": { "containers": [{ "name": "d", "image": "i:2" }] } }));
     theme.patch(&pod, STRATEGIC, json!({ "spec": { "containers": [{ "image": "i:2" }] } }));
+
     let status = format!("{pod}/status");
     theme.patch(&status, STRATEGIC, json!({ "status": { "phase": "Running", "conditions": [{ "type": "Ready", "status": "True", "lastTransitionTime": "2001-02-03T04:05:06Z" }] } }));
     theme.patch(&status, STRATEGIC, json!({ "status": { "conditions": [{ "type": "Other", "status": "False" }, { "type": "Ready", "status": "False" }] } }));

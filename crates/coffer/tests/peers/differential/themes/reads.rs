@@ -1,4 +1,4 @@
-//! Reading one object: versions, media types and the forms of answers.
+//! Reads of one object: resource versions, media types and response formats.
 
 use serde_json::json;
 
@@ -9,6 +9,7 @@ pub(super) fn theme() -> Theme {
     let all = "/api/v1/namespaces/$NS/configmaps";
     let one = format!("{all}/c");
     theme.post(all, json!({ "metadata": { "name": "c", "labels": { "l": "<v>".replace(['<', '>'], "") } }, "data": { "a": "<&>é" } })).keep("c");
+
     for query in [
         "resourceVersion=",
         "resourceVersion=0",
@@ -42,6 +43,7 @@ pub(super) fn theme() -> Theme {
     ] {
         theme.get(&format!("{one}?{query}"));
     }
+
     for accept in [
         "",
         "*/*",
@@ -87,6 +89,7 @@ pub(super) fn theme() -> Theme {
         theme.get(&one).accept(accept);
         theme.get(&format!("{all}?labelSelector=l")).accept(accept);
     }
+
     for query in [
         "includeObject=None",
         "includeObject=Metadata",
@@ -98,6 +101,7 @@ pub(super) fn theme() -> Theme {
         theme.get(&format!("{one}?{query}")).accept(TABLE);
         theme.get(&format!("{all}?labelSelector=l&{query}")).accept(TABLE);
     }
+
     for agent in
         ["curl/8.0", "Wget/1", "Mozilla/5.0 (X11)", "mozilla/5.0", "kubectl/v1.37", "Go-http-client/1.1"]
     {
@@ -110,6 +114,7 @@ pub(super) fn theme() -> Theme {
     theme.get(&one).header("origin", "https://example.com");
     theme.get(&one).header("if-none-match", "\"x\"");
     theme.get(&one).header("range", "bytes=0-5");
+
     theme.get(&format!("{all}/missing")).accept(TABLE);
     theme.get(&format!("{all}/missing")).accept("application/vnd.kubernetes.protobuf");
     theme.get(&format!("{all}/missing")).accept("application/yaml");

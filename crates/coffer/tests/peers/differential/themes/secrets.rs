@@ -1,4 +1,4 @@
-//! What only Secrets have: types, keys, base64 and immutability. The values are these texts and nothing else.
+//! The rules of Secrets: types, keys, base64 and immutability. All values are harmless samples.
 
 use serde_json::{Value, json};
 
@@ -13,10 +13,12 @@ pub(super) fn theme() -> Theme {
         object["metadata"] = json!({ "name": "n" });
         object
     };
+
     for key in ["a", "", ".", "..", "..a", ".a", "a/b", "a b", "A_.-9", "ü"] {
         theme.post(&create, object(json!({ "data": { key: "" } })));
     }
     theme.post(&create, object(json!({ "data": { "x".repeat(254): "" } })));
+
     for value in [
         json!(""),
         json!("MQ=="),
@@ -36,6 +38,7 @@ pub(super) fn theme() -> Theme {
         theme.post(&create, object(json!({ "data": { "k": value } })));
         theme.post(&create, object(json!({ "stringData": { "k": value } })));
     }
+
     for (kind, data) in [
         ("", json!({})),
         ("example.com/own", json!({ "a": "b" })),
@@ -62,6 +65,7 @@ pub(super) fn theme() -> Theme {
         theme.post(&create, object(json!({ "type": kind, "stringData": data })));
     }
     theme.post(&create, json!({ "type": "kubernetes.io/service-account-token", "metadata": { "name": "n", "annotations": { "kubernetes.io/service-account.name": "none" } } }));
+
     theme.post(&create, object(json!({ "data": { "a": "MQ==" }, "stringData": { "a": "2", "b": "" } })));
     theme.post(&create, object(json!({ "stringData": [] })));
     theme.post(&create, object(json!({ "data": "x" })));
@@ -69,6 +73,7 @@ pub(super) fn theme() -> Theme {
     theme.post(&create, object(json!({ "immutable": "x" })));
     theme.post(&create, object(json!({ "stringData": { "big": "x".repeat(1_048_577) } })));
     theme.post(&create, object(json!({ "stringData": { "big": "x".repeat(1_048_576) } }))).head_only();
+
     theme.post(&create, "metadata: {name: n}\nstringData: {a: yes}\n").sent_as(YAML);
     theme.post(&create, "metadata: {name: n}\nstringData: {a: 1}\n").sent_as(YAML);
     theme.post(&create, "metadata: {name: n}\ndata: {a: !!binary MQ==}\n").sent_as(YAML);
@@ -87,6 +92,7 @@ fn changes(theme: &mut Theme, all: &str) {
     theme.patch(&one, MERGE, r#"{"data":{"b":1}}"#);
     theme.patch(&one, MERGE, r#"{"data":{"bad key":"MQ=="}}"#);
     theme.patch(&one, MERGE, r#"{"data":null}"#);
+
     theme.patch(&one, PATCH, r#"[{"op":"add","path":"/data","value":{"x":"MQ=="}}]"#);
     theme.patch(&one, PATCH, r#"[{"op":"add","path":"/stringData/k","value":"v"}]"#);
     theme.patch(&one, PATCH, r#"[{"op":"add","path":"/stringData","value":{"k":"v"}}]"#);
@@ -96,20 +102,24 @@ fn changes(theme: &mut Theme, all: &str) {
     theme.patch(&one, STRATEGIC, r#"{"data":{"$patch":"odd"}}"#);
     theme.patch(&one, STRATEGIC, r#"{"data":[]}"#);
     theme.patch(&one, MERGE, r#"{"type":"other"}"#);
+
     theme.put(&one, json!({ "metadata": { "name": "s" }, "stringData": { "a": "1" } }));
     theme.put(&one, json!({ "metadata": { "name": "s" }, "stringData": { "a": "1" } }));
     theme.put(&one, json!({ "metadata": { "name": "s" }, "type": "other" }));
     theme.put(&one, json!({ "metadata": { "name": "s" }, "data": { "a": "!" } }));
+
     theme.patch(&one, MERGE, r#"{"immutable":true,"data":{"z":"MQ=="}}"#);
     theme.patch(&one, MERGE, r#"{"data":{"z":"Mg=="}}"#);
     theme.patch(&one, MERGE, r#"{"immutable":null}"#);
     theme.patch(&one, MERGE, r#"{"immutable":false,"data":{"z":"Mg=="}}"#);
     theme.patch(&one, MERGE, r#"{"metadata":{"labels":{"a":"b"}}}"#);
     theme.put(&one, json!({ "metadata": { "name": "s" } }));
+
     theme.get(&format!("{all}?fieldSelector=type%3DOpaque"));
     theme.get(&format!("{all}?fieldSelector=type!%3DOpaque"));
     theme.get(&format!("{all}?fieldSelector=type%3DOpaque,metadata.name%3Ds"));
     theme.get(&format!("{all}?fieldSelector=data.a%3DMQ"));
+
     let typed = format!("{all}/typed");
     theme.post(all, json!({ "metadata": { "name": "typed" }, "type": "kubernetes.io/basic-auth", "stringData": { "username": "u" } }));
     theme.put(&typed, json!({ "metadata": { "name": "typed" }, "stringData": { "username": "v" } }));

@@ -51,6 +51,7 @@ fn tokens(theme: &mut Theme) {
     ] {
         theme.post(&token, body);
     }
+
     theme.post(&token, "");
     theme.post(&token, "{");
     theme.post(&token, "spec: {audiences: [x]}\n").sent_as(YAML).accept(YAML).head_only();
@@ -66,15 +67,18 @@ fn tokens(theme: &mut Theme) {
         .sent_as(PROTOBUF);
     theme.post(&token, "{}").sent_as("text/plain");
     theme.post(&token, "{}").accept(TABLE);
+
     theme.post(&format!("{token}?dryRun=All"), json!({ "spec": {} }));
     theme.post(&format!("{token}?dryRun=x"), json!({ "spec": {} }));
     theme.post(&format!("{token}?fieldValidation=Strict"), json!({ "spec": { "odd": 1 } }));
     theme.post(&format!("{accounts}/none/token"), json!({ "spec": {} }));
     theme.post("/api/v1/namespaces/nowhere/serviceaccounts/robot/token", json!({ "spec": {} }));
+
     theme.get(&token);
     theme.put(&token, "{}");
     theme.patch(&token, MERGE, "{}");
     theme.delete(&token);
+
     theme.post("/api/v1/namespaces/$NS/secrets", json!({ "metadata": { "name": "bound" } })).keep("bound");
     theme.post(
         &token,
@@ -105,6 +109,7 @@ fn binding(theme: &mut Theme) {
         json!({ "spec": { "boundObjectRef": { "kind": "Pod", "apiVersion": "v1", "name": "p" } } }),
     );
     theme.post(token, json!({ "spec": { "expirationSeconds": 3607, "boundObjectRef": { "kind": "Pod", "apiVersion": "v1", "name": "p" } } }));
+
     let bind = format!("{pods}/p/binding");
     for body in [
         json!({}),
@@ -119,6 +124,7 @@ fn binding(theme: &mut Theme) {
         theme.post(&bind, body);
     }
     theme.get(&format!("{pods}/p"));
+
     theme.post(
         token,
         json!({ "spec": { "boundObjectRef": { "kind": "Pod", "apiVersion": "v1", "name": "p" } } }),
@@ -132,6 +138,7 @@ fn binding(theme: &mut Theme) {
         "/api/v1/namespaces/$NS/bindings",
         json!({ "metadata": { "name": "q" }, "target": { "name": "differ-n" } }),
     );
+
     let status = format!("{pods}/p/status");
     theme.get(&status);
     theme.patch(&status, STRATEGIC, r#"{"status":{"phase":"Odd"}}"#);
@@ -158,6 +165,7 @@ fn nodes(theme: &mut Theme) {
     theme.patch(&status, STRATEGIC, r#"{"status":{"addresses":[{"type":"InternalIP","address":"10.0.0.1"},{"type":"Hostname","address":"h"}]}}"#);
     theme.patch(&status, STRATEGIC, r#"{"status":{"$setElementOrder/addresses":[{"type":"Hostname"}],"addresses":[{"type":"Hostname","address":"i"}]}}"#);
     theme.patch(&status, MERGE, r#"{"spec":{"unschedulable":true},"status":{"phase":"Running"}}"#);
+
     theme.patch(&one, MERGE, r#"{"status":{"phase":"Pending"}}"#);
     theme.patch(&one, MERGE, r#"{"spec":{"podCIDR":"10.2.0.0/24"}}"#);
     theme.patch(&one, MERGE, r#"{"spec":{"podCIDR":"10.3.0.0/24"}}"#);
@@ -169,7 +177,7 @@ fn nodes(theme: &mut Theme) {
     theme.delete(&one);
 }
 
-/// Subresources that a kind does not have.
+/// Requests subresources that their kinds do not have.
 fn absent(theme: &mut Theme) {
     for path in [
         "/api/v1/namespaces/$NS/secrets/x/status",

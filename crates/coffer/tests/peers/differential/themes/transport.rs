@@ -8,6 +8,7 @@ pub(super) fn theme() -> Theme {
     let mut theme = Theme::new("transport");
     let all = "/api/v1/namespaces/$NS/configmaps";
     theme.post(all, json!({ "metadata": { "name": "c" } }));
+
     for method in ["HEAD", "OPTIONS", "TRACE", "LINK", "get", "PROPFIND"] {
         for path in
             ["/api/v1/namespaces/$NS/configmaps/c", all, "/api", "/apis", "/version", "/healthz", "/nothing"]
@@ -15,6 +16,7 @@ pub(super) fn theme() -> Theme {
             theme.other(method, path);
         }
     }
+
     for path in [
         "/api",
         "/apis",
@@ -36,6 +38,7 @@ pub(super) fn theme() -> Theme {
     for path in ["/openapi/v3", "/openapi/v2", "/", "/metrics"] {
         theme.other("POST", path).head_only();
     }
+
     for path in [
         "/api/",
         "/apis/",
@@ -114,6 +117,7 @@ pub(super) fn theme() -> Theme {
     ] {
         theme.get(path);
     }
+
     for (method, path) in [
         ("POST", "/api/v1/namespaces/$NS/configmaps/c"),
         ("PUT", "/api/v1/namespaces/$NS/configmaps"),
@@ -145,6 +149,7 @@ fn sizes(theme: &mut Theme, all: &str) {
         .head_only();
     theme.get(&format!("{all}/big")).header("accept-encoding", "br").head_only();
     theme.get(&format!("{all}/c")).header("accept-encoding", "gzip");
+
     theme.post(&create, "x".repeat(3 * 1024 * 1024 + 1));
     theme.post(&create, " ".repeat(3 * 1024 * 1024));
     theme.patch(&format!("{all}/c"), MERGE, "x".repeat(3 * 1024 * 1024 + 1));
@@ -157,6 +162,7 @@ fn sizes(theme: &mut Theme, all: &str) {
         .head_only();
     theme.patch(&format!("{all}/c"), MERGE, sized(1_048_577));
     theme.delete(&format!("{all}/big"));
+
     let long = "x".repeat(5000);
     theme.get(&format!("{all}?labelSelector={long}")).head_only();
     theme.get(&format!("/{long}")).head_only();

@@ -1,4 +1,4 @@
-//! PUT, beyond what the lifecycle of each kind tries.
+//! PUT, beyond the requests that `lifecycle` sends for every kind.
 
 use serde_json::{Value, json};
 
@@ -24,6 +24,7 @@ fn config_maps(theme: &mut Theme) {
         object["metadata"]["name"] = "c".into();
         object
     };
+
     theme.post(
         &format!("{all}?fieldManager=first"),
         object(json!({ "data": { "a": "1", "b": "2" }, "metadata": { "labels": { "x": "y" } } })),
@@ -39,6 +40,7 @@ fn config_maps(theme: &mut Theme) {
         &format!("{one}?fieldManager=fourth"),
         object(json!({ "data": { "b": "5" }, "metadata": { "managedFields": [{}] } })),
     );
+
     theme.put(
         &one,
         object(json!({ "metadata": { "managedFields": [{ "manager": "x", "operation": "Odd" }] } })),
@@ -48,10 +50,12 @@ fn config_maps(theme: &mut Theme) {
     theme.put(&one, object(json!({ "metadata": { "generation": 4 } })));
     theme.put(&one, object(json!({ "metadata": { "selfLink": "/x", "generateName": "other-" } })));
     theme.put(&one, object(json!({ "metadata": { "ownerReferences": [{ "apiVersion": "example.com/v1", "kind": "Owner", "name": "p", "uid": "u" }, { "apiVersion": "example.com/v1", "kind": "Owner", "name": "p", "uid": "u" }] } })));
+
     theme.put(&one, object(json!({ "immutable": true, "data": { "a": "1" } })));
     theme.put(&one, object(json!({ "immutable": true, "data": { "a": "2" } })));
     theme.put(&one, object(json!({ "immutable": true, "data": { "a": "1" }, "binaryData": { "b": "" } })));
     theme.put(&one, object(json!({ "immutable": false, "data": { "a": "1" } })));
+
     for query in [
         "dryRun=All",
         "dryRun=x",
@@ -65,6 +69,7 @@ fn config_maps(theme: &mut Theme) {
             object(json!({ "immutable": true, "data": { "a": "1" }, "odd": 1 })),
         );
     }
+
     theme.put(&one, r#"{"metadata":{"name":"c"},"data":{"a":"1"},"data":{"a":"2"},"immutable":true}"#);
     theme.put(&one, "[]");
     theme.put(&one, "null");
@@ -88,6 +93,7 @@ fn others(theme: &mut Theme) {
     theme.put(&format!("{leases}/newer"), json!({ "metadata": { "name": "newer", "uid": "x" } }));
     theme.put(&format!("{leases}/newer?dryRun=All"), json!({ "metadata": { "name": "newer" } }));
     theme.put(&format!("{leases}/Newer"), json!({ "metadata": { "name": "Newer" } }));
+
     theme.get(&format!("{leases}/new")).keep("lease");
     theme.put(&format!("{leases}/new"), json!({
         "metadata": { "name": "new", "resourceVersion": "<<lease/metadata/resourceVersion>>" },
@@ -100,6 +106,7 @@ fn others(theme: &mut Theme) {
             "spec": { "holderIdentity": "you", "renewTime": "2001-02-03T04:05:06.000007Z" },
         }),
     );
+
     let namespace = "/api/v1/namespaces/$NS";
     theme.put(namespace, json!({ "metadata": { "name": "differ-update", "labels": { "a": "b" } } }));
     theme.put(
@@ -116,12 +123,14 @@ fn others(theme: &mut Theme) {
     theme.put(&format!("{namespace}/finalize"), json!({ "metadata": { "name": "other" } }));
     theme.get(&format!("{namespace}/finalize"));
     theme.patch(&format!("{namespace}/finalize"), MERGE, "{}");
+
     let events = "/api/v1/namespaces/$NS/events";
     theme.put(
         &format!("{events}/e"),
         json!({ "metadata": { "name": "e" }, "involvedObject": { "namespace": "differ-update" } }),
     );
     theme.put(&format!("{events}/e"), json!({ "metadata": { "name": "e" }, "involvedObject": { "namespace": "differ-update" }, "reason": "R" }));
+
     let accounts = "/api/v1/namespaces/$NS/serviceaccounts";
     theme.post(
         accounts,
@@ -144,6 +153,7 @@ fn bindings(theme: &mut Theme) {
     theme.put(&binding, with("r", "bob"));
     theme.put(&binding, with("other", "bob"));
     theme.put(&binding, json!({ "metadata": { "name": "b" } }));
+
     let role = format!("{root}/roles/r");
     theme.put(&role, json!({ "metadata": { "name": "r" } }));
     theme.put(&role, json!({ "metadata": { "name": "r" }, "rules": [{ "verbs": [] }] }));
@@ -170,6 +180,7 @@ fn pods(theme: &mut Theme) {
         }
         json!({ "metadata": { "name": "p" }, "spec": spec })
     };
+
     let dry = format!("{all}?dryRun=All");
     for changes in [
         json!({ "containers": [] }),
@@ -204,6 +215,7 @@ fn pods(theme: &mut Theme) {
     ] {
         theme.post(&dry, pod(changes));
     }
+
     theme.post(all, pod(json!({})));
     let one = format!("{all}/p");
     theme.put(&one, pod(json!({ "containers": [{ "name": "c", "image": "example.com/c:2" }] })));

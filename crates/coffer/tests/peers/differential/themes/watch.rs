@@ -1,4 +1,4 @@
-//! Watches: each ends by `timeoutSeconds`. What happens is told after it happened, from a version before it.
+//! Watches. Each starts at a resource version from before the theme's changes, or afresh, and ends by `timeoutSeconds`.
 
 use serde_json::json;
 
@@ -22,12 +22,13 @@ fn theme(kind: &Kind) -> Theme {
     theme
 }
 
+/// Changes some objects of `kind`, and then watches them with every selector, media type and starting point.
 fn story(theme: &mut Theme, kind: &Kind) {
     let all = kind.collection();
     let object = |name: &str, color: &str| kind.object_with(name, json!({ "labels": { "color": color } }));
     theme.post(&all, object("first", "red")).keep("start");
     theme.post(&all, object("second", "blue"));
-    // In and out of a selector, and with no other change.
+    // The objects move in and out of a selector, and one patch changes nothing.
     theme.patch(&kind.path("second"), MERGE, r#"{"metadata":{"labels":{"color":"red"}}}"#);
     theme.patch(&kind.path("second"), MERGE, r#"{"metadata":{"annotations":{"a":"1"}}}"#);
     theme.patch(&kind.path("second"), MERGE, r#"{"metadata":{"annotations":{"a":"1"}}}"#);
@@ -39,6 +40,7 @@ fn story(theme: &mut Theme, kind: &Kind) {
     theme.delete(&format!("{}?gracePeriodSeconds=0", kind.path("third")));
     theme.post(&all, object("third", "green")).keep("end");
     theme.get(&all).keep("list");
+
     let since = "resourceVersion=<<start/metadata/resourceVersion>>";
     let watch = format!("{all}?watch=1&timeoutSeconds=3&{since}");
     for query in [
@@ -58,6 +60,7 @@ fn story(theme: &mut Theme, kind: &Kind) {
     ] {
         theme.get(&format!("{watch}{query}"));
     }
+
     for accept in [
         TABLE,
         PARTIAL,
@@ -81,6 +84,7 @@ fn story(theme: &mut Theme, kind: &Kind) {
     theme.get(&format!("{watch}&includeObject=None")).accept(TABLE);
     theme.get(&format!("{watch}&includeObject=Object&labelSelector=color%3Dred")).accept(TABLE);
     theme.get(&format!("{watch}&labelSelector=color%3Dred")).accept(PROTOBUF);
+
     let fresh = format!("{all}?watch=1&timeoutSeconds=3");
     let initial = "sendInitialEvents=true&resourceVersionMatch=NotOlderThan&allowWatchBookmarks=true";
     for query in [
@@ -106,6 +110,7 @@ fn story(theme: &mut Theme, kind: &Kind) {
         theme.get(&format!("{fresh}&{initial}")).accept(accept);
         theme.get(&fresh).accept(accept);
     }
+
     theme.get(&format!(
         "{}/watch{}?timeoutSeconds=3",
         kind.root,
@@ -115,7 +120,7 @@ fn story(theme: &mut Theme, kind: &Kind) {
     theme.get(&format!("{}?watch=1&timeoutSeconds=3", kind.path("third")));
 }
 
-/// Watches that never begin, or end with an error.
+/// Watches that are rejected, or that end with an error.
 fn refusals() -> Theme {
     let mut theme = Theme::new("watchrefusals");
     let all = "/api/v1/namespaces/$NS/secrets";
@@ -153,6 +158,7 @@ fn refusals() -> Theme {
         theme.get(&format!("{watch}&{query}"));
         theme.get(&format!("{watch}&{query}")).accept(TABLE);
     }
+
     for query in [
         "watch=1&timeoutSeconds=x",
         "watch=x&timeoutSeconds=3",
@@ -163,6 +169,7 @@ fn refusals() -> Theme {
     ] {
         theme.get(&format!("{all}?{query}"));
     }
+
     theme.get("/api/v1/namespaces/nowhere/secrets?watch=1&timeoutSeconds=3");
     theme.get("/api/v1/namespaces/$NS/nothing?watch=1&timeoutSeconds=3");
     theme.get("/apis/authentication.k8s.io/v1/tokenreviews?watch=1&timeoutSeconds=3");

@@ -1,4 +1,4 @@
-//! One credential from OpenBao to a file on the node's tmpfs, and its rotation.
+//! The way of one credential from OpenBao to a file on the node's tmpfs, and its rotation.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -15,15 +15,16 @@ use coffer_sim::marks::{Mark, on_tmpfs};
 
 const TOKEN: &str = "trip-token/7Zr5kQ+w";
 const MARK: &str = "Tr1p/M4rk+Of=V4lu3s";
-/// Versions that the source writes one after the other.
+/// How many versions of the credential the source writes.
 const VERSIONS: usize = 4;
 
-/// The content of a key in a version: long, so that half of it would be noticed.
+/// The content of a key in a version. It is long, so that a partly written file would be noticed.
 fn content(key: &str, version: usize) -> String {
     format!("{key} {version} {MARK};").repeat(500)
 }
 
-/// The version of the two files, read from one state of the volume; `None` when that state went away.
+/// Reads both files through the same `..data` link, and returns their version. Returns `None` if the link's target was
+/// removed meanwhile.
 fn read_pair(volume: &Path) -> Option<usize> {
     let state = volume.join(std::fs::read_link(volume.join("..data")).ok()?);
     let user = std::fs::read_to_string(state.join("user")).ok()?;
@@ -34,7 +35,7 @@ fn read_pair(volume: &Path) -> Option<usize> {
     Some(version)
 }
 
-/// Each file alone is always there and always whole.
+/// Returns the version of one file, which must always exist and be complete.
 fn read_one(volume: &Path, key: &str) -> usize {
     let text = std::fs::read_to_string(volume.join(key)).expect("the file is always there");
     (1..=VERSIONS).find(|version| text == content(key, *version)).expect("a whole version")
@@ -44,6 +45,7 @@ fn write(bao: &OpenBao, version: usize) {
     bao.write("db", json!({"user": content("user", version), "password": content("password", version)}));
 }
 
+/// A store, an ExternalSecret that refreshes every second, and a pod that uses the Secret as files and as a variable.
 fn manifest(provider: &str, server: &str) -> String {
     let entry = |key: &str| json!({"secretKey": key, "remoteRef": {"key": "db", "property": key}});
     let store = json!({
@@ -72,20 +74,23 @@ fn manifest(provider: &str, server: &str) -> String {
     .collect()
 }
 
-/// The directory of the pod's volume, as the node tells.
+/// Waits until the node has written the pod's volume, and returns the directory that it reports.
 fn volume(coffer: &Coffer) -> PathBuf {
     until("the node to write the files", || {
-        let life = coffer.trace("db");
-        let file = life["consumers"].as_array()?.iter().find(|consumer| consumer["kind"] == "file")?;
+        let report = coffer.trace("db");
+        let file = report["consumers"].as_array()?.iter().find(|consumer| consumer["kind"] == "file")?;
         let path = PathBuf::from(file["path"].as_str()?);
         path.join("..data").exists().then_some(path)
     })
 }
 
+/// Delivers and rotates the credential, and checks that it is never torn and never on a disk in plaintext. Without
+/// `etcd`, the server uses its embedded store.
 fn the_whole_trip(provider: &str, etcd: Option<&Etcd>) {
     let bao = OpenBao::start();
     bao.token(TOKEN);
     write(&bao, 1);
+
     let flags: Vec<String> = etcd.map(|etcd| format!("--etcd-servers={}", etcd.url())).into_iter().collect();
     let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
     let mut coffer = Coffer::up(loud, &flags);
@@ -97,11 +102,12 @@ fn the_whole_trip(provider: &str, etcd: Option<&Etcd>) {
     assert!(on_tmpfs(&volume), "{} is on a disk", volume.display());
     assert_eq!(read_pair(&volume), Some(1));
     until("everything to be current", || (coffer.ask(&["trace", "secret/db"]).code == 0).then_some(()));
-    let life = coffer.trace("db");
-    assert_eq!(life["atRest"]["state"], "encrypted", "{life}");
-    assert_eq!(life["atRest"]["provider"], "aesgcm", "{life}");
-    assert_eq!(life["broken"], json!([]), "{life}");
+    let report = coffer.trace("db");
+    assert_eq!(report["atRest"]["state"], "encrypted", "{report}");
+    assert_eq!(report["atRest"]["provider"], "aesgcm", "{report}");
+    assert_eq!(report["broken"], json!([]), "{report}");
 
+    // A reader checks the files continuously while the source writes new versions.
     let stop = Arc::new(AtomicBool::new(false));
     let reads = Arc::new(AtomicUsize::new(0));
     let reader = {
@@ -122,6 +128,7 @@ fn the_whole_trip(provider: &str, etcd: Option<&Etcd>) {
             seen
         })
     };
+
     for version in 2..=VERSIONS {
         write(&bao, version);
         until("the file to flip", || {
@@ -129,12 +136,13 @@ fn the_whole_trip(provider: &str, etcd: Option<&Etcd>) {
             (read_pair(&volume) == Some(version)).then_some(())
         });
     }
+
     stop.store(true, Ordering::Relaxed);
     let seen = reader.join().expect("old or new, never a mix");
     assert!(seen.contains(&VERSIONS) || seen.contains(&(VERSIONS - 1)), "{seen:?}");
     assert!(seen.len() >= 2 && reads.load(Ordering::Relaxed) > 100, "the reader saw too little: {seen:?}");
 
-    stale_environment_is_told(&coffer);
+    assert_stale_environment_is_reported(&coffer);
     let mark = Mark::new(MARK);
     let token = Mark::new(TOKEN);
     for directory in [Some(coffer.directory()), etcd.map(Etcd::directory)].into_iter().flatten() {
@@ -146,7 +154,7 @@ fn the_whole_trip(provider: &str, etcd: Option<&Etcd>) {
     coffer.end();
     let gone = coffer.ask(&["trace", "secret/db"]);
     assert_eq!(gone.code, 3, "{}{}", gone.stdout, gone.stderr);
-    // What is left on the disk after the end is encrypted too.
+    // What remains on the disk after the shutdown is encrypted too.
     mark.assert_in_no_file(coffer.directory());
     match etcd {
         Some(etcd) => values_in_etcd_are_encrypted(etcd),
@@ -154,39 +162,41 @@ fn the_whole_trip(provider: &str, etcd: Option<&Etcd>) {
     }
 }
 
-fn stale_environment_is_told(coffer: &Coffer) {
-    let told = until("the files to be reported as current", || {
-        let told = coffer.ask(&["trace", "secret/db"]);
-        let life = coffer.trace("db");
-        let broken = life["broken"].as_array()?.len();
-        (told.code == 1 && broken == 1).then_some(told)
+fn assert_stale_environment_is_reported(coffer: &Coffer) {
+    let output = until("the files to be reported as current", || {
+        let output = coffer.ask(&["trace", "secret/db"]);
+        let report = coffer.trace("db");
+        let broken = report["broken"].as_array()?.len();
+        (output.code == 1 && broken == 1).then_some(output)
     });
-    assert!(told.stdout.contains("environment"), "{}", told.stdout);
-    assert!(told.stdout.contains("no controller would replace this pod"), "{}", told.stdout);
-    let life = coffer.trace("db");
+    assert!(output.stdout.contains("environment"), "{}", output.stdout);
+    assert!(output.stdout.contains("no controller would replace this pod"), "{}", output.stdout);
+
+    let report = coffer.trace("db");
     let state = |kind: &str| {
-        let consumers = life["consumers"].as_array().expect("consumers");
+        let consumers = report["consumers"].as_array().expect("consumers");
         consumers.iter().find(|consumer| consumer["kind"] == kind).expect(kind)["state"].clone()
     };
-    assert_eq!(state("environment"), "stale", "{life}");
-    assert_eq!(state("file"), "current", "{life}");
+    assert_eq!(state("environment"), "stale", "{report}");
+    assert_eq!(state("file"), "current", "{report}");
+
     assert_eq!(coffer.ask(&["trace", "pod/web"]).code, 1);
     assert_eq!(coffer.ask(&["trace"]).code, 2);
-    // Another output format is the same story with the same exit code.
+    // The other output formats have the same exit code, and no value either.
     for format in ["json", "yaml", "name"] {
-        let told = coffer.ask(&["trace", "secret/db", "-o", format]);
-        assert_eq!(told.code, 1, "{format}: {}", told.stderr);
-        Mark::new(MARK).assert_absent(format, told.stdout);
+        let output = coffer.ask(&["trace", "secret/db", "-o", format]);
+        assert_eq!(output.code, 1, "{format}: {}", output.stderr);
+        Mark::new(MARK).assert_absent(format, output.stdout);
     }
 }
 
 const PREFIX: &[u8] = b"k8s:enc:aesgcm:v1:";
 
-fn stored_under(name: &str) -> String {
+fn storage_key(name: &str) -> String {
     format!("/registry/secrets/default/{name}")
 }
 
-fn is_encrypted(name: &str, value: &[u8]) {
+fn assert_encrypted(name: &str, value: &[u8]) {
     assert!(
         value.starts_with(PREFIX),
         "{name}: {:?}",
@@ -198,11 +208,11 @@ fn is_encrypted(name: &str, value: &[u8]) {
 
 fn values_in_etcd_are_encrypted(etcd: &Etcd) {
     for name in ["db", "store-token"] {
-        is_encrypted(name, &etcd.value(&stored_under(name)));
+        assert_encrypted(name, &etcd.value(&storage_key(name)));
     }
 }
 
-/// Opens the store of a server that has ended, and looks at the bytes of each Secret's own key.
+/// Opens the embedded store of a server that has ended, and checks the stored bytes of each Secret.
 fn values_in_the_store_are_encrypted(coffer: &Coffer) {
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     runtime.block_on(async {
@@ -210,12 +220,13 @@ fn values_in_the_store_are_encrypted(coffer: &Coffer) {
         let directory = coffer.directory().join("data/store");
         let store = Embedded::open(&directory, options).await.expect("nobody else has it open");
         for name in ["db", "store-token"] {
-            let start = stored_under(name).into();
+            let start = storage_key(name).into();
             let found = store.range(RangeRequest { start, ..RangeRequest::default() }).await.expect("read");
             let [item] = found.items.as_slice() else { panic!("{name} is stored {} times", found.count) };
-            is_encrypted(name, &item.value);
+            assert_encrypted(name, &item.value);
         }
-        // And no Secret at all is stored in another way.
+
+        // No other Secret is stored unencrypted either.
         let all = RangeRequest {
             start: "/registry/secrets/".into(),
             end: "/registry/secrets0".into(),
@@ -224,7 +235,7 @@ fn values_in_the_store_are_encrypted(coffer: &Coffer) {
         let all = store.range(all).await.expect("read");
         assert!(all.items.len() >= 2, "{} Secrets", all.items.len());
         for item in all.items {
-            is_encrypted(&String::from_utf8_lossy(&item.key), &item.value);
+            assert_encrypted(&String::from_utf8_lossy(&item.key), &item.value);
         }
     });
 }
@@ -248,6 +259,7 @@ fn the_demo_holds_every_step() {
     std::fs::write(&token, format!("{}\n", OpenBao::TOKEN)).expect("written");
     let mark = Mark::new("correct-horse-");
     let vault = ["--vault-addr", bao.url(), "--vault-token-file", token.to_str().expect("text")];
+
     for flags in [[].as_slice(), &vault] {
         let data = directory.path().join(format!("data-{}", flags.len()));
         let output = run(loud().args(["demo", "--once", "--data-dir"]).arg(&data).args(flags));
@@ -259,7 +271,7 @@ fn the_demo_holds_every_step() {
     }
 }
 
-/// What the demo says to do when it stays up is done with kubectl.
+/// The commands that the demo suggests when it stays up work, and so does kubectl.
 #[test]
 fn a_demo_that_stays_up_is_there_for_kubectl() {
     let directory = tempfile::tempdir().expect("a directory");
@@ -267,6 +279,7 @@ fn a_demo_that_stays_up_is_there_for_kubectl() {
     let mut demo = Process::start("demo", quiet().args(["demo", "--data-dir"]).arg(&data), directory.path());
     let log = directory.path().join("demo.log");
     demo.wait_until(|| std::fs::read_to_string(&log).is_ok_and(|log| log.contains(" trace secret/db")));
+
     let kubeconfig = data.join("kubeconfig");
     assert!(demo.log().contains(&format!("export KUBECONFIG={}\n", kubeconfig.display())), "{}", demo.log());
     let kubectl = Kubectl::new(&kubeconfig);
@@ -276,11 +289,13 @@ fn a_demo_that_stays_up_is_there_for_kubectl() {
         listed,
         "secret/db\nsecret/db.generated\nsecret/db.previous\nexternalsecret.external-secrets.io/db\npod/web\n"
     );
+
     let password =
         kubectl.ok(&["get", "secret", "db", "-o", "go-template={{.data.password | base64decode}}"]);
     assert_eq!(password, "correct-horse-3");
     let states = kubectl.ok(&["get", "generatorstates,events", "-o", "json"]);
     assert!(states.contains("HttpCredential") && !states.contains("correct-horse"));
+
     let printed = demo.log();
     assert!(printed.lines().count() <= 22, "{printed}");
     for arguments in ["trace secret/db", "rotate es/db --status"] {
@@ -294,6 +309,7 @@ fn a_demo_that_stays_up_is_there_for_kubectl() {
     for seen in ["the old variable of Pod/web", "the old token gets status 401; 0 of the client's"] {
         assert!(demo.log().contains(seen), "{}", demo.log());
     }
+
     demo.signal(rustix::process::Signal::INT);
     assert_eq!(demo.wait(), 0, "{}", demo.log());
     let gone = kubectl.run(&["get", "secret", "db"]);

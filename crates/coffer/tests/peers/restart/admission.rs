@@ -30,6 +30,7 @@ pub(super) fn no_restart_completes_the_deletion_of_a_claim(ns: &Namespace<'_>) {
     let volumes = json!([{"name": "v", "persistentVolumeClaim": {"claimName": "data"}}]);
     deploy(ns, &["a"], &json!({"spec": {"template": {"spec": {"volumes": volumes}}}}));
     ns.delete("persistentvolumeclaims/data");
+
     ns.rotate(NEW);
     let report = ns.restart("secret/db", 1);
     assert!(text(&report["workloads"][0]["message"]).contains("data is being deleted"), "{report}");
@@ -54,6 +55,7 @@ pub(super) fn a_restart_names_the_checks_that_it_may_not_run(ns: &Namespace<'_>)
 pub(super) fn a_refusal_shows_no_value_from_the_spec_of_a_pod(ns: &Namespace<'_>) {
     let template = json!({"metadata": {"annotations": {"token": "literal-0f-the-spec"}}});
     deploy(ns, &["a"], &json!({"spec": {"strategy": {"type": "Recreate"}, "template": template}}));
+
     let rule =
         json!({"apiGroups": [""], "apiVersions": ["v1"], "operations": ["CREATE"], "resources": ["pods"]});
     let selector = json!({"matchLabels": {"kubernetes.io/metadata.name": ns.name}});
@@ -66,6 +68,7 @@ pub(super) fn a_refusal_shows_no_value_from_the_spec_of_a_pod(ns: &Namespace<'_>
         let path = format!("/apis/admissionregistration.k8s.io/v1/{plural}");
         ns.cluster.send(http::Method::POST, &path, &json!({"metadata": {"name": "echo"}, "spec": spec}));
     }
+
     ns.rotate(NEW);
     until("the policy", || {
         let output = ns.paste(&format!("kubectl -n {} run probe --image=app --dry-run=server", ns.name));
@@ -85,6 +88,7 @@ pub(super) fn no_pod_is_stopped_whose_successor_would_be_refused(ns: &Namespace<
     ns.workload("deployments/a", DB, json!({"spec": spec}));
     ns.workload("statefulsets/b", DB, json!({}));
     let start = ns.settle();
+
     ns.rotate(NEW);
     enforce(ns, "restricted");
     let report = ns.restart("secret/db", 1);
@@ -108,15 +112,18 @@ pub(super) fn no_pod_is_evicted_whose_earlier_revision_would_be_refused(ns: &Nam
         "updateStrategy": {"rollingUpdate": {"partition": 2}}});
     ns.workload("statefulsets/a", DB, json!({"spec": spec}));
     ns.settle();
+
     ns.patch("statefulsets/a", &json!({"spec": {"template": {"spec": {"serviceAccountName": "default"}}}}));
     ns.delete("serviceaccounts/own");
     let start = ns.settle();
+
     ns.rotate(NEW);
     // This server's admission does not look for the account, but Coffer does if it may not create pods.
     let user = ns.restricted(&[&PERMISSIONS[..], &[("get", "serviceaccounts")]].concat());
     let report = user.restart("secret/db --evict --wait", 1);
     assert!(text(&report["workloads"][0]["message"]).contains("own does not exist"), "{report}");
     assert_eq!(ns.fewest_ready("a", start), 2);
+
     ns.add("serviceaccounts/own", json!({}));
     ns.restart("secret/db --evict --wait", 0);
 }
@@ -125,6 +132,7 @@ pub(super) fn a_rollout_without_a_new_pod_shows_why(ns: &Namespace<'_>) {
     ns.input("secrets/db");
     ns.workload("deployments/a", DB, json!({"spec": {"progressDeadlineSeconds": 90}}));
     ns.settle();
+
     enforce(ns, "restricted");
     ns.rotate(NEW);
     let report = ns.restart("secret/db --wait", 1);
@@ -139,10 +147,12 @@ pub(super) fn pod_security_is_asked_about_the_revision_in_which_a_pod_returns(ns
         json!({"replicas": 2, "template": template, "updateStrategy": {"rollingUpdate": {"partition": 2}}});
     ns.workload("statefulsets/b", DB, json!({"spec": spec}));
     ns.settle();
+
     let template = json!({"spec": {"hostPID": false}});
     ns.patch("deployments/a", &json!({"spec": {"paused": true, "template": template}}));
     ns.patch("statefulsets/b", &json!({"spec": {"template": template}}));
     let start = ns.settle();
+
     ns.rotate(NEW);
     enforce(ns, "baseline");
     let report = ns.restart("secret/db --evict --wait --timeout=2m", 1);
@@ -151,6 +161,7 @@ pub(super) fn pod_security_is_asked_about_the_revision_in_which_a_pod_returns(ns
         assert!(message.contains("earlier revision") && message.contains("violates PodSecurity"), "{report}");
     }
     assert_eq!(["a", "b"].map(|it| ns.fewest_ready(it, start)), [2; 2]);
+
     enforce(ns, "privileged");
     ns.restart("secret/db --evict --wait", 0);
     ns.wait_for(&["a", "b"], NEW);
@@ -161,11 +172,13 @@ pub(super) fn no_eviction_takes_a_pod_back_to_an_earlier_release(ns: &Namespace<
     let partition = |number: u8| json!({"spec": {"replicas": 2, "updateStrategy": {"rollingUpdate": {"partition": number}}}});
     ns.workload("statefulsets/a", DB, partition(1));
     ns.settle();
+
     ns.patch("statefulsets/a", &json!({"spec": {"template": {"metadata": {"labels": {"release": "2"}}}}}));
     let released = || ns.get("pods?labelSelector=release=2")["items"].as_array().map(Vec::len);
     until("the release", || (released() == Some(1)).then_some(()));
     ns.patch("statefulsets/a", &partition(2));
     let start = ns.settle();
+
     ns.rotate(NEW);
     let report = ns.restart("secret/db --evict --wait", 1);
     assert!(
@@ -173,6 +186,7 @@ pub(super) fn no_eviction_takes_a_pod_back_to_an_earlier_release(ns: &Namespace<
         "{report}"
     );
     assert_eq!(ns.fewest_ready("a", start), 2);
+
     ns.patch("statefulsets/a", &partition(1));
     ns.restart("secret/db --evict --wait", 0);
     ns.wait_for(&["a"], NEW);
@@ -184,16 +198,19 @@ pub(super) fn no_pod_is_evicted_after_a_scale_down_has_removed_the_failing_one(n
     let spec = json!({"replicas": 3, "updateStrategy": {"type": "OnDelete"}});
     ns.workload("statefulsets/a", &["secrets/db/a", "secrets/api/a"], json!({"spec": spec}));
     let start = ns.settle();
+
     let _history = ns.cluster.history.read_recursive();
     ns.rotate(super::kubelet::BAD);
     until("the first eviction", || {
         ns.restart("secret/db --evict --wait --timeout=5s", 1);
         (ns.fewest_ready("a", start) == 2).then_some(())
     });
+
     ns.patch("statefulsets/a", &json!({"spec": {"replicas": 2}}));
     until("the scale-down", || (ns.get("pods")["items"].as_array().map(Vec::len) == Some(2)).then_some(()));
     ns.settle();
     ns.restart("secret/api", 0);
+
     ns.delete("secrets/db");
     ns.add("secrets/db", super::namespace::content("secrets/db", &[("a", super::kubelet::BAD)]));
     ns.change("secrets/api", &[("a", NEW)]);
@@ -201,6 +218,7 @@ pub(super) fn no_pod_is_evicted_after_a_scale_down_has_removed_the_failing_one(n
         assert_eq!(ns.actions(&format!("secret/{name} --evict --wait"), 1), ["StatefulSet/a failed"]);
     }
     assert_eq!(ns.fewest_ready("a", start), 2);
+
     ns.rotate(NEW);
     ns.restart("secret/db --evict --wait", 0);
     ns.wait_for(&["a"], NEW);
@@ -215,9 +233,11 @@ pub(super) fn no_pod_is_stopped_whose_successor_no_node_would_take(ns: &Namespac
     let body = json!({"spec": {"template": {"spec": {"nodeSelector": {"pool": "db"}}}}});
     ns.workload("statefulsets/db", &["secrets/db/a"], body);
     ns.settle();
+
     label("pool-");
     ns.rotate(NEW);
     assert_eq!(ns.actions("secret/db --wait", 1), ["StatefulSet/db blocked"]);
+
     label("pool=db");
     assert_eq!(ns.actions("secret/db --wait", 0), ["StatefulSet/db restarted"]);
 }
@@ -226,6 +246,7 @@ pub(super) fn no_pod_is_stopped_whose_config_map_is_being_deleted(ns: &Namespace
     ["secrets/db", "configmaps/app"].into_iter().for_each(|object| ns.input(object));
     ns.workload("deployments/a", &["secrets/db/a", "configmaps/app/a"], json!({}));
     ns.settle();
+
     ns.patch("configmaps/app", &json!({"metadata": {"finalizers": ["example.com/held"]}}));
     ns.delete("configmaps/app");
     ns.rotate(NEW);

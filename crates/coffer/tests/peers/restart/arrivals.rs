@@ -1,4 +1,4 @@
-//! Ordinary troubles that must not keep a good value from its workloads.
+//! Ordinary failures that must not keep a good value from reaching its workloads.
 
 use coffer_model::annotations::{HASH_ANNOTATION, login};
 use coffer_sim::peers::until;
@@ -26,7 +26,9 @@ fn report_ready(ns: &Namespace<'_>, workload: &str, seconds: i64) {
     ns.patch(&format!("{}/status", only_pod(ns, workload)), &json!({"status": status}));
 }
 
-/// The key `a` stands for a right password whose database is away.
+/// Changes the Secret so that the workload `a` fails, and waits until that halts the workload `other`. The key `a`
+/// stands
+/// for a correct password whose database is down.
 fn halt_before(ns: &Namespace<'_>, other: &str) {
     ns.change("secrets/db", &[("a", BAD), ("b", NEW)]);
     halt(ns);
@@ -43,10 +45,12 @@ pub(super) fn a_halt_ends_when_its_workload_recovers_and_a_later_edit_arrives_to
     ns.workload("deployments/b", &["secrets/db/b", "configmaps/app/a"], auto());
     ns.sentinel();
     ns.settle();
+
     let _operator = ns.operator("--restart-config-maps");
     halt_before(ns, "b");
     ns.change("configmaps/app", &[("a", NEW)]);
     ns.wait_for_phases(&["a failed", "b halted", "b halted"]);
+
     report_ready(ns, "a", 0);
     ns.wait_for(&["b"], NEW);
     ns.wait_for_phases(&[]);
@@ -56,6 +60,7 @@ pub(super) fn a_wrong_image_holds_no_neighbour(ns: &Namespace<'_>) {
     deploy(ns, &["b"]);
     ns.workload("deployments/a", DB, auto());
     ns.settle();
+
     let operator = ns.operator("");
     ns.patch("deployments/a", &json!({"spec": {"template": {"metadata": {"labels": {WRONG_IMAGE: ""}}}}}));
     ns.wait_for_unready("a", "ImagePullBackOff");
@@ -71,12 +76,15 @@ pub(super) fn a_lost_node_holds_no_neighbour(ns: &Namespace<'_>) {
     deploy(ns, &["b"]);
     ns.workload("daemonsets/a", DB, auto());
     ns.settle();
-    let (_operator, pod) = (ns.operator(""), only_pod(ns, "a"));
+
+    let _operator = ns.operator("");
+    let pod = only_pod(ns, "a");
     // The node controller clears only Ready, and nothing ever ends the pod.
     ns.patch(&pod, &json!({"metadata": {"finalizers": ["example.com/lost"]}}));
     let conditions =
         json!([{"type": "Ready", "status": "False"}, {"type": "ContainersReady", "status": "True"}]);
     ns.patch(&format!("{pod}/status"), &json!({"status": {"conditions": conditions}}));
+
     ns.rotate(NEW);
     ns.wait_for(&["b"], NEW);
     ns.wait_for_phases(&["a restarting", "b done"]);
@@ -86,6 +94,7 @@ pub(super) fn one_annotation_restarts_a_server_with_its_clients(ns: &Namespace<'
     deploy(ns, &["a"]);
     ns.workload("statefulsets/server", &["secrets/db/b"], auto());
     ns.settle();
+
     let _operator = ns.operator("");
     halt_before(ns, "server");
     ns.patch("secrets/db", &json!({"metadata": {"annotations": {"coffer.dev/restart-all-at-once": "true"}}}));
@@ -100,6 +109,7 @@ pub(super) fn a_cut_over_waits_for_nothing_but_a_later_edit_does(ns: &Namespace<
         ns.workload(&format!("deployments/{name}"), &["secrets/db/b"], body);
     }
     ns.settle();
+
     let operator = ns.operator("");
     // The first workload never finishes its restart.
     let mut change = content("secrets/db", &[("a", UNREADY), ("b", NEW)]);
@@ -139,15 +149,18 @@ pub(super) fn the_status_names_the_command_that_goes_on(ns: &Namespace<'_>) {
     let user = ns.restricted(&[&PERMISSIONS[..], &[("create patch", "secrets:coffer-restart")]].concat());
     let status = || user.paste("coffer restart -n status --status");
     assert_eq!(status().stdout, "No restart is under way.\n");
+
     ns.change("secrets/db", &[("a", BAD), ("b", NEW)]);
     user.restart("secret/db --wait", 1);
     let all: Value =
         serde_json::from_str(&ns.paste("coffer restart -A --status -o json").stdout).expect("JSON");
     assert!(items(&all["items"]).any(|it| it["namespace"] == ns.name && it["phase"] == "halted"), "{all}");
+
     ns.remove("a");
     let output = status();
     let (_, fix) = output.stdout.trim_end().split_once("go on with: ").expect(&output.stdout);
     assert_eq!((output.code, fix), (1, "coffer restart -n status secret/db --exclude Deployment/a --wait"));
+
     assert_eq!(user.paste(&format!("{fix} --probation=0s")).code, 0);
     ns.wait_for(&["b"], NEW);
     assert_eq!(status().code, 0);
@@ -162,6 +175,7 @@ pub(super) fn only_the_first_of_eight_workloads_serves_the_probation(ns: &Namesp
         ns.holds("a", NEW).then_some(())
     });
     assert_eq!(ns.restarted(), ["a"]);
+
     report_ready(ns, "a", 3600);
     ns.restart("secret/db --probation=1h --exclude=deployment/a --wait", 0);
     assert_eq!(ns.turns(start), names);
@@ -170,6 +184,7 @@ pub(super) fn only_the_first_of_eight_workloads_serves_the_probation(ns: &Namesp
 pub(super) fn a_secret_that_has_arrived_after_its_pod_has_no_predecessor(ns: &Namespace<'_>) {
     ns.workload("deployments/a", DB, json!({}));
     ns.wait_for_unready("a", "CreateContainerConfigError");
+
     let status = format!("{}/status", only_pod(ns, "a"));
     let sandbox = json!({"type": "PodReadyToStartContainers", "status": "True",
         "lastTransitionTime": format!("{:.0}", jiff::Timestamp::now())});

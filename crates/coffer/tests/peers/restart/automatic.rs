@@ -11,9 +11,10 @@ use super::namespace::{Moment, NEW, Namespace, OLD, SENTINEL, closed_window, con
 use super::programs::{Operator, auto};
 
 const DB: &[&str] = &["secrets/db/a"];
-/// Collects two consecutive changes even if a process stalls between them.
+/// A delay long enough to collect two consecutive changes, even if a process stalls between them.
 const LONG_DELAY: &str = "--restart-delay=30s";
 
+/// The body of an annotated Deployment with the `Recreate` strategy, whose restart causes downtime.
 fn recreated() -> Value {
     let mut body = auto();
     body["spec"]["strategy"]["type"] = "Recreate".into();
@@ -39,6 +40,7 @@ pub(super) fn halt(ns: &Namespace<'_>) -> String {
     })
 }
 
+/// Waits until the operator's metrics show `count` halted changes, and returns their samples.
 fn wait_for_halts(operator: &Operator<'_>, count: usize) -> Vec<String> {
     until("the metric", || Some(operator.metric("coffer_restart_halted")).filter(|it| it.len() == count))
 }
@@ -51,7 +53,9 @@ fn annotated(name: &str, value: &str) -> Value {
 
 pub(super) fn a_bad_value_reaches_one_workload_and_a_newer_value_resumes_the_change(ns: &Namespace<'_>) {
     const FLEET: [&str; 4] = ["a", "b", "c", "d"];
-    let (start, operator) = (deploy(ns, &FLEET), ns.operator(""));
+    let start = deploy(ns, &FLEET);
+    let operator = ns.operator("");
+
     ns.rotate(BAD);
     let message = halt(ns);
     assert!(message.contains("CrashLoopBackOff"), "{message}");
@@ -74,7 +78,9 @@ pub(super) fn a_bad_value_reaches_one_workload_and_a_newer_value_resumes_the_cha
 }
 
 pub(super) fn a_halt_outlasts_the_failed_workload_the_operator_and_the_history(ns: &Namespace<'_>) {
-    let (start, operator) = (deploy(ns, &["a", "b", "c"]), ns.operator(""));
+    let start = deploy(ns, &["a", "b", "c"]);
+    let operator = ns.operator("");
+
     ns.rotate(BAD);
     halt(ns);
     operator.catch_up();
@@ -96,7 +102,9 @@ pub(super) fn the_command_resumes_a_halted_change(ns: &Namespace<'_>) {
     for object in ["deployments/b", "deployments/c"] {
         ns.workload(object, &["secrets/db/b"], recreated());
     }
-    let (start, _operator) = (ns.settle(), ns.operator(""));
+    let start = ns.settle();
+    let _operator = ns.operator("");
+
     ns.change("secrets/db", &[("a", BAD), ("b", NEW)]);
     halt(ns);
     assert_eq!(
@@ -106,6 +114,7 @@ pub(super) fn the_command_resumes_a_halted_change(ns: &Namespace<'_>) {
     ns.restart("secret/db --exclude=deployment/a --wait", 0);
     ns.wait_for(&["b", "c"], NEW);
     assert_eq!(ns.turns(start), ["a", "b", "c"]);
+
     // The failure of `a` no longer concerns them.
     ns.change("secrets/db", &[("b", "third")]);
     ns.wait_for(&["b", "c"], "third");
@@ -115,9 +124,11 @@ pub(super) fn a_value_that_returns_with_a_new_secret_restarts_only_the_failed_wo
     deploy(ns, &[]);
     ["a", "b"].into_iter().for_each(|name| ns.whole(&format!("deployments/{name}"), auto()));
     ns.settle();
+
     let operator = ns.operator("");
     ns.rotate(BAD);
     halt(ns);
+
     ns.delete("secrets/db");
     ns.input("secrets/db");
     ns.wait_for(&["a"], OLD);
@@ -130,9 +141,11 @@ pub(super) fn a_value_that_returns_with_a_new_secret_restarts_only_the_failed_wo
 
 pub(super) fn a_secret_that_is_created_again_while_no_operator_runs_resumes_the_change(ns: &Namespace<'_>) {
     deploy(ns, &["a", "b"]);
+
     let operator = ns.operator("");
     ns.rotate(BAD);
     halt(ns);
+
     drop(operator);
     ns.delete("secrets/db");
     ns.add("secrets/db", content("secrets/db", &[("a", NEW)]));
@@ -146,9 +159,11 @@ pub(super) fn a_halted_change_delays_no_other(ns: &Namespace<'_>) {
     ns.workload("deployments/both", &["secrets/db/b", "secrets/api/a"], auto());
     ns.workload("deployments/other", &["secrets/api/a"], auto());
     ns.settle();
+
     let operator = ns.operator("");
     ns.rotate(BAD);
     halt(ns);
+
     ns.change("secrets/api", &[("a", NEW)]);
     ns.wait_for(&["other"], NEW);
     until("the restart of a workload that uses another key of the halted Secret", || {
@@ -163,6 +178,7 @@ pub(super) fn secrets_that_change_together_cause_one_restart(ns: &Namespace<'_>)
     ns.workload("deployments/a", &["secrets/db/a", "secrets/smtp/a"], auto());
     ns.sentinel();
     ns.settle();
+
     let operator = ns.operator(LONG_DELAY);
     ns.rotate(NEW);
     ns.change("secrets/smtp", &[("a", NEW)]);
@@ -175,10 +191,12 @@ pub(super) fn a_reverted_restart_is_reported_and_not_repeated(ns: &Namespace<'_>
     deploy(ns, &[]);
     ns.workload("deployments/a", DB, auto());
     ns.settle();
+
     let operator = ns.operator("");
     // The old pod stays, however late the owner acts.
     ns.rotate(UNREADY);
     until("the restart", || ns.restarted().pop());
+
     // This owner removes Coffer's record too.
     let revert = json!({"metadata": {"annotations": {"coffer.dev/restart": null}},
         "spec": {"template": {"metadata": {"annotations": null}}}});
@@ -191,6 +209,7 @@ pub(super) fn a_reverted_restart_is_reported_and_not_repeated(ns: &Namespace<'_>
     operator.catch_up();
     assert_eq!(ns.restarted(), [""; 0]);
     assert!(operator.log().contains("RestartReverted"));
+
     ns.rotate(NEW);
     ns.wait_for(&["a"], NEW);
 }
@@ -205,6 +224,7 @@ pub(super) fn a_write_without_a_different_value_restarts_nothing(ns: &Namespace<
     ns.workload("deployments/pattern", &[], json!({"metadata": {"annotations": pattern}}));
     ns.sentinel();
     ns.settle();
+
     let write = |version: &str| {
         next_second();
         // The manager of the values adds the label, as Helm does, so that their time moves.
@@ -216,6 +236,7 @@ pub(super) fn a_write_without_a_different_value_restarts_nothing(ns: &Namespace<
         ns.input(&format!("secrets/sh.helm.release.v1.other.{version}"));
         ns.cluster.compact();
     };
+
     write("v1");
     // The delay lets the compaction come first.
     let operator = ns.operator("--restart-delay=8s");
@@ -223,6 +244,7 @@ pub(super) fn a_write_without_a_different_value_restarts_nothing(ns: &Namespace<
     write("v2");
     operator.catch_up();
     assert_eq!([at_its_start, ns.restarted()], [[""; 0]; 2]);
+
     ns.change("secrets/sh.helm.release.v1.other.v2", &[("a", NEW)]);
     assert_eq!(until("a real change", || ns.restarted().pop()), "pattern");
 }
@@ -236,13 +258,16 @@ pub(super) fn a_closed_window_holds_its_workload_and_the_higher_waves(ns: &Names
     let hour = jiff::Timestamp::now().as_second() / 3600;
     let window = |offset: i64| annotated(WINDOW, &format!("0 {} * * * 3h", (hour + offset) % 24));
     ns.patch("deployments/b", &window(12));
-    let (start, operator) = (ns.settle(), ns.operator(""));
+
+    let start = ns.settle();
+    let operator = ns.operator("");
     ns.rotate(NEW);
     ns.wait_for(&["c"], NEW);
     let message = until("the event", || ns.event("b", "RestartPostponed"));
     assert!(message.contains(&format!("T{:02}:00:00Z", (hour + 12) % 24)), "{message}");
     operator.catch_up();
     assert_eq!(ns.restarted(), ["c"]);
+
     ns.patch("deployments/b", &window(-1));
     ns.wait_for(&["a", "b"], NEW);
     assert_eq!(ns.turns(start), ["c", "b", "a"]);
@@ -268,20 +293,22 @@ pub(super) fn config_maps_cause_restarts_only_with_their_flag(ns: &Namespace<'_>
 pub(super) fn only_selected_namespaces_and_secrets_cause_restarts(ns: &Namespace<'_>) {
     let [unlabelled, ignored] =
         ["selectors-unlabelled", "selectors-ignored"].map(|it| Namespace::create(ns.cluster, it));
-    let (all, label) = ([&unlabelled, &ignored, ns], json!({"metadata": {"labels": {"restarts": "on"}}}));
-    for it in all {
-        it.input("secrets/db");
-        it.patch("secrets/db", &label);
-        it.workload("deployments/a", DB, auto());
+    let all = [&unlabelled, &ignored, ns];
+    let label = json!({"metadata": {"labels": {"restarts": "on"}}});
+    for namespace in all {
+        namespace.input("secrets/db");
+        namespace.patch("secrets/db", &label);
+        namespace.workload("deployments/a", DB, auto());
     }
-    for it in [&ignored, ns] {
-        ns.cluster.send(Method::PATCH, &format!("/api/v1/namespaces/{}", it.name), &label);
+    for namespace in [&ignored, ns] {
+        ns.cluster.send(Method::PATCH, &format!("/api/v1/namespaces/{}", namespace.name), &label);
     }
     ns.input("secrets/unlabelled");
     ns.workload("deployments/b", &["secrets/unlabelled/a"], auto());
     ns.sentinel();
     ns.patch(&format!("secrets/{SENTINEL}"), &label);
     let _ = all.map(Namespace::settle);
+
     let operator = ns.operator(
         "--restart-namespace-selector=restarts=on --restart-ignore-namespaces=selectors-ignored \
          --restart-resource-selector=restarts=on",
@@ -302,6 +329,7 @@ pub(super) fn only_annotated_workloads_with_a_changed_key_are_restarted(ns: &Nam
     ns.workload("deployments/other-key", &["secrets/db/b"], auto());
     ns.workload("deployments/plain", DB, json!({}));
     ns.settle();
+
     let operator = ns.operator("--restart-max-parallel=0");
     ns.rotate("first");
     until("two restarts", || (2 <= ns.restarted().len()).then_some(()));
@@ -316,7 +344,7 @@ pub(super) fn only_annotated_workloads_with_a_changed_key_are_restarted(ns: &Nam
     assert_eq!(ns.restarted(), ["files", "named", "plain"]);
 }
 
-/// Its role lacks on purpose all that the guide calls optional. The other scenarios have the chart's role.
+/// The operator's role lacks everything that the guide calls optional. The other scenarios use the chart's role.
 pub(super) fn the_operator_evicts_within_the_budget_with_the_documented_permissions(ns: &Namespace<'_>) {
     deploy(ns, &[]);
     ns.quorum(auto());
@@ -326,7 +354,9 @@ pub(super) fn the_operator_evicts_within_the_budget_with_the_documented_permissi
         // For the operator's other controllers.
         ("list watch", "externalsecrets secretstores pushsecrets generatorstates"),
     ];
-    let (start, user) = (ns.settle(), ns.restricted(&[&PERMISSIONS[..], &automatic].concat()));
+
+    let start = ns.settle();
+    let user = ns.restricted(&[&PERMISSIONS[..], &automatic].concat());
     let operator = ns.operator_as(&user.kubeconfig, "");
     ns.rotate(NEW);
     let message = until("the event", || ns.event("quorum", "RestartSkipped"));
@@ -346,14 +376,17 @@ pub(super) fn ending_a_failing_restart_early_or_changing_another_key_exposes_no_
     }
     ns.sentinel();
     ns.settle();
+
     let operator = ns.operator("");
     ns.rotate(BAD);
     ns.wait_for_attempt("a", |it| it["trouble"].is_string());
     ns.patch("deployments/a", &json!({"spec": {"replicas": 0}}));
     until("the halt", || ns.event("b", "RestartHalted"));
+
     ns.change("secrets/db", &[("b", NEW)]);
     operator.catch_up();
     assert_eq!(ns.restarted(), ["a"]);
+
     ns.rotate(NEW);
     ns.wait_for(&["b"], NEW);
 }
@@ -367,6 +400,7 @@ pub(super) fn a_restart_for_another_secret_counts_for_the_one_that_it_delivers(n
     ns.workload("deployments/b", DB, later);
     ns.sentinel();
     ns.settle();
+
     let history = ns.cluster.history.read_recursive();
     ns.change("secrets/other", &[("a", NEW)]);
     ns.rotate(BAD);
@@ -385,10 +419,12 @@ pub(super) fn a_key_that_is_added_and_removed_restarts_only_its_holder(ns: &Name
     }
     ns.sentinel();
     ns.settle();
+
     let operator = ns.operator("");
     let _history = ns.cluster.history.read_recursive();
     ns.change("secrets/db", &[("z", BAD)]);
     ns.wait_for_unready("a", "CrashLoopBackOff");
+
     next_second();
     ns.patch("secrets/db", &json!({"data": {"z": null}}));
     until("the records to be removed", || {
@@ -402,6 +438,7 @@ pub(super) fn a_new_version_in_a_csi_mount_restarts_each_workload_once(ns: &Name
     const EXCLUDE: &str = "secretproviderclasses.exclude.reloader.stakater.com/reload";
     deploy(ns, &[]);
     ns.add("secretproviderclasses/vault", json!({"apiVersion": CSI, "kind": "SecretProviderClass"}));
+
     // Some providers use a digest as the version, so it is treated as a value.
     let status = |word: &str| {
         let version = &content("configmaps/", &[("a", word)])["data"]["a"];
@@ -417,13 +454,16 @@ pub(super) fn a_new_version_in_a_csi_mount_restarts_each_workload_once(ns: &Name
         ns.workload(&format!("deployments/{name}"), &[], body);
         ns.add(&format!("secretproviderclasspodstatuses/{name}"), status(OLD));
     }
-    let (start, operator) = (ns.settle(), ns.operator("--restart-csi"));
+
+    let start = ns.settle();
+    let operator = ns.operator("--restart-csi");
     let watch = r#"coffer_restart_watch_current{resource="secretproviderclasspodstatuses"}"#;
     until("the watch", || (operator.metric(watch) == [" 1"]).then_some(()));
     ns.patch("secretproviderclasspodstatuses/b", &status(NEW));
     until("the restarts", || (ns.turns(start) == ["a", "b"]).then_some(()));
     let message = until("the event", || ns.event("a", "Restarted"));
     assert!(message.contains("secret/db got a new version (SecretProviderClass vault)"), "{message}");
+
     ns.settle();
     next_second();
     ns.patch("secretproviderclasspodstatuses/c", &status(NEW));
@@ -437,6 +477,7 @@ pub(super) fn moving_the_failed_workload_to_another_key_keeps_the_halt(ns: &Name
     let operator = ns.operator("");
     ns.rotate(BAD);
     halt(ns);
+
     ns.change("secrets/db", &[("b", NEW)]);
     let mut template = ns.get("deployments/a")["spec"]["template"].take();
     template["spec"]["containers"][0]["env"][0]["valueFrom"]["secretKeyRef"]["key"] = "b".into();
@@ -444,6 +485,7 @@ pub(super) fn moving_the_failed_workload_to_another_key_keeps_the_halt(ns: &Name
     ns.wait_for(&["a"], NEW);
     (0..3).for_each(|_| operator.catch_up());
     assert_eq!(ns.restarted(), ["a"]);
+
     ns.rotate(NEW);
     ns.wait_for(&["b"], NEW);
 }
@@ -452,15 +494,18 @@ pub(super) fn a_halt_outlasts_a_newer_value_of_only_one_of_its_keys(ns: &Namespa
     deploy(ns, &[]);
     ["a", "b"].into_iter().for_each(|name| ns.whole(&format!("deployments/{name}"), auto()));
     ns.settle();
+
     let operator = ns.operator("--restart-delay=8s");
     ns.rotate(BAD);
     ns.change("secrets/db", &[("b", NEW)]);
     halt(ns);
+
     ns.patch("deployments/a", &json!({"spec": {"replicas": 0}}));
     until("the pods to go", || ns.pods("a").is_empty().then_some(()));
     ns.change("secrets/db", &[("b", "third")]);
     (0..2).for_each(|_| operator.catch_up());
     assert_eq!(ns.restarted(), ["a"]);
+
     ns.rotate("third");
     ns.wait_for(&["b"], "third");
 }
@@ -470,14 +515,15 @@ pub(super) fn a_bad_value_reaches_one_of_the_namespaces_that_have_a_copy(ns: &Na
     const BOTH: [(&str, &str); 2] = [("a", BAD), ("b", NEW)];
     let [second, late, unrelated] =
         ["copies-second", "copies-late", "copies-unrelated"].map(|it| Namespace::create(ns.cluster, it));
-    for it in [ns, &second, &late, &unrelated] {
+    for namespace in [ns, &second, &late, &unrelated] {
         let label = json!({"metadata": {"labels": {"copies": ""}}});
-        ns.cluster.send(Method::PATCH, &format!("/api/v1/namespaces/{}", it.name), &label);
-        it.input("secrets/db");
-        it.whole("deployments/a", auto());
+        ns.cluster.send(Method::PATCH, &format!("/api/v1/namespaces/{}", namespace.name), &label);
+        namespace.input("secrets/db");
+        namespace.whole("deployments/a", auto());
     }
     ns.sentinel();
     let _ = [ns, &second, &late, &unrelated].map(Namespace::settle);
+
     let operator = ns.operator(FLAGS);
     next_second();
     [ns, &second].iter().for_each(|it| it.patch("secrets/db", &content("secrets/db", &BOTH)));
@@ -492,6 +538,7 @@ pub(super) fn a_bad_value_reaches_one_of_the_namespaces_that_have_a_copy(ns: &Na
     let operator = ns.operator(FLAGS);
     late.change("secrets/db", &BOTH);
     wait_for_halts(&operator, 3);
+
     // Only one key is corrected, and the other copies lag behind.
     first.rotate(NEW);
     first.wait_for(&["a"], NEW);
@@ -503,24 +550,27 @@ pub(super) fn a_bad_value_reaches_one_of_the_namespaces_that_have_a_copy(ns: &Na
 
 pub(super) fn a_failure_that_is_ended_early_halts_the_copies_too(ns: &Namespace<'_>) {
     let late = Namespace::create(ns.cluster, "brief-late");
-    for it in [ns, &late] {
+    for namespace in [ns, &late] {
         let label = json!({"metadata": {"labels": {"brief": ""}}});
-        ns.cluster.send(Method::PATCH, &format!("/api/v1/namespaces/{}", it.name), &label);
-        it.input("secrets/db");
-        it.whole("deployments/a", auto());
+        ns.cluster.send(Method::PATCH, &format!("/api/v1/namespaces/{}", namespace.name), &label);
+        namespace.input("secrets/db");
+        namespace.whole("deployments/a", auto());
     }
     ns.sentinel();
     let _ = [ns, &late].map(Namespace::settle);
+
     let operator = ns.operator("--restart-namespace-selector=brief");
     ns.change("secrets/db", &[("a", BAD), ("b", NEW)]);
     ns.wait_for_attempt("a", |it| it["trouble"].is_string());
     ns.patch("deployments/a", &json!({"spec": {"replicas": 0}}));
     until("the pods to go", || ns.pods("a").is_empty().then_some(()));
     operator.catch_up();
+
     late.change("secrets/db", &[("a", BAD), ("b", NEW)]);
     let message = until("the event", || late.event("a", "RestartHalted"));
     assert!(message.contains("because brief:Deployment/a failed"), "{message}");
     assert_eq!(late.restarted(), [""; 0]);
+
     late.change("secrets/db", &[("a", "third"), ("b", "third")]);
     late.wait_for(&["a"], "third");
 }
@@ -537,25 +587,28 @@ pub(super) fn a_mutable_successor_of_an_immutable_secret_restarts_nothing(ns: &N
 
 pub(super) fn a_copy_is_tried_where_that_causes_no_downtime(ns: &Namespace<'_>) {
     let rolling = Namespace::create(ns.cluster, "scout-rolling");
-    for (it, body) in [(ns, recreated()), (&rolling, auto())] {
+    for (namespace, body) in [(ns, recreated()), (&rolling, auto())] {
         let label = json!({"metadata": {"labels": {"scout": ""}}});
-        ns.cluster.send(Method::PATCH, &format!("/api/v1/namespaces/{}", it.name), &label);
-        it.input("secrets/db");
-        it.workload("deployments/a", DB, body);
+        ns.cluster.send(Method::PATCH, &format!("/api/v1/namespaces/{}", namespace.name), &label);
+        namespace.input("secrets/db");
+        namespace.workload("deployments/a", DB, body);
     }
     ns.sentinel();
     let _ = [ns, &rolling].map(Namespace::settle);
+
     let operator = ns.operator(&format!("--restart-namespace-selector=scout {LONG_DELAY}"));
     [ns, &rolling].iter().for_each(|it| it.rotate(BAD));
     wait_for_halts(&operator, 2);
     assert_eq!(ns.restarted(), [""; 0]);
+
     [ns, &rolling].iter().for_each(|it| it.rotate(NEW));
     [ns, &rolling].iter().for_each(|it| it.wait_for(&["a"], NEW));
 }
 
 pub(super) fn a_workload_with_downtime_waits_for_a_cooldown_but_not_for_a_window(ns: &Namespace<'_>) {
     ["secrets/db", "secrets/other"].iter().for_each(|it| ns.input(it));
-    let (mut cooling, mut closed) = (auto(), auto());
+    let mut cooling = auto();
+    let mut closed = auto();
     cooling["metadata"]["annotations"]["deployment.reloader.stakater.com/pause-period"] = "30s".into();
     closed["metadata"]["annotations"]["coffer.dev/restart-window"] = closed_window();
     ns.workload("deployments/a", &["secrets/db/a", "secrets/other/a"], cooling);
@@ -564,9 +617,11 @@ pub(super) fn a_workload_with_downtime_waits_for_a_cooldown_but_not_for_a_window
     ns.workload("deployments/d", &["secrets/db/b"], recreated());
     ns.sentinel();
     ns.settle();
+
     let _operator = ns.operator("");
     ns.change("secrets/db", &[("b", NEW)]);
     ns.wait_for(&["d"], NEW);
+
     let old = ns.pods("a");
     ns.change("secrets/other", &[("a", NEW)]);
     until("the new pod", || ns.pods("a").into_values().find(|it| it.is_ready && !old.contains_key(&it.uid)));
@@ -580,7 +635,9 @@ pub(super) fn an_object_that_causes_no_restarts_reaches_one_workload_with_a_bad_
     ["secrets/api", "configmaps/shared"].into_iter().for_each(|object| ns.input(object));
     ns.workload("deployments/a", &["secrets/db/a", "configmaps/shared/a"], auto());
     ns.workload("deployments/b", &["secrets/api/a", "configmaps/shared/a"], recreated());
-    let (start, operator) = (ns.settle(), ns.operator(""));
+    let start = ns.settle();
+    let operator = ns.operator("");
+
     ns.change("configmaps/shared", &[("a", BAD)]);
     ns.rotate(NEW);
     until("the first restart", || Some(ns.restarted()).filter(|it| !it.is_empty()));
@@ -588,6 +645,7 @@ pub(super) fn an_object_that_causes_no_restarts_reaches_one_workload_with_a_bad_
     halt(ns);
     let why = until("the event of the other workload", || ns.event("b", "RestartHalted"));
     assert!(why.contains("Deployment/a failed with configmap/shared"), "{why}");
+
     ns.change("configmaps/shared", &[("b", NEW)]);
     operator.catch_up();
     assert_eq!(ns.fewest_ready("b", start), 1);
@@ -615,13 +673,16 @@ pub(super) fn the_command_delivers_no_halted_value_past_a_workload_that_it_sees_
     ns.input("secrets/api");
     let named = json!({"metadata": {"annotations": {"secret.reloader.stakater.com/reload": "db"}}});
     ns.workload("deployments/a", &["secrets/api/a"], named);
-    let (start, operator) = (ns.settle(), ns.operator(""));
+
+    let start = ns.settle();
+    let operator = ns.operator("");
     // This stands for a program that fails on what it reads from `db` through the API.
     ns.change("secrets/api", &[("a", BAD)]);
     ns.rotate(NEW);
     halt(ns);
     operator.catch_up();
     drop(operator);
+
     for (step, left) in [("rollout undo deployment/a", 1), ("scale deployment/a --replicas=0", 0)] {
         assert_eq!(ns.paste(&format!("kubectl -n {} {step}", ns.name)).code, 0);
         until("the failed pod to go", || (ns.pods("a").len() == left).then_some(()));
@@ -629,6 +690,7 @@ pub(super) fn the_command_delivers_no_halted_value_past_a_workload_that_it_sees_
         assert!(actions.contains(&"Deployment/b blocked".to_owned()), "{step}: {actions:?}");
         assert_eq!(ns.fewest_ready("b", start), 1, "{step}");
     }
+
     ns.restart("secret/db --wait --exclude=deployment/a", 0);
     ns.wait_for(&["b"], NEW);
 }
@@ -636,7 +698,9 @@ pub(super) fn the_command_delivers_no_halted_value_past_a_workload_that_it_sees_
 pub(super) fn a_bad_value_reaches_one_workload_of_the_secrets_that_have_it(ns: &Namespace<'_>) {
     ns.input("secrets/twin");
     ns.workload("deployments/b", &["secrets/twin/b"], recreated());
-    let (start, operator) = (deploy(ns, &["a"]), ns.operator(""));
+    let start = deploy(ns, &["a"]);
+    let operator = ns.operator("");
+
     ns.rotate(BAD);
     // A busy operator may otherwise let the other workload try it.
     until("the restart", || ns.restarted().pop());
@@ -646,6 +710,7 @@ pub(super) fn a_bad_value_reaches_one_workload_of_the_secrets_that_have_it(ns: &
     assert!(message.contains("because Deployment/a failed"), "{message}");
     operator.catch_up();
     assert_eq!(ns.fewest_ready("b", start), 1);
+
     ns.rotate(NEW);
     ns.change("secrets/twin", &[("b", NEW)]);
     ns.wait_for(&["a", "b"], NEW);
@@ -656,6 +721,7 @@ pub(super) fn no_workload_is_reported_as_skipped_while_a_correction_is_tried(ns:
     ns.whole("deployments/a", auto());
     ns.whole("deployments/b", recreated());
     ns.settle();
+
     let operator = ns.operator("");
     // The value of `b` stays, and has not worked either.
     ns.change("secrets/db", &[("a", BAD), ("b", NEW)]);

@@ -22,7 +22,7 @@ pub(super) struct Cluster {
     client: Client,
     runtime: Runtime,
     pub(super) kubelet: Arc<Kubelet>,
-    /// A scenario reads this for as long as it needs the earlier versions of Secrets.
+    /// A scenario holds a read lock on this while it needs the earlier versions of Secrets, which blocks `compact`.
     pub(super) history: RwLock<()>,
     _controllers: KubeControllerManager,
     pub(super) server: KubeApiserver,
@@ -40,12 +40,14 @@ impl Cluster {
             &ApiserverOptions { more: &more, ..ApiserverOptions::default() },
         );
         server.roles().expect_denied(Denial::is_dry_run_of_pod);
+
         let runtime = Runtime::new().expect("a runtime");
         let client = runtime.block_on(async {
             let kubeconfig = Kubeconfig::read_from(server.kubeconfig()).expect("a kubeconfig");
             let config = Config::from_custom_kubeconfig(kubeconfig, &KubeConfigOptions::default()).await;
             Client::try_from(config.expect("a configuration")).expect("a client")
         });
+
         let kubelet = Arc::new(Kubelet::new(client.clone()));
         runtime.spawn(kubelet.clone().run());
         let flags = [CONTROLLERS, "--kube-api-qps=1000", "--kube-api-burst=1000"];
@@ -59,6 +61,7 @@ impl Cluster {
             server,
             etcd,
         };
+
         cluster.send(Method::POST, "/api/v1/nodes", &json!({"metadata": {"name": kubelet::NODE}}));
         let node = format!("/api/v1/nodes/{}", kubelet::NODE);
         cluster.send(Method::PATCH, &node, &json!({"spec": {"taints": null}}));
@@ -69,7 +72,7 @@ impl Cluster {
         cluster
     }
 
-    /// Another project's kind, without its schema and its controller.
+    /// Installs a CRD for another project's kind, without its schema or its controller.
     pub(super) fn install(&self, api_version: &str, plural: &str, kind: &str, subresources: &Value) {
         let (group, version) = api_version.split_once('/').expect("GROUP/VERSION");
         let schema =
@@ -101,6 +104,7 @@ impl Cluster {
             self.send(Method::POST, "/api/v1/namespaces", &json!({"metadata": {"generateName": "tick-"}}));
         let revision = written["metadata"]["resourceVersion"].as_str().expect("a version");
         self.etcd.ctl(&["compact", revision]);
+
         let earlier = revision.parse::<u64>().expect("a number") - 1;
         let path = format!(
             "/api/v1/namespaces/default/secrets?resourceVersionMatch=Exact&resourceVersion={earlier}"
@@ -109,7 +113,7 @@ impl Cluster {
     }
 }
 
-/// A `PATCH` is a merge patch.
+/// Sends a JSON request. A `PATCH` is sent as a merge patch, and a `body` of null as none.
 pub(super) async fn request(
     client: &Client,
     method: Method,

@@ -8,16 +8,18 @@ use super::kubelet::{BAD, UNREADY};
 use super::namespace::{Moment, NEW, Namespace, OLD, content, mount, next_second};
 use super::programs::actions;
 
-/// The rows "the command" and "evictions" of the permissions in docs/rotation/restarts.md. They lack the record.
+/// The permissions in the rows "the command" and "evictions" of docs/rotation/restarts.md, as verbs and resources. They
+/// give no access to the restart record.
 pub(super) const PERMISSIONS: [(&str, &str); 4] = [
     ("get", "secrets configmaps"),
     ("list", "pods replicasets"),
     ("list patch", "deployments statefulsets daemonsets rollouts"),
     ("create", "pods/eviction"),
 ];
+/// The variables of a workload that reads only the key `a` of the Secret `db`.
 pub(super) const DB: &[&str] = &["secrets/db/a"];
 
-/// Creates the Secret `db` and Deployments that use it.
+/// Creates the Secret `db` and Deployments that use it, and waits until they are available.
 pub(super) fn deploy(ns: &Namespace<'_>, names: &[&str], body: &Value) -> Moment {
     ns.input("secrets/db");
     for name in names {
@@ -28,6 +30,7 @@ pub(super) fn deploy(ns: &Namespace<'_>, names: &[&str], body: &Value) -> Moment
 
 pub(super) fn the_command_stops_at_the_first_failure_and_repairs_that_workload_first(ns: &Namespace<'_>) {
     let start = deploy(ns, &["a", "b", "c"], &json!({"spec": {"replicas": 2}}));
+
     ns.rotate(BAD);
     let report = ns.restart("secret/db --wait", 1);
     assert_eq!(actions(&report), ["Deployment/a failed", "Deployment/b blocked", "Deployment/c blocked"]);
@@ -52,12 +55,14 @@ pub(super) fn pasted_advice_keeps_a_disruption_budget_and_lets_a_job_finish(ns: 
     ns.workload("jobs/migration", DB, job);
     ns.wait_for(&["migration"], OLD);
     let start = ns.settle();
+
     ns.rotate(NEW);
     let report = ns.restart("secret/db", 1);
     for fix in items(&report["workloads"]).map(|it| text(&it["fix"])).filter(|it| !it.is_empty()) {
         let output = ns.paste(&format!("{fix} --probation=0s"));
         assert_eq!(output.code, 0, "{fix}: {output:?}");
     }
+
     ns.wait_for(&["quorum"], NEW);
     assert_eq!(["quorum", "migration"].map(|it| ns.fewest_ready(it, start)), [2, 1], "{report}");
     assert_eq!(actions(&report), ["Job/migration inProgress", "StatefulSet/quorum manual"]);
@@ -71,10 +76,12 @@ pub(super) fn a_workload_that_lacks_another_secret_is_not_restarted(ns: &Namespa
     }
     ns.workload("deployments/d", DB, json!({}));
     let start = ns.settle();
+
     ns.delete("secrets/smtp");
     ns.patch("secrets/api", &json!({"data": {"b": null}}));
     ns.delete("configmaps/app");
     ns.rotate(NEW);
+
     assert_eq!(
         ns.actions("secret/db", 1),
         ["Deployment/a blocked", "Deployment/b blocked", "Deployment/c blocked", "Deployment/d restarted"]
@@ -86,17 +93,20 @@ pub(super) fn a_workload_that_lacks_another_secret_is_not_restarted(ns: &Namespa
 
 pub(super) fn a_rollout_past_its_progress_deadline_has_failed(ns: &Namespace<'_>) {
     deploy(ns, &["a"], &json!({}));
+
     ns.rotate(UNREADY);
     assert_eq!(ns.actions("secret/db", 0), ["Deployment/a restarted"]);
     assert_eq!(ns.actions("secret/db", 0), ["Deployment/a inProgress"]);
-    // A pod that is created late would be progress.
+
+    // The deadline is shortened only once the new pod exists, because its creation counts as progress.
     until("the new pod", || (ns.pods("a").len() == 2).then_some(()));
     ns.patch("deployments/a", &json!({"spec": {"progressDeadlineSeconds": 5}}));
-    // The Deployment controller does not always report it.
+    // The Deployment controller does not always report the missed deadline, so this waits for the command's verdict.
     until("the deadline", || {
         let output = ns.paste(&format!("coffer restart -n {} secret/db --dry-run", ns.name));
         output.stdout.contains("no progress within").then_some(())
     });
+
     assert_eq!(ns.actions("secret/db", 1), ["Deployment/a failed"]);
 }
 
@@ -107,12 +117,15 @@ pub(super) fn no_pod_is_evicted_until_its_disruption_budget_allows_it(ns: &Names
     let budget = json!({"spec": {"minAvailable": 3, "selector": {"matchLabels": {"app": "canary"}}}});
     ns.add("poddisruptionbudgets/canary", budget);
     ns.workload("statefulsets/later", DB, json!({}));
-    let (start, user) = (ns.settle(), ns.restricted(&PERMISSIONS));
+    let start = ns.settle();
+    let user = ns.restricted(&PERMISSIONS);
+
     ns.rotate(NEW);
     assert_eq!(
         user.actions("secret/db --dry-run", 1),
         ["StatefulSet/canary manual", "StatefulSet/later wouldRestart"]
     );
+
     // On a busy machine, the time can run out before the first eviction.
     until("a refused eviction", || {
         let report = user.restart("secret/db --evict --wait --timeout=8s", 1);
@@ -134,7 +147,9 @@ pub(super) fn each_kind_is_restarted_in_its_wave_with_the_documented_permissions
         let body = json!({"metadata": {"annotations": {"coffer.dev/restart-wave": wave}}});
         ns.workload(object, &["secrets/db/a", "configmaps/app/a"], body);
     }
-    let (start, user) = (ns.settle(), ns.restricted(&PERMISSIONS));
+    let start = ns.settle();
+    let user = ns.restricted(&PERMISSIONS);
+
     ns.change("configmaps/app", &[("a", NEW)]);
     ns.rotate(NEW);
     assert_eq!(
@@ -151,11 +166,13 @@ pub(super) fn only_stale_workloads_are_restarted_and_a_dry_run_writes_nothing(ns
     ns.workload("deployments/b", &["secrets/db/b"], json!({}));
     ns.workload("deployments/files", &[], mount(json!({})));
     ns.settle();
-    // It may not patch, so that any write would be reported.
+
+    // This user may not patch, so any attempt to write would be reported as a failure.
     let reader = ns.restricted(&[
         ("get list", "secrets configmaps"),
         ("list", "pods replicasets deployments statefulsets daemonsets rollouts"),
     ]);
+
     let _history = ns.cluster.history.read_recursive();
     ns.rotate(NEW);
     for user in [ns, &reader] {
@@ -164,9 +181,11 @@ pub(super) fn only_stale_workloads_are_restarted_and_a_dry_run_writes_nothing(ns
             ["Deployment/a wouldRestart", "Deployment/b notNeeded", "Deployment/files wouldRestart"]
         );
     }
+
     assert_eq!(reader.actions("secret/db", 1)[0], "Deployment/a failed");
     // A new annotation would raise the generation too.
     assert!(items(&ns.get("deployments")["items"]).all(|it| it["metadata"]["generation"] == 1));
+
     assert_eq!(
         ns.actions("secret/db", 0),
         ["Deployment/a restarted", "Deployment/b notNeeded", "Deployment/files notNeeded"]
@@ -177,6 +196,7 @@ pub(super) fn only_stale_workloads_are_restarted_and_a_dry_run_writes_nothing(ns
 pub(super) fn a_selector_and_exclusions_choose_workloads_and_a_typo_restarts_nothing(ns: &Namespace<'_>) {
     deploy(ns, &["a", "b", "c"], &json!({"metadata": {"labels": {"tier": "web"}}}));
     ns.patch("deployments/a", &json!({"metadata": {"labels": {"tier": "data"}}}));
+
     ns.rotate(NEW);
     for (typo, problem) in
         [("--exclude=deployment/bb", "does not exist"), ("-l tier=wbe", "matches no workload")]
@@ -185,6 +205,7 @@ pub(super) fn a_selector_and_exclusions_choose_workloads_and_a_typo_restarts_not
         assert!(text(&report["problems"][0]).contains(problem), "{report}");
         assert!(ns.restarted().is_empty());
     }
+
     let advice = ns.restart("-l tier=web --exclude=deployment/b --dry-run", 0);
     assert_eq!(actions(&advice), ["Deployment/c wouldRestart"]);
     let output = ns.paste(&format!("{} --probation=0s", text(&advice["workloads"][0]["fix"])));
@@ -195,18 +216,20 @@ pub(super) fn a_selector_and_exclusions_choose_workloads_and_a_typo_restarts_not
 
 pub(super) fn all_namespaces_are_one_rollout(ns: &Namespace<'_>) {
     let other = Namespace::create(ns.cluster, "everywhere-else");
-    for it in [ns, &other] {
-        it.input("secrets/shared");
-        it.workload("deployments/a", &["secrets/shared/a"], json!({}));
+    for namespace in [ns, &other] {
+        namespace.input("secrets/shared");
+        namespace.workload("deployments/a", &["secrets/shared/a"], json!({}));
     }
     let rotate = |word| [ns, &other].map(|it| it.change("secrets/shared", &[("a", word)]));
     ns.settle();
     other.settle();
+
     rotate(UNREADY);
     ns.restart("-A secret/shared --timeout=5s", 1);
     assert_eq!([ns.restarted(), other.restarted()], [vec!["a"], vec![]]);
     // A pod that starts later gets the next value.
     ns.wait_for_unready("a", "running");
+
     rotate(NEW);
     let reports = ns.restart("-A secret/shared --wait", 0);
     assert_eq!(Vec::from_iter(items(&reports["items"]).flat_map(actions)), ["Deployment/a restarted"; 2]);
@@ -248,6 +271,7 @@ pub(super) fn an_argo_rollout_is_restarted_through_its_own_field(ns: &Namespace<
     ns.input("secrets/db");
     let kind = json!({"apiVersion": "argoproj.io/v1alpha1", "kind": "Rollout", "spec": {"replicas": 1}});
     let rollout = ns.workload("rollouts/web", DB, kind);
+
     // Argo's controller would write the status and the ReplicaSet.
     let status =
         json!({"observedGeneration": "1", "replicas": 1, "updatedReplicas": 1, "availableReplicas": 1});
@@ -256,12 +280,14 @@ pub(super) fn an_argo_rollout_is_restarted_through_its_own_field(ns: &Namespace<
         "uid": rollout["metadata"]["uid"], "controller": true});
     ns.add("replicasets/web-1", json!({"metadata": {"ownerReferences": [owner]}, "spec": rollout["spec"]}));
     ns.wait_for(&["web"], OLD);
+
     ns.rotate(NEW);
     assert_eq!(
         ns.actions("secret/db", 1),
         ["Rollout.argoproj.io/web manual"],
         "Argo would evict its only pod"
     );
+
     ns.patch("rollouts/web", &json!({"metadata": accepts_downtime()}));
     assert_eq!(ns.actions("secret/db", 0), ["Rollout.argoproj.io/web restarted"]);
     let spec = &ns.get("rollouts/web")["spec"];
@@ -280,8 +306,10 @@ pub(super) fn another_secret_does_not_deliver_one_that_has_failed(ns: &Namespace
     deploy(ns, &["a"], &json!({}));
     ns.workload("deployments/b", &["secrets/db/a", "secrets/other/a"], json!({}));
     ns.settle();
+
     ns.rotate(BAD);
     ns.restart("secret/db --wait", 1);
+
     ns.change("secrets/other", &[("a", NEW)]);
     assert_eq!(ns.actions("secret/other --wait", 1), ["Deployment/b blocked"]);
     assert_eq!(ns.restarted(), ["a"]);
@@ -303,12 +331,15 @@ pub(super) fn a_failure_that_is_rolled_back_still_holds_its_value(ns: &Namespace
     ns.workload("deployments/b", &["secrets/db/a", "secrets/other/a"], json!({}));
     ns.workload("deployments/c", &["secrets/db/b", "secrets/other/a"], json!({}));
     ns.settle();
+
     ns.rotate(BAD);
     ns.restart("secret/db --wait --exclude=deployment/b --exclude=deployment/c", 1);
+
     let output = ns.paste(&format!("kubectl -n {} rollout undo deployment/z", ns.name));
     assert_eq!(output.code, 0, "{output:?}");
     until("the rollback", || ns.holds("z", OLD).then_some(()));
     ns.settle();
+
     ns.change("secrets/other", &[("a", NEW)]);
     assert_eq!(ns.actions("secret/other --wait", 1), ["Deployment/b blocked", "Deployment/c restarted"]);
     let again = ns.actions("secret/db --wait --exclude=deployment/c", 1);
@@ -316,18 +347,20 @@ pub(super) fn a_failure_that_is_rolled_back_still_holds_its_value(ns: &Namespace
 
     assert_eq!(ns.paste(&format!("kubectl -n {} rollout undo deployment/z", ns.name)).code, 0);
     until("the rollback", || ns.holds("z", OLD).then_some(()));
+
     let _history = ns.cluster.history.read_recursive();
     ns.rotate(NEW);
     ns.restart("secret/other --wait", 0);
     ns.wait_for(&["b"], NEW);
 }
 
-/// Reports that the containers of a workload have just been restarted, and have crashed.
+/// Writes a pod status which says that the workload's containers have just been restarted and have crashed.
 pub(super) fn crash(ns: &Namespace<'_>, workload: &str, restarts: u32) {
     let now = format!("{:.0}", jiff::Timestamp::now());
     let container = json!({"name": "c", "ready": false, "restartCount": restarts,
         "state": {"waiting": {"reason": "CrashLoopBackOff"}},
         "lastState": {"terminated": {"exitCode": 1, "startedAt": now, "finishedAt": now}}});
+
     let ready = json!({"type": "Ready", "status": "False", "lastTransitionTime": now});
     for pod in items(&ns.get(&format!("pods?labelSelector=app={workload}"))["items"]) {
         let status = json!({"status": {"conditions": [ready], "containerStatuses": [container]}});
@@ -340,10 +373,12 @@ pub(super) fn a_container_that_restarts_and_fails_on_the_value_stops_the_rollout
     deploy(ns, &["c"], &json!({}));
     ns.workload("deployments/a", &["secrets/db/a", "secrets/other/a"], json!({}));
     ns.settle();
+
     ns.rotate(BAD);
     crash(ns, "c", 1);
     assert_eq!(ns.actions("secret/db --wait", 1), ["Deployment/a blocked", "Deployment/c failed"]);
     assert_eq!(ns.actions("secret/db --wait --exclude=deployment/a", 1), ["Deployment/c failed"]);
+
     ns.change("secrets/other", &[("a", NEW)]);
     assert_eq!(ns.actions("secret/other --wait", 1), ["Deployment/a blocked"]);
     assert_eq!(ns.restarted(), [""; 0]);
@@ -352,6 +387,7 @@ pub(super) fn a_container_that_restarts_and_fails_on_the_value_stops_the_rollout
 pub(super) fn a_pod_that_was_crashing_before_stops_nothing_but_is_no_success(ns: &Namespace<'_>) {
     deploy(ns, &["a", "c"], &json!({}));
     crash(ns, "c", 5);
+
     ns.rotate(NEW);
     crash(ns, "c", 20);
     let report = ns.restart("secret/db --wait", 4);
@@ -365,14 +401,17 @@ pub(super) fn removing_a_key_repairs_the_restart_that_it_broke(ns: &Namespace<'_
         ns.whole(&format!("deployments/{name}"), json!({"metadata": {"labels": {"app": name}}}));
     }
     ns.settle();
+
     ns.change("secrets/db", &[("a", NEW), ("z", UNREADY)]);
     ns.restart("secret/db -l=app=a", 0);
     // A pod that starts after the removal would need no repair.
     ns.wait_for_unready("a", "running");
+
     until("a slow pod", || {
         let output = ns.paste(&format!("coffer restart -n {} secret/db -l app=b --dry-run", ns.name));
         output.stdout.contains("with which Deployment/a has not worked").then_some(())
     });
+
     ns.patch("secrets/db", &json!({"data": {"z": null}}));
     assert_eq!(ns.actions("secret/db --wait", 0), ["Deployment/a restarted", "Deployment/b restarted"]);
 }
@@ -381,8 +420,10 @@ pub(super) fn a_failed_workload_that_is_paused_still_stops_the_rollout(ns: &Name
     ns.input("secrets/db");
     ["a", "b"].into_iter().for_each(|name| ns.whole(&format!("deployments/{name}"), json!({})));
     ns.settle();
+
     ns.rotate(BAD);
     ns.restart("secret/db --wait", 1);
+
     ns.patch("deployments/a", &json!({"spec": {"paused": true}}));
     ns.change("secrets/db", &[("b", NEW)]);
     assert_eq!(ns.actions("secret/db --wait", 1), ["Deployment/a manual", "Deployment/b blocked"]);
@@ -393,6 +434,7 @@ pub(super) fn a_second_command_waits_for_the_restart_of_the_first(ns: &Namespace
     deploy(ns, &["a"], &json!({}));
     ns.workload("deployments/b", &["secrets/db/a", "secrets/other/a"], json!({}));
     ns.settle();
+
     ns.change("secrets/other", &[("a", NEW)]);
     ns.rotate(UNREADY);
     ns.restart("secret/db --exclude=deployment/b", 0);
@@ -400,6 +442,7 @@ pub(super) fn a_second_command_waits_for_the_restart_of_the_first(ns: &Namespace
     assert_eq!(ns.restarted(), ["a"]);
 }
 
+/// The metadata with which a workload allows the eviction of its only pod.
 fn accepts_downtime() -> Value {
     json!({"annotations": {"coffer.dev/evict-only-pod": "true"}})
 }
@@ -408,11 +451,13 @@ pub(super) fn an_only_pod_is_evicted_only_if_its_workload_accepts_that(ns: &Name
     ns.input("secrets/db");
     ns.workload("statefulsets/single", DB, json!({"spec": {"updateStrategy": {"type": "OnDelete"}}}));
     let start = ns.settle();
+
     ns.rotate(NEW);
     let advice = ns.paste(&format!("coffer trace -n {} secret/db", ns.name)).stdout;
     assert!(advice.contains("its only pod") && !advice.contains("--evict"), "{advice}");
     assert_eq!(ns.actions("secret/db --evict --wait", 1), ["StatefulSet/single manual"]);
     assert_eq!(ns.fewest_ready("single", start), 1);
+
     ns.patch("statefulsets/single", &json!({"metadata": accepts_downtime()}));
     ns.restart("secret/db --evict --wait", 0);
     ns.wait_for(&["single"], NEW);
@@ -422,9 +467,11 @@ pub(super) fn a_wait_lasts_until_the_old_pods_have_terminated(ns: &Namespace<'_>
     deploy(ns, &["a", "b"], &json!({}));
     let old = format!("pods/{}", text(&ns.get("pods?labelSelector=app=a")["items"][0]["metadata"]["name"]));
     ns.patch(&old, &json!({"metadata": {"finalizers": ["example.com/slow"]}}));
+
     ns.rotate(NEW);
     let report = ns.restart("secret/db --wait", 4);
     assert_eq!(actions(&report), ["Deployment/a unknown", "Deployment/b restarted"], "{report}");
+
     ns.patch(&old, &json!({"metadata": {"finalizers": null}}));
     ns.restart("secret/db --wait", 0);
 }
@@ -432,6 +479,7 @@ pub(super) fn a_wait_lasts_until_the_old_pods_have_terminated(ns: &Namespace<'_>
 pub(super) fn a_pod_that_is_ready_before_it_crashes_exposes_no_other_workload(ns: &Namespace<'_>) {
     deploy(ns, &["a", "b"], &json!({}));
     ns.rotate(NEW);
+
     std::thread::scope(|scope| {
         let command = scope.spawn(|| ns.actions("secret/db --wait --probation=10m", 1));
         ns.wait_for(&["a"], NEW);
@@ -455,18 +503,22 @@ pub(super) fn a_repair_that_needs_an_eviction_fails_instead_of_being_in_progress
     ns.input("secrets/db");
     ns.workload("statefulsets/a", DB, json!({}));
     ns.settle();
+
     ns.rotate(UNREADY);
     ns.restart("secret/db", 0);
+
     let hung = |pod: &super::kubelet::Sighting| pod.is_live && !pod.is_ready;
     until("the new pod", || {
         let is_running = ns.get("pods")["items"][0]["status"]["containerStatuses"][0]["ready"] == false;
         (is_running && ns.pods("a").values().any(hung)).then_some(())
     });
+
     ns.rotate(NEW);
     for arguments in ["secret/db", "secret/db --wait"] {
         let report = ns.restart(arguments, 1);
         assert!(text(&report["workloads"][0]["message"]).ends_with("with --evict"), "{report}");
     }
+
     ns.restart("secret/db --wait --evict", 0);
     ns.wait_for(&["a"], NEW);
 }
@@ -477,6 +529,7 @@ pub(super) fn a_workload_with_downtime_does_not_try_a_value_first(ns: &Namespace
     ns.workload("deployments/b", DB, json!({}));
     ns.workload("deployments/c", DB, json!({}));
     let start = ns.settle();
+
     ns.rotate(NEW);
     ns.restart("secret/db --wait", 0);
     assert_eq!(ns.turns(start), ["b", "a", "c"]);
@@ -484,12 +537,15 @@ pub(super) fn a_workload_with_downtime_does_not_try_a_value_first(ns: &Namespace
 
 pub(super) fn a_failed_workload_that_is_scaled_to_zero_still_stops_the_same_command(ns: &Namespace<'_>) {
     deploy(ns, &["a", "b"], &json!({}));
+
     ns.rotate(BAD);
     assert_eq!(ns.actions("secret/db --wait", 1), ["Deployment/a failed", "Deployment/b blocked"]);
+
     ns.patch("deployments/a", &json!({"spec": {"replicas": 0}}));
     until("the end of its pods", || ns.pods("a").is_empty().then_some(()));
     assert!(ns.actions("secret/db", 1).contains(&"Deployment/b blocked".to_owned()));
     assert_eq!(ns.restarted(), ["a"]);
+
     let _history = ns.cluster.history.read_recursive();
     ns.rotate(NEW);
     ns.restart("secret/db --wait", 0);
@@ -498,22 +554,27 @@ pub(super) fn a_failed_workload_that_is_scaled_to_zero_still_stops_the_same_comm
 
 pub(super) fn a_secret_that_is_created_again_ends_a_failure_only_with_another_value(ns: &Namespace<'_>) {
     deploy(ns, &["a", "b"], &json!({}));
+
     ns.rotate(BAD);
     ns.restart("secret/db --wait", 1);
     ns.remove("a");
+
     let assert_blocked = || {
         let report = ns.restart("secret/db --wait", 1);
         assert!(text(&report["workloads"][0]["message"]).ends_with("--exclude Deployment/a"), "{report}");
     };
+
     ns.delete("secrets/db");
     ns.restart("secret/db", 1);
     ns.add("secrets/db", content("secrets/db", &[("a", BAD)]));
     assert_blocked();
+
     ns.cluster.compact();
     assert_blocked();
     assert!(ns.restarted().is_empty());
+
     ns.rotate(NEW);
-    // Nothing shows any more that the first Secret was mutable.
+    // After the compaction, the history no longer shows that the first Secret was mutable.
     assert_eq!(ns.actions("secret/db", 4), ["Deployment/b unknown"]);
     ns.wait_for(&["b"], NEW);
 }
@@ -522,6 +583,7 @@ pub(super) fn no_eviction_is_advised_after_a_failure(ns: &Namespace<'_>) {
     deploy(ns, &["a"], &json!({}));
     ns.quorum(json!({}));
     ns.settle();
+
     ns.rotate(BAD);
     let report = ns.restart("secret/db --wait", 1);
     assert_eq!(actions(&report), ["Deployment/a failed", "StatefulSet/quorum manual"]);
@@ -533,15 +595,16 @@ pub(super) fn an_immutable_secret_that_was_created_again_restarts_nothing(ns: &N
     ns.patch("secrets/db", &json!({"immutable": true}));
     next_second();
     ns.delete("secrets/db");
+
     ns.add("secrets/db", json!({"immutable": true, "stringData": {"a": NEW}}));
     assert_eq!(ns.actions("secret/db --wait", 1), ["Deployment/a blocked"]);
     assert!(ns.restarted().is_empty());
 }
 
-/// Makes the Secret `db` immutable or not, and creates it again as a mutable one with [`NEW`].
+/// Sets `immutable` on the Secret `db`, deletes it, and creates it again as a mutable one with [`NEW`].
 pub(super) fn create_again(ns: &Namespace<'_>, was_immutable: bool) {
     ns.patch("secrets/db", &json!({"immutable": was_immutable}));
-    // The pods have to be older by more than a node's clock may differ.
+    // The pods must be older than the new Secret by more than the tolerated clock skew of a node.
     (0..3).for_each(|_| next_second());
     ns.delete("secrets/db");
     ns.add("secrets/db", content("secrets/db", &[("a", NEW)]));
@@ -555,12 +618,15 @@ pub(super) fn a_mutable_successor_of_an_immutable_secret_is_no_success(ns: &Name
         assert_eq!(ns.actions("secret/db --wait", 1), ["Deployment/a blocked"]);
         assert!(ns.restarted().is_empty());
     }
+
     ns.cluster.compact();
     assert_eq!(ns.actions("secret/db --wait", 4), ["Deployment/a unknown"]);
     ns.wait_for(&["a"], NEW);
     assert_eq!(ns.actions("secret/db", 4), ["Deployment/a unknown"]);
+
     // This user may not run anything in a container.
     assert_eq!(ns.restricted(&PERMISSIONS).actions("secret/db --verify", 4), ["Deployment/a unknown"]);
+
     ns.patch("deployments/a", &json!({"metadata": {"annotations": {"coffer.dev/unverified": null}}}));
     assert_eq!(ns.actions("secret/db", 0), ["Deployment/a notNeeded"]);
 }
@@ -588,10 +654,12 @@ pub(super) fn a_failure_outlasts_its_workload(ns: &Namespace<'_>) {
     deploy(ns, &["a", "b"], &json!({}));
     ns.workload("deployments/c", &["secrets/db/a", "secrets/other/a"], json!({}));
     ns.settle();
+
     ns.rotate(BAD);
     ns.restart("secret/db --wait", 1);
     ns.remove("a");
     assert_eq!(ns.actions("secret/db --wait", 1), ["Deployment/b blocked", "Deployment/c blocked"]);
+
     ns.change("secrets/other", &[("a", NEW)]);
     assert_eq!(ns.actions("secret/other --wait", 1), ["Deployment/c blocked"]);
     assert!(ns.restarted().is_empty());
@@ -600,6 +668,7 @@ pub(super) fn a_failure_outlasts_its_workload(ns: &Namespace<'_>) {
     assert_eq!(overruled, ["Deployment/b failed", "Deployment/c blocked"]);
     ns.remove("b");
     assert_eq!(ns.actions("secret/db --wait", 1), ["Deployment/c blocked"]);
+
     let _history = ns.cluster.history.read_recursive();
     ns.rotate(NEW);
     assert_eq!(ns.actions("secret/db --wait", 0), ["Deployment/c restarted"]);
@@ -608,17 +677,20 @@ pub(super) fn a_failure_outlasts_its_workload(ns: &Namespace<'_>) {
 
 pub(super) fn a_failure_outlasts_its_workload_in_another_namespace(ns: &Namespace<'_>) {
     let other = Namespace::create(ns.cluster, "far-away");
-    for it in [ns, &other] {
-        it.input("secrets/far");
-        it.workload("deployments/a", &["secrets/far/a"], json!({}));
-        it.settle();
+    for namespace in [ns, &other] {
+        namespace.input("secrets/far");
+        namespace.workload("deployments/a", &["secrets/far/a"], json!({}));
+        namespace.settle();
     }
     let rotate = |word| [ns, &other].map(|it| it.change("secrets/far", &[("a", word)]));
+
     rotate(BAD);
     ns.restart("-A secret/far --wait", 1);
+
     ns.remove("a");
     ns.restart("-A secret/far --wait", 1);
     assert!(other.restarted().is_empty());
+
     let _history = ns.cluster.history.read_recursive();
     rotate(NEW);
     ns.restart("-A secret/far --wait", 0);
@@ -627,13 +699,16 @@ pub(super) fn a_failure_outlasts_its_workload_in_another_namespace(ns: &Namespac
 
 pub(super) fn a_second_bad_value_goes_to_the_workload_that_stopped_a_command(ns: &Namespace<'_>) {
     deploy(ns, &["a", "c"], &json!({}));
+
     ns.rotate(BAD);
     crash(ns, "c", 1);
     ns.restart("secret/db --wait", 1);
+
     ns.rotate(&format!("also-{BAD}"));
     ns.cluster.compact();
     assert_eq!(ns.actions("secret/db --wait", 1), ["Deployment/a blocked", "Deployment/c failed"]);
     assert_eq!(ns.restarted(), ["c"]);
+
     ns.rotate(NEW);
     ns.restart("secret/db --wait", 0);
     ns.wait_for(&["a", "c"], NEW);
@@ -642,6 +717,7 @@ pub(super) fn a_second_bad_value_goes_to_the_workload_that_stopped_a_command(ns:
 pub(super) fn a_rollback_during_the_command_is_a_failure_and_no_case_for_evictions(ns: &Namespace<'_>) {
     deploy(ns, &["a", "b"], &json!({"spec": {"replicas": 2}}));
     ns.rotate(UNREADY);
+
     std::thread::scope(|scope| {
         let command = scope.spawn(|| ns.restart("secret/db --wait", 1));
         ns.wait_for_attempt("a", |it| it["trouble"].is_string());
@@ -656,6 +732,7 @@ pub(super) fn evictions_that_a_command_continues_count_as_its_restart(ns: &Names
     ns.input("secrets/db");
     ns.quorum(json!({}));
     ns.settle();
+
     ns.rotate(NEW);
     until("the first eviction", || {
         ns.restart("secret/db --evict --probation=10m --timeout=5s", 1);
@@ -673,13 +750,14 @@ pub(super) fn a_key_that_has_worked_proves_no_other(ns: &Namespace<'_>) {
         ns.workload(&format!("deployments/{second}"), &[key], json!({}));
     }
     let start = ns.settle();
+
     ns.change("secrets/db", &[("a", NEW), ("b", NEW)]);
     ns.change("secrets/other", &[("a", NEW)]);
     ns.restart("secret/db secret/other --wait", 0);
     assert_eq!(ns.turns(start), ["a", "d", "b", "e", "c"]);
 }
 
-/// One pod of `a` cannot pull its image.
+/// Writes a status which says that one pod of the workload `a` cannot pull its image.
 fn break_one_pod(ns: &Namespace<'_>) {
     let container = json!({"name": "c", "ready": false, "state": {"waiting": {"reason": "ErrImagePull"}}});
     let ready = json!({"type": "Ready", "status": "False"});
@@ -700,6 +778,7 @@ pub(super) fn a_rolling_workload_in_trouble_goes_before_one_with_downtime(ns: &N
     deploy(ns, &["a"], &json!({"spec": {"replicas": 2}}));
     ns.workload("deployments/b", DB, json!({"spec": {"strategy": {"type": "Recreate"}}}));
     let start = ns.settle();
+
     break_one_pod(ns);
     ns.rotate(NEW);
     ns.restart("secret/db --wait", 0);
@@ -708,10 +787,12 @@ pub(super) fn a_rolling_workload_in_trouble_goes_before_one_with_downtime(ns: &N
 
 pub(super) fn a_restart_in_probation_is_no_progress_for_a_newer_value(ns: &Namespace<'_>) {
     deploy(ns, &["a"], &json!({}));
+
     ns.rotate(NEW);
     ns.restart("secret/db", 0);
     ns.wait_for(&["a"], NEW);
     ns.settle();
+
     ns.rotate(OLD);
     ns.restart("secret/db --probation=10m --timeout=5s", 1);
     assert_eq!(ns.actions("secret/db --probation=20s", 0), ["Deployment/a restarted"]);
@@ -720,7 +801,8 @@ pub(super) fn a_restart_in_probation_is_no_progress_for_a_newer_value(ns: &Names
 
 pub(super) fn an_external_secret_that_is_not_ready_is_no_success(ns: &Namespace<'_>) {
     deploy(ns, &["a"], &json!({}));
-    // Operators of other scenarios leave a store of another controller alone.
+
+    // The `controller` field keeps the operators of other scenarios from reconciling this store.
     let store = json!({"controller": "other", "provider": {"fake": {"data": []}}});
     let spec =
         json!({"secretStoreRef": {"name": "s"}, "data": [{"secretKey": "a", "remoteRef": {"key": "a"}}]});
@@ -729,15 +811,18 @@ pub(super) fn an_external_secret_that_is_not_ready_is_no_success(ns: &Namespace<
     {
         ns.add(object, json!({"apiVersion": "external-secrets.io/v1", "kind": kind, "spec": spec}));
     }
+
     let report_ready = |status: &str| {
         let condition = json!({"type": "Ready", "status": status, "message": "its state"});
         ns.patch("externalsecrets/db/status", &json!({"status": {"conditions": [condition]}}));
     };
     report_ready("False");
+
     ns.rotate(NEW);
     let report = ns.restart("es/db --wait", 1);
     assert_eq!(actions(&report), ["Deployment/a restarted"]);
     assert!(text(&report["problems"][0]).ends_with("its state"), "{report}");
+
     report_ready("True");
     ns.restart("es/db --wait", 0);
 }

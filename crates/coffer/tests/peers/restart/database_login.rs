@@ -1,4 +1,5 @@
-//! The short cases of `peers/rotate`. `cargo xtask conformance rotate databases accounts` has all cases and servers.
+//! Runs the short database rotation cases of the scripts in `peers/rotate`. `cargo xtask conformance rotate databases
+//! accounts` runs all cases on all database servers.
 
 use std::process::Command;
 
@@ -37,6 +38,7 @@ fn two_passwords_of_an_account_take_turns() {
     run("accounts.py", &["mariadb", "slots"]);
 }
 
+/// Runs a script against a new cluster. The first argument names the database server, and the others name cases.
 fn run(script: &str, arguments: &[&str]) {
     let cluster = Cluster::start();
     let output = Command::new("python3")

@@ -16,26 +16,27 @@ use serde_json::{Value, json};
 use super::cluster::{items, request, text};
 
 pub(super) const NODE: &str = "n";
-/// A container with a value that ends in this crashes.
+/// A container crashes if the value of one of its variables ends in this.
 pub(super) const BAD: &str = "bad";
-/// One with a value that ends in this runs, but never becomes ready.
+/// A container runs but never becomes ready if the value of one of its variables ends in this.
 pub(super) const UNREADY: &str = "unready";
 /// A pod with this label is still pulling its image.
 pub(super) const PULLING: &str = "pulling";
-/// One with this label cannot pull it.
+/// A pod with this label cannot pull its image.
 pub(super) const WRONG_IMAGE: &str = "wrong-image";
-/// One with this finalizer uses its grace period.
+/// A terminating pod with this finalizer is not removed, as if it were using its grace period.
 pub(super) const STOPPING: &str = "example.com/stopping";
-/// Long enough for rollouts to overlap if nothing orders them.
-const START: Duration = Duration::from_millis(500);
+/// How long a container takes to start. It is long enough for rollouts to overlap if nothing orders them.
+const START_TIME: Duration = Duration::from_millis(500);
 
-/// One version of a pod.
+/// The state of a pod in one watch event.
 #[derive(Clone)]
 pub(super) struct Sighting {
     pub(super) namespace: String,
-    /// Its label `app`.
+    /// The pod's label `app`.
     pub(super) workload: String,
     pub(super) uid: String,
+    /// Whether the pod exists and is not terminating.
     pub(super) is_live: bool,
     pub(super) is_ready: bool,
 }
@@ -53,6 +54,7 @@ impl Kubelet {
         Self { client, journal: Mutex::default(), given: Mutex::default() }
     }
 
+    /// Watches all pods, records each event in the journal, and advances the pod.
     pub(super) async fn run(self: Arc<Self>) {
         let pods = watcher(Api::<Pod>::all(self.client.clone()), watcher::Config::default());
         let mut events = pods.default_backoff().boxed();
@@ -62,6 +64,7 @@ impl Kubelet {
                 Ok(watcher::Event::Delete(pod)) => (json!(pod), false),
                 _ => continue,
             };
+
             let metadata = &pod["metadata"];
             let is_live = exists && metadata["deletionTimestamp"].is_null();
             self.journal.lock().push(Sighting {
@@ -71,26 +74,30 @@ impl Kubelet {
                 is_live,
                 is_ready: is_live && pod["status"]["containerStatuses"][0]["ready"] == true,
             });
+
             if exists {
-                tokio::spawn(self.clone().tend(pod));
+                tokio::spawn(self.clone().advance(pod));
             }
         }
     }
 
-    /// After a conflict or a deletion, a later event follows.
-    async fn tend(self: Arc<Self>, pod: Value) {
+    /// Retries [`Self::step`] until it succeeds. It gives up after a conflict or a deletion, since a later event
+    /// follows.
+    async fn advance(self: Arc<Self>, pod: Value) {
         while let Err(error) = self.step(&pod).await {
             if matches!(error, kube::Error::Api(status) if [404, 409].contains(&status.code)) {
                 return;
             }
-            tokio::time::sleep(START).await;
+            tokio::time::sleep(START_TIME).await;
         }
     }
 
+    /// Takes the pod's next step: completes its deletion, binds it to the node, or starts its container.
     async fn step(&self, pod: &Value) -> kube::Result<()> {
         let metadata = &pod["metadata"];
         let path =
             format!("/api/v1/namespaces/{}/pods/{}", text(&metadata["namespace"]), text(&metadata["name"]));
+
         let (method, subresource, body) = if metadata["finalizers"][0] == STOPPING {
             return Ok(());
         } else if !metadata["deletionTimestamp"].is_null() {
@@ -102,20 +109,23 @@ impl Kubelet {
                 json!({"metadata": {"name": metadata["name"]}, "target": {"name": NODE}}),
             )
         } else if pod["status"]["containerStatuses"].is_null() {
-            tokio::time::sleep(START).await;
+            tokio::time::sleep(START_TIME).await;
             let version = json!({"resourceVersion": metadata["resourceVersion"]});
             (Method::PATCH, "/status", json!({"metadata": version, "status": self.start(pod).await?}))
         } else {
             return Ok(());
         };
+
         request(&self.client, method, &format!("{path}{subresource}"), &body).await.map(drop)
     }
 
-    /// Returns the pod's status.
+    /// Records the values that the container starts with, and returns the status that results from them.
     async fn start(&self, pod: &Value) -> kube::Result<Value> {
-        // After a stall, a later time would make the container seem to have values that it has missed.
+        // The time is taken before the values are read. Otherwise a stall could date the start after a change that the
+        // container has missed.
         let now = format!("{:.0}", jiff::Timestamp::now());
         let values = self.values(pod).await?;
+
         let has = |end: &str| values.iter().flatten().any(|value| value.ends_with(end));
         let state = match &values {
             _ if pod["metadata"]["labels"][PULLING].is_string() => {
@@ -129,34 +139,40 @@ impl Kubelet {
             Some(_) => json!({"running": {"startedAt": now}}),
         };
         let is_ready = state["running"].is_object() && !has(UNREADY);
-        // Only its last run shows which values a crashing container has read.
+
+        // A crashing container needs a last run, whose time shows which values it has read.
         let exit = (state["waiting"]["reason"] == "CrashLoopBackOff")
             .then(|| json!({"exitCode": 1, "startedAt": now, "finishedAt": now}));
         self.given.lock().insert(text(&pod["metadata"]["uid"]).to_owned(), values.unwrap_or_default());
+
         Ok(json!({"phase": "Running", "startTime": now,
             "conditions": [{"type": "Ready", "status": if is_ready { "True" } else { "False" }, "lastTransitionTime": now}],
             "containerStatuses": [{"name": "c", "ready": is_ready, "state": state, "lastState": {"terminated": exit}}]}))
     }
 
-    /// Those of the container's variables, or `None` if one does not exist.
+    /// Resolves the values of the container's variables. Returns `None` if a referenced key does not exist.
     async fn values(&self, pod: &Value) -> kube::Result<Option<Vec<String>>> {
-        let (namespace, mut values) = (text(&pod["metadata"]["namespace"]), Vec::new());
+        let namespace = text(&pod["metadata"]["namespace"]);
+        let mut values = Vec::new();
         for source in items(&pod["spec"]["containers"][0]["env"]).map(|variable| &variable["valueFrom"]) {
             let (plural, reference) = match &source["secretKeyRef"] {
                 Value::Null => ("configmaps", &source["configMapKeyRef"]),
                 reference => ("secrets", reference),
             };
+
             let path = format!("/api/v1/namespaces/{namespace}/{plural}/{}", text(&reference["name"]));
             let object = match request(&self.client, Method::GET, &path, &Value::Null).await {
                 Err(kube::Error::Api(status)) if status.code == 404 => Value::Null,
                 result => result?,
             };
+
             let Some(value) = object["data"][text(&reference["key"])].as_str() else { return Ok(None) };
             values.push(match plural {
                 "secrets" => decode(value),
                 _ => value.to_owned(),
             });
         }
+
         let mut imported = BTreeMap::new();
         for source in items(&pod["spec"]["containers"][0]["envFrom"]) {
             let path =

@@ -9,6 +9,7 @@ use super::kubelet::BAD;
 use super::namespace::{NEW, Namespace, OLD, closed_window, content, next_second};
 use super::programs::{Operator, auto};
 
+/// The body of a workload that imports two Secrets with `envFrom`. The keys of the second override those of the first.
 fn sources(names: [&str; 2]) -> Value {
     let all = names.map(|name| json!({"secretRef": {"name": name}}));
     json!({"spec": {"template": {"spec": {"containers": [{"name": "c", "image": "app", "envFrom": all,
@@ -20,18 +21,22 @@ pub(super) fn an_override_ends_no_failure_even_after_it_is_removed(ns: &Namespac
     ns.add("secrets/fix", content("secrets/fix", &[("a", OLD), ("z", OLD)]));
     ["a", "b"].into_iter().for_each(|name| ns.whole(&format!("deployments/{name}"), json!({})));
     ns.settle();
+
     ns.rotate(BAD);
     ns.restart("secret/db --wait", 1);
+
     let earlier = ns.pods("a");
     ns.patch("deployments/a", &sources(["db", "fix"]));
-    // The oldest pod holds the same value, and is alone for a moment.
+    // The workload's oldest pod holds the expected value too, and is briefly its only pod.
     until("the release", || ns.pods("a").keys().all(|it| !earlier.contains_key(it)).then_some(()));
     ns.wait_for(&["a"], OLD);
+
     let assert_blocked = || assert_eq!(ns.actions("secret/db --wait", 1)[1], "Deployment/b blocked");
     assert_blocked();
     ns.patch("secrets/fix", &json!({"data": {"a": null}}));
     assert_blocked();
     assert_eq!(ns.restarted(), ["a"]);
+
     let _history = ns.cluster.history.read_recursive();
     ns.rotate(NEW);
     assert_eq!(ns.actions("secret/db --wait", 0), ["Deployment/a restarted", "Deployment/b restarted"]);
@@ -44,20 +49,25 @@ pub(super) fn restoring_a_key_ends_the_failure_that_its_removal_has_caused(ns: &
         ns.workload(&format!("deployments/{name}"), &[], sources(["defaults", "db"]));
     }
     ns.settle();
+
     let _history = ns.cluster.history.read_recursive();
     next_second();
-    // The label gives the removal a time.
+    // A removal alone leaves no time in `managedFields`, so the patch also sets a label.
     ns.patch("secrets/db", &json!({"metadata": {"labels": {"edited": "yes"}}, "data": {"a": null}}));
     next_second();
+
     assert_eq!(ns.actions("secret/db --wait", 1), ["Deployment/a failed", "Deployment/b blocked"]);
     ns.remove("a");
     assert_eq!(ns.actions("secret/db --wait", 1), ["Deployment/b blocked"]);
+
     ns.rotate(OLD);
     ns.change("secrets/db", &[("b", NEW)]);
     assert_eq!(ns.actions("secret/db --wait", 0), ["Deployment/b restarted"]);
 }
 
-/// Lets `a` halt the change that `edit` makes, and scales it to zero. Without its key `a`, the Secret `db` fails too.
+/// Starts an operator, calls `edit`, waits until the failure of the workload `a` halts `b`, and scales `a` to zero.
+///
+/// Removing the key `a` from the Secret `db` also causes a failure, because it uncovers a bad default.
 fn halt_and_park<'n>(ns: &'n Namespace<'_>, edit: impl FnOnce()) -> Operator<'n> {
     ns.add("secrets/defaults", content("secrets/defaults", &[("a", BAD)]));
     ns.input("secrets/db");
@@ -68,10 +78,12 @@ fn halt_and_park<'n>(ns: &'n Namespace<'_>, edit: impl FnOnce()) -> Operator<'n>
     }
     ns.sentinel();
     ns.settle();
+
     let operator = ns.operator("");
     next_second();
     edit();
     until("the halt", || ns.event("b", "RestartHalted"));
+
     ns.patch("deployments/a", &json!({"spec": {"replicas": 0}}));
     until("the pods to go", || ns.pods("a").is_empty().then_some(()));
     operator
@@ -89,21 +101,26 @@ pub(super) fn neither_another_key_nor_a_command_ends_the_halt_of_a_removed_key(n
     let output = ns.paste(&format!("coffer restart -n {} secret/db --wait --timeout=1m", ns.name));
     assert_ne!(output.code, 0, "{output:?}");
     ns.change("secrets/db", &[("b", "third")]);
+
     assert_halted_until_corrected(ns, &operator);
 }
 
 pub(super) fn a_bad_value_that_is_removed_and_added_again_stays_halted(ns: &Namespace<'_>) {
     let operator = halt_and_park(ns, || ns.rotate(BAD));
-    // The absence is another value, which `b` would try.
-    let window = |it: Value| {
-        ns.patch("deployments/b", &json!({"metadata": {"annotations": {"coffer.dev/restart-window": it}}}))
+    // A missing key counts as another value, which `b` would try if its window were open.
+    let set_window = |schedule: Value| {
+        ns.patch(
+            "deployments/b",
+            &json!({"metadata": {"annotations": {"coffer.dev/restart-window": schedule}}}),
+        )
     };
-    window(closed_window());
+    set_window(closed_window());
+
     ns.patch("secrets/db", &json!({"data": {"a": null}}));
     operator.catch_up();
     ns.rotate(BAD);
     operator.catch_up();
-    window(Value::Null);
+    set_window(Value::Null);
     assert_halted_until_corrected(ns, &operator);
 }
 
@@ -118,6 +135,7 @@ pub(super) fn an_earlier_bad_value_that_returns_stays_halted(ns: &Namespace<'_>)
             |it: &Value| text(&it["started"]).parse().is_ok_and(|time: jiff::Timestamp| first < time);
         ns.wait_for_attempt("a", |it| it["state"] == "failed" && is_later(it));
     });
+
     ns.rotate(BAD);
     let output = ns.paste(&format!("coffer restart -n {} secret/db --wait --timeout=1m", ns.name));
     assert!(output.stdout.contains("Deployment/a failed with secret/db"), "{output:?}");
@@ -135,9 +153,11 @@ pub(super) fn an_earlier_bad_value_that_returns_still_blocks_a_command(ns: &Name
         until("the rollback", || ns.holds("a", OLD).then_some(()));
         ns.settle();
     }
+
     ns.remove("a");
     ns.rotate(BAD);
     assert_eq!(ns.actions("secret/db --wait", 1), ["Deployment/b blocked"]);
+
     ns.rotate(NEW);
     assert_eq!(ns.actions("secret/db --wait", 0), ["Deployment/b restarted"]);
 }
@@ -145,11 +165,14 @@ pub(super) fn an_earlier_bad_value_that_returns_still_blocks_a_command(ns: &Name
 pub(super) fn a_command_drops_its_hold_once_the_old_value_is_back(ns: &Namespace<'_>) {
     deploy(ns, &["a", "b"], &json!({}));
     let _history = ns.cluster.history.read_recursive();
+
     ns.rotate(BAD);
     ns.restart("secret/db --wait", 1);
+
     assert_eq!(ns.paste(&format!("kubectl -n {} rollout undo deployment/a", ns.name)).code, 0);
     until("the rollback", || ns.holds("a", OLD).then_some(()));
     ns.settle();
+
     ns.rotate(OLD);
     ns.restart("secret/db --wait", 0);
     assert_eq!(ns.phases(), [""; 0]);

@@ -1,5 +1,10 @@
 //! `coffer restart` and the operator's restarts, on kube-apiserver with upstream's workload controllers.
-//! `kubelet` runs the pods here; `cargo xtask conformance restart` uses a real one.
+//! The module `kubelet` simulates the pods here. `cargo xtask conformance restart` uses a real kubelet.
+//!
+//! Each scenario runs in a [`Namespace`] of its own, whose methods are the scenarios' vocabulary. Most scenarios create
+//! the Secret `db` and workloads named `a`, `b` and so on, and then change the Secret's key `a`. Its value is `OLD` or
+//! `NEW`, which work, `BAD`, which crashes a container, or `UNREADY`, which keeps it from becoming ready. The number
+//! that is passed to `restart` or `actions` is the expected exit code.
 
 mod admission;
 mod arrivals;
@@ -22,7 +27,7 @@ use namespace::Namespace;
 
 type Scenario = fn(&Namespace<'_>);
 
-/// The longest come first.
+/// Every scenario, with the name of its namespace. The longest come first, so that the workers finish together.
 const SCENARIOS: &[(&str, Scenario)] = &[
     ("fleet", automatic::a_bad_value_reaches_one_workload_and_a_newer_value_resumes_the_change),
     ("recovered", arrivals::a_halt_ends_when_its_workload_recovers_and_a_later_edit_arrives_too),
@@ -157,10 +162,10 @@ const IN_CI: &str = "fleet,cut-over,reverts,probation,downtime,refused,cooling,q
     failure,reverted,same,windows,config-maps,csi,selectors,annotations,operator-role,advice,missing,budget,waves,\
     dry-run,chosen,everywhere,only-pod,terminating,argo,status,limits,ignoring";
 
-/// More would only lengthen each step, and with it the risk of a timeout.
+/// How many scenarios run at once. More would only lengthen each step, and with it the risk of a timeout.
 const AT_ONCE: usize = 8;
 
-/// The scenarios with these comma-separated names. An error is a name that none has.
+/// Returns the scenarios with these comma-separated names, or the first name that is unknown.
 fn select(names: &str) -> Result<Vec<(&'static str, Scenario)>, &str> {
     match names.split(',').find(|name| SCENARIOS.iter().all(|it| it.0 != *name)) {
         Some(unknown) => Err(unknown),
@@ -195,9 +200,11 @@ fn the_remaining_scenarios_cause_no_outage() {
     run_scenarios(&scenarios);
 }
 
-/// The scenarios share one server, each in its own namespace.
+/// Runs the scenarios on one shared server, each in its own namespace and on a thread with its name.
 fn run_scenarios(scenarios: &[(&'static str, Scenario)]) {
-    let (cluster, next) = (Cluster::start(), std::sync::atomic::AtomicUsize::new(0));
+    let cluster = Cluster::start();
+    let next = std::sync::atomic::AtomicUsize::new(0);
+
     let fails = |(name, scenario): &&(&'static str, Scenario)| {
         let run = || {
             let namespace = Namespace::create(&cluster, name);
@@ -207,11 +214,13 @@ fn run_scenarios(scenarios: &[(&'static str, Scenario)]) {
         let thread = std::thread::Builder::new().name((*name).to_owned());
         std::thread::scope(|scope| thread.spawn_scoped(scope, run).expect("a thread").join().is_err())
     };
+
     let work = || {
         let taken =
             std::iter::from_fn(|| scenarios.get(next.fetch_add(1, std::sync::atomic::Ordering::Relaxed)));
         Vec::from_iter(taken.filter(fails).map(|(name, _)| *name))
     };
+
     let failed = std::thread::scope(|scope| {
         let workers = Vec::from_iter((0..AT_ONCE).map(|_| scope.spawn(work)));
         Vec::from_iter(workers.into_iter().flat_map(|worker| worker.join().expect("a worker")))

@@ -12,22 +12,22 @@ use serde_json::{Value, json};
 use super::cluster::{Cluster, items, text};
 use super::kubelet::{Sighting, decode};
 
-/// Every value is this and a word.
+/// Every value starts with this marker, so that a leak can be found. A word such as [`OLD`] follows it.
 const MARK: &str = "marked0restart0value0";
 pub(super) const OLD: &str = "old";
 pub(super) const NEW: &str = "new";
 const RESTARTED_AT: &str = "kubectl.kubernetes.io/restartedAt";
 const WORKLOADS: [&str; 3] = ["daemonsets", "deployments", "statefulsets"];
 
+/// A scenario's namespace. Its methods take objects as `PLURAL/NAME`, such as `secrets/db`.
 #[derive(Clone)]
 pub(super) struct Namespace<'a> {
     pub(super) cluster: &'a Cluster,
     pub(super) name: &'static str,
-    /// Of the user who runs Coffer.
+    /// The kubeconfig with which the scenario runs Coffer.
     pub(super) kubeconfig: PathBuf,
 }
 
-/// Objects are named `PLURAL/NAME`.
 impl<'a> Namespace<'a> {
     pub(super) fn create(cluster: &'a Cluster, name: &'static str) -> Self {
         cluster.send(Method::POST, "/api/v1/namespaces", &json!({"metadata": {"name": name}}));
@@ -83,7 +83,7 @@ impl<'a> Namespace<'a> {
         self.add(object, content(object, &[("a", OLD), ("b", OLD)]));
     }
 
-    /// Writes the keys in a second in which nothing else happens.
+    /// Sets each key to the value for its word. The pauses separate the write's time from that of any other event.
     pub(super) fn change(&self, object: &str, words: &[(&str, &str)]) {
         next_second();
         self.patch(object, &content(object, words));
@@ -95,7 +95,7 @@ impl<'a> Namespace<'a> {
         self.change("secrets/db", &[("a", word)]);
     }
 
-    /// Creates a workload with a variable for each `PLURAL/NAME/KEY`. `body` has its other fields.
+    /// Creates a workload with an environment variable for each `PLURAL/NAME/KEY`. `body` has its other fields.
     pub(super) fn workload(&self, object: &str, variables: &[&str], mut body: Value) -> Value {
         let (plural, name) = object.split_once('/').expect("PLURAL/NAME");
         let variable = |(index, source): (usize, &&str)| {
@@ -104,6 +104,7 @@ impl<'a> Namespace<'a> {
             json!({"name": format!("V{index}"), "valueFrom": {field: {"name": name, "key": key}}})
         };
         let env: Value = variables.iter().enumerate().map(variable).collect();
+
         let mut container = json!({"name": "c", "image": "app", "env": env,
             "readinessProbe": {"exec": {"command": ["true"]}}});
         let template = &mut body["spec"]["template"];
@@ -111,6 +112,7 @@ impl<'a> Namespace<'a> {
         if template["spec"]["volumes"].is_array() {
             container["volumeMounts"] = json!([{"name": "v", "mountPath": "/v"}]);
         }
+
         template["metadata"]["labels"]["app"] = name.into();
         template["spec"]["containers"] = json!([container]);
         if plural != "jobs" {
@@ -135,6 +137,7 @@ impl<'a> Namespace<'a> {
         self.add("poddisruptionbudgets/quorum", budget);
     }
 
+    /// Lists the namespace's workloads, and asserts that none contains a value.
     fn workloads(&self) -> Vec<Value> {
         let lists = WORKLOADS.map(|plural| self.get(plural));
         lists.iter().for_each(|list| assert_no_value("a workload", &list.to_string()));
@@ -144,13 +147,15 @@ impl<'a> Namespace<'a> {
     /// Waits until every workload is available and has no further pod, and returns the present moment.
     pub(super) fn settle(&self) -> Moment {
         let is_settled = |workload: &Value| {
-            let (status, name) = (&workload["status"], text(&workload["metadata"]["name"]));
+            let status = &workload["status"];
+            let name = text(&workload["metadata"]["name"]);
             let wanted = workload["spec"]["replicas"].as_u64().unwrap_or(1);
             status["observedGeneration"] == workload["metadata"]["generation"]
                 && status["replicas"].as_u64().is_none_or(|present| present == wanted)
                 && [&status["availableReplicas"], &status["numberAvailable"]].contains(&&wanted.into())
                 && self.pods(name).values().filter(|it| it.is_ready).count() as u64 == wanted
         };
+
         until("available workloads", || self.workloads().iter().all(is_settled).then_some(()));
         Moment(self.cluster.kubelet.journal.lock().len())
     }
@@ -166,7 +171,8 @@ impl<'a> Namespace<'a> {
 
     /// Whether the workload has pods, and all are ready and have this word in each variable.
     pub(super) fn holds(&self, workload: &str, word: &str) -> bool {
-        let (pods, given) = (self.pods(workload), self.cluster.kubelet.given.lock());
+        let pods = self.pods(workload);
+        let given = self.cluster.kubelet.given.lock();
         !pods.is_empty()
             && pods.values().all(|pod| pod.is_ready && given[&pod.uid].iter().all(|it| *it == value(word)))
     }
@@ -187,7 +193,7 @@ impl<'a> Namespace<'a> {
         });
     }
 
-    /// Waits until the record has an attempt of the Deployment that passes `test`.
+    /// Waits until the restart record has an attempt for the Deployment that passes `test`.
     pub(super) fn wait_for_attempt(&self, workload: &str, test: impl Fn(&Value) -> bool) {
         until("the attempt", || {
             let list = self.get("secrets?fieldSelector=metadata.name=coffer-restart");
@@ -212,6 +218,7 @@ impl<'a> Namespace<'a> {
     /// The workloads in the order in which their new pods were starting. One that overlaps another is repeated.
     pub(super) fn turns(&self, since: Moment) -> Vec<String> {
         let journal = self.cluster.kubelet.journal.lock();
+
         let (before, after) = journal.split_at(since.0);
         let old: BTreeSet<_> = before.iter().map(|it| &it.uid).collect();
         let new = after.iter().filter(|it| it.is_live && !old.contains(&it.uid) && it.workload != SENTINEL);
@@ -221,13 +228,19 @@ impl<'a> Namespace<'a> {
         turns
     }
 
-    /// The smallest number of ready pods that the workload has had.
+    /// The smallest number of ready pods that the workload has had since that moment.
     pub(super) fn fewest_ready(&self, workload: &str, since: Moment) -> usize {
-        let (mut ready, mut fewest) = (BTreeSet::new(), usize::MAX);
+        let mut ready = BTreeSet::new();
+        let mut fewest = usize::MAX;
         for (index, pod) in self.cluster.kubelet.journal.lock().iter().enumerate() {
             if pod.namespace == self.name && pod.workload == workload {
-                let _ = if pod.is_ready { ready.insert(pod.uid.clone()) } else { ready.remove(&pod.uid) };
+                if pod.is_ready {
+                    ready.insert(pod.uid.clone());
+                } else {
+                    ready.remove(&pod.uid);
+                }
             }
+
             if since.0 <= index + 1 {
                 fewest = fewest.min(ready.len());
             }
@@ -249,7 +262,7 @@ impl<'a> Namespace<'a> {
     }
 }
 
-/// The workload that shows how far the operator has come. It is last by name.
+/// The name of the workload whose restart shows that the operator has processed all earlier changes. It sorts last.
 pub(super) const SENTINEL: &str = "zz";
 
 /// A position in the kubelet's journal.
@@ -265,7 +278,7 @@ fn value(word: &str) -> String {
     format!("{MARK}{word}")
 }
 
-/// The body of a Secret or ConfigMap with these keys.
+/// The body of a Secret or ConfigMap in which each key has the value for its word.
 pub(super) fn content(object: &str, words: &[(&str, &str)]) -> Value {
     let data: Value = words.iter().map(|(key, word)| (*key, value(word))).collect();
     json!({if object.starts_with("secrets/") { "stringData" } else { "data" }: data})

@@ -1,4 +1,4 @@
-//! Rotations beside ordinary neighbours, by an operator with the chart's flags and roles.
+//! Rotations in a cluster that also has unrelated workloads and failures. The operator has the chart's flags and roles.
 
 use coffer_sim::peers::{Controller, Process, Release, run, until};
 use http::Method;
@@ -10,6 +10,7 @@ use super::command::{DB, crash};
 use super::namespace::{NEW, Namespace, OLD, next_second};
 
 const FLUX: &str = "helm.toolkit.fluxcd.io/v2";
+/// The chart's values that remove the operator's waiting times.
 const QUICK: &str = "leaderElect=false,rotations.settlingTime=1s,restarts.probation=0s";
 
 fn is_allowed(cluster: &Cluster, user: &str, request: &str) -> bool {
@@ -17,13 +18,15 @@ fn is_allowed(cluster: &Cluster, user: &str, request: &str) -> bool {
     cluster.server.kubectl().run(&Vec::from_iter(line.split(' '))).code == 0
 }
 
-/// `is_limited` is the value `rotations.limitSearch`.
+/// Installs the chart's roles for rotations in the comma-separated `namespaces`, and starts an operator with the flags
+/// that the chart renders. `is_limited` is the chart's value `rotations.limitSearch`.
 fn install(cluster: &Cluster, namespaces: &str, is_limited: bool, home: &TempDir) -> Process {
     let release = Release::of(Controller::Operator)
         .set(QUICK)
         .set(&format!("rotations.namespaces={{{namespaces}}},rotations.limitSearch={is_limited}"))
         .set("rotations.acknowledgedHolders={Ingress}");
     let account = cluster.server.install(&release);
+
     assert_eq!(is_allowed(cluster, &account.user, "list pods -n tenant"), !is_limited);
     assert!(!is_allowed(cluster, &account.user, "patch deployments -n tenant"));
     if is_limited {
@@ -44,7 +47,8 @@ fn install(cluster: &Cluster, namespaces: &str, is_limited: bool, home: &TempDir
 }
 
 impl Namespace<'_> {
-    fn custom(&self, api_version: &str, plural: &str, kind: &str, name: &str, spec: &Value) {
+    /// Creates a custom resource that has the annotation `coffer.dev/retire: when-unused`.
+    fn add_custom(&self, api_version: &str, plural: &str, kind: &str, name: &str, spec: &Value) {
         let metadata = json!({"name": name, "annotations": {"coffer.dev/retire": "when-unused"}});
         let object = json!({"apiVersion": api_version, "kind": kind, "metadata": metadata, "spec": spec});
         self.cluster.send(
@@ -54,16 +58,17 @@ impl Namespace<'_> {
         );
     }
 
-    /// Creates the ExternalSecret `db`, whose value no other namespace has.
-    fn credential(&self) {
+    /// Creates the ExternalSecret `db`, whose value no other namespace has, and waits for its first generation.
+    fn create_credential(&self) {
         let group = "external-secrets.io/v1";
         for name in [OLD, NEW] {
             let value = format!("{name}-of-{}", self.name);
             let spec = json!({"provider": {"fake": {"data": [{"key": "db", "value": value}]}}});
-            self.custom(group, "secretstores", "SecretStore", name, &spec);
+            self.add_custom(group, "secretstores", "SecretStore", name, &spec);
         }
+
         let source = json!({"secretKey": "a", "remoteRef": {"key": "db"}});
-        self.custom(
+        self.add_custom(
             group,
             "externalsecrets",
             "ExternalSecret",
@@ -78,6 +83,7 @@ impl Namespace<'_> {
         self.patch("externalsecrets/db", &json!({"spec": {"secretStoreRef": {"name": NEW}}}));
     }
 
+    /// Waits until the rotation record of the Secret `db` passes `test`, and returns it.
     fn wait_for_rotation(&self, test: impl Fn(&Value) -> bool) -> Value {
         until(&format!("the rotation in {}", self.name), || {
             let list = self.get("secrets?fieldSelector=metadata.name=db.previous");
@@ -100,12 +106,14 @@ impl Namespace<'_> {
 
 #[test]
 fn only_evidence_about_its_credential_holds_a_rotation() {
-    let (cluster, home) = (Cluster::start(), tempfile::tempdir().expect("a directory"));
+    let cluster = Cluster::start();
+    let home = tempfile::tempdir().expect("a directory");
     cluster.install(FLUX, "helmreleases", "HelmRelease", &Value::Null);
     let [tenant, shop, reader, lone, limited] =
         ["tenant", "shop", "reader", "lone", "limited"].map(|it| Namespace::create(&cluster, it));
     let mut operator = install(&cluster, "shop,reader,lone,limited", false, &home);
-    [&shop, &reader, &lone, &limited].iter().for_each(|it| it.credential());
+    [&shop, &reader, &lone, &limited].iter().for_each(|it| it.create_credential());
+
     let bystanders = [(&shop, "secrets/smtp"), (&tenant, "secrets/db")];
     bystanders.iter().for_each(|(ns, secret)| ns.input(secret));
     next_second();
@@ -117,21 +125,22 @@ fn only_evidence_about_its_credential_holds_a_rotation() {
         ns.settle();
         ns.change(secret, &[("a", NEW)]);
     }
-    shop.custom(
+
+    shop.add_custom(
         FLUX,
         "helmreleases",
         "HelmRelease",
         "web",
         &json!({"values": {"database": {"existingSecret": "db"}}}),
     );
-    reader.custom(
+    reader.add_custom(
         FLUX,
         "helmreleases",
         "HelmRelease",
         "web",
         &json!({"valuesFrom": [{"kind": "Secret", "name": "db"}], "kubeConfig": {"secretRef": {"name": "far"}}}),
     );
-    shop.custom(
+    shop.add_custom(
         FLUX,
         "helmreleases",
         "HelmRelease",
@@ -139,9 +148,11 @@ fn only_evidence_about_its_credential_holds_a_rotation() {
         &json!({"valuesFrom": [{"kind": "Secret", "name": "db"}]}),
     );
     let ingress = json!({"rules": [{"host": "shop.example.com"}], "tls": [{"secretName": "db"}]});
-    shop.custom("networking.k8s.io/v1", "ingresses", "Ingress", "web", &ingress);
-    // Its Service does not exist, so nothing is contacted.
-    let (services, name) = ("/apis/apiregistration.k8s.io/v1/apiservices", "v1.acme.example.com");
+    shop.add_custom("networking.k8s.io/v1", "ingresses", "Ingress", "web", &ingress);
+
+    // This APIService becomes unavailable. Its Service does not exist, so nothing is contacted.
+    let services = "/apis/apiregistration.k8s.io/v1/apiservices";
+    let name = "v1.acme.example.com";
     let spec = json!({"group": "acme.example.com", "version": "v1", "groupPriorityMinimum": 100, "versionPriority": 100,
         "insecureSkipTLSVerify": true, "service": {"namespace": "default", "name": "absent"}});
     cluster.send(Method::POST, services, &json!({"metadata": {"name": name}, "spec": spec}));
@@ -149,17 +160,19 @@ fn only_evidence_about_its_credential_holds_a_rotation() {
         let service = cluster.send(Method::GET, &format!("{services}/{name}"), &Value::Null);
         (service["status"]["conditions"][0]["status"] == "False").then_some(())
     });
+
     lone.settle();
     [&shop, &lone].iter().for_each(|it| crash(it, "audit", 2));
     next_second();
 
     [&shop, &reader, &lone].iter().for_each(|it| it.replace_credential());
     until("the restart", || (shop.restarted() == ["web"]).then_some(()));
-    // The next crash erases the evidence that it was failing before.
+    // Another crash overwrites the last state, which showed that `audit` was failing before the rotation.
     crash(&shop, "audit", 3);
     shop.assert_finishes();
     lone.wait_for_rotation(|it| text(&it["obstacle"]).contains("no pod has worked"));
     reader.wait_for_rotation(|it| it["stuck"] == true);
+
     let trace = run(crate::quiet()
         .args(["trace", "secret/db", "-n", "reader"])
         .env("KUBECONFIG", &reader.kubeconfig));
@@ -170,6 +183,7 @@ fn only_evidence_about_its_credential_holds_a_rotation() {
     for ns in [&shop, &tenant] {
         ns.add("secrets/copy", json!({"data": limited.get("secrets/db")["data"]}));
     }
+
     limited.replace_credential();
     limited.wait_for_rotation(|it| it["holders"] == json!(["shop:Secret/copy"]));
     shop.delete("secrets/copy");
@@ -190,13 +204,15 @@ fn a_synced_copy_follows_and_only_a_namespace_of_rotations_is_restarted() {
             "spec": {"provider": {"fake": {"data": [{"key": "db", "value": format!("{word}-of-all")}]}}}})
     };
     cluster.send(Method::POST, &stores, &store(OLD));
+
     let spec = json!({"refreshInterval": "24h", "secretStoreRef": {"kind": "ClusterSecretStore", "name": "all"},
         "data": [{"secretKey": "a", "remoteRef": {"key": "db"}}]});
     for ns in [&tenant, &export] {
         ns.add("externalsecrets/db", json!({"apiVersion": group, "kind": "ExternalSecret", "spec": spec}));
     }
-    shop.custom(group, "externalsecrets", "ExternalSecret", "db", &spec);
+    shop.add_custom(group, "externalsecrets", "ExternalSecret", "db", &spec);
     shop.wait_for_rotation(|it| it["stage"] == "finished");
+
     next_second();
     for ns in [&tenant, &shop, &export] {
         ns.workload("deployments/web", DB, json!({}));

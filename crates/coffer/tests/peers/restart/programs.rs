@@ -24,21 +24,26 @@ impl Namespace<'_> {
     pub(super) fn restart(&self, arguments: &str, code: i32) -> Value {
         let mut command = crate::quiet();
         command.args(["restart", "-o", "json", "-vvv"]).args(arguments.split(' '));
-        command.args((!arguments.contains("--probation")).then_some("--probation=0s"));
-        command.args((!arguments.contains("-A")).then(|| format!("--namespace={}", self.name)));
+        if !arguments.contains("--probation") {
+            command.arg("--probation=0s");
+        }
+        if !arguments.contains("-A") {
+            command.arg(format!("--namespace={}", self.name));
+        }
+
         let output = self.run(&mut command);
-        let talk = Vec::from_iter(output.stderr.lines().rev().take(5));
-        assert_eq!(output.code, code, "restart {arguments}: {}{talk:#?}", output.stdout);
+        let last_log_lines = Vec::from_iter(output.stderr.lines().rev().take(5));
+        assert_eq!(output.code, code, "restart {arguments}: {}{last_log_lines:#?}", output.stdout);
         serde_json::from_str(&output.stdout).expect("JSON")
     }
 
-    /// `KIND/NAME ACTION` for each workload of [`Self::restart`].
+    /// Runs [`Self::restart`], and returns `KIND/NAME ACTION` for each workload in its report.
     #[track_caller]
     pub(super) fn actions(&self, arguments: &str, code: i32) -> Vec<String> {
         actions(&self.restart(arguments, code))
     }
 
-    /// `NAME PHASE` for each workload in `coffer restart --status`.
+    /// Runs `coffer restart --status`, and returns `NAME PHASE` for each workload but the sentinel.
     pub(super) fn phases(&self) -> Vec<String> {
         let output = self.run(crate::quiet().args(["restart", "--status", "-o", "json", "-n", self.name]));
         let status: Value = serde_json::from_str(&output.stdout).expect(&output.stderr);
@@ -72,8 +77,9 @@ impl Namespace<'_> {
         output
     }
 
-    /// The namespace as seen by a user who may only use these verbs on these resources, and recognize a Standby.
-    /// `RESOURCE:NAME` stands for one object.
+    /// Returns this namespace with the kubeconfig of a user who has only these permissions, and the one that is needed
+    /// to recognize a Standby. Each permission is a list of verbs and a list of resources, separated by spaces.
+    /// `RESOURCE:NAME` limits it to one object.
     pub(super) fn restricted(&self, permissions: &[(&str, &str)]) -> Self {
         let rule = |(verbs, resources): &(&str, &str)| {
             let (resources, name) =
@@ -81,8 +87,10 @@ impl Namespace<'_> {
             let [verbs, resources] = [*verbs, resources].map(|it| Vec::from_iter(it.split(' ')));
             json!({"apiGroups": ["*"], "verbs": verbs, "resources": resources, "resourceNames": name.map(|it| [it])})
         };
+
         let standby = rule(&("get", "configmaps:etcd-sync"));
-        let (user, server) = (self.name, &self.cluster.server);
+        let user = self.name;
+        let server = &self.cluster.server;
         let own: Value = permissions.iter().map(rule).collect();
         for (name, rules) in [(self.name, own), ("kube-public", json!([standby]))] {
             let namespace = Self { name, ..self.clone() };
@@ -92,6 +100,7 @@ impl Namespace<'_> {
             let question = ["auth", "can-i", "get", "configmaps/etcd-sync", "-n", name, "--as", user];
             until("the role", || (server.kubectl().run(&question).code == 0).then_some(()));
         }
+
         server.pki().certificate(user, user, &[], &[]);
         Self { kubeconfig: server.pki().kubeconfig(user, server.url()), ..self.clone() }
     }
@@ -116,31 +125,39 @@ impl Namespace<'_> {
 
     /// Like [`Self::operator`], for a test of the permissions of a [`Self::restricted`] user.
     pub(super) fn operator_as(&self, kubeconfig: &Path, flags: &str) -> Operator<'_> {
-        let (mut command, port) = (crate::quiet(), free_port());
+        let mut command = crate::quiet();
+        let port = free_port();
         command.args(["operator", "-v", "--live-addr=0", &format!("--metrics-addr=127.0.0.1:{port}")]);
         command.args(["--enable-restarts", "--restart-interval=0s", "--restart-cooldown=0s"]);
-        command.args((!flags.contains("--restart-probation")).then_some("--restart-probation=0s"));
-        command.args((!flags.contains("--restart-delay")).then_some("--restart-delay=1s"));
-        command.args(
-            (!flags.contains("--restart-namespace-selector")).then(|| format!("--namespace={}", self.name)),
-        );
+        if !flags.contains("--restart-probation") {
+            command.arg("--restart-probation=0s");
+        }
+        if !flags.contains("--restart-delay") {
+            command.arg("--restart-delay=1s");
+        }
+        if !flags.contains("--restart-namespace-selector") {
+            command.arg(format!("--namespace={}", self.name));
+        }
         command.args(flags.split_whitespace()).env("KUBECONFIG", kubeconfig);
+
         let directory = tempfile::tempdir().expect("a directory");
         let process = Process::start("operator", &mut command, directory.path());
         let operator =
             Operator { namespace: self, process, port, changes: Cell::new(0), _directory: directory };
-        // Until its watch runs, only the history proves the sentinel's change.
+
+        // Until the operator's watch runs, it can see the sentinel's change only in the history.
         let _history = self.cluster.history.read_recursive();
         operator.catch_up();
         operator
     }
 }
 
-/// Dropping it kills it, as a crash would.
+/// A running operator. Dropping it kills the process, as a crash would.
 pub(super) struct Operator<'a> {
     namespace: &'a Namespace<'a>,
     process: Process,
     port: u16,
+    /// How often the sentinel's Secret has been changed, so that each change has a new value.
     changes: Cell<u32>,
     _directory: TempDir,
 }
@@ -148,8 +165,9 @@ pub(super) struct Operator<'a> {
 impl Operator<'_> {
     /// Changes the sentinel's Secret and waits for its new pod, so that the operator has had a chance to do harm.
     ///
-    /// By then, a round has read the unfinished changes and their pods after all earlier writes. That round may not
-    /// have ended, and a new change may still be in the watch or in its delay. Wait for whatever has to happen.
+    /// By then, a round of the operator has read the unfinished changes and their pods after all earlier writes. That
+    /// round may not have ended, and a new change may still be in the watch or in its delay. So this only supports
+    /// assertions that something has not happened. A test must wait separately for anything that has to happen.
     pub(super) fn catch_up(&self) {
         let word = format!("{}-{}", self.process.id(), self.changes.replace(self.changes.get() + 1));
         self.namespace.change(&format!("secrets/{SENTINEL}"), &[("a", &word)]);
@@ -181,11 +199,12 @@ impl Drop for Operator<'_> {
     }
 }
 
+/// Returns `KIND/NAME ACTION` for each workload in a report of `coffer restart`.
 pub(super) fn actions(report: &Value) -> Vec<String> {
     items(&report["workloads"]).map(|it| format!("{} {}", text(&it["name"]), text(&it["action"]))).collect()
 }
 
-/// The body of a workload that asks for automatic restarts.
+/// The body of a workload that opts in to automatic restarts.
 pub(super) fn auto() -> Value {
     json!({"metadata": {"annotations": {"reloader.stakater.com/auto": "true"}}})
 }

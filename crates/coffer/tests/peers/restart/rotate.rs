@@ -18,9 +18,9 @@ use super::namespace::{Namespace, next_second};
 
 /// The password of the user `postgres`, from `postgres.sh`.
 const ADMINISTRATOR: &str = "administrator";
-/// Of a lease and of the login that owns it. A renewal can be late by two thirds of it.
+/// The lifetime of a lease and of the login that owns it. A renewal can be late by two thirds of it.
 const LIFETIME: Duration = Duration::from_secs(45);
-/// For the tests that are not about renewals, so that only a revocation can drop a user.
+/// The lifetime in the tests that are not about renewals, so that only a revocation can drop a user.
 const LONG_LIFETIME: Duration = Duration::from_secs(1800);
 const POLICY: &str = r#"
 path "database/creds/app"                     { capabilities = ["read"] }
@@ -36,7 +36,8 @@ struct Postgres {
 
 impl Postgres {
     fn start() -> Self {
-        let (directory, port) = (tempfile::tempdir().expect("a directory"), free_port().to_string());
+        let directory = tempfile::tempdir().expect("a directory");
+        let port = free_port().to_string();
         let mut command = Command::new(pages::path("peers/rotate/postgres.sh"));
         command.arg(program("postgres")).arg(directory.path()).args(["127.0.0.1", &port]);
         let mut process = Process::start("postgres", &mut command, directory.path());
@@ -44,7 +45,7 @@ impl Postgres {
         Self { process, port, _directory: directory }
     }
 
-    /// Those from OpenBao, the oldest first.
+    /// Returns the users that OpenBao has created, the oldest first.
     fn users(&self) -> Vec<String> {
         let query = "SELECT rolname FROM pg_roles WHERE starts_with(rolname, 'v-') ORDER BY oid";
         let output = psql(&self.port, "postgres", ADMINISTRATOR, query);
@@ -65,6 +66,7 @@ fn psql(port: &str, user: &str, password: &str, query: &str) -> Output {
     run(command.env_clear().env("PGPASSWORD", password))
 }
 
+/// Sends a POST request to OpenBao, asserts that it succeeds, and returns the response.
 fn write(bao: &OpenBao, path: &str, body: &Value) -> Value {
     let response = bao.call("POST", &format!("/v1/{path}"), body);
     assert!(response.status < 300, "{path}: {}", response.body);
@@ -74,8 +76,10 @@ fn write(bao: &OpenBao, path: &str, body: &Value) -> Value {
 /// Creates the ExternalSecret `db` and what it needs.
 fn configure(ns: &Namespace<'_>, bao: &OpenBao, postgres: &Postgres, lifetime: Duration) {
     let write = |path, body| write(bao, path, &body);
-    let (url, seconds) = (format!("postgresql://postgres:{ADMINISTRATOR}@127.0.0.1"), lifetime.as_secs());
+    let url = format!("postgresql://postgres:{ADMINISTRATOR}@127.0.0.1");
+    let seconds = lifetime.as_secs();
     let create = r#"CREATE ROLE "{{name}}" LOGIN PASSWORD '{{password}}' VALID UNTIL '{{expiration}}'"#;
+
     write("sys/mounts/database", json!({"type": "database"}));
     write(
         "database/config/postgres",
@@ -86,6 +90,7 @@ fn configure(ns: &Namespace<'_>, bao: &OpenBao, postgres: &Postgres, lifetime: D
         "database/roles/app",
         json!({"db_name": "postgres", "creation_statements": [create], "default_ttl": seconds, "max_ttl": "1h"}),
     );
+
     write("sys/policies/acl/coffer", json!({"policy": POLICY}));
     write("sys/auth/approle", json!({"type": "approle"}));
     write(
@@ -100,18 +105,20 @@ fn configure(ns: &Namespace<'_>, bao: &OpenBao, postgres: &Postgres, lifetime: D
     let generator = json!({"apiVersion": group, "kind": "VaultDynamicSecret", "metadata": {"name": "db"},
         "spec": {"path": "database/creds/app", "provider": {"server": bao.url(), "auth": {"appRole": login}}}});
     ns.cluster.send(Method::POST, &format!("/apis/{group}/namespaces/shop/vaultdynamicsecrets"), &generator);
+
     let object = json!({"apiVersion": "external-secrets.io/v1", "kind": "ExternalSecret",
         "metadata": {"name": "db", "annotations": {"coffer.dev/retire": "when-unused"}},
         "spec": {"dataFrom": [{"sourceRef": {"generatorRef": {"kind": "VaultDynamicSecret", "name": "db"}}}]}});
     ns.cluster.send(Method::POST, EXTERNAL_SECRET, &object);
 }
 
-/// It has the chart's roles for rotations in the namespace `shop`. Its log continues that of the earlier ones.
+/// Starts an operator with the chart's roles for rotations in the namespace `shop`. Its log continues that of the
+/// earlier operators in `home`.
 fn operator_of(ns: &Namespace<'_>, home: &TempDir) -> Process {
     operator_for(ns.cluster, "shop", home)
 }
 
-/// `namespaces` are separated by commas.
+/// Starts an operator with the chart's roles for rotations in the comma-separated `namespaces`.
 fn operator_for(cluster: &Cluster, namespaces: &str, home: &TempDir) -> Process {
     let values = format!("rotations.namespaces={{{namespaces}}},leaderElect=false");
     let account = cluster.server.install(&Release::of(Controller::Operator).set(&values));
@@ -121,6 +128,7 @@ fn operator_for(cluster: &Cluster, namespaces: &str, home: &TempDir) -> Process 
     Process::start("operator", command.env("KUBECONFIG", account.kubeconfig), home.path())
 }
 
+/// The namespace `shop`, whose pods log in to the database.
 struct Shop<'a> {
     ns: Namespace<'a>,
     postgres: &'a Postgres,
@@ -128,9 +136,10 @@ struct Shop<'a> {
 }
 
 impl Shop<'_> {
-    /// The password and the user of each pod that has started and still exists, by UID.
+    /// Returns the UID and the variables (password and user) of each pod that has started and still exists.
     fn credentials(&self) -> Vec<(String, Vec<String>)> {
-        let (pods, given) = (self.ns.get("pods"), self.ns.cluster.kubelet.given.lock());
+        let pods = self.ns.get("pods");
+        let given = self.ns.cluster.kubelet.given.lock();
         let uids = items(&pods["items"]).map(|pod| text(&pod["metadata"]["uid"]));
         uids.filter_map(|uid| Some((uid.to_owned(), given.get(uid)?.clone()))).collect()
     }
@@ -146,7 +155,7 @@ impl Shop<'_> {
         self.credentials().into_iter().map(log_in).collect()
     }
 
-    /// The pods log in for as long as `work` takes.
+    /// Runs `work`, and keeps logging in for every pod until it returns.
     fn logging_in<T: Send>(&self, work: impl FnOnce() -> T + Send) -> T {
         std::thread::scope(|scope| {
             let work = scope.spawn(work);
@@ -158,6 +167,7 @@ impl Shop<'_> {
         })
     }
 
+    /// Runs `coffer rotate` while the pods log in, checks its exit code, and returns its report.
     #[track_caller]
     fn rotate(&self, flags: &[&str], code: i32) -> Value {
         let mut command = crate::quiet();
@@ -168,7 +178,7 @@ impl Shop<'_> {
         serde_json::from_str(&output.stdout).expect("JSON")
     }
 
-    /// The only user in the database, which every pod has.
+    /// Asserts that the database has only one user and that every pod has it. Returns that user.
     #[track_caller]
     fn only_user(&self) -> String {
         let mut users = self.postgres.users();
@@ -184,17 +194,22 @@ impl Shop<'_> {
 
 #[test]
 fn a_database_user_is_dropped_only_when_no_pod_has_it() {
-    let (cluster, postgres, bao) = (Cluster::start(), Postgres::start(), OpenBao::start());
+    let cluster = Cluster::start();
+    let postgres = Postgres::start();
+    let bao = OpenBao::start();
     let home = tempfile::tempdir().expect("a directory");
     let shop = Shop { ns: Namespace::create(&cluster, "shop"), postgres: &postgres, home };
-    let (ns, mut operator) = (&shop.ns, operator_of(&shop.ns, &shop.home));
+    let ns = &shop.ns;
+    let mut operator = operator_of(&shop.ns, &shop.home);
     configure(ns, &bao, &postgres, LIFETIME);
     wait_for_secret(ns, "db");
     next_second();
+
     let variables = ["secrets/db/password", "secrets/db/username"];
     let web = ns.workload("deployments/web", &variables, json!({"spec": {"replicas": 2}}));
     ns.workload("statefulsets/worker", &variables, json!({}));
     ns.settle();
+
     ns.add("pods/bare", json!({"spec": web["spec"]["template"]["spec"]}));
     until("the bare pod", || (shop.credentials().len() == 4).then_some(()));
     let first = shop.only_user();
@@ -206,6 +221,7 @@ fn a_database_user_is_dropped_only_when_no_pod_has_it() {
     shop.logging_in(|| std::thread::sleep(LIFETIME + Duration::from_secs(1)));
     until("the restarts", || (shop.rotate(&["--status"], 1)["holders"] == json!(["Pod/bare"])).then_some(()));
     assert_eq!((postgres.users().len(), shop.log_in().len()), (2, 2));
+
     ns.delete("pods/bare");
     shop.rotate(&["--status", "--wait"], 0);
     let second = shop.only_user();
@@ -218,6 +234,7 @@ fn a_database_user_is_dropped_only_when_no_pod_has_it() {
     until("the pods of the old Secret", || {
         text(&shop.rotate(&["--status"], 1)["obstacle"]).starts_with("Secret/db ").then_some(())
     });
+
     let template = web["spec"]["template"]["spec"].to_string().replace(r#""db""#, r#""renamed""#);
     let moved = json!({"spec": {"template": {"spec": serde_json::from_str::<Value>(&template).unwrap()}}});
     ["deployments/web", "statefulsets/worker"].into_iter().for_each(|it| ns.patch(it, &moved));
@@ -239,7 +256,7 @@ fn a_database_user_is_dropped_only_when_no_pod_has_it() {
     until("the last revocation", || postgres.users().is_empty().then_some(()));
 }
 
-/// Deletes the ExternalSecret `db`, and waits until the operator has let it go.
+/// Deletes the ExternalSecret `db`, and waits until the operator has removed its finalizer.
 fn delete_external_secret(ns: &Namespace<'_>) {
     ns.delete("externalsecrets/db");
     until("the end of the ExternalSecret", || {
@@ -250,15 +267,20 @@ fn delete_external_secret(ns: &Namespace<'_>) {
 
 #[test]
 fn a_new_pod_without_an_image_holds_no_user_whose_successor_has_logged_in() {
-    let (cluster, postgres, bao) = (Cluster::start(), Postgres::start(), OpenBao::start());
+    let cluster = Cluster::start();
+    let postgres = Postgres::start();
+    let bao = OpenBao::start();
     let home = tempfile::tempdir().expect("a directory");
     let shop = Shop { ns: Namespace::create(&cluster, "shop"), postgres: &postgres, home };
-    let (ns, _operator) = (&shop.ns, operator_of(&shop.ns, &shop.home));
+    let ns = &shop.ns;
+    let _operator = operator_of(&shop.ns, &shop.home);
     configure(ns, &bao, &postgres, LONG_LIFETIME);
+
     let url = format!("postgresql://127.0.0.1:{}/postgres?sslmode=disable", postgres.port);
     ns.patch("externalsecrets/db", &json!({"metadata": {"annotations": {"coffer.dev/check-login": url}}}));
     wait_for_secret(ns, "db.previous");
     next_second();
+
     let web = ns.workload("deployments/web", &["secrets/db/password", "secrets/db/username"], json!({}));
     let spec = &web["spec"]["template"]["spec"];
     ns.settle();
@@ -267,6 +289,7 @@ fn a_new_pod_without_an_image_holds_no_user_whose_successor_has_logged_in() {
 
     shop.rotate(&[], 0);
     until("the restart", || (shop.rotate(&["--status"], 1)["holders"] == json!(["Pod/bare"])).then_some(()));
+
     ns.add("pods/typo", json!({"metadata": {"labels": {"app": "typo", WRONG_IMAGE: "true"}}, "spec": spec}));
     ns.wait_for_unready("typo", "ImagePullBackOff");
     ns.delete("pods/bare");
@@ -276,13 +299,17 @@ fn a_new_pod_without_an_image_holds_no_user_whose_successor_has_logged_in() {
 
 #[test]
 fn a_password_is_delivered_when_the_server_has_it() {
-    let (cluster, postgres) = (Cluster::start(), Postgres::start());
+    let cluster = Cluster::start();
+    let postgres = Postgres::start();
     let home = tempfile::tempdir().expect("a directory");
     let shop = Shop { ns: Namespace::create(&cluster, "shop"), postgres: &postgres, home };
-    let (ns, operator) = (&shop.ns, operator_of(&shop.ns, &shop.home));
+    let ns = &shop.ns;
+    let operator = operator_of(&shop.ns, &shop.home);
+
     let sql =
         |statement: &str| assert_eq!(psql(&postgres.port, "postgres", ADMINISTRATOR, statement).code, 0);
-    let (old, new) = ("First-password-1", "Second 'p@ss/wörd' 2");
+    let old = "First-password-1";
+    let new = "Second 'p@ss/wörd' 2";
     sql(&format!("CREATE ROLE app LOGIN PASSWORD '{old}'"));
     for (name, password) in [("old", old), ("new", new)] {
         let value = json!({"username": "app", "password": password}).to_string();
@@ -290,18 +317,21 @@ fn a_password_is_delivered_when_the_server_has_it() {
             "spec": {"provider": {"fake": {"data": [{"key": "db", "value": value}]}}}});
         cluster.send(Method::POST, "/apis/external-secrets.io/v1/namespaces/shop/secretstores", &store);
     }
+
     let object = json!({"apiVersion": "external-secrets.io/v1", "kind": "ExternalSecret",
         "metadata": {"name": "db", "annotations": {"coffer.dev/retire": "when-unused"}},
         "spec": {"secretStoreRef": {"name": "old"}, "dataFrom": [{"extract": {"key": "db"}}]}});
     cluster.send(Method::POST, EXTERNAL_SECRET, &object);
     wait_for_secret(ns, "db.previous");
+
     next_second();
     ns.workload("deployments/web", &["secrets/db/password", "secrets/db/username"], json!({}));
     ns.settle();
+
     assert!(shop.rotate(&["--dry-run"], 0)["untested"]["withoutProbe"].is_array());
 
-    let (before, url) =
-        (ns.get("secrets/db"), format!("postgresql://127.0.0.1:{}/postgres?sslmode=disable", postgres.port));
+    let before = ns.get("secrets/db");
+    let url = format!("postgresql://127.0.0.1:{}/postgres?sslmode=disable", postgres.port);
     let change = json!({"metadata": {"annotations": {"coffer.dev/check-login": url}}, "spec": {"secretStoreRef": {"name": "new"}}});
     cluster.send(Method::PATCH, &format!("{EXTERNAL_SECRET}/db"), &change);
     until("the rejection", || {
@@ -309,13 +339,14 @@ fn a_password_is_delivered_when_the_server_has_it() {
     });
     assert!(ns.get("secrets/db")["data"] == before["data"]);
 
-    // Its spec has the old password, which would hold the rotation.
+    // The old store's spec has the old password, so it would count as a holder and block the rotation.
     let store = "/apis/external-secrets.io/v1/namespaces/shop/secretstores/old";
     cluster.send(Method::DELETE, store, &Value::Null);
     sql(&format!("ALTER ROLE app PASSWORD $${new}$$"));
     until("the restart", || {
         matches!(&shop.credentials()[..], [(_, values)] if values[0] == new).then_some(())
     });
+
     let report = shop.rotate(&["--status", "--wait"], 0);
     assert_eq!((&report["generations"][1]["cutOver"], &report["untested"]), (&json!(true), &Value::Null));
     shop.assert_no_password("the events", &ns.get("events").to_string());
@@ -324,11 +355,15 @@ fn a_password_is_delivered_when_the_server_has_it() {
 
 #[test]
 fn a_deletion_revokes_no_lease_under_the_pods_of_a_copy() {
-    let (cluster, postgres, bao) = (Cluster::start(), Postgres::start(), OpenBao::start());
-    let (ns, home) = (Namespace::create(&cluster, "shop"), tempfile::tempdir().expect("a directory"));
+    let cluster = Cluster::start();
+    let postgres = Postgres::start();
+    let bao = OpenBao::start();
+    let ns = Namespace::create(&cluster, "shop");
+    let home = tempfile::tempdir().expect("a directory");
     let _operator = operator_of(&ns, &home);
     configure(&ns, &bao, &postgres, LONG_LIFETIME);
     wait_for_secret(&ns, "db.previous");
+
     ns.add("secrets/copy", json!({"data": ns.get("secrets/db")["data"]}));
     next_second();
     ns.workload("deployments/borrower", &["secrets/copy/password"], json!({}));
@@ -356,9 +391,11 @@ fn wait_for_secret(ns: &Namespace<'_>, name: &str) {
 
 #[test]
 fn a_rotation_outside_the_operators_namespaces_changes_nothing() {
-    let (cluster, home) = (Cluster::start(), tempfile::tempdir().expect("a directory"));
+    let cluster = Cluster::start();
+    let home = tempfile::tempdir().expect("a directory");
     let [_, ns] = ["shop", "other"].map(|name| Namespace::create(&cluster, name));
     let _operator = operator_of(&ns, &home);
+
     let group = "generators.external-secrets.io/v1alpha1";
     let generator =
         json!({"apiVersion": group, "kind": "Password", "metadata": {"name": "db"}, "spec": {"length": 24}});
@@ -367,6 +404,7 @@ fn a_rotation_outside_the_operators_namespaces_changes_nothing() {
     let object = json!({"apiVersion": "external-secrets.io/v1", "kind": "ExternalSecret", "spec": {"dataFrom": [source]}});
     ns.add("externalsecrets/db", object.clone());
     until("the sync", || ns.get("externalsecrets/db")["status"]["refreshTime"].as_str().map(drop));
+
     let state = || {
         let object = ns.get("externalsecrets/db");
         json!([object["metadata"]["annotations"], object["status"], ns.get("secrets/db")["data"]])
@@ -377,7 +415,8 @@ fn a_rotation_outside_the_operators_namespaces_changes_nothing() {
     command.args(["rotate", "es/db", "-n", "other", "--timeout=500s"]);
     let output = run(command.env("KUBECONFIG", &ns.kubeconfig));
     assert!(output.code == 1 && output.stderr.contains("--rotation-namespaces"), "{}", output.stderr);
-    // A refresh that the request had caused would precede this one.
+
+    // If the command had requested a refresh, that would precede the sync of this ExternalSecret.
     ns.add("externalsecrets/sentinel", object);
     wait_for_secret(&ns, "sentinel");
     assert!(state() == before, "it was refreshed or edited");
@@ -386,11 +425,13 @@ fn a_rotation_outside_the_operators_namespaces_changes_nothing() {
 /// The scenarios share their servers and the operator, each in its own namespace.
 #[test]
 fn a_rotation_claims_only_what_it_has_proven() {
-    let (cluster, home, bao) =
-        (Cluster::start(), tempfile::tempdir().expect("a directory"), OpenBao::start());
+    let cluster = Cluster::start();
+    let home = tempfile::tempdir().expect("a directory");
+    let bao = OpenBao::start();
     let names = ["plain", "hashed", "partial"];
     let [plain, hashed, partial] = names.map(|name| Namespace::create(&cluster, name));
     let _operator = operator_for(&cluster, &names.join(","), &home);
+
     neither_a_plain_password_nor_a_running_job_is_taken_for_proof(&plain);
     a_rotation_waits_for_a_secret_with_a_hash_of_the_same_remote_value(&hashed, &bao);
     a_rotation_names_what_it_has_not_revoked_or_replaced(&partial, &bao);
@@ -402,11 +443,13 @@ fn neither_a_plain_password_nor_a_running_job_is_taken_for_proof(ns: &Namespace<
             "spec": {"provider": {"fake": {"data": [{"key": "db", "value": value}]}}}});
         ns.add(&format!("secretstores/{name}"), store);
     }
+
     let object = json!({"apiVersion": "external-secrets.io/v1", "kind": "ExternalSecret",
         "metadata": {"name": "db", "annotations": {"coffer.dev/retire": "when-unused"}},
         "spec": {"secretStoreRef": {"name": "old"}, "data": [{"secretKey": "password", "remoteRef": {"key": "db"}}]}});
     ns.add("externalsecrets/db", object);
-    let status = |what: &str, field: &str| {
+
+    let wait_for_status = |what: &str, field: &str| {
         until(what, || {
             let mut command = crate::quiet();
             command.args(["rotate", "es/db", "-n", ns.name, "-o", "json", "--status"]);
@@ -415,11 +458,11 @@ fn neither_a_plain_password_nor_a_running_job_is_taken_for_proof(ns: &Namespace<
             report[field].as_str()?.contains(what).then_some(())
         });
     };
-    status("finished", "stage");
+    wait_for_status("finished", "stage");
 
     let change = json!({"spec": {"secretStoreRef": {"name": "new"}}});
     ns.patch("externalsecrets/db", &change);
-    status("add Key/password to the annotation", "obstacle");
+    wait_for_status("add Key/password to the annotation", "obstacle");
 
     next_second();
     let variable =
@@ -430,20 +473,22 @@ fn neither_a_plain_password_nor_a_running_job_is_taken_for_proof(ns: &Namespace<
         "spec": {"template": {"spec": spec}}});
     ns.add("jobs/report", job);
     until("the Job's pod", || (ns.cluster.kubelet.given.lock().len() == 1).then_some(()));
+
     ns.patch(
         "secrets/db",
         &json!({"metadata": {"annotations": {"coffer.dev/acknowledged-holders": "Key/password"}}}),
     );
-    status("no pod has worked with the new value yet", "obstacle");
+    wait_for_status("no pod has worked with the new value yet", "obstacle");
 
     ns.workload("deployments/web", &["secrets/db/password"], json!({}));
-    status("finished", "stage");
+    wait_for_status("finished", "stage");
 }
 
 fn a_rotation_names_what_it_has_not_revoked_or_replaced(ns: &Namespace<'_>, bao: &OpenBao) {
     write(bao, "sys/mounts/pki", &json!({"type": "pki"}));
     write(bao, "pki/root/generate/internal", &json!({"common_name": "root", "ttl": "24h", "key_type": "ec"}));
     write(bao, "pki/roles/web", &json!({"allow_any_name": true, "key_type": "ec", "generate_lease": true}));
+
     ns.add("secrets/login", json!({"stringData": {"token": OpenBao::TOKEN}}));
     let provider =
         json!({"server": bao.url(), "auth": {"tokenSecretRef": {"name": "login", "key": "token"}}});
@@ -459,12 +504,14 @@ fn a_rotation_names_what_it_has_not_revoked_or_replaced(ns: &Namespace<'_>, bao:
         ns.cluster.send(Method::POST, &path, &generator);
         json!({"sourceRef": {"generatorRef": {"kind": "VaultDynamicSecret", "name": name}}})
     });
+
     let data =
         json!({"key": "{{ .private_key }}", "token": "{{ .client_token }}", "host": "db", "salt": "db"});
     let object = json!({"apiVersion": "external-secrets.io/v1", "kind": "ExternalSecret", "metadata": {"name": "db"},
         "spec": {"dataFrom": sources, "target": {"template": {"data": data}}}});
     ns.add("externalsecrets/db", object);
     wait_for_secret(ns, "db");
+
     let rotate = |flag| {
         run(crate::quiet().args(["rotate", "es/db", "-n", ns.name, flag]).env("KUBECONFIG", &ns.kubeconfig))
     };
@@ -478,6 +525,7 @@ fn a_rotation_names_what_it_has_not_revoked_or_replaced(ns: &Namespace<'_>, bao:
         rotation.stdout,
         rotation.stderr
     );
+
     let emergency = rotate("--emergency");
     let refusal = "cannot revoke those from: VaultDynamicSecret/token\n";
     assert!(emergency.code == 1 && emergency.stderr.contains(refusal), "{}", emergency.stderr);
@@ -491,6 +539,7 @@ fn a_rotation_waits_for_a_secret_with_a_hash_of_the_same_remote_value(ns: &Names
     let store = json!({"apiVersion": "external-secrets.io/v1", "kind": "SecretStore", "metadata": {"name": "bao"},
         "spec": {"provider": {"vault": {"server": bao.url(), "version": "v1", "auth": login}}}});
     ns.add("secretstores/bao", store);
+
     for (name, text) in [("db", "{{ .password }}"), ("hashed", "{{ sha256sum .password }}")] {
         let object = json!({"apiVersion": "external-secrets.io/v1", "kind": "ExternalSecret", "metadata": {"name": name},
             "spec": {"secretStoreRef": {"name": "bao"}, "dataFrom": [{"extract": {"key": "plain/db"}}],
@@ -498,9 +547,11 @@ fn a_rotation_waits_for_a_secret_with_a_hash_of_the_same_remote_value(ns: &Names
         ns.add(&format!("externalsecrets/{name}"), object);
         wait_for_secret(ns, name);
     }
+
     let coffer = |line: &str| {
         run(crate::quiet().args(line.split(' ')).args(["-n", ns.name]).env("KUBECONFIG", &ns.kubeconfig))
     };
+
     next_second();
     write(bao, "plain/db", &json!({"password": "Second-password-2"}));
     assert_eq!(coffer("rotate es/db").code, 0);

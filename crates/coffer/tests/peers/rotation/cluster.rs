@@ -25,6 +25,8 @@ resources:
   providers: [{aescbc: {keys: [{name: key1, secret: q83vEjRWeJq8Hd7wESIzRFVmd4iZqrvM3e7/ABEiM0Q=}]}}]
 ";
 
+/// The servers are numbered from 0. Server `i` runs on the node `n{i}`, whose encryption file is `n{i}.conf`.
+///
 /// Fields are dropped in this order, so clients end before their servers.
 pub(super) struct Cluster {
     pub(super) managers: Vec<Process>,
@@ -39,7 +41,7 @@ pub(super) struct Cluster {
     pub(super) roles: Roles,
     /// More flags for the agents that start from now on.
     pub(super) agent_flags: String,
-    /// Everything that commands and the API have shown.
+    /// Everything that commands and the API have shown, which is searched for keys at the end.
     shown: Mutex<String>,
 }
 
@@ -70,6 +72,7 @@ impl Cluster {
             agent_flags: String::new(),
             shown: Mutex::default(),
         };
+
         (0..count).for_each(|index| cluster.start_server(index, index < upstream, &files[index]));
         cluster.kubectl().apply(RBAC);
         cluster.agents = (0..count).map(|index| cluster.agent(index)).collect();
@@ -77,12 +80,15 @@ impl Cluster {
         cluster
     }
 
+    /// Starts a server whose encryption file has this content, and writes a kubeconfig `{account}{index}` for it for
+    /// the administrator and for each service account.
     pub(super) fn start_server(&mut self, index: usize, upstream: bool, content: &str) {
         let file = self.path(&format!("n{index}.conf"));
         std::fs::write(&file, content).expect("written");
         let more = &self.roles.server_flags();
         let options =
             ApiserverOptions { encryption: Some(&file), reload: true, more, ..ApiserverOptions::default() };
+
         let own = Pki::create(&self.path(&format!("pki{index}")));
         let (pki, admin) = if upstream {
             self.upstream.push(KubeApiserver::start(&self.etcd, &options));
@@ -91,6 +97,7 @@ impl Cluster {
             self.servers.push(Coffer::apiserver(quiet, &self.etcd, &own, &options));
             (&own, self.servers.last().expect("a server").kubeconfig())
         };
+
         let kubeconfig = std::fs::read_to_string(admin).expect("a kubeconfig");
         std::fs::write(self.path(&format!("admin{index}")), &kubeconfig).expect("written");
         for account in ["coffer-keys", "coffer-keys-agent", "coffer-keys-escrow", "coffer-sync"] {
@@ -104,10 +111,12 @@ impl Cluster {
             assert_ne!(restricted, kubeconfig);
             std::fs::write(self.path(&format!("{account}{index}")), restricted).expect("written");
         }
+
         self.clients.push(self.runtime.block_on(crate::requests::client(admin)));
     }
 
-    /// The manager and the agents pause meanwhile, because a starting kube-apiserver denies their requests.
+    /// Restarts all servers. The manager and the agents are stopped meanwhile, because a starting kube-apiserver denies
+    /// their requests.
     pub(super) fn restart_servers(&mut self) {
         let count = self.agents.len();
         self.agents.drain(..).for_each(|mut agent| agent.kill());
@@ -164,6 +173,7 @@ impl Cluster {
         command
     }
 
+    /// Starts `coffer keys LINE` in the background, as a manager or an agent. `name` names its log.
     pub(super) fn spawn(&self, name: &str, line: &str) -> Process {
         self.start_command(name, &format!("keys {line} --poll-interval=1s --listen=127.0.0.1:0 -vvv"))
     }
@@ -173,6 +183,7 @@ impl Cluster {
         Process::start(name, &mut self.command(line), self.directory.path())
     }
 
+    /// Starts the agent of a node.
     pub(super) fn agent(&self, index: usize) -> Process {
         let line = format!(
             "agent --node-name=n{index} --config=n{index}.conf --kubeconfig=coffer-keys-agent{index} {}",
@@ -181,6 +192,7 @@ impl Cluster {
         self.spawn(&format!("agent{index}"), &line)
     }
 
+    /// Starts a manager with `more` flags.
     pub(super) fn manager(&self, more: &str) -> Process {
         let line = format!(
             "run --kubeconfig=coffer-keys0 --role-flip-delay=1s --etcd-servers={} {more}",
@@ -196,6 +208,7 @@ impl Cluster {
         assert!(matches!(self.send(0, "DELETE", lease, &json!({})), Ok(_) | Err((404, _))));
     }
 
+    /// Runs `coffer LINE` as the administrator of the first server.
     pub(super) fn coffer(&self, line: &str) -> Output {
         let output = run(&mut self.command(line));
         *self.shown.lock() += &format!("{}{}", output.stdout, output.stderr);
@@ -220,6 +233,8 @@ impl Cluster {
         output.stdout.split_whitespace().collect::<Vec<_>>().join(" ")
     }
 
+    /// Sends a JSON request to one server, and retries while that server starts. An error is the status code and
+    /// message.
     pub(super) fn send(
         &self,
         server: usize,
@@ -247,7 +262,7 @@ impl Cluster {
         self.send(0, "GET", path, &Value::Null).expect(path)
     }
 
-    /// The response of one server that is not JSON.
+    /// Sends a GET request to one server, and returns the response as text.
     pub(super) fn text(&self, server: usize, path: &str) -> String {
         until(path, || {
             let request = http::Request::get(path).body(Vec::new()).expect("a request");
@@ -259,7 +274,7 @@ impl Cluster {
         self.send(0, "DELETE", path, &json!({})).expect(path);
     }
 
-    /// Creates a Secret or ConfigMap whose `value` is its name.
+    /// Creates a Secret or ConfigMap whose key `value` has its name in base64. The name `old` becomes `b2xk`.
     pub(super) fn create(&self, collection: &str, name: &str) {
         self.create_through(0, collection, name);
     }
@@ -269,7 +284,7 @@ impl Cluster {
         self.send(server, "POST", collection, &body).expect(name);
     }
 
-    /// Waits for a status of the EtcdEncryptionConfig.
+    /// Waits until the status of the EtcdEncryptionConfig is `wanted`, and returns it.
     pub(super) fn status(&self, what: &str, wanted: impl Fn(&Value) -> bool) -> Value {
         let path = format!("{GROUP_PATH}/etcdencryptionconfigs/default");
         let status = until(what, || Some(self.get(&path)["status"].take()).filter(&wanted));
@@ -277,13 +292,15 @@ impl Cluster {
         status
     }
 
+    /// Waits until the status has a condition with this reason, and returns the whole status.
     pub(super) fn condition(&self, reason: &str) -> Value {
         self.status(reason, |status| {
             status["conditions"].as_array().into_iter().flatten().any(|one| one["reason"] == reason)
         })
     }
 
-    /// Searches all output, logs, metrics, events and custom resources for `root` and every key ever held.
+    /// Searches all output, logs, metrics, events and custom resources for `root` and for every key in the history.
+    /// Also asserts that the managers and agents cannot dump core.
     pub(super) fn assert_no_key_was_shown(&self, root: Option<&[u8]>) {
         for line in ["status -o yaml", "plan", "history"] {
             self.coffer(&format!("keys {line}"));
@@ -292,6 +309,7 @@ impl Cluster {
         for plural in ["etcdencryptionconfigs", "etcdkeyseedbundles", "etcdkeyseedbundlestates"] {
             shown += &self.get(&format!("{GROUP_PATH}/{plural}")).to_string();
         }
+
         for log in self.managers.iter().chain(&self.agents).map(Process::log) {
             let url =
                 log.rsplit("metrics at ").next().and_then(|rest| rest.lines().next()).expect("an address");
@@ -300,17 +318,20 @@ impl Cluster {
             });
             shown += &(request(url, "GET", "/metrics", &[], "").expect("metrics").body + &log);
         }
+
         for process in self.managers.iter().chain(&self.agents) {
             let limits = std::fs::read_to_string(format!("/proc/{}/limits", process.id())).expect("limits");
             let core = limits.lines().find_map(|line| line.strip_prefix("Max core file size"));
             assert_eq!(Vec::from_iter(core.expect("a limit").split_whitespace()), ["0", "0", "bytes"]);
         }
+
         shown.extend(self.servers.iter().map(Coffer::log));
         assert!(
             ["coffer_keys_revision ", "coffer_keys_agent_loaded ", "key rotation: Promoted"]
                 .iter()
                 .all(|part| shown.contains(part))
         );
+
         let history = std::fs::read_to_string(self.path("n0-history.bak")).expect("the history");
         let entries = history.lines().map(|line| serde_json::from_str::<Value>(line).expect("JSON"));
         let keys = entries

@@ -1,4 +1,4 @@
-//! Derived keys on one site: bad inputs, the vectors, the role and recovery.
+//! Derived keys on one site: bad inputs, the test vectors, a change of role, and recovery.
 
 use std::process::Command;
 
@@ -11,6 +11,7 @@ use super::cluster::{Cluster, GROUP_PATH, SECRETS, SYSTEM_SECRETS};
 
 const VECTORS: &str = include_str!("../../../../crypto/tests/vectors/derivation.json");
 
+/// Returns the test vector with this name from one list of [`VECTORS`].
 fn vector(list: &str, name: &str) -> Value {
     let all: Value = serde_json::from_str(VECTORS).expect("JSON");
     all[list].as_array().expect("a list").iter().find(|vector| vector["name"] == name).expect(name).clone()
@@ -38,6 +39,8 @@ fn publish(cluster: &Cluster, vector: &Value) -> String {
     format!("{GROUP_PATH}/etcdkeyseedbundles/rev-{revision}")
 }
 
+/// Waits until the node reports `cause` under a condition with this reason, and asserts that Secrets are still
+/// readable.
 fn expect_update_failed(cluster: &Cluster, reason: &str, cause: &str) {
     cluster.condition(reason);
     let status =
@@ -49,9 +52,11 @@ fn expect_update_failed(cluster: &Cluster, reason: &str, cause: &str) {
 
 #[test]
 fn bundles_yield_the_vectors_keys_and_bad_inputs_are_reported() {
-    let (mut cluster, first) = (Cluster::start(1, false), vector("vectors", "default-first"));
+    let mut cluster = Cluster::start(1, false);
+    let first = vector("vectors", "default-first");
     let root = bytes(&first["rootSecretHex"]);
     cluster.create(SECRETS, "old");
+
     let long = json!({"metadata": {"name": "etcd-derivation-root"}, "data": {"root-key": STANDARD.encode([&root[..], b"\n"].concat())}});
     cluster.send(0, "POST", SYSTEM_SECRETS, &long).expect("a Secret");
     let group = first["replicationGroupID"].as_str().expect("a group");
@@ -61,6 +66,7 @@ fn bundles_yield_the_vectors_keys_and_bad_inputs_are_reported() {
     let bundle = publish(&cluster, &first);
     let edit = cluster.send(0, "PATCH", &bundle, &json!({"spec": {"seed": "00"}}));
     assert!(edit.is_err_and(|(code, message)| code == 422 && message.contains("immutable")));
+
     cluster.delete(&format!("{SYSTEM_SECRETS}/etcd-derivation-root"));
     std::fs::write(cluster.path("root"), &root).expect("written");
     cluster.keys("root create --root-file=root", 0);
@@ -70,6 +76,7 @@ fn bundles_yield_the_vectors_keys_and_bad_inputs_are_reported() {
             .keys("root check --root-file=root", 0)
             .contains(first["rootCheckValue"].as_str().expect("a value"))
     );
+
     approve_and_compare(&cluster, &first);
     read_stored_vectors(&cluster);
 
@@ -82,15 +89,18 @@ fn bundles_yield_the_vectors_keys_and_bad_inputs_are_reported() {
         publish(&cluster, &bad);
         expect_update_failed(&cluster, reason, cause);
     }
+
     let large = vector("vectors", "rev-gt-2-32");
     publish(&cluster, &large);
     cluster.keys("rollback", 0);
     approve_and_compare(&cluster, &large);
+
     become_standby(&mut cluster);
     overwrite_bundle(&cluster, &large);
     cluster.assert_no_key_was_shown(Some(&root));
 }
 
+/// Approves the vector's revision, and compares the derived key and its check value with the vector's.
 fn approve_and_compare(cluster: &Cluster, vector: &Value) {
     let revision = vector["revision"].as_str().expect("a revision");
     cluster.status("approval", |status| status["phase"] == "AwaitingApproval");
@@ -99,6 +109,7 @@ fn approve_and_compare(cluster: &Cluster, vector: &Value) {
         (&state["status"]["phase"], &state["status"]["keyCheckValue"]),
         (&json!("Prepared"), &vector["keyCheckValue"])
     );
+
     cluster.keys(&format!("approve --revision={revision} --wait"), 0);
     let secret = cluster.get(&format!("{SYSTEM_SECRETS}/etcd-encryption-key-{revision}"));
     assert!(secret["data"]["key"] == vector["secretDataFieldInApiJson"], "another key");
@@ -106,11 +117,13 @@ fn approve_and_compare(cluster: &Cluster, vector: &Value) {
     assert!(cluster.etcd.value("/registry/secrets/default/old").starts_with(prefix.as_bytes()));
 }
 
+/// Writes the vectors' encrypted values to etcd, and checks which of them the server can decrypt.
 fn read_stored_vectors(cluster: &Cluster) {
     const KEY: &str = "/registry/secrets/default/demo";
     cluster.keys("pause", 0);
     cluster.status("the pause", |status| status["phase"] == "Paused");
     assert!(cluster.keys("rotate", 1).contains("paused"));
+
     for (name, expected) in [
         ("rev1", r#""Secret""#),
         ("rev2", "cannot be decrypted"),
@@ -122,24 +135,28 @@ fn read_stored_vectors(cluster: &Cluster) {
         let text = response.map_or_else(|(_, message)| message, |secret| secret["kind"].to_string());
         assert!(text.contains(expected), "{name}: {text}");
     }
+
     cluster.etcd.ctl(&["del", KEY]);
     cluster.keys("resume", 0);
 }
 
+/// Turns the site into a Standby, upon which both replicas of the manager must exit.
 fn become_standby(cluster: &mut Cluster) {
     cluster.managers.push(cluster.manager(""));
     until("the second replica", || cluster.managers[1].log().contains("has started").then_some(()));
+
     cluster.create("/api/v1/namespaces/kube-public/configmaps", "etcd-sync");
     for mut replica in cluster.managers.drain(..) {
         assert_eq!(replica.wait(), 3);
         assert!(replica.log().contains("the role changed from Active to Standby"));
     }
+
     cluster.managers.push(cluster.manager(""));
     assert!(cluster.keys("status --wait", 4).contains("ReplicatorMissing"));
     assert!(cluster.keys("rotate", 1).contains("Standby"));
 }
 
-/// Replication writes to etcd, where no CEL rule applies.
+/// Changes a bundle's seed directly in etcd, as replication could. No CEL rule prevents that.
 fn overwrite_bundle(cluster: &Cluster, vector: &Value) {
     let key = "/registry/cluster.alauda.io/etcdkeyseedbundles/rev-4294967297";
     let stored = String::from_utf8(cluster.etcd.value(key)).expect("JSON");
@@ -160,11 +177,14 @@ fn a_backup_whose_key_was_pruned_is_restored_with_the_root_alone() {
     cluster
         .keys(&format!("init --group=g --approval-delay=0s --prune-delay=0s --rate=1000 --keep={keep}"), 0);
     assert_eq!(cluster.settle(), if keep == 1 { "key_1" } else { "key_1 aescbc/key1" });
+
     cluster.etcd.ctl(&["snapshot", "save", &cluster.path("snapshot").display().to_string()]);
-    let (live, backup) = (cluster.etcd.directory().to_owned(), cluster.path("backup"));
+    let live = cluster.etcd.directory().to_owned();
+    let backup = cluster.path("backup");
     cluster.etcd.kill();
     assert_eq!(run(Command::new("cp").arg("-a").args([&live, &backup])).code, 0);
     cluster.etcd.restart();
+
     let finalizer = json!({"metadata": {"finalizers": ["example.com/backup"]}});
     cluster
         .send(0, "PATCH", &format!("{SYSTEM_SECRETS}/etcd-encryption-key-1"), &finalizer)
@@ -179,10 +199,12 @@ fn a_backup_whose_key_was_pruned_is_restored_with_the_root_alone() {
     assert!(
         cluster.keys("recover --snapshot=snapshot --root-file=wrong --dry-run", 1).contains("needs the root")
     );
+
     let impostor = json!({"type": "aesgcm", "keyName": "key_1", "secretBase64": STANDARD.encode([7; 32])});
     std::fs::write(cluster.path("other.bak"), impostor.to_string()).expect("written");
     cluster.keys("recover --snapshot=snapshot --history=other.bak --out=recovered", 1);
     assert!(!cluster.path("recovered").exists(), "a file that decrypts nothing was written");
+
     cluster.keys("recover --snapshot=snapshot --history=n0-history.bak --dry-run -o json", 0);
     cluster.keys("recover --snapshot=snapshot --root-file=root --out=n0.conf", 2);
     cluster.keys("recover --snapshot=snapshot --root-file=root --out=recovered", 0);
@@ -194,6 +216,7 @@ fn a_backup_whose_key_was_pruned_is_restored_with_the_root_alone() {
     cluster.etcd.kill();
     std::fs::remove_dir_all(&live).and_then(|()| std::fs::rename(&backup, &live)).expect("restored");
     std::fs::rename(cluster.path("recovered"), cluster.path("n0.conf")).expect("installed");
+
     cluster.etcd.restart();
     cluster.servers[0].restart();
     assert!(cluster.etcd.value("/registry/secrets/default/old").starts_with(b"k8s:enc:aesgcm:v1:key_1:"));
@@ -204,9 +227,11 @@ fn a_backup_whose_key_was_pruned_is_restored_with_the_root_alone() {
     let aged = json!({"status": {"deployStatus": {"n0": {"observedAt": "2020-01-01T00:00:00Z"}}}});
     let path = format!("{GROUP_PATH}/etcdencryptionconfigs/default/status");
     cluster.send(0, "PATCH", &path, &aged).expect("an old report");
+
     cluster.keys("rotate", 0);
     cluster.managers.push(cluster.manager(""));
     cluster.status("the old report", |status| status["message"].to_string().contains("a rotation is due"));
+
     cluster.agents.push(cluster.agent(0));
     cluster.status("the agent", |status| status["phase"] != "Blocked");
     assert!(cluster.settle().starts_with(&format!("key_{}", rotations + 2)));

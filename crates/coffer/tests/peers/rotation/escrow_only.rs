@@ -1,4 +1,4 @@
-//! Escrow beside an API server whose file another program owns.
+//! Escrow for an API server whose encryption file another program owns.
 
 use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::process::Command;
@@ -18,6 +18,7 @@ fn config(rules: &Value) -> String {
         .to_string()
 }
 
+/// The rule that encrypts Secrets with a secretbox key for each of these numbers.
 fn secrets_under(keys: &[u8]) -> Value {
     let key = |number: &u8| json!({"name": format!("key{number}"), "secret": STANDARD.encode([*number; 32])});
     json!({"resources": ["secrets"], "providers": [{"secretbox": {"keys": Vec::from_iter(keys.iter().map(key))}}]})
@@ -32,7 +33,8 @@ fn escrow(cluster: &mut Cluster, recipient: &str, key: &str) {
     until(key, || cluster.get(LEASES).to_string().contains(key).then_some(()));
 }
 
-/// Starts a server with the file that the snapshot and the identity yield. Returns the command's messages.
+/// Loses the node, saves a snapshot, and starts a server with the file that `keys recover` derives from the snapshot
+/// and the identity. Returns that command's stderr.
 ///
 /// The node is lost before the snapshot is saved, so etcd has exactly the snapshot's content.
 fn rebuild(cluster: &mut Cluster, snapshot: &str, code: i32) -> String {
@@ -55,6 +57,7 @@ fn expect_value(cluster: &Cluster, collection: &str, name: &str) {
 fn snapshots_without_any_rotation_are_recovered_or_name_what_they_need() {
     let mut cluster = Cluster::start(1, is_full());
     let recipient = generate(&cluster, "identity");
+
     cluster.create(SECRETS, "one");
     escrow(&mut cluster, &recipient, "aescbc:v1:key1");
     assert!(cluster.coffer("keys doctor").stdout.contains("the keys of n0 are escrowed to age1"));
@@ -70,6 +73,7 @@ fn snapshots_without_any_rotation_are_recovered_or_name_what_they_need() {
     let kms = json!({"apiVersion": "v2", "name": "vault", "endpoint": endpoint, "timeout": "1m"});
     let with_kms = json!({"resources": ["configmaps"], "providers": [{"kms": kms}, {"identity": {}}]});
     cluster.start_server(0, is_full(), &config(&json!([secrets_under(&[2]), with_kms])));
+
     cluster.create(SECRETS, "two");
     save(&cluster, "between");
     let between = cluster.keys("recover --snapshot=between --identity=identity --dry-run", 1);
@@ -79,6 +83,7 @@ fn snapshots_without_any_rotation_are_recovered_or_name_what_they_need() {
     assert!(cluster.keys("plan", 0).contains("if the server's KMS plugin encrypts"));
     escrow(&mut cluster, &recipient, "kms:v2:vault");
     assert!(cluster.keys("plan", 0).contains("because kms/vault encrypts configmaps"));
+
     let messages = rebuild(&mut cluster, "changed", 4);
     assert!(messages.contains(&format!("start the KMS plugin kms/vault at {endpoint}")), "{messages}");
     expect_value(&cluster, SECRETS, "two");
@@ -90,6 +95,7 @@ fn snapshots_without_any_rotation_are_recovered_or_name_what_they_need() {
     }
 }
 
+/// Starts Coffer's KMS plugin with a local key.
 fn plugin(cluster: &Cluster, endpoint: &str) -> Process {
     let keys = cluster.path("kek");
     std::fs::File::options().write(true).create_new(true).mode(0o600).open(&keys).expect("created");
@@ -111,7 +117,7 @@ fn a_rotation_names_a_missing_permission_before_it_starts_and_a_group_that_it_ca
     assert!(status["message"].to_string().contains("the manager may not list "), "{}", status["message"]);
     assert_eq!([&status["revision"], &status["rotation"]["plan"]["generation"]], [&json!(0); 2]);
 
-    // As in the chart, the agent is root without capabilities. As with Kubespray, the file has another group.
+    // The agent runs as root without capabilities, as in the chart. The file has another group, as with Kubespray.
     cluster.agents[0].kill();
     let file = cluster.path("n0.conf");
     std::os::unix::fs::chown(&file, None, Some(999)).expect("this test needs root");

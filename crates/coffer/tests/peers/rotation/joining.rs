@@ -1,10 +1,11 @@
-//! Servers that only their identity Leases reveal.
+//! API servers that have no agent, and that the manager finds only through their identity Leases.
 
 use coffer_sim::peers::until;
 use serde_json::Value;
 
 use super::cluster::{Cluster, GROUP_PATH};
 
+/// The names of the API servers' identity Leases.
 fn leases(cluster: &Cluster) -> Vec<Value> {
     let path = "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases?labelSelector=apiserver.kubernetes.io/identity";
     let list = cluster.get(path);

@@ -34,6 +34,7 @@ impl Plugin {
         })
     }
 
+    /// Coffer's plugin, which uses OpenBao's transit engine.
     fn transit(bao: &OpenBao, token: &str) -> Self {
         Self::start(token, |socket, file| {
             let mut command = quiet();
@@ -43,6 +44,8 @@ impl Plugin {
         })
     }
 
+    /// Writes `content` to a private file, and starts the plugin. `command` receives the paths of the socket and of
+    /// that file.
     fn start(content: &str, command: impl FnOnce(&Path, &Path) -> Command) -> Self {
         let directory = tempfile::tempdir().expect("a directory");
         let socket = directory.path().join("kms.sock");
@@ -56,6 +59,7 @@ impl Plugin {
         write_private(self.directory.path(), keys);
     }
 
+    /// The encryption file of a server that uses this plugin.
     fn configuration(&self) -> String {
         let socket = self.directory.path().join("kms.sock");
         let address = if socket.exists() { socket.display().to_string() } else { address(&socket) };
@@ -81,7 +85,7 @@ fn write_private(directory: &Path, content: &str) -> PathBuf {
     directory.join("file")
 }
 
-/// One server for each plugin, with an agent each and a manager.
+/// Starts a server and an agent for each plugin, and one manager.
 fn start(plugins: &[&Plugin]) -> Cluster {
     let files: Vec<String> = plugins.iter().map(|plugin| plugin.configuration()).collect();
     Cluster::with_files(&files, if is_full() { files.len() } else { 0 })
@@ -93,7 +97,7 @@ fn fill(cluster: &Cluster, collection: &str) {
     }
 }
 
-/// Waits until the manager calls a key ID that contains `name` unneeded, and returns what `keys status` prints.
+/// Waits until the manager reports a key ID that contains `name` as unneeded, and returns what `keys status` prints.
 fn await_unneeded(cluster: &Cluster, name: &str) -> String {
     cluster.status("an unneeded key ID", |status| {
         let mut keys = status["kms"]["keys"].as_array().into_iter().flatten();
@@ -104,14 +108,14 @@ fn await_unneeded(cluster: &Cluster, name: &str) -> String {
     cluster.keys("status --wait", 0)
 }
 
-/// The number of stored Secrets whose envelope has this text, according to etcd.
+/// Counts the Secrets in etcd whose envelope contains this key ID.
 fn stored_under(cluster: &Cluster, key_id: &str) -> usize {
     let stored = cluster.etcd.ctl(&["get", "--prefix", "/registry/secrets/"]);
     let stored = String::from_utf8_lossy(&stored);
     stored.split("k8s:enc:kms:v2:shared:").filter(|value| value.contains(key_id)).count()
 }
 
-/// Runs `work` while both servers create Secrets. Returns their number.
+/// Runs `work` while both servers create Secrets. Returns how many they have created.
 fn under_writes(cluster: &Cluster, work: impl FnOnce() + Send) -> usize {
     std::thread::scope(|scope| {
         let worker = scope.spawn(work);
@@ -126,7 +130,8 @@ fn under_writes(cluster: &Cluster, work: impl FnOnce() + Send) -> usize {
     })
 }
 
-/// Only a new server shows what the KMS can still decrypt, because a running one caches its data keys.
+/// Restarts the servers, and asserts that each lists `count` Secrets. Only a new server shows what the KMS can still
+/// decrypt, because a running one caches its data keys.
 fn assert_readable_after_restart(cluster: &mut Cluster, count: usize) {
     let audit = cluster.coffer(&format!("audit --etcd-servers={} --config=n0.conf", cluster.etcd.url()));
     assert!(audit.code == 0 && audit.stdout.contains("Clean"), "{}{}", audit.stdout, audit.stderr);
@@ -138,7 +143,7 @@ fn assert_readable_after_restart(cluster: &mut Cluster, count: usize) {
     }
 }
 
-/// The time of the server's last `Status` call to its plugin, as its metrics show it.
+/// Returns the server's samples with the time of its last `Status` call to the plugin. There is one for each key ID.
 fn last_poll(cluster: &Cluster, server: usize) -> Vec<String> {
     let metrics = cluster.text(server, "/metrics");
     metrics.lines().filter(|line| line.contains("key_id_hash_status_last")).map(String::from).collect()
@@ -149,6 +154,7 @@ fn a_new_key_id_is_migrated_and_the_file_stays_as_it_is() {
     let plugin = Plugin::independent("key-one");
     let mut cluster = start(&[&plugin]);
     fill(&cluster, SECRETS);
+
     cluster.keys("init", 0);
     assert!(cluster.condition("KMSInUse")["message"].to_string().contains("--follow-kms"));
     assert!(cluster.keys(INIT, 0).contains("Leave the KMS and each node's encryption file as they are."));
@@ -199,6 +205,7 @@ fn two_servers_follow_one_rotation_in_openbao_without_a_command() {
     let policy = std::fs::read_to_string(pages::path("deploy/kms/policy.hcl")).expect("the policy");
     bao.call("PUT", "/v1/sys/policies/acl/kms", &json!({"policy": policy}));
     bao.call("POST", "/v1/auth/token/create", &json!({"id": "plugin", "policies": ["kms"]}));
+
     let plugins = [Plugin::transit(&bao, "plugin"), Plugin::transit(&bao, "plugin")];
     let mut cluster = start(&[&plugins[0], &plugins[1]]);
     fill(&cluster, SECRETS);
@@ -206,13 +213,15 @@ fn two_servers_follow_one_rotation_in_openbao_without_a_command() {
     cluster.keys("status --wait", 0);
 
     let written = under_writes(&cluster, || {
-        // The second server has just called its plugin, and does so again in a minute. A probe hurries the first.
+        // Waits until the second server has just called its plugin, which it does again in a minute. A readiness probe
+        // makes the first server call its plugin sooner.
         let before = last_poll(&cluster, 1);
         while last_poll(&cluster, 1) == before {
             std::thread::sleep(Duration::from_secs(2));
         }
         assert_eq!(bao.call("POST", &format!("{TRANSIT_KEY}/rotate"), &json!({})).status, 200);
         let rotated = Instant::now();
+
         until("the first server", || {
             cluster.text(0, "/readyz");
             (before.len() < last_poll(&cluster, 0).len()).then_some(())
@@ -240,11 +249,13 @@ fn a_standby_that_lacks_the_new_key_stops_the_migration_before_its_first_write()
     fill(&active, SHOP);
     standby.create(super::SYSTEM_SECRETS, "local");
     standby.kill_managers();
+
     let replicator = pair(&active, &standby);
     standby.managers.push(standby.manager(""));
     for site in [&active, &standby] {
         site.keys(INIT, 0);
     }
+
     active.status("the Standby's report", |status| status["kms"]["keys"][0]["onStandby"] == true);
 
     active_plugin.set_keys("key-two key-one");

@@ -34,6 +34,7 @@ fn two_servers_read_each_others_writes_throughout_adoption_and_rotation() {
     let misspelt = cluster.keys("init --resources=secrets,configmap,deployments,jobs.batch", 2);
     assert!(misspelt.contains(r#"no resource ["configmap", "deployments"]"#), "{misspelt}");
     assert!(cluster.keys("plan", 0).contains("Encrypt secrets, configmaps and the other resources"));
+
     let init = "init --keep=1 --prune-delay=2s --rate=1000 --nodes=n0,n1, --config=n0.conf";
     for line in [&format!("{init} --dry-run"), init] {
         let shown = cluster.keys(line, 0);
@@ -43,6 +44,7 @@ fn two_servers_read_each_others_writes_throughout_adoption_and_rotation() {
             assert!(shown.contains(effect), "{shown}");
         }
     }
+
     assert_eq!(settle_under_load(&cluster), "key_1");
     let shown = cluster.keys("init --keep=2", 0);
     assert!(shown.contains("spec.keepRevisions from 1 to 2") && !shown.contains("Rewrite"), "{shown}");
@@ -56,6 +58,7 @@ fn two_servers_read_each_others_writes_throughout_adoption_and_rotation() {
         (&json!("Preparing"), &json!(1))
     );
     cluster.keys("status --wait --timeout=200ms", 124);
+
     cluster.agents[1] = cluster.agent(1);
     assert_eq!(settle_under_load(&cluster), "key_2 key_1");
 
@@ -68,17 +71,20 @@ fn two_servers_read_each_others_writes_throughout_adoption_and_rotation() {
                 .starts_with(b"k8s:enc:aesgcm:v1:key_2:")
         );
     }
+
     let [first, second] =
         ["n0.conf", "n1.conf"].map(|name| std::fs::read(cluster.path(name)).expect("a file"));
     assert!(first == second, "the nodes have different files");
     cluster.assert_no_key_was_shown(None);
 }
 
+/// Waits until the manager is idle, while each server reads what the other has just written. Returns the keys.
 fn settle_under_load(cluster: &Cluster) -> String {
     std::thread::scope(|scope| {
         let settled = scope.spawn(|| cluster.settle());
         for round in (0_usize..).take_while(|_| !settled.is_finished()) {
-            let (server, collection) = (round % 2, [SECRETS, CONFIG_MAPS][round / 2 % 2]);
+            let server = round % 2;
+            let collection = [SECRETS, CONFIG_MAPS][round / 2 % 2];
             let change = json!({"metadata": {"labels": {"round": round.to_string()}}});
             cluster.send(server, "PATCH", &format!("{collection}/busy"), &change).expect("a write");
             let list = cluster.send(1 - server, "GET", collection, &Value::Null).expect("a list");
@@ -152,7 +158,7 @@ fn a_request_that_follows_another_before_the_manager_acts_does_what_was_asked() 
     }
     assert!(cluster.keys("history", 0).contains("emergency"));
 
-    // The manager has taken the rollback up, and waits for the agent.
+    // The manager has accepted the rollback, and waits for the agent.
     cluster.agents.drain(..).for_each(|mut agent| agent.kill());
     cluster.keys("rollback --to=1", 0);
     cluster.status("the rollback", |status| status["rotation"]["request"].to_string().contains("rollback"));
@@ -169,7 +175,7 @@ fn a_request_that_follows_another_before_the_manager_acts_does_what_was_asked() 
     assert!(cluster.keys("rotate --wait --timeout=1s", 124).contains("has not taken up the rollback"));
 }
 
-/// Denies updates of one key Secret, and quotes the key in its message.
+/// A policy that denies updates of one key Secret, and quotes the key in its message.
 const DENY: &str = "
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
@@ -192,6 +198,7 @@ fn a_migration_survives_a_kill_and_keeps_the_key_of_a_denied_object() {
     let mut cluster = Cluster::start(1, false);
     cluster.keys("init --resources=secrets --prune-delay=0s --rate=1000 --keep=1", 0);
     assert_eq!(cluster.settle(), "key_1");
+
     (0..count).for_each(|index| cluster.create(SECRETS, &format!("s{index:05}")));
     cluster.kubectl().apply(DENY);
     let denied = format!("{SYSTEM_SECRETS}/etcd-encryption-key-1");
@@ -205,6 +212,7 @@ fn a_migration_survives_a_kill_and_keeps_the_key_of_a_denied_object() {
     cluster.keys(&format!("init --rate={}", count / 20), 0);
     cluster.keys("rotate", 0);
     cluster.status("half of the objects", |status| status["migration"]["done"].as_u64() >= Some(count / 2));
+
     cluster.kill_managers();
     cluster.delete(&format!("{SECRETS}/s{:05}", count - 1));
     let changed = format!("{SECRETS}/s{:05}", count - 2);
@@ -231,11 +239,13 @@ fn a_migration_survives_a_kill_and_keeps_the_key_of_a_denied_object() {
     cluster.delete("/apis/admissionregistration.k8s.io/v1/validatingadmissionpolicybindings/quote");
     cluster.managers.push(cluster.manager("--etcd-prefix=/elsewhere"));
     assert!(cluster.condition("StepFailed")["message"].to_string().contains("--etcd-prefix"));
+
     cluster.kill_managers();
     cluster.managers.push(cluster.manager(""));
     assert_eq!(cluster.settle(), "key_2");
     assert_eq!(cluster.get(&changed)["data"]["value"], "bmV3");
     assert!(matches!(cluster.send(0, "GET", &denied, &Value::Null), Err((404, _))));
+
     let audit = cluster.coffer(&format!("audit --etcd-servers={} --config=n0.conf", cluster.etcd.url()));
     assert_eq!(audit.code, 0, "{}", audit.stdout);
     cluster.assert_no_key_was_shown(None);

@@ -14,16 +14,19 @@ fn a_blocked_migration_names_its_objects_and_the_advised_command_shows_why() {
     cluster.create(LEFT, "left");
     cluster.create(CONFIG_MAPS, "legacy");
     cluster.etcd.ctl(&["del", "/registry/namespaces/gone"]);
+
     // In 1.37, an update needs its namespace only if a policy or a webhook applies to it.
     let policy = DENY.replace("secrets", "secrets, configmaps");
     cluster.kubectl().apply(&policy.replace("etcd-encryption-key-1", "left, legacy"));
     for path in [format!("{LEFT}/left"), format!("{CONFIG_MAPS}/legacy")] {
         until("a rejection", || cluster.send(0, "PATCH", &path, &json!({})).err());
     }
+
     cluster.keys("init --rate=1000", 0);
     let status = cluster.status("the obstacles", |status| status["migration"]["failed"] == 2);
     let message = status["migration"]["message"].as_str().expect("a message");
     assert!(message.contains("secrets/gone/left, configmaps/default/legacy"), "{message}");
+
     for line in [message.split_once("coffer keys ").expect("advice").1, "migrate --dry-run"] {
         let shown = cluster.keys(line, 1);
         for part in
@@ -49,6 +52,7 @@ fn two_rotate_commands_both_succeed() {
     let mut cluster = Cluster::start(1, false);
     cluster.keys("init --prune-delay=0s --rate=1000", 0);
     cluster.settle();
+
     cluster.agents[0].kill();
     std::thread::scope(|scope| {
         let first = scope.spawn(|| cluster.keys("rotate --wait", 0));

@@ -5,6 +5,7 @@ use k8s_openapi::ByteString;
 use super::monitor::{Monitor, admin};
 use super::*;
 
+/// The Secrets that get a harmless write, each named after that write.
 const EDITED: [&str; 8] = [
     "label",
     "other-key",
@@ -15,6 +16,7 @@ const EDITED: [&str; 8] = [
     "apply-new-key",
     "apply-other-key",
 ];
+/// The ExternalSecrets that get a harmless write, each named after that write.
 const SYNCED: [&str; 5] = ["es-refresh", "es-label", "es-other-key", "es-new-key", "es-force-sync"];
 
 #[test]
@@ -24,9 +26,10 @@ fn harmless_writes_and_healthy_changes_raise_no_alarm() {
     let ns = admin(&server, &etcd);
     ns.apply(&json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "n"}}));
     install_crds(&server.kubectl());
-    // Without its record of the keys' times, it writes as ESO does.
+    // Without its record of when each key changed, the operator writes Secrets as ESO does.
     let _operator = ns.operator("--record-source-versions=false");
     let monitor = Monitor::start(&ns, &["--files-read-once", "-n", "kube-public"]);
+
     std::thread::scope(|scope| {
         scope.spawn(|| harmless_writes(&ns));
         scope.spawn(|| real_problems(&Namespace { name: "kube-public", ..ns.clone() }, &monitor));
@@ -35,14 +38,14 @@ fn harmless_writes_and_healthy_changes_raise_no_alarm() {
     });
 }
 
-/// With the keys `a`, `b` and `c`, as far as there are `values`.
+/// A Secret whose keys `a`, `b` and `c` have these values, as far as there are any. `label` is its label `version`.
 fn secret(name: &str, label: &str, values: &[&str]) -> Value {
     let data = ["a", "b", "c"].into_iter().zip(values.iter().map(|it| json!(ByteString((*it).into()))));
     json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": name, "labels": {"version": label}},
         "data": Value::from_iter(data)})
 }
 
-/// A name that starts with `apply-` gets a client-side apply, and the others a server-side one.
+/// Writes a [`secret`]. A name that starts with `apply-` gets a client-side apply, and the others a server-side one.
 fn write(ns: &Namespace<'_>, name: &str, label: &str, values: &[&str]) {
     let object = secret(name, label, values);
     if name.starts_with("apply-") {
@@ -52,7 +55,7 @@ fn write(ns: &Namespace<'_>, name: &str, label: &str, values: &[&str]) {
     }
 }
 
-/// Waits until the Secrets with a series of their own are exactly those `expected`, as `NAME VERDICT`.
+/// Waits until the monitor flags exactly the `expected` Secrets, each given as `NAME VERDICT`.
 fn await_flagged(monitor: &Monitor, expected: &[&str]) {
     until(&expected.join(", "), || {
         let series = monitor.await_series(&["complete"]);
@@ -79,14 +82,17 @@ fn harmless_writes(ns: &Namespace<'_>) {
         ns.apply(&json!({"apiVersion": "external-secrets.io/v1", "kind": "ExternalSecret", "metadata": {"name": name},
             "spec": {"refreshInterval": "3s", "secretStoreRef": {"name": "s"}, "data": Value::from_iter(data)}}));
     };
+
     store("1");
     for name in SYNCED.into_iter().chain(["es-failing"]) {
         external(name, if name == "es-other-key" { &["fixed", "other"] } else { &["fixed"] });
     }
+    // No pod keeps the value of these: one is mounted, one pulls an image, and one belongs to a finished pod.
     let unheld = ["db", "pull", "job"];
     EDITED.iter().chain(&unheld).chain(&["last"]).for_each(|name| write(ns, name, "1", &[OLD, "1"]));
     ns.kubectl("wait --for=condition=Ready externalsecrets --all --timeout=170s");
     next_second();
+
     let mut spec = variable(&[&EDITED[..], &SYNCED, &["last"]].concat(), "a");
     spec["imagePullSecrets"] = json!([{"name": "pull"}]);
     ns.pod(json!({"name": "shop"}), &spec);
@@ -103,11 +109,13 @@ fn harmless_writes(ns: &Namespace<'_>) {
     ns.kubectl("annotate secret annotation backup=now");
     ns.kubectl("delete secret recreated");
     ["recreated", "reverted"].iter().for_each(|name| write(ns, name, "1", &[OLD, "1"]));
+
     store("2");
     external("es-new-key", &["fixed", "fixed"]);
     external("es-failing", &["typo"]);
     ns.kubectl("label externalsecret es-label version=2");
     ns.kubectl("annotate externalsecret es-force-sync force-sync=1");
+
     for (name, path) in [
         ("es-other-key", "{.data.b}"),
         ("es-new-key", "{.data.b}"),
@@ -117,11 +125,12 @@ fn harmless_writes(ns: &Namespace<'_>) {
         let read = || ns.kubectl(&format!("get secret {name} -ojsonpath={path}"));
         until(name, || (!["", "MQ=="].contains(&read().trim())).then_some(()));
     }
+
     // The monitor has seen all those writes once it has seen this one.
     write(ns, "last", "1", &[NEW, "1"]);
     await_flagged(&monitor, &["es-failing stale", "last stale"]);
 
-    // A listing has no comparison, and says so.
+    // A listing compares no values, and says so.
     let listed = rows(&ns.json("trace --all", 1)["secrets"], &["name", "standing"]);
     assert!(listed.contains(&"label possiblyStale".to_owned()), "{listed:?}");
     let brief = run(crate::quiet().env("KUBECONFIG", &ns.kubeconfig).args(["trace", "--all"])).stdout;
@@ -133,11 +142,14 @@ fn harmless_writes(ns: &Namespace<'_>) {
     );
 }
 
+/// Changes that leave a pod with an old value, each of which must be flagged.
 fn real_problems(ns: &Namespace<'_>, monitor: &Monitor) {
     let changed = ["db", "job", "sub-path", "variable"];
     changed.iter().chain(&["deleted", "removed"]).for_each(|name| write(ns, name, "1", &[OLD, "1"]));
     next_second();
-    let (mut whole, mut sub_path) = (variable(&["variable", "deleted"], "a"), mount());
+
+    let mut whole = variable(&["variable", "deleted"], "a");
+    let mut sub_path = mount();
     whole["containers"][0]["envFrom"] = json!([{"secretRef": {"name": "removed"}}]);
     sub_path["volumes"][0]["secret"]["secretName"] = "sub-path".into();
     sub_path["containers"][0]["volumeMounts"][0]["subPath"] = "a".into();
@@ -149,6 +161,7 @@ fn real_problems(ns: &Namespace<'_>, monitor: &Monitor) {
         &variable(&["job"], "a"),
     );
     await_flagged(monitor, &[]);
+
     (0..2).for_each(|_| next_second());
     changed.iter().for_each(|name| write(ns, name, "1", &[NEW, "1"]));
     write(ns, "removed", "1", &[OLD]);
@@ -159,7 +172,7 @@ fn real_problems(ns: &Namespace<'_>, monitor: &Monitor) {
     );
 }
 
-/// The test writes the operator's record itself.
+/// A rotation is in progress until it is stuck. The test writes the operator's rotation record itself.
 fn a_rotation(ns: &Namespace<'_>) {
     let monitor = Monitor::start(ns, &["-n", ns.name]);
     let record = |stage: &str, stuck: bool| {
@@ -167,12 +180,14 @@ fn a_rotation(ns: &Namespace<'_>) {
         ns.apply(&json!({"apiVersion": "v1", "kind": "Secret", "type": "coffer.dev/previous-values",
             "metadata": {"name": "db.previous", "annotations": {"coffer.dev/rotation": rotation.to_string()}}}));
     };
+
     ["db", "db.generated"].iter().for_each(|name| ns.secret(name));
     ns.kubectl("label secret db.generated coffer.dev/internal=generated");
     ns.kubectl(r#"annotate secret db coffer.dev/credentials-db={"companion":"db.previous"}"#);
     next_second();
     ns.deployment("web", json!({}), &variable(&["db"], "a"));
     next_second();
+
     ns.rotate("db");
     record("rolling", false);
     let text = ns.expect("trace db", 1, &["\n\n→ rotation in progress: rolling", "\nIn progress"]);
@@ -191,13 +206,14 @@ fn a_rotation(ns: &Namespace<'_>) {
     await_flagged(&monitor, &[]);
 }
 
-/// The monitor starts late, so only the restart record has the comparisons.
+/// A restart is in progress until it halts. The monitor starts late, so it knows only what the restart record has.
 fn a_restart(ns: &Namespace<'_>) {
     let observe = |name: &str, generation: u8| {
         let status = json!({"observedGeneration": generation, "replicas": generation, "updatedReplicas": 1,
             "readyReplicas": 1, "availableReplicas": 1});
         ns.status(&format!("deployment/{name}"), status);
     };
+
     ["db", "label"].iter().for_each(|name| write(ns, name, "1", &[OLD]));
     ns.kubectl("create serviceaccount default");
     next_second();
@@ -207,9 +223,11 @@ fn a_restart(ns: &Namespace<'_>) {
         ns.kubectl(&format!("label pod {name} app={name}"));
         observe(name, 1);
     }
+
     next_second();
     write(ns, "db", "1", &[NEW]);
-    let (mut command, directory) = (crate::quiet(), tempfile::tempdir().expect("a directory"));
+    let mut command = crate::quiet();
+    let directory = tempfile::tempdir().expect("a directory");
     command.env("KUBECONFIG", &ns.kubeconfig).args(["restart", "db", "label", "--wait", "-n", ns.name]);
     let mut restart = Process::start("restart", &mut command, directory.path());
     let annotations: Value = until("the first restart", || {
@@ -219,6 +237,7 @@ fn a_restart(ns: &Namespace<'_>) {
         )
         .ok()
     });
+
     write(ns, "label", "2", &[OLD]);
     let text = ns.expect("trace db", 1, &["\n\n→ restart in progress: 0 of 2 workloads done"]);
     assert!(!text.contains('✗') && !text.contains("restart it"), "{text}");
@@ -233,6 +252,7 @@ fn a_restart(ns: &Namespace<'_>) {
         "lastState": {"terminated": {"exitCode": 1, "startedAt": now, "finishedAt": now}}});
     ns.status("pod/new", json!({"containerStatuses": [crashing]}));
     observe("first", 2);
+
     until("the halt", || ns.run("trace db").stdout.contains("\n\n✗ restart halted").then_some(()));
     let text = ns.expect("trace db", 1, &["--status", "its restart is on hold"]);
     assert!(!text.contains("restart it"), "{text}");

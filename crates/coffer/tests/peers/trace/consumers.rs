@@ -1,4 +1,4 @@
-//! Consumers on upstream's kubelet.
+//! Pods that use a Secret, as upstream's kubelet reports them.
 
 use super::*;
 
@@ -10,6 +10,7 @@ pub(super) fn a_rotation_is_traced_per_key(ns: &Namespace<'_>) {
     finished["nodeName"] = "gone".into();
     ns.pod(json!({"name": "done"}), &finished);
     ns.status("pod/done", json!({"phase": "Succeeded"}));
+
     next_second();
     ns.kubectl("label secret db team=a --field-manager=kubectl-create");
     ns.expect(
@@ -29,6 +30,7 @@ pub(super) fn a_rotation_is_traced_per_key(ns: &Namespace<'_>) {
     assert_eq!(rows(&ns.json("trace pod/web secret/absent", 1)["items"], &["name"]), ["absent", "db"]);
     ns.expect("trace db --wait --timeout 2s", 124, &[]);
     ns.expect("trace db", 1, &["\nSearched\n"]);
+
     let short =
         run(crate::quiet().env("KUBECONFIG", &ns.kubeconfig).args(["trace", "db", "-n", ns.name])).stdout;
     let sections = ["✗ Deployment/web", "\nSource\n", "\nConsumers\n"].map(|it| short.find(it));
@@ -50,6 +52,7 @@ pub(super) fn a_rotation_is_traced_per_key(ns: &Namespace<'_>) {
     let text =
         ns.expect("trace db", 1, &["missing key a: a start or restart would fail", "immutable predecessor"]);
     assert!(!text.contains("restart it"), "{text}");
+
     ns.kubectl("delete secret db");
     let text = ns.expect("trace db", 1, &["pod other (environment c): missing the Secret"]);
     assert!(!text.contains("restart it"), "{text}");
@@ -66,12 +69,14 @@ pub(super) fn cluster_text_injects_nothing(ns: &Namespace<'_>) {
             ns.server.kubectl().run_with_input(&["create", "-n", ns.name, "-f-"], &object.to_string());
         assert_eq!(output.code, 0, "{}", output.stderr);
     }
+
     ns.status(
         "es/db",
         json!({"conditions": [{"type": "Ready", "status": "False", "message": "\u{1b}[2J\nforged"}]}),
     );
     let owners = owned_by("apps/v1", "StatefulSet", &format!("{SHELL}\u{1b}"));
     ns.pod(json!({"name": "web", "ownerReferences": owners}), &variable(&["db"], "a"));
+
     next_second();
     ns.rotate("db");
     for command in ["trace db", "trace --all", "restart db --dry-run"] {
@@ -79,6 +84,7 @@ pub(super) fn cluster_text_injects_nothing(ns: &Namespace<'_>) {
             assert!(!ns.expect(&format!("{command} -o {format}"), 1, &[]).contains("\nforged"));
         }
     }
+
     let fix = rows(&ns.json("trace db", 1)["workloads"], &["fix"]).remove(0);
     let script = format!("coffer() {{ printf '%s|' \"$@\"; }}; {fix}");
     let words = run(std::process::Command::new("sh").args(["-c", &script])).stdout;

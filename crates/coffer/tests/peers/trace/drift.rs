@@ -1,8 +1,8 @@
-//! Writes from before a wait began.
+//! Writes that happened before a wait began.
 
 use super::*;
 
-/// It has a server of its own, because it compares the whole cluster with a value that other tests use.
+/// This test has a server of its own, because it compares the whole cluster with a value that other tests use.
 #[test]
 fn only_evidence_about_the_credential_holds_a_wait() {
     let etcd = Etcd::start();
@@ -13,6 +13,7 @@ fn only_evidence_about_the_credential_holds_a_wait() {
     let home = Namespace { server: &server, etcd: &etcd, name: "home", shares_values: false, kubeconfig };
     let far = Namespace { name: "far", ..home.clone() };
     home.apply(&json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "n"}}));
+
     for ns in [&home, &far] {
         ns.kubectl(&format!("create namespace {}", ns.name));
         for name in ["edited", "emptied", "deleted", "untouched"] {
@@ -25,6 +26,7 @@ fn only_evidence_about_the_credential_holds_a_wait() {
             ns.pod(json!({"name": name}), &json!({"nodeName": "n", "containers": [container]}));
         }
     }
+
     home.kubectl(&format!("create secret generic db --from-literal=a={OLD}"));
     next_second();
     home.rotate("db");
@@ -33,6 +35,7 @@ fn only_evidence_about_the_credential_holds_a_wait() {
         ns.kubectl(r#"patch configmap emptied -p {"data":{"url":null}}"#);
         ns.kubectl("delete configmap deleted");
     }
+
     let file = tempfile::NamedTempFile::new().expect("a file");
     std::fs::write(&file, OLD).expect("written");
     let given = format!("--old-value-file {}", file.path().display());
@@ -40,18 +43,20 @@ fn only_evidence_about_the_credential_holds_a_wait() {
         let report = home.json(&format!("trace db --wait --acknowledge *:Pod/* {flags}"), 0);
         rows(&report["uncheckedHolders"], &["namespace", "object"])
     };
+
     // Neither another tenant's Secret of the same name nor Coffer's own record is a copy.
     far.kubectl("create secret generic db --from-literal=a=");
     home.kubectl(&format!("create secret generic db.replaced --from-literal=a={OLD}"));
     home.kubectl("label secret db.replaced coffer.dev/internal=replaced");
     home.expect(&format!("trace --value-file {}", file.path().display()), 1, &["db.replaced"]);
+
     // This node has no kubelet, so every exec fails.
     for flags in ["--skip-source", &given, &format!("{given} --verify")] {
         let line = format!("trace db --wait --timeout 1m {flags}");
         home.expect(&line, 0, &["copies that were changed or deleted before the wait"]);
     }
 
-    // The new value shows that this is a copy, whose pod is older.
+    // The new value shows that this ConfigMap is a copy. Its pod is older than that value.
     far.kubectl(&format!("patch configmap edited -p {}", json!({"data": {"url": NEW}})));
     drop(home.wait(&format!("db {given}"), "pod edited (environment c) holds an older value"));
     far.kubectl("delete configmap edited");
@@ -70,7 +75,7 @@ fn only_evidence_about_the_credential_holds_a_wait() {
     home.expect("trace db", 1, &["Ingress/proxy in far: an old value is in key annotations"]);
 }
 
-/// It has a server of its own for the same reason.
+/// This test has a server of its own, because it compares the whole cluster with a value that other tests use.
 #[test]
 fn a_revocation_waits_after_server_side_apply_has_taken_the_time_of_a_change() {
     let etcd = Etcd::start();
@@ -78,10 +83,13 @@ fn a_revocation_waits_after_server_side_apply_has_taken_the_time_of_a_change() {
     let kubeconfig = server.kubeconfig().into();
     let ns = Namespace { server: &server, etcd: &etcd, name: "default", shares_values: false, kubeconfig };
     ns.apply(&json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "n"}}));
+
     let apply = |manager: &str, value: Option<&str>| {
         let data = value.map(|it| json!({"a": k8s_openapi::ByteString(it.into())}));
         let mut secret = json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "db"}});
-        data.into_iter().for_each(|data| secret["data"] = data);
+        if let Some(data) = data {
+            secret["data"] = data;
+        }
         let arguments = ["apply", "--server-side", "--force-conflicts", "--field-manager", manager, "-f-"];
         let output = server.kubectl().run_with_input(&arguments, &secret.to_string());
         assert_eq!(output.code, 0, "{}", output.stderr);
@@ -93,7 +101,8 @@ fn a_revocation_waits_after_server_side_apply_has_taken_the_time_of_a_change() {
         ns.pod(json!({"name": name}), &json!({"nodeName": "n", "containers": [container]}));
         next_second();
     };
-    // The label keeps the manager's entry while it has no key.
+
+    // The label keeps the field manager's entry in `managedFields` while it owns no key.
     for value in ["initial", OLD] {
         ns.apply(
             &json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "db", "labels": {"a": "b"}},
@@ -101,17 +110,20 @@ fn a_revocation_waits_after_server_side_apply_has_taken_the_time_of_a_change() {
         );
         next_second();
     }
+
     start("old");
     apply("oncall", Some(NEW));
     ns.apply(&json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "db", "labels": {"a": "b"}},
         "data": {"a": k8s_openapi::ByteString(NEW.into())}}));
     apply("oncall", None);
-    // These writes leave no time, and push the change out of the versions that trace reads.
+
+    // These writes leave no time in `managedFields`, and push the change out of the versions that trace reads.
     for _ in 0..6 {
         ns.kubectl("label secret db touched=yes");
         ns.kubectl("label secret db touched-");
     }
     start("new");
+
     let file = tempfile::NamedTempFile::new().expect("a file");
     std::fs::write(&file, OLD).expect("written");
     let given = format!("--old-value-file {}", file.path().display());
@@ -119,6 +131,7 @@ fn a_revocation_waits_after_server_side_apply_has_taken_the_time_of_a_change() {
         let report = ns.json(&format!("trace db --wait --timeout 1m --acknowledge Pod/* {given}{flags}"), 0);
         assert_eq!(rows(&report["uncheckedHolders"], &["object"]), ["Pod/old"], "{flags}");
     }
+
     let waiting = ns.wait(&format!("db {given}"), "Pod/old");
     ns.kubectl("delete pod old --force");
     waiting.passes();

@@ -15,7 +15,7 @@ fn report(ns: &Namespace<'_>, pod: &str, ready: bool, mut container: Value) {
     ns.status(&format!("pod/{pod}"), json!({"conditions": conditions, "containerStatuses": [container]}));
 }
 
-/// A run that ended at once. Its message has a value, as a program's last log lines can.
+/// The state of a container that crashed at once. Its message contains a value, as a program's last log lines can.
 fn crash() -> Value {
     json!({"terminated": {"exitCode": 3, "message": OLD, "startedAt": time(-2), "finishedAt": time(-1)}})
 }
@@ -27,6 +27,7 @@ pub(super) fn crashing_pods_are_not_current_and_are_not_restarted(ns: &Namespace
     let mut spec = variable(&["db"], "a");
     spec["imagePullSecrets"] = json!([{"name": "pull"}]);
     ns.deployment("web", json!({}), &spec);
+
     let waiting = |reason: &str| json!({"waiting": {"reason": reason, "message": OLD}});
     report(ns, "web", false, json!({"state": waiting("CrashLoopBackOff"), "lastState": crash()}));
     let finding = "Deployment/web (1 pod) is failing: container c is in CrashLoopBackOff after exit code 3";
@@ -35,6 +36,7 @@ pub(super) fn crashing_pods_are_not_current_and_are_not_restarted(ns: &Namespace
     assert_eq!(rows(&life["consumers"], &["state", "verdict", "needsRestart"]), ["current stale false"]);
     assert_eq!(rows(&life["workloads"], &["verdict", "fix"]), ["stale "]);
     ns.expect("trace db --wait --verify --timeout 2s", 124, &[]);
+
     let all = rows(&ns.json("trace --all", 1)["secrets"], &["name", "findings"]);
     assert_eq!(all, [r#"db ["1 pod failing"]"#, "pull []"]);
     assert_eq!(rows(&ns.json("restart db", 0)["workloads"], &["action"]), ["notNeeded"]);
@@ -52,6 +54,7 @@ pub(super) fn a_switch_of_the_template_lasts_until_the_earlier_pods_are_gone(ns:
     ["db", "db2"].iter().for_each(|name| ns.secret(name));
     next_second();
     ns.deployment("web", json!({}), &variable(&["db"], "a"));
+
     let reference = "/spec/template/spec/containers/0/env/0/valueFrom/secretKeyRef";
     let behind = "Deployment/web has 1 pod of another template";
     for (name, key) in [("db", "b"), ("db2", "a")] {
@@ -61,6 +64,7 @@ pub(super) fn a_switch_of_the_template_lasts_until_the_earlier_pods_are_gone(ns:
             ns.expect(&format!("trace {target}"), 4, &[behind]);
         }
     }
+
     let owners = owned_by("apps/v1", "ReplicaSet", "web-i");
     let metadata = json!({"name": "new", "labels": {"pod-template-hash": "i"}, "ownerReferences": owners});
     let mut spec = variable(&["db2"], "a");
@@ -72,10 +76,11 @@ pub(super) fn a_switch_of_the_template_lasts_until_the_earlier_pods_are_gone(ns:
     ns.expect("trace deployment/web", 0, &[]);
 }
 
-pub(super) fn the_removal_of_an_override_lasts_as_long(ns: &Namespace<'_>) {
+pub(super) fn the_removal_of_an_override_lasts_until_the_earlier_pods_are_gone(ns: &Namespace<'_>) {
     ["db", "old"].iter().for_each(|name| ns.secret(name));
     next_second();
     let import = |name: &str| json!({"secretRef": {"name": name}});
+
     for (name, imports, variable, remove, code) in [
         ("unrelated", vec![import("db")], "other", "env", 0),
         ("literal", vec![import("db")], "a", "env", 4),
@@ -87,16 +92,17 @@ pub(super) fn the_removal_of_an_override_lasts_as_long(ns: &Namespace<'_>) {
         let patch = json!([{"op": "remove", "path": format!("/spec/template/spec/containers/0/{remove}")}]);
         ns.kubectl(&format!("patch deployment {name} --type=json -p {patch}"));
         ["trace db", "trace --all"].iter().for_each(|command| drop(ns.expect(command, code, &[])));
-        // With all pods updated, only admission can have added it.
+        // Once all pods are updated, a variable that only the pod has must come from admission.
         let status = json!({"observedGeneration": 2, "replicas": 1, "updatedReplicas": 1});
         ns.status(&format!("deployment/{name}"), status);
     }
     ns.expect("trace db", 0, &[]);
 }
 
-pub(super) fn so_does_the_switch_of_a_mount(ns: &Namespace<'_>) {
+pub(super) fn a_switch_of_a_mount_lasts_until_the_earlier_pods_are_gone(ns: &Namespace<'_>) {
     ["db", "db2"].iter().for_each(|name| ns.secret(name));
     next_second();
+
     let volumes = ["db", "db2"].map(|name| json!({"name": name, "secret": {"secretName": name}}));
     let container = |name: &str, volume: &str| json!({"name": name, "image": "app", "volumeMounts": [{"name": volume, "mountPath": "/p"}]});
     let cases = [("web", "db"), ("shared", "db2")];
@@ -107,6 +113,7 @@ pub(super) fn so_does_the_switch_of_a_mount(ns: &Namespace<'_>) {
             ["c", "sidecar"].map(|it| json!({"name": it, "state": {"running": {"startedAt": time(0)}}}));
         ns.status(&format!("pod/{name}"), json!({"containerStatuses": running}));
     }
+
     ns.expect("trace db2", 0, &[]);
     let patch = json!([{"op": "replace", "path": "/spec/template/spec/containers/0/volumeMounts/0/name", "value": "db2"}]);
     for (name, _) in cases {
@@ -121,6 +128,7 @@ pub(super) fn waiting_lasts_until_the_pods_are_ready(ns: &Namespace<'_>) {
     ns.deployment("web", json!({}), &variable(&["db"], "a"));
     ns.status("pod/web", json!({"phase": "Failed", "reason": "Evicted"}));
     ns.expect("trace db", 4, &["Deployment/web wants 1 pod, but none runs with the Secret"]);
+
     ns.kubectl("delete pod web --force");
     assert_eq!(rows(&ns.json("trace db", 4)["workloads"], &["name", "verdict"]), ["Deployment/web unknown"]);
     ns.expect("trace --all", 4, &["Deployment/web wants 1 pod"]);
@@ -140,6 +148,7 @@ pub(super) fn waiting_lasts_until_the_pods_are_ready(ns: &Namespace<'_>) {
     report(ns, "new", false, json!({"state": {"waiting": {"reason": "ContainerCreating"}}}));
     let text = ns.expect("trace db", 4, &["pod new is not ready: container c is in ContainerCreating"]);
     assert!(!text.contains("--verify"), "{text}");
+
     let waiting = ns.wait("db", "ContainerCreating");
     let running = |since| json!({"state": {"running": {"startedAt": time(since)}}});
     report(ns, "new", false, running(0));
@@ -156,6 +165,7 @@ pub(super) fn an_optional_secret_is_neutral_unless_it_existed(ns: &Namespace<'_>
     let mut spec = mount();
     spec["volumes"][0]["secret"]["optional"] = true.into();
     ns.deployment("server", json!({}), &spec);
+
     let parts = ["every use of it is optional", "whether the Secret existed earlier"];
     ns.expect("trace deployment/server --verify", 0, &parts);
     ns.expect("trace --all", 0, &["does not exist"]);
@@ -177,12 +187,14 @@ pub(super) fn a_sub_path_that_waited_for_its_secret_is_presumed_current(ns: &Nam
     for name in ["waited", "restarted"] {
         ns.pod(json!({"name": name}), &spec);
     }
+
     next_second();
     ns.secret("db");
     next_second();
     let state = json!({"running": {"startedAt": time(0)}});
     report(ns, "waited", true, json!({"state": state}));
     report(ns, "restarted", true, json!({"state": state, "restartCount": 1}));
+
     let life = ns.json("trace db --kubelet-sync-period 1h", 4);
     let expected = ["restarted unknown false", "waited current false"];
     assert_eq!(rows(&life["consumers"], &["pod", "verdict", "certain"]), expected);
@@ -196,11 +208,13 @@ pub(super) fn a_failed_exec_leaves_a_pod_created_after_the_change_current(ns: &N
     ns.rotate("db");
     next_second();
     ns.pod(json!({"name": "after"}), &mount());
+
     let user = ns.restricted("pods");
     let verdicts = || rows(&user.json("trace db --verify", 4)["consumers"], &["pod", "verdict"]);
     assert_eq!(verdicts(), ["after current", "before unknown"]);
     ns.kubectl("delete pod before --force");
     user.expect("trace db --verify", 0, &["not verified", "the values in some containers"]);
+
     // A kubelet may serve a predecessor of an immutable Secret to new pods.
     ns.kubectl(r#"patch secret db -p {"immutable":true}"#);
     assert_eq!(verdicts(), ["after unknown"]);
@@ -214,6 +228,7 @@ pub(super) fn the_conditions_of_the_owner_are_shown(ns: &Namespace<'_>) {
             "versions": [{"name": "v1", "served": true, "storage": true, "schema": schema}]}}));
     let discovery = ["get", "--raw", "/apis/owners.example.com/v1"];
     until("the CRD", || (ns.server.kubectl().run(&discovery).code == 0).then_some(()));
+
     let own = |status: &str, message: &str| {
         let conditions = json!([{"type": "Synced", "status": status, "reason": "Why", "message": message},
             {"type": "Paused", "status": "False"}]);
@@ -224,12 +239,14 @@ pub(super) fn the_conditions_of_the_owner_are_shown(ns: &Namespace<'_>) {
             (ns.server.kubectl().run_with_input(&arguments, &owner.to_string()).code == 0).then_some(())
         });
     };
+
     ns.apply(&json!({"apiVersion": "v1", "kind": "Secret", "stringData": {"a": OLD},
         "metadata": {"name": "db", "ownerReferences": owned_by("owners.example.com/v1", "Safe", "s")}}));
     own("False", &format!("cannot use {NEW}"));
     let finding = "✗ Safe/s reports Synced=False (Why)";
     ns.expect("trace db", 1, &[finding, "kubectl describe -n owner vaults.owners.example.com/s"]);
     ns.expect("trace db --skip-source", 1, &["Synced=False (Why)"]);
+
     own("True", "");
     let conditions = rows(&ns.json("trace db --skip-source", 0)["ownerConditions"], &["type", "status"]);
     assert_eq!(conditions, ["Synced True", "Paused False"]);

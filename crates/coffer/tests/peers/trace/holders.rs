@@ -2,7 +2,7 @@
 
 use super::*;
 
-/// It has a server of its own, because the whole cluster has to be healthy.
+/// This test has a server of its own, because the whole cluster has to be healthy.
 #[test]
 fn holders_are_found_anywhere_and_block_a_wait_until_acknowledged() {
     let etcd = Etcd::start();
@@ -16,6 +16,7 @@ fn holders_are_found_anywhere_and_block_a_wait_until_acknowledged() {
     };
     ns.kubectl("create namespace apps");
     install(&ns);
+
     let scenarios: [Scenario; 5] = [
         a_forbidden_built_in_list_blocks_a_wait,
         each_match_says_how_sure_it_is,
@@ -26,14 +27,16 @@ fn holders_are_found_anywhere_and_block_a_wait_until_acknowledged() {
     std::thread::scope(|scope| scenarios.iter().for_each(|scenario| drop(scope.spawn(|| scenario(&ns)))));
 }
 
+/// Installs the CRDs of four projects, the objects of `holders.yaml`, and the Secrets that they refer to.
 fn install(ns: &Namespace<'_>) {
     let object = |properties: Value| json!({"type": "object", "properties": properties});
-    let (open, text) =
-        (json!({"type": "object", "x-kubernetes-preserve-unknown-fields": true}), json!({"type": "string"}));
+    let open = json!({"type": "object", "x-kubernetes-preserve-unknown-fields": true});
+    let text = json!({"type": "string"});
     let named = object(json!({"name": text}));
     let key = json!({"type": "string", "description": "The key of the secret to select from."});
     let endpoint =
         object(json!({"basicAuth": object(json!({"password": object(json!({"name": text, "key": key}))}))}));
+
     for (group, kind, plural, spec) in [
         (
             "source.toolkit.fluxcd.io",
@@ -56,6 +59,7 @@ fn install(ns: &Namespace<'_>) {
             "spec": {"group": group, "scope": "Namespaced", "names": {"kind": kind, "plural": plural},
                 "versions": [{"name": "v1", "served": true, "storage": true, "schema": schema}]}}));
     }
+
     let arguments = ["apply", "--server-side", "--validate=false", "-f-", "-n", ns.name];
     let objects = include_str!("holders.yaml");
     until("the CRDs", || (ns.server.kubectl().run_with_input(&arguments, objects).code == 0).then_some(()));
@@ -81,6 +85,7 @@ fn each_match_says_how_sure_it_is(ns: &Namespace<'_>) {
     ] {
         assert_eq!(references(ns, secret), [expected]);
     }
+
     let all = ns.json("trace -A", 0);
     let mut unused = rows(&all["secrets"], &["name", "findings"]);
     unused.retain(|row| row.contains("no reference found"));
@@ -94,12 +99,14 @@ fn a_wait_needs_an_acknowledgement(ns: &Namespace<'_>) {
     let report = ns.expect("trace git", 0, &[]);
     let holder = "GitRepository.source.toolkit.fluxcd.io/app";
     assert!(report.lines().last().is_some_and(|line| line.contains(holder)), "{report}");
+
     drop(ns.wait("git --acknowledge GitRepository/other", &format!("--acknowledge {holder}")));
     drop(ns.wait("-A", "6 unknown"));
     let passed = ns.json("trace git --wait --acknowledge gitrepository/app", 0);
     let holders = rows(&passed["uncheckedHolders"], &["object", "confidence", "acknowledged"]);
     assert_eq!(holders, [format!("{holder} likely true")]);
     ns.expect("trace tls --wait", 0, &[]);
+
     // The ServiceAccount is in another namespace.
     let waiting = ns.wait("api --acknowledge ServiceAccount/agent", "default:ServiceAccount/agent");
     ns.kubectl("annotate secret api coffer.dev/acknowledged-holders=User/x,default:ServiceAccount/agent");
@@ -114,6 +121,7 @@ fn users_extend_the_table(ns: &Namespace<'_>) {
     let entry = "fields: [{group: postgresql.cnpg.io, kind: Cluster, path: spec.login, role: reads}]";
     std::fs::write(&file, entry).expect("written");
     assert_eq!(references(ns, &arguments), ["Cluster.postgresql.cnpg.io/pg spec.login (certain)"]);
+
     std::fs::write(&file, entry.replace("path", "pth")).expect("written");
     let output = ns.run(&format!("trace {arguments}"));
     assert!(
@@ -144,12 +152,14 @@ fn a_forbidden_built_in_list_blocks_a_wait(ns: &Namespace<'_>) {
     );
     resources.retain(|it| !["ingresses", "nodes", "events"].contains(&it.as_str()));
     resources.extend(["gitrepositories", "certificates", "clusters", "servicemonitors"].map(str::to_owned));
+
     ns.apply(&json!({"apiVersion": "rbac.authorization.k8s.io/v1", "kind": "ClusterRole", "metadata": {"name": user},
         "rules": [{"apiGroups": ["*"], "resources": resources, "verbs": ["get", "list"]}]}));
     ns.kubectl(&format!("create clusterrolebinding {user} --clusterrole={user} --user={user}"));
     until("the role", || (ns.server.kubectl().run(&["get", "pods", "--as", user]).code == 0).then_some(()));
     ns.server.pki().certificate(user, user, &[], &[]);
     let ns = Namespace { kubeconfig: ns.server.pki().kubeconfig(user, ns.server.url()), ..ns.clone() };
+
     for target in ["tls", "--all"] {
         drop(ns.wait(target, "such as ingresses in all namespaces"));
     }

@@ -1,5 +1,9 @@
 //! `coffer trace` and `coffer restart` on kube-apiserver. The tests write the pods' status themselves;
 //! `cargo xtask conformance trace` uses a real kubelet.
+//!
+//! The methods of [`Namespace`] are the scenarios' vocabulary. `expect` and `json` take a command line and its expected
+//! exit code: 0 if all is current, 1 if something is stale, 2 for a usage error, 3 if the target cannot be read, 4 if
+//! something is unknown, and 124 for a timeout.
 
 mod alarms;
 mod consumers;
@@ -45,13 +49,14 @@ fn trace_and_restart_give_true_verdicts_on_kube_apiserver() {
     };
     shared.apply(&json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "n"}}));
     install_crds(&server.kubectl());
+
     let scenarios: [(&str, Scenario); 20] = [
         ("rotation", consumers::a_rotation_is_traced_per_key),
         ("hostile", consumers::cluster_text_injects_nothing),
         ("crashing", health::crashing_pods_are_not_current_and_are_not_restarted),
         ("starting", health::waiting_lasts_until_the_pods_are_ready),
-        ("override", health::the_removal_of_an_override_lasts_as_long),
-        ("remount", health::so_does_the_switch_of_a_mount),
+        ("override", health::the_removal_of_an_override_lasts_until_the_earlier_pods_are_gone),
+        ("remount", health::a_switch_of_a_mount_lasts_until_the_earlier_pods_are_gone),
         ("switch", health::a_switch_of_the_template_lasts_until_the_earlier_pods_are_gone),
         ("optional", health::an_optional_secret_is_neutral_unless_it_existed),
         ("waited", health::a_sub_path_that_waited_for_its_secret_is_presumed_current),
@@ -67,6 +72,7 @@ fn trace_and_restart_give_true_verdicts_on_kube_apiserver() {
         ("record", sources::the_operator_records_when_each_key_changed),
         ("siblings", sources::waiting_covers_secrets_with_the_same_remote_key),
     ];
+
     std::thread::scope(|scope| {
         for (name, scenario) in scenarios {
             let namespace = Namespace { name, ..shared.clone() };
@@ -75,20 +81,24 @@ fn trace_and_restart_give_true_verdicts_on_kube_apiserver() {
             thread.spawn_scoped(scope, move || scenario(&namespace)).expect("a thread");
         }
     });
+
     let all = rows(&shared.json("trace -A", 1)["secrets"], &["namespace", "name", "verdict"]);
     assert!(
         ["rotation db stale", "references db current"].iter().all(|row| all.iter().any(|it| it == row)),
         "{all:?}"
     );
+
     shared.kubectl("label secret db -n references team=a");
     let selected = shared.json("trace -A -l team=a,!other", 0);
     assert_eq!(rows(&selected["secrets"], &["namespace", "name"]), ["references db"]);
     let none = shared.run("trace -A -l team=b --wait -o wide");
     assert!(none.code == 1 && none.stderr.contains("no Secret has these labels"), "{}", none.stderr);
-    // Last, because it makes lists of Secrets fail.
+
+    // This runs last, because it makes lists of Secrets fail.
     sources::an_undecryptable_secret_is_not_reported_as_missing(&Namespace { name: "record", ..shared });
 }
 
+/// A scenario's namespace, with the user who runs Coffer in it.
 #[derive(Clone)]
 struct Namespace<'a> {
     server: &'a KubeApiserver,
@@ -96,15 +106,17 @@ struct Namespace<'a> {
     name: &'static str,
     /// Whether unrelated Secrets of the server have the same values, so that trace must not search for copies.
     shares_values: bool,
-    /// Of the user who runs Coffer.
+    /// The kubeconfig with which the scenario runs Coffer.
     kubeconfig: PathBuf,
 }
 
 impl Namespace<'_> {
+    /// Runs kubectl as the administrator. `line` is split at each space.
     fn kubectl(&self, line: &str) -> String {
         self.server.kubectl().ok(&["-n", self.name].into_iter().chain(line.split(' ')).collect::<Vec<_>>())
     }
 
+    /// Applies a manifest with kubectl's server-side apply, and returns the result.
     fn send(&self, manifest: &str) -> Value {
         let arguments = ["apply", "--server-side", "--validate=false", "-ojson", "-f-", "-n", self.name];
         let output = self.server.kubectl().run_with_input(&arguments, manifest);
@@ -112,7 +124,7 @@ impl Namespace<'_> {
         serde_json::from_str(&output.stdout).expect("JSON")
     }
 
-    /// The path of a frequent kind, which is in lower case.
+    /// Returns the collection's path for a kind in lower case, if the scenarios use that kind often.
     fn collection(&self, kind: &str) -> Option<String> {
         let root = match kind {
             "namespace" | "node" => return Some(format!("/api/v1/{kind}s")),
@@ -131,13 +143,15 @@ impl Namespace<'_> {
         self.apply(&json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": self.name}}));
     }
 
-    /// The frequent kinds go without kubectl, whose starts would be a quarter of these tests' CPU time.
+    /// Applies an object. The frequent kinds are sent without kubectl, whose starts would take a quarter of these
+    /// tests' CPU time.
     fn apply(&self, object: &Value) -> Value {
         let kind = object["kind"].as_str().expect("a kind").to_lowercase();
         let version = format!("/{}/", object["apiVersion"].as_str().expect("a version"));
         let Some(collection) = self.collection(&kind).filter(|path| path.contains(&version)) else {
             return self.send(&object.to_string());
         };
+
         let name = object["metadata"]["name"].as_str().expect("a name");
         let path = format!("{collection}/{name}?fieldManager=kubectl");
         self.server.kubectl().api().patch(&path, "apply-patch+yaml", object)
@@ -148,23 +162,26 @@ impl Namespace<'_> {
         self.kubectl(&format!("create secret generic {name} --from-literal=a={OLD} --from-literal=b={OLD}"));
     }
 
+    /// Sets the key `a` of a Secret to [`NEW`].
     fn rotate(&self, name: &str) {
         let path = format!("/api/v1/namespaces/{}/secrets/{name}?fieldManager=kubectl-patch", self.name);
         self.server.kubectl().api().patch(&path, "merge-patch+json", &json!({"stringData": {"a": NEW}}));
     }
 
-    /// Creates a pod whose container started at once.
+    /// Creates a running pod whose container started at its creation.
     fn pod(&self, metadata: Value, spec: &Value) {
         let mut pod = json!({"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec});
-        // A revocation waits that long for a pod that is deleted by force.
+        // A revocation waits for the grace period of a pod that is deleted by force, so the default is short.
         pod["spec"]["terminationGracePeriodSeconds"] =
             spec["terminationGracePeriodSeconds"].as_u64().unwrap_or(1).into();
+
         let pod = self.apply(&pod);
         let state = json!({"running": {"startedAt": pod["metadata"]["creationTimestamp"]}});
         let status = json!({"phase": "Running", "containerStatuses": [{"name": "c", "state": state}]});
         self.status(&format!("pod/{}", metadata["name"].as_str().expect("a name")), status);
     }
 
+    /// Patches the status of `KIND/NAME`.
     fn status(&self, object: &str, status: Value) {
         let patch = json!({"status": status});
         if let Some((kind, name)) = object.split_once('/')
@@ -206,6 +223,7 @@ impl Namespace<'_> {
         command
             .args(["operator", "--live-addr=0", "--metrics-addr=0", "-n", self.name])
             .args(flags.split_whitespace());
+
         let account = self.server.install(&Release::of(Controller::Operator));
         let process =
             Process::start("operator", command.env("KUBECONFIG", account.kubeconfig), directory.path());
@@ -213,23 +231,27 @@ impl Namespace<'_> {
         (process, directory)
     }
 
-    /// The namespace as seen by a user who may get Secrets and list `resources` in it.
+    /// Returns this namespace with the kubeconfig of a user who may only get Secrets and list `resources` in it.
     fn restricted(&self, resources: &str) -> Self {
         let user = self.name;
         for (verb, resources) in [("get", "secrets"), ("list", resources)] {
             self.kubectl(&format!("create role {verb} --verb={verb} --resource={resources}"));
             self.kubectl(&format!("create rolebinding {verb} --role={verb} --user={user}"));
         }
+
         let question = ["auth", "can-i", "list", resources, "-n", self.name, "--as", user];
         until("the role", || (self.server.kubectl().run(&question).code == 0).then_some(()));
         self.server.pki().certificate(user, user, &[], &[]);
         Self { kubeconfig: self.server.pki().kubeconfig(user, self.server.url()), ..self.clone() }
     }
 
+    /// Splits a command line, and adds `--skip-copies` to a trace by name if unrelated Secrets share its values.
     fn arguments<'a>(&self, line: &'a str) -> Vec<&'a str> {
         let mut words = Vec::from_iter(line.split(' '));
         let is_named_trace = words[0] == "trace" && !words.iter().any(|it| ["-A", "--all"].contains(it));
-        words.extend((self.shares_values && is_named_trace).then_some("--skip-copies"));
+        if self.shares_values && is_named_trace {
+            words.push("--skip-copies");
+        }
         words
     }
 
@@ -239,6 +261,7 @@ impl Namespace<'_> {
             .env("KUBECONFIG", &self.kubeconfig)
             .args(["-n", self.name, "-vvv"])
             .args(self.arguments(line)));
+
         let text = format!("{}{}", output.stdout, output.stderr);
         [OLD, NEW].iter().for_each(|value| Mark::new(value).assert_absent(line, &text));
         assert!(
@@ -266,7 +289,7 @@ impl Namespace<'_> {
         waiting
     }
 
-    /// Checks the exit code and that standard output has all `parts`.
+    /// Runs Coffer, checks the exit code and that standard output has all `parts`, and returns that output.
     #[track_caller]
     fn expect(&self, line: &str, code: i32, parts: &[&str]) -> String {
         let Output { code: actual, stdout, stderr } = self.run(line);
@@ -278,19 +301,22 @@ impl Namespace<'_> {
         stdout
     }
 
+    /// Runs Coffer with `-o json`, checks the exit code, and returns the report.
     #[track_caller]
     fn json(&self, line: &str, code: i32) -> Value {
         serde_json::from_str(&self.expect(&format!("{line} -o json"), code, &[])).expect("JSON")
     }
 }
 
+/// A running `coffer trace --wait`. Dropping it ends the process.
 struct Waiting {
     process: Process,
     _directory: tempfile::TempDir,
 }
 
 impl Waiting {
-    /// Returns when the latest obstacle has `part`. A wait that prints its report has ended too early.
+    /// Blocks until the latest obstacle contains `part`. Fails if the command prints its report, because it has then
+    /// ended too early.
     fn shows(&self, part: &str) {
         until(part, || {
             let log = self.process.log();
@@ -299,6 +325,7 @@ impl Waiting {
         });
     }
 
+    /// Blocks until the command ends, and asserts that it has succeeded.
     fn passes(mut self) {
         assert_eq!(until("the end of the wait", || self.process.ended()), 0, "{}", self.process.log());
     }
@@ -309,6 +336,7 @@ fn next_second() {
     std::thread::sleep(Duration::from_millis(1100));
 }
 
+/// The `ownerReferences` that name this controller.
 fn owned_by(api_version: &str, kind: &str, name: &str) -> Value {
     json!([{"apiVersion": api_version, "kind": kind, "name": name, "uid": "1", "controller": true}])
 }
@@ -328,7 +356,7 @@ fn mount() -> Value {
         "containers": [{"name": "c", "image": "app", "volumeMounts": [{"name": "v", "mountPath": "/v"}]}]})
 }
 
-/// These fields of each item, separated by spaces.
+/// Returns one row for each item of `list`, with the values of `fields` separated by spaces.
 fn rows(list: &Value, fields: &[&str]) -> Vec<String> {
     let cell = |value: &Value| value.as_str().map_or(value.to_string(), str::to_owned);
     let row = |item: &Value| fields.iter().map(|field| cell(&item[field])).collect::<Vec<_>>().join(" ");

@@ -1,4 +1,4 @@
-//! `coffer monitor`, compared with `coffer trace -A`. It has its own server, which it stops.
+//! `coffer monitor`, compared with `coffer trace -A`. The test has a server of its own, because it stops that server.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -8,10 +8,11 @@ use coffer_sim::peers::{free_port, request};
 
 use super::*;
 
-/// Short, so that a mounted file becomes current without an event, and long enough to be seen as unknown.
-const INFERENCE: &str = "--kubelet-sync-period=4s";
+/// The period after which a mounted file is presumed current. It is short enough to pass during the test, and long
+/// enough for the state before it to be seen.
+const SYNC_PERIOD: &str = "--kubelet-sync-period=4s";
 
-/// Series without the prefix `coffer_monitor_` and the quotes of their labels, if they are not 0.
+/// The samples that are not 0, by series. The names lack the prefix `coffer_monitor_` and the quotes of their labels.
 type Series = BTreeMap<String, i64>;
 
 pub(super) struct Monitor {
@@ -22,7 +23,7 @@ pub(super) struct Monitor {
 }
 
 impl Monitor {
-    /// With the chart's role, which covers only one namespace if `flags` name one.
+    /// Starts a monitor with the chart's role, which covers only one namespace if `flags` name one.
     pub(super) fn start(ns: &Namespace<'_>, flags: &[&str]) -> Self {
         let mut release = Release::of(Controller::Monitor);
         if let Some([_, namespace]) = flags.windows(2).find(|pair| pair[0] == "-n") {
@@ -33,9 +34,10 @@ impl Monitor {
 
     fn start_as(kubeconfig: &Path, flags: &[&str]) -> Self {
         let [metrics, health] = [(); 2].map(|()| format!("127.0.0.1:{}", free_port()));
-        let (mut command, directory) = (crate::loud(), tempfile::tempdir().expect("a directory"));
+        let mut command = crate::loud();
+        let directory = tempfile::tempdir().expect("a directory");
         command
-            .args(["monitor", INFERENCE, "--metrics-addr", &metrics, "--healthz-addr", &health])
+            .args(["monitor", SYNC_PERIOD, "--metrics-addr", &metrics, "--healthz-addr", &health])
             .args(flags);
         let process = Process::start("monitor", command.env("KUBECONFIG", kubeconfig), directory.path());
         until("the monitor", || process.log().contains("until Ctrl-C").then_some(()));
@@ -55,7 +57,7 @@ impl Monitor {
         request(&format!("http://{}", self.health), "GET", path, &[], "").expect("a response").status
     }
 
-    /// Waits until all `names` are present.
+    /// Waits until all series with these `names` are present, and returns all series.
     pub(super) fn await_series(&self, names: &[&str]) -> Series {
         let has_all = |series: &Series| names.iter().all(|name| series.contains_key(*name));
         until(&names.join(" and "), || Some(self.series()).filter(has_all))
@@ -69,11 +71,13 @@ impl Monitor {
             actual.retain(|name, _| {
                 !["complete", "watch", "evaluations"].iter().any(|it| name.starts_with(it))
             });
-            // A listing has only the times of the writes, so it is less certain.
+            // A listing has only the times of the writes, so it is less certain. Both sides count `possiblyStale` as
+            // stale.
             let actual = Series::from_iter(
                 actual.into_iter().map(|(name, it)| (name.replace("possiblyStale", "stale"), it)),
             );
-            let listing = ns.run(&format!("trace -A -o json {INFERENCE}")).stdout;
+
+            let listing = ns.run(&format!("trace -A -o json {SYNC_PERIOD}")).stdout;
             let expected = gauges(&serde_json::from_str(&listing).expect("JSON"));
             // The two differ for a moment after each change. The last attempt shows how.
             attempts += 1;
@@ -86,16 +90,20 @@ impl Monitor {
     }
 }
 
-/// The gauges that `docs/rotation/monitor.md` promises for a listing in which every certificate is near its expiry.
+/// Computes the gauges that `docs/rotation/monitor.md` promises from the output of `trace -A`. It assumes that every
+/// certificate is near its expiry.
 fn gauges(listing: &Value) -> Series {
     let mut series = Series::new();
     for row in listing["secrets"].as_array().expect("rows") {
         let text = |field: &str| row[field].as_str().expect(field);
         let number = |field: &str| row[field].as_i64().expect(field);
         let second = |field: &str| text(field).parse().map_or(0, jiff::Timestamp::as_second);
-        let (verdict, expiry) =
-            (text("standing").replace("possiblyStale", "stale"), second("certificateExpires"));
-        let (missing, unsynced) = (row["missing"] == true, !["", "synced"].contains(&text("sync")));
+        let verdict = text("standing").replace("possiblyStale", "stale");
+        let expiry = second("certificateExpires");
+        let missing = row["missing"] == true;
+        let unsynced = !["", "synced"].contains(&text("sync"));
+
+        // The totals are summed for each namespace. The details are series of a single Secret.
         let mut totals = vec![
             ("secrets", format!(",verdict={verdict}"), 1),
             ("missing_secrets", String::new(), missing.into()),
@@ -119,7 +127,9 @@ fn gauges(listing: &Value) -> Series {
             totals.push(("consumers", format!(",state={state}"), pods));
             details.push(("consumers", format!(",state={state}"), pods));
         }
-        let (namespace, name) = (text("namespace"), text("name"));
+
+        let namespace = text("namespace");
+        let name = text("name");
         for (metric, labels, value) in totals {
             *series.entry(format!("{metric}{{namespace={namespace}{labels}}}")).or_default() += value;
         }
@@ -134,12 +144,13 @@ fn gauges(listing: &Value) -> Series {
 #[test]
 fn the_monitors_gauges_equal_trace_through_a_rotation_and_an_outage() {
     let etcd = Etcd::start();
-    // Otherwise open watches delay its exit.
+    // Without this flag, open watches would delay the server's exit.
     let more = ["--shutdown-watch-termination-grace-period=1s".to_owned()];
     let mut server = KubeApiserver::start_with_roles(
         &etcd,
         &ApiserverOptions { more: &more, ..ApiserverOptions::default() },
     );
+
     let ns = admin(&server, &etcd);
     let mut monitor = Monitor::start(&ns, &[]);
     a_rotation(&ns, &monitor);
@@ -157,14 +168,17 @@ fn the_monitors_gauges_equal_trace_through_a_rotation_and_an_outage() {
     let series = monitor.await_series(&["watch{resource=pods,state=failed}"]);
     assert!(!series.keys().any(|name| name == "complete" || name.contains("current")), "{series:?}");
     assert_eq!([monitor.probe("/readyz"), monitor.probe("/healthz")], [500, 200]);
+
     etcd.ctl(&["del", "/registry/secrets/default/db"]);
     server.restart();
     monitor.await_agreement(&admin(&server, &etcd), "secret_missing{namespace=default,secret=db}");
+
     monitor.process.signal(rustix::process::Signal::TERM);
     assert_eq!(monitor.process.wait(), 0);
     [OLD, NEW].iter().for_each(|value| Mark::new(value).assert_absent("the log", monitor.process.log()));
 }
 
+/// The namespace `default`, with the administrator's kubeconfig.
 pub(super) fn admin<'a>(server: &'a KubeApiserver, etcd: &'a Etcd) -> Namespace<'a> {
     Namespace { server, etcd, name: "default", shares_values: true, kubeconfig: server.kubeconfig().into() }
 }
@@ -172,6 +186,7 @@ pub(super) fn admin<'a>(server: &'a KubeApiserver, etcd: &'a Etcd) -> Namespace<
 fn a_rotation(ns: &Namespace<'_>, monitor: &Monitor) {
     let consumers = |state: &str| format!("secret_consumers{{namespace=default,secret=db,state={state}}}");
     ns.apply(&json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "n"}}));
+
     ns.secret("db");
     next_second();
     ns.deployment("web", json!({}), &variable(&["db"], "a"));
@@ -200,11 +215,12 @@ fn a_rotation(ns: &Namespace<'_>, monitor: &Monitor) {
     monitor.await_agreement(ns, "secrets{namespace=default,verdict=current}");
 }
 
-/// Only the monitor sees the revision at which the pod was created.
+/// A pod is created in the same second as a change. Only the monitor sees the pod's revision, and so knows the order.
 fn a_restart_in_the_second_of_the_change(ns: &Namespace<'_>, monitor: &Monitor) {
     let verdict = |it: &str| format!("secrets{{namespace={},verdict={it}}}", ns.name);
     let secret = |value: u32| json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "db"}, "stringData": {"a": value.to_string()}});
     let pod = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "new"}, "spec": variable(&["db"], "a")});
+
     let mut value = 0;
     ns.apply(&secret(value));
     next_second();
@@ -216,6 +232,7 @@ fn a_restart_in_the_second_of_the_change(ns: &Namespace<'_>, monitor: &Monitor) 
             ns.kubectl("get secret db --show-managed-fields -ojsonpath={.metadata.managedFields[0].time}");
         (both["items"][1]["metadata"]["creationTimestamp"] == changed.trim()).then_some(changed)
     });
+
     monitor.await_series(&[&verdict("unknown")]);
     let state = json!({"running": {"startedAt": created.trim()}});
     ns.status("pod/new", json!({"phase": "Running", "containerStatuses": [{"name": "c", "state": state}]}));
@@ -241,13 +258,14 @@ fn other_problems(ns: &Namespace<'_>, monitor: &Monitor) {
     monitor.await_agreement(ns, "secret_sync_problem{namespace=default,secret=synced,reason=failed}");
 }
 
-/// Only a trace by name compares it with its source.
+/// A mirror lags behind its source. Only a trace by name compares the two.
 fn a_lagging_mirror(ns: &Namespace<'_>, monitor: &Monitor) {
     let reflects = json!({"reflector.v1.k8s.emberstack.com/reflects": format!("{}/origin", ns.name)});
     for (name, annotations, value) in [("origin", json!({}), "2"), ("mirror", reflects, "1")] {
         ns.apply(&json!({"apiVersion": "v1", "kind": "Secret",
             "metadata": {"name": name, "annotations": annotations}, "stringData": {"a": value}}));
     }
+
     let current = format!("secrets{{namespace={},verdict=current}}", ns.name);
     until("both Secrets", || (monitor.series().get(&current) == Some(&2)).then_some(()));
     monitor.await_agreement(ns, &current);

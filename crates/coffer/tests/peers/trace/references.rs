@@ -1,4 +1,4 @@
-//! References and copies.
+//! The objects that refer to a Secret, and its copies in annotations, Helm releases and etcd.
 
 use coffer_sim::peers::program;
 
@@ -14,11 +14,13 @@ pub(super) fn every_kind_of_reference_is_found(ns: &Namespace<'_>) {
     until("the Gateway CRD", || {
         (ns.server.kubectl().run_with_input(&["create", "-f-"], &gateway.to_string()).code == 0).then_some(())
     });
+
     assert_eq!(
         rows(&ns.json("trace db", 0)["references"], &["object"]).join(" "),
         "ClusterSecretStore/vault CronJob/nightly Deployment/idle Gateway/edge Ingress/web PersistentVolume/disk \
          PushSecret/by-label PushSecret/by-name ServiceAccount/puller StorageClass/fast"
     );
+
     ns.kubectl(&format!(
         "create secret generic tls --from-file=tls.crt={}",
         ns.server.pki().path("ca.crt").display()
@@ -32,6 +34,7 @@ pub(super) fn every_kind_of_reference_is_found(ns: &Namespace<'_>) {
         rows(&ns.json("trace --all --expires-within 1s", 1)["secrets"], &["name", "findings"]),
         expected
     );
+
     for (name, year) in [("expired", 2020), ("expiring", 2200)] {
         let mut parameters = rcgen::CertificateParams::default();
         parameters.not_after = rcgen::date_time_ymd(year, 1, 1);
@@ -40,6 +43,7 @@ pub(super) fn every_kind_of_reference_is_found(ns: &Namespace<'_>) {
         ns.apply(&json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": name}, "stringData": {"tls.crt": pem}}));
     }
     ns.expect("trace expired", 1, &["valid until 2020-01-01T00:00:00Z", "the certificate expired"]);
+
     ns.expect(
         "trace --all --expires-within 2000000h",
         1,
@@ -85,11 +89,12 @@ pub(super) fn old_copies_and_the_stored_copy_are_reported(ns: &Namespace<'_>) {
     ns.rotate("applied");
     ns.expect("trace applied", 0, &["the last-applied annotation has an old value of key a"]);
 
-    let (chart, home) =
-        (tempfile::tempdir().expect("a directory"), tempfile::tempdir().expect("a directory"));
+    let chart = tempfile::tempdir().expect("a directory");
+    let home = tempfile::tempdir().expect("a directory");
     std::fs::create_dir(chart.path().join("templates")).expect("created");
     std::fs::write(chart.path().join("Chart.yaml"), "{apiVersion: v2, name: app, version: 1.0.0}")
         .expect("written");
+
     for value in [OLD, NEW] {
         std::fs::write(chart.path().join("templates/secret.yaml"), manifest("db", value)).expect("written");
         let mut helm = std::process::Command::new(program("helm"));
@@ -99,9 +104,11 @@ pub(super) fn old_copies_and_the_stored_copy_are_reported(ns: &Namespace<'_>) {
             .arg(chart.path()));
         assert_eq!(output.code, 0, "{}", output.stderr);
     }
+
     let expected = ["Secret/sh.helm.release.v1.app.v1 stale", "Secret/sh.helm.release.v1.app.v2 current"];
     assert_eq!(rows(&ns.json("trace db", 0)["copies"], &["object", "verdict"]), expected);
     ns.expect(&format!("trace db --etcd-servers {}", ns.etcd.url()), 1, &["the stored copy is plaintext"]);
+
     let snapshot = home.path().join("snapshot").display().to_string();
     ns.etcd.ctl(&["snapshot", "save", &snapshot]);
     ns.kubectl("label secret db newer=yes");
@@ -128,7 +135,7 @@ pub(super) fn the_versions_of_csi_mounts_are_compared(ns: &Namespace<'_>) {
         "spec": {"group": GROUP, "scope": "Namespaced",
             "names": {"kind": "SecretProviderClassPodStatus", "plural": PLURAL},
             "versions": [{"name": "v1", "served": true, "storage": true, "schema": schema}]}}));
-    // Some providers use a digest as the version, so `Namespace::run` has to find none of these.
+    // Some providers use a digest as the version. So the versions here are marked values, which must not be printed.
     let mounted = |pod: &str, class: &str, version: &str| {
         let object = json!({"apiVersion": format!("{GROUP}/v1"), "kind": "SecretProviderClassPodStatus",
             "metadata": {"name": pod}, "status": {"podName": pod, "secretProviderClassName": class,
@@ -138,6 +145,7 @@ pub(super) fn the_versions_of_csi_mounts_are_compared(ns: &Namespace<'_>) {
             (ns.server.kubectl().run_with_input(&arguments, &object.to_string()).code == 0).then_some(())
         });
     };
+
     for (pod, class, version) in [("a", "vault", OLD), ("b", "vault", NEW), ("c", "other", OLD)] {
         mounted(pod, class, version);
     }
@@ -146,6 +154,7 @@ pub(super) fn the_versions_of_csi_mounts_are_compared(ns: &Namespace<'_>) {
         1,
         &["✗ SecretProviderClass/vault: 2 pods have different versions of db"],
     );
+
     mounted("a", "vault", NEW);
     ns.pod(json!({"name": "done"}), &spec);
     ns.status("pod/done", json!({"phase": "Succeeded"}));
@@ -156,6 +165,7 @@ pub(super) fn the_versions_of_csi_mounts_are_compared(ns: &Namespace<'_>) {
     );
     let text = ns.expect("trace deployment/web --skip-source", 0, &["the versions are equal in 2 pods"]);
     assert!(text.trim_end().ends_with("Not checked: the stores and pods of CSI mounts."), "{text}");
+
     ns.kubectl("create role pod --verb=get --resource=pods");
     ns.kubectl(&format!("create rolebinding pod --role=pod --user={}", ns.name));
     ns.restricted("pods").expect("trace pod/web --skip-source", 4, &["is forbidden"]);

@@ -1,8 +1,8 @@
-//! Copies that only their value shows.
+//! Copies that can be found only by their value.
 
 use super::*;
 
-/// Those that can run beside any other.
+/// The scenarios that can run at the same time as any other.
 pub(super) const CONCURRENT: &[Across] = &[
     by_value,
     inside_a_pod_spec,
@@ -36,6 +36,7 @@ fn by_value(hub: &Namespace<'_>, spoke: &Namespace<'_>) {
         copies(hub, "db"),
         ["spoke ConfigMap/settings sameValue current", "spoke Secret/url sameValue current"]
     );
+
     next_second();
     hub.rotate("db");
     let stale = ["spoke ConfigMap/settings oldValue stale", "spoke Secret/url oldValue stale"];
@@ -50,15 +51,18 @@ fn by_value(hub: &Namespace<'_>, spoke: &Namespace<'_>) {
     let leaked = format!("trace --value-file {}", file("old", OLD));
     let found = rows(&hub.json(&leaked, 1)["locations"], &["object", "keys", "workloads"]);
     assert_eq!(found, [r#"ConfigMap/settings ["file"] []"#, r#"Secret/url ["a"] ["Pod/web"]"#]);
+
     let mut piped = crate::quiet();
     piped.env("KUBECONFIG", &hub.kubeconfig).args(["trace", "--value-file", "-", "-ojson"]);
     let output = piped.stdin(std::fs::File::open(file("old", OLD)).expect("opened")).output().expect("run");
     let report: Value = serde_json::from_slice(&output.stdout).expect("JSON");
     assert_eq!(rows(&report["locations"], &["object", "keys", "workloads"]), found);
+
     let unread = ["Not checked: secrets in other namespaces, configmaps"];
     let user = hub.restricted("secrets");
     user.expect(&leaked, 4, &unread);
     assert!(user.json(&leaked, 4)["notChecked"].to_string().contains("services"));
+
     let restricted =
         Namespace { kubeconfig: hub.server.pki().kubeconfig(hub.name, hub.server.url()), ..hub.clone() };
     hub.kubectl("create role pods --verb=list --resource=pods");
@@ -69,6 +73,7 @@ fn by_value(hub: &Namespace<'_>, spoke: &Namespace<'_>) {
         0,
         &["copies in objects that could not be listed"],
     );
+
     for mistake in [file("short", "short"), OLD.to_owned()] {
         hub.expect(&format!("trace --value-file {mistake}"), 2, &[]);
     }
@@ -76,9 +81,10 @@ fn by_value(hub: &Namespace<'_>, spoke: &Namespace<'_>) {
     // The wait remembers the old value after the history has lost it.
     let waiting = hub.wait("db --acknowledge spoke:ConfigMap/settings", "an old value is in key file");
     hub.kubectl("delete secret db");
-    (0..11).for_each(|it| write(hub, "db", NEW, json!({"version": it.to_string()})));
+    (0..11).for_each(|version| write(hub, "db", NEW, json!({"version": version.to_string()})));
     assert_eq!(copies(hub, "db"), [""; 0]);
     assert_eq!(copies(hub, &format!("db --old-value-file {}", file("old", OLD))), stale);
+
     spoke.kubectl("delete configmap settings");
     waiting.shows("an old value is in key a");
     // The pod keeps the value that is removed from the copy.
@@ -102,12 +108,14 @@ fn in_quotes(hub: &Namespace<'_>, spoke: &Namespace<'_>) {
     write(spoke, "unquoted", "pg://app:quoted-001@db/app", json!({}));
     write(hub, "env-file", "DB_PASSWORD=\"quoted-002\"", json!({}));
     assert_eq!(copies(hub, "env-file"), ["spoke Secret/unquoted oldValue stale"]);
+
     let secret: Value = serde_json::from_str(&spoke.kubectl("get secret unquoted -ojson")).expect("JSON");
     let file = tempfile::NamedTempFile::new().expect("a file");
     std::fs::write(&file, secret["data"]["a"].to_string()).expect("written");
     hub.expect(&format!("trace --value-file {}", file.path().display()), 1, &["Secret/unquoted"]);
 }
 
+/// A search that cannot unpack a compressed value completely must say so.
 pub(super) fn beyond_the_limit_of_gzip(hub: &Namespace<'_>, spoke: &Namespace<'_>) {
     let directory = tempfile::tempdir().expect("a directory");
     let [large, value] = ["large.gz", "value"].map(|name| directory.path().join(name).display().to_string());
@@ -116,6 +124,7 @@ pub(super) fn beyond_the_limit_of_gzip(hub: &Namespace<'_>, spoke: &Namespace<'_
     std::io::Write::write_all(&mut packer, &vec![b'-'; 9 << 20]).expect("written");
     packer.finish().expect("written");
     spoke.kubectl(&format!("create configmap large --from-file=a={large} --from-file=b={large}"));
+
     std::fs::write(&value, "nowhere-001").expect("written");
     hub.expect(&format!("trace --value-file {value}"), 4, &["ConfigMap spoke/large beyond 16 MiB"]);
     write(hub, "alone", "1", json!({}));
@@ -150,12 +159,14 @@ fn behind_a_template(hub: &Namespace<'_>, spoke: &Namespace<'_>) {
         spoke.apply(&json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "bare"},
             "stringData": {"REDIS_PASSWORD": value, "a": "requirepass"}}))
     };
+
     write(hub, "rendered", "requirepass template-001", json!({}));
     bare("template-001");
     spoke.pod(json!({"name": "bare"}), &variable(&["bare"], "REDIS_PASSWORD"));
     next_second();
     write(hub, "rendered", "requirepass template-001!", json!({}));
     assert_eq!(copies(hub, "rendered"), ["spoke Secret/bare oldValue stale"]);
+
     bare("template-001!");
     let waiting = hub.wait("rendered", "pod bare (environment c) holds an older value");
     spoke.kubectl("delete pod bare --force");
@@ -168,6 +179,7 @@ fn inside_a_custom_resource(hub: &Namespace<'_>, spoke: &Namespace<'_>) {
         spoke.apply(&json!({"apiVersion": "example.com/v1", "kind": "App", "metadata": {"name": "shop"},
             "spec": {"login": [value]}}))
     };
+
     write(hub, "inlined", "custom\"001", json!({}));
     app("custom\"001");
     write(hub, "inlined", "custom\"002", json!({}));
@@ -219,6 +231,7 @@ fn inside_templates_that_start_pods_later(hub: &Namespace<'_>, spoke: &Namespace
             "metadata": {"name": name, "annotations": {"deployment.kubernetes.io/revision": revision}},
             "spec": {"selector": {"matchLabels": {"app": "later"}}, "template": template(value, "Always")}})
     };
+
     write(hub, "later", "later-001", json!({}));
     spoke.apply(&json!({"apiVersion": "batch/v1", "kind": "Job",
         "metadata": {"name": "queued", "ownerReferences": owned_by("batch/v1", "CronJob", "queue")},
@@ -232,6 +245,7 @@ fn inside_templates_that_start_pods_later(hub: &Namespace<'_>, spoke: &Namespace
         first["spec"]["replicas"] = 0.into();
         spoke.apply(&first);
     }
+
     write(hub, "later", "later-002", json!({}));
     assert_eq!(
         copies(hub, "later"),
@@ -248,7 +262,8 @@ fn with_a_previous_password_in_the_same_file(hub: &Namespace<'_>, spoke: &Namesp
 
 fn inside_the_resources_of_eso(hub: &Namespace<'_>, spoke: &Namespace<'_>) {
     let applied = "kubectl.kubernetes.io/last-applied-configuration";
-    let (old, group) = ("eso\"0001", "external-secrets.io");
+    let old = "eso\"0001";
+    let group = "external-secrets.io";
     let webhook = json!({"url": "http://127.0.0.1:1", "headers": {"Authorization": format!("Bearer {old}")}, "result": {}});
     let external =
         json!({"target": {"template": {"data": {"a": old}}}, "dataFrom": [{"extract": {"key": "none"}}]});
@@ -260,6 +275,7 @@ fn inside_the_resources_of_eso(hub: &Namespace<'_>, spoke: &Namespace<'_>) {
         ("SecretStore", "", "v1", json!({"provider": {"webhook": webhook}})),
         ("Webhook", "generators.", "v1alpha1", webhook),
     ];
+
     let names =
         Vec::from_iter(objects.iter().map(|(kind, prefix, ..)| format!("{kind}.{prefix}{group}/eso")));
     for (kind, prefix, version, spec) in objects {
@@ -270,6 +286,7 @@ fn inside_the_resources_of_eso(hub: &Namespace<'_>, spoke: &Namespace<'_>) {
             spoke.server.kubectl().run_with_input(&["apply", "-f-", "-n", spoke.name], &object.to_string());
         assert_eq!(output.code, 0, "{}", output.stderr);
     }
+
     write(hub, "token", old, json!({}));
     write(hub, "token", "eso-0002", json!({}));
     assert_eq!(rows(&hub.json("trace token", 0)["uncheckedHolders"], &["object"]), names);
@@ -277,6 +294,7 @@ fn inside_the_resources_of_eso(hub: &Namespace<'_>, spoke: &Namespace<'_>) {
         locations(hub, old),
         Vec::from_iter(names.iter().map(|it| format!(r#"{it} ["{applied}","spec"]"#)))
     );
+
     names[..4].iter().for_each(|name| drop(spoke.kubectl(&format!("delete {name}"))));
     let waiting = hub.wait("token", &names[4]);
     // The value stays in kubectl's annotation.
@@ -294,6 +312,7 @@ fn in_the_history_of_a_fake_source(hub: &Namespace<'_>, _: &Namespace<'_>) {
             json!({"fake": {"data": [entry(key, "1", "faked-001"), entry("own", "", "faked-002")]}}),
         );
     };
+
     backend("another");
     synced(hub, "faked", "own", "own", "faked-001");
     write(hub, "faked", "faked-002", json!({}));
@@ -310,6 +329,7 @@ fn in_an_old_replica_set(hub: &Namespace<'_>, spoke: &Namespace<'_>) {
         "metadata": {"name": "undone-1", "ownerReferences": owned_by("apps/v1", "Deployment", "undone")},
         "spec": {"replicas": 0, "selector": {"matchLabels": labels}, "template": {"metadata": {"labels": labels},
             "spec": {"containers": [{"name": "c", "image": "app", "args": ["undone-001"]}]}}}}));
+
     hub.expect("trace undone --wait", 0, &[]);
     assert_eq!(locations(hub, "undone-001"), [r#"ReplicaSet/undone-1 ["c/args"]"#]);
     spoke.kubectl("scale replicaset undone-1 --replicas=2");
@@ -322,12 +342,14 @@ fn in_the_name_of_a_key(hub: &Namespace<'_>, spoke: &Namespace<'_>) {
     spoke.kubectl(&format!("create configmap named --from-literal={token}.user=alice"));
     spoke.kubectl(&format!("create secret generic named --from-literal={token}={token}"));
     assert_eq!(locations(hub, token), [r#"ConfigMap/named ["<hidden>"]"#, r#"Secret/named ["<hidden>"]"#]);
+
     let file = file_with(token);
     let line = format!("named --old-value-file {}", file.path().display());
     assert_eq!(
         copies(hub, &line),
         ["spoke ConfigMap/named oldValue stale", "spoke Secret/named oldValue stale"]
     );
+
     for format in ["", " -o json"] {
         let reports = [hub.run(&format!("trace {line}{format}")), spoke.run(&format!("trace named{format}"))];
         for Output { stdout, stderr, .. } in reports {

@@ -20,30 +20,34 @@ fn home<'a>(server: &'a KubeApiserver, etcd: &'a Etcd) -> Namespace<'a> {
     home
 }
 
-/// It has a server of its own, because its pods block other waits for an hour.
+/// This test has a server of its own, because its pods block other waits for an hour.
 #[test]
 fn a_revocation_waits_for_the_grace_period_of_a_pod_that_was_deleted_by_force() {
     let etcd = Etcd::start();
     let server = start_server(&etcd);
     let hub = &home(&server, &etcd);
+
     write(hub, "forced", "forced-001", json!({}));
     for name in ["draining", "ended"] {
         let mut spec = variable(&["forced"], "a");
         spec["terminationGracePeriodSeconds"] = 3600.into();
         hub.pod(json!({"name": name}), &spec);
     }
+
     next_second();
     write(hub, "forced", "forced-002", json!({}));
     let file = file_with("forced-001");
     let line = format!("forced --old-value-file {}", file.path().display());
     let waiting = hub.wait(&line, "holds an older value");
+
     // A kubelet reports the end of the containers before it removes the pod.
     let state = json!({"terminated": {"exitCode": 0}});
     hub.status("pod/ended", json!({"containerStatuses": [{"name": "c", "state": state}]}));
     hub.kubectl("delete pod ended draining --force");
     waiting.shows("pod draining was deleted by force");
     drop(hub.wait(&line, "pod draining was deleted by force"));
-    // Nothing but its deletion connects this one with the Secret.
+
+    // Only the history of its deletion connects this pod with the Secret.
     let mut spec = container(json!([{"name": "P", "value": "forced-001"}]));
     spec["terminationGracePeriodSeconds"] = 3600.into();
     hub.pod(json!({"name": "stating"}), &spec);
@@ -52,6 +56,7 @@ fn a_revocation_waits_for_the_grace_period_of_a_pod_that_was_deleted_by_force() 
     drop(hub.wait(&line, "pod stating was deleted by force"));
     line += " --acknowledge Pod/stating";
     hub.expect(&format!("trace --wait {line} --timeout 2m"), 0, &[]);
+
     // This user may list everything, but cannot see the deletions.
     let restricted = hub.restricted("pods");
     hub.kubectl("create clusterrole lister --verb=get,list --resource=*.*");
@@ -66,15 +71,18 @@ pub(super) fn after_a_secret_was_created_again(hub: &Namespace<'_>, spoke: &Name
         (0..5).for_each(|it| write(ns, "busy", &it.to_string(), json!({})));
         write(ns, "recreated", value, json!({}));
     };
+
     create(hub, "recreated-000");
     write(hub, "recreated", "recreated-001", json!({}));
     create(spoke, "recreated-001");
     create(hub, "recreated-002\n");
     assert_eq!(copies(hub, "recreated"), ["spoke Secret/recreated oldValue stale"]);
+
     let file = file_with("recreated-001");
     let line = format!("recreated --old-value-file {}", file.path().display());
     create(spoke, "recreated-002");
     drop(hub.wait(&line, "key a has gained white space"));
+
     create(hub, "recreated-002");
     create(spoke, "recreated-002\n");
     let waiting = hub.wait(&line, "Secret/recreated in spoke");
@@ -82,7 +90,7 @@ pub(super) fn after_a_secret_was_created_again(hub: &Namespace<'_>, spoke: &Name
     waiting.passes();
 }
 
-/// A pod spec with a probe, which spares it the probation.
+/// A pod spec with these variables and a readiness probe, so that a wait needs no probation for it.
 fn container(variables: Value) -> Value {
     let mut spec = variable(&[], "a");
     spec["containers"][0]["env"] = variables;

@@ -5,7 +5,7 @@ use super::*;
 const REFLECTOR: &str = "reflector.v1.k8s.emberstack.com";
 const REPLICATOR: &str = "replicator.v1.mittwald.de";
 
-/// Those that can run beside any other.
+/// The scenarios that can run at the same time as any other.
 pub(super) const CONCURRENT: &[Across] = &[
     mirrors,
     through_the_kubernetes_provider,
@@ -21,7 +21,7 @@ pub(super) const CONCURRENT: &[Across] = &[
     in_a_mirror_that_only_a_listing_dates,
 ];
 
-/// The changing value is too short for the search by value.
+/// The value that changes is too short for the search by value, so only the annotations reveal these copies.
 fn mirrors(hub: &Namespace<'_>, spoke: &Namespace<'_>) {
     let allowed = json!({format!("{REFLECTOR}/reflection-allowed"): "true", format!("{REPLICATOR}/replicate-to"): "spoke"});
     let mirrors = [
@@ -31,10 +31,11 @@ fn mirrors(hub: &Namespace<'_>, spoke: &Namespace<'_>) {
     ];
     write(hub, "origin", "2", allowed);
     mirrors.iter().for_each(|(name, annotations)| write(spoke, name, "1", annotations.clone()));
-    // The search by value finds each of them through another key, which must not hide the first.
+    // The search by value finds each copy through the unchanged key `b`, which must not hide that `a` is stale.
     for (ns, name) in [(hub, "origin"), (spoke, "reflected"), (spoke, "second-hand")] {
         ns.kubectl(&format!("patch secret {name} -p {}", json!({"stringData": {"b": "unchanged-token"}})));
     }
+
     let expected = ["origin mirror stale", "reflected mirror stale", "second-hand mirror current"];
     assert_eq!(copies(hub, "origin"), expected.map(|it| format!("spoke Secret/{it}")));
     spoke.expect(
@@ -45,6 +46,7 @@ fn mirrors(hub: &Namespace<'_>, spoke: &Namespace<'_>) {
             "it is the source that reflector copies; a current value is in key b",
         ],
     );
+
     drop(hub.wait("origin --skip-copies", "--acknowledge Controller/kubernetes-replicator"));
     let waiting = hub.wait(
         "origin --ignore-copy spoke:Secret/origin --acknowledge *:Secret/*",
@@ -62,6 +64,7 @@ fn through_the_kubernetes_provider(hub: &Namespace<'_>, spoke: &Namespace<'_>) {
     synced(spoke, "unrelated", "hub", "other", "1");
     spoke.pod(json!({"name": "reader"}), &variable(&["pulled"], "a"));
     assert_eq!(copies(hub, "shared"), ["spoke Secret/pulled kubernetesProvider stale"]);
+
     let waiting =
         hub.wait("shared", "ExternalSecret/pulled reads hub/shared through the kubernetes provider");
     next_second();
@@ -78,6 +81,7 @@ fn through_a_push_secret(hub: &Namespace<'_>, spoke: &Namespace<'_>) {
     hub.apply(&json!({"apiVersion": "external-secrets.io/v1alpha1", "kind": "PushSecret", "metadata": {"name": "push"},
         "spec": {"secretStoreRefs": [{"kind": "ClusterSecretStore", "name": "outside"}],
             "selector": {"secret": {"name": "source"}}, "data": [entry]}}));
+
     let pushed = |time: &str| {
         hub.status(
             "pushsecret/push",
@@ -85,12 +89,14 @@ fn through_a_push_secret(hub: &Namespace<'_>, spoke: &Namespace<'_>) {
             "syncedPushSecrets": {"ClusterSecretStore/outside": {"team/db/a": entry}}}),
         );
     };
+
     pushed("2020-01-01T00:00:00Z");
     synced(spoke, "received", "outside", "team/db", "1");
     assert_eq!(
         copies(hub, "source"),
         ["hub PushSecret/push pushed unknown", "spoke Secret/received pushed stale"]
     );
+
     let waiting =
         hub.wait("source", "PushSecret/push pushes hub/source, and ExternalSecret/received reads it");
     write(spoke, "received", "2", json!({}));
@@ -115,12 +121,13 @@ fn through_a_push_secret(hub: &Namespace<'_>, spoke: &Namespace<'_>) {
         hub.status("pushsecret/push", json!({"syncedPushSecrets": entries}));
         assert_eq!(copies(hub, "source")[0], "hub PushSecret/push pushed unknown");
     }
+
     let waiting = hub.wait("source", "it no longer selects the Secret");
     hub.kubectl("label secret source push=yes");
     pushed(&jiff::Timestamp::now().strftime("%FT%TZ").to_string());
     waiting.passes();
 
-    // So can a copy.
+    // A copy can lose its label in the same way.
     write(hub, "copied", "2", json!({}));
     write(hub, "unselected", "2", json!({format!("{REPLICATOR}/replicate-from"): "copied"}));
     let records =
@@ -148,6 +155,7 @@ fn with_swapped_keys(hub: &Namespace<'_>, spoke: &Namespace<'_>) {
     let set = |ns: &Namespace<'_>, name: &str, [a, b]: [&str; 2]| {
         ns.kubectl(&format!("patch secret {name} -p {}", json!({"stringData": {"a": a, "b": b}})));
     };
+
     write(hub, "swap", "", json!({}));
     write(spoke, "swap-by-hand", "", json!({}));
     write(spoke, "swap-mirror", "", json!({format!("{REFLECTOR}/reflects"): "hub/swap"}));
@@ -156,6 +164,7 @@ fn with_swapped_keys(hub: &Namespace<'_>, spoke: &Namespace<'_>) {
     {
         set(ns, name, ["swapped-2", "swapped-1"]);
     }
+
     set(hub, "swap", ["swapped-1", "swapped-2"]);
     let expected = ["by-hand oldValue", "mirror mirror", "pulled kubernetesProvider"];
     assert_eq!(copies(hub, "swap"), expected.map(|it| format!("spoke Secret/swap-{it} stale")));
@@ -177,6 +186,7 @@ fn deleted_during_a_wait(hub: &Namespace<'_>, spoke: &Namespace<'_>) {
     write(spoke, "left-mirror", "1", json!({format!("{REFLECTOR}/reflects"): "hub/left"}));
     write(hub, "gone", "2", json!({}));
     synced(spoke, "gone-pulled", "hub", "gone", "1");
+
     for (arguments, copy, objects) in
         [("left", "left-mirror", "secret"), ("gone --skip-copies", "gone-pulled", "externalsecret,secret")]
     {
@@ -189,12 +199,13 @@ fn deleted_during_a_wait(hub: &Namespace<'_>, spoke: &Namespace<'_>) {
     }
 }
 
-/// The second mirror equals the first, and keeps the old value when that is deleted.
+/// The second mirror equals the first, and keeps the old value when the first is deleted.
 fn detached_during_a_wait(hub: &Namespace<'_>, spoke: &Namespace<'_>) {
     let reflects = |source: &str| json!({format!("{REFLECTOR}/reflects"): source});
     write(hub, "head", "2", json!({}));
     write(spoke, "middle", "1", reflects("hub/head"));
     write(spoke, "tail", "1", reflects("spoke/middle"));
+
     let waiting = hub.wait("head", "Secret/middle in spoke");
     spoke.kubectl("delete secret middle");
     waiting.shows("Secret/tail in spoke: it was a copy earlier in this wait; it lacks the current value");
@@ -209,6 +220,7 @@ fn behind_a_pinned_version(hub: &Namespace<'_>, _: &Namespace<'_>) {
     synced(hub, "pinned", "versions", "pinned", "1");
     let patch = json!([{"op": "add", "path": "/spec/data/0/remoteRef/version", "value": "1"}]);
     hub.kubectl(&format!("patch externalsecret pinned --type=json -p {patch}"));
+
     let report = hub.json("trace pinned", 0);
     let warning = "warning ExternalSecret/pinned pins version 1 of pinned#a, so a newer one does not arrive";
     assert_eq!(rows(&report["findings"], &["severity", "message"]), [warning]);
@@ -226,9 +238,11 @@ fn in_a_mirror_that_only_a_listing_dates(hub: &Namespace<'_>, _: &Namespace<'_>)
         |name: &str, value: &str| json!({format!("reflector.v1.k8s.emberstack.com/{name}"): value});
     let source = |value: &str| write(hub, "dated", value, reflector("reflection-allowed", "true"));
     let copy = |value: &str| write(hub, "dated-copy", value, reflector("reflects", "hub/dated"));
+
     source("dated-value-001");
     copy("dated-value-001");
     hub.kubectl("label secret dated dated-copy set=dated");
+
     next_second();
     source("dated-value-002");
     hub.expect("trace -A -l set=dated", 1, &["it mirrors hub/dated, which may have changed since"]);
@@ -250,6 +264,7 @@ fn with_a_cron_job_that_lacks_its_key(hub: &Namespace<'_>, spoke: &Namespace<'_>
     pod["restartPolicy"] = "Never".into();
     spoke.apply(&json!({"apiVersion": "batch/v1", "kind": "CronJob", "metadata": {"name": "nightly"},
         "spec": {"schedule": "@yearly", "jobTemplate": {"spec": {"template": {"spec": pod}}}}}));
+
     let waiting = hub.wait("renamed", "CronJob/nightly");
     spoke.kubectl("delete cronjob nightly");
     waiting.passes();

@@ -1,4 +1,8 @@
 //! The server and the helpers of the scenarios about copies.
+//!
+//! A scenario's name says where the copy is or what happens to it, as in "a copy `inside_a_pod_spec`". The original is
+//! usually in the namespace `hub`, and the copy in `spoke`. The scenarios run at the same time and search the whole
+//! cluster, so each has values of its own, such as `probe-001` and its successor `probe-002`.
 
 mod by_value;
 mod corrections;
@@ -11,7 +15,7 @@ use super::*;
 /// A scenario in the namespaces `hub` and `spoke`.
 type Across = fn(&Namespace<'_>, &Namespace<'_>);
 
-/// It has a server of its own, because the other scenarios use the same values in every namespace.
+/// This test has a server of its own, because the other tests use the same values in every namespace.
 #[test]
 fn copies_are_found_and_followed_to_their_consumers() {
     let etcd = Etcd::start();
@@ -28,6 +32,7 @@ fn copies_are_found_and_followed_to_their_consumers() {
         kubeconfig: server.kubeconfig().into(),
     };
     let spoke = Namespace { name: "spoke", ..hub.clone() };
+
     for name in [hub.name, spoke.name] {
         hub.kubectl(&format!("create namespace {name}"));
     }
@@ -38,13 +43,15 @@ fn copies_are_found_and_followed_to_their_consumers() {
         "hub",
         json!({"kubernetes": {"remoteNamespace": "hub", "auth": {"serviceAccount": {"name": "reader"}}}}),
     );
-    // First, because these compare the whole cluster with a given value.
+
+    // These run first, because they compare the whole cluster with a given value.
     waits::in_what_comes_back_after_a_revocation(&hub);
     waits::after_a_mistyped_correction(&hub);
     waits::in_a_workload_that_its_correction_breaks(&hub, &spoke);
     corrections::after_a_secret_was_created_again(&hub, &spoke);
     waits::with_a_file_that_hides_the_value(&hub);
     waits::unless_the_old_value_is_given(&hub);
+
     let scenarios = [by_value::CONCURRENT, declared::CONCURRENT, waits::CONCURRENT].concat();
     std::thread::scope(|scope| {
         for scenario in scenarios {
@@ -52,7 +59,8 @@ fn copies_are_found_and_followed_to_their_consumers() {
             scope.spawn(move || scenario(hub, spoke));
         }
     });
-    // Last, because it blocks every wait.
+
+    // This runs last, because it blocks every wait.
     by_value::beyond_the_limit_of_gzip(&hub, &spoke);
 }
 
@@ -62,12 +70,14 @@ fn install_used_crds(server: &KubeApiserver) {
     crds.retain(|it| {
         it["spec"]["group"] == "external-secrets.io" || it["spec"]["names"]["kind"] == "Webhook"
     });
-    let (kubectl, list) = (server.kubectl(), json!({"apiVersion": "v1", "kind": "List", "items": crds}));
+    let kubectl = server.kubectl();
+    let list = json!({"apiVersion": "v1", "kind": "List", "items": crds});
     let output = kubectl.run_with_input(&["create", "--validate=false", "-f-"], &list.to_string());
     assert_eq!(output.code, 0, "{}", output.stderr);
     kubectl.ok(&["wait", "--for=condition=Established", "crd", "--all", "--timeout=170s"]);
 }
 
+/// Applies a Secret whose key `a` has this value.
 fn write(ns: &Namespace<'_>, name: &str, value: &str, annotations: Value) {
     ns.apply(
         &json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": name, "annotations": annotations},
@@ -75,7 +85,8 @@ fn write(ns: &Namespace<'_>, name: &str, value: &str, annotations: Value) {
     );
 }
 
-/// Also checks that exactly a stale copy fails the trace.
+/// Runs `coffer trace`, and returns `NAMESPACE OBJECT KIND VERDICT` for each copy. Asserts that the exit code is 1 if a
+/// copy is stale, and otherwise 0.
 fn copies(ns: &Namespace<'_>, arguments: &str) -> Vec<String> {
     let output = ns.run(&format!("trace {arguments} -o json"));
     let report: Value = serde_json::from_str(&output.stdout).expect("JSON");
@@ -84,7 +95,8 @@ fn copies(ns: &Namespace<'_>, arguments: &str) -> Vec<String> {
     found
 }
 
-/// Creates an ExternalSecret that synced long ago, and its target.
+/// Creates an ExternalSecret that last synced long ago, and its target with this `value`. It reads the remote `key`
+/// from a ClusterSecretStore.
 fn synced(ns: &Namespace<'_>, name: &str, store: &str, key: &str, value: &str) {
     ns.apply(
         &json!({"apiVersion": "external-secrets.io/v1", "kind": "ExternalSecret", "metadata": {"name": name},
@@ -97,11 +109,13 @@ fn synced(ns: &Namespace<'_>, name: &str, store: &str, key: &str, value: &str) {
     write(ns, name, value, json!({}));
 }
 
+/// Applies a ClusterSecretStore.
 fn store(ns: &Namespace<'_>, name: &str, provider: Value) {
     ns.apply(&json!({"apiVersion": "external-secrets.io/v1", "kind": "ClusterSecretStore",
         "metadata": {"name": name}, "spec": {"provider": provider}}));
 }
 
+/// Installs a CRD without a schema, and waits until it is established.
 fn define(ns: &Namespace<'_>, group: &str, kind: &str) {
     let plural = kind.to_lowercase() + if kind.ends_with('s') { "es" } else { "s" };
     let schema = json!({"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": true}});

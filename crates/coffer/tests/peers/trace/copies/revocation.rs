@@ -2,7 +2,10 @@
 
 use super::*;
 
-/// It has a server of its own, because each scenario compares all holders of the cluster.
+/// This test has a server of its own, because each scenario compares all holders of the cluster.
+///
+/// Each scenario starts with the Secret `db`, whose current value is `NAMESPACE-002` and whose old value is
+/// `NAMESPACE-001`.
 #[test]
 fn a_revocation_waits_for_indirect_holders() {
     let etcd = Etcd::start();
@@ -17,6 +20,7 @@ fn a_revocation_waits_for_indirect_holders() {
     base.apply(&json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "n"}}));
     install_crds(&server.kubectl());
     define(&base, "example.com", "App");
+
     let scenarios: [(&str, Scenario); 8] = [
         ("named", annotations_and_texts_that_name_the_secret),
         ("literal", a_value_anywhere_in_an_object),
@@ -25,7 +29,7 @@ fn a_revocation_waits_for_indirect_holders() {
         ("mounted", a_value_in_the_options_of_a_volume),
         ("idle", a_value_in_a_program_that_does_not_run),
         ("stored", values_that_stay_in_a_store),
-        // Last, because its ExternalSecret blocks every wait.
+        // This runs last, because its ExternalSecret blocks every wait.
         ("remote", other_readers_of_the_store),
     ];
     for (name, scenario) in scenarios {
@@ -36,6 +40,7 @@ fn a_revocation_waits_for_indirect_holders() {
     }
 }
 
+/// Applies a custom resource of the kind `App`.
 fn app(ns: &Namespace<'_>, name: &str, mut object: Value) {
     (object["apiVersion"], object["kind"]) = ("example.com/v1".into(), "App".into());
     object["metadata"]["name"] = name.into();
@@ -48,13 +53,13 @@ fn ingress(ns: &Namespace<'_>, name: &str, annotation: &str, value: &str) {
         "spec": {"defaultBackend": {"service": {"name": "web", "port": {"number": 80}}}}}));
 }
 
-/// The flag with the old value `NAMESPACE-001`, and its file.
+/// Writes the old value `NAMESPACE-001` to a file. Returns the flag that passes it to trace, and the file.
 fn old_value(ns: &Namespace<'_>) -> (String, tempfile::NamedTempFile) {
     let file = file_with(&format!("{}-001", ns.name));
     (format!("--old-value-file {}", file.path().display()), file)
 }
 
-/// The report of a wait that passes with `flags`.
+/// Runs the wait that precedes a revocation, asserts that it passes with `flags`, and returns its report.
 fn revoke(ns: &Namespace<'_>, flags: &str) -> Value {
     let (old, _file) = old_value(ns);
     ns.json(format!("trace db --wait --timeout 1m {old} {flags}").trim_end(), 0)
@@ -73,12 +78,14 @@ fn annotations_and_texts_that_name_the_secret(ns: &Namespace<'_>) {
 }
 
 fn a_value_anywhere_in_an_object(ns: &Namespace<'_>) {
-    let (note, (old, _file)) = (json!({"note": "password=literal-001"}), old_value(ns));
+    let note = json!({"note": "password=literal-001"});
+    let (old, _file) = old_value(ns);
     app(ns, "ended", json!({"status": {"phase": "Succeeded", "stored": note}}));
     ns.kubectl("create configmap applied");
     ns.kubectl(&format!(
         "annotate configmap applied kubectl.kubernetes.io/last-applied-configuration={note}"
     ));
+
     let report = revoke(ns, "");
     let recorded = "whether anything reads the value in App.example.com/ended and ConfigMap/applied";
     assert!(report["summary"].to_string().contains(recorded), "{report}");
@@ -92,6 +99,7 @@ fn a_value_anywhere_in_an_object(ns: &Namespace<'_>) {
     ns.pod(json!({"name": "files"}), &spec);
     write(ns, "annotated", "1", note.clone());
     ns.apply(&json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "annotated", "annotations": note}}));
+
     let report = ns.json(&format!("trace db {old}"), 1);
     let stale = ["ConfigMap/annotated", "Deployment/annotated", "Pod/files", "Secret/annotated"];
     assert_eq!(rows(&report["copies"], &["object"]), stale);
@@ -104,12 +112,14 @@ fn a_value_anywhere_in_an_object(ns: &Namespace<'_>) {
 }
 
 fn a_value_in_the_options_of_a_volume(ns: &Namespace<'_>) {
-    let (metadata, options) = (json!({"name": "share"}), json!(["username=app", "password=mounted-001"]));
+    let metadata = json!({"name": "share"});
+    let options = json!(["username=app", "password=mounted-001"]);
     ns.apply(&json!({"apiVersion": "v1", "kind": "PersistentVolume", "metadata": metadata,
         "spec": {"capacity": {"storage": "1Gi"}, "accessModes": ["ReadWriteMany"], "mountOptions": options,
             "csi": {"driver": "smb.csi.k8s.io", "volumeHandle": "h"}}}));
     ns.apply(&json!({"apiVersion": "storage.k8s.io/v1", "kind": "StorageClass", "metadata": metadata,
         "provisioner": "smb.csi.k8s.io", "mountOptions": options}));
+
     let (old, _file) = old_value(ns);
     let report = ns.json(&format!("trace db {old}"), 1);
     assert_eq!(rows(&report["copies"], &["object"]), ["PersistentVolume/share", "StorageClass/share"]);
@@ -135,13 +145,14 @@ fn a_value_in_a_program_that_does_not_run(ns: &Namespace<'_>) {
     }
     ns.pod(json!({"name": "once"}), &spec);
     ns.status("pod/once", json!({"phase": "Succeeded"}));
+
     let (old, _file) = old_value(ns);
     let report = ns.json(&format!("trace db {old}"), 1);
     assert_eq!(rows(&report["copies"], &["object"]), ["ReplicaSet/idle", "ReplicationController/idle"]);
     assert_eq!(locations(ns, "idle-001").len(), 3);
 }
 
-/// The operator writes the records that trace reads.
+/// This scenario runs the operator, which writes the records that trace reads.
 fn values_that_stay_in_a_store(ns: &Namespace<'_>) {
     let backend = |value: &str| {
         let data = json!([{"key": "k", "value": json!({"a": value}).to_string()}]);
@@ -156,11 +167,14 @@ fn values_that_stay_in_a_store(ns: &Namespace<'_>) {
         ns.kubectl(&format!("wait pushsecret/p --timeout=2m --for=jsonpath={path}"));
         ns.kubectl("wait pushsecret/p --timeout=2m --for=condition=Ready");
     };
-    let ((old, _file), operator) = (old_value(ns), ns.operator(""));
+
+    let (old, _file) = old_value(ns);
+    let operator = ns.operator("");
     ns.apply(
         &json!({"apiVersion": "external-secrets.io/v1", "kind": "SecretStore", "metadata": {"name": "own"},
         "spec": {"provider": {"fake": {"data": []}}}}),
     );
+
     write(ns, "db", "stored-001", json!({}));
     push("first");
     push("second");
@@ -174,6 +188,7 @@ fn values_that_stay_in_a_store(ns: &Namespace<'_>) {
     let waiting = ns.wait(&format!("db {old}"), "the Secret differs from the store in key a");
     backend("stored-002");
     waiting.passes();
+
     store(ns, "stored", json!({"vault": {"server": "http://127.0.0.1:1"}}));
     drop(ns.wait(&format!("db {old}"), "--acknowledge Secret/copy"));
     revoke(ns, "--acknowledge Secret/copy");
@@ -206,6 +221,7 @@ fn other_readers_of_the_store(ns: &Namespace<'_>) {
         "vault",
         json!({"vault": {"server": "https://127.0.0.1:1", "path": "secret", "version": "v2"}}),
     );
+
     let reading = |text: &str| json!({"containers": [{"name": "c", "image": "app", "env": [{"name": "PW", "value": text}]}]});
     let mut spec = variable(&[], "a");
     let annotations = json!({"vault.hashicorp.com/agent-inject-secret-db": "secret/agent"});
@@ -218,6 +234,7 @@ fn other_readers_of_the_store(ns: &Namespace<'_>) {
     spec["volumes"] = json!([{"name": "v",
         "csi": {"driver": "secrets-store.csi.k8s.io", "volumeAttributes": {"secretProviderClass": "db"}}}]);
     ns.pod(json!({"name": "csi"}), &spec);
+
     synced(ns, "db", "vault", "agent", "remote-003");
     next_second();
     ns.pod(json!({"name": "restarted"}), &spec);
@@ -247,6 +264,7 @@ fn references_in_an_unknown_syntax(ns: &Namespace<'_>) {
     define(ns, "networking.istio.io", "DestinationRule");
     far.apply(&json!({"apiVersion": "networking.istio.io/v1", "kind": "DestinationRule",
         "metadata": {"name": "egress"}, "spec": {"trafficPolicy": {"tls": {"credentialName": "db"}}}}));
+
     let flags = ["App", "DestinationRule", "Pod", "Service"].map(|kind| format!("--acknowledge *:{kind}/*"));
     let report = revoke(ns, &flags.join(" "));
     assert_eq!(
@@ -259,6 +277,7 @@ fn references_in_an_unknown_syntax(ns: &Namespace<'_>) {
             "Service/balancer"
         ]
     );
+
     far.kubectl("delete destinationrule egress");
     let leaked = file_with("nowhere-001");
     let located = ns.json(&format!("trace --value-file {}", leaked.path().display()), 0);

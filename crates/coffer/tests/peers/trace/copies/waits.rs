@@ -1,8 +1,9 @@
-//! Waits for an old value, given or seen, to leave everything that has it or can bring it back.
+//! `coffer trace --wait`, which lasts until nothing has an old value or can bring it back. The old value is given in a
+//! file, or trace has seen it in the history.
 
 use super::*;
 
-/// Those that can run beside any other.
+/// The scenarios that can run at the same time as any other.
 pub(super) const CONCURRENT: &[Across] = &[
     with_an_edit_that_a_merge_will_undo,
     deleted_while_it_is_required_or_written,
@@ -22,12 +23,15 @@ fn in_the_cache_of_a_node(hub: &Namespace<'_>, _: &Namespace<'_>) {
         hub.apply(&json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "frozen"},
             "immutable": true, "stringData": {"a": value}}))
     };
+
     create("frozen-value-001");
     hub.pod(json!({"name": "frozen-old"}), &variable(&["frozen"], "a"));
     next_second();
+
     hub.kubectl("delete secret frozen");
     create("frozen-value-002");
     let waiting = hub.wait("frozen", "stop all pods there");
+
     next_second();
     hub.pod(json!({"name": "frozen-new"}), &variable(&["frozen"], "a"));
     hub.kubectl("delete pod frozen-old --force");
@@ -45,6 +49,7 @@ pub(super) fn in_what_comes_back_after_a_revocation(hub: &Namespace<'_>) {
     ns.apply(&json!({"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": "parked"},
         "spec": {"paused": true, "replicas": 0, "selector": {"matchLabels": labels},
             "template": {"metadata": {"labels": labels}, "spec": variable(&["db-v2"], "a")}}}));
+
     let revisions =
         [("app", 1, "failed"), ("app", 2, "superseded"), ("app", 3, "deployed"), ("new", 1, "failed")];
     for (name, version, status) in revisions {
@@ -53,6 +58,7 @@ pub(super) fn in_what_comes_back_after_a_revocation(hub: &Namespace<'_>) {
         ns.apply(&json!({"apiVersion": "v1", "kind": "Secret", "type": "helm.sh/release.v1",
             "metadata": {"name": format!("{name}.v{version}"), "labels": labels}, "stringData": {"release": release}}));
     }
+
     let file = file_with("revoked-001");
     let line = format!("db-v2 --old-value-file {}", file.path().display());
     let waiting = ns.wait(&line, "Deployment/parked may hold an old value");
@@ -72,12 +78,14 @@ fn with_an_edit_that_a_merge_will_undo(hub: &Namespace<'_>, spoke: &Namespace<'_
             json!({"fake": {"data": [{"key": "k", "value": json!({"a": value}).to_string()}]}}),
         );
     };
+
     backend("merged-001");
     write(hub, "merged", "merged-002", json!({}));
     synced(spoke, "merged", "merged", "k", "merged-002");
     spoke.kubectl(
         r#"patch externalsecret merged --type=merge -p {"spec":{"target":{"creationPolicy":"Merge"}}}"#,
     );
+
     let waiting = hub.wait("merged", "differs from the store in key a");
     backend("merged-002");
     waiting.passes();
@@ -93,6 +101,7 @@ fn deleted_while_it_is_required_or_written(hub: &Namespace<'_>, spoke: &Namespac
     spoke.apply(&json!({"apiVersion": "batch/v1", "kind": "CronJob", "metadata": {"name": "needed"},
         "spec": {"schedule": "@yearly", "jobTemplate": {"spec": {"template": {"spec": pod}}}}}));
     synced(spoke, "written", "elsewhere", "written", "written-001");
+
     for (name, kind, obstacle) in [
         ("needed", "cronjob", "secret spoke/needed does not exist"),
         ("written", "externalsecret", "secret spoke/written does not exist"),
@@ -115,6 +124,7 @@ pub(super) fn with_a_file_that_hides_the_value(hub: &Namespace<'_>) {
     write(hub, "beside", "1", json!({}));
     let (right, data) = (file_with("hidden-001"), file_with("map[a:aGlkZGVuLTAwMQ==]"));
     assert_eq!(hub.run(&format!("trace --value-file {}", data.path().display())).code, 2);
+
     for (names, text, is_found) in [
         ("hidden", "hidden-001\n", true),
         ("beside hidden", "hidden-001\n", true),
@@ -144,6 +154,7 @@ fn in_pods_of_an_earlier_template(hub: &Namespace<'_>, _: &Namespace<'_>) {
     let spec = json!({"selector": {"matchLabels": labels}, "template": template});
     template["spec"]["restartPolicy"] = "Never".into();
     let job = json!({"template": template});
+
     let create = |version: &str, kind: &str, metadata: Value, spec: &Value| {
         ns.apply(&json!({"apiVersion": version, "kind": kind, "metadata": metadata, "spec": spec}));
     };
@@ -158,12 +169,14 @@ fn in_pods_of_an_earlier_template(hub: &Namespace<'_>, _: &Namespace<'_>) {
     );
     let owners = owned_by("batch/v1", "CronJob", "a");
     create("batch/v1", "Job", json!({"name": "manual", "ownerReferences": owners}), &job);
+
     let owners =
         [("apps/v1", "ReplicaSet", "a-h"), ("apps/v1", "StatefulSet", "a"), ("batch/v1", "Job", "manual")];
     for (version, kind, name) in owners {
         let metadata = json!({"name": name, "ownerReferences": owned_by(version, kind, name)});
         ns.pod(metadata, &variable(&["dropped"], "a"));
     }
+
     next_second();
     write(&ns, "dropped", "dropped-002", json!({}));
     for target in ["deploy/a", "sts/a", "cj/a"] {
@@ -183,6 +196,7 @@ fn in_pods_of_an_earlier_template(hub: &Namespace<'_>, _: &Namespace<'_>) {
     let user = ns.restricted("secrets");
     ns.deployment("using", json!({}), &variable(&["dropped"], "a"));
     user.expect("trace deploy/using", 4, &["Secret earlier/dropped"]);
+
     let output = user.run("trace deploy/a --wait");
     assert!(
         output.code == 3 && output.stderr.contains("the Secrets of deployment/a are unknown"),
@@ -195,12 +209,14 @@ fn with_an_old_value_and_no_secret(hub: &Namespace<'_>, _: &Namespace<'_>) {
     let container = json!({"name": "c", "image": "app", "env": [{"name": "P", "value": "direct-001"}]});
     hub.deployment("inline", json!({}), &json!({"containers": [container]}));
     let file = file_with("direct-001");
+
     let trace =
         |target: &str| hub.run(&format!("trace {target} --wait --old-value-file {}", file.path().display()));
     assert!(trace("deploy/inline").stderr.contains("coffer trace --value-file FILE"));
     for target in ["deploy/inline", "deploy/inline cm/any", "cm/any", "-A", "--all", "any --skip-copies"] {
         assert_eq!(trace(target).code, 2, "{target}");
     }
+
     let absent = format!("trace absent --old-value-file {}", file.path().display());
     hub.expect(&absent, 1, &["an old value is in key c/P"]);
     hub.expect("trace deploy/inline --wait", 0, &["Not checked: values in ConfigMaps and pod specs"]);
@@ -233,6 +249,7 @@ fn of_values_that_a_rotation_has_lost(hub: &Namespace<'_>, _: &Namespace<'_>) {
     let line = format!("trace lossy --old-value-file {}", file.path().display());
     hub.expect(&line, 4, &["the new value of key url has lost a credential"]);
     hub.expect(&format!("{line} --acknowledge Key/url"), 0, &[]);
+
     let container = json!({"name": "c", "image": "app", "envFrom": [{"secretRef": {"name": "lossy"}}]});
     let template = json!({"spec": {"restartPolicy": "Never", "containers": [container]}});
     hub.apply(&json!({"apiVersion": "batch/v1", "kind": "CronJob", "metadata": {"name": "lossy"},
@@ -260,6 +277,7 @@ pub(super) fn in_a_workload_that_its_correction_breaks(hub: &Namespace<'_>, spok
     spoke.deployment("broken", json!({"note": "broken-001"}), &spec);
     let state = json!({"waiting": {"reason": "CrashLoopBackOff"}});
     spoke.status("pod/broken", json!({"containerStatuses": [{"name": "c", "state": state}]}));
+
     let file = file_with("broken-001");
     let waiting = hub.wait(&format!("broken --old-value-file {}", file.path().display()), "an old value");
     spoke.kubectl("annotate deployment broken note-");
@@ -275,6 +293,7 @@ fn in_a_deleted_config_map_that_is_written(hub: &Namespace<'_>, spoke: &Namespac
     spoke.kubectl("create configmap generic --from-literal=a=generic-001");
     write(hub, "generic", "generic-001", json!({}));
     write(hub, "generic", "generic-002", json!({}));
+
     let waiting = hub.wait("generic", "an old value is in key a");
     spoke.kubectl("delete configmap generic");
     waiting.shows("ExternalSecret/generic still writes it");
@@ -287,11 +306,13 @@ fn while_a_workload_moves_to_another_secret(hub: &Namespace<'_>, _: &Namespace<'
     ns.kubectl("create namespace moving");
     write(&ns, "second", "moving-002", json!({}));
     ns.expect("trace second --wait --ignore-copy Secret/backup", 0, &["ignored copies and their pods"]);
+
     let template = json!({"metadata": {"labels": {"app": "a"}}, "spec": variable(&["second"], "a")});
     ns.apply(&json!({"apiVersion": "apps/v1", "kind": "StatefulSet", "metadata": {"name": "a"},
         "spec": {"replicas": 0, "selector": {"matchLabels": {"app": "a"}}, "template": template}}));
     let metadata = json!({"name": "a-0", "ownerReferences": owned_by("apps/v1", "StatefulSet", "a")});
     ns.pod(metadata, &variable(&["pruned"], "a"));
+
     let waiting = ns.wait("sts/a", "moving/pruned does not exist");
     let of_pod = ns.wait("pod/a-0", "moving/pruned does not exist");
     ns.kubectl("delete pod a-0 --force");
@@ -303,6 +324,7 @@ pub(super) fn unless_the_old_value_is_given(hub: &Namespace<'_>) {
     write(hub, "partly", "partly-001", json!({}));
     write(hub, "partly", "partly-002", json!({}));
     hub.expect("trace partly --wait", 0, &["copies of earlier values that trace has not seen"]);
+
     let file = file_with("partly-001");
     let text = hub.expect(&format!("trace partly --wait --old-value-file {}", file.path().display()), 0, &[]);
     assert!(!text.contains("copies of earlier values"), "{text}");
@@ -319,6 +341,7 @@ fn while_a_secret_is_rotated_by_renaming(hub: &Namespace<'_>, _: &Namespace<'_>)
     write(&ns, "dsn", "postgres://app:first-0017@db/app", json!({}));
     write(&ns, "beside", "first-0017", json!({}));
     write(&ns, "unrotated", "renaming-042", json!({}));
+
     let template =
         json!({"metadata": {"labels": {"app": "a"}}, "spec": variable(&["second", "dsn", "beside"], "a")});
     ns.apply(&json!({"apiVersion": "apps/v1", "kind": "StatefulSet", "metadata": {"name": "a"},
@@ -326,6 +349,7 @@ fn while_a_secret_is_rotated_by_renaming(hub: &Namespace<'_>, _: &Namespace<'_>)
     let metadata = json!({"name": "a-0", "ownerReferences": owned_by("apps/v1", "StatefulSet", "a")});
     ns.pod(metadata, &variable(&["first", "dsn", "beside"], "a"));
     ns.status("pod/a-0", json!({"conditions": [{"type": "Ready", "status": "False"}]}));
+
     let waiting = ns.wait("sts/a", "waiting");
     ns.kubectl("delete secret first");
     waiting.shows("renaming/first does not exist");

@@ -24,9 +24,12 @@ fn listed(help: &str) -> BTreeMap<&str, bool> {
 #[test]
 fn the_table_has_every_flag_plugin_and_cipher_suite_of_kube_apiserver() {
     let kube_apiserver = || Command::new(program("kube-apiserver"));
-    let (help, own_help) =
-        (run(kube_apiserver().arg("--help")).stdout, run(quiet().args(["apiserver", "-h"])).stdout);
-    let (mut theirs, ours, mut hidden) = (listed(&help), listed(&own_help), Vec::new());
+    let help = run(kube_apiserver().arg("--help")).stdout;
+    let own_help = run(quiet().args(["apiserver", "-h"])).stdout;
+    let mut theirs = listed(&help);
+    let ours = listed(&own_help);
+    let mut hidden = Vec::new();
+
     for flag in flags::all() {
         let is_honoured = matches!(flag.treatment, Treatment::Honoured(_));
         assert_eq!(ours.contains_key(flag.name), is_honoured, "{flag:?}");
@@ -64,11 +67,13 @@ fn every_harmless_flag_is_logged_as_ignored() {
         _ => None,
     }));
     more.extend(["--feature-gates=WatchList=true,kube:KMSv1=True", "--audit-log-path=-"].map(str::to_owned));
+
     let admission = etcd.directory().join("admission.yaml");
     let misspelt =
         "apiVersion: apiserver.config.k8s.io/v1\nkind: AdmissionConfiguration\nplugins: [{name: PodSecurty}]";
     std::fs::write(&admission, misspelt).expect("written");
     more.push(format!("--admission-control-config-file={}", admission.display()));
+
     let ignored = more.len();
     more.push("--controllers=-namespace".to_owned());
     let options = ApiserverOptions { more: &more, ..ApiserverOptions::default() };
@@ -98,6 +103,7 @@ fn all_rejected_flags_are_reported_at_once() {
         flags::all().filter(|flag| matches!(flag.treatment, Treatment::Only(..) | Treatment::Rejected(_)));
     rejected
         .extend(unsafe_flags.map(|flag| (flag.name, if flag.is_bool { "false" } else { "api/all=false" })));
+
     let mut server = quiet();
     server.arg("apiserver").args(Pki::create(directory.path()).server_flags()).current_dir(directory.path());
     let output = run(server.args(rejected.iter().map(|(name, value)| format!("--{name}={value}"))));

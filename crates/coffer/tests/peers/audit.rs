@@ -1,4 +1,4 @@
-//! `coffer audit` of what a stock kube-apiserver stored: on its etcd, and in a snapshot of it.
+//! `coffer audit` of what kube-apiserver has stored, both in a live etcd and in a snapshot.
 
 use coffer_sim::peers::{ApiserverOptions, Etcd, KubeApiserver, run};
 use serde_json::{Value, json};
@@ -20,7 +20,7 @@ fn gcm(name: &str, secret: &str) -> String {
     format!("  - aesgcm: {{keys: [{{name: {name}, secret: {secret}}}]}}\n")
 }
 
-/// The exit code and the report.
+/// Runs `coffer audit`, and returns its exit code and its JSON report.
 fn audit(arguments: &[&str]) -> (i32, Value) {
     let output = quiet().args(["audit", "-o", "json"]).args(arguments).output().expect("coffer runs");
     let text = String::from_utf8_lossy(&output.stderr);
@@ -28,7 +28,7 @@ fn audit(arguments: &[&str]) -> (i32, Value) {
     (output.status.code().expect("a code"), report)
 }
 
-/// Live copies of Secrets by provider and key.
+/// For each provider and key of Secrets in the report: `PROVIDER KEY`, and the counts `live` and `oldKey`.
 fn secrets(report: &Value) -> Vec<(String, u64, u64)> {
     let copies = report["copies"].as_array().expect("copies");
     let secrets = copies.iter().filter(|copies| copies["resource"] == "secrets");
@@ -44,6 +44,7 @@ fn secrets(report: &Value) -> Vec<(String, u64, u64)> {
         .collect()
 }
 
+/// Each finding of the report as `PROBLEM ETCD_KEY`.
 fn findings(report: &Value) -> Vec<String> {
     let findings = report["findings"].as_array().expect("findings");
     findings
@@ -67,7 +68,8 @@ fn a_stock_servers_copies_are_told_live_and_from_a_snapshot() {
         std::fs::write(&path, content).expect("written");
         path
     };
-    // Three lives of the same server: before encryption, with a first key, with a second one.
+
+    // The server runs three times: without encryption, with a first key, and with a second one.
     let identity = "  - identity: {}\n";
     let first = config(&format!("{}{identity}", gcm("one", ONE)));
     let second = config(&format!("{}{}{identity}", gcm("two", TWO), gcm("one", ONE)));
@@ -80,24 +82,24 @@ fn a_stock_servers_copies_are_told_live_and_from_a_snapshot() {
             let created = server.kubectl().run(&["create", "secret", "generic", &name, "--from-literal=k=v"]);
             assert_eq!(created.code, 0, "{}", created.stderr);
         }
-        // One that was plaintext is rewritten, which leaves the plaintext in the history.
+        // Rewriting a plaintext Secret leaves its plaintext in the history.
         let labelled =
             server.kubectl().run(&["label", "--overwrite", "secret", "life-0-a", &format!("life=n{number}")]);
         assert_eq!(labelled.code, 0, "{}", labelled.stderr);
     }
+
     let second = file("second.yaml", &second);
     let second = second.to_str().expect("text");
-    let (expected_live, expected_findings) = (
-        vec![
-            ("aesgcm one".to_owned(), 3, 3),
-            ("aesgcm two".to_owned(), 4, 0),
-            ("identity ".to_owned(), 2, 0),
-        ],
-        vec![
-            "plaintext /registry/secrets/default/life-0-b".to_owned(),
-            "plaintext /registry/secrets/default/life-0-c".to_owned(),
-        ],
-    );
+    let expected_live = vec![
+        ("aesgcm one".to_owned(), 3, 3),
+        ("aesgcm two".to_owned(), 4, 0),
+        ("identity ".to_owned(), 2, 0),
+    ];
+    let expected_findings = vec![
+        "plaintext /registry/secrets/default/life-0-b".to_owned(),
+        "plaintext /registry/secrets/default/life-0-c".to_owned(),
+    ];
+
     // The stopped server's lease could expire after the snapshot, and etcd would then differ from it.
     etcd.ctl(&["del", "--prefix", "/registry/peerserverleases/"]);
     let snapshot = directory.path().join("snapshot.db");
@@ -108,16 +110,17 @@ fn a_stock_servers_copies_are_told_live_and_from_a_snapshot() {
         assert_eq!(code, 1);
         assert_eq!(secrets(&report), expected_live, "{store:?}");
         assert_eq!(findings(&report), expected_findings, "{store:?}");
-        // Whatever else the server stores is told too, and none of it is wrong.
+        // The report also covers every other resource that the server stores.
         assert!(report["copies"].as_array().expect("copies").len() > 10, "{report:#}");
     }
+
     let (_, report) = audit(&["--snapshot", snapshot]);
     let plain = report["copies"]
         .as_array()
         .expect("copies")
         .iter()
         .find(|copies| copies["resource"] == "secrets" && copies["provider"] == "identity");
-    // Created, and labelled once, before it was encrypted.
+    // The Secret `life-0-a` was created and labelled once before it was encrypted.
     assert_eq!(plain.expect("plaintext")["oldRevisions"], json!(2));
 
     let (_, live) = audit(&["--etcd-servers", etcd.url()]);
@@ -126,12 +129,13 @@ fn a_stock_servers_copies_are_told_live_and_from_a_snapshot() {
     let nothing = run(quiet().args(["audit", "--snapshot", snapshot, "--etcd-prefix", "/regsitry"]));
     assert!(nothing.code == 3 && nothing.stderr.contains("nothing is stored under /regsitry"), "{nothing:?}");
 
-    inspected(&etcd, snapshot, second);
+    assert_inspect_agrees(&etcd, snapshot, second);
 
     let summary = |config: &str| {
         run(quiet().args(["audit", "--snapshot", snapshot, "--encryption-provider-config", config])).stdout
     };
-    let (right, hint) = (summary(second), "A key has the right name but does not decrypt");
+    let right = summary(second);
+    let hint = "A key has the right name but does not decrypt";
     assert!(
         right.contains("have problems, and 3 are not under the write key") && !right.contains(hint),
         "{right}"
@@ -139,12 +143,13 @@ fn a_stock_servers_copies_are_told_live_and_from_a_snapshot() {
     let swapped = file("swapped.yaml", &config(&format!("{}{}{identity}", gcm("two", ONE), gcm("one", TWO))));
     let wrong = summary(swapped.to_str().expect("text"));
     assert!(wrong.contains("copies have problems (revision") && wrong.contains(hint), "{wrong}");
+
     let key = "/registry/secrets/default/life-2-a";
     let raw = directory.path().join("raw");
     std::fs::write(&raw, etcd.ctl(&["get", "--print-value-only", key])).expect("written");
     for (named, code, hint) in [(Some(key), 0, ""), (None, 1, "etcd key to decrypt it")] {
-        let told = run(quiet().args(["inspect", "--config", second, "--file"]).arg(&raw).args(named));
-        assert!(told.code == code && told.stderr.contains(hint), "{told:?}");
+        let output = run(quiet().args(["inspect", "--config", second, "--file"]).arg(&raw).args(named));
+        assert!(output.code == code && output.stderr.contains(hint), "{output:?}");
     }
 
     // Ciphertext that somebody copied to another name.
@@ -155,16 +160,17 @@ fn a_stock_servers_copies_are_told_live_and_from_a_snapshot() {
     assert!(moved.contains(&"misplaced /registry/secrets/default/copy".to_owned()), "{moved:?}");
 }
 
-/// The same value from etcd, from the snapshot and from a pipe.
-fn inspected(etcd: &Etcd, snapshot: &str, config: &str) {
+/// Asserts that `coffer inspect` explains one value in the same way from etcd, from the snapshot and from a file.
+fn assert_inspect_agrees(etcd: &Etcd, snapshot: &str, config: &str) {
     let key = "/registry/secrets/default/life-2-a";
     let run = |arguments: &[&str]| {
         let output = quiet().arg("inspect").args(arguments).output().expect("coffer runs");
-        let (text, errors) =
-            (String::from_utf8(output.stdout).expect("text"), String::from_utf8_lossy(&output.stderr));
+        let text = String::from_utf8(output.stdout).expect("text");
+        let errors = String::from_utf8_lossy(&output.stderr);
         assert!(errors.is_empty(), "{errors}");
         (output.status.code().expect("a code"), text)
     };
+
     let raw = tempfile::NamedTempFile::new().expect("a file");
     std::fs::write(raw.path(), etcd.value(key)).expect("written");
     let raw = raw.path().to_str().expect("text");
@@ -177,25 +183,27 @@ fn inspected(etcd: &Etcd, snapshot: &str, config: &str) {
         {
             assert!(text.contains(part), "{part}: {text}");
         }
-        // What it holds is shown to nobody who did not ask for it: "v" in base64.
+        // The value, which is "v" in base64, is shown only with `--reveal`.
         assert!(!text.contains("dg=="), "{text}");
         let (code, text) = run(&[&given[..], &["--reveal"]].concat());
         assert_eq!(code, 0, "{text}");
         assert!(text.contains("  k: dg==\n") && text.contains("kind: Secret\n"), "{text}");
     }
+
     let (code, text) = run(&[key, "--file", raw, "-o", "json"]);
     let explained: Value = serde_json::from_str(&text).expect("JSON");
     assert_eq!((code, &explained["opened"], &explained["key"]), (0, &Value::Null, &json!("two")));
-    // Bound to its key: under another name no key opens it.
+
+    // The ciphertext is bound to its etcd key, so it does not decrypt under another one.
     let other = "/registry/secrets/default/other";
     let (code, text) = run(&[other, "--file", raw, "--config", config]);
     assert_eq!(code, 1);
     assert!(text.contains("no key decrypts it"), "{text}");
 }
 
-/// Field case K41: a snapshot with Secrets under a key that is not held says which key is missing.
+/// The audit of a snapshot names each encryption key that the configuration lacks.
 #[test]
-fn k41_a_snapshot_names_the_key_that_is_missing() {
+fn a_snapshot_names_the_key_that_is_missing() {
     let etcd = Etcd::start();
     let directory = tempfile::tempdir().expect("a directory");
     let path = |name: &str| directory.path().join(name);
@@ -211,10 +219,13 @@ fn k41_a_snapshot_names_the_key_that_is_missing() {
         let created = server.kubectl().run(&["create", "secret", "generic", name, "--from-literal=k=v"]);
         assert_eq!(created.code, 0, "{}", created.stderr);
     }
+
     let snapshot = path("snapshot.db");
     etcd.ctl(&["snapshot", "save", snapshot.to_str().expect("text")]);
     std::fs::write(path("held.yaml"), config(&gcm("g", ONE))).expect("written");
-    let (snapshot, held) = (snapshot.display().to_string(), path("held.yaml").display().to_string());
+    let snapshot = snapshot.display().to_string();
+    let held = path("held.yaml").display().to_string();
+
     let output =
         quiet().args(["audit", "--snapshot", &snapshot, "--config", &held]).output().expect("coffer runs");
     let text = String::from_utf8_lossy(&output.stdout);

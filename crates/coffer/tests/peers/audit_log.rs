@@ -1,4 +1,4 @@
-//! Both servers with an audit log each, and what they have recorded held against each other.
+//! Runs a scenario on kube-apiserver and Coffer, and compares their audit logs and metrics.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -10,7 +10,8 @@ use serde_json::{Value, json};
 use crate::quiet;
 use crate::upstream::recorded;
 
-/// What the administrator writes to ConfigMaps and Secrets, but for the requests that wait for a configuration.
+/// Audit rules that log the administrator's writes to ConfigMaps and Secrets. They omit the namespaces that tests poll
+/// while they wait for a configuration to take effect.
 pub(crate) const WRITES: &str = "
 - {level: None, namespaces: [marked, marked-limits, marked-m, marked-v]}
 - level: Metadata
@@ -48,6 +49,7 @@ impl Audited {
                 format!("--audit-log-path={}", file(log).display()),
             ]
         });
+
         let observe = |kubeconfig: &Path, log: &str| {
             let responses = scenario(kubeconfig);
             let metrics = Kubectl::new(kubeconfig).ok(&["get", "--raw", "/metrics"]);
@@ -55,48 +57,55 @@ impl Audited {
             let events = until("the end of all requests", || events(&file(log)));
             Observed { responses, events, metrics: metrics.map(str::to_owned).collect() }
         };
+
         let stock = recorded(name, || {
             let server =
                 KubeApiserver::start(&etcd, &ApiserverOptions { more: &theirs, ..Default::default() });
             observe(server.kubeconfig(), "stock")
         });
+
         let options = ApiserverOptions { more: &ours, prefix: Some("/ours"), ..Default::default() };
         let server = Coffer::apiserver(quiet, &etcd, &Pki::create(&file("pki")), &options);
         Self { coffer: observe(server.kubeconfig(), "coffer"), stock, coffer_log: server.log() }
     }
 
-    /// Both logs hold the same events, and so many at least; those of some namespaces are passed over.
-    pub(crate) fn compare_events(&self, at_least: usize, but: &[&str]) {
+    /// Asserts that both logs have the same events, and `at_least` that many, outside the namespaces in `except`.
+    pub(crate) fn compare_events(&self, at_least: usize, except: &[&str]) {
         let [theirs, ours] = [&self.stock, &self.coffer].map(|server| {
             let mut events = server.events.clone();
-            events.retain(|event| but.iter().all(|namespace| event["objectRef"]["namespace"] != *namespace));
+            events
+                .retain(|event| except.iter().all(|namespace| event["objectRef"]["namespace"] != *namespace));
             events.into_iter().map(comparable).collect()
         });
         compare(&theirs, &ours, at_least);
     }
 
-    /// Both have counted the same in a metric, in so many series at least; those of some policies are passed over.
+    /// Asserts that both servers have the same series of the metric `name`, and `at_least` that many. The policies in
+    /// `except` are ignored.
     pub(crate) fn compare_metric(
         &self,
         name: &str,
-        asked: &[crate::requests::Request],
+        requests: &[crate::requests::Request],
         at_least: usize,
-        but: &[&str],
+        except: &[&str],
     ) {
-        // A change is admitted again when a cache was behind: numbers are certain only where nothing is changed.
-        let certain = |line: &str| {
+        // An update is admitted again when a cache was stale, so counts are compared only for policies without updates.
+        let has_exact_count = |line: &str| {
             let policy =
                 line.split("policy=\"").nth(1).and_then(|rest| rest.split('"').next()).unwrap_or_default();
             let mut own =
-                asked.iter().filter(|(_, path, ..)| path.split(['/', '?']).any(|part| part == policy));
+                requests.iter().filter(|(_, path, ..)| path.split(['/', '?']).any(|part| part == policy));
             own.clone().next().is_some() && own.all(|(method, ..)| matches!(*method, "GET" | "POST"))
         };
         let series = |server: &Observed| {
             let lines = server.metrics.iter().map(String::as_str).filter(|line| {
-                line.starts_with(name) && but.iter().chain(&["marked"]).all(|policy| !line.contains(policy))
+                line.starts_with(name)
+                    && except.iter().chain(&["marked"]).all(|policy| !line.contains(policy))
             });
             let lines =
-                lines.map(|line| if certain(line) { line } else { line.trim_end_matches(char::is_numeric) });
+                lines.map(
+                    |line| if has_exact_count(line) { line } else { line.trim_end_matches(char::is_numeric) },
+                );
             lines.map(|line| format!("{:?}", line.split(['{', ',', '}']).collect::<BTreeSet<_>>())).collect()
         };
         compare(&series(&self.stock), &series(&self.coffer), at_least);
@@ -111,7 +120,7 @@ fn compare(theirs: &BTreeSet<String>, ours: &BTreeSet<String>, at_least: usize) 
     assert!(at_least <= ours.len(), "only {}", ours.len());
 }
 
-/// The events of a log, once each request that has begun has ended.
+/// The events of a log, or `None` while a logged request has not completed.
 fn events(log: &Path) -> Option<Vec<Value>> {
     let text = std::fs::read_to_string(log).ok()?;
     let events: Vec<Value> =
@@ -120,7 +129,7 @@ fn events(log: &Path) -> Option<Vec<Value>> {
     (!events.is_empty() && count("RequestReceived") <= count("ResponseComplete")).then_some(events)
 }
 
-/// An event without what only one of the servers records.
+/// Renders an event without the fields that differ between the servers.
 fn comparable(mut event: Value) -> String {
     let mut keep = |field: &str, kept: fn(&str) -> bool| {
         let mut members = event[field].as_object().cloned().unwrap_or_default();
@@ -169,7 +178,7 @@ fn a_request_that_is_refused_before_authentication_is_logged() {
 }
 
 #[test]
-fn s27_s35_the_log_tells_who_vouched_and_no_level_puts_a_body_into_it() {
+fn the_log_names_the_authenticator_and_has_no_body_at_any_level() {
     let rules = "[{level: RequestResponse, users: [admin], verbs: [create, patch]}]";
     let both = Audited::run("audit-bodies", rules, |kubeconfig| {
         let kubectl = Kubectl::new(kubeconfig);

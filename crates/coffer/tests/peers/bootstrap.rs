@@ -1,4 +1,4 @@
-//! The bootstrap policy of a new cluster, beside a stock kube-apiserver's.
+//! The bootstrap RBAC policy of a new cluster, compared with kube-apiserver's.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use crate::upstream::both;
 
-/// What coffer adds for its own operator and node.
+/// A part of the names of the roles and bindings that Coffer adds for its own operator and node.
 const OURS: &str = "coffer:";
 
 #[test]
@@ -39,7 +39,7 @@ fn policy(kubectl: &Kubectl, kind: &str) -> BTreeMap<String, Value> {
         .map(|item| {
             let mut item = item.clone();
             if item.get("aggregationRule").is_some() {
-                // Filled by a controller that does not run beside the stock server.
+                // A controller fills in these rules, and it does not run with kube-apiserver here.
                 item["rules"] = Value::Null;
             }
             let metadata = item["metadata"].as_object_mut().expect("metadata");

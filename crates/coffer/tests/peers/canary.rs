@@ -1,5 +1,5 @@
-//! A marked value goes everywhere, things fail everywhere, logs are at their finest level: the mark
-//! is in no log, error, event, metric, condition, trace or panic text.
+//! Sends a marked secret value through every component and provokes failures, with logging at its finest level. The
+//! mark must not appear in any log, error, event, metric, condition, trace or panic message.
 
 mod faults;
 
@@ -19,11 +19,11 @@ use super::loud;
 use coffer_sim::marks::Mark;
 
 const MARK: &str = "cAn4ry+7Qz/x&Vw=9~Kp";
-/// What a ConfigMap holds is no secret where ConfigMaps are shown, and is told nowhere else all the same.
+/// The marked value of a ConfigMap. It may appear where ConfigMaps are listed, but nowhere else.
 const MAP_MARK: &str = "m4pC+9Tz/u&Kb=2~Ws";
 const SECRETS: &str = "/api/v1/namespaces/default/secrets";
 
-/// A client of the API that sends any bytes and shows any answer.
+/// An API client that sends arbitrary bytes and returns the raw response.
 struct Api {
     runtime: tokio::runtime::Runtime,
     admin: kube::Client,
@@ -53,7 +53,7 @@ impl Api {
         self.try_send(client, request).expect("an answer")
     }
 
-    /// The answer, or the error of a server that is going away.
+    /// Like `send`, but returns the error if the connection fails, as when the server stops.
     fn try_send(
         &self,
         client: &kube::Client,
@@ -77,13 +77,20 @@ impl Api {
         self.send(&self.admin, request.body(Vec::new()).expect("a request"))
     }
 
-    /// A request that must fail, and not tell the mark.
-    fn refused(&self, mark: &Mark, method: &str, path: &str, content: &str, body: impl Into<Vec<u8>>) {
+    /// Sends a request, and asserts that it fails without the mark in the response.
+    fn assert_rejected(
+        &self,
+        mark: &Mark,
+        method: &str,
+        path: &str,
+        content: &str,
+        body: impl Into<Vec<u8>>,
+    ) {
         let body = body.into();
-        let (status, answer) = self.call(method, path, content, body.clone());
+        let (status, response) = self.call(method, path, content, body.clone());
         let shown = String::from_utf8_lossy(&body).into_owned();
         assert!(status >= 400, "{method} {path} {content} {shown}: {status}");
-        mark.assert_absent(&format!("the answer to {method} {path} {content}"), answer);
+        mark.assert_absent(&format!("the answer to {method} {path} {content}"), response);
     }
 
     fn bearer(&self, token: &str) -> (u16, Vec<u8>) {
@@ -96,7 +103,7 @@ fn secret(name: &str, members: &str) -> String {
     format!(r#"{{"apiVersion":"v1","kind":"Secret","metadata":{{"name":"{name}"}},{members}}}"#)
 }
 
-/// A length-delimited field of protobuf.
+/// Encodes a length-delimited protobuf field.
 fn field(number: u8, content: &[u8]) -> Vec<u8> {
     let mut bytes = vec![number << 3 | 2];
     let mut length = content.len();
@@ -109,7 +116,7 @@ fn field(number: u8, content: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// A Secret with one value, in the envelope of protobuf.
+/// Encodes a Secret with one value in Kubernetes' protobuf envelope.
 fn protobuf(name: &str, value: &str) -> Vec<u8> {
     let entry = [field(1, b"value"), field(2, value.as_bytes())].concat();
     let secret = [field(1, &field(1, name.as_bytes())), field(2, &entry)].concat();
@@ -121,7 +128,7 @@ const JSON: &str = "application/json";
 const YAML: &str = "application/yaml";
 const PROTOBUF: &str = "application/vnd.kubernetes.protobuf";
 
-/// Field case S11: 100 malformed registry configurations, and every other way to write a Secret.
+/// Writes Secrets in every format, valid and malformed, and checks that no error contains the mark.
 fn writes(api: &Api, mark: &Mark) {
     let encoded = STANDARD.encode(MARK);
     let good = |name: &str| secret(name, &format!(r#""data":{{"value":"{encoded}"}}"#));
@@ -137,15 +144,15 @@ fn writes(api: &Api, mark: &Mark) {
         ),
         ("protobuf", PROTOBUF, protobuf("protobuf", MARK)),
     ] {
-        let (status, answer) = api.call("POST", SECRETS, content, body.clone());
-        assert_eq!(status, 201, "{name}: {}", String::from_utf8_lossy(&answer));
-        // The same again is a conflict.
-        api.refused(mark, "POST", SECRETS, content, body.clone());
-        // Cut anywhere, it is malformed.
+        let (status, response) = api.call("POST", SECRETS, content, body.clone());
+        assert_eq!(status, 201, "{name}: {}", String::from_utf8_lossy(&response));
+        // Creating it again is a conflict.
+        api.assert_rejected(mark, "POST", SECRETS, content, body.clone());
+        // A truncated body is malformed, except that YAML may still parse.
         for part in 2..6 {
             let cut = body.len() * part / 7;
             if content != YAML {
-                api.refused(mark, "POST", SECRETS, content, &body[..cut]);
+                api.assert_rejected(mark, "POST", SECRETS, content, &body[..cut]);
             } else {
                 let _ = mark
                     .found_in(&api.call("POST", SECRETS, content, &body[..cut]).1)
@@ -153,6 +160,7 @@ fn writes(api: &Api, mark: &Mark) {
             }
         }
     }
+
     for members in [
         format!(r#""data":{{"value":"{MARK}"}}"#),
         format!(r#""data":{{"value":["{MARK}"]}}"#),
@@ -170,11 +178,11 @@ fn writes(api: &Api, mark: &Mark) {
         format!(r#""data":{{"a":"{encoded}"}},"metadata":{{"name":"Bad Name","labels":{{"a":5}}}}"#),
         format!(r#""data":{{"big":"{}"}}"#, STANDARD.encode(MARK.repeat(60_000))),
     ] {
-        api.refused(mark, "POST", SECRETS, JSON, secret("bad", &members));
+        api.assert_rejected(mark, "POST", SECRETS, JSON, secret("bad", &members));
         // JSON is YAML too.
-        api.refused(mark, "POST", SECRETS, YAML, secret("bad", &members));
-        api.refused(mark, "PUT", &format!("{SECRETS}/json"), JSON, secret("json", &members));
-        api.refused(
+        api.assert_rejected(mark, "POST", SECRETS, YAML, secret("bad", &members));
+        api.assert_rejected(mark, "PUT", &format!("{SECRETS}/json"), JSON, secret("json", &members));
+        api.assert_rejected(
             mark,
             "PATCH",
             &format!("{SECRETS}/json"),
@@ -182,6 +190,7 @@ fn writes(api: &Api, mark: &Mark) {
             format!("{{{members}"),
         );
     }
+
     for body in [
         format!("apiVersion: v1\nkind: Secret\nmetadata: {{name: bad}}\ndata:\n  value: \"{MARK}\n"),
         format!("apiVersion: v1\nkind: Secret\n\tdata: {MARK}\n"),
@@ -194,12 +203,13 @@ fn writes(api: &Api, mark: &Mark) {
         format!("\"{MARK}\""),
     ] {
         for content in [YAML, JSON, PROTOBUF, "text/plain"] {
-            api.refused(mark, "POST", SECRETS, content, body.clone());
+            api.assert_rejected(mark, "POST", SECRETS, content, body.clone());
         }
     }
+
     malformed_registry_configurations(api, mark);
     let strict = format!("{SECRETS}?fieldValidation=Strict");
-    api.refused(
+    api.assert_rejected(
         mark,
         "POST",
         &strict,
@@ -224,12 +234,13 @@ fn malformed_registry_configurations(api: &Api, mark: &Mark) {
             ("kubernetes.io/dockercfg", ".dockercfg"),
         ][at % 2];
         let members = format!(r#""type":"{kind}","data":{{"{key}":"{}"}}"#, STANDARD.encode(config));
-        let (status, answer) = api.call("POST", SECRETS, JSON, secret("registry", &members));
-        assert_eq!(status, 422, "{}", String::from_utf8_lossy(&answer));
-        mark.assert_absent("the answer to a malformed registry configuration", answer);
+        let (status, response) = api.call("POST", SECRETS, JSON, secret("registry", &members));
+        assert_eq!(status, 422, "{}", String::from_utf8_lossy(&response));
+        mark.assert_absent("the answer to a malformed registry configuration", response);
     }
 }
 
+/// Patches, replaces and deletes Secrets, and checks that no error contains the mark.
 fn changes(api: &Api, mark: &Mark) {
     let encoded = STANDARD.encode(MARK);
     let at = format!("{SECRETS}/json");
@@ -241,9 +252,10 @@ fn changes(api: &Api, mark: &Mark) {
         (strategic, format!(r#"{{"stringData":{{"more":"{MARK}2"}}}}"#)),
         (pointer, format!(r#"[{{"op":"add","path":"/data/third","value":"{encoded}"}}]"#)),
     ] {
-        let (status, answer) = api.call("PATCH", &at, content, body);
-        assert_eq!(status, 200, "{content}: {}", String::from_utf8_lossy(&answer));
+        let (status, response) = api.call("PATCH", &at, content, body);
+        assert_eq!(status, 200, "{content}: {}", String::from_utf8_lossy(&response));
     }
+
     for (content, body) in [
         (merge, format!(r#"{{"data":{{"more":"{MARK}"}}}}"#)),
         (merge, format!(r#"["{MARK}"]"#)),
@@ -255,35 +267,38 @@ fn changes(api: &Api, mark: &Mark) {
         (pointer, format!(r#"{{"value":"{MARK}"}}"#)),
         ("text/plain", MARK.to_owned()),
     ] {
-        api.refused(mark, "PATCH", &at, content, body);
+        api.assert_rejected(mark, "PATCH", &at, content, body);
     }
-    // Applying is refused or done: either way it is not told.
+
+    // Whether or not the apply succeeds, its response must not contain the mark.
     let apply = secret("json", &format!(r#""data":{{"value":"{MARK}"}}"#));
-    let (_, answer) =
+    let (_, response) =
         api.call("PATCH", &format!("{at}?fieldManager=m"), "application/apply-patch+yaml", apply);
-    mark.assert_absent("the answer to apply", answer);
+    mark.assert_absent("the answer to apply", response);
+
     let fixed = secret("fixed", &format!(r#""immutable":true,"data":{{"value":"{encoded}"}}"#));
     assert_eq!(api.call("POST", SECRETS, JSON, fixed).0, 201);
     let changed = secret("fixed", &format!(r#""immutable":false,"stringData":{{"value":"{MARK}!"}}"#));
-    api.refused(mark, "PUT", &format!("{SECRETS}/fixed"), JSON, changed);
-    let outdated = good_with_version(&encoded);
-    api.refused(mark, "PUT", &at, JSON, outdated);
-    api.refused(
+    api.assert_rejected(mark, "PUT", &format!("{SECRETS}/fixed"), JSON, changed);
+    let outdated = with_outdated_version(&encoded);
+    api.assert_rejected(mark, "PUT", &at, JSON, outdated);
+    api.assert_rejected(
         mark,
         "DELETE",
         &at,
         JSON,
         format!(r#"{{"kind":"DeleteOptions","gracePeriodSeconds":"{MARK}"}}"#),
     );
-    api.refused(mark, "DELETE", &at, JSON, format!(r#"{{"kind":"DeleteOptions","{MARK}"#));
+    api.assert_rejected(mark, "DELETE", &at, JSON, format!(r#"{{"kind":"DeleteOptions","{MARK}"#));
 }
 
-fn good_with_version(encoded: &str) -> String {
+fn with_outdated_version(encoded: &str) -> String {
     format!(
         r#"{{"apiVersion":"v1","kind":"Secret","metadata":{{"name":"json","resourceVersion":"1"}},"data":{{"value":"{encoded}"}}}}"#
     )
 }
 
+/// Checks that full lists and watches contain the mark, and that tables and metadata lists do not.
 fn reads(api: &Api, mark: &Mark) {
     for accept in [JSON, YAML, PROTOBUF] {
         let (status, list) = api.get(SECRETS, accept);
@@ -293,15 +308,16 @@ fn reads(api: &Api, mark: &Mark) {
     let (status, events) = api.get(&format!("{SECRETS}?watch=1&timeoutSeconds=1"), JSON);
     assert_eq!(status, 200);
     assert!(mark.found_in(&events).is_some(), "the watch of Secrets must hold the mark");
+
     for kind in ["Table", "PartialObjectMetadataList"] {
         let accept = format!("application/json;as={kind};g=meta.k8s.io;v=v1");
-        let (status, answer) = api.get(SECRETS, &accept);
+        let (status, response) = api.get(SECRETS, &accept);
         assert_eq!(status, 200, "{kind}");
-        mark.assert_absent(kind, answer);
+        mark.assert_absent(kind, response);
     }
 }
 
-/// Field cases S17, S27, S33: tokens, right and wrong.
+/// Checks that responses echo neither invalid tokens nor a valid one. Returns a mark for the valid token.
 fn tokens(api: &Api, mark: &Mark) -> Mark {
     let payload = STANDARD.encode(format!(r#"{{"sub":"{MARK}"}}"#));
     for token in [
@@ -309,35 +325,38 @@ fn tokens(api: &Api, mark: &Mark) -> Mark {
         format!("abcdef.{MARK}"),
         format!("eyJhbGciOiJSUzI1NiJ9.{}.{MARK}", payload.trim_end_matches('=')),
     ] {
-        let (status, answer) = api.bearer(&token);
+        let (status, response) = api.bearer(&token);
         assert_eq!(status, 401);
-        mark.assert_absent("the answer to a wrong token", answer);
+        mark.assert_absent("the answer to a wrong token", response);
     }
+
     let path = "/api/v1/namespaces/default/serviceaccounts/default/token";
     let review = format!(
         r#"{{"apiVersion":"authentication.k8s.io/v1","kind":"TokenReview","spec":{{"token":"{MARK}"}}}}"#
     );
-    let (_, answer) = api.call("POST", "/apis/authentication.k8s.io/v1/tokenreviews", JSON, review);
-    // The token of the request comes back in `spec`, as upstream; never in an error.
-    let answer: Value = serde_json::from_slice(&answer).unwrap_or_default();
-    mark.assert_absent("the status of a review", answer["status"].to_string());
-    api.refused(mark, "POST", path, JSON, format!(r#"{{"kind":"TokenRequest","spec":"{MARK}"}}"#));
-    let (status, answer) = until("the account", || {
-        let answer = api.call("POST", path, JSON, r#"{"apiVersion":"authentication.k8s.io/v1","kind":"TokenRequest","spec":{"expirationSeconds":600}}"#);
-        (answer.0 != 404).then_some(answer)
+    let (_, response) = api.call("POST", "/apis/authentication.k8s.io/v1/tokenreviews", JSON, review);
+    // As upstream, the review echoes the token in `spec`. It must not be in the status.
+    let response: Value = serde_json::from_slice(&response).unwrap_or_default();
+    mark.assert_absent("the status of a review", response["status"].to_string());
+    api.assert_rejected(mark, "POST", path, JSON, format!(r#"{{"kind":"TokenRequest","spec":"{MARK}"}}"#));
+
+    let (status, response) = until("the account", || {
+        let response = api.call("POST", path, JSON, r#"{"apiVersion":"authentication.k8s.io/v1","kind":"TokenRequest","spec":{"expirationSeconds":600}}"#);
+        (response.0 != 404).then_some(response)
     });
-    assert_eq!(status, 201, "{}", String::from_utf8_lossy(&answer));
-    let answer: Value = serde_json::from_slice(&answer).expect("JSON");
-    let token = answer["status"]["token"].as_str().expect("a token");
-    let (status, answer) = api.bearer(token);
+    assert_eq!(status, 201, "{}", String::from_utf8_lossy(&response));
+    let response: Value = serde_json::from_slice(&response).expect("JSON");
+    let token = response["status"]["token"].as_str().expect("a token");
+
+    let (status, response) = api.bearer(token);
     assert_eq!(status, 403);
     let signature = token.rsplit('.').next().expect("a signature");
     let issued = Mark::new(signature);
-    issued.assert_absent("the answer to a token without rights", answer);
+    issued.assert_absent("the answer to a token without rights", response);
     issued
 }
 
-/// A server that answers every request so that a careless client would tell the mark.
+/// Starts a mock store that puts the mark into errors, redirects and malformed bodies, and returns its URL.
 fn malicious() -> String {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let url = format!("http://{}", listener.local_addr().expect("bound"));
@@ -378,15 +397,15 @@ fn store(name: &str, server: &str, token: &str) -> Value {
             "auth": {"tokenSecretRef": {"name": token, "key": "token"}}}}}})
 }
 
-/// The same backend by upstream's own provider for it.
+/// Like `store`, but with the `openBao` provider.
 fn open_bao(name: &str, server: &str, token: &str) -> Value {
-    let mut made = store(name, server, token);
-    let vault = made["spec"]["provider"]["vault"].take();
-    made["spec"]["provider"] = json!({ "openBao": vault });
-    made
+    let mut object = store(name, server, token);
+    let vault = object["spec"]["provider"]["vault"].take();
+    object["spec"]["provider"] = json!({ "openBao": vault });
+    object
 }
 
-/// Another cluster: this one, or one that nobody can trust.
+/// A store with the `kubernetes` provider. It reads `server`, which defaults to the cluster of `kubeconfig`.
 fn cluster(name: &str, kubeconfig: &Path, server: Option<&str>, token: &str) -> Value {
     let config = std::fs::read_to_string(kubeconfig).expect("a kubeconfig");
     let value = |key: &str| {
@@ -401,6 +420,7 @@ fn cluster(name: &str, kubeconfig: &Path, server: Option<&str>, token: &str) -> 
             "auth": {"token": {"bearerToken": {"name": token, "key": "token"}}}}}}})
 }
 
+/// An ExternalSecret that reads `store`, with `members` added to its spec.
 fn external(name: &str, store: &str, members: &Value) -> Value {
     let mut spec = json!({"refreshInterval": "1s", "secretStoreRef": {"name": store}});
     for (name, member) in members.as_object().expect("members") {
@@ -409,7 +429,7 @@ fn external(name: &str, store: &str, members: &Value) -> Value {
     json!({"apiVersion": "external-secrets.io/v1", "kind": "ExternalSecret", "metadata": {"name": name}, "spec": spec})
 }
 
-/// Syncs that succeed, and providers, answers, values and targets that fail.
+/// Creates ExternalSecrets that sync, and others that fail in the provider, the response, the value or the target.
 fn operator(coffer: &Coffer, api: &Api, kubectl: &Kubectl, bao: &OpenBao) {
     kubectl.ok(&["create", "serviceaccount", "reader"]);
     kubectl.ok(&["create", "role", "reader", "--verb=get,list", "--resource=secrets"]);
@@ -418,6 +438,7 @@ fn operator(coffer: &Coffer, api: &Api, kubectl: &Kubectl, bao: &OpenBao) {
     let malicious = malicious();
     let down = format!("http://127.0.0.1:{}", coffer_sim::peers::free_port());
     bao.write("db", json!({"value": MARK, "nested": {"a": MARK}, "text": format!("{{{MARK}")}));
+
     let token = |name: &str, token: &str| json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": name}, "stringData": {"token": token}});
     let one = |key: &str, property: &str| json!({"data": [{"secretKey": "value", "remoteRef": {"key": key, "property": property}}]});
     let mut items = vec![
@@ -483,7 +504,8 @@ fn operator(coffer: &Coffer, api: &Api, kubectl: &Kubectl, bao: &OpenBao) {
             items.push(external(&format!("{store}-{path}"), store, &one(path, "value")));
         }
     }
-    // One that is refused does not keep the others from being there.
+
+    // The objects are created one by one, so that a rejected one does not block the others.
     for item in items {
         let kind = item["kind"].as_str().expect("a kind").to_lowercase();
         let root = if kind == "secret" { "api/v1" } else { "apis/external-secrets.io/v1" };
@@ -494,19 +516,22 @@ fn operator(coffer: &Coffer, api: &Api, kubectl: &Kubectl, bao: &OpenBao) {
                 .api()
                 .wait_for(&format!("/{root}/namespaces/default/secretstores/{store}"), r#""conditions""#);
         }
-        let (status, answer) = api.call("POST", &path, JSON, item.to_string());
+        let (status, response) = api.call("POST", &path, JSON, item.to_string());
         assert!(
             status == 201 || item["metadata"]["name"] == "template",
             "{}",
-            String::from_utf8_lossy(&answer)
+            String::from_utf8_lossy(&response)
         );
     }
+
     until("every ExternalSecret to be ready or not", || {
         let list: Value =
             kubectl.api().object("/apis/external-secrets.io/v1/namespaces/default/externalsecrets")?;
-        let told = |item: &Value| item["status"]["conditions"].as_array().is_some_and(|all| !all.is_empty());
-        list["items"].as_array()?.iter().all(told).then_some(())
+        let has_condition =
+            |item: &Value| item["status"]["conditions"].as_array().is_some_and(|all| !all.is_empty());
+        list["items"].as_array()?.iter().all(has_condition).then_some(())
     });
+
     let ready = |name: &str| {
         kubectl.ok(&["get", "externalsecret", name, "-o", "jsonpath={.status.conditions[0].status}"])
     };
@@ -521,7 +546,7 @@ fn operator(coffer: &Coffer, api: &Api, kubectl: &Kubectl, bao: &OpenBao) {
     }
 }
 
-/// Pods whose volumes and environment cannot be made.
+/// Creates pods that use the marked values, some with volumes or variables that the node cannot build.
 fn node(coffer: &Coffer, kubectl: &Kubectl, mark: &Mark) {
     let pod = |name: &str, volume: Value, environment: Value| {
         json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name}, "spec": {
@@ -550,6 +575,7 @@ fn node(coffer: &Coffer, kubectl: &Kubectl, mark: &Mark) {
             kubectl.run_with_input(&["create", "-f", "-"], &pod(name, volume, environment).to_string());
         mark.assert_absent(name, output.stderr);
     }
+
     let map = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "marked"},
         "data": {"value": MAP_MARK}});
     kubectl.apply(&map.to_string());
@@ -558,28 +584,29 @@ fn node(coffer: &Coffer, kubectl: &Kubectl, mark: &Mark) {
         |path: &str| json!({"configMap": {"name": "marked", "items": [{"key": "value", "path": path}]}});
     for (name, sources) in [
         ("projected", json!([secret("a"), config("b")])),
-        // Two sources want one place, or a place below a file.
+        // Two sources have the same path, or one has a path below the other's file.
         ("overlap", json!([secret("a"), config("a")])),
         ("below", json!([secret("a"), config("a/b")])),
         ("no-map", json!([secret("a"), {"configMap": {"name": "missing"}}])),
     ] {
-        let mut made = pod(name, json!({}), json!([]));
-        made["spec"]["volumes"][0] = json!({"name": "v", "projected": {"sources": sources}});
+        let mut manifest = pod(name, json!({}), json!([]));
+        manifest["spec"]["volumes"][0] = json!({"name": "v", "projected": {"sources": sources}});
         let variable =
             json!([{"name": "M", "valueFrom": {"configMapKeyRef": {"name": "marked", "key": "value"}}}]);
-        made["spec"]["containers"][0]["env"] = variable;
-        made["spec"]["containers"][0]["envFrom"] =
+        manifest["spec"]["containers"][0]["env"] = variable;
+        manifest["spec"]["containers"][0]["envFrom"] =
             json!([{"secretRef": {"name": "json"}}, {"configMapRef": {"name": "marked"}}]);
-        let output = kubectl.run_with_input(&["create", "-f", "-"], &made.to_string());
+        let output = kubectl.run_with_input(&["create", "-f", "-"], &manifest.to_string());
         mark.assert_absent(name, output.stderr);
     }
+
     for name in ["good", "projected"] {
         kubectl.api().wait_for(&format!("/api/v1/namespaces/default/pods/{name}"), "node.coffer.dev/secrets");
     }
     let uid = kubectl.ok(&["get", "pod", "projected", "-o", "jsonpath={.metadata.uid}"]);
     let trace: Value = until("the projected files", || {
-        let life = coffer.trace("json");
-        let consumers = life["consumers"].as_array().cloned().unwrap_or_default();
+        let report = coffer.trace("json");
+        let consumers = report["consumers"].as_array().cloned().unwrap_or_default();
         consumers.into_iter().find(|one| one["kind"] == "file" && one["path"].to_string().contains(&uid))
     });
     let volume = Path::new(trace["path"].as_str().expect("a path"));
@@ -589,7 +616,7 @@ fn node(coffer: &Coffer, kubectl: &Kubectl, mark: &Mark) {
     });
 }
 
-/// Configuration files with the mark where a key is, or near one.
+/// Runs commands on malformed files that contain the mark, and checks that no output does.
 fn files(mark: &Mark, directory: &Path) {
     let head = "apiVersion: apiserver.config.k8s.io/v1\nkind: EncryptionConfiguration\n";
     let keys = |key: &str| {
@@ -600,6 +627,7 @@ fn files(mark: &Mark, directory: &Path) {
     let encoded = STANDARD.encode(MARK);
     let file = directory.join("marked");
     let name = file.to_str().expect("text");
+
     let configurations = [
         keys(&format!("'{MARK}'")),
         keys(&encoded),
@@ -620,6 +648,7 @@ fn files(mark: &Mark, directory: &Path) {
         assert_eq!(output.code, 1, "{config}");
         mark.assert_absent("config check", output.stderr + &output.stdout);
     }
+
     for content in [
         format!("{{ {MARK}"),
         format!("users: [{{name: a, user: {{token: '{MARK}' x}}}}]"),
@@ -630,6 +659,7 @@ fn files(mark: &Mark, directory: &Path) {
         assert_eq!(output.code, 3);
         mark.assert_absent("trace with a malformed kubeconfig", output.stderr + &output.stdout);
     }
+
     let malicious = malicious();
     for token in [MARK.to_owned(), format!("{MARK}\n{MARK}")] {
         std::fs::write(&file, token).expect("written");
@@ -643,20 +673,21 @@ fn files(mark: &Mark, directory: &Path) {
     }
 }
 
-/// Field cases S11, S17, S27, S33.
 #[test]
-fn s11_s17_s27_s33_a_marked_value_is_told_nowhere() {
+fn a_marked_value_leaks_nowhere() {
     let mark = Mark::new(MARK);
     let bao = OpenBao::start();
     let mut coffer = Coffer::up(loud, &[]);
     let kubectl = coffer.kubectl();
     let api = Api::new(coffer.kubeconfig());
+
     writes(&api, &mark);
     changes(&api, &mark);
     reads(&api, &mark);
     let issued = tokens(&api, &mark);
     operator(&coffer, &api, &kubectl, &bao);
     node(&coffer, &kubectl, &mark);
+
     let map_mark = Mark::new(MAP_MARK);
     for name in ["good", "json", "missing", "wrong"] {
         for format in ["table", "json", "yaml", "name"] {
@@ -664,6 +695,7 @@ fn s11_s17_s27_s33_a_marked_value_is_told_nowhere() {
             mark.assert_absent("trace", output.stdout + &output.stderr);
         }
     }
+
     for path in [
         "/metrics",
         "/api/v1/events",
@@ -674,16 +706,17 @@ fn s11_s17_s27_s33_a_marked_value_is_told_nowhere() {
         "/apis/external-secrets.io/v1/secretstores",
         "/apis/coordination.k8s.io/v1/leases",
     ] {
-        let (status, answer) = api.get(path, JSON);
+        let (status, response) = api.get(path, JSON);
         assert_eq!(status, 200, "{path}");
-        mark.assert_absent(path, &answer);
-        issued.assert_absent(path, &answer);
+        mark.assert_absent(path, &response);
+        issued.assert_absent(path, &response);
         if path != "/api/v1/configmaps" {
-            map_mark.assert_absent(path, &answer);
+            map_mark.assert_absent(path, &response);
         }
     }
+
     let log = coffer.log();
-    // The log is as fine as it gets, and libraries write into it too.
+    // Make sure that the log is at its finest level, or the checks below would prove little.
     assert!(log.contains("TRACE") && log.contains("DEBUG") && log.len() > 10_000, "{} bytes", log.len());
     coffer.end();
     mark.assert_absent("the log", coffer.log());
@@ -693,7 +726,7 @@ fn s11_s17_s27_s33_a_marked_value_is_told_nowhere() {
 }
 
 #[test]
-fn s17_files_with_marks_are_told_nowhere() {
+fn files_with_marked_values_leak_nowhere() {
     let directory = tempfile::tempdir().expect("a directory");
     files(&Mark::new(MARK), directory.path());
 }

@@ -28,7 +28,7 @@ fn helm(line: &str) -> Output {
     run(Command::new(program("helm")).args(line.split_whitespace()).current_dir(pages::path("")))
 }
 
-/// Without the CRDs, unless `flags` ask for them.
+/// Runs `helm template` on the chart. The CRDs are omitted unless `flags` enable them.
 pub(crate) fn template(flags: &str) -> Output {
     helm(&format!("template coffer {CHART} --namespace=coffer --set=installCRDs=false {flags}"))
 }
@@ -174,6 +174,7 @@ fn every_container_has_valid_arguments_and_probes() {
     // `--help` comes last, so the parser reads every argument before it.
     let parse = |arguments: &[&str]| run(quiet().args(arguments).arg("--help"));
     assert_eq!(parse(&["operator", "--concurrent=many"]).code, 2);
+
     let restarter =
         format!("{EVERYTHING} --set=restarts.enabled=false,restarter.create=true --set=extraArgs=null");
     for (flags, count) in [
@@ -209,6 +210,7 @@ fn a_blank_value_equals_an_empty_one() {
         let members = values.as_object()?.iter().filter(|(name, _)| !name.starts_with("node-role"));
         Some(members.filter_map(|(name, value)| Some((name.clone(), blanks(value)?))).collect())
     }
+
     let defaults = documents(&succeeds(helm(&format!("show values {CHART}")))).remove(0);
     let file = tempfile::NamedTempFile::new().expect("a file");
     std::fs::write(&file, blanks(&defaults).expect("an object").to_string()).expect("written");
@@ -226,8 +228,10 @@ fn null_is_accepted_for_each_of_esos_values() {
         let members = values.as_object()?.iter().filter(|(name, _)| *name != "create");
         Some(members.filter_map(|(name, value)| Some((name.clone(), nulls(value, depth)?))).collect())
     }
+
     let eso = std::fs::read_to_string(program("external-secrets-chart").join("values.yaml")).expect("a file");
-    let (eso, file) = (documents(&eso).remove(0), tempfile::NamedTempFile::new().expect("a file"));
+    let eso = documents(&eso).remove(0);
+    let file = tempfile::NamedTempFile::new().expect("a file");
     for depth in 1..=4 {
         std::fs::write(&file, nulls(&eso, depth).expect("an object").to_string()).expect("written");
         let objects = render(&format!("--values={}", file.path().display()));
@@ -306,12 +310,14 @@ apiVersion: external-secrets.io/v1\nkind: ExternalSecret\nmetadata: {name: e, na
 spec: {secretStoreRef: {name: s}, data: [{secretKey: k, remoteRef: {key: k}}]}";
     const APPLY: [&str; 4] = ["apply", "--server-side", "--validate=false", "-f-"];
     for values in ["scopedRBAC=true", "processClusterStore=false"] {
-        let (etcd, directory) = (Etcd::start(), tempfile::tempdir().expect("a directory"));
+        let etcd = Etcd::start();
+        let directory = tempfile::tempdir().expect("a directory");
         let pki = Pki::create(&directory.path().join("pki"));
         let server = Coffer::apiserver(quiet, &etcd, &pki, &ApiserverOptions::default());
         let kubectl = server.kubectl();
         kubectl.ok(&["create", "--validate=false", "-f", &pages::path("deploy/crds").to_string_lossy()]);
         kubectl.ok(&["create", "namespace", "coffer"]);
+
         let flags = format!(
             "--set={values},webhook.create=false,leaderElect=false --show-only=templates/operator.yaml"
         );
@@ -324,6 +330,7 @@ spec: {secretStoreRef: {name: s}, data: [{secretKey: k, remoteRef: {key: k}}]}";
         let kubeconfig = directory.path().join("kubeconfig");
         assert!(admin.contains("/admin."));
         std::fs::write(&kubeconfig, admin.replace("/admin.", "/operator.")).expect("written");
+
         let mut command = quiet();
         command.args(arguments(find(&documents(&manifests), "Deployment", "coffer")));
         command.args(["--metrics-addr=0", "--live-addr=0"]).env("KUBECONFIG", kubeconfig);
@@ -340,7 +347,8 @@ fn the_script_releases_push_secrets_only_for_an_uninstall() {
     const PUSH: &str = "apiVersion: external-secrets.io/v1alpha1\nkind: PushSecret
 metadata: {name: p, namespace: default, finalizers: [pushsecret.externalsecrets.io/finalizer, example.com/own]}
 spec: {secretStoreRefs: [{name: s}], selector: {secret: {name: s}}}";
-    let (etcd, directory) = (Etcd::start(), tempfile::tempdir().expect("a directory"));
+    let etcd = Etcd::start();
+    let directory = tempfile::tempdir().expect("a directory");
     let pki = Pki::create(&directory.path().join("pki"));
     let server = Coffer::apiserver(quiet, &etcd, &pki, &ApiserverOptions::default());
     let kubectl = server.kubectl();
@@ -355,6 +363,7 @@ spec: {secretStoreRefs: [{name: s}], selector: {secret: {name: s}}}";
         command.env("PATH", &path).env("HOME", directory.path()).env("KUBECONFIG", server.kubeconfig());
         run(command.args(flags))
     };
+
     let finalizers =
         || kubectl.ok(&["get", "pushsecret/p", "-n=default", "-o=jsonpath={.metadata.finalizers[*]}"]);
     succeeds(script(&[]));

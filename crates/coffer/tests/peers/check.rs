@@ -106,6 +106,7 @@ fn first_error(server: &KubeApiserver, check: &str, text: &str) {
     });
 }
 
+/// Waits until `coffer check` succeeds with `text` in its output.
 fn passes(server: &KubeApiserver, text: &str) {
     until(text, || Some(coffer(server, &["check"])).filter(|it| it.code == 0 && it.stdout.contains(text)));
 }
@@ -153,7 +154,7 @@ fn register_webhook(server: &KubeApiserver, port: u16) {
     server.kubectl().apply(&configuration.to_string());
 }
 
-/// It borrows the API server's certificate, which is valid for the loopback address.
+/// Starts `coffer webhook` with the API server's certificate, which is valid for the loopback address.
 fn start_webhook(server: &KubeApiserver, port: u16, directory: &Path) -> Process {
     for (from, to) in [("ca.crt", "ca.crt"), ("apiserver.crt", "tls.crt"), ("apiserver.key", "tls.key")] {
         std::fs::copy(server.pki().path(from), directory.join(to)).expect("copied");

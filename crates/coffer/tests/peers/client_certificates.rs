@@ -4,7 +4,8 @@ use coffer_sim::peers::{ApiserverOptions, Coffer, Etcd, Kubectl, Pki, run};
 
 #[test]
 fn a_version_1_certificate_authenticates_only_with_a_valid_chain() {
-    let (etcd, directory) = (Etcd::start(), tempfile::tempdir().unwrap());
+    let etcd = Etcd::start();
+    let directory = tempfile::tempdir().unwrap();
     let [pki, stranger] = ["pki", "stranger"].map(|name| Pki::create(&directory.path().join(name)));
     let server = Coffer::apiserver(crate::quiet, &etcd, &pki, &ApiserverOptions::default());
     let url = server.kubectl().ok(&["config", "view", "-o", "jsonpath={.clusters[0].cluster.server}"]);

@@ -16,7 +16,8 @@ struct Kind {
     header: String,
     /// The flag or the admission plugin that reads the file.
     reader: String,
-    /// The file from its third line, and the errors as `LINE:COLUMN: message`.
+    /// Pairs of a file's content after the header, and its errors as `LINE:COLUMN: message`. Text between « and » is
+    /// expected only from `config check`.
     cases: Vec<(String, Vec<String>)>,
 }
 
@@ -29,6 +30,7 @@ fn invalid_files_get_the_errors_of_kube_apiserver_with_their_positions() {
             .iter()
             .map(move |(body, errors)| (&kind.reader, format!("{}\n{body}\n", kind.header), errors))
     }));
+
     let etcd = Etcd::start();
     let pki = Pki::create(&etcd.directory().join("pki"));
     let upstream: BTreeMap<String, String> = recorded("config-errors", || {
@@ -39,6 +41,7 @@ fn invalid_files_get_the_errors_of_kube_apiserver_with_their_positions() {
         });
         messages.collect()
     });
+
     let mut wrong = Vec::new();
     for (reader, file, errors) in cases {
         let server = start(quiet().arg("apiserver"), &etcd, &pki, reader, &file);
@@ -48,6 +51,7 @@ fn invalid_files_get_the_errors_of_kube_apiserver_with_their_positions() {
         if (server.code, check.code, &check.stderr) != (1, 1, &expected) {
             wrong.push(format!("{file}expected {expected}actual   {}", check.stderr));
         }
+
         for output in [upstream.get(&file).expect(STALE), &server.stderr] {
             let messages = errors.iter().map(|error| error.split_once(": ").expect("a position").1);
             if !messages
@@ -72,6 +76,7 @@ fn start(server: &mut Command, etcd: &Etcd, pki: &Pki, reader: &str, file: &str)
         write("admission", &format!("{header}\nplugins: [{{name: {reader}, path: file}}]"));
         server.args(["--admission-control-config-file=admission", "--enable-admission-plugins", reader]);
     }
+
     server.args([
         "--bind-address=127.0.0.1",
         "--advertise-address=127.0.0.1",

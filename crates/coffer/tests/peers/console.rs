@@ -14,7 +14,9 @@ resources:
 
 #[test]
 fn the_console_follows_a_rotation_from_stale_to_current_in_chromium() {
-    let (etcd, bao, directory) = (Etcd::start(), OpenBao::start(), tempfile::tempdir().expect("a directory"));
+    let etcd = Etcd::start();
+    let bao = OpenBao::start();
+    let directory = tempfile::tempdir().expect("a directory");
     let encryption = directory.path().join("encryption.yaml");
     std::fs::write(&encryption, ENCRYPTION).expect("written");
     // Compaction would remove the history in the middle of a slow run.
@@ -23,6 +25,7 @@ fn the_console_follows_a_rotation_from_stale_to_current_in_chromium() {
         ApiserverOptions { encryption: Some(&encryption), more: &more, ..ApiserverOptions::default() };
     let server = KubeApiserver::start_with_roles(&etcd, &options);
     server.pki().certificate("developer", "developer", &[], &[]);
+
     let python = std::fs::read_link(program("playwright")).expect("a link into the virtual environment");
     let status = Command::new(python)
         .arg("-B")

@@ -1,7 +1,7 @@
-//! Raw requests about custom resources, to the stock kube-apiserver and to the built binary.
+//! Raw requests about custom resources, sent to kube-apiserver and to Coffer.
 //!
-//! As [`crate::requests`]: the same requests in the same order, and the same answers but for
-//! [`DIFFERENCES`], where ours are in `differences/custom.json`.
+//! As in [`crate::requests`], both servers get the same requests in the same order, and must return the same
+//! responses. The exceptions are in [`DIFFERENCES`], and Coffer's responses to them are in `differences/custom.json`.
 
 mod changes;
 mod conversion;
@@ -30,14 +30,14 @@ const TABLE: &str = "application/json;as=Table;v=v1;g=meta.k8s.io";
 const PARTIAL: &str = "application/json;as=PartialObjectMetadata;v=v1;g=meta.k8s.io";
 const DEFINITIONS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
 
-/// Definitions, and where their objects are.
+/// Each CRD, with the path of its objects.
 const KINDS: &[(&str, &str)] = &[
     (scale::DEFINITION, scale::GEARS),
     (selectors::DEFINITION, selectors::SHIRTS),
     (values::DEFINITION, values::LAMPS),
 ];
 
-/// Requests whose answers differ, each with the reason.
+/// The requests whose responses differ, each with the reason.
 const DIFFERENCES: &[&[(&str, &str)]] = &[scale::DIFFERENCES, selectors::DIFFERENCES, values::DIFFERENCES];
 
 fn requests() -> impl Iterator<Item = &'static Request> {
@@ -46,33 +46,34 @@ fn requests() -> impl Iterator<Item = &'static Request> {
 
 #[test]
 fn requests_about_custom_resources_get_the_answers_of_kube_apiserver() {
-    let (from_stock, from_coffer) = both("custom", |kubeconfig| block_on(ask_all(kubeconfig)));
-    let (requests, differences): (Vec<Request>, Vec<_>) =
-        (requests().copied().collect(), DIFFERENCES.iter().copied().flatten().copied().collect());
+    let (from_stock, from_coffer) = both("custom", |kubeconfig| block_on(send_all(kubeconfig)));
+    let requests: Vec<Request> = requests().copied().collect();
+    let differences: Vec<_> = DIFFERENCES.iter().copied().flatten().copied().collect();
     compare("custom.json", &requests, &differences, &from_stock, &from_coffer);
 }
 
-async fn ask_all(kubeconfig: &Path) -> Vec<Value> {
+async fn send_all(kubeconfig: &Path) -> Vec<Value> {
     let client = client(kubeconfig).await;
     let masks = masks();
     for (definition, path) in KINDS {
-        let made = ask(&client, &("POST", DEFINITIONS, YAML, definition), &masks).await;
-        assert_eq!(made["code"], 201, "{made}");
+        let created = ask(&client, &("POST", DEFINITIONS, YAML, definition), &masks).await;
+        assert_eq!(created["code"], 201, "{created}");
         served(&client, path).await;
     }
-    let mut answers = Vec::new();
+
+    let mut responses = Vec::new();
     for request in requests() {
-        answers.push(in_order(ask(&client, request, &masks).await));
+        responses.push(in_order(ask(&client, request, &masks).await));
     }
-    answers
+    responses
 }
 
-/// Upstream walks maps, and tells what is wrong in any order.
-fn in_order(mut answer: Value) -> Value {
-    if let Some(warnings) = answer["warning"].as_array_mut() {
+/// Sorts the warnings and the causes of a response. Upstream iterates over maps, so its order varies.
+fn in_order(mut response: Value) -> Value {
+    if let Some(warnings) = response["warning"].as_array_mut() {
         warnings.sort_by_key(Value::to_string);
     }
-    for document in answer["body"].as_array_mut().into_iter().flatten() {
+    for document in response["body"].as_array_mut().into_iter().flatten() {
         let Some(causes) = document.pointer_mut("/details/causes").and_then(Value::as_array_mut) else {
             continue;
         };
@@ -89,14 +90,14 @@ fn in_order(mut answer: Value) -> Value {
             document["message"] = format!("{head} is invalid: [{}]", texts.join(", ")).into();
         }
     }
-    answer
+    response
 }
 
-/// Waits until objects of a definition are served, with a cache that is filled.
+/// Waits until the objects at `path` can be listed, which means that their CRD is served and its cache is filled.
 async fn served(client: &Client, path: &'static str) {
     for _ in 0..1800 {
-        let answer = ask(client, &("GET", path, "", ""), &masks()).await;
-        if answer["code"] == 200 {
+        let response = ask(client, &("GET", path, "", ""), &masks()).await;
+        if response["code"] == 200 {
             return;
         }
         tokio::time::sleep(Duration::from_millis(100)).await;

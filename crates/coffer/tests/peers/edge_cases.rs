@@ -51,7 +51,7 @@ async fn observe(kubeconfig: &Path) -> Vec<Value> {
         observed.push(json!([response["kind"], response["message"], volumes]));
     }
 
-    // kube-apiserver alone has no controller that creates it.
+    // kube-apiserver runs without the controller that creates the default ServiceAccount.
     let account = json!({"metadata": {"name": "gated"}});
     send("POST", "/api/v1/namespaces/default/serviceaccounts", account).await;
     let pod = json!({"metadata": {"name": "gated"}, "spec": {

@@ -31,7 +31,7 @@ fn the_three_deployments_run_unchanged() {
     let first_ca = release.mount_certificates();
     webhook.wait_for("/readyz", 200);
     controller.wait_for("/readyz", 500);
-    // Only counted: calls reach the webhook through its Service's external name.
+    // The controller only counts these addresses. Calls reach the webhook through its Service's external name.
     let subsets = json!([{"addresses": [{"ip": "192.0.2.1"}], "ports": [{"port": 443}]}]);
     release.apply(
         &json!({"apiVersion": "v1", "kind": "Endpoints", "metadata": {"name": WEBHOOK}, "subsets": subsets}),
@@ -133,6 +133,7 @@ fn versions_are_converted(release: &Release) {
     assert_eq!(version, "external-secrets.io/v1beta1");
 }
 
+/// ESO's chart, installed on a kube-apiserver.
 struct Release {
     server: KubeApiserver,
     kubectl: Kubectl,
@@ -149,6 +150,7 @@ impl Release {
         });
         let directory = tempfile::tempdir().expect("a directory");
         let release = Self { kubectl: server.kubectl(), server, directory, port: free_port() };
+
         let values = "--set=leaderElect=true,extendedMetricLabels=true,processClusterPushSecret=false,webhook.service.enabled=false";
         let chart = run(Command::new(program("helm"))
             .args(["template", OPERATOR, "--namespace=default", values])
@@ -165,6 +167,7 @@ impl Release {
                 .stdout
                 .replace("path: /validate", &format!("port: {}\n      path: /validate", release.port)),
         );
+
         release.kubectl.ok(&["create", "service", "externalname", WEBHOOK, "--external-name=localhost"]);
         // Newer charts grant this for --metrics-auth.
         release.bind("system:auth-delegator", OPERATOR);
@@ -208,7 +211,7 @@ impl Release {
         })
     }
 
-    /// Returns the CA.
+    /// Writes the webhook's Secret to files, as the kubelet would, and returns its CA.
     fn mount_certificates(&self) -> Value {
         let data = self.wait_for(&format!("secret/{WEBHOOK}"), "/data");
         for name in ["ca.crt", "tls.crt", "tls.key"] {
@@ -234,6 +237,7 @@ impl Release {
         let arguments =
             pod["containers"][0]["args"].as_array().expect("arguments").iter().filter_map(Value::as_str);
         let [probes, metrics] = [(); 2].map(|()| format!("127.0.0.1:{}", free_port()));
+
         let mut command = crate::quiet();
         command.arg0("/bin/external-secrets").args(arguments).args(more);
         command.args([

@@ -40,6 +40,7 @@ fn an_expiry_is_recorded_causes_a_refresh_and_is_a_failure_once_it_has_passed() 
     write(&bao, "sys/mounts/plain", json!({"type": "kv"}));
     write(&bao, "leased/db", json!({"password": "leased-password", "ttl": "6s"}));
     write(&bao, "plain/db", json!({"password": "plain-password", "ttl": "6s"}));
+
     let coffer = Coffer::up(loud, &[]);
     let kubectl = coffer.kubectl();
     kubectl.ok(&[
@@ -49,6 +50,7 @@ fn an_expiry_is_recorded_causes_a_refresh_and_is_a_failure_once_it_has_passed() 
         "login",
         &format!("--from-literal=token={}", OpenBao::TOKEN),
     ]);
+
     let login = json!({"tokenSecretRef": {"name": "login", "key": "token"}});
     let provider = json!({"server": bao.url(), "version": "v1", "auth": login});
     let stored = |name: &str| {
@@ -78,6 +80,7 @@ fn an_expiry_is_recorded_causes_a_refresh_and_is_a_failure_once_it_has_passed() 
         ),
     ];
     kubectl.apply(&manifests.concat());
+
     let expiry = |name: &str| coffer.trace(name)["credentialExpires"].as_str()?.parse::<Timestamp>().ok();
     let status = |name: &str, field: &str| {
         kubectl.ok(&["get", "es", name, "-o", &format!("jsonpath={{.status.{field}}}")])
@@ -106,12 +109,14 @@ fn an_expiry_is_recorded_causes_a_refresh_and_is_a_failure_once_it_has_passed() 
     let value =
         kubectl.ok(&["get", "secret", "plain", "-o", "go-template={{.data.password | base64decode}}"]);
     assert_eq!(value, "newer-password");
+
     let mut merging =
         json!({"secretStoreRef": {"name": "bao"}, "dataFrom": [{"extract": {"key": "plain/db"}}]});
     merging["target"] = json!({"name": "absent", "creationPolicy": "Merge"});
     kubectl.apply(&external_secret("merging", merging));
     let absent = coffer.ask(&["refresh", "es/merging"]);
     assert!(absent.code == 1 && absent.stderr.contains("has written nothing"), "{}", absent.stderr);
+
     let never = coffer.ask(&["refresh", "es/certificate"]);
     assert!(never.code == 1 && never.stderr.contains("never refreshes"), "{}", never.stderr);
     assert_eq!(coffer.ask(&["rotate", "deployment/plain"]).code, 2);

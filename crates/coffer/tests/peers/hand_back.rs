@@ -52,6 +52,7 @@ fn a_password_beside_an_edited_key_gets_a_hash_that_eso_accepts() {
             (secret.annotation(HASH_ANNOTATION) == Some(&hash), hash)
         })
     };
+
     for name in ["api", "db"] {
         kubectl.ok(&["patch", "secret", name, "-p", r#"{"stringData": {"host": "b"}}"#]);
     }
@@ -104,6 +105,7 @@ fn a_new_hash_does_not_hide_the_damage_of_a_neighbour() {
         "-p",
         r#"{"spec": {"controller": "other"}}"#,
     ]);
+
     let edit =
         |data: &str| kubectl.ok(&["patch", "secret", "db", "-p", &format!(r#"{{"stringData": {data}}}"#)]);
     let hand_back = || coffer.ask(&["operator", "hand-back"]);
@@ -125,6 +127,7 @@ fn objects_with_a_generator_that_eso_lacks_are_at_risk() {
         "issue": request(""), "result": {"keys": {"token": "$.token"}, "id": "$.id"},
         "check": request("{{ .credential.token }}"), "revoke": request("{{ .credential.id }}"),
     });
+
     let coffer = Coffer::up(crate::loud, &[]);
     let kubectl = coffer.kubectl();
     let apply = |group: &str, kind: &str, spec: serde_json::Value| {
@@ -133,6 +136,7 @@ fn objects_with_a_generator_that_eso_lacks_are_at_risk() {
             json!({"apiVersion": version, "kind": kind, "metadata": {"name": "password"}, "spec": spec});
         kubectl.apply(&object.to_string());
     };
+
     let wrapped = json!({"kind": "HttpCredential", "generator": {"httpCredentialSpec": spec}});
     apply("generators.external-secrets.io", "ClusterGenerator", wrapped);
     apply("generators.coffer.dev", "HttpCredential", spec);
@@ -146,6 +150,7 @@ fn objects_with_a_generator_that_eso_lacks_are_at_risk() {
         kubectl.apply(&external_secret(name, "{}").replace("Password", kind));
     }
     kubectl.ok(&["wait", "--timeout=10m", "--for=condition=Ready", "externalsecrets", "--all"]);
+
     let output = coffer.ask(&["operator", "hand-back"]);
     let listed = output.stdout.matches("ESO has no generator HttpCredential").count();
     assert_eq!((output.code, listed), (1, 3), "{}", output.stdout);

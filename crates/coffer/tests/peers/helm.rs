@@ -1,4 +1,4 @@
-//! Helm installs, upgrades, rolls back and removes a chart, and is told the same by coffer and by kube-apiserver.
+//! Helm installs, upgrades, rolls back and removes a chart, with the same results on Coffer and on kube-apiserver.
 
 use std::path::Path;
 use std::process::Command;
@@ -66,11 +66,11 @@ const COMMANDS: [&str; 13] = [
     "uninstall one --namespace helm",
 ];
 
-/// What is shown of each object.
+/// The kubectl flag that selects the compared fields of each object.
 const SHOWN: &str = "--output=jsonpath={range .items[*]}{.kind} {.metadata.name} {.type} {.data} {.spec} {.metadata.labels} {.metadata.annotations} {.metadata.managedFields[*].manager}{\"\\n\"}{end}";
 
-/// Without times, which differ.
-fn timeless(text: &str) -> String {
+/// Masks the times in Helm's output.
+fn mask_times(text: &str) -> String {
     let line = |line: &str| match line.split_once(": ") {
         Some((name @ ("LAST DEPLOYED" | "  last deployed"), _)) => format!("{name}: TIME"),
         _ => line.to_owned(),
@@ -84,7 +84,7 @@ fn timeless(text: &str) -> String {
     text.lines().map(line).collect::<Vec<_>>().join("\n")
 }
 
-/// What helm said, and what was there after each command.
+/// Runs `COMMANDS`, and returns for each its exit code, its output and the objects that exist afterwards.
 fn run(kubeconfig: &Path, kubectl: &Kubectl, directory: &Path) -> Vec<String> {
     let chart = directory.join("lamp");
     for (file, text) in [
@@ -97,6 +97,7 @@ fn run(kubeconfig: &Path, kubectl: &Kubectl, directory: &Path) -> Vec<String> {
         std::fs::create_dir_all(path.parent().expect("a folder")).expect("made");
         std::fs::write(path, text).expect("written");
     }
+
     let mut all = Vec::new();
     for command in COMMANDS {
         let arguments = command.split(' ').map(|word| if word == "CHART" { "lamp" } else { word });
@@ -107,15 +108,21 @@ fn run(kubeconfig: &Path, kubectl: &Kubectl, directory: &Path) -> Vec<String> {
             .env("HOME", directory)
             .output()
             .expect("helm starts");
-        let said = [&output.stdout, &output.stderr].map(|text| timeless(&String::from_utf8_lossy(text)));
+        let printed = [&output.stdout, &output.stderr].map(|text| mask_times(&String::from_utf8_lossy(text)));
+
         let get = |arguments: &[&str]| {
             let output =
                 kubectl.run(&[&["get", "--namespace=helm", "--ignore-not-found"], arguments].concat());
             format!("{}{}", output.stdout, output.stderr)
         };
         let named = ["secrets/one", "configmaps/one", "lamps/one", "serviceaccounts/one", SHOWN];
-        let there = [get(&named), get(&["secrets", "--output=name"])].concat();
-        all.push(format!("$ helm {command}\n{:?}\n{}\n{}\n{there}", output.status.code(), said[0], said[1]));
+        let objects = [get(&named), get(&["secrets", "--output=name"])].concat();
+        all.push(format!(
+            "$ helm {command}\n{:?}\n{}\n{}\n{objects}",
+            output.status.code(),
+            printed[0],
+            printed[1]
+        ));
     }
     all
 }
@@ -129,11 +136,12 @@ fn helm_is_told_the_same_as_by_kube_apiserver() {
     for ((found, expected), command) in found.iter().zip(&expected).zip(COMMANDS) {
         assert_eq!(found, expected, "{command}");
     }
+
     // Commands that all fail would be equal, too.
     let failed: Vec<&str> = COMMANDS
         .into_iter()
         .zip(&found)
-        .filter(|(_, told)| !told.contains("\nSome(0)\n"))
+        .filter(|(_, result)| !result.contains("\nSome(0)\n"))
         .map(|(command, _)| command)
         .collect();
     assert_eq!(failed, [COMMANDS[1], COMMANDS[10], COMMANDS[12]]);

@@ -1,5 +1,5 @@
-//! A stock kube-apiserver and coffer on one etcd, with one EncryptionConfiguration: each reads all
-//! that the other wrote, and writes the same.
+//! kube-apiserver and Coffer on one etcd, with one EncryptionConfiguration. Each reads everything that the other wrote,
+//! and both write the same objects for the same requests.
 
 use std::collections::BTreeMap;
 
@@ -12,11 +12,11 @@ use super::loud;
 use coffer_sim::marks::Mark;
 
 const KEY: &str = "MDEyMzQ1Njc4OWFiY2RlZjAxMjM0NTY3ODlhYmNkZWY=";
-/// What both servers encrypt.
+/// The resources that both servers encrypt.
 const ENCRYPTED: [&str; 5] =
     ["secrets", "configmaps", "serviceaccounts", "leases.coordination.k8s.io", "widgets.example.com"];
 
-/// `size` bytes in which every value occurs.
+/// `size` bytes of a pattern that runs through all byte values.
 fn bytes(size: usize) -> Vec<u8> {
     (0..size).map(|at| (at.wrapping_mul(31) ^ (at >> 8)) as u8).collect()
 }
@@ -130,7 +130,7 @@ fn custom(kind: &str) -> Value {
     )
 }
 
-/// Documents one after the other.
+/// Joins objects into a stream of YAML documents.
 fn list(items: Vec<Value>) -> String {
     items.iter().map(|item| format!("---\n{item}\n")).collect()
 }
@@ -163,7 +163,7 @@ fn write_custom(kubectl: &Kubectl, namespace: &str, kind: &str) {
     let mut last = String::new();
     let started = std::time::Instant::now();
     while started.elapsed().as_secs() < 180 {
-        // Unknown fields are pruned, not refused.
+        // The server prunes the unknown field, which kubectl would otherwise reject.
         let arguments = ["create", "--validate=ignore", "-n", namespace, "-f", "-"];
         let output = kubectl.run_with_input(&arguments, &item);
         if output.code == 0 {
@@ -186,19 +186,20 @@ fn objects(kubectl: &Kubectl, path: &str) -> BTreeMap<String, Value> {
         .collect()
 }
 
-/// What does not depend on who wrote it, when, and where.
-fn essence(mut object: Value) -> Value {
+/// Removes the fields that depend on when and where an object was written.
+fn comparable(mut object: Value) -> Value {
     let metadata = object["metadata"].as_object_mut().expect("metadata");
     for field in ["uid", "resourceVersion", "creationTimestamp", "namespace"] {
         metadata.remove(field).expect(field);
     }
-    // A server that kept none shows as a difference to the other.
+    // If a server wrote no managedFields, that shows as a difference from the other.
     for entry in metadata.get_mut("managedFields").and_then(Value::as_array_mut).into_iter().flatten() {
         entry.as_object_mut().expect("an entry").remove("time").expect("a time");
     }
     crate::requests::managers_in_order(object)
 }
 
+/// Describes the first difference between two sets of objects, if there is one.
 fn same(what: &str, left: &BTreeMap<String, Value>, right: &BTreeMap<String, Value>) -> Result<(), String> {
     let names = |map: &BTreeMap<String, Value>| map.keys().cloned().collect::<Vec<_>>();
     if names(left) != names(right) {
@@ -213,6 +214,7 @@ fn same(what: &str, left: &BTreeMap<String, Value>, right: &BTreeMap<String, Val
     Ok(())
 }
 
+/// Each resource's API path and plural, and the number of its objects that the test writes to a namespace.
 const PATHS: [(&str, &str, usize); 6] = [
     ("/api/v1", "secrets", 25),
     ("/api/v1", "configmaps", 2),
@@ -235,14 +237,16 @@ fn interchange(provider: &str) {
         "resources": [{"resources": ENCRYPTED, "providers": [{provider: settings}]}],
     });
     std::fs::write(&config, text.to_string()).expect("written");
+
     let options = ApiserverOptions { encryption: Some(&config), ..ApiserverOptions::default() };
     let original = KubeApiserver::start(&etcd, &options);
     let coffer = Coffer::apiserver(loud, &etcd, original.pki(), &options);
-    let (theirs, ours) = (original.kubectl(), coffer.kubectl());
+    let theirs = original.kubectl();
+    let ours = coffer.kubectl();
 
     write(&theirs, "from-original");
     write(&ours, "from-coffer");
-    // Each definition is made through one server and used through the other.
+    // Each CRD is created through one server and used through both.
     theirs.apply(&definition("Widget").to_string());
     ours.apply(&definition("Gadget").to_string());
     for kind in ["Widget", "Gadget"] {
@@ -255,9 +259,10 @@ fn interchange(provider: &str) {
         for namespace in ["from-original", "from-coffer"] {
             let path = format!("{base}/namespaces/{namespace}/{plural}");
             let started = std::time::Instant::now();
-            // Each server hears of the other's last writes through its watch of etcd.
+            // Each server sees the other's last writes only when they arrive through its watch of etcd.
             let found = loop {
-                let (read, reread) = (objects(&theirs, &path), objects(&ours, &path));
+                let read = objects(&theirs, &path);
+                let reread = objects(&ours, &path);
                 let last = match same(&path, &read, &reread) {
                     Ok(()) if read.len() == expected => break read,
                     Ok(()) => format!("{path}: {} objects", read.len()),
@@ -267,19 +272,22 @@ fn interchange(provider: &str) {
             };
             written.push(found);
         }
+
         let [original, coffer] = [0, 1].map(|at| -> BTreeMap<String, Value> {
-            written[at].iter().map(|(name, object)| (name.clone(), essence(object.clone()))).collect()
+            written[at].iter().map(|(name, object)| (name.clone(), comparable(object.clone()))).collect()
         });
         if let Err(difference) = same(plural, &original, &coffer) {
             panic!("{provider}: original, then coffer, wrote {difference}");
         }
     }
+
     for path in ["/api/v1/namespaces/from-original", "/api/v1/namespaces/from-coffer"] {
         let get = |kubectl: &Kubectl| -> Value {
             serde_json::from_str(&kubectl.ok(&["get", "--raw", path])).expect("JSON")
         };
         assert_eq!(get(&theirs), get(&ours), "{provider}");
     }
+
     let prefix = match provider {
         "identity" => "k8s\0".to_owned(),
         _ => format!("k8s:enc:{provider}:v1:key1:"),

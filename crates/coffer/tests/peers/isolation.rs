@@ -1,4 +1,4 @@
-//! The operator among a tenant's slow, huge and malformed objects, beside a stock kube-apiserver.
+//! The operator on kube-apiserver, with a tenant whose objects are slow, huge or malformed.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
@@ -11,9 +11,9 @@ use serde_json::{Value, json};
 
 use crate::memory::memory;
 
-/// KiB.
+/// The limit on the operator's peak memory, in KiB.
 const MEMORY_LIMIT: u64 = 200 * 1024;
-/// Each has its own store and queue lane, so all of their objects run at once.
+/// The number of namespaces with such objects. Each has its own store and queue lane, so all of them run at once.
 const BAD_NAMESPACES: usize = 6;
 const SLOW: &str = "{{ range until 40 }}{{ $_ := bcrypt $.value }}{{ end }}{{ .value }}";
 
@@ -100,12 +100,15 @@ fn stop(operator: &mut Process) {
 fn the_worst_objects_of_one_tenant_stop_nothing_and_fit_in_200_mib() {
     let etcd = Etcd::start();
     let server = KubeApiserver::start_with_roles(&etcd, &ApiserverOptions::default());
-    let (kubectl, directory) = (Kubectl::new(server.kubeconfig()), tempfile::tempdir().expect("a directory"));
+    let kubectl = Kubectl::new(server.kubeconfig());
+    let directory = tempfile::tempdir().expect("a directory");
     install_crds(&kubectl);
     let account = server
         .install(&Release::of(Controller::Operator).set("leaderElectionID=external-secrets-controller"));
+
     let start = |name: &str| {
-        let (port, mut command) = (free_port(), crate::quiet());
+        let port = free_port();
+        let mut command = crate::quiet();
         command.args(["operator", "--metrics-addr=0", "--enable-leader-election"]);
         command.arg(format!("--kubeconfig={}", account.kubeconfig.display()));
         command.arg(format!("--live-addr=127.0.0.1:{port}"));
@@ -130,11 +133,13 @@ fn the_worst_objects_of_one_tenant_stop_nothing_and_fit_in_200_mib() {
     create(&kubectl, "good", good.into_iter().chain(plain).collect());
     await_message(&kubectl, "good", "externalsecret/db", "secret synced");
     await_message(&kubectl, "good", "pushsecret/out", "synced successfully");
+
     let renewed =
         || kubectl.ok(&["get", "leases", "-n", "default", "-o", "jsonpath={.items[*].spec.renewTime}"]);
     let before = renewed();
     until("the Lease is renewed", || (renewed() != before).then_some(()));
     assert!(responds(port, "/healthz") && responds(port, "/readyz"));
+
     for namespace in &bad {
         await_message(&kubectl, namespace, "externalsecret/slow", "limit of 5000000 steps");
         await_message(&kubectl, namespace, "externalsecret/wide", "limit of 8 MiB");

@@ -1,5 +1,5 @@
-//! KMS plugins beside the originals: coffer with a plugin that owes it nothing, and a stock
-//! kube-apiserver with ours, through rotations of the plugin's key.
+//! KMS plugins through rotations of their key: Coffer's server with an independent plugin, and kube-apiserver with
+//! Coffer's plugin.
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -13,7 +13,7 @@ use serde_json::json;
 use super::{loud, quiet};
 
 fn write_private(path: &Path, text: &str) {
-    // In one step: the plugin may read it at any moment.
+    // The file is replaced atomically, because the plugin may read it at any moment.
     let unfinished = path.with_extension("new");
     std::fs::write(&unfinished, text).expect("written");
     std::fs::set_permissions(&unfinished, std::fs::Permissions::from_mode(0o600)).expect("own file");
@@ -43,14 +43,14 @@ fn value(kubectl: &Kubectl, name: &str) -> String {
     kubectl.ok(&["get", "secret", name, "-o", "go-template={{.data.value | base64decode}}"])
 }
 
-/// What is stored, as text with replacements: the names of keys stand in it in the clear.
+/// The stored value of a Secret, decoded lossily. The ID of its KMS key is readable in it.
 fn stored(etcd: &Etcd, name: &str) -> String {
     String::from_utf8_lossy(&etcd.value(&format!("/registry/secrets/default/{name}"))).into_owned()
 }
 
-/// Writes until a value is stored under a key that `is_new` recognises: servers notice another key of
-/// the plugin when they ask it, which health checks make them do once the last answer is 20 s old.
-fn rotated(kubectl: &Kubectl, etcd: &Etcd, is_new: impl Fn(&str) -> bool) -> String {
+/// Creates Secrets until `is_new` accepts a stored value, and returns that Secret's name. A server notices a new key
+/// when it calls the plugin's status, which a health check triggers once the last result is 20 s old.
+fn write_until_rotated(kubectl: &Kubectl, etcd: &Etcd, is_new: impl Fn(&str) -> bool) -> String {
     let mut number = 0;
     until("the rotation to be noticed", || {
         kubectl.run(&["get", "--raw", "/readyz"]);
@@ -61,7 +61,7 @@ fn rotated(kubectl: &Kubectl, etcd: &Etcd, is_new: impl Fn(&str) -> bool) -> Str
     })
 }
 
-/// `coffer kms-plugin`, serving.
+/// Starts `coffer kms-plugin`, and waits until it serves.
 fn plugin(directory: &Path, arguments: &[&str]) -> Process {
     plugin_with(loud(), directory, arguments)
 }
@@ -81,11 +81,13 @@ const KEY_B: &str = "QkJCQkJCQkJCQkJCQkJCQkJCQkJCQkJCQkJCQkJCQkI=";
 #[test]
 fn a_stock_apiserver_uses_our_plugin_through_a_key_rotation() {
     let directory = tempfile::tempdir().expect("a directory");
-    let (keys, socket) = (directory.path().join("keys"), directory.path().join("run/kms.sock"));
+    let keys = directory.path().join("keys");
+    let socket = directory.path().join("run/kms.sock");
     write_private(&keys, &format!("one: {KEY_A}\n"));
     let listen = format!("unix://{}", socket.display());
     let arguments = ["--key-file", keys.to_str().expect("text"), "--listen", &listen];
     let mut running = plugin(directory.path(), &arguments);
+
     let etcd = Etcd::start();
     let encryption = configuration(directory.path(), "coffer", &socket);
     let options = ApiserverOptions { encryption: Some(&encryption), ..ApiserverOptions::default() };
@@ -96,21 +98,24 @@ fn a_stock_apiserver_uses_our_plugin_through_a_key_rotation() {
     assert!(first.starts_with("k8s:enc:kms:v2:coffer:") && first.contains("one."), "{first}");
 
     write_private(&keys, &format!("two: {KEY_B}\none: {KEY_A}\n"));
-    let name = rotated(&kubectl, &etcd, |stored| stored.contains("two."));
+    let name = write_until_rotated(&kubectl, &etcd, |stored| stored.contains("two."));
     assert_eq!(value(&kubectl, &name), format!("of-{name}"));
-    // A plugin that is started again serves the same server, and both keys still open.
+
+    // A restarted plugin serves the same server, and both keys still decrypt.
     running.terminate();
     drop(running);
     assert!(!socket.exists(), "the socket is removed");
     let _running = plugin(directory.path(), &arguments);
-    // Coffer reads what the stock server wrote under both keys, through the same plugin.
+
+    // Coffer reads what kube-apiserver wrote under both keys, through the same plugin.
     let pki = Pki::create(&directory.path().join("pki"));
     let coffer = Coffer::apiserver(loud, &etcd, &pki, &options);
     for name in ["first", &name] {
         assert_eq!(value(&coffer.kubectl(), name), value(&kubectl, name), "{name}");
         assert!(!value(&kubectl, name).is_empty());
     }
-    // And the other way round.
+
+    // kube-apiserver reads what Coffer writes.
     create(&coffer.kubectl(), "ours");
     assert!(stored(&etcd, "ours").contains("two."));
     assert_eq!(value(&kubectl, "ours"), value(&coffer.kubectl(), "ours"));
@@ -119,11 +124,13 @@ fn a_stock_apiserver_uses_our_plugin_through_a_key_rotation() {
 #[test]
 fn coffer_uses_an_independent_plugin_through_a_key_rotation() {
     let directory = tempfile::tempdir().expect("a directory");
-    let (keys, socket) = (directory.path().join("keys"), directory.path().join("kms.sock"));
+    let keys = directory.path().join("keys");
+    let socket = directory.path().join("kms.sock");
     write_private(&keys, "key-one");
     let mut command = Command::new(program("kms"));
     let mut process = Process::start("kms", command.arg(&socket).arg(&keys), directory.path());
     process.wait_until(|| socket.exists());
+
     let etcd = Etcd::start();
     let encryption = configuration(directory.path(), "independent", &socket);
     let options = ApiserverOptions { encryption: Some(&encryption), ..ApiserverOptions::default() };
@@ -139,33 +146,36 @@ fn coffer_uses_an_independent_plugin_through_a_key_rotation() {
     assert!(metrics.lines().any(|line| line == counted), "{metrics}");
 
     write_private(&keys, "key-two key-one");
-    let name = rotated(&coffer.kubectl(), &etcd, |stored| stored.contains("key-two"));
-    // Nothing is remembered after a restart: the plugin decrypts both.
+    let name = write_until_rotated(&coffer.kubectl(), &etcd, |stored| stored.contains("key-two"));
+
+    // A restart empties the cache of data keys, so the plugin has to decrypt both.
     coffer.restart();
     let kubectl = coffer.kubectl();
     for name in ["first", &name] {
         assert!(!value(&kubectl, name).is_empty(), "{name}");
     }
-    // A value that is written again moves to the new key, one that is not stays.
+
+    // A value that is written again moves to the new key.
     kubectl.ok(&["annotate", "secret", "first", "note=written"]);
     assert!(stored(&etcd, "first").contains("key-two"));
 
-    // The plugin says that it is ill: the readiness check tells why.
+    // When the plugin reports that it is unhealthy, the health check gives its reason.
     write_private(&keys, "key-two key-one ill");
-    let told = failure_of(&kubectl, "/healthz/kms-providers");
-    assert!(told.contains("got unexpected healthz status: the key service is away"), "{told}");
+    let failure = failure_of(&kubectl, "/healthz/kms-providers");
+    assert!(failure.contains("got unexpected healthz status: the key service is away"), "{failure}");
     assert!(!value(&kubectl, "first").is_empty());
     assert_eq!(kubectl.run(&["get", "--raw", "/livez"]).stdout, "ok");
     let missing = kubectl.run(&["get", "--raw", "/livez/kms-providers"]);
     assert!(missing.stderr.contains("NotFound") || missing.code != 0, "{missing:?}");
 }
 
-/// Version 1, behind its feature gate in both servers: each reads what the other wrote, every value has a
-/// data key of its own, and health checks have a name each.
+/// KMS v1 needs a feature gate in both servers. Each reads what the other wrote, every value has its own data key, and
+/// each provider has its own health check.
 #[test]
 fn a_plugin_of_version_1_serves_both_servers() {
     let directory = tempfile::tempdir().expect("a directory");
-    let (keys, socket) = (directory.path().join("keys"), directory.path().join("kms.sock"));
+    let keys = directory.path().join("keys");
+    let socket = directory.path().join("kms.sock");
     write_private(&keys, "key-one");
     let mut command = Command::new(program("kms"));
     let mut process = Process::start("kms", command.arg(&socket).arg(&keys).arg("v1"), directory.path());
@@ -173,6 +183,7 @@ fn a_plugin_of_version_1_serves_both_servers() {
     let encryption = configuration(directory.path(), "old", &socket);
     let v2 = std::fs::read_to_string(&encryption).expect("written");
     write_private(&encryption, &v2.replace("\"v2\"", "\"v1\""));
+
     let etcd = Etcd::start();
     let refused = run(quiet().args(["config", "check"]).arg(&encryption));
     assert!(refused.stderr.contains("KMSv1 is deprecated"), "{}", refused.stderr);
@@ -184,7 +195,9 @@ fn a_plugin_of_version_1_serves_both_servers() {
     let apiserver = KubeApiserver::start(&etcd, &options);
     let pki = Pki::create(&directory.path().join("pki"));
     let mut coffer = Coffer::apiserver(loud, &etcd, &pki, &options);
-    let (theirs, ours) = (apiserver.kubectl(), coffer.kubectl());
+    let theirs = apiserver.kubectl();
+    let ours = coffer.kubectl();
+
     create(&theirs, "stock");
     create(&ours, "coffer");
     for name in ["stock", "coffer"] {
@@ -193,24 +206,28 @@ fn a_plugin_of_version_1_serves_both_servers() {
         assert_eq!(value(&theirs, name), value(&ours, name), "{name}");
         assert!(!value(&ours, name).is_empty(), "{name}");
     }
+
     write_private(&keys, "key-two key-one");
     ours.ok(&["annotate", "secret", "stock", "note=written"]);
     assert!(stored(&etcd, "stock").contains("key-two/"));
     assert_eq!(value(&theirs, "stock"), value(&ours, "stock"));
     assert_eq!(ours.ok(&["get", "--raw", "/healthz/kms-provider-0"]), "ok");
     assert_eq!(theirs.ok(&["get", "--raw", "/healthz/kms-provider-0"]), "ok");
-    // Both say the same when the plugin does not encrypt.
+
+    // Both servers return the same error when the plugin cannot encrypt.
     write_private(&keys, "key-two key-one ill");
-    let told = |kubectl: &Kubectl| {
+    let write_error = |kubectl: &Kubectl| {
         let known = "for KMS Provider old, error: rpc error: code = Unknown desc = the key service is away";
         let raw = "rpc error: code = Unknown desc = the key service is away";
         let text = failure_of(kubectl, "/healthz/kms-provider-0");
         assert!(text.contains(known) || text.contains(raw), "{text}");
         kubectl.run(&["create", "secret", "generic", "ill", "--from-literal=a=b"]).stderr
     };
-    let (theirs, ours) = (told(&theirs), told(&ours));
+    let theirs = write_error(&theirs);
+    let ours = write_error(&ours);
     assert_eq!(theirs, ours);
-    // Nothing is remembered after a restart.
+
+    // A restart empties the cache of data keys, so the plugin has to decrypt both.
     write_private(&keys, "key-two key-one");
     coffer.restart();
     for name in ["stock", "coffer"] {
@@ -218,9 +235,9 @@ fn a_plugin_of_version_1_serves_both_servers() {
     }
 }
 
-/// The key never leaves OpenBao; its rotation there is one here.
+/// The key never leaves OpenBao, and rotating it there rotates the plugin's key.
 #[test]
-fn field_case_k43_the_transit_engine_takes_a_new_token_and_names_the_old_ones_owner() {
+fn the_transit_engine_takes_a_new_token_and_names_the_old_ones_owner() {
     let directory = tempfile::tempdir().expect("a directory");
     let bao = OpenBao::start();
     let root = |method: &str, path: &str, body| bao.call(method, path, &body);
@@ -233,22 +250,27 @@ fn field_case_k43_the_transit_engine_takes_a_new_token_and_names_the_old_ones_ow
         let wanted = json!({"id": id, "policies": ["kms"], "display_name": "kms-node-1"});
         assert_eq!(root("POST", "/v1/auth/token/create", wanted).status, 200);
     };
-    let (token, socket) = (directory.path().join("token"), directory.path().join("kms.sock"));
+
+    let token = directory.path().join("token");
+    let socket = directory.path().join("kms.sock");
     let listen = format!("unix://{}", socket.display());
     let token_file = token.to_str().expect("text").to_owned();
     let arguments = |key: &'static str| {
         let listen = listen.clone();
-        let (url, file) = (bao.url().to_owned(), token_file.clone());
+        let url = bao.url().to_owned();
+        let file = token_file.clone();
         ["--transit-address", &url, "--transit-key", key, "--transit-token-file", &file, "--listen", &listen]
             .map(str::to_owned)
     };
-    // Wrong credentials: it does not start, and says whose they are.
+
+    // With wrong credentials the plugin does not start, and names the token's owner if it can.
     write_private(&token, "wrong\n");
     let refused = run(quiet().arg("kms-plugin").args(arguments("etcd")));
     assert_eq!((refused.code, refused.stdout.as_str()), (1, ""), "{}", refused.stderr);
     let expected = format!("rejected the token of an unknown identity ({token_file})");
     assert!(refused.stderr.contains(&expected), "{}", refused.stderr);
     assert!(!refused.stderr.contains("wrong"), "{}", refused.stderr);
+
     create_token("good-token-one");
     write_private(&token, "good-token-one\n");
     let refused = run(quiet().arg("kms-plugin").args(arguments("other")));
@@ -271,18 +293,18 @@ fn field_case_k43_the_transit_engine_takes_a_new_token_and_names_the_old_ones_ow
     create(&kubectl, "first");
     assert!(stored(&etcd, "first").contains("transit/etcd/v1/"), "{}", stored(&etcd, "first"));
 
-    // The token ends, another one is in the file: the next call is refused once, then well.
+    // The token is revoked and the file has a new one, which the plugin reads after one rejected call.
     root("POST", "/v1/auth/token/revoke", json!({"token": "good-token-one"}));
     create_token("good-token-two");
     write_private(&token, "good-token-two\n");
     root("POST", "/v1/transit/keys/etcd/rotate", json!({}));
-    let name = rotated(&kubectl, &etcd, |stored| stored.contains("transit/etcd/v2/"));
+    let name = write_until_rotated(&kubectl, &etcd, |stored| stored.contains("transit/etcd/v2/"));
     assert!(!value(&kubectl, "first").is_empty() && !value(&kubectl, &name).is_empty());
 
-    // The token ends and there is no other: the check names whose it was not.
+    // The token is revoked without a replacement, so the health check fails.
     root("POST", "/v1/auth/token/revoke", json!({"token": "good-token-two"}));
-    let told = failure_of(&kubectl, "/healthz/kms-providers");
-    assert!(told.contains("rejected the token of an unknown identity"), "{told}");
+    let failure = failure_of(&kubectl, "/healthz/kms-providers");
+    assert!(failure.contains("rejected the token of an unknown identity"), "{failure}");
     for secret in ["good-token-one", "good-token-two"] {
         assert!(!running.log().contains(secret) && !coffer.log().contains(secret), "{secret} is in a log");
     }
@@ -309,7 +331,7 @@ fn a_periodic_transit_token_is_renewed_while_the_plugin_is_idle() {
     until("another renewal", || renewed().filter(|next| first < *next));
 }
 
-/// A software token, in a directory of its own.
+/// A SoftHSM token in its own directory.
 #[cfg(feature = "pkcs11")]
 struct SoftHsm {
     module: PathBuf,
@@ -359,7 +381,8 @@ impl SoftHsm {
     fn import(&self, directory: &Path, id: u8) {
         let file = directory.join("aes.key");
         std::fs::write(&file, [id; 32]).expect("written");
-        let (file, id) = (file.display().to_string(), format!("{id:02x}"));
+        let file = file.display().to_string();
+        let id = format!("{id:02x}");
         let token = ["--token", Self::TOKEN, "--pin", Self::PIN];
         self.util(&[&["--import", &file, "--aes", "--id", &id, "--label", "etcd"][..], &token].concat());
     }
@@ -371,7 +394,8 @@ fn a_pkcs11_token_is_a_backend() {
     let directory = tempfile::tempdir().expect("a directory");
     let hsm = SoftHsm::new(directory.path());
     hsm.import(directory.path(), 1);
-    let (pin, socket) = (directory.path().join("pin"), directory.path().join("kms.sock"));
+    let pin = directory.path().join("pin");
+    let socket = directory.path().join("kms.sock");
     let arguments = |key: &str| {
         let words = [
             ("--listen", format!("unix://{}", socket.display())),
@@ -391,6 +415,7 @@ fn a_pkcs11_token_is_a_backend() {
         assert_eq!((output.code, output.stdout.as_str()), (1, ""), "{}", output.stderr);
         assert!(output.stderr.contains(expected), "{}", output.stderr);
     };
+
     write_private(&pin, "another-pin\n");
     refused("etcd", &format!("the token \"coffer\" rejected the PIN in {}", pin.display()));
     write_private(&pin, SoftHsm::PIN);
@@ -406,8 +431,10 @@ fn a_pkcs11_token_is_a_backend() {
     let mut coffer = Coffer::apiserver(loud, &etcd, &pki, &options);
     create(&coffer.kubectl(), "first");
     assert!(stored(&etcd, "first").contains("pkcs11/coffer/etcd/01"), "{}", stored(&etcd, "first"));
+
     hsm.import(directory.path(), 2);
-    let name = rotated(&coffer.kubectl(), &etcd, |stored| stored.contains("pkcs11/coffer/etcd/02"));
+    let name =
+        write_until_rotated(&coffer.kubectl(), &etcd, |stored| stored.contains("pkcs11/coffer/etcd/02"));
     coffer.restart();
     for name in ["first", &name] {
         assert!(!value(&coffer.kubectl(), name).is_empty(), "{name}");
@@ -415,36 +442,40 @@ fn a_pkcs11_token_is_a_backend() {
     assert!(!running.log().contains(SoftHsm::PIN), "the PIN is in the log");
 }
 
-/// A server remembers data keys for a day; what counts is whether it could start again.
+/// A server caches data keys for a day, but the audit must show whether it could decrypt after a restart.
 #[test]
 fn an_audit_asks_the_plugin_and_not_the_servers_memory() {
     let directory = tempfile::tempdir().expect("a directory");
-    let (keys, socket) = (directory.path().join("keys"), directory.path().join("kms.sock"));
+    let keys = directory.path().join("keys");
+    let socket = directory.path().join("kms.sock");
     write_private(&keys, "key-one");
     let mut process =
         Process::start("kms", Command::new(program("kms")).arg(&socket).arg(&keys), directory.path());
     process.wait_until(|| socket.exists());
-    let (etcd, pki) = (Etcd::start(), Pki::create(&directory.path().join("pki")));
+    let etcd = Etcd::start();
+    let pki = Pki::create(&directory.path().join("pki"));
     let encryption = configuration(directory.path(), "p", &socket);
     let options = ApiserverOptions { encryption: Some(&encryption), ..ApiserverOptions::default() };
     let coffer = Coffer::apiserver(quiet, &etcd, &pki, &options);
     create(&coffer.kubectl(), "first");
-    for (held, code, state) in [
+
+    for (plugin_keys, code, state) in [
         ("key-one", 0, "good"),
         ("key-two key-one", 1, "1 not under the write key"),
         ("key-two", 1, "1 undecryptable"),
     ] {
-        write_private(&keys, held);
-        let told = coffer.ask(&["audit", "--api-server"]);
-        let row = told.stdout.lines().find(|line| line.contains("p (key-one)")).unwrap_or_default();
-        assert!(told.code == code && row.ends_with(state), "{held}: {told:?}");
+        write_private(&keys, plugin_keys);
+        let audit = coffer.ask(&["audit", "--api-server"]);
+        let row = audit.stdout.lines().find(|line| line.contains("p (key-one)")).unwrap_or_default();
+        assert!(audit.code == code && row.ends_with(state), "{plugin_keys}: {audit:?}");
     }
+
     process.terminate();
     let direct = run(quiet().args(["audit", "--etcd-servers", etcd.url(), "--config"]).arg(&encryption));
-    for told in [direct, coffer.ask(&["audit", "--api-server"])] {
+    for audit in [direct, coffer.ask(&["audit", "--api-server"])] {
         assert!(
-            told.code == 3 && told.stdout.is_empty() && told.stderr.contains("kms-provider-0"),
-            "{told:?}"
+            audit.code == 3 && audit.stdout.is_empty() && audit.stderr.contains("kms-provider-0"),
+            "{audit:?}"
         );
     }
 }

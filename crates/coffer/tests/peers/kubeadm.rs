@@ -74,6 +74,7 @@ impl Cluster {
         Pki::create(&pki.path("proxy")).certificate("../front-proxy-client", "front-proxy-client", &[], &[]);
         std::fs::copy(pki.path("proxy/ca.crt"), pki.path("front-proxy-ca.crt")).expect("copied");
         std::os::unix::fs::symlink(quiet().get_program(), pki.path("kube-apiserver")).expect("linked");
+
         let [etcd_url, peer] =
             ["https", "http"].map(|scheme| format!("{scheme}://127.0.0.1:{}", free_port()));
         let flags = format!(
@@ -112,11 +113,13 @@ impl Cluster {
 #[test]
 fn the_server_starts_with_the_command_line_of_kubeadm() {
     let cluster = Cluster::new();
-    let (server, kubectl) = (cluster.start("server", ""), cluster.kubectl());
+    let server = cluster.start("server", "");
+    let kubectl = cluster.kubectl();
     assert!(server.log().contains("kubelet certificates are not verified"), "{}", server.log());
     until("the service account", || {
         kubectl.api().object("/api/v1/namespaces/default/serviceaccounts/default")
     });
+
     // As kube-controller-manager does during a rotation of the CA.
     let read = |name| std::fs::read_to_string(cluster.pki.path(name)).expect("a PEM file");
     let bundle = read("ca.crt") + &read("front-proxy-ca.crt");
@@ -132,6 +135,7 @@ fn the_server_starts_with_the_command_line_of_kubeadm() {
         let template = format!(r#"-ogo-template={{{{index .data "ca.crt" {filter}}}}}"#);
         until(object, || (kubectl.run(&["get", object, &template]).stdout == bundle).then_some(()));
     }
+
     let create_pod =
         || kubectl.run_with_input(&["create", "--dry-run=server", "-f", "-"], PRIVILEGED_POD).stderr;
     assert_eq!(create_pod(), "");
@@ -148,6 +152,7 @@ fn hardening_flags_take_effect() {
     let read = |name| std::fs::read_to_string(cluster.pki.path(name)).expect("a PEM file");
     std::fs::write(cluster.pki.path("with-key.pem"), read("ca.crt") + &read("apiserver.key"))
         .expect("written");
+
     let mut server = cluster.start("hardened", &format!("{HARDENING} --client-ca-file=with-key.pem"));
     let published = until("the published CA", || {
         let published =
@@ -160,6 +165,7 @@ fn hardening_flags_take_effect() {
     assert!(output.stderr.contains("Strict-Transport-Security: max-age=60; includeSubDomains"), "{output:?}");
     assert!(server.log().contains("openid-configuration"), "level 3 logs requests");
     assert!(cluster.pki.path("audit.log").metadata().expect("a new log").len() < 1 << 20);
+
     assert!(cluster.connects("-tls1_2 -cipher ECDHE-ECDSA-CHACHA20-POLY1305 -alpn h2"));
     assert!(!cluster.connects("-tls1_2 -cipher ECDHE-ECDSA-AES128-GCM-SHA256"));
     assert!(cluster.connects("-tls1_3 -groups P-384"));
@@ -188,6 +194,7 @@ fn the_kubernetes_endpoints_follow_a_takeover_from_kube_apiserver() {
         ]
         .map(str::to_owned)
     });
+
     let options = |more| ApiserverOptions { more, ..ApiserverOptions::default() };
     let mut upstream = KubeApiserver::start(&etcd, &options(&theirs));
     let mut coffer = Coffer::apiserver(quiet, &etcd, upstream.pki(), &options(&ours));
@@ -198,6 +205,7 @@ fn the_kubernetes_endpoints_follow_a_takeover_from_kube_apiserver() {
             (found.stdout == expected).then_some(())
         });
     };
+
     await_field("endpoints", ".subsets[*].addresses[*].ip", "192.0.2.10 192.0.2.11");
     // On its way out, kube-apiserver rebuilds the endpoints from the remaining lease.
     upstream.end();

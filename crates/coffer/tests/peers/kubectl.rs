@@ -1,14 +1,13 @@
-//! kubectl's whole conversation with a server, word by word.
+//! Compares what kubectl prints on Coffer with transcripts from kube-apiserver.
 //!
-//! A transcript is a file of commands and of what the stock kube-apiserver made kubectl answer, with
-//! what differs from run to run masked. Coffer must reproduce it, as must a live upstream. With `COFFER_UPDATE=1`
-//! the files are written anew, always from the stock server. Where Coffer differs ([`DIFFERENCES`]), its
-//! own answers are in a file of their own, written from Coffer, and must be the same too.
+//! A transcript lists commands and kubectl's output on kube-apiserver, with everything masked that differs from run to
+//! run. Coffer must reproduce it, and so must a live kube-apiserver. `COFFER_UPDATE=1` rewrites the files, always from
+//! kube-apiserver. Coffer's output for the commands in [`DIFFERENCES`] is kept in `differences/kubectl.txt`.
 //!
-//! The oldest kubectl that is meant to work types the same commands; both servers must make it answer the same,
-//! with the same exceptions.
+//! The oldest supported kubectl runs the same commands. Its output must be equal on both servers too, with the same
+//! exceptions.
 //!
-//! `$ ` begins a command for `sh`, `> ` continues it, `## ` is a remark; `! ` is standard error and
+//! `$ ` begins a command for `sh`, `> ` continues it, `## ` is a comment; `! ` is standard error and
 //! `[exit N]` an exit code other than 0. Each transcript has a namespace of its own, named like the file.
 
 use std::path::{Path, PathBuf};
@@ -22,10 +21,10 @@ use crate::masks::Masks;
 use crate::quiet;
 use crate::upstream::{both, live, on_kube_apiserver};
 
-/// How long one command may take.
-const PATIENCE: Duration = Duration::from_secs(180);
+/// The limit on one command.
+const TIMEOUT: Duration = Duration::from_secs(180);
 
-/// The kubectls that are meant to work, by their names among the peers.
+/// The newest and the oldest supported kubectl, by their names among the peers.
 const NEWEST: &str = "kubectl";
 const OLDEST: &str = "kubectl-1.32";
 
@@ -36,7 +35,7 @@ const SAMPLE: [&str; 2] = ["create.txt", "strict.txt"];
 const LONG: [&str; 6] =
     ["access.txt", "apply.txt", "deleting.txt", "editing.txt", "scaling.txt", "workloads.txt"];
 
-/// First lines of commands whose answers differ, each with the reason.
+/// The first line of each command whose output differs on Coffer, with the reason.
 const DIFFERENCES: &[(&str, &str)] = &[
     (r#"kubectl patch secret db -p '{"data":{"password":"not base64!"}}'"#, "never print secret bytes"),
     (
@@ -55,6 +54,7 @@ fn kubectl_says_the_same_as_with_kube_apiserver() {
             differences += &format!("--- no transcript types: {command}\n\n");
         }
     }
+
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/peers/differences/kubectl.txt");
     if updating() {
         std::fs::write(&file, &own).expect("written");
@@ -81,26 +81,26 @@ fn is_long(file: &Path) -> bool {
     LONG.iter().any(|name| file.ends_with(name))
 }
 
-/// Plays `files` with the newest kubectl. Returns the unexpected differences, and Coffer's [`own_answers`].
+/// Plays `files` with the newest kubectl. Returns the unexpected differences, and Coffer's [`differing_outputs`].
 fn compare(files: &[PathBuf]) -> (String, String) {
-    let from_stock = live().then(|| on_kube_apiserver(|kubeconfig| play_all(files, kubeconfig, NEWEST)));
+    let from_upstream = live().then(|| on_kube_apiserver(|kubeconfig| play_all(files, kubeconfig, NEWEST)));
     let from_coffer = play_all(files, Coffer::up(quiet, &[]).kubeconfig(), NEWEST);
     let mut differences = String::new();
     let mut own = String::new();
     for (index, file) in files.iter().enumerate() {
-        if let Some(from_stock) = &from_stock
+        if let Some(from_upstream) = &from_upstream
             && updating()
         {
-            std::fs::write(file, &from_stock[index]).expect("written");
+            std::fs::write(file, &from_upstream[index]).expect("written");
         }
         let expected = std::fs::read_to_string(file).expect("a transcript");
         let name = file.file_name().unwrap_or_default().to_string_lossy();
-        if let Some(from_stock) = &from_stock {
+        if let Some(from_upstream) = &from_upstream {
             differences +=
-                &difference(&format!("{name}, kube-apiserver"), &expected, &from_stock[index], &[]);
+                &difference(&format!("{name}, kube-apiserver"), &expected, &from_upstream[index], &[]);
         }
         differences += &difference(&format!("{name}, coffer"), &expected, &from_coffer[index], DIFFERENCES);
-        own += &own_answers(&name, &from_coffer[index]);
+        own += &differing_outputs(&name, &from_coffer[index]);
     }
     (differences, own)
 }
@@ -116,24 +116,25 @@ fn kubectl_1_32_says_the_same_as_with_kube_apiserver() {
         files.retain(|file| SAMPLE.iter().any(|name| file.ends_with(name)));
         assert_eq!(files.len(), SAMPLE.len());
     }
-    let (from_stock, from_coffer) = both(OLDEST, |kubeconfig| play_all(&files, kubeconfig, OLDEST));
+
+    let (from_upstream, from_coffer) = both(OLDEST, |kubeconfig| play_all(&files, kubeconfig, OLDEST));
     let mut differences = String::new();
     for (index, file) in files.iter().enumerate() {
         let name = file.file_name().unwrap_or_default().to_string_lossy();
-        let [stock, coffer] = [&from_stock, &from_coffer].map(|texts| in_no_order(&texts[index]));
-        differences += &difference(&name, &stock, &coffer, DIFFERENCES);
+        let [upstream, coffer] = [&from_upstream, &from_coffer].map(|texts| sort_descriptions(&texts[index]));
+        differences += &difference(&name, &upstream, &coffer, DIFFERENCES);
         let newest = std::fs::read_to_string(file).expect("a transcript");
-        differences += &other_codes(&name, &newest, &from_stock[index]);
+        differences += &differing_exit_codes(&name, &newest, &from_upstream[index]);
     }
     assert!(differences.is_empty(), "\n{differences}");
 }
 
-/// The lines of descriptions sorted: the oldest kubectl tells the keys of a Secret in any order.
-fn in_no_order(text: &str) -> String {
+/// Sorts the output lines of `kubectl describe`, because the oldest kubectl lists a Secret's keys in random order.
+fn sort_descriptions(text: &str) -> String {
     let parts = text.split("\n$ ").map(|part| {
         if part.strip_prefix("$ ").unwrap_or(part).starts_with("kubectl describe") {
-            let (command, told) = part.split_once('\n').unwrap_or((part, ""));
-            let mut lines: Vec<&str> = told.split('\n').collect();
+            let (command, output) = part.split_once('\n').unwrap_or((part, ""));
+            let mut lines: Vec<&str> = output.split('\n').collect();
             lines.sort_unstable();
             format!("{command}\n{}", lines.join("\n"))
         } else {
@@ -145,17 +146,23 @@ fn in_no_order(text: &str) -> String {
 
 #[test]
 fn descriptions_are_compared_in_no_order() {
-    let told = |user, password| {
+    let transcript = |user, password| {
         format!("$ kubectl get a\nb\na\n\n$ kubectl describe x\n{user}\n{password}\n\n$ kubectl get c\n")
     };
-    assert_eq!(in_no_order(&told("user", "password")), in_no_order(&told("password", "user")));
-    assert_ne!(in_no_order(&told("user", "password")), in_no_order(&told("user", "pass")));
-    assert!(in_no_order(&told("user", "password")).contains("\nb\na\n"));
+    assert_eq!(
+        sort_descriptions(&transcript("user", "password")),
+        sort_descriptions(&transcript("password", "user"))
+    );
+    assert_ne!(
+        sort_descriptions(&transcript("user", "password")),
+        sort_descriptions(&transcript("user", "pass"))
+    );
+    assert!(sort_descriptions(&transcript("user", "password")).contains("\nb\na\n"));
 }
 
-/// The commands that the oldest kubectl ends with another exit code than the newest. What it refuses by itself would
-/// prove nothing of a server.
-fn other_codes(title: &str, newest: &str, oldest: &str) -> String {
+/// Lists the commands that exit with another code in the oldest kubectl than in the newest. A command that the oldest
+/// rejects by itself would prove nothing about a server.
+fn differing_exit_codes(title: &str, newest: &str, oldest: &str) -> String {
     let mut text = String::new();
     for (newest, oldest) in newest.split("\n$ ").zip(oldest.split("\n$ ")) {
         let code = |part: &str| part.lines().find(|line| line.starts_with("[exit ")).map(str::to_owned);
@@ -169,14 +176,17 @@ fn other_codes(title: &str, newest: &str, oldest: &str) -> String {
 #[test]
 fn another_exit_code_is_told() {
     let newest = "$ one\nfine\n\n$ two\n! no\n[exit 1]\n\n$ three\n";
-    assert_eq!(other_codes("t", newest, newest), "");
-    let told =
-        other_codes("t", newest, "$ one\n! unknown\n[exit 1]\n\n$ two\n! never\n[exit 1]\n\n$ three\n");
-    assert!(told.contains("! unknown") && !told.contains("! never"), "{told}");
+    assert_eq!(differing_exit_codes("t", newest, newest), "");
+    let report = differing_exit_codes(
+        "t",
+        newest,
+        "$ one\n! unknown\n[exit 1]\n\n$ two\n! never\n[exit 1]\n\n$ three\n",
+    );
+    assert!(report.contains("! unknown") && !report.contains("! never"), "{report}");
 }
 
-/// What a server answered to the commands of [`DIFFERENCES`].
-fn own_answers(name: &str, played: &str) -> String {
+/// The commands of [`DIFFERENCES`] in a played transcript, with their output.
+fn differing_outputs(name: &str, played: &str) -> String {
     let parts = played.split("\n$ ").map(str::trim_end);
     let listed = parts.filter(|part| {
         let command = part.lines().next().unwrap_or_default();
@@ -199,7 +209,7 @@ fn play_all(files: &[PathBuf], kubeconfig: &Path, kubectl: &str) -> Vec<String> 
     files.iter().map(|file| play(file, kubeconfig, kubectl, &masks)).collect()
 }
 
-/// Types the commands of one transcript and writes down what came.
+/// Runs the commands of a transcript, and returns a new transcript with their masked output.
 fn play(file: &Path, kubeconfig: &Path, kubectl: &str, masks: &Masks) -> String {
     let directory = tempfile::tempdir().expect("a directory");
     let programs = directory.path().join(".programs");
@@ -207,11 +217,13 @@ fn play(file: &Path, kubeconfig: &Path, kubectl: &str, masks: &Masks) -> String 
     std::os::unix::fs::symlink(program(kubectl), programs.join("kubectl")).expect("a link");
     let namespace = file.file_stem().unwrap_or_default().to_string_lossy().into_owned();
     std::fs::copy(kubeconfig, directory.path().join("config")).expect("a kubeconfig");
-    // A pair for `create secret tls`.
+
+    // `create secret tls` needs a certificate and its key.
     let pki = Pki::create(&directory.path().join("pki"));
-    for (made, wanted) in [("apiserver.crt", "tls.crt"), ("apiserver.key", "tls.key")] {
-        std::fs::copy(pki.path(made), directory.path().join(wanted)).expect("a copy");
+    for (source, wanted) in [("apiserver.crt", "tls.crt"), ("apiserver.key", "tls.key")] {
+        std::fs::copy(pki.path(source), directory.path().join(wanted)).expect("a copy");
     }
+
     let shell = Shell { directory: directory.path() };
     let setup = format!(
         "kubectl config set-context --current --namespace={namespace} && kubectl create namespace {namespace}"
@@ -232,7 +244,7 @@ fn play(file: &Path, kubeconfig: &Path, kubectl: &str, masks: &Masks) -> String 
             let too_early = command.ends_with("--timeout=1s") && result.1.contains("context deadline");
             (!too_early).then_some(result)
         });
-        written += &ended(masks.apply(&output));
+        written += &with_final_newline(masks.apply(&output));
         for line in masks.apply(&errors).lines() {
             written += &format!("! {line}\n");
         }
@@ -244,7 +256,7 @@ fn play(file: &Path, kubeconfig: &Path, kubectl: &str, masks: &Masks) -> String 
     written.trim_end().to_owned() + "\n"
 }
 
-/// Remarks and commands of a transcript, without the answers.
+/// The comments and commands of a transcript, without their output.
 fn steps(text: &str) -> Vec<String> {
     let mut steps: Vec<String> = Vec::new();
     let mut in_command = false;
@@ -275,7 +287,7 @@ impl Shell<'_> {
         let programs = self.directory.join(".programs");
         let file = |name: &str| self.directory.join(name);
         let create = |name: &str| std::fs::File::create(file(name)).expect("a file");
-        // Files instead of pipes: a command that is left in the background does not hold the test up.
+        // The output goes to files, because a command that stays in the background would keep a pipe open.
         let mut child = Command::new("sh")
             .args(["-c", command])
             .current_dir(self.directory)
@@ -288,17 +300,19 @@ impl Shell<'_> {
             .stderr(create(".stderr"))
             .spawn()
             .expect("a shell");
+
         let started = Instant::now();
         let status = loop {
             if let Some(status) = child.try_wait().expect("the child can be asked") {
                 break status;
             }
-            if started.elapsed() > PATIENCE {
+            if started.elapsed() > TIMEOUT {
                 child.kill().expect("the child can be ended");
                 break child.wait().expect("the child has ended");
             }
             std::thread::sleep(Duration::from_millis(5));
         };
+
         let read =
             |name: &str| String::from_utf8_lossy(&std::fs::read(file(name)).expect("a file")).into_owned();
         // When `--timeout=1s` cancels kubectl's own watch, it sometimes logs that before it exits.
@@ -308,7 +322,7 @@ impl Shell<'_> {
     }
 }
 
-/// What differs from run to run, and what is written in its place.
+/// Masks for the parts of kubectl's output that differ from run to run.
 fn masks() -> Masks {
     Masks::new(&[
         (r#"((resourceVersion|Resource Version)"?: +"?)\d+"#, "${1}VERSION"),
@@ -318,24 +332,25 @@ fn masks() -> Masks {
         (r"(?m)(^| )(?:\d+m?s|\d+m\d+s|[2-9]m)( |$)", "${1}AGE${2}"),
         (r"eyJ[\w-]+\.[\w-]+\.[\w-]+", "TOKEN"),
         (r"X509SHA256=[0-9a-f]+", "X509SHA256=HASH"),
-        // Names that the server or kubectl makes up.
+        // Names that the server or kubectl generates.
         (r"(-edit-|gen-)[a-z0-9]+", "${1}RANDOM"),
     ])
 }
 
-/// The text with an end of line, when there is text.
-fn ended(mut text: String) -> String {
+/// Ends a text with a newline, unless it is empty.
+fn with_final_newline(mut text: String) -> String {
     if !text.is_empty() && !text.ends_with('\n') {
         text.push('\n');
     }
     text
 }
 
-/// The commands whose answers are not the expected ones, with both; and those of `known` that are.
+/// Lists the commands whose output differs unexpectedly, and the commands of `known` that no longer differ.
 fn difference(title: &str, expected: &str, found: &str, known: &[(&str, &str)]) -> String {
-    let answers =
+    let commands =
         |text: &str| -> Vec<String> { text.split("\n$ ").map(|part| part.trim_end().to_owned()).collect() };
-    let (expected, found) = (answers(expected), answers(found));
+    let expected = commands(expected);
+    let found = commands(found);
     let mut text = String::new();
     for (index, found) in found.iter().enumerate() {
         let expected = expected.get(index).map_or("", String::as_str);
@@ -350,7 +365,7 @@ fn difference(title: &str, expected: &str, found: &str, known: &[(&str, &str)]) 
     text
 }
 
-/// Not in a transcript: beside the stock server runs no controller that would empty the namespace.
+/// This cannot be a transcript, because kube-apiserver runs without the controller that empties a namespace.
 #[test]
 fn a_deleted_namespace_takes_its_content_along() {
     let coffer = Coffer::up(quiet, &[]);
@@ -358,7 +373,7 @@ fn a_deleted_namespace_takes_its_content_along() {
     kubectl.ok(&["create", "namespace", "gone"]);
     kubectl.ok(&["create", "secret", "generic", "db", "-n", "gone", "--from-literal=a=b"]);
     kubectl.ok(&["create", "configmap", "settings", "-n", "gone", "--from-literal=a=b"]);
-    // kubectl waits until it is away.
+    // kubectl waits until the namespace is gone.
     let deleted = kubectl.ok(&["delete", "namespace", "gone", "--timeout=60s"]);
     assert_eq!(deleted, "namespace \"gone\" deleted\n");
     let missing = kubectl.run(&["get", "namespace", "gone"]);

@@ -1,6 +1,6 @@
-//! The built binary beside the originals: kubectl, kube-apiserver, etcd, OpenBao.
+//! Tests of the built binary with real peers: kubectl, kube-apiserver, etcd and OpenBao.
 //!
-//! They come from the cache that `cargo xtask peers` fills; a missing one is a failure, never a skip.
+//! The peers come from the cache that `cargo xtask peers` fills. A missing one fails the test; nothing is skipped.
 
 mod access;
 mod admission_config;
@@ -64,7 +64,7 @@ mod websocket;
 
 use std::process::Command;
 
-/// The binary under test.
+/// A command for the binary under test, with its default logging.
 fn quiet() -> Command {
     let mut command =
         Command::new(std::env::var_os("COFFER_BINARY").unwrap_or(env!("CARGO_BIN_EXE_coffer").into()));
@@ -72,7 +72,8 @@ fn quiet() -> Command {
     command
 }
 
-/// The same with logs at the finest level, its libraries' too: the log is part of what is looked at.
+/// A command for the binary under test that logs at the finest level, libraries included, for tests that search the
+/// log.
 fn loud() -> Command {
     let mut command = quiet();
     command.env("COFFER_LOG", "trace").env("RUST_BACKTRACE", "1").env("NO_COLOR", "1");

@@ -33,6 +33,7 @@ fn the_steps_of_the_readme_run_on_kube_apiserver() {
             .env("KUBECONFIG", server.kubeconfig());
         command
     };
+
     let mut background = Vec::new();
     for (line, shown) in readme::steps("console") {
         if let Some(line) = line.strip_suffix(" &") {
@@ -61,6 +62,7 @@ fn the_steps_of_the_readme_run_on_kube_apiserver() {
     assert!(audit.code == 1 && audit.stdout.contains("coffer keys migrate secrets\n"), "{audit:?}");
     let migrate = run(&mut shell("coffer keys migrate"));
     assert!(migrate.code == 0 && migrate.stderr.contains("only Secrets were processed"), "{migrate:?}");
+
     server.pki().certificate("nobody", "nobody", &[], &[]);
     let nobody = server.pki().kubeconfig("nobody", server.url());
     for (line, hint) in [
@@ -80,12 +82,14 @@ fn the_metrics_reference_is_current() {
     // A synced Secret shows that every component has started.
     coffer.kubectl().apply(&readme::blocks("yaml"));
     coffer.kubectl().ok(&["wait", "--for=condition=Ready", "externalsecret/app", "--timeout=2m"]);
+
     let home = tempfile::tempdir().expect("a directory");
     let account = roles.install(&coffer.kubectl(), &Release::of(Controller::Monitor));
     let mut command = loud();
     command.args(["monitor", "--metrics-addr=0", "--healthz-addr=0", "--kubeconfig"]).arg(account.kubeconfig);
     let monitor = Process::start("monitor", &mut command, home.path());
     until("the monitor", || monitor.log().contains("the monitor watches").then_some(()));
+
     let url = home.path().join("url");
     std::fs::write(&url, format!("http://127.0.0.1:{}", free_port())).expect("written");
     let release =
@@ -97,10 +101,12 @@ fn the_metrics_reference_is_current() {
     let restarter = Process::start("restarter", command.env("KUBECONFIG", account.kubeconfig), home.path());
     until("the restarter", || restarter.log().contains("restarts are watching").then_some(()));
     coffer.end();
+
     let mut command = loud();
     command.args(["webhook", "--bind-address=127.0.0.1", "--port=0", "--metrics-addr=0", "--healthz-addr=0"]);
     let webhook = Process::start("webhook", command.arg("--cert-dir").arg(home.path()), home.path());
     until("the webhook", || webhook.log().contains("the webhook listens").then_some(()));
+
     let line = r#"registered a metric name="(\w+)" kind=(\w+).* labels="(.*)" help="(.*)""#;
     let rows: BTreeSet<String> = Regex::new(line)
         .expect("a pattern")
@@ -109,6 +115,7 @@ fn the_metrics_reference_is_current() {
             format!("| `{}` | {} | {} | {} |\n", &found[1], found[2].to_lowercase(), &found[3], &found[4])
         })
         .collect();
+
     let mut page = "# Metrics\n\nGenerated from the metrics that the components register.\n\
         The API server serves `/metrics` on its HTTPS port. The metrics of the operator, the webhook, the restarter and the monitor, such as\n\
         `controller_runtime_*`, `externalsecret_*` and `workqueue_*`, are on `--metrics-addr` of their own commands.\n\

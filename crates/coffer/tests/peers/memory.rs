@@ -1,11 +1,11 @@
-//! What the operator keeps of a cluster that is none of its concern, beside a stock kube-apiserver.
+//! The operator's memory in a cluster with many Secrets that it does not manage.
 
 use coffer_sim::peers::{ApiserverOptions, Controller, Etcd, KubeApiserver, Process, Release, install_crds};
 
 use crate::quiet;
 use crate::requests::client;
 
-/// What a process holds in memory now, and has held at most, in KiB.
+/// The current and the peak resident memory of a process, in KiB.
 pub(crate) fn memory(process: &Process) -> [u64; 2] {
     let text = std::fs::read_to_string(format!("/proc/{}/status", process.id())).expect("it runs");
     ["VmRSS:", "VmHWM:"].map(|field| {
@@ -14,14 +14,14 @@ pub(crate) fn memory(process: &Process) -> [u64; 2] {
     })
 }
 
-/// Without a single ExternalSecret, what others keep in the cluster costs the operator nothing: neither as it
-/// comes, nor when it is there at the start.
+/// Unrelated Secrets must cost the operator almost no memory, whether they are created while it runs or already exist
+/// when it starts.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn o19_150_megabytes_of_others_are_less_than_10_in_the_operators_memory() {
+async fn unrelated_secrets_of_150_megabytes_cost_the_operator_less_than_10() {
     const COUNT: usize = 1000;
     const SIZE: usize = 150 * 1000;
-    /// KiB.
-    const MOST: u64 = 10 * 1024;
+    /// The limit on the growth of memory, in KiB.
+    const MAX_GROWTH: u64 = 10 * 1024;
     let (server, _etcd) = tokio::task::spawn_blocking(|| {
         let etcd = Etcd::start();
         let server = KubeApiserver::start_with_roles(&etcd, &ApiserverOptions::default());
@@ -30,6 +30,7 @@ async fn o19_150_megabytes_of_others_are_less_than_10_in_the_operators_memory() 
     })
     .await
     .expect("kube-apiserver");
+
     let directory = tempfile::tempdir().expect("a directory");
     let account = server.install(&Release::of(Controller::Operator));
     let start = |name: &str| {
@@ -45,11 +46,11 @@ async fn o19_150_megabytes_of_others_are_less_than_10_in_the_operators_memory() 
     let before = memory(&running);
 
     let client = client(server.kubeconfig()).await;
-    // Base64 of zeros: the size counts.
+    // The value is zeros in base64, since only its size matters.
     let value = "A".repeat(SIZE / 3 * 4);
     for start in (0..COUNT).step_by(8) {
         let creates = (start..COUNT.min(start + 8)).map(|index| {
-            // Put together by hand: a thousand of these are not worth a tree each.
+            // Formatting the JSON directly is much faster than building a thousand large values.
             let secret = format!(r#"{{"metadata":{{"name":"s-{index}"}},"data":{{"k":"{value}"}}}}"#);
             let client = client.clone();
             async move { client.request_text(create(secret)).await }
@@ -58,12 +59,16 @@ async fn o19_150_megabytes_of_others_are_less_than_10_in_the_operators_memory() 
             created.expect("created");
         }
     }
+
     let fresh = start("fresh");
     for (which, process) in [("that saw them come", &running), ("that found them", &fresh)] {
         let after = memory(process);
         for (what, before, after) in [("now", before[0], after[0]), ("at most", before[1], after[1])] {
             let grown = after.saturating_sub(before);
-            assert!(grown < MOST, "the operator {which} holds {grown} KiB more {what}: {before}, {after}");
+            assert!(
+                grown < MAX_GROWTH,
+                "the operator {which} holds {grown} KiB more {what}: {before}, {after}"
+            );
         }
     }
 }

@@ -1,9 +1,8 @@
-//! What `/metrics` tells about stored objects: of the stock kube-apiserver and of the built binary, after
-//! the same requests.
+//! Compares the storage metrics of kube-apiserver and Coffer after the same requests.
 //!
-//! Names, types, label names and bounds must be the same, and so must what is counted about Secrets where
-//! nothing but the requests decides it. What differs is in [`MISSING`], [`OWN`] and [`OTHERWISE`] with its reason;
-//! a row of them that no longer differs fails too.
+//! Names, types, label names and bucket bounds must be equal. So must the counts for Secrets that depend only on the
+//! requests. The exceptions are in [`MISSING`], [`ONLY_COFFER`] and [`DIFFERENT_COUNTS`], each with its reason. An
+//! exception that no longer applies fails the test too.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -17,7 +16,7 @@ use crate::quiet;
 use crate::requests::client;
 use crate::upstream::{block_on, recorded};
 
-/// What the names of metrics about storage begin with.
+/// The prefixes of the storage metrics.
 const STORAGE: &[&str] = &[
     "etcd_",
     "apiserver_storage_",
@@ -30,22 +29,22 @@ const STORAGE: &[&str] = &[
     "apiserver_encryption_config_",
 ];
 
-/// What kube-apiserver has and Coffer has not.
+/// The metrics that only kube-apiserver has, each with the reason.
 const MISSING: &[(&str, &str)] = &[];
 
-/// What kube-apiserver does not show here, though it knows the name.
-const OWN: &[(&str, &str)] = &[
-    ("apiserver_terminated_watchers_total", COUNTS),
-    ("apiserver_storage_decode_errors_total", COUNTS),
-    ("apiserver_watch_cache_initialization_errors_total", COUNTS),
-    ("watch_cache_capacity_increase_total", COUNTS),
-    ("watch_cache_capacity_decrease_total", COUNTS),
+/// The metrics that kube-apiserver defines but does not expose in this test, each with the reason.
+const ONLY_COFFER: &[(&str, &str)] = &[
+    ("apiserver_terminated_watchers_total", STARTS_AT_ZERO),
+    ("apiserver_storage_decode_errors_total", STARTS_AT_ZERO),
+    ("apiserver_watch_cache_initialization_errors_total", STARTS_AT_ZERO),
+    ("watch_cache_capacity_increase_total", STARTS_AT_ZERO),
+    ("watch_cache_capacity_decrease_total", STARTS_AT_ZERO),
 ];
 
-/// A zero lets a rate begin with the first of them.
-const COUNTS: &str = "kube-apiserver shows it once it has counted something, Coffer from the start";
+/// Coffer exposes these counters at zero, so that a rate includes their first increment.
+const STARTS_AT_ZERO: &str = "kube-apiserver shows it once it has counted something, Coffer from the start";
 
-/// What is counted, of Secrets.
+/// The metrics whose values for Secrets are compared.
 const COUNTED: &[&str] = &[
     "etcd_requests_total",
     "etcd_request_duration_seconds_count",
@@ -69,10 +68,10 @@ const COUNTED: &[&str] = &[
     "watch_cache_capacity_decrease_total",
 ];
 
-/// What is counted otherwise: the series, kube-apiserver's number, Coffer's, and why.
-const OTHERWISE: &[(&str, f64, f64, &str)] = &[];
+/// The series whose values differ, each with kube-apiserver's value, Coffer's value and the reason.
+const DIFFERENT_COUNTS: &[(&str, f64, f64, &str)] = &[];
 
-/// What both are asked: method, path below the namespace, body.
+/// The requests that both servers get, each as its method, its path below the namespace and its body.
 const REQUESTS: &[(&str, &str, &str)] = &[
     ("POST", "secrets", r#"{"metadata":{"name":"a"},"data":{"k":"dg=="}}"#),
     ("POST", "secrets", r#"{"metadata":{"name":"b","labels":{"l":"b"}},"data":{"k":"dg=="}}"#),
@@ -86,7 +85,7 @@ const REQUESTS: &[(&str, &str, &str)] = &[
     ("GET", "secrets?fieldSelector=metadata.name%3Db", ""),
     ("GET", "secrets?limit=1", ""),
     ("GET", "secrets?resourceVersion=1&resourceVersionMatch=Exact", ""),
-    // In the future: the cache waits in vain.
+    // This revision is in the future, so the cache times out waiting for it.
     ("GET", "secrets?resourceVersion=99999999&resourceVersionMatch=NotOlderThan", ""),
     ("PATCH", "secrets/a", r#"{"metadata":{"labels":{"l":"a"}}}"#),
     ("PATCH", "secrets/a", r#"{"metadata":{"labels":{"l":"a"}}}"#),
@@ -99,13 +98,13 @@ const REQUESTS: &[(&str, &str, &str)] = &[
     ),
 ];
 
-/// Changes of Secrets that the requests make.
+/// The number of changes to Secrets that `REQUESTS` cause.
 const CHANGES: f64 = 4.0;
 
-/// How long it may take until a cache has seen them.
-const PATIENCE: Duration = Duration::from_secs(180);
+/// The limit on waiting for a cache to see a change.
+const TIMEOUT: Duration = Duration::from_secs(180);
 
-/// A metric as it is shown.
+/// The type, label names and bucket bounds of a metric.
 #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
 struct Family {
     kind: String,
@@ -116,7 +115,7 @@ struct Family {
 #[derive(Debug, Default, Serialize, Deserialize)]
 struct Scrape {
     families: BTreeMap<String, Family>,
-    /// Numbers by name and labels, which are in order.
+    /// The values of the series for Secrets, by their name and sorted labels.
     series: BTreeMap<String, f64>,
 }
 
@@ -141,6 +140,7 @@ impl Scrape {
         let labels = labels.strip_suffix("\"}").unwrap_or_default();
         let labels: BTreeMap<&str, &str> =
             labels.split("\",").filter_map(|label| label.split_once("=\"")).collect();
+
         let base = ["_bucket", "_sum", "_count"].iter().find_map(|end| name.strip_suffix(end));
         let family = match base.filter(|base| self.families.contains_key(*base)) {
             Some(base) => base,
@@ -149,19 +149,20 @@ impl Scrape {
         let family = self.families.get_mut(family).expect("its type stands before it");
         family.labels.extend(labels.keys().filter(|label| **label != "le").map(|label| (*label).to_owned()));
         family.bounds.extend(labels.get("le").map(|bound| (*bound).to_owned()));
+
         let labels: Vec<String> = labels.iter().map(|(label, value)| format!("{label}={value}")).collect();
         let value = value.parse().expect("a number");
         self.series.insert(format!("{name} {}", labels.join(",")), value);
     }
 
-    /// The numbers of Secrets that are to be counted.
+    /// The series of `COUNTED` for Secrets, with their values.
     fn counted(&self) -> BTreeMap<&str, f64> {
         let counted = |series: &str| {
             let (name, labels) = series.split_once(' ').expect("a name");
             let mut labels = labels.split(',');
             COUNTED.contains(&name)
                 && labels.clone().any(|label| label == "resource=secrets")
-                // Whether a read finds a decrypted value in the cache depends on how far that is.
+                // The number of decryptions depends on how far the cache has caught up.
                 && !labels.any(|label| label == "transformation_type=from_storage")
         };
         let counted = self.series.iter().filter(|(series, _)| counted(series));
@@ -186,7 +187,7 @@ async fn wait_until_cached(client: &Client, path: &str, written: &str) {
         object["metadata"]["resourceVersion"].clone()
     };
     let uri = format!("/api/v1/namespaces/default/{path}?resourceVersion=0");
-    let until = std::time::Instant::now() + PATIENCE;
+    let until = std::time::Instant::now() + TIMEOUT;
     loop {
         let request = http::Request::get(uri.as_str()).body(Vec::new()).expect("a request");
         if version(&client.request_text(request).await.expect("the cached object")) == version(written) {
@@ -197,8 +198,8 @@ async fn wait_until_cached(client: &Client, path: &str, written: &str) {
     }
 }
 
-/// What is shown before and after the requests.
-async fn ask(kubeconfig: &Path) -> (Scrape, Scrape) {
+/// Sends `REQUESTS`, and returns the scrapes from before and after them.
+async fn scrape_around_requests(kubeconfig: &Path) -> (Scrape, Scrape) {
     let client = client(kubeconfig).await;
     let before = scrape(&client).await;
     for (method, path, body) in REQUESTS {
@@ -209,13 +210,14 @@ async fn ask(kubeconfig: &Path) -> (Scrape, Scrape) {
             .header("content-type", kind)
             .body(body.as_bytes().to_vec())
             .expect("a request");
-        // Some are refused, by both.
+        // Some requests fail on purpose, on both servers.
         let response = client.request_text(request).await;
         if *method == "PATCH" {
             wait_until_cached(&client, path, &response.expect("patched")).await;
         }
     }
-    let until = std::time::Instant::now() + PATIENCE;
+
+    let until = std::time::Instant::now() + TIMEOUT;
     loop {
         let after = scrape(&client).await;
         // A scrape omits the size when etcd takes more than a second to report it.
@@ -239,15 +241,18 @@ fn storage_metrics_are_those_of_kube_apiserver() {
                 - aesgcm: {keys: [{name: one, secret: MDEyMzQ1Njc4OWFiY2RlZjAxMjM0NTY3ODlhYmNkZWY=}]}\n";
     std::fs::write(&encryption, text).expect("written");
     let options = ApiserverOptions { encryption: Some(&encryption), ..ApiserverOptions::default() };
-    let theirs =
-        recorded("metrics", || block_on(ask(KubeApiserver::start(&Etcd::start(), &options).kubeconfig())));
+
+    let theirs = recorded("metrics", || {
+        block_on(scrape_around_requests(KubeApiserver::start(&Etcd::start(), &options).kubeconfig()))
+    });
     let etcd = Etcd::start();
     let coffer = Coffer::apiserver(quiet, &etcd, &Pki::create(directory.path()), &options);
-    let ours = block_on(ask(coffer.kubeconfig()));
+    let ours = block_on(scrape_around_requests(coffer.kubeconfig()));
     let failures = [families(&theirs.1, &ours.1), counts(&theirs, &ours)].concat();
     assert!(failures.is_empty(), "\n{failures}");
 }
 
+/// Lists the storage metrics whose presence, type, labels or bounds differ unexpectedly.
 fn families(theirs: &Scrape, ours: &Scrape) -> String {
     let mut failures = String::new();
     let about_storage = |name: &&String| STORAGE.iter().any(|start| name.starts_with(start));
@@ -264,13 +269,16 @@ fn families(theirs: &Scrape, ours: &Scrape) -> String {
             }
         }
     }
+
     for name in ours.families.keys().filter(about_storage) {
-        let (shown, series) = (theirs.families.contains_key(name), &ours.families[name]);
-        if shown == named(OWN, name) {
+        let shown = theirs.families.contains_key(name);
+        let series = &ours.families[name];
+        if shown == named(ONLY_COFFER, name) {
             failures += &format!("{name}: shown by stock: {shown}: {series:?}\n");
         }
     }
-    for (name, _) in MISSING.iter().chain(OWN) {
+
+    for (name, _) in MISSING.iter().chain(ONLY_COFFER) {
         if !theirs.families.contains_key(*name) && !ours.families.contains_key(*name) {
             failures += &format!("{name}: shown by nobody\n");
         }
@@ -278,6 +286,7 @@ fn families(theirs: &Scrape, ours: &Scrape) -> String {
     failures
 }
 
+/// Lists the series that the requests have changed by unexpectedly different amounts.
 fn counts(theirs: &(Scrape, Scrape), ours: &(Scrape, Scrape)) -> String {
     let grown = |(before, after): &(Scrape, Scrape)| -> BTreeMap<String, f64> {
         let before = before.counted();
@@ -287,19 +296,22 @@ fn counts(theirs: &(Scrape, Scrape), ours: &(Scrape, Scrape)) -> String {
         });
         grown.filter(|(_, value)| *value != 0.0).collect()
     };
-    let (theirs, ours) = (grown(theirs), grown(ours));
+    let theirs = grown(theirs);
+    let ours = grown(ours);
+
     let mut failures = String::new();
     let all: BTreeSet<&String> = theirs.keys().chain(ours.keys()).collect();
     for series in &all {
         let of = |grown: &BTreeMap<String, f64>| grown.get(*series).copied().unwrap_or(0.0);
-        let (expected, found) = (of(&theirs), of(&ours));
-        match OTHERWISE.iter().find(|(known, ..)| known == series) {
+        let expected = of(&theirs);
+        let found = of(&ours);
+        match DIFFERENT_COUNTS.iter().find(|(known, ..)| known == series) {
             None if expected == found => {}
             Some((_, stock, own, _)) if (*stock, *own) == (expected, found) && expected != found => {}
             known => failures += &format!("{series}: stock {expected}, coffer {found}; known {known:?}\n"),
         }
     }
-    for (series, ..) in OTHERWISE {
+    for (series, ..) in DIFFERENT_COUNTS {
         if !all.iter().any(|known| known == series) {
             failures += &format!("{series}: counted by nobody\n");
         }

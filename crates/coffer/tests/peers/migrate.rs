@@ -1,5 +1,5 @@
-//! `coffer keys migrate` through a stock kube-apiserver and through coffer: what was stored under an
-//! old key, or under none, is stored under the new one, and users see no change.
+//! `coffer keys migrate` through kube-apiserver and through Coffer. Values that were plaintext or under an old key end
+//! up under the new key, and users see no change.
 
 use coffer_sim::peers::{ApiserverOptions, Coffer, Etcd, KubeApiserver, Kubectl, Pki, Process, until};
 use coffer_types::codec::{json, yaml};
@@ -45,8 +45,8 @@ fn create(kubectl: &Kubectl, prefix: &str) {
     }
 }
 
-/// Everything but what every write changes.
-fn seen(kubectl: &Kubectl) -> Value {
+/// The test's objects as users see them, without the resource versions that every write changes.
+fn visible_objects(kubectl: &Kubectl) -> Value {
     let text = kubectl.ok(&[
         "get",
         "secrets,configmaps,widgets.example.com",
@@ -78,7 +78,7 @@ fn migrate(kubeconfig: &std::path::Path, more: &[&str]) -> (i32, Value) {
 
 fn rewritten(report: &Value) -> Vec<u64> {
     let resources = report["resources"].as_array().expect("resources");
-    resources.iter().map(|of| of["rewritten"].as_u64().expect("a number")).collect()
+    resources.iter().map(|resource| resource["rewritten"].as_u64().expect("a number")).collect()
 }
 
 fn audit(etcd: &Etcd, config: &std::path::Path) -> (i32, String) {
@@ -91,28 +91,30 @@ fn audit(etcd: &Etcd, config: &std::path::Path) -> (i32, String) {
 }
 
 enum Server {
-    Stock(Box<KubeApiserver>),
-    Ours(Box<Coffer>),
+    Upstream(Box<KubeApiserver>),
+    Coffer(Box<Coffer>),
 }
 
 impl Server {
-    fn start(ours: bool, etcd: &Etcd, pki: &Pki, options: &ApiserverOptions<'_>) -> Self {
-        if ours {
-            Self::Ours(Box::new(Coffer::apiserver(quiet, etcd, pki, options)))
+    fn start(is_coffer: bool, etcd: &Etcd, pki: &Pki, options: &ApiserverOptions<'_>) -> Self {
+        if is_coffer {
+            Self::Coffer(Box::new(Coffer::apiserver(quiet, etcd, pki, options)))
         } else {
-            Self::Stock(Box::new(KubeApiserver::start(etcd, options)))
+            Self::Upstream(Box::new(KubeApiserver::start(etcd, options)))
         }
     }
 
     fn kubeconfig(&self) -> std::path::PathBuf {
         match self {
-            Self::Stock(server) => server.kubeconfig().to_owned(),
-            Self::Ours(server) => server.kubeconfig().to_owned(),
+            Self::Upstream(server) => server.kubeconfig().to_owned(),
+            Self::Coffer(server) => server.kubeconfig().to_owned(),
         }
     }
 }
 
-fn check(ours: bool) {
+/// Stores objects as plaintext, under an old key and under a new one, and migrates them. The server is Coffer if
+/// `is_coffer`, and otherwise kube-apiserver.
+fn check(is_coffer: bool) {
     let etcd = Etcd::start();
     let directory = tempfile::tempdir().expect("a directory");
     let pki = Pki::create(&directory.path().join("pki"));
@@ -120,12 +122,13 @@ fn check(ours: bool) {
     let start = |providers: &str| {
         std::fs::write(&file, config(providers)).expect("written");
         Server::start(
-            ours,
+            is_coffer,
             &etcd,
             &pki,
             &ApiserverOptions { encryption: Some(&file), ..ApiserverOptions::default() },
         )
     };
+
     {
         let server = start(IDENTITY);
         let kubectl = Kubectl::new(&server.kubeconfig());
@@ -133,11 +136,12 @@ fn check(ours: bool) {
         kubectl.ok(&["wait", "--for=condition=Established", "crd/widgets.example.com"]);
         create(&kubectl, "plain");
     }
+
     create(&Kubectl::new(&start(&format!("{OLD}{IDENTITY}")).kubeconfig()), "old");
     let server = start(&format!("{NEW}{OLD}{IDENTITY}"));
     let kubectl = Kubectl::new(&server.kubeconfig());
     create(&kubectl, "new");
-    let before = seen(&kubectl);
+    let before = visible_objects(&kubectl);
     let (code, text) = audit(&etcd, &file);
     assert_eq!(code, 1, "{text}");
 
@@ -146,22 +150,23 @@ fn check(ours: bool) {
     let (code, report) = migrate(&server.kubeconfig(), &["--dry-run"]);
     assert_eq!((code, report["resources"][0]["done"].as_u64()), (0, Some(9)), "{report:#}");
     assert!(stored() == untouched, "a dry run has written");
+
     let (code, report) = migrate(&server.kubeconfig(), &[]);
     assert_eq!(code, 0, "{report:#}");
     let found = rewritten(&report);
     // Three were plaintext and three under the old key; the server's own ConfigMaps are among the others.
     assert_eq!((found[0], found[2]), (6, 6), "{report:#}");
     assert!(found[1] >= 6, "{report:#}");
-    assert_eq!(seen(&kubectl), before, "users see no change");
+    assert_eq!(visible_objects(&kubectl), before, "users see no change");
     let (code, text) = audit(&etcd, &file);
     assert_eq!(code, 0, "{text}");
-    // Once more there is nothing to do.
+    // A second run has nothing to rewrite.
     let (code, report) = migrate(&server.kubeconfig(), &[]);
     assert_eq!((code, rewritten(&report)), (0, vec![0, 0, 0]), "{report:#}");
     objects_that_fail_stop_no_others(&etcd, &server);
 }
 
-/// Field cases K21 and K35: three objects that cannot be read, and one that admission forbids.
+/// A migration reports three unreadable objects and one that admission rejects, and still processes all others.
 fn objects_that_fail_stop_no_others(etcd: &Etcd, server: &Server) {
     let kubectl = Kubectl::new(&server.kubeconfig());
     kubectl.apply(FROZEN);
@@ -172,18 +177,22 @@ fn objects_that_fail_stop_no_others(etcd: &Etcd, server: &Server) {
         etcd.put(&format!("/registry/{key}"), b"k8s:enc:aesgcm:v1:lost:0123456789abcdef0123456789abcdef");
     }
     let (code, report) = migrate(&server.kubeconfig(), &[]);
-    let told = |at: usize| {
-        let of = &report["resources"][at];
-        let failed =
-            of["failed"].as_array().expect("a list").iter().filter_map(|failed| failed["name"].as_str());
-        (of["done"].as_u64(), Vec::from_iter(failed))
+
+    let outcome = |at: usize| {
+        let resource = &report["resources"][at];
+        let failed = resource["failed"]
+            .as_array()
+            .expect("a list")
+            .iter()
+            .filter_map(|failed| failed["name"].as_str());
+        (resource["done"].as_u64(), Vec::from_iter(failed))
     };
     assert_eq!(
-        told(0),
+        outcome(0),
         (Some(11), vec!["a-without-namespace", "default/new-1a", "default/old-1"]),
         "{report:#}"
     );
-    assert_eq!((code, told(2)), (1, (Some(10), vec!["a"])), "{report:#}");
+    assert_eq!((code, outcome(2)), (1, (Some(10), vec!["a"])), "{report:#}");
 }
 
 const FROZEN: &str = "\
@@ -210,10 +219,9 @@ fn through_coffer() {
     check(true);
 }
 
-/// Field case K29, by the steps of `docs/encryption/encryption.md`; and of any rotation, that no step loses anything when it is
-/// taken too early.
+/// Follows the steps in `docs/encryption/encryption.md`. Removing the key too early is rejected and loses nothing.
 #[test]
-fn k29_encryption_is_switched_off_by_rewriting_first() {
+fn encryption_is_switched_off_by_rewriting_first() {
     let mut coffer = Coffer::up(quiet, &[]);
     let kubectl = coffer.kubectl();
     kubectl.ok(&["create", "secret", "generic", "a", "--from-literal=k=v"]);
@@ -221,12 +229,14 @@ fn k29_encryption_is_switched_off_by_rewriting_first() {
         "---\n{apiVersion: external-secrets.io/v1, kind: SecretStore, metadata: {name: a}, spec: {provider: {fake: {data: []}}}}",
     );
     kubectl.ok(&["wait", "--for=condition=Ready", "secretstore/a"]);
+
     let file = coffer.kubeconfig().with_file_name("encryption.yaml");
     let generated = yaml::decode_untyped(&std::fs::read(&file).expect("made")).expect("YAML").object;
     let mut text = Vec::new();
     json::encode_untyped(&generated, &mut text);
     let generated: Value = serde_json::from_slice(&text).expect("JSON");
-    let (key, identity) = (&generated["resources"][0]["providers"][0], &serde_json::json!({"identity": {}}));
+    let key = &generated["resources"][0]["providers"][0];
+    let identity = &serde_json::json!({"identity": {}});
     let configure = |providers: &[&Value]| {
         let mut config = generated.clone();
         config["resources"][0]["providers"] = serde_json::json!(providers);
@@ -234,13 +244,14 @@ fn k29_encryption_is_switched_off_by_rewriting_first() {
     };
     let in_use =
         || kubectl.ok(&["get", "--raw", "/coffer/v1/encryption"]).contains("\"same\": true").then_some(());
+
     configure(&[identity, key]);
     until("the reload", in_use);
     assert_eq!(coffer.ask(&["keys", "migrate", "secrets"]).code, 0);
-    let told = coffer.ask(&["audit", "--api-server"]);
+    let output = coffer.ask(&["audit", "--api-server"]);
     assert!(
-        told.stdout.contains("coffer keys migrate secrets secretstores.external-secrets.io\n"),
-        "{told:?}"
+        output.stdout.contains("coffer keys migrate secrets secretstores.external-secrets.io\n"),
+        "{output:?}"
     );
 
     configure(&[identity]);
@@ -248,9 +259,10 @@ fn k29_encryption_is_switched_off_by_rewriting_first() {
         coffer.log().contains("decrypts /registry/external-secrets.io/secretstores/default/a").then_some(())
     });
     for command in [["audit", "--api-server"], ["keys", "migrate"]] {
-        let told = coffer.ask(&command);
-        assert!(told.stderr.contains("has not loaded its current encryption configuration"), "{told:?}");
+        let output = coffer.ask(&command);
+        assert!(output.stderr.contains("has not loaded its current encryption configuration"), "{output:?}");
     }
+
     configure(&[identity]);
     until("the reload", in_use);
     coffer.restart();
@@ -283,6 +295,7 @@ fn a_killed_migration_goes_on_from_its_checkpoint() {
     );
     kubectl.ok(&["wait", "--for=condition=Established", "crd", "--all"]);
     kubectl.ok(&["create", "secret", "generic", "before"]);
+
     let file = coffer.directory().join("checkpoint");
     let arguments = [
         "keys",
@@ -301,11 +314,11 @@ fn a_killed_migration_goes_on_from_its_checkpoint() {
 
     assert_eq!(coffer.ask(&arguments[..5]).code, 2, "the checkpoint of another run");
     kubectl.ok(&["create", "secret", "generic", "after"]);
-    let told = coffer.ask(&[&arguments[..], &["--rate=1000", "-o", "json"]].concat());
-    let report: Value = serde_json::from_str(&told.stdout).expect("JSON");
-    let names = report["resources"].as_array().expect("a list").iter().map(|of| &of["resource"]);
+    let output = coffer.ask(&[&arguments[..], &["--rate=1000", "-o", "json"]].concat());
+    let report: Value = serde_json::from_str(&output.stdout).expect("JSON");
+    let names = report["resources"].as_array().expect("a list").iter().map(|entry| &entry["resource"]);
     let expected =
         ["secrets", "clusterroles.rbac.authorization.k8s.io", "gadgets.example.com", "widgets.example.com"];
     assert_eq!(Vec::from_iter(names), expected);
-    assert_eq!((told.code, report["resources"][0]["done"].as_u64(), file.exists()), (0, Some(1), false));
+    assert_eq!((output.code, report["resources"][0]["done"].as_u64(), file.exists()), (0, Some(1), false));
 }

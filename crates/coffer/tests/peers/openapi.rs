@@ -1,6 +1,6 @@
-//! OpenAPI documents beside kube-apiserver's, and `kubectl explain` on both.
+//! Compares the OpenAPI documents and the output of `kubectl explain` with kube-apiserver's.
 //!
-//! Descriptions are upstream's prose and not served for built-in kinds; everything else is compared.
+//! Coffer does not serve upstream's descriptions of built-in kinds. Everything else is compared.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -11,7 +11,7 @@ use serde_json::{Map, Value};
 
 use crate::upstream::both;
 
-/// A definition with what a schema can hold.
+/// A CRD that uses many features of schemas.
 const DEFINITION: &str = r#"
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
@@ -65,7 +65,7 @@ spec:
           status: {type: object, x-kubernetes-preserve-unknown-fields: true}
 "#;
 
-/// What differs in both versions, and why: the way to it holds these words.
+/// The known differences in both OpenAPI versions, each as a part of its path in the document and the reason.
 const DIFFERENCES: &[(&str, &str)] = &[
     ("/api/v1/namespaces/{name} delete responses", "the answer is the namespace, and ours says so"),
     (" x-kubernetes-unions", "no client reads it"),
@@ -80,22 +80,22 @@ const DIFFERENCES: &[(&str, &str)] = &[
 const GRANULAR: &str = "the default of maps is not told";
 const CONSTANTS: &str = "the constants are not found in the sources yet";
 
-/// The same for version 3 alone.
+/// The known differences that occur only in OpenAPI v3.
 const DIFFERENCES_OF_VERSION_3: &[(&str, &str)] = &[
     ("AzureDiskVolumeSource properties cachingMode", "the marker names a constant"),
     ("AzureDiskVolumeSource properties kind", "the marker names a constant"),
 ];
 
-/// Fields of a custom resource that are every object's are described in upstream's prose.
+/// The fields that every custom resource has. Their descriptions are upstream's, so they are not compared.
 const OWN_FIELDS: &[&str] = &["apiVersion", "kind", "metadata", "items"];
 
-/// A parameter of an alpha feature that coffer does not have.
+/// A parameter of an alpha feature that Coffer does not have.
 const NOT_SERVED: &str = "shardSelector";
 
-/// Where `kubectl explain` reads the protobuf of version 2.
+/// The output format with which `kubectl explain` reads the OpenAPI v2 document.
 const VERSION_2: &str = "plaintext-openapiv2";
 
-/// Kinds whose fields are asked for in all depth.
+/// The kinds on which `kubectl explain --recursive` is compared.
 const EXPLAINED: &[&str] = &[
     "secret",
     "configmap",
@@ -114,12 +114,14 @@ const EXPLAINED: &[&str] = &[
 #[test]
 fn openapi_documents_are_those_of_kube_apiserver() {
     let (theirs, ours) = both("openapi", published);
-    let mut failures = documents(&theirs.version_3, &ours.version_3);
-    failures.extend(version_2(&theirs.version_2, &ours.version_2));
+    let mut failures = version_3_differences(&theirs.version_3, &ours.version_3);
+    failures.extend(version_2_differences(&theirs.version_2, &ours.version_2));
     for (command, found) in &ours.explained {
         let expected = &theirs.explained[command];
         let line = expected.lines().zip(found.lines()).find(|(one, other)| one != other);
-        failures.extend((expected != found).then(|| format!("{command}: {line:?}")));
+        if expected != found {
+            failures.push(format!("{command}: {line:?}"));
+        }
     }
     assert!(failures.is_empty(), "{} differences\n{}", failures.len(), failures.join("\n"));
 }
@@ -140,32 +142,35 @@ fn published(kubeconfig: &Path) -> Published {
     let with_gadgets = |path, pointer| {
         until(path, || Some(raw(&kubectl, path)).filter(|found| found.pointer(pointer).is_some()))
     };
+
     let mut version_2 = with_gadgets("/openapi/v2", "/definitions/com.example.parts.v1.Gadget");
     for part in ["paths", "definitions"] {
         version_2[part] = normalized(&dereferenced(&version_2[part], &version_2)).collect();
     }
     version_2["parameters"].take();
+
     let index = with_gadgets("/openapi/v3", "/paths/apis~1parts.example.com~1v1");
     let version_3 = index["paths"].as_object().expect("paths").keys().map(|path| {
         let document = raw(&kubectl, &format!("/openapi/v3/{path}"));
         let members = normalized(&document["paths"]).chain(normalized(&document["components"]["schemas"]));
         (path.clone(), members.collect())
     });
+
     let explained = EXPLAINED
         .iter()
         .flat_map(|kind| ["plaintext", VERSION_2].map(|output| explain(&kubectl, kind, output)));
     Published { version_2, version_3: version_3.collect(), explained: explained.collect() }
 }
 
-/// The members of a map of paths or schemas. The operator's kinds are not installed on kube-apiserver.
+/// Normalizes each member of a map of paths or schemas. It skips the operator's kinds, which kube-apiserver lacks.
 fn normalized(members: &Value) -> impl Iterator<Item = (String, Value)> {
     let is_operators = |name: &str| name.contains("external") || name.contains("coffer");
     let members = members.as_object().into_iter().flatten().filter(move |(name, _)| !is_operators(name));
     members.map(|(name, value)| (name.clone(), plain(value, name.starts_with("com.example."))))
 }
 
-/// Every document that coffer has.
-fn documents(
+/// Lists the unexpected differences in the OpenAPI v3 documents that both servers have.
+fn version_3_differences(
     theirs: &BTreeMap<String, Map<String, Value>>,
     ours: &BTreeMap<String, Map<String, Value>>,
 ) -> Vec<String> {
@@ -180,8 +185,8 @@ fn documents(
     unexpected(found_all, DIFFERENCES_OF_VERSION_3)
 }
 
-/// The one document of version 2.
-fn version_2(expected: &Value, found: &Value) -> Vec<String> {
+/// Lists the unexpected differences in the OpenAPI v2 document.
+fn version_2_differences(expected: &Value, found: &Value) -> Vec<String> {
     let mut all = Vec::new();
     for part in ["swagger", "info", "security", "securityDefinitions"] {
         compare(part, expected.get(part), found.get(part), &mut all);
@@ -196,7 +201,7 @@ fn version_2(expected: &Value, found: &Value) -> Vec<String> {
     unexpected(all, &[])
 }
 
-/// With shared parameters in their places, and what is a set in one order.
+/// Replaces each reference to a shared parameter with that parameter of `document`.
 fn dereferenced(value: &Value, document: &Value) -> Value {
     match value {
         Value::Object(members) => {
@@ -211,7 +216,7 @@ fn dereferenced(value: &Value, document: &Value) -> Value {
     }
 }
 
-/// What is not among the differences that are known, and which of them are no more.
+/// Lists the `found` differences that are neither in `DIFFERENCES` nor in `own`, and the known ones that did not occur.
 fn unexpected(found: Vec<(String, String)>, own: &[(&str, &str)]) -> Vec<String> {
     let known: Vec<&(&str, &str)> = DIFFERENCES.iter().chain(own).collect();
     let mut used = vec![false; known.len()];
@@ -223,7 +228,7 @@ fn unexpected(found: Vec<(String, String)>, own: &[(&str, &str)]) -> Vec<String>
             [.., name, "description"] => name.ends_with("List"),
             _ => false,
         };
-        // Upstream names it for the groups that it has met so far, which changes from start to start.
+        // Upstream lists the groups that it has registered so far, which varies between starts.
         let unsteady = title.contains("meta.v1.DeleteOptions x-kubernetes-group-version-kind");
         if unsteady || (prose && title.contains("com.example.")) {
             continue;
@@ -238,7 +243,7 @@ fn unexpected(found: Vec<(String, String)>, own: &[(&str, &str)]) -> Vec<String>
     failures
 }
 
-/// Where two values differ, as deep as can be told.
+/// Adds each difference between two values to `all`, as its deepest path and a display of both values.
 fn compare(at: &str, expected: Option<&Value>, found: Option<&Value>, all: &mut Vec<(String, String)>) {
     match (expected, found) {
         _ if expected == found => {}
@@ -257,7 +262,8 @@ fn compare(at: &str, expected: Option<&Value>, found: Option<&Value>, all: &mut 
     }
 }
 
-/// Without descriptions, unless they are the definition's own, and with one way to write a reference.
+/// Normalizes a part of a document: unwraps references and sorts lists that are sets. Descriptions are removed unless
+/// `described` is set, as it is for the test's own CRD.
 fn plain(value: &Value, described: bool) -> Value {
     match value {
         Value::Object(members) => {
@@ -266,7 +272,7 @@ fn plain(value: &Value, described: bool) -> Value {
                 .filter(|(key, value)| key.as_str() != "description" || !value.is_string() || described)
                 .map(|(key, value)| (key.clone(), plain(value, described)))
                 .collect();
-            // Next to a description a reference stands in a list of one.
+            // A reference that has a description is wrapped in an `allOf` with one item.
             if let Some(Value::Array(all)) = plain_members.get("allOf")
                 && let [Value::Object(only)] = &all[..]
             {
@@ -291,17 +297,17 @@ fn plain(value: &Value, described: bool) -> Value {
 }
 
 fn raw(kubectl: &Kubectl, path: &str) -> Value {
-    let answer = kubectl.run(&["get", "--raw", path]);
-    assert_eq!(answer.code, 0, "{path}: {}", answer.stderr);
-    serde_json::from_str(&answer.stdout).expect("JSON")
+    let ran = kubectl.run(&["get", "--raw", path]);
+    assert_eq!(ran.code, 0, "{path}: {}", ran.stderr);
+    serde_json::from_str(&ran.stdout).expect("JSON")
 }
 
-/// The command, and the fields that it lists.
+/// Runs `kubectl explain`, and returns its command line and the fields that it lists.
 fn explain(kubectl: &Kubectl, kind: &str, output: &str) -> (String, String) {
-    let answer = kubectl.run(&["explain", kind, "--recursive", "--output", output]);
-    let fields = answer.stdout.split_once("FIELDS:").map(|(_, fields)| fields.to_owned());
+    let ran = kubectl.run(&["explain", kind, "--recursive", "--output", output]);
+    let fields = ran.stdout.split_once("FIELDS:").map(|(_, fields)| fields.to_owned());
     (
         format!("explain {kind} --output {output}"),
-        fields.unwrap_or_else(|| format!("{} {}", answer.code, answer.stderr)),
+        fields.unwrap_or_else(|| format!("{} {}", ran.code, ran.stderr)),
     )
 }

@@ -41,6 +41,7 @@ fn the_guides_examples_sync_and_the_plan_reports_a_rotation_by_key_name() {
     );
     assert_eq!(names, "default/db\n");
     assert_eq!(stored(), before);
+
     kubectl.ok(&["create", "namespace", "empty"]);
     for (namespace, exists) in [("empty", true), ("other", false)] {
         let plan = coffer.ask(&["operator", "plan", "-n", namespace]);
@@ -72,6 +73,7 @@ fn the_plan_shows_what_pushing_and_deleting_the_guides_push_secret_would_do() {
     let metadata = &before["status"]["syncedPushSecrets"]["SecretStore/demo"]["db-password"]["metadata"];
     let source = json(&kubectl.ok(&["get", "secret/db", "-o", "json"]));
     assert_eq!(metadata["coffer.dev/receipts"][0]["input"]["version"], source["metadata"]["resourceVersion"]);
+
     let [table, report, names] = ["table", "json", "name"].map(|format| {
         let plan = coffer.ask(&["operator", "plan", "-o", format]);
         assert_eq!(plan.code, 0, "{}", plan.stderr);

@@ -1,7 +1,7 @@
-//! ValidatingAdmissionPolicy: policies with bindings and parameters, on kube-apiserver and on the built binary.
-//! Both must answer the same, with the same warnings, audit events and metrics.
+//! Runs ValidatingAdmissionPolicies with bindings and parameters on kube-apiserver and on Coffer. Both must return the
+//! same responses and warnings, and record the same audit events and metrics.
 //!
-//! What differs on purpose is in [`DIFFERENCES`]; ours is in `differences/policies.json`.
+//! The intended differences are in [`DIFFERENCES`], with Coffer's responses in `differences/policies.json`.
 
 mod mutations;
 mod situations;
@@ -19,7 +19,7 @@ use crate::requests::{Request, ask, client, compare};
 use crate::upstream::block_on;
 use crate::webhooks::{make, masks, until};
 
-/// How many policies there must be.
+/// The minimum number of situations.
 const AT_LEAST: usize = 40;
 
 const JSON: &str = "application/json";
@@ -29,14 +29,14 @@ const CUSTOM: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
 #[test]
 fn policies_are_evaluated_as_by_kube_apiserver() {
     assert!(SITUATIONS.len() >= AT_LEAST, "only {} policies", SITUATIONS.len());
-    let both = Audited::run("policies", WRITES, |kubeconfig| block_on(ask_all(kubeconfig)));
+    let both = Audited::run("policies", WRITES, |kubeconfig| block_on(send_all(kubeconfig)));
     let requests: Vec<Request> = SITUATIONS.iter().flat_map(Situation::requests).collect();
     compare("policies.json", &requests, DIFFERENCES, &both.stock.responses, &both.coffer.responses);
     both.compare_events(100, &[]);
     both.compare_metric("apiserver_validating_admission_policy_check_total", &requests, 30, &[]);
 }
 
-async fn ask_all(kubeconfig: &Path) -> Vec<Value> {
+async fn send_all(kubeconfig: &Path) -> Vec<Value> {
     let client = client(kubeconfig).await;
     prepare(&client, SITUATIONS.iter().map(|situation| situation.name)).await;
     for situation in SITUATIONS {
@@ -44,19 +44,20 @@ async fn ask_all(kubeconfig: &Path) -> Vec<Value> {
         let bindings: Vec<Value> = serde_json::from_str(situation.bindings).expect(situation.name);
         configure(&client, situation.name, &spec, &bindings).await;
     }
-    mark(&client).await;
+    await_policies(&client).await;
+
     let masks = masks();
-    let answers = SITUATIONS.iter().map(async |situation| {
-        let mut answers = Vec::new();
+    let responses = SITUATIONS.iter().map(async |situation| {
+        let mut responses = Vec::new();
         for request in situation.requests() {
-            answers.push(ask(&client, &request, masks).await);
+            responses.push(ask(&client, &request, masks).await);
         }
-        answers
+        responses
     });
-    join_all(answers).await.into_iter().flatten().collect()
+    join_all(responses).await.into_iter().flatten().collect()
 }
 
-/// Makes namespaces, definitions and parameters.
+/// Creates the CRDs, the parameters, the shared namespaces and those in `own`.
 async fn prepare<'n>(client: &Client, own: impl Iterator<Item = &'n str>) {
     for definition in DEFINITIONS {
         make(client, CUSTOM, definition).await;
@@ -73,8 +74,9 @@ async fn prepare<'n>(client: &Client, own: impl Iterator<Item = &'n str>) {
     }
 }
 
-/// Waits until what was written last is seen: a policy, and one whose parameters are custom resources.
-async fn mark(client: &Client) {
+/// Waits until the server enforces all policies so far. To do so it adds two that deny, one of them with a custom
+/// resource as its parameter, and waits for their denials.
+async fn await_policies(client: &Client) {
     let refuses = json!([{"expression": "false", "reason": "Forbidden"}]);
     configure(client, "marked", &json!({"validations": refuses}), &[json!({})]).await;
     let spec = json!({
@@ -83,6 +85,7 @@ async fn mark(client: &Client) {
     });
     let reference = json!({"paramRef": {"name": "wide", "parameterNotFoundAction": "Deny"}});
     configure(client, "marked-limits", &spec, &[reference]).await;
+
     for namespace in ["marked", "marked-limits"] {
         let path = format!("/api/v1/namespaces/{namespace}/configmaps?dryRun=All");
         let path: &'static str = Box::leak(path.into_boxed_str());
@@ -90,7 +93,8 @@ async fn mark(client: &Client) {
     }
 }
 
-/// Writes a policy and its bindings, which are about the ConfigMaps of one namespace unless they say otherwise.
+/// Creates a policy and its bindings. They apply to the ConfigMaps of the namespace `name` unless `spec` overrides
+/// that.
 async fn configure(client: &Client, name: &str, spec: &Value, bindings: &[Value]) {
     let mut policy = json!({"matchConstraints": {
         "resourceRules": [{"apiGroups": [""], "apiVersions": ["v1"], "resources": ["configmaps"], "operations": ["*"]}],
@@ -100,6 +104,7 @@ async fn configure(client: &Client, name: &str, spec: &Value, bindings: &[Value]
     let body = json!({"apiVersion": "admissionregistration.k8s.io/v1", "kind": "ValidatingAdmissionPolicy",
                       "metadata": {"name": name}, "spec": policy});
     make(client, &format!("{REGISTRATION}/validatingadmissionpolicies"), &body.to_string()).await;
+
     for (index, binding) in bindings.iter().enumerate() {
         let mut spec = json!({"policyName": name, "validationActions": ["Deny"]});
         merge(&mut spec, binding);
@@ -115,7 +120,7 @@ fn merge(into: &mut Value, more: &Value) {
     }
 }
 
-/// The cases of a file, by name.
+/// Parses a YAML file whose top level is a map.
 pub(crate) fn cases(yaml: &str) -> serde_json::Map<String, Value> {
     let mut json = Vec::new();
     let tree = coffer_types::codec::yaml::decode_untyped(yaml.as_bytes()).expect("YAML");

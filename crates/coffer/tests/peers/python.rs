@@ -1,4 +1,4 @@
-//! Python's client (`peers/python/client.py`) is told the same by coffer and by kube-apiserver.
+//! Python's client (`peers/python/client.py`) gets the same results from Coffer and from kube-apiserver.
 
 use std::path::Path;
 use std::process::Command;
@@ -7,9 +7,9 @@ use coffer_sim::peers::program;
 
 use crate::upstream::both;
 
-/// What the program prints.
+/// Runs the script, and returns what it prints.
 fn run(kubeconfig: &Path) -> String {
-    // The program of a virtual environment finds its packages by its own place.
+    // A virtual environment's Python finds its packages relative to its own path, so the link must be resolved.
     let python =
         std::fs::read_link(program("kubernetes-client")).expect("a link into the virtual environment");
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../peers/python/client.py");
@@ -19,9 +19,10 @@ fn run(kubeconfig: &Path) -> String {
         .env_remove("KUBECONFIG")
         .output()
         .expect("the program starts");
-    let (told, errors) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
-    assert!(output.status.success(), "{told}\n{errors}");
-    told.into_owned()
+    let printed = String::from_utf8_lossy(&output.stdout);
+    let errors = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{printed}\n{errors}");
+    printed.into_owned()
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! The checks of etcd and of `coffer up` at the endpoints of health.
+//! The health endpoints' checks for etcd and for the components of `coffer up`.
 
 use std::path::Path;
 
@@ -7,14 +7,14 @@ use coffer_sim::peers::{ApiserverOptions, Coffer, Etcd, Kubectl, Pki, until};
 use crate::quiet;
 use crate::upstream::{live, on_kube_apiserver};
 
-/// Upstream's TestReadinessCheck.
+/// A port of upstream's TestReadinessCheck.
 #[test]
 fn etcd_is_checked_everywhere_and_its_readiness_at_readyz_alone() {
     let check = |kubeconfig: &Path| {
         let kubectl = Kubectl::new(kubeconfig);
         for endpoint in ["healthz", "livez", "readyz"] {
-            let told = kubectl.ok(&["get", "--raw", &format!("/{endpoint}?verbose")]);
-            let found = (told.contains("[+]etcd ok"), told.contains("[+]etcd-readiness ok"));
+            let checks = kubectl.ok(&["get", "--raw", &format!("/{endpoint}?verbose")]);
+            let found = (checks.contains("[+]etcd ok"), checks.contains("[+]etcd-readiness ok"));
             assert_eq!(found, (true, endpoint == "readyz"), "{endpoint}");
         }
     };

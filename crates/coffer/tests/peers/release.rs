@@ -1,4 +1,4 @@
-//! Compatibility with each release: its data opens, and its commands, flags and JSON fields still exist.
+//! Compatibility with each release: its data is readable, and its commands, flags and JSON fields still exist.
 //!
 //! `peers/release/record.py` wrote each archive with that release's binary. `COFFER_UPDATE` never rewrites one.
 
@@ -21,7 +21,7 @@ use crate::quiet;
 use crate::requests::client;
 use crate::upstream::block_on;
 
-/// A commit, and key commands that run in turn on its data, each with the keys that it leaves.
+/// A release's commit, and the `coffer keys` subcommands to run in turn on its data, each with the keys that it leaves.
 type Archive = (&'static str, &'static [(&'static str, &'static str)]);
 
 const RELEASES: [Archive; 6] = [
@@ -56,7 +56,8 @@ const RELEASES: [Archive; 6] = [
 const CORRECTED: [(&str, i32); 2] =
     [("trace secret/db secret/generated --skip-source", 4), ("trace secret/generated", 4)];
 
-/// For how many seconds the recorded CA is used. It expires after ten years; without one, the server creates its own.
+/// The age in seconds up to which a recording's CA is used. It expires after ten years, so an older one is removed and
+/// the server creates its own.
 const CA_IN_USE: i64 = 9 * 365 * 24 * 3600;
 
 #[derive(Deserialize)]
@@ -67,7 +68,7 @@ struct Recorded {
     /// The completion script for fish, which also lists hidden flags.
     #[serde(default)]
     completion: String,
-    /// The contents of each etcd, by the word that stands for its URL in a command.
+    /// The contents of each etcd, by the placeholder for its URL in a command.
     #[serde(default)]
     etcds: BTreeMap<String, BTreeMap<String, String>>,
     /// The exit code and output of each command, without and with a running server.
@@ -123,11 +124,13 @@ fn keys_are_rotated(releases: &[Archive]) {
             )
         };
         let before = values();
+
         for (command, keys) in release.key_commands {
             let output = release.run(&format!("keys {command} --wait -o name"));
             let keys = keys.replace(' ', "\n") + "\n";
             assert_eq!((output.code, output.stdout), (0, keys), "{}{}", output.stderr, server.log());
         }
+
         if let Some((_, Value::Array(old))) = recorded.online.get("keys history") {
             let new: Vec<Value> =
                 serde_json::from_str(&release.run("keys history -o json").stdout).expect("JSON");
@@ -136,6 +139,7 @@ fn keys_are_rotated(releases: &[Archive]) {
                 "{new:?}"
             );
         }
+
         server.terminate();
         std::fs::remove_file(release.directory.path().join("up.log")).expect("removed");
         let _server = release.start();
@@ -156,7 +160,8 @@ fn generations(object: &Value) -> Vec<Value> {
         .collect()
 }
 
-/// The server may upgrade its own objects, such as CRDs and roles, and update the status of a user's.
+/// The part of the recorded object `old` that `new` must still have. The server may upgrade its own objects, such as
+/// CRDs and roles, and update the status of a user's.
 fn lasting_part(old: &Value, new: &Value) -> Value {
     let mut lasting = old.clone();
     let metadata = &old["metadata"];
@@ -179,7 +184,7 @@ fn lasting_part(old: &Value, new: &Value) -> Value {
     lasting
 }
 
-/// Equality, except that `new` may have more fields: a schema can gain defaults.
+/// Whether `new` equals `old`, except that it may have more fields, because a schema can gain defaults.
 fn contains(new: &Value, old: &Value) -> bool {
     match (new, old) {
         (Value::Object(_), Value::Object(old)) => old.iter().all(|(key, old)| contains(&new[key], old)),
@@ -214,6 +219,7 @@ fn flags_exist(releases: &[Archive]) {
             count += released.len();
         }
         assert!(200 < count, "only {count} flags and values");
+
         let completion = release.run("completion fish").stdout;
         let released = completed_flags(&recorded.completion);
         assert_kept("completion", &released, &completed_flags(&completion));
@@ -223,14 +229,16 @@ fn flags_exist(releases: &[Archive]) {
     assert!(500 < completed, "only {completed} flags in the recorded completions");
 }
 
-/// Each flag of a help page, and its short form, arity, default and possible values.
+/// The properties of each flag and argument in a help page, as strings such as `--out default a`. They cover the short
+/// form, the arity, the default and the possible values.
 fn flags(help: &str) -> BTreeSet<String> {
     let pattern = concat!(
         r"(?m)^ {2,6}(?:(?<short>-\w), )?(?<flag>--?\w[\w-]*)(?<value> <\S+>|\[=<\S+>\]| \[<\S+>\]|=<\S+>)?",
         r"(?<repeated>\.\.\.)?|^  (?<argument>[<\[]\S+)",
         r"|\[(?<kind>default|possible)(?:\s+values)?:(?<values>[^\]]*)",
     );
-    let (mut found, mut flag) = (BTreeSet::new(), String::new());
+    let mut found = BTreeSet::new();
+    let mut flag = String::new();
     let mut positions = 1..;
     for part in Regex::new(pattern).expect("a pattern").captures_iter(help) {
         let text = |name| part.name(name).map_or("", |found| found.as_str());
@@ -286,6 +294,7 @@ fn json_fields_exist(releases: &[Archive]) {
             contents.iter().for_each(|(key, value)| etcd.put(key, value.as_bytes()));
             (word, etcd)
         }));
+
         let check = |command: &str, (code, old): &(i32, Value)| {
             let line =
                 etcds.iter().fold(command.to_owned(), |line, (word, etcd)| line.replace(*word, etcd.url()));
@@ -298,6 +307,7 @@ fn json_fields_exist(releases: &[Archive]) {
                 &fields("", &serde_json::from_str(&output.stdout).expect("JSON")),
             );
         };
+
         recorded.offline.iter().for_each(|(command, old)| check(command, old));
         let _server = release.start();
         until("the node's heartbeat", || (release.run("trace secret/db").code == 0).then_some(()));
@@ -348,6 +358,7 @@ fn removals_are_noticed_and_additions_are_not() {
         let new = json!({"a": [new]});
         assert_eq!([contains(&new, &old), fields("", &old).is_subset(&fields("", &new))], [kept; 2], "{new}");
     }
+
     let help = "  -o, --out <F>  Unlike\n          --other [default: a] [possible\n          values: a, b]";
     let expected = [
         "--out -o",
@@ -359,6 +370,7 @@ fn removals_are_noticed_and_additions_are_not() {
         "--out takes a separate value",
     ];
     assert_eq!(Vec::from_iter(flags(help)), expected);
+
     for (old, new, kept) in [
         ("  -a, --all", "  -a, --all[=<BOOL>]", true),
         ("  -a, --all", "  -a, --all <BOOL>", false),
@@ -371,13 +383,14 @@ fn removals_are_noticed_and_additions_are_not() {
     ] {
         assert_eq!(flags(old).is_subset(&flags(new)), kept, "{old} -> {new}");
     }
+
     let script = r#"
         complete -n "__fish_coffer_using_subcommand operator; and not __fish_seen_subcommand_from plan" -l a -r
         complete -n "__fish_coffer_using_subcommand keys; and __fish_seen_subcommand_from init" -s o -l b"#;
     assert_eq!(Vec::from_iter(completed_flags(script)), ["keys init --b", "operator --a"]);
 }
 
-/// Runs `check` for all `releases` at once. A failure names its release as the thread.
+/// Runs `check` for all `releases` concurrently. Each thread is named after its release, so a panic identifies it.
 fn each_release(releases: &[Archive], check: impl Fn(&Release, &Recorded) + Sync) {
     std::thread::scope(|scope| {
         for &(commit, key_commands) in releases {
@@ -392,6 +405,7 @@ fn each_release(releases: &[Archive], check: impl Fn(&Release, &Recorded) + Sync
     });
 }
 
+/// Unpacks `recordings/release-NAME.tar.gz`, and returns its directory and its `recorded.json`.
 fn unpack<T: DeserializeOwned>(name: &str) -> (TempDir, T) {
     let directory = tempfile::tempdir().expect("a directory");
     let archive = format!("{}/tests/peers/recordings/release-{name}.tar.gz", env!("CARGO_MANIFEST_DIR"));
@@ -399,15 +413,15 @@ fn unpack<T: DeserializeOwned>(name: &str) -> (TempDir, T) {
     assert_eq!(tar.code, 0, "{}", tar.stderr);
     let json = std::fs::read(directory.path().join("recorded.json")).expect("the recording");
     let recorded: Value = serde_json::from_slice(&json).expect("JSON");
-    if !(0..CA_IN_USE)
-        .contains(&(jiff::Timestamp::now().as_second() - recorded["time"].as_i64().expect("a time")))
-    {
+
+    let age = jiff::Timestamp::now().as_second() - recorded["time"].as_i64().expect("a time");
+    if !(0..CA_IN_USE).contains(&age) {
         std::fs::remove_dir_all(directory.path().join("data/pki")).expect("removed");
     }
     (directory, serde_json::from_value(recorded).expect("a recording"))
 }
 
-/// The unpacked archive, in which the current binary runs.
+/// An unpacked archive, in whose directory the current binary runs.
 struct Release {
     directory: TempDir,
     key_commands: &'static [(&'static str, &'static str)],

@@ -1,5 +1,4 @@
-//! An encryption configuration that changes below running servers: coffer alone, and beside a stock
-//! kube-apiserver on the same etcd.
+//! An encryption configuration that changes while servers run: Coffer alone, and with kube-apiserver on the same etcd.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -26,7 +25,7 @@ fn secretbox() -> String {
     format!("secretbox: {{keys: [{{name: box, secret: {}}}]}}", key(20))
 }
 
-/// A file in a directory of its own, and what servers say of it.
+/// An encryption configuration in its own directory.
 struct ConfigFile {
     directory: tempfile::TempDir,
     path: PathBuf,
@@ -56,14 +55,14 @@ impl ConfigFile {
         std::fs::write(&self.path, text).expect("written");
     }
 
-    /// As others compute it.
+    /// The file's hash as the servers' metrics show it, computed independently by `sha256sum`.
     fn hash(&self) -> String {
         let output = run(Command::new("sha256sum").arg(&self.path));
         assert_eq!(output.code, 0, "{}", output.stderr);
         format!("sha256:{}", output.stdout.split_whitespace().next().expect("a hash"))
     }
 
-    /// Waits until the metrics of every server prove that it uses what is in the file.
+    /// Waits until the metrics of every server show that it uses the file's current content.
     fn wait_used(&self, servers: &[&Kubectl]) {
         let proof = format!("hash=\"{}\"}} 1", self.hash());
         let name = "apiserver_encryption_config_controller_last_config_info{";
@@ -76,7 +75,7 @@ impl ConfigFile {
     }
 }
 
-/// A way to change a file.
+/// One of the ways to replace the file's content.
 type Change = fn(&ConfigFile, &str);
 
 fn wait(what: &str, mut reached: impl FnMut() -> bool) {
@@ -120,7 +119,7 @@ fn audit(etcd: &Etcd, config: &Path) -> Output {
     run(quiet().args(["audit", "--etcd-servers", etcd.url(), "--config"]).arg(config))
 }
 
-/// Waits until Secrets are stored as `prefix` says, and gives the name of one that is.
+/// Creates Secrets named after `stem` until one is stored with `prefix`.
 fn wait_written(etcd: &Etcd, kubectl: &Kubectl, stem: &str, prefix: &str) {
     let mut number = 0;
     wait(prefix, || {
@@ -131,10 +130,10 @@ fn wait_written(etcd: &Etcd, kubectl: &Kubectl, stem: &str, prefix: &str) {
     });
 }
 
-/// Field case K7: a stock kube-apiserver and coffer take turns on one etcd while its keys are rotated three
-/// times; none of them is started again, and after each rotation the audit is clean.
+/// kube-apiserver and Coffer share one etcd while its keys are rotated three times. Neither server restarts, and the
+/// audit is clean after each rotation.
 #[test]
-fn k7_turns_with_a_stock_server_through_three_rotations_without_a_restart() {
+fn coffer_and_kube_apiserver_share_an_etcd_through_three_rotations_without_a_restart() {
     let etcd = Etcd::start();
     let secrets = |keys: &[u8]| config(&[("secrets", &[gcm(keys)])]);
     let file = ConfigFile::new(&secrets(&[0, 1]));
@@ -142,31 +141,36 @@ fn k7_turns_with_a_stock_server_through_three_rotations_without_a_restart() {
         ApiserverOptions { encryption: Some(&file.path), reload: true, ..ApiserverOptions::default() };
     let original = KubeApiserver::start(&etcd, &options);
     let coffer = Coffer::apiserver(loud, &etcd, original.pki(), &options);
-    let (theirs, ours) = (original.kubectl(), coffer.kubectl());
+    let theirs = original.kubectl();
+    let ours = coffer.kubectl();
     let ids = (original.id(), coffer.id());
     file.wait_used(&[&ours, &theirs]);
+
     for (kubectl, name) in [(&theirs, "theirs-0"), (&ours, "ours-0")] {
         create(kubectl, name);
         let value = etcd.value(&format!("/registry/secrets/default/{name}"));
         assert!(value.starts_with(b"k8s:enc:aesgcm:v1:key0:"), "{name}");
     }
+
     for rotation in 1..=3_u8 {
-        // The new key, which everybody has as a second one by now, is promoted, and the next one is added.
+        // Promote the key that both servers already have for reading, and add the next one.
         file.move_into_place(&secrets(&[rotation, rotation - 1, rotation + 1]));
-        // Coffer notices at once; the stock server still writes under the old key, and each reads the other.
+        // Coffer reloads at once, while kube-apiserver may still write under the old key. Each reads the other.
         file.wait_used(&[&ours]);
         create(&ours, &format!("ours-{rotation}"));
         create(&theirs, &format!("theirs-{rotation}"));
         wait("each to read the other", || values(&ours) == values(&theirs));
         file.wait_used(&[&theirs]);
-        // They take turns at rewriting, too.
+
+        // The migrations go through both servers in turn.
         let kubeconfig = if rotation == 2 { original.kubeconfig() } else { coffer.kubeconfig() };
         migrate(kubeconfig, &["secrets"]);
-        // What only the new key opens: nothing else is stored.
+        // A configuration with only the new key must decrypt everything.
         let only = ConfigFile::new(&secrets(&[rotation]));
         let report = audit(&etcd, &only.path);
         assert_eq!(report.code, 0, "{rotation}: {}{}", report.stdout, report.stderr);
     }
+
     file.move_into_place(&secrets(&[3]));
     file.wait_used(&[&ours, &theirs]);
     assert_eq!(audit(&etcd, &file.path).code, 0);
@@ -178,7 +182,7 @@ fn k7_turns_with_a_stock_server_through_three_rotations_without_a_restart() {
     }
 }
 
-/// Upstream's TestEncryptionConfigHotReload.
+/// A port of upstream's TestEncryptionConfigHotReload.
 #[test]
 fn test_encryption_config_hot_reload() {
     let etcd = Etcd::start();
@@ -195,12 +199,13 @@ fn test_encryption_config_hot_reload() {
     assert_eq!(kubectl.ok(&["get", "--raw", health]), "ok");
     assert_eq!(kubectl.ok(&["get", "--raw", "/healthz/kms-providers"]), "ok");
 
-    // Another provider in front, everything rewritten, the old one removed.
+    // Put another provider first, rewrite everything, and remove the old provider.
     file.move_into_place(&config(&[("secrets", &[secretbox(), gcm(&[0])])]));
     file.wait_used(&[&kubectl]);
     migrate(coffer.kubeconfig(), &["secrets"]);
     let stored = |path: &str| etcd.value(&format!("/registry/{path}"));
     assert!(stored("secrets/default/first").starts_with(b"k8s:enc:secretbox:v1:box:"));
+
     let all = [
         ("configmaps", &[gcm(&[1]), "identity: {}".to_owned()][..]),
         ("'*.*'", &[secretbox(), "identity: {}".to_owned()]),
@@ -219,7 +224,7 @@ fn test_encryption_config_hot_reload() {
     assert_eq!(values(&kubectl), format!("first={} ", STANDARD.encode("of-first")));
 }
 
-/// Upstream's TestEncryptionConfigHotReloadFilePolling, and what is no configuration in between.
+/// A port of upstream's TestEncryptionConfigHotReloadFilePolling, with a truncated file before each valid one.
 #[test]
 fn test_encryption_config_hot_reload_file_polling() {
     let etcd = Etcd::start();
@@ -231,6 +236,7 @@ fn test_encryption_config_hot_reload_file_polling() {
         ApiserverOptions { encryption: Some(&file.path), reload: true, ..ApiserverOptions::default() };
     let coffer = Coffer::apiserver(loud, &etcd, &pki, &options);
     let kubectl = coffer.kubectl();
+
     let ways: [(&str, Change); 3] = [
         ("truncate-file", ConfigFile::truncate),
         ("delete-and-create-file", ConfigFile::delete_and_create),
@@ -238,13 +244,14 @@ fn test_encryption_config_hot_reload_file_polling() {
     ];
     for (number, (name, change)) in (1..).zip(ways) {
         let good = secrets(&[number, 0]);
-        // Half of a file changes nothing, and is told.
+        // A truncated file is reported, and the previous keys stay in use.
         change(&file, &good[..good.len() - 60]);
         let detail = || kubectl.run(&["get", "--raw", "/readyz?verbose"]).stdout;
-        let told = "[+]encryption-config ok: the file is not the configuration that is in use\n";
-        wait("the broken file to be told", || detail().contains(told));
+        let warning = "[+]encryption-config ok: the file is not the configuration that is in use\n";
+        wait("the broken file to be told", || detail().contains(warning));
         let before = if number == 1 { 0 } else { number - 1 };
         wait_written(&etcd, &kubectl, &format!("{name}-broken"), &format!("k8s:enc:aesgcm:v1:key{before}:"));
+
         change(&file, &good);
         file.wait_used(&[&kubectl]);
         wait_written(&etcd, &kubectl, name, &format!("k8s:enc:aesgcm:v1:key{number}:"));
@@ -255,10 +262,9 @@ fn test_encryption_config_hot_reload_file_polling() {
     }
 }
 
-/// Field case K27: reload is off and the file is changed: everybody who looks can see that the key on disk
-/// is not the key in use.
+/// With reloading off, the log, the API and the audit all show that the key on disk is no longer the key in use.
 #[test]
-fn k27_a_key_on_disk_that_is_not_in_use_is_seen() {
+fn a_key_on_disk_that_is_not_in_use_is_seen() {
     let etcd = Etcd::start();
     let directory = tempfile::tempdir().expect("a directory");
     let pki = Pki::create(&directory.path().join("pki"));
@@ -273,7 +279,8 @@ fn k27_a_key_on_disk_that_is_not_in_use_is_seen() {
     let before = shown();
     assert_eq!(before["same"], true, "{before}");
     assert!(check(&before["inUse"]).as_str().is_some_and(|value| value.len() == 16), "{before}");
-    // Another key under the same name.
+
+    // Replace the key's bytes, but keep its name.
     let other = file.path.with_extension("other");
     let text = std::fs::read_to_string(&file.path).expect("read").replace(&key(0), &key(9));
     std::fs::write(&other, &text).expect("written");
@@ -285,6 +292,7 @@ fn k27_a_key_on_disk_that_is_not_in_use_is_seen() {
     assert_eq!(check(&after["inUse"]), check(&before["inUse"]));
     assert_ne!(check(&after["file"]), check(&after["inUse"]));
     assert_eq!(after["file"]["hash"], file.hash());
+
     create(&kubectl, "first");
     assert_eq!(audit(&etcd, &file.path).code, 1, "the key on disk does not open what is stored");
     for shown in [key(0), key(9)] {

@@ -1,4 +1,5 @@
-//! The API server in the place of kube-apiserver: under envtest, on a stored cluster, and as its controllers' stand-in.
+//! Coffer's API server as a replacement for kube-apiserver: under envtest, on an existing cluster's data, and with its
+//! own controllers.
 
 use std::process::Command;
 

@@ -9,7 +9,7 @@ use coffer_sim::peers::{
     ApiserverOptions, Coffer, Controller, Etcd, Kubectl, Output, Pki, Release, Roles, run, until,
 };
 
-/// What xtask does with the audit log at the end of a suite.
+/// Checks the audit log with the script that xtask runs at the end of a suite.
 fn check_in_python(roles: &Roles) -> Output {
     let directory = tempfile::tempdir().expect("a directory");
     let log = String::from_iter(roles.audit_events().iter().map(|event| format!("{event}\n")));

@@ -33,6 +33,7 @@ fn coffer_up_records_a_push_in_flight_before_its_api_server_stops() {
     let address = listener.local_addr().expect("an address").to_string();
     let mut coffer = Coffer::up(crate::quiet, &[]);
     coffer.kubectl().apply(&MANIFESTS.replace("ADDRESS", &address));
+
     // The validation of the store connects too, and sends nothing.
     let mut push = until("the push", || {
         let (mut stream, _) = listener.accept().ok()?;
@@ -53,6 +54,7 @@ fn coffer_up_records_a_push_in_flight_before_its_api_server_stops() {
         }
         Some(stream)
     });
+
     coffer.process().signal(Signal::TERM);
     until("the shutdown to begin", || coffer.log().contains("coffer: stopping").then_some(()));
     let condition = ["get", "pushsecret/out", "-o", "jsonpath={.status.conditions[0].reason}"];

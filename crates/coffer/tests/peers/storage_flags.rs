@@ -1,4 +1,4 @@
-//! What kube-apiserver's flags say about etcd, with both servers on the same etcds; and an etcd that is restored.
+//! kube-apiserver's etcd flags, with Coffer and kube-apiserver on the same etcds, and the restore of an etcd.
 
 use std::process::Command;
 
@@ -7,7 +7,8 @@ use serde_json::{Value, json};
 
 use super::quiet;
 
-fn told(etcd: &Etcd, arguments: &[&str]) -> Value {
+/// Runs etcdctl, and returns its output as JSON.
+fn etcdctl_json(etcd: &Etcd, arguments: &[&str]) -> Value {
     serde_json::from_slice(&etcd.ctl(&[arguments, &["-w", "json"]].concat())).expect("JSON")
 }
 
@@ -17,7 +18,8 @@ fn names(kubectl: &Kubectl, resource: &str, selector: &str) -> String {
 
 #[test]
 fn overrides_leases_and_compaction_are_those_of_kube_apiserver() {
-    let (main, other) = (Etcd::start(), Etcd::start());
+    let main = Etcd::start();
+    let other = Etcd::start();
     let more = [
         format!("--etcd-servers-overrides=/events#{0},/secrets#{0}", other.url()),
         "--storage-backend=etcd3".to_owned(),
@@ -26,9 +28,11 @@ fn overrides_leases_and_compaction_are_those_of_kube_apiserver() {
         "--etcd-compaction-interval=1s".to_owned(),
     ];
     let options = ApiserverOptions { more: &more, ..ApiserverOptions::default() };
-    let mut stock = KubeApiserver::start(&main, &options);
-    let coffer = Coffer::apiserver(quiet, &main, stock.pki(), &options);
-    let (theirs, ours) = (stock.kubectl(), coffer.kubectl());
+    let mut upstream = KubeApiserver::start(&main, &options);
+    let coffer = Coffer::apiserver(quiet, &main, upstream.pki(), &options);
+    let theirs = upstream.kubectl();
+    let ours = coffer.kubectl();
+
     for (kubectl, name) in [(&theirs, "theirs"), (&ours, "ours")] {
         kubectl.ok(&["create", "secret", "generic", name]);
         let event = json!({
@@ -38,11 +42,13 @@ fn overrides_leases_and_compaction_are_those_of_kube_apiserver() {
         });
         kubectl.apply(&event.to_string());
         let lease =
-            told(&other, &["get", &format!("/registry/events/default/{name}")])["kvs"][0]["lease"].as_i64();
+            etcdctl_json(&other, &["get", &format!("/registry/events/default/{name}")])["kvs"][0]["lease"]
+                .as_i64();
         let lease = format!("{:x}", lease.expect("a lease"));
-        assert_eq!(told(&other, &["lease", "timetolive", &lease])["granted-ttl"], 7207, "{name}");
+        assert_eq!(etcdctl_json(&other, &["lease", "timetolive", &lease])["granted-ttl"], 7207, "{name}");
     }
-    // The stock server may have Events of its own to tell.
+
+    // kube-apiserver may have written Events of its own.
     for (resource, selector) in [("secrets", ""), ("events", "reason=A")] {
         assert!(main.ctl(&["get", "--prefix", &format!("/registry/{resource}/")]).is_empty());
         assert_eq!(
@@ -50,6 +56,7 @@ fn overrides_leases_and_compaction_are_those_of_kube_apiserver() {
             ["ours theirs"; 2]
         );
     }
+
     for path in ["/livez?verbose", "/readyz?verbose", "/readyz?verbose&exclude=etcd"] {
         let checks = |kubectl: &Kubectl| {
             let text = kubectl.ok(&["get", "--raw", path]);
@@ -57,21 +64,25 @@ fn overrides_leases_and_compaction_are_those_of_kube_apiserver() {
         };
         assert_eq!(checks(&theirs), checks(&ours), "{path}");
     }
+
     // A scrape omits the size when etcd takes more than a second to report it.
     ours.api().wait_for("/metrics", "storage_cluster_id=\"etcd-1\"");
+
     let found = coffer.ask(&["audit", "--api-server", "-o", "name"]).stdout;
     assert_eq!(found, "/registry/secrets/default/ours\n/registry/secrets/default/theirs\n");
     assert_eq!(coffer.ask(&["inspect", "--api-server", "/registry/secrets/default/ours"]).code, 0);
     let partial = run(quiet().args(["audit", "--etcd-servers", main.url()]));
     assert!(partial.stderr.contains("this etcd contains no Secrets"), "{partial:?}");
 
-    // Coffer goes on with the rounds that the stock server began, in each etcd.
-    stock.end();
+    // Coffer continues the compaction rounds that kube-apiserver began, in each etcd.
+    upstream.end();
     for etcd in [&main, &other] {
-        let now = told(etcd, &["get", "compact_rev_key"])["header"]["revision"].as_i64().expect("a revision");
+        let revision = etcdctl_json(etcd, &["get", "compact_rev_key"])["header"]["revision"]
+            .as_i64()
+            .expect("a revision");
         until("compaction", || {
             let compacted: i64 = String::from_utf8(etcd.value("compact_rev_key")).ok()?.parse().ok()?;
-            (now < compacted).then_some(())
+            (revision < compacted).then_some(())
         });
     }
 }
@@ -79,15 +90,18 @@ fn overrides_leases_and_compaction_are_those_of_kube_apiserver() {
 #[test]
 fn a_restored_etcd_is_noticed_by_a_running_server() {
     let mut etcd = Etcd::start();
-    let (data, backup) = (etcd.directory().join("data"), etcd.directory().join("backup"));
+    let data = etcd.directory().join("data");
+    let backup = etcd.directory().join("backup");
     let pki = Pki::create(&etcd.directory().join("pki"));
     let coffer = Coffer::apiserver(quiet, &etcd, &pki, &ApiserverOptions::default());
     let kubectl = coffer.kubectl();
+
     kubectl.ok(&["create", "secret", "generic", "before"]);
     etcd.kill();
     assert_eq!(run(Command::new("cp").arg("-a").args([&data, &backup])).code, 0);
     etcd.restart();
-    // More revisions than the restored etcd will reach, and a lease that it does not know.
+
+    // These Events use more revisions than the restored etcd will reach, and a lease that it does not know.
     let event = |number: u32| {
         format!(
             "---\n{{apiVersion: v1, kind: Event, metadata: {{name: e{number}}}, involvedObject: {{namespace: default}}}}\n"
@@ -105,15 +119,18 @@ fn a_restored_etcd_is_noticed_by_a_running_server() {
     kubectl.ok(&["create", "secret", "generic", "next"]);
     assert_eq!(names(&kubectl, "secrets", ""), "before next");
     assert!(!kubectl.ok(&["get", "--raw", CACHED]).contains("lost"));
+
     let resumed = kubectl.ok(&[
         "get",
         "--raw",
         &format!("/api/v1/secrets?watch=1&timeoutSeconds=5&resourceVersion={lost}"),
     ]);
     assert!(resumed.contains("too old resource version"), "{resumed}");
-    // The first Event may find out that the lease is gone.
+
+    // The first Event may fail, which shows the server that the lease is gone.
     kubectl.run_with_input(&["create", "-f", "-"], &event(30));
     kubectl.apply(&event(31));
 }
 
+/// A list request that the watch cache serves.
 const CACHED: &str = "/api/v1/secrets?resourceVersion=0";

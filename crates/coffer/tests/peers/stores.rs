@@ -16,10 +16,12 @@ const VALUE: &str = "marked0rotated0value";
 #[test]
 fn a_store_is_checked_step_by_step_and_refreshed_on_notification() {
     let directory = tempfile::tempdir().expect("a directory");
-    let (etcd, pki) = (Etcd::start(), Pki::create(&directory.path().join("pki")));
+    let etcd = Etcd::start();
+    let pki = Pki::create(&directory.path().join("pki"));
     let roles = Roles::default();
     let options = ApiserverOptions { more: &roles.server_flags(), ..ApiserverOptions::default() };
     let coffer = Coffer::apiserver(crate::quiet, &etcd, &pki, &options);
+
     let bao = OpenBao::start();
     bao.token(STORE_TOKEN);
     bao.write("db", json!({"password": "old"}));
@@ -27,9 +29,11 @@ fn a_store_is_checked_step_by_step_and_refreshed_on_notification() {
     install_crds(&kubectl);
     let account = roles.install(&kubectl, &Release::of(Controller::Operator));
     let (operator, url) = operator(&account.kubeconfig, directory.path(), &[]);
+
     let literals =
         [format!("--from-literal=good={STORE_TOKEN}"), format!("--from-literal=bad={STORE_TOKEN}0")];
     kubectl.ok(&["create", "secret", "generic", "tokens", &literals[0], &literals[1]]);
+
     steps_fail_where_the_store_is_wrong(&coffer, &bao);
     a_notification_refreshes_the_secret(&coffer, &bao, &url);
     for secret in [STORE_TOKEN, SENDER_TOKEN, VALUE] {
@@ -63,7 +67,10 @@ fn steps_fail_where_the_store_is_wrong(coffer: &Coffer, bao: &OpenBao) {
     let kubectl = coffer.kubectl();
     let untrusted = kubectl.ok(&["config", "view", "-o", "jsonpath={.clusters[0].cluster.server}"]);
     let closed = format!("http://127.0.0.1:{}", free_port());
-    let (plain, wrong_scheme) = (untrusted.replace("https:", "http:"), bao.url().replace("http:", "https:"));
+    let plain = untrusted.replace("https:", "http:");
+    let wrong_scheme = bao.url().replace("http:", "https:");
+
+    // Each case has the store's name, its server, its Secret and key, the step that fails, and a part of the fix.
     let cases = [
         ("good", bao.url(), "tokens", "good", Value::Null, ""),
         ("no-scheme", "127.0.0.1", "tokens", "good", json!("spec"), "spec"),
@@ -75,12 +82,14 @@ fn steps_fail_where_the_store_is_wrong(coffer: &Coffer, bao: &OpenBao) {
         ("plain", plain.as_str(), "tokens", "good", json!("connection"), "address"),
         ("revoked", bao.url(), "tokens", "bad", json!("login"), "renew"),
     ];
+
     let mut items: Vec<Value> = cases
         .iter()
         .map(|(name, server, secret, key, ..)| store("SecretStore", name, server, secret, key))
         .collect();
     items.push(store("ClusterSecretStore", "shared", bao.url(), "tokens", "good"));
     kubectl.apply(&json!({"apiVersion": "v1", "kind": "List", "items": items}).to_string());
+
     let check = |arguments: &[&str], code: i32| {
         let output = run(crate::loud()
             .env("KUBECONFIG", coffer.kubeconfig())
@@ -90,6 +99,7 @@ fn steps_fail_where_the_store_is_wrong(coffer: &Coffer, bao: &OpenBao) {
         assert_eq!(output.code, code, "{arguments:?}: {}", output.stdout);
         output.stdout
     };
+
     for (name, _, _, _, step, fix) in &cases {
         let report = check(&[name, "-o", "json"], i32::from(!step.is_null()));
         let report: Value = serde_json::from_str(&report).expect("JSON");
@@ -97,6 +107,7 @@ fn steps_fail_where_the_store_is_wrong(coffer: &Coffer, bao: &OpenBao) {
             report["steps"].as_array().expect("steps").iter().filter_map(|it| it["fix"].as_str()).collect();
         assert!(report["step"] == *step && fixes.contains(fix), "{report:#}");
     }
+
     let table = check(&["shared"], 0);
     assert!(
         table.contains("only for namespace default")
@@ -110,11 +121,12 @@ fn steps_fail_where_the_store_is_wrong(coffer: &Coffer, bao: &OpenBao) {
 
 fn a_notification_refreshes_the_secret(coffer: &Coffer, bao: &OpenBao, url: &str) {
     let kubectl = coffer.kubectl();
-    // A child, whose parent must leave the notification's annotation alone.
+    // The ExternalSecret is the child of a ClusterExternalSecret, which must not remove the notification's annotation.
     let spec = json!({"secretStoreRef": {"name": "good"}, "dataFrom": [{"extract": {"key": "db"}}]});
     let parent = json!({"apiVersion": "external-secrets.io/v1", "kind": "ClusterExternalSecret",
         "metadata": {"name": "db"}, "spec": {"namespaces": ["default"], "externalSecretSpec": spec}});
     kubectl.apply(&parent.to_string());
+
     let template = "go-template={{.data.password | base64decode}}";
     let wait_for = |value: &str| {
         until("the Secret", || {
@@ -122,6 +134,7 @@ fn a_notification_refreshes_the_secret(coffer: &Coffer, bao: &OpenBao, url: &str
         });
     };
     wait_for("old");
+
     bao.write("db", json!({"password": VALUE}));
     let bearer = format!("Bearer {SENDER_TOKEN}");
     let validation = json!([{"eventType": "Microsoft.EventGrid.SubscriptionValidationEvent", "data": {"validationCode": "c"}}]);
@@ -140,9 +153,11 @@ fn a_notification_refreshes_the_secret(coffer: &Coffer, bao: &OpenBao, url: &str
             response.body
         );
     }
+
     let response = request(url, "POST", &format!("/notify?token={SENDER_TOKEN}"), &[], r#"{"key": "db"}"#);
     assert_eq!(response.expect("a response").body, "{\"keys\":1,\"matched\":1,\"skipped\":0}\n");
     wait_for(VALUE);
+
     let is_annotated = |kind| {
         kubectl.ok(&["get", kind, "db", "-o", "jsonpath={.metadata.annotations}"]).contains("notified-at")
     };
@@ -157,8 +172,9 @@ fn notifications_are_served_over_tls(coffer: &Coffer, kubeconfig: &Path, pki: &P
     ];
     let (_operator, url) =
         operator(kubeconfig, &directory.join("tls"), &[&flags[0], &flags[1], "--namespace=kube-system"]);
-    let (authority, path) =
-        (file("certificate-authority", "ca.crt"), format!("/notify?token={SENDER_TOKEN}"));
+
+    let authority = file("certificate-authority", "ca.crt");
+    let path = format!("/notify?token={SENDER_TOKEN}");
     let arguments = ["create", "--raw", &path, "-f", "-", "--server", &url, &authority];
     let output = coffer.kubectl().run_with_input(&arguments, r#"{"key": "db"}"#);
     assert!(

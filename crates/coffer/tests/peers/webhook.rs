@@ -1,5 +1,5 @@
-//! A webhook of these tests' own: HTTP/1.1 over TLS, one thread for each connection. It can be told to
-//! lie, to hang, to flood and to send its caller elsewhere.
+//! A webhook server for tests: HTTP/1.1 over TLS, with one thread for each connection. It can also misbehave: respond
+//! with anything, hang, never end its response, or redirect.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -13,29 +13,29 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-/// What converts objects.
+/// Converts objects to the given API version.
 type Convert = fn(&str, Vec<Value>) -> Result<Vec<Value>, String>;
 
-/// What answers a call of a path.
-type Answer = dyn Fn(&str, Value) -> Reply + Send + Sync;
+/// Returns the reply to a request, given its path and body.
+type Handler = dyn Fn(&str, Value) -> Reply + Send + Sync;
 
-/// What is answered.
+/// How the webhook responds to a request.
 pub(crate) enum Reply {
-    /// 200 with JSON.
+    /// Status 200 with a JSON body.
     Json(Value),
-    /// Anything: code and reason, more headers, and a body.
+    /// Any response: the status code with its reason, more header lines, and the body.
     Raw(&'static str, &'static str, Vec<u8>),
-    /// Nothing, for longer than anybody waits.
+    /// No response, for longer than any client waits.
     Hang,
-    /// The beginning of an answer, and nothing more.
+    /// The start of a response, and then nothing.
     HangInside,
-    /// The connection is closed.
+    /// No response, and the connection is closed.
     Close,
-    /// An answer without an end.
+    /// A response whose body never ends.
     Flood,
 }
 
-/// A webhook; it serves as long as the process lives.
+/// A running webhook. It serves until the test process ends.
 pub(crate) struct Webhook {
     pub(crate) pki: Pki,
     _directory: TempDir,
@@ -43,17 +43,19 @@ pub(crate) struct Webhook {
 }
 
 impl Webhook {
-    /// One that converts.
+    /// Starts a conversion webhook.
     pub(crate) fn converting(convert: Convert) -> Self {
         Self::start(move |_, review| Reply::Json(conversion(&review, convert)))
     }
 
-    /// One that answers in any way. At the path `/caller`, the review's member `caller` has the client's credentials.
-    pub(crate) fn start(answer: impl Fn(&str, Value) -> Reply + Send + Sync + 'static) -> Self {
+    /// Starts a webhook that replies with what `handler` returns. For the path `/caller`, the body that the handler
+    /// receives has the client's credentials in its member `caller`.
+    pub(crate) fn start(handler: impl Fn(&str, Value) -> Reply + Send + Sync + 'static) -> Self {
         let directory = tempfile::tempdir().expect("a directory");
         let pki = Pki::create(directory.path());
         let chain = CertificateDer::from_pem_file(pki.path("apiserver.crt")).expect("a certificate");
         let key = PrivateKeyDer::from_pem_file(pki.path("apiserver.key")).expect("a key");
+
         let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
         let mut roots = rustls::RootCertStore::empty();
         roots.add(CertificateDer::from_pem_file(pki.path("ca.crt")).expect("a certificate")).expect("a root");
@@ -66,24 +68,25 @@ impl Webhook {
             .with_single_cert(vec![chain], key)
             .expect("a configuration");
         let config = Arc::new(config);
-        let answer: Arc<Answer> = Arc::new(answer);
+
+        let handler: Arc<Handler> = Arc::new(handler);
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
         let port = listener.local_addr().expect("an address").port();
         std::thread::spawn(move || {
             for stream in listener.incoming().flatten() {
-                let (config, answer) = (Arc::clone(&config), Arc::clone(&answer));
-                std::thread::spawn(move || serve(stream, config, &*answer));
+                let (config, handler) = (Arc::clone(&config), Arc::clone(&handler));
+                std::thread::spawn(move || serve(stream, config, &*handler));
             }
         });
         Self { pki, _directory: directory, port }
     }
 
-    /// Where a path is.
+    /// The URL of a path on this webhook.
     pub(crate) fn url(&self, path: &str) -> String {
         format!("https://127.0.0.1:{}{path}", self.port)
     }
 
-    /// `caBundle`.
+    /// The CA certificate in base64, for the field `caBundle`.
     pub(crate) fn bundle(&self) -> String {
         let pem = std::fs::read(self.pki.path("ca.crt")).expect("a certificate");
         base64::engine::general_purpose::STANDARD.encode(pem)
@@ -92,8 +95,8 @@ impl Webhook {
 
 type Stream = rustls::StreamOwned<rustls::ServerConnection, TcpStream>;
 
-/// Answers requests until the connection ends.
-fn serve(stream: TcpStream, config: Arc<rustls::ServerConfig>, answer: &Answer) {
+/// Serves requests until the connection ends.
+fn serve(stream: TcpStream, config: Arc<rustls::ServerConfig>, handler: &Handler) {
     let connection = rustls::ServerConnection::new(config).expect("a connection");
     let mut reader = BufReader::new(rustls::StreamOwned::new(connection, stream));
     loop {
@@ -114,13 +117,15 @@ fn serve(stream: TcpStream, config: Arc<rustls::ServerConfig>, answer: &Answer) 
             }
             head.push(line);
         }
+
         let mut body = vec![0; length];
         if reader.read_exact(&mut body).is_err() {
             return;
         }
+
         let path = head[0].split_ascii_whitespace().nth(1).unwrap_or_default();
         let path = path.split('?').next().unwrap_or_default();
-        // A redirect is followed without the body.
+        // A client that follows a redirect sends no body.
         let mut body: Value = serde_json::from_slice(&body).unwrap_or_default();
         if path == "/caller" {
             let mut headers = head.iter().filter_map(|line| line.split_once(": "));
@@ -129,25 +134,26 @@ fn serve(stream: TcpStream, config: Arc<rustls::ServerConfig>, answer: &Answer) 
             body["caller"] =
                 json!({"header": header, "certificate": reader.get_ref().conn.peer_certificates().is_some()});
         }
-        if send(reader.get_mut(), answer(path, body)).is_none() {
+
+        if send(reader.get_mut(), handler(path, body)).is_none() {
             return;
         }
     }
 }
 
-/// `None` when the connection is not used any more.
+/// Writes a reply. Returns `None` if the connection is to be closed.
 fn send(stream: &mut Stream, reply: Reply) -> Option<()> {
     let (code, headers, body) = match reply {
         Reply::Json(body) => ("200 OK", "content-type: application/json\r\n", body.to_string().into_bytes()),
         Reply::Raw(code, headers, body) => (code, headers, body),
         Reply::Hang => {
-            std::thread::sleep(PATIENCE);
+            std::thread::sleep(HANG_TIME);
             return None;
         }
         Reply::HangInside => {
             stream.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 100\r\n\r\n{").ok()?;
             stream.flush().ok()?;
-            std::thread::sleep(PATIENCE);
+            std::thread::sleep(HANG_TIME);
             return None;
         }
         Reply::Close => return None,
@@ -160,14 +166,16 @@ fn send(stream: &mut Stream, reply: Reply) -> Option<()> {
             }
         }
     };
+
     let head = format!("HTTP/1.1 {code}\r\n{headers}content-length: {}\r\n\r\n", body.len());
     stream.write_all(head.as_bytes()).and_then(|()| stream.write_all(&body)).ok()?;
     stream.flush().ok()
 }
 
-/// Longer than any webhook may take.
-const PATIENCE: Duration = Duration::from_secs(35);
+/// How long a hanging webhook waits. A webhook's timeout can be at most 30 seconds.
+const HANG_TIME: Duration = Duration::from_secs(35);
 
+/// The response to a ConversionReview.
 fn conversion(review: &Value, convert: Convert) -> Value {
     let request = &review["request"];
     let desired = request["desiredAPIVersion"].as_str().expect("a version");

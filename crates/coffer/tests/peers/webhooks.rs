@@ -1,8 +1,8 @@
-//! Admission webhooks: situations in which kube-apiserver and the built binary ask a webhook of the
-//! test's own, which lies, hangs, floods, redirects and patches badly. Both must answer the same, with the same
-//! warnings, and must have told the webhook the same.
+//! Admission webhooks. kube-apiserver and Coffer call a test webhook that responds correctly or wrongly, hangs,
+//! redirects, or returns bad patches. Both servers must return the same responses and warnings, and must send the
+//! webhook the same reviews.
 //!
-//! What differs on purpose is in [`DIFFERENCES`]; ours is in `differences/webhooks.json`.
+//! [`DIFFERENCES`] lists the intended differences. Coffer's responses to them are in `differences/webhooks.json`.
 
 mod behaviour;
 mod situations;
@@ -23,26 +23,26 @@ use crate::requests::{Request, ask, client, compare, managers_in_order};
 use crate::upstream::block_on;
 use crate::webhook::Webhook;
 
-/// How many situations there must be.
-const AT_LEAST: usize = 40;
+/// The smallest allowed number of situations.
+const MIN_SITUATIONS: usize = 40;
 /// How long a server may take to see a configuration.
-const PATIENCE: Duration = Duration::from_secs(180);
+const TIMEOUT: Duration = Duration::from_secs(180);
 
 const JSON: &str = "application/json";
 const CONFIGURATIONS: &str = "/apis/admissionregistration.k8s.io/v1";
-const DEFINITIONS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
+const CRDS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
 
-/// What a webhook was told, by namespace.
+/// The reviews that the webhook has received, by situation.
 type Reviews = Arc<Mutex<BTreeMap<String, Vec<Value>>>>;
 
 #[test]
 fn webhooks_are_asked_and_heard_as_by_kube_apiserver() {
-    assert!(SITUATIONS.len() >= AT_LEAST, "only {} situations", SITUATIONS.len());
-    let both = Audited::run("webhooks", WRITES, |kubeconfig| block_on(ask_all(kubeconfig)));
+    assert!(SITUATIONS.len() >= MIN_SITUATIONS, "only {} situations", SITUATIONS.len());
+    let both = Audited::run("webhooks", WRITES, |kubeconfig| block_on(run_situations(kubeconfig)));
     let requests: Vec<Request> = requests().collect();
     let [theirs, ours] = [&both.stock, &both.coffer].map(|server| reviews_in_order(&server.responses));
     compare("webhooks.json", &requests, DIFFERENCES, &theirs, &ours);
-    // There upstream calls an object mutated of which only the kind or the encoding is another.
+    // In these namespaces, kube-apiserver reports an object as mutated although only its kind or encoding differs.
     both.compare_events(150, &["m-kind", "m-no-kind", "secrets"]);
 }
 
@@ -55,7 +55,7 @@ fn reviews_in_order(responses: &[Value]) -> Vec<Value> {
     responses
 }
 
-/// The requests of all situations, and after those of each what the webhook was told.
+/// The requests of all situations. After those of each comes a placeholder for the reviews that its webhooks received.
 fn requests() -> impl Iterator<Item = Request> {
     SITUATIONS.iter().flat_map(|situation| {
         let own = situation.requests.iter().map(|(method, path, kind, body)| {
@@ -66,13 +66,15 @@ fn requests() -> impl Iterator<Item = Request> {
     })
 }
 
-async fn ask_all(kubeconfig: &Path) -> Vec<Value> {
+/// Configures the webhooks on one server, and returns a response for each entry of [`requests`].
+async fn run_situations(kubeconfig: &Path) -> Vec<Value> {
     let client = client(kubeconfig).await;
     let masks = masks();
     let reviews = Reviews::default();
     let webhook = webhook(&reviews);
-    for definition in situations::DEFINITIONS {
-        make(&client, DEFINITIONS, definition).await;
+
+    for crd in situations::CRDS {
+        make(&client, CRDS, crd).await;
     }
     for situation in SITUATIONS {
         let labels = json!({"situation": situation.name});
@@ -82,37 +84,41 @@ async fn ask_all(kubeconfig: &Path) -> Vec<Value> {
     for path in situations::SERVED {
         until(&client, ("GET", path, "", ""), 200).await;
     }
+
     for situation in SITUATIONS {
         configure(&client, situation, &webhook).await;
     }
-    // What is configured last is seen last.
+    // A server sees configurations in the order of their creation. Once these markers deny, all others are in effect.
     for (kind, namespace) in [("mutating", "marked-m"), ("validating", "marked-v")] {
         make(&client, "/api/v1/namespaces", &json!({"metadata": {"name": namespace}}).to_string()).await;
         let marker = json!({"name": "marker.example.com", "path": "/deny"});
         let path = format!("/api/v1/namespaces/{namespace}/configmaps?dryRun=All");
-        configuration(&client, kind, namespace, namespace, &[marker], &webhook).await;
+        create_configuration(&client, kind, namespace, namespace, &[marker], &webhook).await;
         let path: &'static str = Box::leak(path.into_boxed_str());
         until(&client, ("POST", path, JSON, r#"{"metadata":{"name":"a"}}"#), 400).await;
     }
-    let answers = SITUATIONS.iter().map(async |situation| {
-        let mut answers = Vec::new();
+
+    let responses = SITUATIONS.iter().map(async |situation| {
+        let mut responses = Vec::new();
         for (method, path, kind, body) in situation.requests {
             let path: &'static str = Box::leak(situation.path(path).into_boxed_str());
             if !matches!(*method, "GET" | "POST") {
                 await_cache(&client, path).await;
             }
-            answers.push(ask(&client, &(*method, path, *kind, *body), masks).await);
+            responses.push(ask(&client, &(*method, path, *kind, *body), masks).await);
         }
-        let told = reviews.lock().expect("unharmed").remove(situation.name).unwrap_or_default();
-        let text = masks.apply(&Value::from(told).to_string());
-        let told: Vec<Value> = serde_json::from_str(&text).expect("JSON");
-        answers.push(json!({"reviews": told}));
-        answers
+
+        let received = reviews.lock().expect("unharmed").remove(situation.name).unwrap_or_default();
+        let text = masks.apply(&Value::from(received).to_string());
+        let received: Vec<Value> = serde_json::from_str(&text).expect("JSON");
+        responses.push(json!({"reviews": received}));
+        responses
     });
-    join_all(answers).await.into_iter().flatten().collect()
+    join_all(responses).await.into_iter().flatten().collect()
 }
 
-/// A change that starts from a stale cached object is admitted twice. A consistent list waits for the cache.
+/// Waits until the watch cache has the latest version of an object, by sending a consistent list request. A change that
+/// starts from a stale cached object would be admitted twice.
 async fn await_cache(client: &Client, object: &str) {
     let parts: Vec<&str> = object.split(['/', '?']).collect();
     let plural = if parts[1] == "api" { 3 } else { 4 };
@@ -122,31 +128,33 @@ async fn await_cache(client: &Client, object: &str) {
     ask(client, &("GET", collection.leak(), "", ""), masks()).await;
 }
 
-/// The webhook, which notes what it is told.
+/// Starts the webhook, which records each review. Its paths are `/SITUATION/PHASE/BEHAVIOUR`.
 fn webhook(reviews: &Reviews) -> Webhook {
     let reviews = Arc::clone(reviews);
     Webhook::start(move |path, review| {
         let (situation, path) = path.trim_start_matches('/').split_once('/').unwrap_or_default();
         let (phase, path) = path.split_once('/').unwrap_or_default();
         let path = format!("/{path}");
-        let told = json!({"phase": phase, "path": path, "review": review});
-        reviews.lock().expect("unharmed").entry(situation.to_owned()).or_default().push(told);
-        behaviour::answer(&path, &review)
+        let received = json!({"phase": phase, "path": path, "review": review});
+        reviews.lock().expect("unharmed").entry(situation.to_owned()).or_default().push(received);
+        behaviour::reply(&path, &review)
     })
 }
 
+/// Creates the mutating and the validating configuration of a situation, if it has such webhooks.
 async fn configure(client: &Client, situation: &Situation, webhook: &Webhook) {
     let hooks: Vec<Value> = serde_json::from_str(situation.hooks).expect(situation.name);
     for kind in ["mutating", "validating"] {
         let own: Vec<Value> = hooks.iter().filter(|hook| hook["phase"] == kind).cloned().collect();
         if !own.is_empty() {
-            configuration(client, kind, situation.name, situation.name, &own, webhook).await;
+            create_configuration(client, kind, situation.name, situation.name, &own, webhook).await;
         }
     }
 }
 
-/// Writes a configuration whose webhooks see one namespace, unless they say otherwise.
-async fn configuration(
+/// Creates a configuration with these webhooks. Each sees only the ConfigMaps of `namespace`, unless it overrides that.
+/// `RIGHT` in a `clientConfig` stands for the test webhook's URL or CA bundle.
+async fn create_configuration(
     client: &Client,
     kind: &str,
     name: &str,
@@ -158,30 +166,33 @@ async fn configuration(
         .iter()
         .enumerate()
         .map(|(index, hook)| {
-            let mut made = json!({
+            let mut entry = json!({
                 "name": format!("hook{index}.{name}.example.com"),
                 "rules": [{"apiGroups": [""], "apiVersions": ["v1"], "resources": ["configmaps"], "operations": ["*"]}],
                 "namespaceSelector": {"matchLabels": {"kubernetes.io/metadata.name": namespace}},
                 "sideEffects": "None", "admissionReviewVersions": ["v1"], "timeoutSeconds": 30,
             });
+
             for (field, value) in hook.as_object().expect("a webhook") {
                 match field.as_str() {
                     "phase" | "path" | "name" => {}
-                    field => made[field] = value.clone(),
+                    field => entry[field] = value.clone(),
                 }
             }
+
             let path = hook["path"].as_str().expect("a path");
             if hook["clientConfig"].is_null() {
                 let url = webhook.url(&format!("/{name}/{kind}{path}"));
-                made["clientConfig"] = json!({"url": url, "caBundle": webhook.bundle()});
+                entry["clientConfig"] = json!({"url": url, "caBundle": webhook.bundle()});
             } else if hook["clientConfig"]["caBundle"] == "RIGHT" {
-                made["clientConfig"]["caBundle"] = webhook.bundle().into();
+                entry["clientConfig"]["caBundle"] = webhook.bundle().into();
             } else if hook["clientConfig"]["url"] == "RIGHT" {
-                made["clientConfig"]["url"] = webhook.url(&format!("/{name}/{kind}{path}")).into();
+                entry["clientConfig"]["url"] = webhook.url(&format!("/{name}/{kind}{path}")).into();
             }
-            made
+            entry
         })
         .collect();
+
     let (kind, plural) = match kind {
         "mutating" => ("MutatingWebhookConfiguration", "mutatingwebhookconfigurations"),
         _ => ("ValidatingWebhookConfiguration", "validatingwebhookconfigurations"),
@@ -191,28 +202,28 @@ async fn configuration(
     make(client, &format!("{CONFIGURATIONS}/{plural}"), &body.to_string()).await;
 }
 
-/// Writes what is to be there.
+/// Creates an object, and asserts that this succeeds.
 pub(crate) async fn make(client: &Client, path: &str, body: &str) {
     let path: &'static str = Box::leak(path.to_owned().into_boxed_str());
     let body: &'static str = Box::leak(body.to_owned().into_boxed_str());
-    let made = ask(client, &("POST", path, JSON, body), masks()).await;
-    assert_eq!(made["code"], 201, "{path} {body}: {made}");
+    let response = ask(client, &("POST", path, JSON, body), masks()).await;
+    assert_eq!(response["code"], 201, "{path} {body}: {response}");
 }
 
-/// Asks until the answer has a code.
+/// Repeats a request until its response has this status code.
 pub(crate) async fn until(client: &Client, request: Request, code: u16) {
     let started = Instant::now();
     loop {
-        let answer = ask(client, &request, masks()).await;
-        if answer["code"] == code {
+        let response = ask(client, &request, masks()).await;
+        if response["code"] == code {
             return;
         }
-        assert!(started.elapsed() < PATIENCE, "{request:?}: {answer}");
+        assert!(started.elapsed() < TIMEOUT, "{request:?}: {response}");
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
 }
 
-/// What differs from run to run.
+/// The masks for the parts of responses and reviews that differ from run to run.
 pub(crate) fn masks() -> &'static Masks {
     static MASKS: LazyLock<Masks> = LazyLock::new(|| {
         Masks::new(&[

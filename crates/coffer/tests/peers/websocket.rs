@@ -1,4 +1,5 @@
-//! Watches over WebSocket, compared with kube-apiserver. The client reads the frames itself, to see them as they are.
+//! Watches over WebSocket, compared with kube-apiserver. The client parses the frames itself, so that no library hides
+//! a difference.
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpStream;
@@ -46,7 +47,7 @@ fn a_watch_over_websocket_has_the_frames_of_kube_apiserver_and_logs_no_token() {
     let coffer = Coffer::apiserver(loud, &etcd, &pki, &options);
     assert_eq!(theirs, observe(coffer.kubeconfig(), &pki));
 
-    // A watch is complete only when its WebSocket has ended.
+    // The audit log reports a watch as complete only when its WebSocket has ended.
     let mut open = Socket::open(coffer.kubeconfig(), &pki, WATCH, &[("Audit-ID", "still-open")]);
     open.receive();
     let audit_log = || std::fs::read_to_string(file("audit")).expect("the audit log");
@@ -63,6 +64,7 @@ fn a_watch_over_websocket_has_the_frames_of_kube_apiserver_and_logs_no_token() {
     }
 }
 
+/// Opens watches on one server, and returns the handshakes and frames that it sends.
 fn observe(kubeconfig: &Path, pki: &Pki) -> Vec<Value> {
     let kubectl = Kubectl::new(kubeconfig);
     let create = |name: &str| {
@@ -74,7 +76,7 @@ fn observe(kubeconfig: &Path, pki: &Pki) -> Vec<Value> {
     create("first");
     create("second");
 
-    // Two events that are ready together, a later one, a ping, and the client's close.
+    // The client receives two events that are ready together and a later one, sends a ping, and closes.
     let mut socket = open(WATCH, &[]);
     let mut observed = vec![socket.head.clone(), socket.receive(), socket.receive()];
     create("third");
@@ -88,10 +90,11 @@ fn observe(kubeconfig: &Path, pki: &Pki) -> Vec<Value> {
     let mut socket = open(WATCH, &[("Accept", "application/vnd.kubernetes.protobuf")]);
     observed.extend([socket.head.clone(), socket.receive()]);
 
-    // The server closes at the timeout.
+    // The server closes the WebSocket at the watch's timeout.
     let mut socket = open(&format!("{WATCH}&timeoutSeconds=1&labelSelector=none"), &[]);
     observed.push(socket.receive());
 
+    // These handshakes are unusual or invalid, so only their status is compared.
     let two_protocols = format!("a, b, {}", token_protocol(TOKEN));
     let wrong_token = format!("a, {}", token_protocol("wrong"));
     for header in [
@@ -113,7 +116,7 @@ fn token_protocol(token: &str) -> String {
 
 struct Socket {
     stream: BufReader<StreamOwned<ClientConnection, TcpStream>>,
-    /// The status and the WebSocket's headers of the response.
+    /// The status of the handshake's response, and its headers that concern the WebSocket.
     head: Value,
 }
 
@@ -156,7 +159,7 @@ impl Socket {
         self.stream.get_mut().write_all(&[&head, payload].concat()).expect("sent");
     }
 
-    /// Reads a frame, and returns what is the same in every run.
+    /// Reads a frame, and returns its first byte and the parts of its payload that are the same in every run.
     fn receive(&mut self) -> Value {
         assert_eq!(self.head["status"], "101");
         let mut read = |length: usize| {
@@ -183,7 +186,7 @@ impl Socket {
                     payload.last()
                 ])
             }
-            // The type of the event, and the tag of its object.
+            // The first bytes of the protobuf message have the event's type and the tag of its object.
             BINARY => json!(payload[..8]),
             _ => json!(payload),
         };

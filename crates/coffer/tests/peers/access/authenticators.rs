@@ -21,7 +21,8 @@ fn credentials_map_to_the_same_users_as_upstream() {
 
 #[test]
 fn a_new_key_of_an_issuer_is_fetched_and_no_token_is_logged() {
-    let (files, hook) = (Files::new(), token_webhook());
+    let files = Files::new();
+    let hook = token_webhook();
     let bao = OpenBaoIssuer::start(&files);
     let config = document("AuthenticationConfiguration", &json!({"jwt": [openbao_entry(&bao)]}));
     let flags = [
@@ -29,6 +30,7 @@ fn a_new_key_of_an_issuer_is_fetched_and_no_token_is_logged() {
         files.flag("authentication-token-webhook-config-file", kubeconfig(&hook, "")),
     ];
     let mut server = Server::start(Side::Coffer, &files, &flags);
+
     let mut tokens = vec![bao.token("ES256", "other"), "echoed-canary".to_owned()];
     assert!(tokens.iter().all(|token| server.user(token).whoami() == 401));
     for algorithm in ["ES256", "ES384"] {
@@ -36,6 +38,7 @@ fn a_new_key_of_an_issuer_is_fetched_and_no_token_is_logged() {
         assert_eq!(server.user(&token).whoami()["username"], "bao:ida");
         tokens.push(token);
     }
+
     let log = server.coffer().expect("Coffer").log();
     assert!(
         log.contains("expected audience")
@@ -63,13 +66,17 @@ pub(super) fn token_webhook() -> Hook {
 }
 
 fn scenario(side: Side) -> Results {
-    let (files, issuer, hook) = (Files::new(), MockIssuer::start(), token_webhook());
-    let (bao, proxies) = (OpenBaoIssuer::start(&files), Pki::create(&files.0.path().join("proxies")));
+    let files = Files::new();
+    let issuer = MockIssuer::start();
+    let hook = token_webhook();
+    let bao = OpenBaoIssuer::start(&files);
+    let proxies = Pki::create(&files.0.path().join("proxies"));
     let algorithms = ["RS256", "RS512", "ES256", "ES384", "ES512", "EdDSA"].map(|name| (name, "cluster"));
     let issued = algorithms.into_iter().chain([("RS256", "other")]);
     let issued: Vec<_> = issued
         .map(|(name, audience)| (format!("OpenBao: {name} for {audience}"), bao.token(name, audience)))
         .collect();
+
     let mut flags = vec![
         files.flag("authentication-config", config(&issuer, &bao)),
         files.flag("authentication-token-webhook-config-file", kubeconfig(&hook, "tokens/")),
@@ -82,18 +89,21 @@ fn scenario(side: Side) -> Results {
         --requestheader-extra-headers-prefix=X-Remote-Extra-";
     flags.extend(more.split_whitespace().map(str::to_owned));
     let server = Server::start(side, &files, &flags);
+
     let mut results: Results =
         issued.into_iter().map(|(case, token)| (case, server.user(&token).whoami())).collect();
     claims(&server, &issuer, &mut results);
     signatures(&server, &issuer, &mut results);
     proxy(&server, &proxies, &mut results);
     bootstrap_tokens(&server, &mut results);
+
     for token in ["known", "scoped", "locked", "mistyped", "unknown"] {
         let user = server.user(token);
         let action =
             || json!([user.whoami(), user.whoami(), server.token_review(token, &["vault"])["audiences"]]);
         results.insert(format!("webhook: {token}"), observed(&hook, action));
     }
+
     for path in ["/livez", "/livez?verbose", "/livez/", "/livez/ping", "/%6civez", "/version", "/api"] {
         let codes = [&server.anonymous, &server.user("unknown")].map(|client| client.get(path).0);
         results.insert(format!("anonymous: {path}"), codes.into());
@@ -142,6 +152,7 @@ fn claims(server: &Server, issuer: &MockIssuer, results: &mut Results) {
     until("the claim source", || {
         (server.user(&issuer.token("plain", &distributed("access"))).whoami() != 401).then_some(())
     });
+
     let with_messages = json!([
         {}, {"aud": ["x", "cluster"]}, {"aud": "more"}, {"aud": "x"}, {"aud": null}, {"iss": "https://other.invalid"},
         {"exp": 9e10}, {"exp": "90000000000"}, {"nbf": 1}, {"email": null}, {"sub": null},
@@ -154,6 +165,7 @@ fn claims(server: &Server, issuer: &MockIssuer, results: &mut Results) {
         {"exp": 1}, {"exp": null}, {"exp": true}, {"nbf": 9e10}, {"aud": 1}, {"email": 1}, {"email": ""}, {"hd": 1}, {"sub": 1},
         {"email_verified": "true"}, {"groups": 1}, {"groups": ["a", 1]}, distributed("wrong"),
     ]);
+
     for (cases, messages) in [(with_messages, true), (without_messages, false)] {
         for changes in cases.as_array().expect("cases") {
             for name in ["plain", "hidden"] {
@@ -163,6 +175,7 @@ fn claims(server: &Server, issuer: &MockIssuer, results: &mut Results) {
             }
         }
     }
+
     for audience in ["second", "cluster"] {
         results.insert(
             format!("review for {audience}"),
@@ -210,6 +223,7 @@ fn proxy(server: &Server, proxies: &Pki, results: &mut Results) {
         });
         results.insert(format!("proxy: {case}"), seen.into());
     }
+
     let path = "/api/v1/namespaces/kube-system/configmaps/extension-apiserver-authentication";
     let mut data = server.user("admin").wait_for(path, 200)["data"].take();
     assert_eq!(data["client-ca-file"].take(), read(server.pki(), "ca.crt"));

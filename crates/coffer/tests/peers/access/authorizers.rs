@@ -1,4 +1,4 @@
-//! Webhook authorizers: what they receive, and what comes of every way in which they respond or fail.
+//! Webhook authorizers: the requests that they receive, and the outcome of each kind of response or failure.
 
 use coffer_sim::mocks::{Fault, MockServer, Request, Response};
 use coffer_sim::peers::until;
@@ -47,7 +47,8 @@ pub(super) fn observed(hook: &Hook, action: impl FnOnce() -> Value) -> Value {
 }
 
 fn scenario(side: Side) -> Results {
-    let (files, hook) = (Files::new(), hook());
+    let files = Files::new();
+    let hook = hook();
     let conditions = |all: &[&str]| Value::from_iter(all.iter().map(|source| json!({"expression": source})));
     let strict = json!({"matchConditions": conditions(&["request.user.startsWith('strict')"])});
     let lenient = json!({
@@ -60,6 +61,7 @@ fn scenario(side: Side) -> Results {
         "request.?nonResourceAttributes.path.orValue('') != '/version'",
         "!has(request.resourceAttributes.labelSelector) || request.resourceAttributes.labelSelector.requirements.all(r, r.key != 'skip')",
     ])});
+
     let authorizers = json!([
         files.webhook("strict", &hook, &strict), files.webhook("lenient", &hook, &lenient),
         files.webhook("conditional", &hook, &conditional), {"type": "AlwaysDeny", "name": "alwaysdeny"},
@@ -67,8 +69,10 @@ fn scenario(side: Side) -> Results {
     ]);
     let config = document("AuthorizationConfiguration", &json!({"authorizers": authorizers}));
     let server = Server::start(side, &files, &[files.flag("authorization-config", config)]);
+
     let rule = json!({"verbs": ["get", "create"], "resources": ["secrets"]});
     server.grant("", &["ann", "strict-reader", "lenient-reader"], &rule);
+
     let mut results = Results::new();
     decisions(&server, &hook, &mut results);
     reviews(&server, &hook, &mut results);
@@ -111,6 +115,7 @@ fn reviews(server: &Server, hook: &Hook, results: &mut Results) {
     results.insert("rules".to_owned(), json!([status["incomplete"], status["evaluationError"]]));
 }
 
+/// Records the status code and the number of webhook calls for each way in which a webhook can fail.
 fn faults(server: &Server, hook: &Hook, results: &mut Results) {
     const ALLOWED: &str = r#"{"status":{"allowed":true}}"#;
     let respond = |code, body: &str| {
@@ -156,6 +161,7 @@ fn faults(server: &Server, hook: &Hook, results: &mut Results) {
             }
         });
     }
+
     hook.inject(None);
     let again = || server.user("strict-reader").get(&format!("{SECRETS}/garbage")).0.into();
     results.insert("errors are not cached".to_owned(), observed(hook, again));
@@ -177,9 +183,10 @@ fn metrics(server: &Server) -> Value {
     lines.into()
 }
 
-/// The `authorizer` of an admission policy waits for the webhook.
+/// Returns the status code of a request whose admission policy has to call the webhook through `authorizer`.
 fn admission_policy(server: &Server) -> Value {
-    let (admin, group) = (server.user("admin"), "/apis/admissionregistration.k8s.io/v1");
+    let admin = server.user("admin");
+    let group = "/apis/admissionregistration.k8s.io/v1";
     let rule =
         json!({"apiGroups": [""], "apiVersions": ["v1"], "operations": ["CREATE"], "resources": ["secrets"]});
     let expression =
@@ -192,6 +199,7 @@ fn admission_policy(server: &Server) -> Value {
     {
         admin.create(&format!("{group}/{resource}"), &json!({"metadata": {"name": "p"}, "spec": spec}));
     }
+
     let path = format!("{SECRETS}?dryRun=All");
     let create =
         |name| server.user("strict-reader").send("POST", &path, &json!({"metadata": {"name": name}})).0;

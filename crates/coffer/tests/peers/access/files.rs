@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use super::server::Files;
 use super::{Results, Side, compare, document, merged};
 
-/// Exists wherever the tests run. No case is valid, so it is never read.
+/// A file that exists wherever the tests run. No case is valid, so it is never read.
 const REGULAR_FILE: &str = "/bin/sh";
 
 #[test]
@@ -55,6 +55,7 @@ fn scenario(side: Side) -> Results {
         );
         (line.to_owned(), file(level, &serde_json::from_slice(&encoded).expect("JSON")))
     });
+
     let long = lists(65).map(|(level, changes)| (format!("{level} with 65 items"), file(level, &changes)));
     let mut cases: Vec<_> =
         rows.chain(long).map(|(name, (flag, content))| (name, flag, content.to_string())).collect();
@@ -63,6 +64,7 @@ fn scenario(side: Side) -> Results {
     );
     let twice = "apiVersion: apiserver.config.k8s.io/v1\nkind: AuthorizationConfiguration\nauthorizers: []\nauthorizers: []\n";
     cases.push(("duplicate key".to_owned(), "authorization", twice.to_owned()));
+
     let etcd = (side == Side::Upstream).then(Etcd::start);
     let error = |flag, content: &str| match (&etcd, flag) {
         (Some(etcd), _) => upstream_error(etcd, flag, content),
@@ -74,7 +76,7 @@ fn scenario(side: Side) -> Results {
     cases.into_iter().map(|(name, flag, content)| (name, error(flag, &content).into())).collect()
 }
 
-/// A valid file with `changes` at one level, and the start of its flag.
+/// Builds a valid file and applies `changes` at `level`. Returns it after the name of its flag without `-config`.
 fn file(level: &str, changes: &Value) -> (&'static str, Value) {
     let issuer = json!({"url": "https://a.invalid", "audiences": ["a"]});
     let mappings = json!({"username": {"claim": "sub", "prefix": ""}});
@@ -99,6 +101,7 @@ fn file(level: &str, changes: &Value) -> (&'static str, Value) {
     }
 }
 
+/// A level and its changes for `file`: one pair with `length` match conditions, and one with `length` issuers.
 fn lists(length: usize) -> [(&'static str, Value); 2] {
     let conditions = (0..length).map(|number| json!({"expression": format!("request.uid != '{number}'")}));
     let issuers = (0..length).map(|number| {
@@ -118,6 +121,7 @@ fn stat(path: &str) -> Result<bool, String> {
     }
 }
 
+/// Starts kube-apiserver with an invalid file, and returns the error with which it exits.
 fn upstream_error(etcd: &Etcd, flag: &str, content: &str) -> String {
     let files = Files::new();
     files.write("file", content);
@@ -134,6 +138,7 @@ fn upstream_error(etcd: &Etcd, flag: &str, content: &str) -> String {
         etcd.url(),
         &format!("--secure-port={}", free_port()),
     ]);
+
     let log = run(command.arg(format!("--{flag}-config=file"))).stderr;
     let last: Value =
         serde_json::from_str(log.lines().rfind(|line| line.contains("command failed")).expect(&log))

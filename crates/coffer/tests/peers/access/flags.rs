@@ -54,7 +54,10 @@ fn conflicting_and_incomplete_flags_are_rejected() {
 }
 
 fn scenario(side: Side) -> Results {
-    let (files, issuer, hook, tokens) = (Files::new(), MockIssuer::start(), hook(), token_webhook());
+    let files = Files::new();
+    let issuer = MockIssuer::start();
+    let hook = hook();
+    let tokens = token_webhook();
     let mut flags = vec![
         files.flag("authorization-policy-file", POLICY),
         files.flag("authorization-webhook-config-file", kubeconfig(&hook, "")),
@@ -67,9 +70,11 @@ fn scenario(side: Side) -> Results {
         --service-account-max-token-expiration=2h --service-account-jwks-uri=https://keys.invalid/jwks";
     flags.extend(more.split_whitespace().map(str::to_owned));
     let server = Server::start(side, &files, &flags);
+
     let mut results = Results::new();
     for user in ["ann", "bob", "impersonator", "n1", "known"] {
-        let (client, allowed) = (server.user(user), format!("{SECRETS}/allow"));
+        let client = server.user(user);
+        let allowed = format!("{SECRETS}/allow");
         for (method, path) in [
             ("GET", SECRETS),
             ("DELETE", SECRETS),
@@ -85,15 +90,19 @@ fn scenario(side: Side) -> Results {
         let mut rules = client.create("/apis/authorization.k8s.io/v1/selfsubjectrulesreviews", &review);
         results.insert(format!("{user}: rules"), rules["status"].take());
     }
+
     for changes in [json!({"groups": ["dev"]}), json!({"hd": "example.org"}), json!({"aud": "other"})] {
         let status = server.token_review(&issuer.token("plain", &changes), &[]);
         results.insert(format!("oidc: {changes}"), issuer.masked(&status));
     }
-    let (admin, accounts) = (server.user("admin"), "/api/v1/namespaces/default/serviceaccounts");
+
+    let admin = server.user("admin");
+    let accounts = "/api/v1/namespaces/default/serviceaccounts";
     admin.create(accounts, &json!({"metadata": {"name": "x"}}));
     let issued =
         admin.create(&format!("{accounts}/x/token"), &json!({"spec": {"expirationSeconds": 86_400}}));
     results.insert("shortened token".to_owned(), issued["spec"].clone());
+
     results.insert("discovery".to_owned(), admin.get("/.well-known/openid-configuration").1);
     results.insert("anonymous".to_owned(), server.anonymous.get("/livez").0.into());
     results.insert("token webhook".to_owned(), observed(&tokens, || server.token_review("locked", &[])));

@@ -45,7 +45,7 @@ impl MockIssuer {
         format!("{}/{name}", self.0.url())
     }
 
-    /// The field `issuer` of a configuration.
+    /// The `issuer` field of an AuthenticationConfiguration that trusts the issuer `name`.
     pub(super) fn config(&self, name: &str) -> Value {
         json!({"url": self.url(name), "audiences": ["cluster"], "certificateAuthority": self.0.ca_pem()})
     }
@@ -71,7 +71,7 @@ fn sign(issuer: &str, changes: &Value) -> String {
 
 /// OpenBao over TLS, with the user `ida` in the group `dev`.
 pub(super) struct OpenBaoIssuer {
-    /// The field `issuer` of a configuration.
+    /// The `issuer` field of an AuthenticationConfiguration that trusts this server.
     pub(super) config: Value,
     root: Client,
     user: Client,
@@ -80,16 +80,19 @@ pub(super) struct OpenBaoIssuer {
 
 impl OpenBaoIssuer {
     pub(super) fn start(files: &Files) -> Self {
-        let (directory, address) = (files.0.path(), format!("127.0.0.1:{}", free_port()));
+        let directory = files.0.path();
+        let address = format!("127.0.0.1:{}", free_port());
         let mut command = Command::new(program("bao"));
         command.env("HOME", directory).args(["server", "-dev-tls", "-dev-root-token-id=root"]);
         command.args(["-dev-listen-address", &address, "-dev-tls-cert-dir"]).arg(directory);
         let mut process = Process::start("openbao", &mut command, directory);
         let read = |name| std::fs::read_to_string(directory.join(name)).unwrap_or_default();
         process.wait_until(|| read("openbao.log").contains("Root Token"));
-        let (origin, ca) = (format!("https://{address}"), read("vault-ca.pem"));
+        let origin = format!("https://{address}");
+        let ca = read("vault-ca.pem");
         let client =
             Client::new(&format!("{origin}/v1"), Tls { authority: Some(ca.clone().into()), identity: None });
+
         let root = client.clone().header("x-vault-token", "root");
         root.create("/identity/oidc/config", &json!({"issuer": origin}));
         root.create("/sys/auth/userpass", &json!({"type": "userpass"}));
@@ -101,6 +104,7 @@ impl OpenBaoIssuer {
         let login = client.create("/auth/userpass/login/ida", &json!({"password": "p"}))["auth"].take();
         root.create("/identity/entity", &json!({"id": login["entity_id"], "name": "ida"}));
         root.create("/identity/group", &json!({"name": "dev", "member_entity_ids": [login["entity_id"]]}));
+
         let user = client.header("x-vault-token", login["client_token"].as_str().expect("a token"));
         let config = json!({"url": format!("{origin}/v1/identity/oidc"), "audiences": ["cluster"], "certificateAuthority": ca});
         Self { config, root, user, _process: process }

@@ -28,7 +28,8 @@ enum Side {
 
 /// Runs a scenario on both sides. They may differ only as `differences/NAME.json` lists, if it exists.
 fn compare(name: &str, scenario: fn(Side) -> Results) -> Results {
-    let (theirs, ours) = (recorded(name, || scenario(Side::Upstream)), scenario(Side::Coffer));
+    let theirs = recorded(name, || scenario(Side::Upstream));
+    let ours = scenario(Side::Coffer);
     assert!(theirs.keys().eq(ours.keys()), "{STALE}");
     let differing = ours.iter().filter(|(case, result)| theirs[*case] != **result);
     let found: Value = differing

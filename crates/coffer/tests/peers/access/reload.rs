@@ -23,7 +23,9 @@ fn fifty_swaps_under_ten_thousand_requests() {
     swap_under_load(50, 10_000);
 }
 
-/// Each good file has two webhooks that are named after its number, and a 403 quotes both names.
+/// Replaces the authorization file `swaps` times under load. Files with odd numbers are invalid and must be rejected.
+///
+/// Each valid file has two webhooks that are named after its number, and a 403 quotes both names.
 /// The first webhook is called for every request, so that swaps happen in the middle of decisions.
 fn swap_under_load(swaps: usize, requests: usize) {
     let files = Files::new();
@@ -41,7 +43,9 @@ fn swap_under_load(swaps: usize, requests: usize) {
     };
     let mut server =
         Server::start(Side::Coffer, &files, &[files.flag("authorization-config", chain(0, &["RBAC"]))]);
-    let (client, sent) = (server.user("ann"), AtomicUsize::new(0));
+    let client = server.user("ann");
+    let sent = AtomicUsize::new(0);
+
     for number in 1..=swaps {
         let content = match number % 10 {
             1 => chain(number, &["RBAC"])[..200].to_owned(),
@@ -51,7 +55,11 @@ fn swap_under_load(swaps: usize, requests: usize) {
             9 => String::new(),
             _ => chain(number, &["RBAC"]),
         };
-        let (before, after, swapped) = ((number - 1) / 2 * 2, number / 2 * 2, AtomicBool::new(false));
+
+        // The numbers of the valid files that are in effect before and after this swap.
+        let before = (number - 1) / 2 * 2;
+        let after = number / 2 * 2;
+        let swapped = AtomicBool::new(false);
         let load = || {
             let mut last = before;
             while sent.load(Ordering::Relaxed) < number * requests / swaps || !swapped.load(Ordering::Relaxed)
@@ -62,6 +70,7 @@ fn swap_under_load(swaps: usize, requests: usize) {
                 last = file;
             }
         };
+
         std::thread::scope(|scope| {
             for _ in 0..CLIENTS {
                 scope.spawn(load);
@@ -72,6 +81,7 @@ fn swap_under_load(swaps: usize, requests: usize) {
         });
         assert_eq!(deciding_file(&client), after);
     }
+
     let log = server.coffer().expect("Coffer").log();
     assert!(log.contains("missing required types: [RBAC]"));
     assert!(
@@ -81,7 +91,8 @@ fn swap_under_load(swaps: usize, requests: usize) {
 
 #[test]
 fn issuers_change_only_when_the_new_file_works() {
-    let (files, issuer) = (Files::new(), MockIssuer::start());
+    let files = Files::new();
+    let issuer = MockIssuer::start();
     let config = |name: &str, changes: Value| {
         let jwt = json!({"issuer": merged(issuer.config(name), &changes), "claimMappings": {"username": {"claim": "sub", "prefix": ""}}});
         document("AuthenticationConfiguration", &json!({"jwt": [jwt]}))
@@ -92,6 +103,7 @@ fn issuers_change_only_when_the_new_file_works() {
     let accepted = |server: &Server, id: &str| {
         ["old", "new"].map(|name| server.user(&issuer.token(name, &json!({"jti": id}))).whoami() != 401)
     };
+
     let bad_files = [
         (
             merged(config("new", json!({})), &json!({"anonymous": {}})),
@@ -111,6 +123,7 @@ fn issuers_change_only_when_the_new_file_works() {
         assert_eq!(accepted(&server, error), [true, false]);
         assert!(server.coffer().expect("Coffer").log().contains(error), "{error}");
     }
+
     issuer.0.inject(None);
     wait_for_reloads(&server, "authentication", [1, bad_files.len()]);
     assert_eq!(accepted(&server, "last"), [false, true]);
@@ -123,9 +136,11 @@ fn a_replaced_client_ca_applies_to_open_connections() {
     let next = Pki::create(&files.0.path().join("next"));
     let clients = [server.holder(server.pki(), "old"), server.holder(&next, "new")];
     let codes = || clients.each_ref().map(|client| client.get("/version").0);
+
     files.write("pki/ca.crt", "damaged");
     until("the error", || server.coffer()?.log().find("cannot reload the file"));
     assert_eq!(codes(), [200, 401]);
+
     files.write("pki/ca.crt", read(&next, "ca.crt"));
     until("the new CA", || (codes() == [401, 200]).then_some(()));
     until("the recovery", || server.coffer()?.log().find("valid again"));
@@ -133,7 +148,8 @@ fn a_replaced_client_ca_applies_to_open_connections() {
 
 #[test]
 fn the_token_file_and_the_ca_of_an_issuer_are_reloaded() {
-    let (files, issuer) = (Files::new(), MockIssuer::start());
+    let files = Files::new();
+    let issuer = MockIssuer::start();
     let foreign = Pki::create(&files.0.path().join("foreign"));
     let flags = [
         files.flag("oidc-ca-file", read(&foreign, "ca.crt")),
@@ -185,6 +201,7 @@ fn the_ca_of_kubelets_is_reloaded() {
     assert_eq!(log(), (200, json!({"log": "line"})));
 }
 
+/// Sends a request that is denied, and returns the number of the file whose webhooks denied it.
 fn deciding_file(client: &Client) -> usize {
     let (code, status) = client.get(SECRETS);
     assert_eq!(code, 403, "{status}");

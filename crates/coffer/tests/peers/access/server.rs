@@ -16,12 +16,13 @@ use super::{Side, merged};
 
 pub(super) const RBAC: &str = "/apis/rbac.authorization.k8s.io/v1";
 
-/// Each static token is its user's name, except those of nodes.
+/// The users with static tokens. Each token is the user's name.
 const USERS: [&str; 7] =
     ["ann", "bob", "impersonator", "strict-reader", "lenient-reader", "lenient-stranger", "conditional"];
 const MORE_USERS: &str =
     "admin,admin,0,system:masters\nn1,system:node:n1,1,system:nodes\nn2,system:node:n2,2,system:nodes\n";
 
+/// A temporary directory for the files that a server's flags refer to.
 pub(super) struct Files(pub(super) TempDir);
 
 impl Files {
@@ -31,7 +32,8 @@ impl Files {
 
     /// Replaces a file atomically and returns its path.
     pub(super) fn write(&self, name: &str, content: impl Display) -> String {
-        let (staged, path) = (self.0.path().join("staged"), self.0.path().join(name));
+        let staged = self.0.path().join("staged");
+        let path = self.0.path().join(name);
         std::fs::write(&staged, content.to_string()).expect("written");
         std::fs::rename(staged, &path).expect("renamed");
         path.display().to_string()
@@ -53,6 +55,7 @@ impl Files {
     }
 }
 
+/// A kubeconfig with which the server calls `hook` at `path`.
 pub(super) fn kubeconfig<M: Mock>(hook: &MockServer<M>, path: &str) -> Value {
     let cluster = json!({"server": format!("{}/{path}", hook.url()), "certificate-authority-data": BASE64_STANDARD.encode(hook.ca_pem())});
     json!({
@@ -153,7 +156,8 @@ impl Server {
         let tokens = USERS.map(|name| format!("{name},{name},{name}-uid,people\n")).concat() + MORE_USERS;
         let common =
             [files.flag("token-auth-file", tokens), "--enable-admission-plugins=NodeRestriction".to_owned()];
-        let (etcd, more) = (Etcd::start(), [flags, &common].concat());
+        let etcd = Etcd::start();
+        let more = [flags, &common].concat();
         let options = ApiserverOptions { more: &more, ..Default::default() };
         let running = match side {
             Side::Upstream => Running::Upstream(Box::new(KubeApiserver::start(&etcd, &options))),
@@ -162,6 +166,7 @@ impl Server {
                 Running::Coffer(Box::new((Coffer::apiserver(verbose, &etcd, &pki, &options), pki)))
             }
         };
+
         let (kubeconfig, pki) = running.parts();
         let kubeconfig = std::fs::read_to_string(kubeconfig).expect("a kubeconfig");
         let url = kubeconfig.split('"').find(|part| part.starts_with("https://")).expect("a server");
@@ -183,7 +188,7 @@ impl Server {
         self.anonymous.clone().header("authorization", &format!("Bearer {token}"))
     }
 
-    /// A client with a new certificate of `pki`.
+    /// A client that authenticates as `name` with a new certificate from `pki`.
     pub(super) fn holder(&self, pki: &Pki, name: &str) -> Client {
         pki.certificate("holder", name, &[], &[]);
         let identity = Some((read(pki, "holder.crt").into(), read(pki, "holder.key").into()));
@@ -192,7 +197,8 @@ impl Server {
 
     /// Gives users one rule of the core group, in a namespace or, for "", in the cluster.
     pub(super) fn grant(&self, namespace: &str, users: &[&str], rule: &Value) {
-        let (admin, metadata) = (self.user("admin"), json!({"name": format!("{}-{namespace}", users[0])}));
+        let admin = self.user("admin");
+        let metadata = json!({"name": format!("{}-{namespace}", users[0])});
         let rules = [merged(json!({"apiGroups": [""]}), rule)];
         admin.create(&format!("{RBAC}/clusterroles"), &json!({"metadata": metadata, "rules": rules}));
         let subjects: Vec<_> = users.iter().map(|name| json!({"kind": "User", "name": name})).collect();
@@ -201,6 +207,7 @@ impl Server {
             "" => admin.create(&format!("{RBAC}/clusterrolebindings"), &binding),
             _ => admin.create(&format!("{RBAC}/namespaces/{namespace}/rolebindings"), &binding),
         };
+
         let granted = json!({"namespace": namespace, "verb": rule["verbs"][0], "resource": rule["resources"][0], "name": rule["resourceNames"][0]});
         let spec = json!({"user": users[0], "resourceAttributes": granted});
         until("the binding", || (self.access_review(&spec)["allowed"] == true).then_some(()));

@@ -51,6 +51,7 @@ fn unused_generated_tokens_are_invalidated_and_then_deleted() {
     let generated = json!({"secrets": [{"name": "used"}, {"name": "unused"}, {"name": "void"}]});
     assert_eq!(admin.send("PATCH", &format!("{HOME}/serviceaccounts/x"), &generated).0, 200);
     assert_ne!(server.user(&used).whoami(), 401);
+
     let tracking =
         "/api/v1/namespaces/kube-system/configmaps/kube-apiserver-legacy-service-account-token-tracking";
     admin.wait_for(tracking, 200);
@@ -74,6 +75,7 @@ fn matrix(side: Side) -> Results {
     for path in ["secrets", "pods", "pods?fieldSelector=spec.nodeName=n1"] {
         all.push(("GET", format!("/api/v1/{path}"), Value::Null));
     }
+
     server.grant(
         "",
         &["impersonator"],
@@ -84,6 +86,7 @@ fn matrix(side: Side) -> Results {
         &["system:node:n1"],
         &json!({"verbs": ["request-serviceaccounts-token-audience"], "resources": ["granted"]}),
     );
+
     let mut results = Results::new();
     for (caller, client) in callers(&server) {
         for (method, path, body) in &all {
@@ -100,12 +103,14 @@ fn matrix(side: Side) -> Results {
 
 /// Creates the tenant's objects, all named `x`, and returns its pod.
 fn set_up(server: &Server, (namespace, user, node): (&str, &str, &str)) -> Value {
-    let (admin, base) = (server.user("admin"), format!("/api/v1/namespaces/{namespace}"));
+    let admin = server.user("admin");
+    let base = format!("/api/v1/namespaces/{namespace}");
     admin.create("/api/v1/namespaces", &named(namespace));
     admin.create("/api/v1/nodes", &named(node));
     admin.create(&format!("{base}/serviceaccounts"), &named("x"));
     admin.create(&format!("{base}/secrets"), &named("x"));
     admin.create(&format!("{base}/secrets"), &named("unmounted"));
+
     let volumes = json!([
         {"name": "secret", "secret": {"secretName": "x"}},
         {"name": "token", "projected": {"sources": [{"serviceAccountToken": {"path": "t", "audience": "projected"}}]}},
@@ -116,13 +121,15 @@ fn set_up(server: &Server, (namespace, user, node): (&str, &str, &str)) -> Value
         "containers": [{"name": "c", "image": "i"}], "volumes": volumes,
     });
     let pod = admin.create(&format!("{base}/pods"), &merged(named("x"), &json!({"spec": spec})));
+
     let rule = json!({"verbs": ["*"], "resources": ["secrets", "pods", "serviceaccounts/token"]});
     server.grant(namespace, &[user, &format!("system:serviceaccount:{namespace}:x")], &rule);
     server.user(node).wait_for(&format!("{base}/secrets/x"), 200);
     pod
 }
 
-/// Writes are dry runs, so that every caller meets the same objects.
+/// The method, path and body of each request in the namespace of `pod`. Writes are dry runs, so that every caller sees
+/// the same objects.
 fn requests(pod: &Value) -> Vec<(&'static str, String, Value)> {
     let base = format!("/api/v1/namespaces/{}", pod["metadata"]["namespace"].as_str().expect("a namespace"));
     let mut all = Vec::new();
@@ -144,6 +151,7 @@ fn requests(pod: &Value) -> Vec<(&'static str, String, Value)> {
         add("DELETE", format!("{resource}/x?dryRun=All"), &Value::Null);
         add("DELETE", format!("{resource}?dryRun=All"), &Value::Null);
     }
+
     add("PATCH", "pods/x/status?dryRun=All".to_owned(), &json!({}));
     for method in ["GET", "PUT", "PATCH", "DELETE"] {
         add(method, "serviceaccounts/x/token".to_owned(), &Value::Null);
@@ -170,6 +178,7 @@ fn callers(server: &Server) -> Vec<(&'static str, Client)> {
     let valid = issue(json!({}));
     let claims = Jws::parse(&valid).expect("a JWT").claims.into();
     let expired = sign(server, &merged(claims, &json!({"iat": 1, "nbf": 1, "exp": 2})));
+
     let acting = |caller, user| server.user(caller).header("impersonate-user", user);
     let mut all = vec![
         ("anonymous", server.anonymous.clone()),

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use super::{assert_agree, from_yaml, on_both, send};
 use crate::upstream::live;
 
-/// Both sides of each version that changed a check, and a future one.
+/// The minor versions just before and after each change of a check, and a future version.
 const MINORS: [u32; 22] =
     [0, 7, 8, 18, 19, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35, 36, 99];
 
@@ -20,9 +20,11 @@ fn pod_security_agrees_with_kube_apiserver_on_generated_pods() {
     let parts = from_yaml(include_str!("generated_pods.yaml"));
     let flags = ["--allow-privileged".to_owned()];
     let mut pairs = on_both("pod-security", &flags, async |client| create_pods(client, &parts, count).await);
+
     // Some combinations fail pod validation and never reach PodSecurity.
     pairs.retain(|(theirs, _)| theirs["code"] != 422);
     assert_agree(&pairs);
+
     let with_code = |code: u16| pairs.iter().filter(|(theirs, _)| theirs["code"] == code).count();
     assert!(
         count / 10 < with_code(201) && count / 2 < with_code(403),
@@ -57,7 +59,9 @@ async fn create_pods(client: &Client, parts: &Value, count: usize) -> Vec<Value>
             namespaces.push(name);
         }
     }
-    let (random, mut results) = (SeededRandom::new(1), Vec::new());
+
+    let random = SeededRandom::new(1);
+    let mut results = Vec::new();
     for (index, namespace) in namespaces.iter().cycle().take(count).enumerate() {
         let mut pod = pod(&random, parts);
         pod["metadata"]["name"] = format!("pod-{index}").into();
@@ -78,6 +82,7 @@ fn pod(random: &SeededRandom, parts: &Value) -> Value {
         }
     };
     let mut pod = parts["pod"].clone();
+
     let mut containers =
         Vec::from_iter(["main", "extra", "setup"].iter().take(1 + random.below(3) as usize).map(|name| {
             let mut container = parts["container"].clone();
@@ -86,6 +91,7 @@ fn pod(random: &SeededRandom, parts: &Value) -> Value {
             change(&mut container["securityContext"], "contextChanges", 1);
             container
         }));
+
     if containers.iter().any(|container| container["securityContext"]["procMount"] == "Unmasked") {
         pod["spec"]["hostUsers"] = false.into();
     }
@@ -94,6 +100,7 @@ fn pod(random: &SeededRandom, parts: &Value) -> Value {
         pod["spec"]["initContainers"] = json!([sidecar]);
     }
     pod["spec"]["containers"] = containers.into();
+
     change(&mut pod, "podChanges", 2);
     change(&mut pod["spec"]["securityContext"], "contextChanges", 1);
     pod

@@ -44,7 +44,7 @@ fn assert_agree(pairs: &[(Value, Value)]) {
     );
 }
 
-/// Sends `METHOD PATH`. Returns the code, the warnings and any error, and the body.
+/// Sends `line`, which is `METHOD PATH`. Returns a comparable summary (code, warnings and any error), and the body.
 async fn send(client: &Client, line: &str, headers: &[(&str, &str)], body: &Value) -> (Value, Value) {
     let (method, path) = line.split_once(' ').expect("a method and a path");
     let media = if method == "PATCH" { "application/merge-patch+json" } else { "application/json" };

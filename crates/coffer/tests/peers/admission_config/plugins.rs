@@ -19,6 +19,7 @@ fn configured_plugins_respond_as_in_kube_apiserver() {
         review["response"] = response;
         Reply::Json(review)
     });
+
     let script = from_yaml(
         &include_str!("plugins.yaml")
             .replace("$DIRECTORY", &directory.path().display().to_string())
@@ -31,6 +32,7 @@ fn configured_plugins_respond_as_in_kube_apiserver() {
     }
     let flags: Vec<String> = serde_json::from_value(script["flags"].clone()).expect("flags");
     let log = directory.path().join("audit.log");
+
     assert_agree(&on_both("admission-plugins", &flags, async |client| {
         let mut results = Vec::new();
         for (index, step) in script["steps"].as_array().expect("steps").iter().enumerate() {
@@ -41,12 +43,14 @@ fn configured_plugins_respond_as_in_kube_apiserver() {
     }));
 }
 
+/// Runs one step of the script. A step without `send` reads the metrics instead.
 async fn run(client: &Client, id: &str, step: &Value, log: &Path) -> Value {
     let Some(line) = step["send"].as_str() else { return metrics(client).await };
     let mut headers = vec![("audit-id", id)];
     if let Some(user) = step["as"].as_str() {
         headers.extend([("impersonate-user", user), ("impersonate-group", "system:masters")]);
     }
+
     let (mut result, mut body) = send(client, line, &headers, &step["body"]).await;
     for _ in 0..1000 {
         if step["repeat"].is_null() || result["code"] == step["code"] {
@@ -56,17 +60,19 @@ async fn run(client: &Client, id: &str, step: &Value, log: &Path) -> Value {
         (result, body) = send(client, line, &headers, &step["body"]).await;
     }
     assert_eq!(result["code"], step["code"], "{id}: {result}");
+
     result["field"] = json!(step["show"].as_str().and_then(|pointer| body.pointer(pointer)));
     result["audit"] = until("the audit event", || annotations(log, id));
     if live() {
-        // kube-apiserver's plugins see a write once their informers have.
+        // kube-apiserver's plugins see a write only after their informers have received it.
         tokio::time::sleep(Duration::from_millis(500)).await;
     }
     result
 }
 
 fn annotations(log: &Path, id: &str) -> Option<Value> {
-    let (log, quoted) = (std::fs::read_to_string(log).ok()?, format!("\"{id}\""));
+    let log = std::fs::read_to_string(log).ok()?;
+    let quoted = format!("\"{id}\"");
     let mut event: Value = serde_json::from_str(log.lines().find(|line| line.contains(&quoted))?).ok()?;
     event["annotations"].as_object_mut()?.retain(|key, _| key.starts_with("pod-security."));
     Some(event["annotations"].take())

@@ -38,7 +38,8 @@ async fn keep_writing(secrets: Api<Secret>, writer: u64, acknowledged: Arc<Mutex
     }
 }
 
-/// `None` if the request fails, as when an overloaded machine misses the deadline of the TLS handshake.
+/// Lists the stored versions. Returns `None` if the request fails, as when an overloaded machine misses the deadline
+/// of the TLS handshake.
 async fn versions(kubeconfig: &Path) -> Option<Versions> {
     let secrets = Api::<Secret>::default_namespaced(client(kubeconfig).await);
     let version = |secret: Secret| {
@@ -47,7 +48,7 @@ async fn versions(kubeconfig: &Path) -> Option<Versions> {
     Some(secrets.list(&ListParams::default()).await.ok()?.into_iter().filter_map(version).collect())
 }
 
-/// `cargo xtask conformance backup` takes 50.
+/// Takes two snapshots by default. `cargo xtask conformance backup` raises that to 50 with `COFFER_SNAPSHOTS`.
 #[test]
 fn snapshots_under_write_load_restore_every_acknowledged_write() {
     let count = std::env::var("COFFER_SNAPSHOTS").map_or(2, |count| count.parse().expect("a number"));
@@ -59,6 +60,7 @@ fn snapshots_under_write_load_restore_every_acknowledged_write() {
     let writers = Vec::from_iter(
         (0..WRITERS).map(|writer| runtime.spawn(keep_writing(secrets.clone(), writer, acknowledged.clone()))),
     );
+
     let mut expected: Vec<Versions> = Vec::new();
     for number in 0..count {
         if number % 10 == 1 {
@@ -69,10 +71,12 @@ fn snapshots_under_write_load_restore_every_acknowledged_write() {
         }));
         check(&at, &[(&format!("coffer snapshot save s{number} --kubeconfig data/kubeconfig"), 0, "saved")]);
     }
+
     for writer in writers {
         writer.abort();
         assert!(runtime.block_on(writer).is_err_and(|error| error.is_cancelled()), "a write failed");
     }
+
     for (number, expected) in expected.iter().enumerate() {
         coffer.end();
         check(
@@ -96,11 +100,13 @@ fn old_plaintext_is_purged_and_a_lost_store_is_restored() {
     let mut coffer = Coffer::up(quiet, &[]);
     let at = &coffer.directory().to_owned();
     let plaintext = format!("grep -rqs {PASSWORD} data/store");
+
     write(at, "data/encryption.yaml", config("secrets", &[]));
     super::servers::await_reload(&coffer);
     coffer.kubectl().apply(&object("Secret", "db").to_string());
     write(at, "data/encryption.yaml", config("secrets", &[NEW]));
     super::servers::await_reload(&coffer);
+
     check(
         at,
         &[
@@ -126,16 +132,19 @@ fn old_plaintext_is_purged_and_a_lost_store_is_restored() {
             ("test -e cut", 1, ""),
         ],
     );
+
     write(at, "data/encryption.yaml", config("secrets", &[OLD]));
     let trace = "coffer trace db --kubeconfig data/kubeconfig";
     let warning = "only in the server's memory: do not restart";
     check(at, &[(trace, 1, warning), (&format!("{trace} --data-dir data"), 1, warning)]);
     write(at, "data/encryption.yaml", config("secrets", &[NEW]));
+
     for path in ["/coffer/v1/actions/snapshot", "/coffer/v1/actions/defrag"] {
         assert!(coffer.kubectl().run(&["get", "--raw", path]).stderr.contains("MethodNotAllowed"));
         let denied = coffer.kubectl().run(&["create", "--as=someone", "--raw", path, "-f", "/dev/null"]);
         assert!(denied.stderr.contains("Forbidden"), "{}", denied.stderr);
     }
+
     coffer.kubectl().ok(&["create", "configmap", "last", "--from-literal=k=the-last-commit"]);
     coffer.end();
     let up = "coffer up --data-dir data --listen 127.0.0.1:0";

@@ -27,6 +27,7 @@ fn compressed_archived_and_piped_snapshots_give_the_same_report() {
         "When every server encrypts them with the key that you want: coffer keys migrate secrets",
         "Every value decrypts. Keep the older keys for as long as you keep this snapshot.",
     );
+
     for pack in [
         "cat s",
         "gzip <s",
@@ -48,6 +49,7 @@ fn compressed_archived_and_piped_snapshots_give_the_same_report() {
         }
         check(at, &[("head -c -40 f | coffer audit --snapshot -", 3, "")]);
     }
+
     let utf16 = format!("\u{feff}{}", config("secrets", &[NEW, OLD]));
     write(at, "le", Vec::from_iter(utf16.encode_utf16().flat_map(u16::to_le_bytes)));
     write(at, "be", Vec::from_iter(utf16.encode_utf16().flat_map(u16::to_be_bytes)));
@@ -74,7 +76,8 @@ fn compressed_archived_and_piped_snapshots_give_the_same_report() {
 
 #[test]
 fn the_readme_and_the_guide_show_a_real_report() {
-    let (etcd, keys) = (Etcd::start(), [("key2", 2), ("key1", 1)]);
+    let etcd = Etcd::start();
+    let keys = [("key2", 2), ("key1", 1)];
     let at = etcd.directory();
     for (name, keys) in ["a", "b", "c", "d", "e"].map(|name| (name, &keys[..1])).into_iter().chain([
         ("f", &keys[1..]),
@@ -83,11 +86,13 @@ fn the_readme_and_the_guide_show_a_real_report() {
     ]) {
         etcd.put(&format!("/registry/secrets/default/{name}"), &stored(keys, &object("Secret", name)));
     }
+
     for name in ["a", "b", "c", "d"] {
         etcd.put(&format!("/registry/configmaps/default/{name}"), &stored(&[], &object("ConfigMap", name)));
     }
     write(at, "encryption.yaml", config("secrets", &keys));
     etcd.ctl(&["snapshot", "save", at.join("snapshot.db").to_str().expect("text")]);
+
     let command = "coffer audit --snapshot snapshot.db --config encryption.yaml";
     let printed = sh(at, command).stdout;
     let guide = include_str!("../../../../../docs/encryption/audit.md");
@@ -116,6 +121,7 @@ fn inspect_decodes_what_etcdctl_prints() {
         let line = get(&format!("new {format}"));
         check(at, &[(&line, 0, NEW.0), (&format!("{line} --config both.json"), 0, "Holds v1 Secret new")]);
     }
+
     write(at, "password", format!("/{PASSWORD}\nsecond line\n"));
     write(
         at,
@@ -159,6 +165,7 @@ fn kines_database_is_read_with_its_write_ahead_log() {
         PRAGMA wal_checkpoint(TRUNCATE);\n.shell cp state.db checkpointed.db
         INSERT INTO kine VALUES (7, '/registry/secrets/late/a', 1, 0, 0, 6, 0, readfile('plain'), NULL);
         \n.shell mkdir db && cp state.db state.db-wal db\n");
+
     check(
         at,
         &[
@@ -206,6 +213,7 @@ fn openshifts_prefixes_and_resources_are_recognised() {
     write(at, "kube", config("secrets", &[("1", 1)]));
     write(at, "own", config("routes.route.openshift.io", &[("1", 2)]));
     write(at, "oauth", config("oauthaccesstokens.oauth.openshift.io", &[("1", 3)]));
+
     let coffer = |rest: &str| format!("coffer {rest} --etcd-servers {}", etcd.url());
     let own = coffer("audit --etcd-prefix /openshift.io --config own --config oauth");
     check(
@@ -217,6 +225,7 @@ fn openshifts_prefixes_and_resources_are_recognised() {
             (&coffer("inspect /openshift.io/routes/app/r --config own"), 0, "decrypts with the write key"),
         ],
     );
+
     etcd.put("/openshift.io/routes/app/plain", &stored(&[], &object("Route", "plain")));
     check(at, &[(&own, 1, "plaintext routes.route.openshift.io app/plain")]);
     let strict = format!(r#"sed -i 's/,{{"identity":{{}}}}//' own; {own}"#);
@@ -235,6 +244,7 @@ fn stored_names_cannot_control_the_terminal_or_the_shell() {
     etcd.put("/registry/secrets/app/plain", &stored(&[], &object("Secret", "plain")));
     write(at, "all", config("*.*", &[NEW, OLD, (NAME, 1)]));
     write(at, "identity", config("secrets", &[]));
+
     for format in ["table", "json", "yaml", "name"] {
         for command in ["audit", "inspect /registry/secrets/app/odd"] {
             let output = sh(at, &format!(". ./env; coffer {command} --config all -o {format}"));

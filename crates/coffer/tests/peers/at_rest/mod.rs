@@ -15,7 +15,7 @@ use coffer_sim::SeededRandom;
 use coffer_sim::peers::{Output, program, run};
 use serde_json::{Value, json};
 
-/// The value of every Secret here.
+/// The value of every Secret in these tests.
 const PASSWORD: &str = "correct-horse-battery-staple";
 /// Key names as k3s generates them, each with the byte that its key repeats.
 const OLD: (&str, u8) = ("aescbckey-2026-03-01T10:05:00Z", 1);
@@ -72,7 +72,7 @@ fn object(kind: &str, name: &str) -> Value {
     json!({"apiVersion": "v1", "kind": kind, "metadata": {"name": name}, "data": {"password": STANDARD.encode(PASSWORD)}})
 }
 
-/// `object` as a server with these keys stores it.
+/// The bytes that a server with these keys would store for `object`.
 fn stored(keys: &[(&str, u8)], object: &Value) -> Vec<u8> {
     let config = parse("test", config("secrets", keys).as_bytes(), Reload::Never).expect("valid");
     let transformers = Transformers::build("test", &config, Arc::new(SeededRandom::new(1))).expect("valid");

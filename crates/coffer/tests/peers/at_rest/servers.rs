@@ -79,7 +79,8 @@ fn a_server_with_other_bytes_under_the_same_key_name_writes_no_secret() {
     let etcd = Etcd::start();
     let at = etcd.directory();
     let pki = Pki::create(&at.join("pki"));
-    let (key, value) = ("/registry/secrets/default/db", stored(&[NEW], &object("Secret", "db")));
+    let key = "/registry/secrets/default/db";
+    let value = stored(&[NEW], &object("Secret", "db"));
     etcd.put(key, &value);
     let wrong = config("secrets", &[(NEW.0, 9)]);
     write(at, "keys", &wrong);
@@ -88,6 +89,7 @@ fn a_server_with_other_bytes_under_the_same_key_name_writes_no_secret() {
         etcd.url()
     );
     let (server, kubectl) = apiserver(at, &pki, &flags);
+
     let ready = |expected: bool| {
         until("readiness to change", || (kubectl.api().text("/readyz").is_some() == expected).then_some(()));
     };
@@ -98,6 +100,7 @@ fn a_server_with_other_bytes_under_the_same_key_name_writes_no_secret() {
         assert!(output.stderr.contains("give this key a new name"), "{output:?}");
         assert!(etcd.value("/registry/secrets/default/poison").is_empty());
     };
+
     await_log(&server, "writes no Secrets");
     rejects();
     assert!(!server.log().contains(" is ready"));
@@ -127,7 +130,8 @@ fn a_server_with_other_bytes_under_the_same_key_name_writes_no_secret() {
 fn a_replaced_serving_certificate_is_used_without_a_restart() {
     let etcd = Etcd::start();
     let at = etcd.directory();
-    let (pki, other) = (Pki::create(&at.join("pki")), Pki::create(&at.join("other")));
+    let pki = Pki::create(&at.join("pki"));
+    let other = Pki::create(&at.join("other"));
     let coffer = Coffer::apiserver(quiet, &etcd, &pki, &ApiserverOptions::default());
     let trusted_by = |pki: &Pki| {
         let authority = format!("--certificate-authority={}", pki.path("ca.crt").display());
@@ -164,6 +168,7 @@ fn a_server_waits_for_etcd_and_reconnects_with_renewed_certificates() {
     await_log(&server, "waiting for etcd");
     let mut etcd = tls_etcd(at, "first", &url);
     await_log(&server, "is ready");
+
     let audit = |variables: &str| format!("ETCDCTL_ENDPOINTS={url} {variables} coffer audit");
     check(
         at,
@@ -188,6 +193,7 @@ fn a_server_waits_for_etcd_and_reconnects_with_renewed_certificates() {
             ("coffer audit --etcd-servers unix://$PWD/plain:0", 0, "namespaces"),
         ],
     );
+
     etcd.kill();
     sh(at, "cp second/* first");
     assert_ne!(kubectl.run(&["get", "--raw", "/livez/etcd"]).code, 0);

@@ -1,5 +1,4 @@
-//! Stores that fail while marked values are on their way, stored values that are damaged, and keys that are
-//! not the right ones.
+//! Marked values must not leak when the store fails during a write, a stored value is damaged, or a key is wrong.
 
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -17,8 +16,7 @@ fn marked(name: &str) -> String {
     secret(name, &format!(r#""data":{{"value":"{}"}}"#, STANDARD.encode(MARK)))
 }
 
-/// Marked writes and reads of every kind; answers and errors that are no success must not tell the mark. Gives how
-/// many failed.
+/// Sends each kind of write and a list, and asserts that no failure contains the mark. Returns the number of failures.
 fn attempts(api: &Api, mark: &Mark, round: usize, timeout: &str) -> usize {
     let merge = "application/merge-patch+json";
     let patch = format!(r#"{{"stringData":{{"value":"{MARK}{round}"}}}}"#);
@@ -39,8 +37,8 @@ fn attempts(api: &Api, mark: &Mark, round: usize, timeout: &str) -> usize {
         let request = Request::builder().method(method).uri(path.as_str()).header("Content-Type", content);
         match api.try_send(&api.admin, request.body(body.into_bytes()).expect("a request")) {
             Ok((status, _)) if status < 300 => {}
-            Ok((_, answer)) => {
-                mark.assert_absent(&format!("the answer to {method} {path}"), answer);
+            Ok((_, response)) => {
+                mark.assert_absent(&format!("the answer to {method} {path}"), response);
                 failed += 1;
             }
             Err(error) => {
@@ -52,8 +50,8 @@ fn attempts(api: &Api, mark: &Mark, round: usize, timeout: &str) -> usize {
     failed
 }
 
-/// What is told besides: traces, metrics, events, and the log of a coffer that has ended.
-fn told_elsewhere(coffer: &mut Coffer, api: &Api, mark: &Mark) {
+/// Stops the server, after checking traces, metrics, events and probes for the mark. Then checks its log.
+fn assert_no_leak_elsewhere(coffer: &mut Coffer, api: &Api, mark: &Mark) {
     std::thread::scope(|threads| {
         for format in ["table", "json"] {
             let coffer = &*coffer;
@@ -65,8 +63,8 @@ fn told_elsewhere(coffer: &mut Coffer, api: &Api, mark: &Mark) {
     });
     for path in ["/metrics", "/api/v1/events?timeout=3s", "/readyz?verbose", "/livez?verbose"] {
         let request = Request::get(path).body(Vec::new()).expect("a request");
-        if let Ok((_, answer)) = api.try_send(&api.admin, request) {
-            mark.assert_absent(path, answer);
+        if let Ok((_, response)) = api.try_send(&api.admin, request) {
+            mark.assert_absent(path, response);
         }
     }
     coffer.end();
@@ -84,13 +82,17 @@ fn a_lost_etcd_tells_no_marked_value() {
     let api = Api::new(coffer.kubeconfig());
     assert_eq!(api.call("POST", SECRETS, JSON, marked("kept")).0, 201);
     assert_eq!(attempts(&api, &mark, 0, "30s"), 0);
+
     // Later rounds run without etcd, for which the server would wait.
-    let (short, killed) = ("200ms", &AtomicBool::new(false));
-    // Killed while writes are under way: another thread writes all the time.
+    let short = "200ms";
+    let killed = &AtomicBool::new(false);
+    // Another thread keeps writing, so that etcd is killed during a write.
     std::thread::scope(|threads| {
         let writer = Api::new(coffer.kubeconfig());
         let writing = threads.spawn(move || {
-            let (mut round, mut failed, mut after_kill) = (0, 0, false);
+            let mut round = 0;
+            let mut failed = 0;
+            let mut after_kill = false;
             // At least one round must start after the kill, however late that is.
             while round < 5 || !after_kill {
                 round += 1;
@@ -104,27 +106,29 @@ fn a_lost_etcd_tells_no_marked_value() {
         assert!(writing.join().expect("the writer ends") > 0, "nothing failed");
     });
     assert!(attempts(&api, &mark, 6, short) > 0, "nothing failed without etcd");
+
     etcd.restart();
     until("etcd to be used again", || {
         (api.call("POST", SECRETS, JSON, marked("after")).0 == 201).then_some(())
     });
+
     etcd.kill();
-    told_elsewhere(&mut coffer, &api, &mark);
-    let refused = coffer.refuses_to_start();
-    assert_ne!(refused.code, 0);
-    mark.assert_absent("a start without etcd", refused.stdout + &refused.stderr);
+    assert_no_leak_elsewhere(&mut coffer, &api, &mark);
+    let failed_start = coffer.refuses_to_start();
+    assert_ne!(failed_start.code, 0);
+    mark.assert_absent("a start without etcd", failed_start.stdout + &failed_start.stderr);
 }
 
-/// No file of the process grows beyond so many bytes: writing fails as on a full disk.
-const LARGEST: usize = 48 * 1024 * 1024;
+/// The limit on the size of a file in bytes. Writes beyond it fail, as on a full disk.
+const FILE_SIZE_LIMIT: usize = 48 * 1024 * 1024;
 
-/// The log is a file too; how much of it there is, is looked at.
-fn cramped() -> Command {
+/// The program under `FILE_SIZE_LIMIT`. The limit applies to its log too, so the test checks that the log is complete.
+fn with_file_size_limit() -> Command {
     let loud = loud();
     let mut command = Command::new("sh");
     command
         .arg("-c")
-        .arg(format!("trap '' XFSZ; ulimit -f {}; exec \"$0\" \"$@\"", LARGEST / 512))
+        .arg(format!("trap '' XFSZ; ulimit -f {}; exec \"$0\" \"$@\"", FILE_SIZE_LIMIT / 512))
         .arg(loud.get_program())
         .env_remove("KUBECONFIG")
         .envs(loud.get_envs().filter_map(|(name, value)| Some((name, value?))));
@@ -134,29 +138,32 @@ fn cramped() -> Command {
 #[test]
 fn a_disk_that_fails_tells_no_marked_value() {
     let mark = Mark::new(MARK);
-    let mut coffer = Coffer::up(cramped, &[]);
+    let mut coffer = Coffer::up(with_file_size_limit, &[]);
     let api = Api::new(coffer.kubeconfig());
     assert_eq!(api.call("POST", SECRETS, JSON, marked("kept")).0, 201);
+
     let big = STANDARD.encode(MARK.repeat(700_000 / MARK.len()));
     let mut last = 0;
     for round in 0..100 {
         let body = secret(&format!("big-{round}"), &format!(r#""data":{{"value":"{big}"}}"#));
-        let (status, answer) = api.call("POST", SECRETS, JSON, body);
+        let (status, response) = api.call("POST", SECRETS, JSON, body);
         last = status;
         if status >= 300 {
-            mark.assert_absent("the answer of a full disk", answer);
+            mark.assert_absent("the answer of a full disk", response);
             break;
         }
     }
     assert!(last >= 500, "the disk never failed: {last}");
+
     attempts(&api, &mark, 0, "3s");
-    assert!(coffer.log().len() < LARGEST - 1024, "the end of the log is missing");
-    // What is held is still read.
-    let (status, answer) = api.get(&format!("{SECRETS}/kept"), JSON);
-    assert!(status == 200 && mark.found_in(&answer).is_some(), "{status}");
-    told_elsewhere(&mut coffer, &api, &mark);
+    assert!(coffer.log().len() < FILE_SIZE_LIMIT - 1024, "the end of the log is missing");
+    // Stored values are still readable.
+    let (status, response) = api.get(&format!("{SECRETS}/kept"), JSON);
+    assert!(status == 200 && mark.found_in(&response).is_some(), "{status}");
+    assert_no_leak_elsewhere(&mut coffer, &api, &mark);
 }
 
+/// An encryption configuration whose `key1` repeats `byte`.
 fn key(byte: u8) -> String {
     let secret = STANDARD.encode([byte; 32]);
     format!(
@@ -180,6 +187,7 @@ fn damaged_values_and_wrong_keys_tell_no_marked_value() {
     for name in ["kept", "flipped", "cut", "plain"] {
         until("the namespace", || (api.call("POST", SECRETS, JSON, marked(name)).0 != 404).then_some(()));
     }
+
     let stored = |name: &str| format!("/registry/secrets/default/{name}");
     let mut flipped = etcd.value(&stored("flipped"));
     assert!(flipped.starts_with(b"k8s:enc:aesgcm:v1:key1:"));
@@ -187,20 +195,21 @@ fn damaged_values_and_wrong_keys_tell_no_marked_value() {
     etcd.put(&stored("flipped"), &flipped);
     let cut = etcd.value(&stored("cut"));
     etcd.put(&stored("cut"), &cut[..40]);
-    // Stored in the open, with the value in it, and malformed behind the value.
+    // This value is stored as plaintext, and is malformed after the mark.
     let mut plain = super::protobuf("plain", MARK);
     plain.extend_from_slice(b"\x0a\xff\xff\xff\x7f");
     etcd.put(&stored("plain"), &plain);
     etcd.put(&stored("text"), format!("k8s:enc:aesgcm:v1:other:{MARK}").as_bytes());
     etcd.put(&stored("json"), format!("{{\"kind\":\"Secret\",\"data\":\"{MARK}").as_bytes());
-    let bad = |names: &[&str]| {
+
+    let assert_unreadable = |names: &[&str]| {
         for name in names {
             let path = format!("{SECRETS}/{name}");
             until("the damage to be noticed", || (api.get(&path, JSON).0 >= 500).then_some(()));
             for (method, body) in [("GET", String::new()), ("PUT", marked(name)), ("DELETE", String::new())] {
-                api.refused(&mark, method, &path, JSON, body);
+                api.assert_rejected(&mark, method, &path, JSON, body);
             }
-            api.refused(
+            api.assert_rejected(
                 &mark,
                 "PATCH",
                 &path,
@@ -212,26 +221,27 @@ fn damaged_values_and_wrong_keys_tell_no_marked_value() {
                 mark.assert_absent("trace of a damaged value", output.stdout + &output.stderr);
             }
         }
-        let (status, answer) = api.get(&format!("{SECRETS}?resourceVersion="), JSON);
+        let (status, response) = api.get(&format!("{SECRETS}?resourceVersion="), JSON);
         if status >= 300 {
-            mark.assert_absent("the list with damaged values", answer);
+            mark.assert_absent("the list with damaged values", response);
         }
     };
-    bad(&["flipped", "cut", "plain", "text", "json"]);
+    assert_unreadable(&["flipped", "cut", "plain", "text", "json"]);
+
     // Another key of the same name decrypts nothing. As the write key, it would keep the server from being ready.
     coffer.end();
     let first = format!("keys: [{{name: key2, secret: {}}}, ", STANDARD.encode([3; 32]));
     std::fs::write(&config, key(2).replace("keys: [", &first)).expect("written");
     coffer.restart();
     let api = Api::new(coffer.kubeconfig());
-    api.refused(&mark, "GET", &format!("{SECRETS}/kept"), JSON, "");
-    let told = coffer.ask(&["trace", "secret/kept"]);
-    assert_eq!(told.code, 1, "{}{}", told.stdout, told.stderr);
-    assert!(told.stdout.contains("none of the server's keys decrypts it"), "{}", told.stdout);
-    told_elsewhere(&mut coffer, &api, &mark);
+    api.assert_rejected(&mark, "GET", &format!("{SECRETS}/kept"), JSON, "");
+    let trace = coffer.ask(&["trace", "secret/kept"]);
+    assert_eq!(trace.code, 1, "{}{}", trace.stdout, trace.stderr);
+    assert!(trace.stdout.contains("none of the server's keys decrypts it"), "{}", trace.stdout);
+    assert_no_leak_elsewhere(&mut coffer, &api, &mark);
 }
 
-/// The check can fail: what goes where values must not go is found in the log.
+/// Shows that the check can fail: a mark in an object's name, which is logged, is found.
 #[test]
 fn a_planted_mark_is_found() {
     const PLANTED: &str = "planted0canary0name";
@@ -242,6 +252,7 @@ fn a_planted_mark_is_found() {
     assert_eq!(api.get(&format!("{SECRETS}/{PLANTED}"), JSON).0, 404);
     let encoded = STANDARD.encode("planted9encoded");
     assert_eq!(api.get(&format!("{SECRETS}/{}", encoded.to_lowercase()), JSON).0, 404);
+
     coffer.end();
     let log = coffer.log();
     assert!(Mark::new(PLANTED).found_in(log.as_bytes()).is_some(), "the planted mark is not found");

@@ -29,7 +29,8 @@ fn the_monitor_gets_the_flags_that_limit_what_it_reads() {
     assert!(flags.contains(&"--namespace=team") && flags.contains(&"--metadata-only"), "{flags:?}");
 }
 
-/// Starts the container of a release as its ServiceAccount, and waits until it is ready.
+/// Applies a release of the monitor, runs its command as its ServiceAccount, and waits until it is ready. Returns the
+/// process, its metrics port and the directory of its log.
 fn install(server: &KubeApiserver, flags: &str) -> (Process, u16, tempfile::TempDir) {
     let manifests = succeeds(template(&format!("{ALONE} {flags}")));
     server.kubectl().apply(&manifests);
@@ -37,7 +38,10 @@ fn install(server: &KubeApiserver, flags: &str) -> (Process, u16, tempfile::Temp
     let deployment = objects.iter().find(|object| object["kind"] == "Deployment").expect("a Deployment");
     let account = deployment["spec"]["template"]["spec"]["serviceAccountName"].as_str().expect("a name");
     server.pki().certificate(account, &format!("system:serviceaccount:coffer:{account}"), &[], &[]);
-    let (metrics, health, directory) = (free_port(), free_port(), tempfile::tempdir().expect("a directory"));
+
+    let metrics = free_port();
+    let health = free_port();
+    let directory = tempfile::tempdir().expect("a directory");
     let mut command = quiet();
     command.args(arguments(deployment).into_iter().filter(|flag| !flag.contains("-addr=")));
     command
@@ -48,6 +52,7 @@ fn install(server: &KubeApiserver, flags: &str) -> (Process, u16, tempfile::Temp
     (monitor, metrics, directory)
 }
 
+/// The body of a GET on a loopback port, if the status is 200.
 pub(super) fn get(port: u16, path: &str) -> Option<String> {
     let response = request(&format!("http://127.0.0.1:{port}"), "GET", path, &[], "")?;
     (response.status == 200).then_some(response.body)
@@ -55,19 +60,22 @@ pub(super) fn get(port: u16, path: &str) -> Option<String> {
 
 /// Starts Prometheus with the chart's rules, which wait for one second instead of minutes.
 fn prometheus(target: u16) -> (Process, u16, tempfile::TempDir) {
-    let (port, directory) = (free_port(), tempfile::tempdir().expect("a directory"));
+    let port = free_port();
+    let directory = tempfile::tempdir().expect("a directory");
     let flags = "--set=serviceMonitor.enabled=true,serviceMonitor.renderMode=alwaysRender,prometheusRule.enabled=true";
     let rules =
         find(&render(&format!("{ALONE} {flags}")), "PrometheusRule", "coffer-monitor")["spec"].to_string();
     let rules = Regex::new(r#""for":"\w+""#).expect("a pattern").replace_all(&rules, r#""for":"1s""#);
     let rules = rules.replace("[5m]", "[3s]");
+
     // The Prometheus Operator labels a target with its own namespace.
     let targets = json!([{"targets": [format!("127.0.0.1:{target}")], "labels": {"namespace": "coffer"}}]);
     let config = json!({"global": {"scrape_interval": "1s", "evaluation_interval": "1s"}, "rule_files": ["rules.yml"],
         "scrape_configs": [{"job_name": "coffer-monitor-metrics", "static_configs": targets}]});
     std::fs::write(directory.path().join("rules.yml"), rules).expect("written");
     std::fs::write(directory.path().join("prometheus.yml"), config.to_string()).expect("written");
-    // Both programs are in one package.
+
+    // `prometheus` is installed next to `promtool`.
     let mut command =
         Command::new(program("promtool").canonicalize().expect("a file").with_file_name("prometheus"));
     command.args(["--config.file=prometheus.yml", "--storage.tsdb.path=data"]).current_dir(directory.path());
@@ -84,6 +92,7 @@ fn an_unfinished_rotation_fires_an_alert_in_prometheus_until_the_pod_is_replaced
     kubectl(&format!("create --validate=false -f {}", pages::path("deploy/crds").display()));
     kubectl("create namespace coffer");
     server.kubectl().apply(r#"{"apiVersion": "v1", "kind": "Node", "metadata": {"name": "n"}}"#);
+
     let start_pod = || {
         let container = json!({"name": "c", "image": "app", "envFrom": [{"secretRef": {"name": "db"}}]});
         let pod = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "web", "namespace": "default"},
@@ -95,6 +104,7 @@ fn an_unfinished_rotation_fires_an_alert_in_prometheus_until_the_pod_is_replaced
         let status = json!({"status": {"containerStatuses": [{"name": "c", "state": state}]}});
         kubectl(&format!("-n default patch pod web --subresource=status --type=merge -p {status}"));
     };
+
     kubectl("-n default create secret generic db --from-literal=a=old");
     start_pod();
 
@@ -104,6 +114,7 @@ fn an_unfinished_rotation_fires_an_alert_in_prometheus_until_the_pod_is_replaced
         &server,
         "--set=fullnameOverride=team,monitor.scopedNamespace=default,monitor.metadataOnly=true",
     );
+
     let mut expect_alerts = |expected: &[&str]| {
         prometheus.wait_until(|| {
             let query = |query: &str| {
@@ -120,14 +131,17 @@ fn an_unfinished_rotation_fires_an_alert_in_prometheus_until_the_pod_is_replaced
                     .is_some_and(|alerts| alerts.iter().map(describe).eq(expected.iter().copied()))
         });
     };
+
     expect_alerts(&[]);
     kubectl(r#"-n default patch secret db -p {"stringData":{"a":"new"}}"#);
     expect_alerts(&["firing CofferRotationUnfinished default db"]);
     let stale = r#"coffer_monitor_secret_consumers{namespace="default",secret="db",state="possiblyStale"} 1"#;
     until("the scoped monitor", || get(scoped_metrics, "/metrics").filter(|text| text.contains(stale)));
+
     kubectl("-n default delete pod web --force");
     start_pod();
     expect_alerts(&[]);
+
     monitor.signal(rustix::process::Signal::TERM);
     assert_eq!(monitor.wait(), 0, "{}", monitor.log());
     expect_alerts(&["firing CofferMonitorIncomplete"]);

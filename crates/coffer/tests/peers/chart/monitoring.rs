@@ -46,16 +46,19 @@ fn expressions() -> Vec<(String, String)> {
 
 /// The labels of each metric that the running components register.
 fn registered() -> BTreeMap<String, BTreeSet<String>> {
-    let (source, target) = (Etcd::start(), Etcd::start());
+    let source = Etcd::start();
+    let target = Etcd::start();
     source.put("/registry/namespaces/a", b"{}");
     let directory = tempfile::tempdir().expect("a directory");
     let start = |name, line: &str| Process::start(name, loud().args(line.split(' ')), directory.path());
+
     let sites = format!("--source-etcd-servers={} --target-etcd-servers={}", source.url(), target.url());
     let sync = start("sync", &format!("sync run --no-api-server {sites}"));
     let webhook = start(
         "webhook",
         "webhook --bind-address=127.0.0.1 --port=0 --healthz-addr=0 --metrics-addr=0 --cert-dir=none",
     );
+
     let mut up = Coffer::up(loud, &["--poll-interval=100ms"]);
     succeeds(up.ask(&["keys", "rotate", "--wait"]));
     let kubeconfig = up.kubeconfig().display();
@@ -65,9 +68,11 @@ fn registered() -> BTreeMap<String, BTreeSet<String>> {
     let restarter =
         start("restarter", &format!("restarter --healthz-addr=0 --metrics-addr=0 --kubeconfig={kubeconfig}"));
     until("the restarter", || restarter.log().contains("restarts are watching").then_some(()));
+
     up.end();
     until("the replicator", || sync.log().contains("Start Sync update").then_some(()));
     until("the webhook", || webhook.log().contains("the webhook listens").then_some(()));
+
     let log = [up.log(), sync.log(), webhook.log(), monitor.log(), restarter.log()].concat();
     let line = Regex::new(r#"registered a metric name="(\w+)" .* labels="(.*)" help="#).expect("a pattern");
     let labels = |text: &str| text.split(", ").map(str::to_owned).collect();
@@ -123,7 +128,8 @@ fn each_alert_selects_a_job_of_its_release() {
     assert_eq!(rules.len(), file("alerts.yaml").matches("- alert:").count());
     for rule in rules {
         let job = captures(r#"job="(.*?)""#, rule["expr"].as_str().expect("an expression"))[0];
-        let (service, monitor) = (find(&objects, "Service", job), find(&objects, "ServiceMonitor", job));
+        let service = find(&objects, "Service", job);
+        let monitor = find(&objects, "ServiceMonitor", job);
         let selector = monitor["spec"]["selector"]["matchLabels"].as_object().expect("labels");
         let selected = of_kind("Service")
             .filter(|it| selector.iter().all(|(key, value)| it["metadata"]["labels"][key] == *value));

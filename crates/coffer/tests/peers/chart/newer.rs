@@ -50,7 +50,8 @@ default     Password/strong               spec.laterOption
 default     SecretStore/good              spec.provider.fake.laterOption
 ";
 
-/// Coffer's CRDs with `laterOption` in four places, and without ExternalSecret's `syncWindows`.
+/// Starts a server with CRDs as a newer ESO might have them, and with `OBJECTS`. They are Coffer's CRDs with
+/// `laterOption` in four places, and without ExternalSecret's `syncWindows`.
 fn newer_cluster(etcd: &Etcd) -> KubeApiserver {
     let server = KubeApiserver::start(etcd, &ApiserverOptions::default());
     let mut crds = crd::all();
@@ -64,17 +65,21 @@ fn newer_cluster(etcd: &Etcd) -> KubeApiserver {
         let fields = crd.pointer_mut(&format!("{SPEC}{below}")).and_then(Value::as_object_mut).expect(below);
         fields.insert("laterOption".to_owned(), json!({"type": "string"}));
         fields.remove("syncWindows");
+
         if let Some(data) = fields.get_mut("data").filter(|_| below.is_empty()) {
             data["items"]["properties"]["remoteRef"]["properties"]["decodingStrategy"]["default"] =
                 json!("None");
         }
         if crd["spec"]["names"]["kind"] == "Password" {
             let mut later = crd["spec"]["versions"][0].clone();
-            (later["name"], later["storage"]) = (json!("v1"), json!(false));
+            later["name"] = json!("v1");
+            later["storage"] = json!(false);
             crd["spec"]["versions"].as_array_mut().expect("versions").push(later);
         }
     }
-    let (kubectl, list) = (server.kubectl(), json!({"apiVersion": "v1", "kind": "List", "items": crds}));
+
+    let kubectl = server.kubectl();
+    let list = json!({"apiVersion": "v1", "kind": "List", "items": crds});
     succeeds(kubectl.run_with_input(&["create", "--validate=false", "-f-"], &list.to_string()));
     until("the CRDs", || (kubectl.run_with_input(&["apply", "-f-"], OBJECTS).code == 0).then_some(()));
     server
@@ -102,6 +107,7 @@ fn assert_keeps_versions_and_defaults(kubectl: &Kubectl) {
     assert_eq!(kubectl.ok(&["get", "crd/passwords.generators.external-secrets.io", names]), "v1alpha1 v1");
 }
 
+/// Runs the kubectl command that an error message of the chart recommends.
 fn follow_remedy(kubectl: &Kubectl, refusal: &str) {
     let remedy = refusal.split_once("run: kubectl ").expect(refusal).1;
     kubectl.ok(&Vec::from_iter(remedy.lines().next().expect("a line").split(' ')));
@@ -109,7 +115,8 @@ fn follow_remedy(kubectl: &Kubectl, refusal: &str) {
 
 #[test]
 fn the_chart_keeps_the_fields_of_newer_crds() {
-    let (etcd, home) = (Etcd::start(), tempfile::tempdir().expect("a directory"));
+    let etcd = Etcd::start();
+    let home = tempfile::tempdir().expect("a directory");
     let server = newer_cluster(&etcd);
     let install = |flags: &[&str]| {
         let mut helm = Command::new(program("helm"));
@@ -148,10 +155,12 @@ fn a_crd_that_the_chart_cannot_read_keeps_any_field() {
         |manifests: &str| find(&documents(manifests), "CustomResourceDefinition", &name)["spec"].clone();
     let strict = succeeds(template(&format!("{UNREADABLE} --set=crds.keepInstalledFields=false")));
     assert!(rendered(&strict) == expected["spec"]);
+
     let old = succeeds(template(&format!(
         "{UNREADABLE} --api-versions=external-secrets.io/v1beta1/ExternalSecret"
     )));
     assert!(rendered(&old)["versions"][0].to_string().contains(r#""decodingStrategy":{"default":"None""#));
+
     let open = json!({"openAPIV3Schema": {"x-kubernetes-preserve-unknown-fields": true}});
     crd::widen(&mut expected, &json!({"spec": {"versions": [{"served": true, "schema": open}]}}));
     assert!(rendered(&manifests) == expected["spec"], "the chart and --install-crds differ");
@@ -189,10 +198,11 @@ fn a_chart_that_cannot_read_a_served_crd_does_not_leave_it_out() {
         assert!(refusal.contains(&remedy), "{values}: {refusal}");
         succeeds(template(&format!("{SERVED} --set={values},crds.checkOnUpgrade=false")));
     }
+
     succeeds(template(&format!("{SERVED} --set=installCRDs=true,crds.createClusterGenerator=false")));
     let newer = template("--api-versions=generators.external-secrets.io/v1alpha1/Later").stderr;
     assert!(newer.contains("lacks the CRDs of Later"), "{newer}");
-    // A monitor or a restarter beside ESO replaces nothing.
+    // A release with only a monitor or a restarter runs alongside ESO, and replaces nothing.
     succeeds(template(&format!(
         "{SERVED},generators.external-secrets.io/v1alpha1/Later --set=installCRDs=false,createOperator=false"
     )));
@@ -200,7 +210,8 @@ fn a_chart_that_cannot_read_a_served_crd_does_not_leave_it_out() {
 
 #[test]
 fn newer_fields_are_planned_as_unsupported_and_kept_with_a_warning() {
-    let (etcd, directory) = (Etcd::start(), tempfile::tempdir().expect("a directory"));
+    let etcd = Etcd::start();
+    let directory = tempfile::tempdir().expect("a directory");
     let server = newer_cluster(&etcd);
     let kubectl = server.kubectl();
     let plan = run(quiet().env("KUBECONFIG", server.kubeconfig()).args(["operator", "plan"]));
@@ -226,6 +237,7 @@ fn newer_fields_are_planned_as_unsupported_and_kept_with_a_warning() {
     assert_both_fields_work(&kubectl);
     assert_keeps_versions_and_defaults(&kubectl);
     assert!(kubectl.ok(&["get", "es/child", "-o=jsonpath={.spec}"]).contains(r#""laterOption":"""#));
+
     let warnings = || {
         let shown =
             "-o=jsonpath={range .items[*]}{.involvedObject.kind}/{.involvedObject.name} {.count}{'\\n'}{end}";
@@ -260,6 +272,7 @@ fn the_plan_fails_for_objects_that_it_cannot_list_or_that_are_of_a_newer_kind() 
     until("the CRDs", || {
         (kubectl.run(&["get", &format!("es,ss,pushsecrets,{LATERS}")]).code == 0).then_some(())
     });
+
     let expect = |flags: &str, code: i32, text: &str| {
         let mut command = quiet();
         command
@@ -294,15 +307,18 @@ spec: {length: 8, noUpper: false, allowRepeat: true}",
 
 #[test]
 fn a_swap_keeps_served_versions_and_the_kinds_of_a_newer_release() {
-    let (etcd, home) = (Etcd::start(), tempfile::tempdir().expect("a directory"));
+    let etcd = Etcd::start();
+    let home = tempfile::tempdir().expect("a directory");
     let server = KubeApiserver::start(&etcd, &ApiserverOptions::default());
-    let (kubectl, earlier) = (server.kubectl(), home.path().join("earlier"));
+    let kubectl = server.kubectl();
+    let earlier = home.path().join("earlier");
     let helm = |chart: &str, flags: &str| {
         let mut helm = Command::new(program("helm"));
         helm.args(["upgrade", "--install", "eso", chart, "--set=webhook.create=false"])
             .args(flags.split_whitespace());
         run(helm.env("KUBECONFIG", server.kubeconfig()).env("HOME", home.path()).current_dir(pages::path("")))
     };
+
     let of_kind =
         |kind: &str| crd::all_serving_v1beta1().into_iter().find(|it| it["spec"]["names"]["kind"] == kind);
     let later = of_kind("Password")
@@ -317,6 +333,7 @@ fn a_swap_keeps_served_versions_and_the_kinds_of_a_newer_release() {
     for version in old["spec"]["versions"].as_array_mut().expect("versions") {
         version["selectableFields"].take();
     }
+
     std::fs::create_dir_all(earlier.join("templates")).expect("a directory");
     for (name, content) in [
         ("Chart.yaml", "{apiVersion: v2, name: earlier, version: 1.0.0}".to_owned()),
@@ -325,10 +342,11 @@ fn a_swap_keeps_served_versions_and_the_kinds_of_a_newer_release() {
     ] {
         std::fs::write(earlier.join(name), content).expect("a file");
     }
+
     succeeds(helm(earlier.to_str().expect("a path"), ""));
     let is_served = |path: &str| kubectl.run(&["get", &format!("--raw=/apis/{path}")]).code == 0;
-    let (laters, old) =
-        ("generators.external-secrets.io/v1alpha1/laters", "external-secrets.io/v1beta1/externalsecrets");
+    let laters = "generators.external-secrets.io/v1alpha1/laters";
+    let old = "external-secrets.io/v1beta1/externalsecrets";
     until("the CRDs", || (is_served(laters) && is_served(old)).then_some(()));
 
     let refusal =
@@ -366,8 +384,10 @@ fn a_swap_keeps_served_versions_and_the_kinds_of_a_newer_release() {
 
 #[test]
 fn an_operator_that_may_only_update_esos_crds_starts_with_a_warning() {
-    let (coffer, directory) = (Coffer::up(quiet, &[]), tempfile::tempdir().expect("a directory"));
+    let coffer = Coffer::up(quiet, &[]);
+    let directory = tempfile::tempdir().expect("a directory");
     let kubectl = coffer.kubectl();
+
     let names = Vec::from_iter(
         crd::each(false).map(|crd| crd["metadata"]["name"].as_str().expect("a name").to_owned()),
     );
@@ -382,11 +402,12 @@ fn an_operator_that_may_only_update_esos_crds_starts_with_a_warning() {
         kubectl.ok(&Vec::from_iter(command.split(' ')));
     }
     until("the role", || (kubectl.run(&["get", "secrets", "--as=limited"]).code == 0).then_some(()));
+
     let mut command = quiet();
     command.env("KUBECONFIG", coffer.kubeconfig());
     command.args(["operator", "--as=limited", "--install-crds", "--metrics-addr=0", "--live-addr=0"]);
-    let (mut operator, log) =
-        (Process::start("operator", &mut command, directory.path()), directory.path().join("operator.log"));
+    let mut operator = Process::start("operator", &mut command, directory.path());
+    let log = directory.path().join("operator.log");
     operator.wait_until(|| std::fs::read_to_string(&log).is_ok_and(|log| log.contains(" serves ")));
     assert_eq!(operator.log().matches("Warning: cannot install the CRD").count(), 4, "{}", operator.log());
 }

@@ -78,7 +78,8 @@ fn the_fence_is_left_out_only_on_request_or_without_its_api() {
 
 #[test]
 fn the_operator_and_restarts_idle_on_a_standby() {
-    let (etcd, directory) = (Etcd::start(), tempfile::tempdir().expect("a directory"));
+    let etcd = Etcd::start();
+    let directory = tempfile::tempdir().expect("a directory");
     let pki = Pki::create(&directory.path().join("pki"));
     let server = Coffer::apiserver(quiet, &etcd, &pki, &ApiserverOptions::default());
     let kubectl = server.kubectl();

@@ -32,6 +32,7 @@ fn the_restarter_is_off_by_default_and_has_only_the_permissions_of_its_values() 
         }
         all
     };
+
     let least = permissions("");
     for (value, expected) in [
         ("configMaps=true", &["list configmaps", "watch configmaps"][..]),
@@ -82,6 +83,7 @@ fn a_selector_of_rotations_grants_what_all_namespaces_need_and_names_no_namespac
 fn restart_flags_without_effect_or_with_a_bad_url_are_rejected() {
     let file = tempfile::NamedTempFile::new().expect("a file");
     std::fs::write(&file, format!("ftp://127.0.0.1/{TOKEN}")).expect("written");
+
     let lines = [
         "unannotated",
         "config-maps",
@@ -110,7 +112,7 @@ fn restart_flags_without_effect_or_with_a_bad_url_are_rejected() {
     }
 }
 
-/// The one container of a release, which runs as its ServiceAccount.
+/// The process of a release's only container, running with the credentials of its ServiceAccount.
 struct Installed {
     process: Process,
     metrics: u16,
@@ -130,9 +132,12 @@ impl Installed {
         let kubeconfig = server.pki().kubeconfig(account, server.url());
         let context = ["config", "set-context", "--current", "--namespace=coffer", "--kubeconfig"];
         succeeds(run(Command::new(program("kubectl")).args(context).arg(&kubeconfig)));
-        let (metrics, health, directory) =
-            (free_port(), free_port(), tempfile::tempdir().expect("a directory"));
+
+        let metrics = free_port();
+        let health = free_port();
+        let directory = tempfile::tempdir().expect("a directory");
         write_url(directory.path(), receiver);
+
         let mut command = crate::loud();
         for argument in arguments(deployment) {
             command.arg(match argument.split_once("-addr=") {
@@ -145,6 +150,7 @@ impl Installed {
         Self { process, metrics, health, directory }
     }
 
+    /// Waits until the metrics contain `line`.
     fn has_metric(&mut self, line: &str) {
         let port = self.metrics;
         self.process.wait_until(|| get(port, "/metrics").is_some_and(|text| text.contains(line)));
@@ -163,7 +169,7 @@ fn write_url(directory: &Path, receiver: &TcpListener) {
         .expect("written");
 }
 
-/// Responds to one request with each status, and passes on the bodies.
+/// Serves one alert for each of `statuses`. The returned function waits for the body of the next one.
 fn respond(receiver: TcpListener, statuses: &'static [u16]) -> impl Fn() -> Value {
     let (sender, bodies) = mpsc::channel();
     std::thread::spawn(move || {
@@ -209,6 +215,7 @@ fn the_restarter_restarts_and_alerts_under_its_role() {
     let status = json!({"status": {"replicas": 1, "readyReplicas": 1, "availableReplicas": 1}});
     cluster.kubectl(&format!("patch statefulset db --subresource=status --type=merge -p {status}"));
     cluster.kubectl("annotate statefulset db coffer.dev/evict-only-pod=true");
+
     let values = "--set=restarts.configMaps=true,restarts.evict=true,restarts.namespaceSelector=!frozen";
     let manifests = succeeds(template(&format!("{ALONE} {QUICK} {values}")));
 
@@ -228,7 +235,8 @@ fn the_restarter_restarts_and_alerts_under_its_role() {
 
     let alert = respond(receiver, &[503, 200, 404]);
     cluster.kubectl(r#"patch configmap app -p {"data":{"a":"new"}}"#);
-    let (first, repeated) = (alert(), alert());
+    let first = alert();
+    let repeated = alert();
     let text = first["text"].as_str().expect("a text");
     assert!(text.starts_with("Restarted: Deployment/web in namespace default: "), "{text}");
     assert_eq!(repeated, json!({"text": text}));
@@ -250,6 +258,8 @@ fn the_default_role_stops_no_pod_whose_successor_pod_security_would_refuse() {
     let server = KubeApiserver::start(&etcd, &ApiserverOptions::default());
     let cluster = Cluster(&server);
     cluster.kubectl("create namespace coffer");
+    // Each case has the workload's kind, the namespace's Pod Security labels, the event's reason and a part of its
+    // message.
     // The pods meet `baseline`, but not `restricted`. Blocked workloads come last, because new labels can free them.
     let cases = [
         ("Deployment", "enforce=baseline", "Restarted", None),
@@ -280,6 +290,7 @@ fn the_default_role_stops_no_pod_whose_successor_pod_security_would_refuse() {
             Some("restricted:v1.25"),
         ),
     ];
+
     for (index, (kind, ..)) in cases.iter().enumerate() {
         let name = format!("w{index}");
         cluster.kubectl(&format!("create secret generic {name} --from-literal=a=old"));
@@ -290,11 +301,13 @@ fn the_default_role_stops_no_pod_whose_successor_pod_security_would_refuse() {
         };
         cluster.kubectl(&format!("patch {kind} {name} --type=merge -p {}", json!({"spec": spec})));
     }
+
     let manifests = succeeds(template(&format!("{ALONE} {QUICK}")));
     server.kubectl().apply(&manifests);
     let silent = listen();
     let mut restarter = Installed::start(&server, &manifests, &silent);
     restarter.has_metric(r#"coffer_restart_watch_current{resource="secrets"} 1"#);
+
     for (index, (kind, labels, reason, remark)) in cases.into_iter().enumerate() {
         let mut all = json!({"enforce": null, "enforce-version": null, "warn": null});
         for (name, value) in labels.split(' ').filter_map(|it| it.split_once('=')) {
@@ -302,12 +315,13 @@ fn the_default_role_stops_no_pod_whose_successor_pod_security_would_refuse() {
         }
         let all = all.as_object().expect("labels").iter();
         let all = Value::from_iter(
-            all.map(|(name, it)| (format!("pod-security.kubernetes.io/{name}"), it.clone())),
+            all.map(|(name, value)| (format!("pod-security.kubernetes.io/{name}"), value.clone())),
         );
         cluster.kubectl(&format!(
             "patch namespace default --type=merge -p {}",
             json!({"metadata": {"labels": all}})
         ));
+
         // Pod Security reads the labels from a cache.
         until("the labels", || {
             let probe = server.kubectl().run(&["run", "probe", "--image=app", "--dry-run=server"]).stderr;
@@ -317,6 +331,7 @@ fn the_default_role_stops_no_pod_whose_successor_pod_security_would_refuse() {
                 && probe.contains(version) == labels.contains("restricted"))
             .then_some(())
         });
+
         cluster.kubectl(&format!(r#"patch secret w{index} -p {{"stringData":{{"a":"new{index}"}}}}"#));
         let events =
             format!("/api/v1/namespaces/default/events?fieldSelector=involvedObject.name%3Dw{index}");
@@ -328,6 +343,7 @@ fn the_default_role_stops_no_pod_whose_successor_pod_security_would_refuse() {
             remark.map_or(!message.contains("Security"), |it| message.contains(it)),
             "{labels}: {message}"
         );
+
         let template = cluster.kubectl(&format!("get {kind} w{index} -o jsonpath={{.spec.template}}"));
         assert_eq!(template.contains("restartedAt"), reason == "Restarted", "{labels}");
     }
@@ -345,6 +361,7 @@ fn the_operator_restarts_under_its_role_while_the_receiver_is_silent() {
         cluster.kubectl(&format!("create secret generic {name} --from-literal=a=old"));
         cluster.workload("Deployment", name, &json!({"secretRef": {"name": name}}));
     }
+
     let values = "--set=restarts.enabled=true,restarts.alerts.format=json,webhook.create=false";
     let manifests = succeeds(template(&format!("{QUICK} {values}")));
     server.kubectl().apply(&manifests);
@@ -355,6 +372,7 @@ fn the_operator_restarts_under_its_role_while_the_receiver_is_silent() {
         cluster.kubectl(&format!(r#"patch secret {name} -p {{"stringData":{{"a":"new-{name}"}}}}"#));
         until("the restart", || is_restarted(&cluster, name).then_some(()));
     }
+
     // Both restarts preceded the last attempt of the first alert, which finds the new URL.
     let receiver = listen();
     write_url(operator.directory.path(), &receiver);

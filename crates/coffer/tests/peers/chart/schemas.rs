@@ -5,7 +5,8 @@ use super::*;
 #[test]
 fn the_json_schemas_are_current() {
     for crd in crd::all() {
-        let (group, kind) = (&crd["spec"]["group"], &crd["spec"]["names"]["kind"]);
+        let group = &crd["spec"]["group"];
+        let kind = &crd["spec"]["names"]["kind"];
         for version in items(&crd["spec"]["versions"]).iter().filter(|version| version["served"] == true) {
             let [group, kind, name] = [group, kind, &version["name"]].map(|it| it.as_str().expect("a name"));
             let mut schema = version["schema"]["openAPIV3Schema"].clone();
@@ -19,7 +20,7 @@ fn the_json_schemas_are_current() {
     }
 }
 
-/// Follows the API server under strict field validation.
+/// Turns a CRD's schema into a JSON schema that accepts what the API server accepts under strict field validation.
 fn convert(schema: &mut Value) {
     let Some(schema) = schema.as_object_mut() else { return };
     let fields = schema.get("properties").cloned().unwrap_or_default();

@@ -62,6 +62,7 @@ fn a_component_with_roles_of_its_own_takes_a_lease_only_on_request() {
         });
         assert_eq!(leases, expected, "{values}");
     }
+
     let unelected = render("--set=leaderElect=false,rotations.namespaces={shop}");
     assert_eq!(find(&unelected, "Role", "coffer-lease")["rules"][0]["resources"][0], "leases");
     let refusal = template("--set=rbac.create=false,replicaCount=2").stderr;

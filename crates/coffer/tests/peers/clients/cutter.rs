@@ -9,54 +9,58 @@ use std::time::Duration;
 
 type Connections = Arc<Mutex<BTreeMap<usize, [TcpStream; 2]>>>;
 
-/// Passes connections on to a server, and cuts one after the other, wherever it is. It goes on while it lives.
+/// A TCP proxy that regularly cuts one of its connections, until it is dropped.
 pub(super) struct Cutter {
     address: SocketAddr,
     cuts: Arc<AtomicUsize>,
-    over: Arc<AtomicBool>,
+    stopped: Arc<AtomicBool>,
 }
 
 impl Cutter {
-    /// In front of a loopback port, with so much peace between two cuts. With none there are no cuts.
-    pub(super) fn start(port: u16, peace: Duration) -> Self {
+    /// Starts a proxy for the loopback `port` that cuts a connection every `cut_interval`, or never if that is zero.
+    pub(super) fn start(port: u16, cut_interval: Duration) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
         let cutter = Self {
             address: listener.local_addr().expect("bound"),
             cuts: Arc::default(),
-            over: Arc::default(),
+            stopped: Arc::default(),
         };
+
         let connections = Connections::default();
-        let (open, over) = (connections.clone(), cutter.over.clone());
+        let open = connections.clone();
+        let stopped = cutter.stopped.clone();
         std::thread::spawn(move || {
             for (number, client) in listener.incoming().enumerate() {
-                if over.load(Ordering::SeqCst) {
+                if stopped.load(Ordering::SeqCst) {
                     return;
                 }
                 let Ok(client) = client else { continue };
-                // A server that is gone is a cut connection too.
+                // If the server is gone, the client sees one more cut connection.
                 let Ok(server) = TcpStream::connect(("127.0.0.1", port)) else { continue };
-                let twice = [&client, &server].map(|stream| stream.try_clone().expect("a second handle"));
-                open.lock().expect("not poisoned").insert(number, twice);
-                let again = |stream: &TcpStream| stream.try_clone().expect("a second handle");
-                pass(again(&client), again(&server), number, open.clone());
-                pass(server, client, number, open.clone());
+                let duplicate = |stream: &TcpStream| stream.try_clone().expect("a second handle");
+                let handles = [&client, &server].map(duplicate);
+                open.lock().expect("not poisoned").insert(number, handles);
+                forward(duplicate(&client), duplicate(&server), number, open.clone());
+                forward(server, client, number, open.clone());
             }
         });
-        let (cuts, over) = (cutter.cuts.clone(), cutter.over.clone());
-        if peace.is_zero() {
+
+        let cuts = cutter.cuts.clone();
+        let stopped = cutter.stopped.clone();
+        if cut_interval.is_zero() {
             return cutter;
         }
         std::thread::spawn(move || {
             let mut turn: usize = 1;
-            while !over.load(Ordering::SeqCst) {
-                std::thread::sleep(peace);
+            while !stopped.load(Ordering::SeqCst) {
+                std::thread::sleep(cut_interval);
                 let mut connections = connections.lock().expect("not poisoned");
-                // In no order that the connections know of, but the same each time.
+                // A linear congruential generator picks the connection, in the same sequence in every run.
                 turn = turn.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
                 let count = connections.len().max(1);
                 let Some(number) = connections.keys().nth((turn >> 33) % count).copied() else { continue };
                 for stream in connections.remove(&number).into_iter().flatten() {
-                    // It may have ended by itself.
+                    // The connection may have been closed already.
                     let _ = stream.shutdown(Shutdown::Both);
                 }
                 cuts.fetch_add(1, Ordering::SeqCst);
@@ -65,12 +69,12 @@ impl Cutter {
         cutter
     }
 
-    /// Where it listens.
+    /// The address on which the proxy listens.
     pub(super) fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// How many connections it has cut.
+    /// The number of connections that have been cut so far.
     pub(super) fn cuts(&self) -> usize {
         self.cuts.load(Ordering::SeqCst)
     }
@@ -78,14 +82,14 @@ impl Cutter {
 
 impl Drop for Cutter {
     fn drop(&mut self) {
-        self.over.store(true, Ordering::SeqCst);
-        // The listener is waiting for one more.
+        self.stopped.store(true, Ordering::SeqCst);
+        // One more connection wakes the thread that is blocked in `accept`.
         let _ = TcpStream::connect(self.address);
     }
 }
 
 /// Copies one direction, in a thread of its own, until either side ends.
-fn pass(mut from: TcpStream, mut to: TcpStream, number: usize, connections: Connections) {
+fn forward(mut from: TcpStream, mut to: TcpStream, number: usize, connections: Connections) {
     std::thread::spawn(move || {
         // Otherwise the second part of each message waits 40 ms for a delayed acknowledgement.
         to.set_nodelay(true).expect("a TCP socket");

@@ -12,7 +12,7 @@ use super::{DEFINITIONS, JSON, MERGE, PATCH, TABLE};
 use crate::requests::client;
 use crate::upstream::{block_on, both};
 
-/// How long a server may take for anything, on a busy machine.
+/// The limit on each wait for the server, which is generous for a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 const VERSIONS: [&str; 2] = ["v1", "v2"];
@@ -74,7 +74,7 @@ async fn observe(kubeconfig: &Path) -> Vec<(String, Value)> {
     scenario.send("POST", DEFINITIONS, JSON, &definition()).await;
 
     for (name, patch) in changes() {
-        // Reading before the change fills whatever a server keeps of objects and events.
+        // Reading before the change fills the server's caches of objects and events.
         let start = scenario.revision().await;
         scenario.create(&format!("before-{name}")).await;
         scenario.read_and_resume(&format!("before {name}"), &start).await;

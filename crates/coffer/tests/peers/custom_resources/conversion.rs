@@ -1,4 +1,4 @@
-//! Two versions that a webhook converts: both servers call the same one.
+//! A CRD with two versions and a conversion webhook. Both servers call the same webhook.
 
 use std::path::Path;
 
@@ -33,7 +33,7 @@ macro_rules! host {
 
 const PARTIAL_LIST: &str = "application/json;as=PartialObjectMetadataList;v=v1;g=meta.k8s.io";
 
-/// In the order in which they are sent.
+/// The requests, in the order in which they are sent.
 const REQUESTS: &[Request] = &[
     ("POST", hosts!("v1", "?fieldManager=one"), JSON, host!("v1", "a", r#""hostPort":"blue:80""#)),
     ("POST", hosts!("v2", "?fieldManager=two"), JSON, host!("v2", "b", r#""host":"red","port":"81""#)),
@@ -96,7 +96,7 @@ const REQUESTS: &[Request] = &[
     ("DELETE", hosts!("v2", "/c"), "", ""),
     ("DELETE", hosts!("v2", "?fieldSelector=host=green"), "", ""),
     ("GET", hosts!("v1", ""), "", ""),
-    // What the webhook does wrong; the name says what.
+    // The webhook misbehaves for these objects, in the way that each name describes.
     ("POST", hosts!("v1", ""), JSON, host!("v1", "fails", r#""hostPort":"a:1""#)),
     ("GET", hosts!("v2", "/fails"), "", ""),
     ("PATCH", hosts!("v2", "/fails"), MERGE, r#"{"port":"82"}"#),
@@ -123,24 +123,25 @@ fn converted_resources_get_the_answers_of_kube_apiserver() {
     let webhook = Webhook::converting(convert);
     let definition = definition(&webhook).to_string();
     let (from_stock, from_coffer) =
-        both("conversion", |kubeconfig| block_on(ask_all(kubeconfig, &definition)));
+        both("conversion", |kubeconfig| block_on(send_all(kubeconfig, &definition)));
     compare("conversion.json", REQUESTS, DIFFERENCES, &from_stock, &from_coffer);
 }
 
-async fn ask_all(kubeconfig: &Path, definition: &str) -> Vec<Value> {
+async fn send_all(kubeconfig: &Path, definition: &str) -> Vec<Value> {
     let client = client(kubeconfig).await;
     let masks = masks();
-    // A request is made of texts that last.
+    // A `Request` holds only static strings.
     let definition: &'static str = Box::leak(definition.to_owned().into_boxed_str());
-    let made = ask(&client, &("POST", super::DEFINITIONS, JSON, definition), &masks).await;
-    assert_eq!(made["code"], 201, "{made}");
+    let created = ask(&client, &("POST", super::DEFINITIONS, JSON, definition), &masks).await;
+    assert_eq!(created["code"], 201, "{created}");
     served(&client, hosts!("v1", "")).await;
     served(&client, hosts!("v2", "")).await;
-    let mut answers = Vec::new();
+
+    let mut responses = Vec::new();
     for request in REQUESTS {
-        answers.push(in_order(ask(&client, request, &masks).await));
+        responses.push(in_order(ask(&client, request, &masks).await));
     }
-    answers
+    responses
 }
 
 fn definition(webhook: &Webhook) -> Value {
@@ -153,6 +154,7 @@ fn definition(webhook: &Webhook) -> Value {
                "additionalPrinterColumns": [{"name": "Field", "type": "string", "jsonPath": selectable}],
                "schema": {"openAPIV3Schema": {"type": "object", "properties": properties}}})
     };
+
     json!({
         "apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition",
         "metadata": {"name": "hosts.convert.example.com"},
@@ -166,7 +168,7 @@ fn definition(webhook: &Webhook) -> Value {
     })
 }
 
-/// Splits `hostPort`, or puts it together; an object's name may ask for a mistake.
+/// Splits `hostPort` for v2, or joins it for v1. Certain object names trigger a deliberate mistake.
 fn convert(desired: &str, objects: Vec<Value>) -> Result<Vec<Value>, String> {
     let mut converted = Vec::new();
     for mut object in objects {
@@ -187,6 +189,7 @@ fn convert(desired: &str, objects: Vec<Value>) -> Result<Vec<Value>, String> {
             let both = format!("{}:{}", part("host"), part("port"));
             members.insert("hostPort".into(), both.into());
         }
+
         match name.as_str() {
             "fails" | "fails-too" => return Err(format!("{name}: not today")),
             "renames" => object["metadata"]["name"] = "other".into(),

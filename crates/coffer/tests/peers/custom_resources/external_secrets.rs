@@ -1,4 +1,4 @@
-//! The External Secrets Operator's own definitions, with a CEL rule added deep in a large schema.
+//! ESO's own CRDs, with a CEL rule added deep in a large schema.
 
 use coffer_sim::peers::{Kubectl, Output, program, until};
 use serde_json::{Value, json};
@@ -7,22 +7,21 @@ use crate::upstream::both;
 
 #[test]
 fn the_operators_own_definitions_are_accepted_and_their_rules_enforced() {
-    let (theirs, ours) = both("external-secrets", |kubeconfig| answers(&Kubectl::new(kubeconfig)));
+    let (theirs, ours) = both("external-secrets", |kubeconfig| outputs(&Kubectl::new(kubeconfig)));
     assert_eq!(ours, theirs);
 }
 
-fn answers(kubectl: &Kubectl) -> Vec<String> {
+fn outputs(kubectl: &Kubectl) -> Vec<String> {
     let bundle = program("external-secrets-crds");
     let text = std::fs::read_to_string(&bundle).expect("the bundle");
     assert!(!text.contains(" rule: "), "the bundle has gained a CEL rule; add objects for it below");
-    // `coffer up` brings three of them along.
+    // `coffer up` has already installed some of these CRDs, so their fields conflict.
     let apply = ["apply", "--server-side", "--force-conflicts", "-f", bundle.to_str().expect("text")];
-    let mut answers = vec![kubectl.ok(&apply)];
+    let mut outputs = vec![kubectl.ok(&apply)];
     kubectl.ok(&["wait", "--for=condition=Established", "--timeout=180s", "crd", "--all"]);
-    let (token, oidc) = (
-        json!({"dopplerToken": {"name": "a"}}),
-        json!({"identity": "a", "serviceAccountRef": {"name": "a"}}),
-    );
+    let token = json!({"dopplerToken": {"name": "a"}});
+    let oidc = json!({"identity": "a", "serviceAccountRef": {"name": "a"}});
+
     for kind in ["SecretStore", "ClusterSecretStore"] {
         add_rule(kubectl, kind);
         for (auth, accepted) in [
@@ -32,12 +31,12 @@ fn answers(kubectl: &Kubectl) -> Vec<String> {
             (json!({"secretRef": token, "oidcConfig": oidc}), false),
             (json!({"oidcConfig": {"identity": "a"}}), false),
         ] {
-            let told = create(kubectl, kind, &auth);
-            assert_eq!(told.code == 0, accepted, "{kind} {auth}: {}", told.stderr);
-            answers.push(told.stderr);
+            let output = create(kubectl, kind, &auth);
+            assert_eq!(output.code == 0, accepted, "{kind} {auth}: {}", output.stderr);
+            outputs.push(output.stderr);
         }
     }
-    answers
+    outputs
 }
 
 /// Gives Doppler a second auth method that excludes the first, as later releases of the operator do.

@@ -1,4 +1,4 @@
-//! Rules in CEL: definitions that hold them, right and wrong, and objects that are held to them.
+//! CEL rules: CRDs with valid and invalid rules, and objects that the rules are enforced on.
 
 use std::sync::LazyLock;
 
@@ -10,9 +10,10 @@ use crate::upstream::{block_on, both};
 
 const DRY_RUN: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions?dryRun=All";
 
-/// Where a rule stands, and the entry of `x-kubernetes-validations`.
-const DEFINED: &[(&str, &str)] = &[
-    // Right.
+/// Rules that are each submitted in a CRD of their own. A row has the path of a field below `spec`, or "" for `spec`
+/// itself, and the entry of its `x-kubernetes-validations`.
+const SUBMITTED_RULES: &[(&str, &str)] = &[
+    // Valid rules.
     ("", r#"{"rule":"self.n <= self.top"}"#),
     ("", r#"{"rule":"has(self.s) && self.s.startsWith('a')","message":"it begins with a"}"#),
     ("", r#"{"rule":"self.few.all(x, x > 0)","messageExpression":"'few: ' + string(self.few.size())"}"#),
@@ -36,7 +37,7 @@ const DEFINED: &[(&str, &str)] = &[
     ("keyed/items", r#"{"rule":"self.value >= oldSelf.value"}"#),
     ("pairs/additionalProperties", r#"{"rule":"self != 'no'"}"#),
     ("s", r#"{"rule":"self != oldSelf","message":"it changes"}"#),
-    // Of the wrong type, of what is not there, or no expressions.
+    // Type errors, unknown names, syntax errors and invalid options.
     ("", r#"{"rule":"self.n"}"#),
     ("", r#"{"rule":"self.n + 'a' == 'a'"}"#),
     ("", r#"{"rule":"self.n == self.s"}"#),
@@ -77,7 +78,7 @@ const DEFINED: &[(&str, &str)] = &[
     ("", r#"{"rule":"true","fieldPath":"['a-b']"}"#),
     ("", r#"{"rule":"true","optionalOldSelf":true}"#),
     ("", r#"{"rule":"oldSelf.n == 1","optionalOldSelf":true}"#),
-    // Too dear.
+    // Rules whose estimated cost may be too high.
     ("", r#"{"rule":"self.list.all(x, self.list.all(y, x == y))"}"#),
     ("", r#"{"rule":"self.list.all(x, self.list.all(y, self.list.all(z, x + y == z)))"}"#),
     ("", r#"{"rule":"self.s.contains(self.s)"}"#),
@@ -87,13 +88,13 @@ const DEFINED: &[(&str, &str)] = &[
     ("strings/items", r#"{"rule":"self.contains('needle')"}"#),
     ("strings/items", r#"{"rule":"self.matches('^(needle|pin)+$')"}"#),
     ("list/items", r#"{"rule":"self > 0"}"#),
-    // Old values that cannot be told apart.
+    // `oldSelf` on list items that cannot be matched with their old values.
     ("few/items", r#"{"rule":"self >= oldSelf"}"#),
     ("set/items", r#"{"rule":"self == oldSelf"}"#),
     ("whole/items", r#"{"rule":"oldSelf.size() > 0"}"#),
 ];
 
-/// The fields of a definition's `spec`.
+/// The schemas of the fields below `spec`.
 fn fields() -> Value {
     let text = json!({"type": "string"});
     let number = json!({"type": "integer"});
@@ -146,11 +147,13 @@ fn definition(plural: &str, kind: &str, schema: &Value) -> Value {
     })
 }
 
-fn kept(text: String) -> &'static str {
+/// Makes a string static, as a `Request` needs it.
+fn leak(text: String) -> &'static str {
     Box::leak(text.into_boxed_str())
 }
 
-fn defined(index: usize, place: &str, rule: &str) -> Request {
+/// A dry-run creation of a CRD that has `rule` on the field at `place`.
+fn crd_with_rule(index: usize, place: &str, rule: &str) -> Request {
     let mut spec = json!({"type": "object", "properties": fields()});
     let at = match place {
         "" => &mut spec,
@@ -160,11 +163,11 @@ fn defined(index: usize, place: &str, rule: &str) -> Request {
     at["x-kubernetes-validations"] = json!([rule]);
     let schema = json!({"type": "object", "properties": {"spec": spec}});
     let body = definition(&format!("rule{index}s"), &format!("Rule{index}"), &schema);
-    ("POST", DRY_RUN, JSON, kept(body.to_string()))
+    ("POST", DRY_RUN, JSON, leak(body.to_string()))
 }
 
-/// The rules that the objects are held to, by the place in `spec`.
-const HELD: &[(&str, &str)] = &[
+/// The rules of the CRD `checks`, in the notation of `SUBMITTED_RULES`.
+const ENFORCED_RULES: &[(&str, &str)] = &[
     ("", r#"{"rule":"!has(self.n) || !has(self.top) || self.n <= self.top","message":"n is above top"}"#),
     ("", r#"{"rule":"!has(self.n) || self.n != 13","reason":"FieldValueForbidden","fieldPath":".n"}"#),
     (
@@ -200,12 +203,12 @@ const HELD: &[(&str, &str)] = &[
     ("strings", r#"{"rule":"self.all(x, self.all(y, x.size() == y.size()))"}"#),
 ];
 
-fn held() -> Value {
+fn enforcing_crd() -> Value {
     let mut fields = fields();
     fields["strings"]["maxItems"] = 1000.into();
     fields["strings"]["items"]["maxLength"] = 2.into();
     let mut spec = json!({"type": "object", "properties": fields});
-    for (place, rule) in HELD {
+    for (place, rule) in ENFORCED_RULES {
         let at = match *place {
             "" => &mut spec,
             place => spec["properties"].pointer_mut(&format!("/{place}")).expect("a field"),
@@ -216,6 +219,7 @@ fn held() -> Value {
         let rule: Value = serde_json::from_str(rule).expect("JSON");
         at["x-kubernetes-validations"].as_array_mut().expect("rules").push(rule);
     }
+
     let status = json!({
         "type": "object", "properties": {"phase": {"type": "string"}, "n": {"type": "integer"}},
         "x-kubernetes-validations": [{"rule": "!has(self.n) || self.n > 0", "message": "n is positive"}],
@@ -235,8 +239,8 @@ fn held() -> Value {
 
 const CHECKS: &str = "/apis/rules.example.com/v1/checks";
 
-/// Specs that are sent as new objects; what is taken stays.
-const NEW: &[&str] = &[
+/// Specs that are each created as a new object. Accepted objects are not deleted.
+const NEW_SPECS: &[&str] = &[
     "{}",
     r#"{"n":1,"top":2}"#,
     r#"{"n":3,"top":2}"#,
@@ -283,7 +287,7 @@ const NEW: &[&str] = &[
     r#"{"strings":["a","bb"]}"#,
 ];
 
-/// Parts of specs: each two of them are a new object too.
+/// Fragments of specs. Every pair of them is created as a new object too.
 const PARTS: &[&str] = &[
     r#""n":13"#,
     r#""n":9,"top":8"#,
@@ -312,7 +316,7 @@ fn pairs() -> impl Iterator<Item = String> {
     PARTS.iter().enumerate().flat_map(with_later)
 }
 
-/// Changes of an object, one after the other: method, subresource, media type, body.
+/// Successive patches of one object, each as the suffix of the path, the media type and the body.
 const CHANGES: &[(&str, &str, &str)] = &[
     ("", MERGE, r#"{"spec":{"s":"one"}}"#),
     ("", MERGE, r#"{"spec":{"s":"two"}}"#),
@@ -357,23 +361,29 @@ fn object(name: &str, spec: &str) -> Request {
     let body = format!(
         r#"{{"apiVersion":"rules.example.com/v1","kind":"Check","metadata":{{"name":"{name}"}},"spec":{spec}}}"#
     );
-    ("POST", CHECKS, JSON, kept(body))
+    ("POST", CHECKS, JSON, leak(body))
 }
 
 static REQUESTS: LazyLock<Vec<Request>> = LazyLock::new(|| {
-    let mut requests: Vec<Request> =
-        DEFINED.iter().enumerate().map(|(index, (place, rule))| defined(index, place, rule)).collect();
-    requests.extend(NEW.iter().enumerate().map(|(index, spec)| object(&format!("new-{index}"), spec)));
+    let mut requests: Vec<Request> = SUBMITTED_RULES
+        .iter()
+        .enumerate()
+        .map(|(index, (place, rule))| crd_with_rule(index, place, rule))
+        .collect();
+    requests.extend(NEW_SPECS.iter().enumerate().map(|(index, spec)| object(&format!("new-{index}"), spec)));
     requests.extend(pairs().enumerate().map(|(index, spec)| object(&format!("pair-{index}"), &spec)));
+
     requests.push(object("refused", "{}"));
     requests.push(object("refused", r#"{"n":13,"few":[3]}"#));
     let many = vec![r#""a""#; 1000].join(",");
     requests.push(object("dear", &format!(r#"{{"strings":[{many}]}}"#)));
+
     requests.push(object("changed", r#"{"n":1}"#));
     requests.extend(CHANGES.iter().map(|(below, media, body)| -> Request {
-        ("PATCH", kept(format!("{CHECKS}/changed{below}")), media, body)
+        ("PATCH", leak(format!("{CHECKS}/changed{below}")), media, body)
     }));
-    // A definition may keep what it has, and is told what is new.
+
+    // An update of the CRD that leaves its rules unchanged.
     requests.push((
         "PATCH",
         "/apis/apiextensions.k8s.io/v1/customresourcedefinitions/checks.rules.example.com",
@@ -387,19 +397,19 @@ const DIFFERENCES: &[(&str, &str)] = &[];
 
 #[test]
 fn rules_of_custom_resources_get_the_answers_of_kube_apiserver() {
-    let ask_all = async |kubeconfig: &std::path::Path| {
+    let send_all = async |kubeconfig: &std::path::Path| {
         let client = client(kubeconfig).await;
         let masks = masks();
-        let held = kept(held().to_string());
-        let made = ask(&client, &("POST", DEFINITIONS, JSON, held), &masks).await;
-        assert_eq!(made["code"], 201, "{made}");
+        let crd = leak(enforcing_crd().to_string());
+        let created = ask(&client, &("POST", DEFINITIONS, JSON, crd), &masks).await;
+        assert_eq!(created["code"], 201, "{created}");
         served(&client, CHECKS).await;
-        let mut answers = Vec::new();
+        let mut responses = Vec::new();
         for request in REQUESTS.iter() {
-            answers.push(in_order(ask(&client, request, &masks).await));
+            responses.push(in_order(ask(&client, request, &masks).await));
         }
-        answers
+        responses
     };
-    let (from_stock, from_coffer) = both("rules", |kubeconfig| block_on(ask_all(kubeconfig)));
+    let (from_stock, from_coffer) = both("rules", |kubeconfig| block_on(send_all(kubeconfig)));
     compare("rules.json", &REQUESTS, DIFFERENCES, &from_stock, &from_coffer);
 }

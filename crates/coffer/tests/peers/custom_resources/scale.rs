@@ -72,10 +72,10 @@ pub(super) const DIFFERENCES: &[(&str, &str)] = &[
 const A: &str = "/apis/scale.example.com/v1/namespaces/default/gears/a/scale";
 const B: &str = "/apis/scale.example.com/v1/namespaces/default/gears/b/scale";
 
-/// In the order in which they are sent.
+/// The requests, in the order in which they are sent.
 pub(super) const REQUESTS: &[Request] = &[
     ("GET", "/apis/scale.example.com/v1", "", ""),
-    // An object that does not say how many are wanted.
+    // An object without `spec.replicas`.
     (
         "POST",
         "/apis/scale.example.com/v1/namespaces/default/gears?fieldManager=maker",
@@ -98,7 +98,7 @@ pub(super) const REQUESTS: &[Request] = &[
         APPLY,
         r#"{"apiVersion":"autoscaling/v1","kind":"Scale","metadata":{"name":"a"},"spec":{"replicas":4}}"#,
     ),
-    // One that does.
+    // An object with `spec.replicas`.
     (
         "POST",
         "/apis/scale.example.com/v1/namespaces/default/gears?fieldManager=maker",
@@ -220,7 +220,7 @@ pub(super) const REQUESTS: &[Request] = &[
         JSON,
         r#"{"apiVersion":"scale.example.com/v1","kind":"Gear","metadata":{"name":"e"},"spec":{"replicas":3000000000}}"#,
     ),
-    // An applier owns the number, and loses it.
+    // An applier owns `spec.replicas`, and then loses it to writers of the subresource.
     (
         "PATCH",
         "/apis/scale.example.com/v1/namespaces/default/gears/c?fieldManager=applier",

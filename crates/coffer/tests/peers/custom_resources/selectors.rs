@@ -53,7 +53,7 @@ macro_rules! beta {
     };
 }
 
-/// In the order in which they are sent.
+/// The requests, in the order in which they are sent.
 pub(super) const REQUESTS: &[Request] = &[
     (
         "POST",
@@ -94,7 +94,7 @@ pub(super) const REQUESTS: &[Request] = &[
     ("GET", shirts!("?fieldSelector=spec.color=blue"), "", ""),
     ("DELETE", shirts!("?fieldSelector=spec.color=blue"), "", ""),
     ("GET", shirts!(""), "", ""),
-    // What may be declared.
+    // Valid and invalid declarations of `selectableFields`.
     (
         "POST",
         DEFINITIONS,

@@ -1,4 +1,4 @@
-//! What values are taken: formats, lists, nulls, objects within objects; and what is told of them.
+//! The validation of values: formats, list types, nulls and embedded objects.
 
 use super::{DEFINITIONS, JSON, MERGE, Request};
 
@@ -89,7 +89,7 @@ macro_rules! lamp {
     };
 }
 
-/// In the order in which they are sent.
+/// The requests, in the order in which they are sent.
 pub(super) const REQUESTS: &[Request] = &[
     (
         "POST",
@@ -178,7 +178,7 @@ pub(super) const REQUESTS: &[Request] = &[
     ),
     ("GET", A, "", ""),
     ("DELETE", A, "", ""),
-    // Definitions: remarks and conversions.
+    // CRDs that cause warnings, and CRDs with invalid conversion settings.
     (
         "POST",
         DEFINITIONS,

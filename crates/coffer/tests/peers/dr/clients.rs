@@ -27,6 +27,7 @@ pub(super) enum Work {
     List,
 }
 
+/// A thread that repeats some [`Work`] until it is finished.
 pub(super) struct Client {
     thread: JoinHandle<usize>,
     stop: DropGuard,
@@ -46,7 +47,7 @@ impl Client {
         Self { thread, stop: stop.drop_guard() }
     }
 
-    /// Returns the number of rounds. Fails if any request did.
+    /// Stops the client, and returns its number of rounds. Panics if any request failed.
     pub(super) fn finish(self) -> usize {
         drop(self.stop);
         self.thread.join().expect("every request succeeded")
@@ -59,7 +60,8 @@ async fn run(sources: &Sources, work: Work, stop: &CancellationToken) -> usize {
     // A retry would hide a server that cannot decrypt for a moment.
     config.retry = false;
     let client = config.connect(Arc::new(SystemClock::new())).await.expect("a client");
-    let (shop, all): (Api<Secret>, Api<Secret>) = (Api::namespaced(client.clone(), "shop"), Api::all(client));
+    let shop: Api<Secret> = Api::namespaced(client.clone(), "shop");
+    let all: Api<Secret> = Api::all(client);
     let mut round = 0;
     loop {
         match work {

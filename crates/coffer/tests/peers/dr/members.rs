@@ -11,7 +11,8 @@ use crate::quiet;
 
 #[test]
 fn replication_continues_while_any_member_of_the_source_is_down() {
-    let (mut source, target) = (Etcd::start_cluster(), Etcd::start());
+    let mut source = Etcd::start_cluster();
+    let target = Etcd::start();
     let mut flags = source.tls_flags("source-etcd-");
     flags.push(format!("--source-etcd-servers={}", source.url()));
     flags.push(format!("--target-etcd-servers={}", target.url()));
@@ -20,6 +21,7 @@ fn replication_continues_while_any_member_of_the_source_is_down() {
         command.args(["sync", verb, "--no-api-server"]).args(&flags);
         command
     };
+
     let key = |number| format!("/registry/roles/shop/{number}");
     source.put(&key(0), b"0");
     let mut replicator = Process::start("sync", sync("run").arg("-v"), target.directory());
@@ -29,7 +31,7 @@ fn replication_continues_while_any_member_of_the_source_is_down() {
     };
     assert_consistent();
 
-    // One of them is the leader, and one serves the watch.
+    // Taking each member down in turn covers both the leader and the one that serves the watch.
     for member in 0..3 {
         source.kill_member(member);
         source.put(&key(member + 1), b"new");
@@ -41,7 +43,7 @@ fn replication_continues_while_any_member_of_the_source_is_down() {
     assert_eq!(replicator.ended(), None, "{}", replicator.log());
 }
 
-/// Clients start with the first member, and move to the second when the first is removed. That is then a learner.
+/// The clients start with the first member. When that is removed they move to the second, which is a learner by then.
 #[test]
 #[allow(clippy::print_stderr, reason = "the long run reports its figures")]
 fn members_are_replaced_through_learners_without_a_lost_write_or_a_restart() {
@@ -50,9 +52,11 @@ fn members_are_replaced_through_learners_without_a_lost_write_or_a_restart() {
     let book = &mut Runbook::on(Site::on(etcd, b'a'), Site::start(b'b'));
     book.ok("kubectl --kubeconfig $ACTIVE create namespace shop");
     book.follow("Pair");
-    let (services, revision) = (book.service_ids(), book.active.revision());
+    let services = book.service_ids();
+    let revision = book.active.revision();
 
-    let (acknowledged, stop) = (Mutex::new(Vec::new()), CancellationToken::new());
+    let acknowledged = Mutex::new(Vec::new());
+    let stop = CancellationToken::new();
     let kubectl = Kubectl::new(&book.active.kubeconfig);
     let write = || {
         let names = (0..).map(|number| format!("written-{number}")).take_while(|_| !stop.is_cancelled());
@@ -69,8 +73,10 @@ fn members_are_replaced_through_learners_without_a_lost_write_or_a_restart() {
         let before = count();
         until("further writes", || (before + 5 < count()).then_some(()));
     };
+
     let attempts = std::thread::scope(|scope| {
-        let (writer, stopping) = (scope.spawn(write), stop.clone().drop_guard());
+        let writer = scope.spawn(write);
+        let stopping = stop.clone().drop_guard();
         await_writes();
         book.active.etcd.remove_member(1);
         book.active.etcd.add_learner(1);

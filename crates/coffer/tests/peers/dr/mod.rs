@@ -49,15 +49,16 @@ fn assert_equal_sites(book: &mut Runbook) {
     assert!(active == standby, "the sites have different keys or Secrets");
 }
 
-/// Returns the number of writes.
+/// Rotates the key `rotations` times while a client writes, and returns the number of its writes.
 fn rotate_under_load(book: &mut Runbook, rotations: u32) -> usize {
-    let (before, writer) = (book.active.revision(), Client::start(&book.active, Work::Write));
+    let before = book.active.revision();
+    let writer = Client::start(&book.active, Work::Write);
     (0..rotations).for_each(|_| book.follow("Rotate"));
     assert_eq!(book.active.revision(), before + rotations);
     writer.finish() * 3
 }
 
-/// No Standby loads a key in no time.
+/// With an approval delay of zero, the status must report that the Standby needed longer to load the key.
 fn assert_short_delay_is_reported(book: &mut Runbook) {
     book.ok("coffer keys init --kubeconfig $ACTIVE --approval timed --approval-delay 0s");
     let (code, output) = book.run("coffer keys status --kubeconfig $ACTIVE --wait");
@@ -79,14 +80,17 @@ fn fail_over(book: &mut Runbook, workloads: Option<&Workloads>) {
     }
 }
 
+/// Follows the runbooks for a lost root, with fewer copies left each time.
 fn lose_roots(book: &mut Runbook) {
     book.follow("Only the root file is left");
     book.ok("coffer inspect --snapshot snapshot.db --config recovered.yaml --reveal /registry/secrets/shop/kept-9");
+
     let delete = |site| format!("kubectl --kubeconfig {site} -nkube-system delete secret {ROOT}");
     book.ok(&format!("rm root.key && {}", delete("$STANDBY")));
     book.follow("One copy is left");
     assert!(book.active.secret(ROOT, "root-key") == book.standby.secret(ROOT, "root-key"));
     book.ok(&format!("rm root.key && {} && {}", delete("$STANDBY"), delete("$ACTIVE")));
+
     let before = book.active.revision();
     book.follow("No copy is left");
     assert!(book.active.revision() > before);
@@ -98,6 +102,7 @@ fn the_runbooks_keep_all_secrets_readable_on_both_sites() {
     let long = is_long();
     let etcd = if long { Etcd::start_cluster() } else { Etcd::start() };
     let book = &mut Runbook::on(Site::on(etcd, b'a'), Site::start(b'b'));
+
     fill(book);
     let workloads = is_upstream().then(|| Workloads::start(book));
     let workloads = workloads.as_ref();
@@ -105,6 +110,7 @@ fn the_runbooks_keep_all_secrets_readable_on_both_sites() {
     book.follow("Pair");
     let root = book.active.secret(ROOT, "root-key");
     let readers = [&book.active, &book.standby].map(|site| Client::start(site, Work::List));
+
     // Each rotation of kube-apiserver takes minutes.
     let mut writes = rotate_under_load(book, if long && !is_upstream() { 3 } else { 1 });
     assert_equal_sites(book);
@@ -166,6 +172,7 @@ fn a_missing_bundle_and_a_different_group_or_root_are_reported_before_ciphertext
     for line in install {
         book.ok(line);
     }
+
     let rule = "ignore-prefix-file.txt=/registry/etcdkeyseedbundles.cluster.alauda.io/";
     book.ok(&format!("{KUBECTL} create configmap etcd-sync-ignore-text --from-literal={rule}"));
     for line in pair.iter().filter(|line| !line.starts_with("coffer sync check")) {
@@ -175,6 +182,7 @@ fn a_missing_bundle_and_a_different_group_or_root_are_reported_before_ciphertext
         }
         book.ok(line);
     }
+
     book.ok("coffer keys rotate --kubeconfig $ACTIVE");
     assert_reported(book, "BundleMissing");
 

@@ -15,11 +15,12 @@ const SWAPPED: &str = "--kubeconfig $ACTIVE --source-kubeconfig $STANDBY \
 const REPLICATORS_SCOPE: &str = "Namespaces that are not replicated: calico-apiserver, ";
 const PAUSE: &str = "coffer.dev/pause=failover";
 
+/// The first command of a section of the runbook.
 fn command(heading: &str) -> String {
     section(heading).remove(0)
 }
 
-/// Runs `lines` with their exit codes and a part of their output, and compares all that they could change.
+/// Runs each line, checks its exit code and a part of its output, and asserts that neither site has changed.
 fn assert_no_change(book: &mut Runbook, lines: &[(&str, i32, &str)]) {
     let state = |book: &Runbook| {
         [&book.active, &book.standby].map(|site| {
@@ -39,7 +40,7 @@ fn assert_no_change(book: &mut Runbook, lines: &[(&str, i32, &str)]) {
     assert_eq!(state(book), before);
 }
 
-/// Before the first pairing.
+/// Checks mistaken and dry-run `sync pair` commands. It must be called before the first pairing.
 pub(super) fn assert_mistakes_and_dry_runs_change_nothing(book: &mut Runbook) {
     let pair = command("Pair");
     assert_no_change(
@@ -54,9 +55,10 @@ pub(super) fn assert_mistakes_and_dry_runs_change_nothing(book: &mut Runbook) {
     );
 }
 
-/// On a pair whose user has chosen timed approval.
+/// Checks that repeated, mistaken and dry-run commands leave a pair as it is. The pair must use timed approval.
 pub(super) fn assert_pair_is_stable(book: &mut Runbook) {
-    let (pair, failover) = (command("Pair"), command("Fail over"));
+    let pair = command("Pair");
+    let failover = command("Fail over");
     assert_no_change(
         book,
         &[
@@ -76,9 +78,10 @@ pub(super) fn assert_pair_is_stable(book: &mut Runbook) {
     assert!(shown["established"] == false && shown["steps"][0]["step"].is_string(), "{shown}");
 }
 
-/// After a planned failover, before the variables are swapped.
+/// Checks that a planned failover can be repeated but not undone by `sync pair`. Call it before `swap_roles`.
 pub(super) fn assert_failover_is_final(book: &mut Runbook) {
-    let (pair, failover) = (command("Pair"), command("Fail over"));
+    let pair = command("Pair");
+    let failover = command("Fail over");
     assert_no_change(book, &[(&failover, 0, "is promoted"), (&pair, 1, "Active is a Standby")]);
     book.ok("kubectl --kubeconfig $ACTIVE -nkube-public get configmap/etcd-sync");
     assert!(annotations(book, "$ACTIVE").contains("failover"));
@@ -131,7 +134,7 @@ impl Plugin {
     }
 }
 
-/// Each key consists of the first letter of its name.
+/// Writes a key file. Each key repeats the first letter of its name.
 fn write_keys(file: &NamedTempFile, names: &[&str]) {
     let line = |name: &&str| format!("{name}: {}\n", STANDARD.encode([name.as_bytes()[0]; 32]));
     std::fs::write(file, String::from_iter(names.iter().map(line))).expect("written");
@@ -158,8 +161,8 @@ fn a_standby_that_missed_a_rotation_of_the_kms_is_not_promoted() {
 
     let failover = command("Fail over") + " --assume-same-keys";
     // The runbook gives `sync check` the replicator's role, unless the command is spelled otherwise.
-    let (restricted, as_admin) =
-        ("coffer sync check $SITES --assume-same-keys", "coffer sync 'check' $SITES --assume-same-keys");
+    let restricted = "coffer sync check $SITES --assume-same-keys";
+    let as_admin = "coffer sync 'check' $SITES --assume-same-keys";
     let lost = command("If the Active is lost") + " --force --dry-run";
     assert_no_change(
         book,
@@ -182,7 +185,8 @@ fn sites_that_share_a_kms_are_paired_and_fail_over() {
     let plugin = Plugin::start();
     let book = &mut Runbook::on(plugin.site(), plugin.site());
     book.ok("kubectl --kubeconfig $ACTIVE create secret generic db --from-literal=a=b");
-    let (derived, pair) = (command("Pair"), command("Sites that share a KMS"));
+    let derived = command("Pair");
+    let pair = command("Sites that share a KMS");
     assert_no_change(
         book,
         &[

@@ -15,7 +15,8 @@ fn sync(verb: &str, source: &str, target: &str) -> Command {
 
 #[test]
 fn replicas_take_turns_and_follow_rule_configmaps() {
-    let (active, standby) = (Site::start(b'a'), Site::start(b'a'));
+    let active = Site::start(b'a');
+    let standby = Site::start(b'a');
     let command = |verb, site: &Site| {
         let mut command = sync(verb, active.etcd.url(), standby.etcd.url());
         command
@@ -81,7 +82,8 @@ fn replicas_take_turns_and_follow_rule_configmaps() {
 fn replication_over_tls_survives_a_source_crash_new_certificates_and_compaction() {
     let mut source = Etcd::start();
     let directory = tempfile::tempdir().expect("a directory");
-    let (home, url) = (directory.path(), source.url().to_owned());
+    let home = directory.path();
+    let url = source.url().to_owned();
     Pki::create(home);
     let target = format!("https://127.0.0.1:{}", free_port());
     let peer = format!("http://127.0.0.1:{}", free_port());
@@ -147,7 +149,8 @@ fn replication_over_tls_survives_a_source_crash_new_certificates_and_compaction(
 
 #[test]
 fn a_replicator_whose_target_is_full_names_the_alarm() {
-    let (active, standby) = (Site::start(b'a'), Site::on(Etcd::start_with_quota(8 << 20), b'a'));
+    let active = Site::start(b'a');
+    let standby = Site::on(Etcd::start_with_quota(8 << 20), b'a');
     let mut command = sync("run", active.etcd.url(), standby.etcd.url());
     command.args(["-v", "--assume-same-keys", "--kubeconfig"]).arg(&standby.sync_kubeconfig);
     let mut replicator = Process::start("sync", &mut command, standby.etcd.directory());

@@ -16,7 +16,7 @@ fn sixty_rollouts_and_a_failover_leave_exactly_the_wanted_pods() {
     let book = &mut Runbook::on(Site::start(b'a'), Site::start(b'a'));
     book.standby.start_controllers();
     book.ok(&format!("coffer sync pair {FLAGS}"));
-    // The Active's controllers start late, so the Standby's win at least these races.
+    // The Active's controllers start late, so that the Standby's are certain to act on the first version before them.
     roll_out(&book.active, 0);
     until_pods(&book.standby, 0);
     book.active.start_controllers();

@@ -26,9 +26,11 @@ const RESTRICTED: [&str; 3] = ["coffer sync run", "coffer sync check", "coffer s
 /// Commands that get only the permissions of an account in `deploy/keys/rbac.yaml`.
 const KEY_ACCOUNTS: [(&str, &str); 2] =
     [("coffer keys run", "coffer-keys"), ("coffer keys agent", "coffer-keys-agent")];
+/// The exit code of a key manager whose site has changed its role.
 const ROLE_CHANGED: i32 = 3;
 const TIMEOUT: Duration = Duration::from_secs(660);
 
+/// A key manager or agent that runs in the background.
 struct Service {
     name: String,
     line: String,
@@ -36,6 +38,7 @@ struct Service {
     process: Process,
 }
 
+/// Two sites, and a shell in which the page's commands run against them.
 pub(super) struct Runbook {
     replicator: Option<Process>,
     services: Vec<Service>,
@@ -76,7 +79,10 @@ impl Runbook {
             std::os::unix::fs::symlink(program(name), home.path().join(name)).expect("linked");
         }
         std::os::unix::fs::symlink(pages::path("deploy"), home.path().join("deploy")).expect("linked");
-        let (services, version, variables, lines) = Default::default();
+        let services = Vec::new();
+        let version = PathBuf::new();
+        let variables = BTreeMap::new();
+        let lines = Vec::new();
         let mut book = Self { replicator: None, services, active, standby, home, version, variables, lines };
         book.use_current_version();
         book
@@ -97,6 +103,7 @@ impl Runbook {
         self.services.remove(self.services.iter().position(|service| service.line == line).expect(line));
     }
 
+    /// Runs all commands of the page's section `heading`.
     pub(super) fn follow(&mut self, heading: &str) {
         for line in section(heading) {
             self.ok(&line);
@@ -124,18 +131,24 @@ impl Runbook {
         output
     }
 
+    /// Runs a line as a shell would, and returns its exit code and output. Variables that it sets persist, and a line
+    /// that
+    /// ends with `&` keeps running in the background.
     pub(super) fn run(&mut self, line: &str) -> (i32, String) {
         if line == "kill $SYNC_PID && wait $SYNC_PID" {
             let mut replicator = self.replicator.take().expect("a replicator");
             replicator.terminate();
             return (replicator.wait(), String::new());
         }
+
         if let Some(found) = Regex::new("^(?:export )?([A-Z_]+)=").expect("a pattern").captures(line) {
             let result = self.run(&format!(r#"{{ {line}; }} && printf %s "${}" > variable"#, &found[1]));
             self.variables.insert(found[1].to_owned(), text(&self.home.path().join("variable")));
             return result;
         }
-        let (name, mut command) = (self.lines.len().to_string(), self.command(line));
+
+        let name = self.lines.len().to_string();
+        let mut command = self.command(line);
         self.lines.push(line.to_owned());
         let mut process = Process::start(&name, &mut command, self.home.path());
         if !line.ends_with('&') {
@@ -149,10 +162,11 @@ impl Runbook {
         (0, String::new())
     }
 
-    /// Waits for a process, and meanwhile restarts managers whose role has changed,
-    /// and starts the services that it asks for.
+    /// Waits for the process of `line`, and returns its exit code. Meanwhile it restarts managers whose role has
+    /// changed, and starts the services that `sync pair` prints for its user to start.
     fn supervise(&mut self, line: &str, process: &mut Process) -> i32 {
-        let (started, mut obeyed) = (Instant::now(), 0);
+        let started = Instant::now();
+        let mut obeyed = 0;
         // A failover stops the replicator.
         let mut stopping = self.replicator.take_if(|_| line.starts_with("coffer sync failover"));
         loop {
@@ -162,6 +176,7 @@ impl Runbook {
                 }
                 return code;
             }
+
             if line.starts_with("coffer sync pair") && !line.contains("--dry-run") {
                 let log = process.log();
                 let complete = log.split_inclusive('\n').filter_map(|line| line.strip_suffix('\n'));
@@ -170,6 +185,7 @@ impl Runbook {
                     obeyed += 1;
                 }
             }
+
             assert!(started.elapsed() < TIMEOUT, "the command does not end");
             assert_eq!(self.replicator.as_mut().and_then(Process::ended), None, "the replicator exited");
             for service in &mut self.services {
@@ -195,6 +211,7 @@ impl Runbook {
         self.ok(&line.replace("--config FILE", &format!("--config {site}_FILE")));
     }
 
+    /// The shell command for `line`, with shorter intervals, restricted credentials and the page's variables.
     fn command(&self, line: &str) -> Command {
         let faster = FASTER.iter().find(|(start, _)| line.starts_with(start));
         let script = faster
@@ -205,12 +222,15 @@ impl Runbook {
                 .replace("$STANDBY ", &format!("$STANDBY.{account} ")),
             None => script,
         };
-        let (script, home) = (self.with_tls(&script), self.home.path());
+
+        let script = self.with_tls(&script);
+        let home = self.home.path();
         let mut command = Command::new("bash");
         command.args(["-o", "pipefail", "-c", &script]).current_dir(home).env_clear().env("HOME", home);
         command.env("PATH", format!("{}:{}:/usr/bin:/bin", self.version.display(), home.display()));
         command.envs(&self.variables);
         command.env("GROUP", "6f1b9e2c").env("COFFER_LOG", "warn,coffer_keys=trace");
+
         let kubeconfig = |site: &Site| {
             let restricted = RESTRICTED.iter().any(|command| line.contains(command));
             let path = if restricted { &site.sync_kubeconfig } else { &site.kubeconfig };
@@ -220,7 +240,8 @@ impl Runbook {
             command.env(role, kubeconfig(site));
             command.env(format!("{role}_ETCD"), site.etcd.url()).env(format!("{role}_FILE"), &site.file);
         }
-        let (source, target) = (etcd_flags(&self.active, "source-"), etcd_flags(&self.standby, "target-"));
+        let source = etcd_flags(&self.active, "source-");
+        let target = etcd_flags(&self.standby, "target-");
         command.env("SITES", format!("--kubeconfig {} {source} {target}", kubeconfig(&self.standby)));
         command
     }
@@ -251,16 +272,18 @@ impl Runbook {
             ));
             self.ok(&format!("kubectl --kubeconfig {site} get --raw /metrics"));
         }
+
         let files = text(&self.active.file) + &text(&self.standby.file);
         let pattern = Regex::new("[A-Za-z0-9+/]{43}=").expect("a pattern");
         let mut keys: Vec<_> =
             pattern.find_iter(&files).map(|key| STANDARD.decode(key.as_str()).expect("base64")).collect();
         assert!(keys.len() >= 2, "the files contain keys");
         keys.push(root.to_vec());
+
         let shown = self.transcript();
         for key in keys {
-            let (encoded, hex) =
-                (STANDARD.encode(&key), format!("{key:02x?}").replace(['[', ']', ',', ' '], ""));
+            let encoded = STANDARD.encode(&key);
+            let hex = format!("{key:02x?}").replace(['[', ']', ',', ' '], "");
             let forms = [
                 STANDARD.encode(&encoded),
                 encoded,

@@ -13,7 +13,7 @@ use crate::quiet;
 
 /// The service accounts of `deploy/keys` and `deploy/sync`.
 const ACCOUNTS: [&str; 3] = ["coffer-keys", "coffer-keys-agent", "coffer-sync"];
-/// Each attempt to create a Job or a Job's Pod.
+/// Audit rules that log each attempt to create a Job or a Job's Pod.
 const AUDIT_RULES: &str = "\
 - {level: Metadata, verbs: [create], resources: [{group: batch, resources: [jobs]}]}
 - level: Metadata
@@ -27,8 +27,9 @@ pub(super) struct Site {
     server: Server,
     pub(super) etcd: Etcd,
     pub(super) kubeconfig: PathBuf,
-    /// Has only the permissions of `deploy/sync/rbac.yaml`.
+    /// A kubeconfig with only the permissions of `deploy/sync/rbac.yaml`.
     pub(super) sync_kubeconfig: PathBuf,
+    /// The server's EncryptionConfiguration.
     pub(super) file: PathBuf,
     pub(super) kubectl: Kubectl,
     /// Fails the test if one of [`ACCOUNTS`] has been denied a request.
@@ -108,6 +109,7 @@ impl Site {
     pub(super) fn with_provider(etcd: Etcd, provider: &str) -> Self {
         let file = etcd.directory().join("encryption-provider.conf");
         let roles = Roles::with_audit_rules(AUDIT_RULES);
+
         // `sync check` tries to read Secrets, and passes without that proof under the replicator's role.
         roles.expect_denied(|denial| {
             let is_sample = ["/secrets/", "/configmaps/", "/readyz/kms-providers"]
@@ -117,10 +119,11 @@ impl Site {
                 ["coffer-kms-probe", "/configmaps/etcd-"].iter().any(|name| denial.path.contains(name));
             denial.user.ends_with(":coffer-sync") && denial.verb == "get" && is_sample && !is_own
         });
+
         let server = Server::with_provider(&etcd, &file, provider, &roles.server_flags());
         let kubeconfig = server.kubeconfig().to_owned();
-        let (sync_kubeconfig, kubectl) =
-            (kubeconfig.with_extension("coffer-sync"), Kubectl::new(&kubeconfig));
+        let sync_kubeconfig = kubeconfig.with_extension("coffer-sync");
+        let kubectl = Kubectl::new(&kubeconfig);
         let site =
             Self { controllers: None, server, etcd, kubeconfig, sync_kubeconfig, file, kubectl, roles };
         site.manifest("create", "deploy/keys/rbac.yaml");

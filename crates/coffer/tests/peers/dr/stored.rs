@@ -13,7 +13,8 @@ const CHECKPOINT: &str = r#"{"complete":true,"marked":false,"revision":4,"source
 
 #[test]
 fn the_replicator_resumes_from_a_released_checkpoint() {
-    let (source, target) = (Etcd::start(), Etcd::start());
+    let source = Etcd::start();
+    let target = Etcd::start();
     let [changed, deleted] = ["/registry/roles/shop/changed", "/registry/roles/shop/deleted"];
     source.put("/registry/namespaces/kube-system", br#"{"metadata":{"uid":"active"}}"#);
     target.put("coffer-sync/registry/owner", b"vm_22bed62b-1b63-4527-b32c-605b29a033b8");
@@ -31,7 +32,7 @@ fn the_replicator_resumes_from_a_released_checkpoint() {
     assert_eq!([target.value(changed), target.value(deleted)], [&b"new"[..], b""]);
 }
 
-/// The file has the checkpoint and the scope that 9a918bd9 stored. The other checkpoint is that of df2d590.
+/// The file has the checkpoint and the scope that commit 9a918bd9 stored. `CHECKPOINT` is that of commit df2d590.
 #[test]
 fn a_released_pair_keeps_its_default_rules_through_a_failover_and_a_failback() {
     const MARKER: &str = "/registry/configmaps/kube-public/etcd-sync";

@@ -50,11 +50,13 @@ fn a_pair_with_pending_changes_continues() {
     in_both_orders(continue_pair);
 }
 
+/// Runs a scenario twice. Its argument says whether to upgrade the services in the reverse order.
 fn in_both_orders(scenario: impl Fn(bool)) {
     [false, true].into_iter().for_each(scenario);
 }
 
-/// One site with two nodes.
+/// Lets the release rotate the key of a site with two nodes up to `phase`, then upgrades each service and checks that
+/// the rotation finishes.
 fn finish_rotation(phase: Phase, reversed: bool) {
     let book = &mut released();
     let file = book.active.etcd.directory().join("second.conf");
@@ -68,6 +70,7 @@ fn finish_rotation(phase: Phase, reversed: bool) {
     let second_agent =
         with_escrow(agent(&second.kubeconfig().to_string_lossy(), "cp2", &file.to_string_lossy()));
     let mut services = [manager("$ACTIVE"), first_agent, second_agent.clone()];
+
     if phase == Phase::AwaitingApproval {
         book.ok("coffer keys root create --kubeconfig $ACTIVE --root-file root.key");
         book.ok("coffer keys init --kubeconfig $ACTIVE --group $GROUP --approval timed --approval-delay 0s");
@@ -98,6 +101,7 @@ fn finish_rotation(phase: Phase, reversed: bool) {
     if recipient.is_some() {
         assert_backup_is_recovered(book, "before");
     }
+
     if reversed {
         services.swap(0, 1);
     }
@@ -112,6 +116,7 @@ fn finish_rotation(phase: Phase, reversed: bool) {
             assert_eq!(book.active.revision() == 2, matches!(phase, Phase::Migrating | Phase::Pruning));
         }
     }
+
     match phase {
         Phase::Preparing => {}
         Phase::AwaitingApproval => {
@@ -165,6 +170,7 @@ fn continue_pair(reversed: bool) {
         manager("$STANDBY"),
         REPLICATOR.to_owned(),
     ];
+
     for line in [
         &format!("{SHOP} create secret generic deleted"),
         "coffer keys root create --kubeconfig $ACTIVE --root-file root.key",
@@ -183,6 +189,7 @@ fn continue_pair(reversed: bool) {
     ] {
         book.ok(line);
     }
+
     let readers = [&book.active, &book.standby].map(|site| Client::start(site, Work::List));
     let writer = Client::start(&book.active, Work::Write);
     // A pair keeps the default rules that it began with, and those differ between the releases.
@@ -205,6 +212,7 @@ fn continue_pair(reversed: bool) {
         book.ok(REPLICATOR);
         book.ok("kubectl --kubeconfig $STANDBY -nshop wait --for=create configmap/added --timeout=5m");
     }
+
     book.ok("kubectl --kubeconfig $ACTIVE wait eec/default --for=jsonpath={.status.revision}=2 --timeout=5m");
     book.ok(SETTLE);
     writer.finish();
@@ -265,7 +273,7 @@ fn set(site: &Site, spec: &Value) {
     site.kubectl.ok(&["patch", "eec/default", "--type=merge", "-p", &json!({"spec": spec}).to_string()]);
 }
 
-/// Also waits for the new key and, in a migration, for its first page.
+/// Waits until the rotation is in `phase` and has made its first progress there, such as a new key or a migrated page.
 fn until_phase(site: &Site, phase: Phase) {
     let name = format!("{phase:?}");
     until(&name, || {

@@ -95,6 +95,7 @@ data:
     book.active.start_controllers();
     book.standby.start_controllers();
     let volumes = Volumes::create(&book.active);
+
     book.standby.kubectl.apply(RULES);
     book.ok("kubectl --kubeconfig $STANDBY -n kube-public create configmap etcd-sync");
     book.ok(&format!("coffer sync run $SITES {KEYS} &"));

@@ -32,11 +32,12 @@ impl Workloads {
         book.ok(
             "kubectl --kubeconfig $ACTIVE -nshop create cronjob bill --image=bill --schedule='* * * * *'",
         );
-        let (volumes, first_active) = (Volumes::create(&book.active), book.active.kubeconfig.clone());
+        let volumes = Volumes::create(&book.active);
+        let first_active = book.active.kubeconfig.clone();
         Self { volumes, first_active, failed_over: Cell::new(false) }
     }
 
-    /// Covers the whole time since the site became the Standby.
+    /// Asserts that the Standby has deleted no volume and run no Job since it became the Standby.
     pub(super) fn assert_standby_is_harmless(&self, book: &mut Runbook) {
         self.assert_volumes_stay(book);
         book.ok("kubectl --kubeconfig $STANDBY -nshop get deployment/web cronjob/bill");
@@ -48,7 +49,7 @@ impl Workloads {
         assert_eq!(created(&book.standby, since), [""; 0], "the Standby ran the CronJob");
     }
 
-    /// After a failover, the new Active starts what the Standby held back.
+    /// Asserts that the new Active runs the workloads that it held back as the Standby.
     pub(super) fn assert_active_runs_them(&self, book: &mut Runbook) {
         self.failed_over.set(true);
         let promoted = Timestamp::now();
@@ -78,7 +79,7 @@ fn until_created(site: &Site, resource: &str, since: Timestamp) {
     until(&format!("new {resource}"), || created(site, since).into_iter().find(|name| name == resource));
 }
 
-/// `jobs` or `pods` for each Job and each Job's Pod that the site's API server has created since then.
+/// Lists `jobs` or `pods` for each Job and each Job's Pod that the site's API server has created since `since`.
 fn created(site: &Site, since: Timestamp) -> Vec<String> {
     let events = site.roles.audit_events().into_iter();
     let time = |event: &Value| event["stageTimestamp"].as_str()?.parse::<Timestamp>().ok();

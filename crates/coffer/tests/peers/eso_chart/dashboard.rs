@@ -2,7 +2,7 @@
 
 use super::*;
 
-/// What alerts on controllers commonly use besides the dashboard's queries.
+/// Queries that alerts on controllers commonly use, besides those of the dashboard.
 const ALERTS: [&str; 13] = [
     r#"controller_runtime_max_concurrent_reconciles{controller="clusterexternalsecret"} == 1"#,
     r#"controller_runtime_reconcile_errors_total{controller="clustersecretstore"} > 0"#,
@@ -19,7 +19,7 @@ const ALERTS: [&str; 13] = [
     "process_open_fds < process_max_fds",
 ];
 
-/// The dashboard of ESO 2.9 has the queries of the peer's, and also adds up these series.
+/// The queries that the dashboard of ESO 2.9 has in addition to those of the installed chart.
 const TOTALS: [&str; 2] = [
     r#"sum(rate(controller_runtime_reconcile_time_seconds_bucket{controller="externalsecret"}[1m])) by (le) > 0"#,
     r#"sum(externalsecret_status_condition{status="False", condition="Ready"}) > 0"#,
@@ -94,7 +94,7 @@ fn every_panel_has_data_and_errors_rise_only_with_a_failure() {
     }
 }
 
-/// One of each kind that has an error panel.
+/// A failing object of each kind that has an error panel.
 fn failing_objects() -> [Value; 5] {
     let named = |name: &str, mut object: Value| {
         object["metadata"]["name"] = name.into();

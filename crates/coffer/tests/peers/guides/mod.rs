@@ -42,7 +42,7 @@ struct Cluster {
     kubectl: Kubectl,
     account: Account,
     home: TempDir,
-    /// For the operator and the reader's shell, which get no other variable that could hold an identity.
+    /// The only extra variables of the operator and the reader's shell, so that they inherit no cloud identity.
     environment: Vec<(&'static str, String)>,
 }
 

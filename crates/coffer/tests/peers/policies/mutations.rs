@@ -13,7 +13,8 @@ use crate::webhooks::{make, masks, until};
 #[test]
 fn policies_mutate_as_on_kube_apiserver() {
     let situations = cases(include_str!("mutations.yaml"));
-    let (mut all, mut differences) = (Vec::new(), Vec::new());
+    let mut all = Vec::new();
+    let mut differences = Vec::new();
     for (name, situation) in &situations {
         for request in requests(name, situation) {
             differences.extend(situation["differs"].as_str().map(|why| (&*title(&request).leak(), why)));
@@ -21,7 +22,7 @@ fn policies_mutate_as_on_kube_apiserver() {
         }
     }
     let both =
-        Audited::run("mutations", WRITES, |kubeconfig| block_on(ask_all(kubeconfig, &situations, &all)));
+        Audited::run("mutations", WRITES, |kubeconfig| block_on(send_all(kubeconfig, &situations, &all)));
     compare("mutations.json", &all, &differences, &both.stock.responses, &both.coffer.responses);
     both.compare_metric(
         "apiserver_mutating_admission_policy_check_total",
@@ -31,6 +32,8 @@ fn policies_mutate_as_on_kube_apiserver() {
     );
 }
 
+/// The requests of a situation. Each entry of its `asked` is a method, a path and a body. The path is below the
+/// namespace, and starts with `GROUP/VERSION ` unless it is in the core group.
 fn requests(name: &str, situation: &Value) -> Vec<Request> {
     let usual = json!([["POST", "configmaps", {"metadata": {"name": "a"}, "data": {"k": "v"}}]]);
     let asked = situation.get("asked").unwrap_or(&usual).as_array().expect("a list");
@@ -54,10 +57,12 @@ fn requests(name: &str, situation: &Value) -> Vec<Request> {
     each.collect()
 }
 
-async fn ask_all(kubeconfig: &Path, situations: &Map<String, Value>, requests: &[Request]) -> Vec<Value> {
+async fn send_all(kubeconfig: &Path, situations: &Map<String, Value>, requests: &[Request]) -> Vec<Value> {
     let client = client(kubeconfig).await;
     prepare(&client, situations.keys().map(String::as_str)).await;
-    // What is written last is seen last, and kube-apiserver needs a while to know the schemas of custom resources.
+    // A last policy that always fails shows when the server has loaded all of them. kube-apiserver also needs a while
+    // to
+    // learn the schemas of custom resources.
     let marker =
         json!({"of": ["policy.example.com", "*", "stages"], "mutations": ["Object{stage: object.nothing}"]});
     for (name, situation) in situations.iter().chain([(&"marked".to_owned(), &marker)]) {
@@ -68,16 +73,19 @@ async fn ask_all(kubeconfig: &Path, situations: &Map<String, Value>, requests: &
             make(&client, &format!("{REGISTRATION}/mutatingadmission{plural}"), &body).await;
         }
     }
+
     for version in ["policy.example.com/v1", "policy.example.com/v2"] {
         let path = format!("/apis/{version}/namespaces/marked/stages?dryRun=All");
         let body = json!({"apiVersion": version, "kind": "Stage", "metadata": {"name": "a"}}).to_string();
         until(&client, ("POST", path.leak(), JSON, body.leak()), 403).await;
     }
-    let (masks, mut answers) = (masks(), Vec::new());
+
+    let masks = masks();
+    let mut responses = Vec::new();
     for request in requests {
-        answers.push(ask(&client, request, masks).await);
+        responses.push(ask(&client, request, masks).await);
     }
-    answers
+    responses
 }
 
 fn policy(name: &str, situation: &Value) -> Value {

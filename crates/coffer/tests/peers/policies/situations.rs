@@ -1,8 +1,8 @@
-//! The situations: policies, their bindings, and requests that they are asked about.
+//! The situations: policies, their bindings, and the requests that they evaluate.
 
 use crate::requests::Request;
 
-/// A policy with its bindings, and what is asked in its namespace.
+/// A policy with its bindings, and the requests to send in its namespace.
 pub(super) struct Situation {
     /// The name of the policy and of its namespace.
     pub(super) name: &'static str,
@@ -10,7 +10,8 @@ pub(super) struct Situation {
     pub(super) spec: &'static str,
     /// Fields of the bindings' `spec`s.
     pub(super) bindings: &'static str,
-    /// Method, path below the namespace (or from the root, with a `/`), content type and body.
+    /// Each request's method, path, content type and body. A path is below the namespace in the core group, unless it
+    /// starts with `GROUP/VERSION:` for another group or with `/` for an absolute path.
     asked: &'static [(&'static str, &'static str, &'static str, &'static str)],
 }
 
@@ -33,7 +34,7 @@ impl Situation {
 const JSON: &str = "application/json";
 const MERGE: &str = "application/merge-patch+json";
 
-/// Parameters of a namespace and of the cluster, and what is seen in two versions.
+/// The CRDs: a cluster-scoped parameter, a namespaced parameter, and a kind with two versions.
 pub(super) const DEFINITIONS: &[&str] = &[
     r#"{"apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition",
         "metadata": {"name": "limits.policy.example.com"},
@@ -55,7 +56,7 @@ pub(super) const DEFINITIONS: &[&str] = &[
                     "properties": {"stage": {"type": "string"}, "status": {"type": "object", "properties": {"done": {"type": "boolean"}}}}}}}]}}"#,
 ];
 
-/// What must be served before anything is asked.
+/// The paths that must be served before the first request.
 pub(super) const SERVED: &[&str] = &[
     "/apis/policy.example.com/v1/limits",
     "/apis/policy.example.com/v1/words",
@@ -63,7 +64,7 @@ pub(super) const SERVED: &[&str] = &[
     "/apis/policy.example.com/v2/stages",
 ];
 
-/// The parameters.
+/// The parameter objects, each with the path at which it is created.
 pub(super) const PARAMS: &[(&str, &str)] = &[
     (
         "/apis/policy.example.com/v1/limits",
@@ -85,7 +86,7 @@ pub(super) const PARAMS: &[(&str, &str)] = &[
     ("/api/v1/namespaces/own-params/configmaps", r#"{"metadata":{"name":"here"},"data":{"word":"x"}}"#),
 ];
 
-/// Requests whose answers differ, each with the reason.
+/// The requests whose responses differ, each with the reason.
 pub(super) const DIFFERENCES: &[(&str, &str)] = &[
     (
         "POST /api/v1/namespaces/secret-error/secrets?fieldManager=m application/json {\"metadata\":{\"name\":\"a\"},\"stringData\":{\"k\":\"v\"}}",
@@ -97,10 +98,11 @@ pub(super) const DIFFERENCES: &[(&str, &str)] = &[
     ),
 ];
 
-/// A ConfigMap is created.
+/// The default request of a situation, which creates a ConfigMap.
 const CREATE: &[(&str, &str, &str, &str)] =
     &[("POST", "configmaps?fieldManager=m", JSON, r#"{"metadata":{"name":"a"},"data":{"k":"v"}}"#)];
 
+/// A [`Situation`] from its name, the members of its spec, and optionally its bindings and its requests.
 macro_rules! policy {
     ($name:literal, $spec:literal) => {
         policy!($name, $spec, "[{}]")
@@ -114,7 +116,7 @@ macro_rules! policy {
 }
 
 pub(super) const SITUATIONS: &[Situation] = &[
-    // What is said.
+    // Messages, reasons and errors.
     policy!("passes", r#""validations":[{"expression":"object.data.k == 'v'"}]"#),
     policy!("refuses", r#""validations":[{"expression":"object.data.k == 'w'"}]"#),
     policy!("message", r#""validations":[{"expression":"false","message":" not this "}]"#),
@@ -139,7 +141,7 @@ pub(super) const SITUATIONS: &[Situation] = &[
         "refuses-open",
         r#""failurePolicy":"Ignore","validations":[{"expression":"object.nothing == 1"},{"expression":"false"}]"#
     ),
-    // What is done.
+    // Validation actions.
     policy!(
         "warns",
         r#""validations":[{"expression":"false","message":"careful"},{"expression":"object.nothing == 1"}]"#,
@@ -152,7 +154,7 @@ pub(super) const SITUATIONS: &[Situation] = &[
         r#"[{"validationActions":["Warn","Audit"]}]"#
     ),
     policy!("unbound", r#""validations":[{"expression":"false"}]"#, "[]"),
-    // What is seen.
+    // The variables that an expression can read.
     policy!(
         "request",
         r#""validations":[{"expression":"request.operation == 'CREATE' && request.resource.resource == 'configmaps' && request.kind.kind == 'ConfigMap' && request.name == 'a' && !request.dryRun && !has(request.subResource)"},
@@ -392,7 +394,7 @@ pub(super) const SITUATIONS: &[Situation] = &[
         r#""paramKind":{"apiVersion":"v1","kind":"Secret"},"validations":[{"expression":"int(params.data.word) == 1"}]"#,
         r#"[{"paramRef":{"name":"one","namespace":"shared","parameterNotFoundAction":"Deny"}}]"#
     ),
-    // What is refused when it is written, and what no policy is asked about.
+    // A policy that is itself invalid.
     policy!(
         "written",
         r#""validations":[{"expression":"true"}]"#,

@@ -63,7 +63,8 @@ fn assert_recovers(release: &Release, keys: &str) {
     assert_recovers_directory(release, "data", keys);
 }
 
-/// `keys` is the flag that names the only source of keys.
+/// Recovers the keys of the store in `directory`, and audits it with them. `keys` is the flag for the only source of
+/// keys.
 fn assert_recovers_directory(release: &Release, directory: &str, keys: &str) {
     let recovery = release
         .run(&format!("keys recover --snapshot={directory}/store/store.db {keys} --out=recovered.yaml"));

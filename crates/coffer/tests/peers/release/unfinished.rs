@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::{Release, unpack};
 
-/// Each is also the namespace of a rotation that was in that stage.
+/// The stages of a rotation. For each, the recording has a namespace of that name with a rotation in that stage.
 const STAGES: [&str; 6] = ["issuing", "delivering", "rolling", "verifying", "retiring", "finished"];
 
 #[derive(Deserialize)]
@@ -43,7 +43,7 @@ fn assert_records_and_copies_continue(release: &Release, kubectl: &Kubectl) {
     assert_replaced_copy_stays(kubectl);
 }
 
-/// The workload that failed was deleted, so no annotation knows of it.
+/// A recorded failure still halts a restart, although the failed workload and its annotations were deleted.
 fn assert_recorded_failure_halts(release: &Release, kubectl: &Kubectl) {
     let restart = release.run("restart -nrecorded secret/db");
     assert!(restart.code == 1 && restart.stdout.contains("Deployment/first"), "{restart:?}");
@@ -53,7 +53,7 @@ fn assert_recorded_failure_halts(release: &Release, kubectl: &Kubectl) {
     assert_eq!(kubectl.ok(&restarted), "");
 }
 
-/// The next copy has to recognize the released one, and move it aside.
+/// The next sync must recognize the release's copy of a replaced Secret, and move it aside.
 fn assert_replaced_copy_stays(kubectl: &Kubectl) {
     let password = |secret: &str| {
         let template = "-ogo-template={{.data.password | base64decode}}";
@@ -68,10 +68,12 @@ fn assert_replaced_copy_stays(kubectl: &Kubectl) {
     assert_eq!(["db.replaced", "db.replaced.1"].map(password), ["edited-by-hand", "written-by-hand"]);
 }
 
-/// `check_more` is for what only this archive has.
+/// Starts the server on `archive`, and checks that its pushes, rotations and halts continue. `check_more` checks what
+/// only some archives have.
 fn continue_work(archive: &str, check_more: impl Fn(&Release, &Kubectl)) {
     let (directory, recorded) = unpack::<Recorded>(archive);
-    let (release, bao) = (Release { directory, key_commands: &[] }, store(&recorded));
+    let release = Release { directory, key_commands: &[] };
+    let bao = store(&recorded);
     let _server = release.start_with(&[("HTTP_PROXY", bao.url())]);
     let client = Kubectl::new(&release.directory.path().join("data/kubeconfig"));
     let kubectl = |line: &str| client.ok(&Vec::from_iter(line.split(' ')));
@@ -126,7 +128,7 @@ fn continue_work(archive: &str, check_more: impl Fn(&Release, &Kubectl)) {
     check_more(&release, &client);
 }
 
-/// OpenBao with what was pushed, and without the obstacles to issuing and revoking.
+/// Starts an OpenBao that has the pushed values, and none of the obstacles that held up the recorded rotations.
 fn store(recorded: &Recorded) -> OpenBao {
     let bao = OpenBao::start();
     let post =

@@ -1,4 +1,4 @@
-//! What the test's webhook does to a review; the path of the call says it.
+//! How the test webhook responds to a review. The path of the request selects the behaviour.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -6,17 +6,16 @@ use serde_json::{Value, json};
 
 use crate::webhook::Reply;
 
-/// Answers a call of `path`.
-pub(super) fn answer(path: &str, review: &Value) -> Reply {
-    let Some(response) = response(path) else { return raw(path, review) };
-    let mut response = response;
+/// Returns the reply for the behaviour `path`.
+pub(super) fn reply(path: &str, review: &Value) -> Reply {
+    let Some(mut response) = response(path) else { return raw(path, review) };
     if response.get("uid").is_none() {
         response["uid"] = review["request"]["uid"].clone();
     }
     Reply::Json(json!({"apiVersion": review["apiVersion"], "kind": review["kind"], "response": response}))
 }
 
-/// A response of the right form, whatever it says.
+/// The `response` member for a behaviour that replies with a proper AdmissionReview, or `None` for any other.
 fn response(path: &str) -> Option<Value> {
     let denied = |status: Value| json!({"allowed": false, "status": status});
     let patch =
@@ -78,7 +77,7 @@ fn response(path: &str) -> Option<Value> {
     })
 }
 
-/// Anything else.
+/// The reply for a behaviour that does not send a proper AdmissionReview.
 fn raw(path: &str, review: &Value) -> Reply {
     const JSON: &str = "content-type: application/json\r\n";
     let uid = review["request"]["uid"].as_str().unwrap_or_default();
@@ -114,7 +113,7 @@ fn raw(path: &str, review: &Value) -> Reply {
         "/code-500" => Reply::Raw("500 Internal Server Error", JSON, b"{}".to_vec()),
         "/code-503" => Reply::Raw("503 Service Unavailable", JSON, b"{}".to_vec()),
         "/redirect" => Reply::Raw("302 Found", "location: /allow\r\n", Vec::new()),
-        // Where who follows the redirect comes to, without the review.
+        // A client that follows the redirect arrives here, without the review.
         "/" => Reply::Json(
             json!({"apiVersion": "admission.k8s.io/v1", "kind": "AdmissionReview", "response": {"uid": "unknown", "allowed": true}}),
         ),

@@ -1,16 +1,22 @@
-//! The situations: webhooks, and requests that they are asked about.
+//! The situations, each a set of webhooks and the requests that they are called for.
+//!
+//! The name of a situation starts with `v-` if it has one validating webhook, with `m-` if it has one mutating webhook,
+//! and with `c-` if it is about match conditions.
 
-/// Webhooks of one namespace and what is asked there.
+/// The webhooks of one namespace, and the requests that are sent there.
 pub(super) struct Situation {
-    /// Its namespace and the name of its configurations.
+    /// The name of the namespace and of the webhook configurations.
     pub(super) name: &'static str,
-    /// The webhooks: their phase, the path of their behaviour, and fields that are not the usual ones.
+    /// The webhooks as a JSON list. Each has its `phase`, the `path` of its behaviour, and any fields that override the
+    /// defaults.
     pub(super) hooks: &'static str,
-    /// Method, path below the namespace (or from the root, with a `/`), content type and body.
+    /// The method, path, content type and body of each request. [`Self::path`] expands the path.
     pub(super) requests: &'static [(&'static str, &'static str, &'static str, &'static str)],
 }
 
 impl Situation {
+    /// Expands a request's path. One that starts with `/` is complete. `GROUP/VERSION:REST` is below the namespace in
+    /// that API, and any other is below the namespace in the core API.
     pub(super) fn path(&self, path: &str) -> String {
         match path.strip_prefix('/') {
             Some(_) => path.to_owned(),
@@ -26,8 +32,8 @@ const JSON: &str = "application/json";
 const MERGE: &str = "application/merge-patch+json";
 const APPLY: &str = "application/apply-patch+yaml";
 
-/// Two versions that nothing converts, with both subresources.
-pub(super) const DEFINITIONS: &[&str] = &[r#"{
+/// A CRD with two versions and no conversion. Its first version has the `status` and `scale` subresources.
+pub(super) const CRDS: &[&str] = &[r#"{
     "apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition",
     "metadata": {"name": "stages.hook.example.com"},
     "spec": {"group": "hook.example.com", "scope": "Namespaced", "names": {"plural": "stages", "kind": "Stage"},
@@ -41,10 +47,10 @@ pub(super) const DEFINITIONS: &[&str] = &[r#"{
                 "stage": {"type": "string"}, "filled": {"type": "string", "default": "by schema"}, "spec": {"type": "object", "properties": {"count": {"type": "integer"}}},
                 "status": {"type": "object", "properties": {"count": {"type": "integer"}}}}}}}]}}"#];
 
-/// What must be served before anything is asked.
+/// The paths that must be served before the first request.
 pub(super) const SERVED: &[&str] = &["/apis/hook.example.com/v1/stages", "/apis/hook.example.com/v2/stages"];
 
-/// Requests whose answers differ, each with the reason.
+/// The requests whose responses differ, each with the reason.
 pub(super) const DIFFERENCES: &[(&str, &str)] = &[
     (
         "POST /api/v1/namespaces/v-redirect/configmaps?fieldManager=m application/json {\"metadata\":{\"name\":\"a\"}}",
@@ -53,7 +59,7 @@ pub(super) const DIFFERENCES: &[(&str, &str)] = &[
     ("reviews token", "a token request is shown without the account's UID, and as it was asked for"),
 ];
 
-/// One webhook of the usual kind.
+/// The `hooks` of a situation with one webhook: its phase, its behaviour, and optionally more fields.
 macro_rules! hook {
     ($phase:literal, $path:literal) => {
         concat!(r#"[{"phase":""#, $phase, r#"","path":""#, $path, r#""}]"#)
@@ -63,10 +69,12 @@ macro_rules! hook {
     };
 }
 
-/// A ConfigMap is created.
+/// The request that creates a ConfigMap.
 const CREATE: &[(&str, &str, &str, &str)] =
     &[("POST", "configmaps?fieldManager=m", JSON, r#"{"metadata":{"name":"a"}}"#)];
 
+/// A situation in which one webhook is called for the creation of a ConfigMap. The name is followed by the arguments of
+/// `hook!`.
 macro_rules! create {
     ($name:literal, $phase:literal, $path:literal) => {
         Situation { name: $name, hooks: hook!($phase, $path), requests: CREATE }
@@ -81,7 +89,7 @@ const STAGE_RULES: &str = r#"[{"phase":"mutating","path":"/patch-spec","rules":[
     {"phase":"validating","path":"/deny","matchPolicy":"Exact","rules":[{"apiGroups":["hook.example.com"],"apiVersions":["v3"],"resources":["*/*"],"operations":["*"]}]}]"#;
 
 pub(super) const SITUATIONS: &[Situation] = &[
-    // What is told, and what is heard.
+    // Valid responses.
     create!("v-allow", "validating", "/allow"),
     create!("v-deny", "validating", "/deny"),
     create!("v-deny-message", "validating", "/deny-message"),
@@ -99,7 +107,7 @@ pub(super) const SITUATIONS: &[Situation] = &[
     create!("v-beta", "validating", "/allow", r#""admissionReviewVersions":["v1beta1"]"#),
     create!("v-beta-uid", "validating", "/wrong-uid", r#""admissionReviewVersions":["v1beta1","v1"]"#),
     create!("v-versions", "validating", "/allow", r#""admissionReviewVersions":["v9","v1"]"#),
-    // Lies.
+    // Invalid responses.
     create!("v-wrong-uid", "validating", "/wrong-uid"),
     create!("v-no-uid", "validating", "/no-uid"),
     create!("v-no-response", "validating", "/no-response"),
@@ -119,7 +127,7 @@ pub(super) const SITUATIONS: &[Situation] = &[
     create!("v-patch", "validating", "/patch-label"),
     create!("v-patch-type", "validating", "/patch-type-only"),
     create!("v-ignored-lie", "validating", "/wrong-uid", r#""failurePolicy":"Ignore""#),
-    // Faults on the way.
+    // HTTP and connection failures.
     create!("v-code-400", "validating", "/code-400"),
     create!("v-code-404", "validating", "/code-404"),
     create!("v-code-500", "validating", "/code-500"),
@@ -170,7 +178,7 @@ pub(super) const SITUATIONS: &[Situation] = &[
     create!("m-beta", "mutating", "/patch-label", r#""admissionReviewVersions":["v1beta1"]"#),
     create!("m-ignored-patch", "mutating", "/patch-test", r#""failurePolicy":"Ignore""#),
     create!("m-ignored-text", "mutating", "/patch-text", r#""failurePolicy":"Ignore""#),
-    // Several.
+    // Several webhooks.
     Situation {
         name: "order",
         hooks: r#"[{"phase":"mutating","path":"/patch-label"},{"phase":"mutating","path":"/patch-more"},{"phase":"validating","path":"/allow"},{"phase":"validating","path":"/warn"}]"#,
@@ -186,7 +194,7 @@ pub(super) const SITUATIONS: &[Situation] = &[
         hooks: r#"[{"phase":"mutating","path":"/deny-warned"},{"phase":"mutating","path":"/patch-more"},{"phase":"validating","path":"/warn"}]"#,
         requests: CREATE,
     },
-    // Who is asked.
+    // Rules and selectors.
     create!(
         "other-operation",
         "validating",
@@ -234,7 +242,7 @@ pub(super) const SITUATIONS: &[Situation] = &[
             ),
         ],
     },
-    // Conditions.
+    // Match conditions.
     create!(
         "c-true",
         "validating",
@@ -506,7 +514,7 @@ pub(super) const SITUATIONS: &[Situation] = &[
             ),
         ],
     },
-    // The webhooks' own configurations, and reviews, are nobody's business.
+    // No webhook is called for admission configurations or for access reviews.
     Situation {
         name: "exempt",
         hooks: hook!(

@@ -1,5 +1,5 @@
 //! `cargo xtask bench audit`: a snapshot of 1 GiB with 100,000 keys and a long history, read by
-//! `coffer audit` with every live value opened, and by `etcdutl snapshot status`.
+//! `coffer audit` with every live value decrypted, and by `etcdutl snapshot status`.
 
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "a benchmark's output is what it prints")]
 
@@ -21,7 +21,7 @@ use coffer_store::kv::{Kv, Op, SharedValue, Txn};
 
 const KEYS: usize = 100_000;
 const RECORDS: usize = 760_000;
-/// etcd takes at most 128.
+/// The writes per transaction. etcd accepts at most 128.
 const BATCH: usize = 100;
 const RUNS: usize = 5;
 
@@ -39,9 +39,12 @@ fn main() {
     if !std::env::args().any(|argument| argument == "audit") {
         return;
     }
+
     let directory = tempfile::tempdir().expect("a directory");
-    let (config, snapshot) = (directory.path().join("encryption.yaml"), directory.path().join("snapshot.db"));
+    let config = directory.path().join("encryption.yaml");
+    let snapshot = directory.path().join("snapshot.db");
     std::fs::write(&config, ENCRYPTION).expect("written");
+
     let etcd = Etcd::start();
     eprintln!("writing {RECORDS} records");
     tokio::runtime::Runtime::new().expect("a runtime").block_on(fill(&etcd));
@@ -61,6 +64,7 @@ fn main() {
     let theirs = measure("etcdutl snapshot status", &mut status, 0);
     let ours = measure("coffer audit --config", &mut coffer(&["--config", config]), 0);
     let without = measure("coffer audit", &mut coffer(&[]), 0);
+
     println!("{:<28}{:>10}{:>12}", "", "seconds", "MiB");
     for (name, (seconds, memory)) in
         [("etcdutl snapshot status", theirs), ("coffer audit --config", ours), ("coffer audit", without)]
@@ -70,7 +74,7 @@ fn main() {
     println!("etcdutl's time is {:.2} of ours", theirs.0 / ours.0);
 }
 
-/// Every key again and again, encrypted as the API server does.
+/// Writes `RECORDS` revisions of `KEYS` Secrets, encrypted as the API server would.
 async fn fill(etcd: &Etcd) {
     let kv = EtcdKv::connect(EtcdConfig::new(vec![etcd.url().to_owned()], Arc::new(SystemClock::new())))
         .await
@@ -79,9 +83,11 @@ async fn fill(etcd: &Etcd) {
     let transformer = Transformers::build("bench", &parsed, Arc::new(SystemRandom::new()))
         .expect("transformers")
         .transformer_for("", "secrets");
+
     for batch in 0..RECORDS / BATCH {
         let put = |number: usize| {
-            let (namespace, name) = (number % KEYS / 100, format!("secret-{}", number % KEYS));
+            let namespace = number % KEYS / 100;
+            let name = format!("secret-{}", number % KEYS);
             let key = format!("/registry/secrets/namespace-{namespace}/{name}");
             let object = secret(&format!("namespace-{namespace}"), &name);
             let value = transformer.to_storage(&object, key.as_bytes()).expect("encrypted");
@@ -102,10 +108,11 @@ fn secret(namespace: &str, name: &str) -> Vec<u8> {
     object.into_bytes()
 }
 
-/// The fastest run's seconds, and the most memory that any took, in MiB.
+/// Runs `command` `RUNS` times, and returns the shortest time in seconds and the highest peak of memory in MiB.
 fn measure(name: &str, command: &mut Command, expected: i32) -> (f64, f64) {
     eprintln!("measuring {name}");
-    let (mut fastest, mut most) = (f64::MAX, 0.0_f64);
+    let mut fastest = f64::MAX;
+    let mut most = 0.0_f64;
     for _ in 0..RUNS {
         let start = Instant::now();
         let mut child = command.stdout(Stdio::null()).spawn().expect("it runs");
@@ -122,7 +129,7 @@ fn measure(name: &str, command: &mut Command, expected: i32) -> (f64, f64) {
     (fastest, most)
 }
 
-/// The most memory that a process has had resident.
+/// The peak resident memory of the process `id` in MiB, or 0 if it has ended.
 fn peak(id: u32) -> f64 {
     let status = std::fs::read_to_string(Path::new("/proc").join(id.to_string()).join("status"));
     let status = status.unwrap_or_default();

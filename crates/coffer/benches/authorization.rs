@@ -28,6 +28,7 @@ fn main() {
     if !std::env::args().any(|argument| argument == "authorization") {
         return;
     }
+
     let bindings: usize = std::env::args().find_map(|argument| argument.parse().ok()).unwrap_or(10_000);
     let directory = tempfile::tempdir().expect("a directory");
     let pki = Pki::create(directory.path());
@@ -37,13 +38,16 @@ fn main() {
     std::fs::write(&config, chain(&pki.kubeconfig("apiserver", hook.url())).to_string()).expect("written");
     let more = [format!("--authorization-config={}", config.display())];
     let options = |prefix| ApiserverOptions { prefix: Some(prefix), more: &more, ..Default::default() };
-    let (etcd, calls) = (Etcd::start(), || hook.requests().len());
+
+    let etcd = Etcd::start();
+    let calls = || hook.requests().len();
     let theirs = {
         let server = KubeApiserver::start(&etcd, &options("/peer"));
         measure(server.kubeconfig(), server.pki(), server.id(), bindings, &calls)
     };
     let server = Coffer::apiserver(coffer, &etcd, &pki, &options("/ours"));
     let ours = measure(server.kubeconfig(), &pki, server.id(), bindings, &calls);
+
     let verdict = if TARGET <= ours / theirs { "holds" } else { "MISSING" };
     println!("GET of a Secret per CPU second, with {bindings} bindings and a cached webhook");
     println!(
@@ -70,18 +74,20 @@ fn chain(kubeconfig: &Path) -> Value {
     })
 }
 
-/// Requests per CPU second of the server process.
+/// Creates the bindings and Secrets, and returns how many reads of a tenant the process `id` serves per CPU second.
 fn measure(admin: &Path, pki: &Pki, id: u32, bindings: usize, webhook_calls: &dyn Fn() -> usize) -> f64 {
     let config =
         Sources { kubeconfig: Some(admin.to_owned()), ..Sources::default() }.load().expect("a kubeconfig");
     pki.certificate("tenant", "user-0", &[], &[]);
     let tenant = pki.kubeconfig("tenant", &config.url());
+
     tokio::runtime::Runtime::new().expect("a runtime").block_on(async {
         fill(&config.connect(Arc::new(SystemClock::new())).await.expect("a client"), bindings).await;
     });
     load(admin, id, "create", SECRETS);
     let probe = ["get", "--raw", "/api/v1/namespaces/team-0/secrets/s-000000"];
     until("the tenant's binding", || (Kubectl::new(&tenant).run(&probe).code == 0).then_some(()));
+
     let cold = webhook_calls();
     load(&tenant, id, "get", 20 * SECRETS);
     let warm = webhook_calls();
@@ -98,12 +104,14 @@ async fn fill(client: &kube::Client, bindings: usize) {
             .await
             .expect(&path);
     };
+
     let rule = json!({"apiGroups": [""], "resources": ["secrets"], "verbs": ["get"]});
     create(format!("{RBAC}/clusterroles"), json!({"metadata": {"name": "reader"}, "rules": [rule]})).await;
     for number in 0..NAMESPACES {
         create("/api/v1/namespaces".to_owned(), json!({"metadata": {"name": format!("team-{number}")}}))
             .await;
     }
+
     let bind = |number: usize| {
         let name = format!("user-{number}");
         let path = match number % CLUSTER_WIDE {
@@ -119,6 +127,7 @@ async fn fill(client: &kube::Client, bindings: usize) {
     futures::stream::iter((0..bindings).rev()).for_each_concurrent(32, bind).await;
 }
 
+/// Runs the load generator, and returns the operations per CPU second of the server process `id`.
 fn load(kubeconfig: &Path, id: u32, operation: &str, count: usize) -> f64 {
     let arguments =
         format!("-ns team-0 -op {operation} -n {count} -objs {SECRETS} -c 64 -conns 4 -pids server={id}");

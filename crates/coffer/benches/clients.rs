@@ -1,4 +1,4 @@
-//! `cargo xtask bench clients`: many watches, server-side apply, and their memory, held against the targets.
+//! `cargo xtask bench clients`: many watches, server-side apply, and their memory, compared with the targets.
 
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "a benchmark's output is what it prints")]
 

@@ -1,4 +1,4 @@
-//! `cargo xtask bench store`: what the registry and its cache cost, held against the targets.
+//! `cargo xtask bench store`: what the registry and its cache cost, compared with the targets.
 
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "a benchmark's output is what it prints")]
 

@@ -45,21 +45,25 @@ async fn main() {
     if !std::env::args().any(|argument| argument == "sync") {
         return;
     }
+
     let mut sizes: Vec<u32> = std::env::args().filter_map(|argument| argument.parse().ok()).collect();
     if sizes.is_empty() {
         sizes = vec![20_000, 200_000];
     }
     sizes.sort_unstable();
+
     servers::print_machine();
     println!(
         "{:<12}{:>8}{:>9}{:>10}{:>11}{:>11}{:>10}",
         "", "keys", "copy/s", "steady/s", "offered/s", "backlog/s", "peak MiB"
     );
+
     let theirs = measure("make-mirror", make_mirror, sizes[0]).await;
     let mut ours = Vec::new();
     for size in sizes {
         ours.push(measure("coffer", coffer, size).await);
     }
+
     let verdict = |holds| if holds { "holds" } else { "MISSED" };
     for (what, factor, target) in [
         ("initial copy", ours[0].copy / theirs.copy, 10.0),
@@ -92,9 +96,12 @@ fn coffer(source: &str, target: &str) -> Command {
 }
 
 async fn measure(name: &str, command: fn(&str, &str) -> Command, size: u32) -> Figures {
-    let (source, target) = (Store::start().await, Store::start().await);
+    let source = Store::start().await;
+    let target = Store::start().await;
     source.write(size, 100, 0).await;
-    let (updates, started) = (size.min(UPDATES), Instant::now());
+
+    let updates = size.min(UPDATES);
+    let started = Instant::now();
     let mut process =
         Process::start(name, &mut command(source.etcd.url(), target.etcd.url()), target.etcd.directory());
     let rate = |count: u32, since: Instant| f64::from(count) / since.elapsed().as_secs_f64();

@@ -1,4 +1,5 @@
-//! Hostile rules on each path that evaluates CEL: what the request that meets one takes of a whole server.
+//! Measures the CPU time and memory that one request costs the server when it triggers a hostile CEL rule, for each
+//! field that can contain CEL.
 
 use coffer_sim::peers::{Coffer, Output, until};
 use serde_json::{Value, json};
@@ -6,8 +7,8 @@ use serde_json::{Value, json};
 use crate::manifests::{mutations, policy, registration, rules};
 use crate::servers::{coffer, memory};
 
-const MILLISECONDS: f64 = 50.0;
-const MEBIBYTES: f64 = 16.0;
+const MAX_MILLISECONDS: f64 = 50.0;
+const MAX_MEBIBYTES: f64 = 16.0;
 const PILES: &str = "/apis/example.com/v1/piles";
 
 pub(crate) fn measure() {
@@ -20,12 +21,14 @@ pub(crate) fn measure() {
         ("pattern", "object.items.exists(i, object.text.matches('(a|a*)*b$'))".to_owned()),
         ("deep nesting", format!("{}true{}", "(".repeat(2000), ")".repeat(2000))),
     ];
-    println!("\nhostile rules, at most {MILLISECONDS} ms and {MEBIBYTES} MiB");
+
+    println!("\nhostile rules, at most {MAX_MILLISECONDS} ms and {MAX_MEBIBYTES} MiB");
     let mut missed = 0;
     for (name, rule) in rules {
-        for (path, objects) in paths(&rule) {
-            let (when, (time, memory)) = meet(&objects);
-            let verdict = if time <= MILLISECONDS && memory <= MEBIBYTES { "holds" } else { "MISSING" };
+        for (path, objects) in placements(&rule) {
+            let (when, (time, memory)) = cost_of_rejection(&objects);
+            let verdict =
+                if time <= MAX_MILLISECONDS && memory <= MAX_MEBIBYTES { "holds" } else { "MISSING" };
             println!("{name:<14}{path:<22}{when:<22}{time:>6.1} ms{memory:>6.1} MiB  {verdict}");
             missed += usize::from(verdict != "holds");
         }
@@ -33,21 +36,26 @@ pub(crate) fn measure() {
     assert_eq!(missed, 0, "hostile rules beyond their limits");
 }
 
-/// What puts a rule on each path.
-fn paths(rule: &str) -> [(&'static str, Vec<Value>); 10] {
-    let beside = |more: Vec<Value>| [vec![definition(json!({"rule": "true"}))], more].concat();
-    let validating = |spec| beside(policy("Validating", "p", "piles", spec));
-    let mutating = |expression: String| beside(policy("Mutating", "p", "piles", mutations(&expression)));
-    let (named, text) = (json!([{"name": "a", "expression": rule}]), format!("{rule} ? 'a' : 'b'"));
+/// Returns each field that can contain CEL, with the manifests that put `rule` into that field.
+fn placements(rule: &str) -> [(&'static str, Vec<Value>); 10] {
+    let with_crd = |more: Vec<Value>| [vec![definition(json!({"rule": "true"}))], more].concat();
+    let validating = |spec| with_crd(policy("Validating", "p", "piles", spec));
+    let mutating = |expression: String| with_crd(policy("Mutating", "p", "piles", mutations(&expression)));
+    let named = json!([{"name": "a", "expression": rule}]);
+    let text = format!("{rule} ? 'a' : 'b'");
     let hook = json!([{"name": "a.example.com", "rules": rules("piles"), "matchConditions": named, "sideEffects": "None",
         "admissionReviewVersions": ["v1"], "clientConfig": {"url": "https://127.0.0.1:1"}}]);
-    let own = |text: &str| text.replace("object.", "self.");
+    let for_crd = |text: &str| text.replace("object.", "self.");
+
     [
-        ("definition's rule", vec![definition(json!({"rule": own(rule)}))]),
-        ("definition's message", vec![definition(json!({"rule": "false", "messageExpression": own(&text)}))]),
+        ("definition's rule", vec![definition(json!({"rule": for_crd(rule)}))]),
+        (
+            "definition's message",
+            vec![definition(json!({"rule": "false", "messageExpression": for_crd(&text)}))],
+        ),
         (
             "webhook's condition",
-            beside(vec![registration("ValidatingWebhookConfiguration", "a", "webhooks", hook)]),
+            with_crd(vec![registration("ValidatingWebhookConfiguration", "a", "webhooks", hook)]),
         ),
         (
             "policy's condition",
@@ -73,45 +81,50 @@ fn definition(rule: Value) -> Value {
             "versions": [{"name": "v1", "served": true, "storage": true, "schema": {"openAPIV3Schema": schema}}]}})
 }
 
-/// When a new server says no, and what that request takes.
-fn meet(objects: &[Value]) -> (&'static str, (f64, f64)) {
+/// Creates `objects` on a new server, and then a Pile that triggers their rule. Returns the stage at which the server
+/// rejected a request, with that request's CPU milliseconds and added MiB.
+fn cost_of_rejection(objects: &[Value]) -> (&'static str, (f64, f64)) {
     let server = Coffer::up(coffer, &[]);
     let kubectl = server.kubectl();
+
     let create = |object: &Value| {
         let text = |field: &str| object[field].as_str().unwrap_or_default().to_lowercase();
         let path = format!("/apis/{}/{}s", text("apiVersion"), text("kind")).replace("policys", "policies");
-        taken(server.id(), || {
+        measure_request(server.id(), || {
             kubectl.run_with_input(&["create", "--raw", &path, "-f", "-"], &object.to_string())
         })
     };
-    if let Some((told, figures)) = objects.iter().map(create).find(|(told, _)| told.code != 0) {
+
+    if let Some((output, figures)) = objects.iter().map(create).find(|(output, _)| output.code != 0) {
         assert!(
-            ["exceeds budget", "recursion"].iter().any(|why| told.stderr.contains(why)),
+            ["exceeds budget", "recursion"].iter().any(|why| output.stderr.contains(why)),
             "{}",
-            told.stderr
+            output.stderr
         );
         return ("refused when written", figures);
     }
+
     until("the definition", || (kubectl.run(&["get", "--raw", PILES]).code == 0).then_some(()));
-    let (told, figures) =
+    let (output, figures) =
         create(&json!({"apiVersion": "example.com/v1", "kind": "Pile", "metadata": {"name": "a"},
         "items": (0..10_000).collect::<Vec<_>>(), "text": "a".repeat(1000)}));
-    // A message that fails gives way to the usual one.
+    // If a message expression fails, the server returns the default message instead.
     let stopped = ["operation cancelled", "cost exceeds", "failed expression: false"];
-    assert!(stopped.iter().any(|why| told.stderr.contains(why)), "{}", told.stderr);
+    assert!(stopped.iter().any(|why| output.stderr.contains(why)), "{}", output.stderr);
     ("stopped", figures)
 }
 
-/// Milliseconds of all threads of a process, and MiB above what was resident, while something is asked.
-fn taken(id: u32, ask: impl FnOnce() -> Output) -> (Output, (f64, f64)) {
+/// Runs `send`, and returns its output with the CPU milliseconds and the added peak MiB of the process `id`.
+fn measure_request(id: u32, send: impl FnOnce() -> Output) -> (Output, (f64, f64)) {
     let time = || -> f64 {
         let threads = std::fs::read_dir(format!("/proc/{id}/task")).expect("threads").flatten();
         let lines =
             threads.filter_map(|thread| std::fs::read_to_string(thread.path().join("schedstat")).ok());
         lines.filter_map(|line| line.split(' ').next()?.parse::<f64>().ok()).sum::<f64>() / 1e6
     };
+
     std::fs::write(format!("/proc/{id}/clear_refs"), "5").expect("the highest mark is set back");
     let before = (time(), memory(id, "VmRSS:"));
     assert!(0.0 < before.0, "this system tells no time of threads");
-    (ask(), (time() - before.0, memory(id, "VmHWM:") - before.1))
+    (send(), (time() - before.0, memory(id, "VmHWM:") - before.1))
 }

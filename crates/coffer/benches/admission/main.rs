@@ -1,4 +1,5 @@
-//! `cargo xtask bench admission`: writes under many policies beside kube-apiserver, and hostile rules against limits.
+//! `cargo xtask bench admission`: compares writes under many policies with kube-apiserver, and checks hostile rules
+//! against their limits.
 
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "a benchmark's output is what it prints")]
 
@@ -14,7 +15,7 @@ use serde_json::{Value, json};
 use self::manifests::{enforce, mutations, policy};
 use self::servers::{Figure, Row, Target};
 
-/// What clusters ask of Secrets; `#` is the number of the policy.
+/// Typical validations of Secrets. `#` is replaced with the number of the policy.
 const VALIDATIONS: [&str; 5] = [
     "!object.metadata.name.startsWith('refused-#')",
     "object.data.all(key, key.matches('^[a-z0-9]+$') && key != 'no#')",
@@ -78,10 +79,10 @@ fn mutate(kubectl: &Kubectl) {
     wait_for(kubectl, "a", "more9");
 }
 
-/// Waits until the last policy shows in what comes of a Secret.
+/// Repeats a dry-run creation of the Secret `name` until the output contains `text`, which the last policy causes.
 fn wait_for(kubectl: &Kubectl, name: &str, text: &str) {
     until("the policies", || {
-        let told = kubectl.run(&[
+        let output = kubectl.run(&[
             "create",
             "secret",
             "generic",
@@ -90,6 +91,6 @@ fn wait_for(kubectl: &Kubectl, name: &str, text: &str) {
             "--dry-run=server",
             "-oyaml",
         ]);
-        (told.stdout + &told.stderr).contains(text).then_some(())
+        (output.stdout + &output.stderr).contains(text).then_some(())
     });
 }

@@ -1,4 +1,4 @@
-//! Policies as they are written.
+//! Builders for the manifests of admission policies.
 
 use coffer_sim::peers::Kubectl;
 use serde_json::{Value, json};
@@ -36,7 +36,7 @@ pub(crate) fn mutations(expression: &str) -> Value {
     json!({"reinvocationPolicy": "Never", "mutations": [{"patchType": kind, field: {"expression": expression}}]})
 }
 
-/// Writes them all.
+/// Applies all `items` with one call of kubectl.
 pub(crate) fn enforce(kubectl: &Kubectl, items: Vec<Value>) {
     kubectl.apply(&json!({"apiVersion": "v1", "kind": "List", "items": items}).to_string());
 }

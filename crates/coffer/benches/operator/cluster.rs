@@ -50,10 +50,12 @@ impl Cluster {
             &program("external-secrets-crds").to_string_lossy(),
         ]);
         server.kubectl().ok(&["wait", "--for=condition=Established", "crd", "--all"]);
+
         let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
         let sources = Sources { kubeconfig: Some(server.kubeconfig().to_owned()), ..Sources::default() };
         let client = sources.load().expect("a kubeconfig").connect(Arc::new(SystemClock::new())).await;
         let cluster = Self { api: Api::new(client.expect("a client")), server, _etcd: etcd, size };
+
         let namespaces = futures::stream::iter(0..size.div_ceil(PER_NAMESPACE));
         namespaces
             .for_each_concurrent(16, |number| cluster.fill_namespace(number * PER_NAMESPACE, vault_url))
@@ -67,16 +69,19 @@ impl Cluster {
         self.create(&NAMESPACES, &ObjectKey::new("", &namespace), json!({})).await;
         let credentials = json!({"stringData": {"id": vault::SECRET_ID}});
         self.create(&SECRETS, &ObjectKey::new(&namespace, CREDENTIALS), credentials).await;
+
         let role = json!({"path": "approle", "roleId": vault::ROLE_ID, "secretRef": {"name": CREDENTIALS, "key": "id"}});
         let provider =
             json!({"server": vault_url, "path": "secret", "version": "v2", "auth": {"appRole": role}});
         let store = ObjectKey::new(&namespace, "store");
         self.create(&STORES, &store, json!({"spec": {"provider": {"vault": provider}}})).await;
+
         // Without this, the result would depend on how many ExternalSecrets lose the race with their store.
         // It is the status that ESO would write, because any change of a store evicts its cached token.
         let condition = json!({"type": "Ready", "status": "True", "reason": "Valid", "message": "store validated", "lastTransitionTime": "2026-01-01T00:00:00Z"});
         let ready = json!({"status": {"capabilities": "ReadWrite", "conditions": [condition]}});
         self.api.merge_patch::<IgnoredAny>(&STORES, &store, "status", &ready, "").await.expect("patched");
+
         for number in numbers {
             let name = format!("app-{number}");
             let data = vault::properties(&name)
@@ -159,7 +164,8 @@ impl Cluster {
 
     /// Waits until every created Secret has its event or no more arrive, and returns the number of those events.
     pub(crate) async fn wait_for_events(&self) -> usize {
-        let (mut count, mut changed) = (0, Instant::now());
+        let mut count = 0;
+        let mut changed = Instant::now();
         while count < self.size as usize && changed.elapsed() < EVENT_TIMEOUT {
             tokio::time::sleep(EVENT_POLL).await;
             let events = self.list(&EVENTS).await;

@@ -88,7 +88,9 @@ async fn run(
     let before = cpu_seconds(process);
     tenant.put(&case.subjects);
     neighbour.put(std::slice::from_ref(&ordinary));
+
     let started = Instant::now();
+
     let mut figures = Figures::default();
     let mut waiting = Vec::from_iter(&case.subjects);
     let mut neighbour_waits = true;
@@ -96,6 +98,7 @@ async fn run(
         tokio::time::sleep(POLL).await;
         assert_eq!(operator.process.ended(), None, "{}:\n{}", case.field, operator.process.log());
         assert!(started.elapsed() < STALL, "{} has no result:\n{}", case.field, operator.process.log());
+
         if neighbour_waits {
             neighbour_waits = neighbour.message(&ordinary).as_deref() != Some("secret synced");
             figures.neighbour_seconds = started.elapsed().as_secs_f64();
@@ -105,6 +108,7 @@ async fn run(
             assert!(message.contains(case.result), "{}: {message}", case.field);
             false
         });
+
         figures.cpu_seconds = cpu_seconds(process) - before;
         figures.peak_mib = servers::memory(process, "VmHWM:");
         figures.lease_seconds = figures.lease_seconds.max(lease_age(tenant.kubectl));

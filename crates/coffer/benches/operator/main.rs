@@ -34,8 +34,8 @@ use vault::Vault;
 
 const COFFER: &str = "coffer";
 const DEFAULT_SIZES: [u32; 2] = [1_000, 10_000];
-/// By what factor the CPU time per object may grow from the smallest size to the largest.
-const FLAT: f64 = 1.25;
+/// The factor by which the CPU time per object may grow from the smallest size to the largest.
+const MAX_GROWTH: f64 = 1.25;
 /// client-go drops events while this many wait for its single writer. No flag of ESO changes that.
 const ESO_EVENT_QUEUE: u32 = 1_000;
 
@@ -71,20 +71,24 @@ async fn main() {
     if !has_argument("operator") {
         return;
     }
+
     let mut sizes: Vec<u32> = std::env::args().filter_map(|argument| argument.parse().ok()).collect();
     servers::print_machine();
     if has_argument("costly-only") {
         return costly::measure(sizes.first().map_or(usize::MAX, |count| *count as usize)).await;
     }
+
     if sizes.is_empty() {
         sizes.extend(DEFAULT_SIZES);
     }
     sizes.sort_unstable();
+
     let eso = (!has_argument("coffer-only")).then(tuned_eso);
     if eso.is_some() {
         let table = Table::measure("idle", eso.as_ref(), 1).await;
         table.print_row("resident memory (MiB)", |side| side.resident_mib, None);
     }
+
     let mut costs = Vec::new();
     for &size in &sizes {
         let table = Table::measure(&format!("{size} ExternalSecrets"), eso.as_ref(), size).await;
@@ -103,11 +107,12 @@ async fn main() {
         table.print_count("events of created Secrets", |side| side.events);
         costs.push(table.ours.cpu_ms_per_object);
     }
+
     if let [first, .., last] = costs[..] {
         let growth = last / first;
         println!(
-            "Coffer's CPU per object, largest size to smallest: {growth:.2}x  <= {FLAT}x {}",
-            verdict(growth <= FLAT)
+            "Coffer's CPU per object, largest size to smallest: {growth:.2}x  <= {MAX_GROWTH}x {}",
+            verdict(growth <= MAX_GROWTH)
         );
     }
     if eso.is_some() {
@@ -126,7 +131,7 @@ fn tuned_eso() -> Command {
     command
 }
 
-/// The figures of one size.
+/// The figures of ESO and of Coffer for one number of ExternalSecrets.
 struct Table {
     theirs: Option<Figures>,
     ours: Figures,
@@ -137,6 +142,7 @@ impl Table {
     async fn measure(title: &str, eso: Option<&Command>, size: u32) -> Self {
         let ours = measure(COFFER, servers::coffer().args(["operator", "--live-addr=0"]), size).await;
         assert_eq!(ours.events, size as usize, "Coffer did not write an event for every created Secret");
+
         let mut theirs = None;
         if let Some(eso) = eso {
             let events = theirs.insert(measure("external-secrets", eso, size).await).events;
@@ -144,6 +150,7 @@ impl Table {
                 assert_eq!(events, size as usize, "ESO did not write an event for every created Secret");
             }
         }
+
         println!("{title:<30}{:>10}{:>10}{:>8}  target", "ESO", "coffer", "factor");
         Self { theirs, ours }
     }
@@ -168,6 +175,7 @@ fn verdict(holds: bool) -> &'static str {
     if holds { "holds" } else { "MISSED" }
 }
 
+/// Measures one operator on a new cluster: the first sync of `size` ExternalSecrets, a restart, and refreshes.
 async fn measure(name: &str, command: &Command, size: u32) -> Figures {
     eprintln!("measuring {name} with {size} ExternalSecrets");
     let vault = Vault::start().await;
@@ -176,16 +184,20 @@ async fn measure(name: &str, command: &Command, size: u32) -> Figures {
         COFFER => cluster.server.install(&Release::of(Controller::Operator)).kubeconfig,
         _ => cluster.server.kubeconfig().to_owned(),
     };
-    let (started, server_before) = (Instant::now(), cpu_seconds(cluster.server.id()));
+
+    let started = Instant::now();
+    let server_before = cpu_seconds(cluster.server.id());
     let mut operator = Operator::start(name, command, &kubeconfig);
     eprintln!("  first sync by process {}", operator.process.id());
     assert!(cluster.wait_until_ready().await, "{name} makes no progress:\n{}", operator.process.log());
     let seconds = started.elapsed().as_secs_f64();
+
     let events = cluster.wait_for_events().await;
     let cpu_ms_per_object = operator.wait_until_quiet().await * 1000.0 / f64::from(size);
     let peak_mib = servers::memory(operator.process.id(), "VmHWM:");
     let resident_mib = servers::memory(operator.process.id(), "VmRSS:");
-    let (requests, logins) = (vault.requests(), vault.logins());
+    let requests = vault.requests();
+    let logins = vault.logins();
     eprintln!("  kube-apiserver used {:.1} CPU s", cpu_seconds(cluster.server.id()) - server_before);
     let secrets = cluster.verified_secrets().await;
 
@@ -196,6 +208,7 @@ async fn measure(name: &str, command: &Command, size: u32) -> Figures {
     let restart_cpu_ms = operator.wait_until_reconciled(size).await * 1000.0;
     let restart_requests = vault.requests() - requests_before;
     assert!(cluster.verified_secrets().await == secrets, "the restart of {name} changed a Secret");
+
     let refresh = match size {
         REFRESHED_SIZE => measure_refresh(&cluster, &operator).await,
         _ => Refresh::default(),

@@ -33,7 +33,8 @@ impl Operator {
 
     /// Waits until the operator is quiet, and returns its CPU seconds since its start.
     pub(crate) async fn wait_until_quiet(&mut self) -> f64 {
-        let (started, mut before) = (Instant::now(), cpu_seconds(self.process.id()));
+        let started = Instant::now();
+        let mut before = cpu_seconds(self.process.id());
         loop {
             tokio::time::sleep(QUIET).await;
             assert_eq!(self.process.ended(), None, "the operator ended:\n{}", self.process.log());
@@ -79,6 +80,7 @@ pub(crate) fn cpu_seconds(process: u32) -> f64 {
     let stat = std::fs::read_to_string(format!("/proc/{process}/stat")).expect("the process runs");
     let fields = stat.rsplit(')').next().unwrap_or_default().split_whitespace();
     let ticks: f64 = fields.skip(11).take(2).map(|ticks| ticks.parse::<f64>().expect("a number")).sum();
+
     let threads = std::fs::read_dir(format!("/proc/{process}/task")).expect("the process runs");
     let nanoseconds = threads.filter_map(|thread| {
         let stat = std::fs::read_to_string(thread.ok()?.path().join("schedstat")).ok()?;

@@ -58,8 +58,9 @@ async fn relay(mut client: TcpStream, address: String) -> io::Result<()> {
     let mut server = TcpStream::connect(address).await?;
     client.set_nodelay(true)?;
     server.set_nodelay(true)?;
-    let ((mut from_client, mut to_client), (mut from_server, mut to_server)) =
-        (client.split(), server.split());
+
+    let (mut from_client, mut to_client) = client.split();
+    let (mut from_server, mut to_server) = server.split();
     let responses = async {
         let mut buffer = [0; 4096];
         while let length @ 1.. = from_server.read(&mut buffer).await? {

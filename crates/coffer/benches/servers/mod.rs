@@ -1,5 +1,5 @@
-//! What the benchmarks of whole servers share: kube-apiserver and coffer, one after the other on the same
-//! etcd, with the same client (client-go), TLS, RBAC and aesgcm on both, and a list of rows.
+//! The harness for benchmarks of whole servers. It runs kube-apiserver and then coffer on the same etcd, with the same
+//! client (client-go), TLS, RBAC and aesgcm, and prints a table that compares them.
 //!
 //! Figures are per CPU second of the server's process, so that a busy machine changes them little.
 
@@ -10,13 +10,13 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use coffer_sim::peers::{ApiserverOptions, Coffer, Etcd, KubeApiserver, Kubectl, Pki, program};
 use serde_json::Value;
 
-/// Objects that lists hold.
+/// The number of objects that a benchmark creates and then lists.
 pub(crate) const OBJECTS: &str = "10000";
 
 /// How long a server is left alone before its memory is read.
 const QUIET: Duration = Duration::from_secs(3);
-/// How long the prober has to be up before a server starts.
-const PROBER: Duration = Duration::from_millis(500);
+/// The time that the readiness prober gets to start before the server does.
+const PROBER_STARTUP: Duration = Duration::from_millis(500);
 
 const ENCRYPTION: &str = "\
 apiVersion: apiserver.config.k8s.io/v1
@@ -35,11 +35,11 @@ pub(crate) struct Row {
     pub(crate) target: Option<Target>,
 }
 
-/// What is measured.
+/// What a row measures. The lists of strings are arguments for the load generator.
 pub(crate) enum Figure {
     /// Operations per CPU second, under a load with these arguments.
     Rate(&'static [&'static str]),
-    /// The same, once a function has configured the server.
+    /// Operations per CPU second, after the function has configured the server.
     RateAfter(fn(&Kubectl), &'static [&'static str]),
     /// CPU milliseconds of one operation, under a load with these arguments.
     Cost(&'static [&'static str]),
@@ -47,20 +47,20 @@ pub(crate) enum Figure {
     Resident,
     /// Resident memory in MiB while idle watches are open, under a load with these arguments.
     Holding(&'static [&'static str]),
-    /// By what factor resident memory grows, at its highest, when all watches of such a load are closed at once.
+    /// The factor by which resident memory grows at its peak when all watches of the load are closed at once.
     Closing(&'static [&'static str]),
-    /// Seconds from the start of the process, on what the store holds by now, until it says that it is ready.
+    /// Seconds from a restart of the process until it reports readiness, with the objects of the earlier rows.
     Ready,
 }
 
-/// What issue and design ask for.
+/// The bound that Coffer's figure must meet.
 #[derive(Clone, Copy)]
 pub(crate) enum Target {
-    /// Coffer's figure divided by the peer's.
+    /// A lower bound on Coffer's figure divided by kube-apiserver's.
     RatioAtLeast(f64),
-    /// The same, where less is better.
+    /// An upper bound on Coffer's figure divided by kube-apiserver's.
     RatioAtMost(f64),
-    /// Coffer's figure by itself.
+    /// An upper bound on Coffer's figure itself.
     AtMost(f64),
 }
 
@@ -82,7 +82,7 @@ impl Target {
     }
 }
 
-/// A server that is measured.
+/// The operations that a benchmark needs from either server.
 pub(crate) trait Server {
     fn kubeconfig(&self) -> &Path;
     fn id(&self) -> u32;
@@ -139,10 +139,12 @@ pub(crate) fn on_both<T, U>(
         prefix: Some(prefix),
         ..Default::default()
     };
+
     print_machine();
     let etcd = Etcd::start();
     eprintln!("measuring kube-apiserver");
     let theirs = theirs(&mut KubeApiserver::start(&etcd, &options("/peer")));
+
     let pki = Pki::create(&directory.path().join("pki"));
     eprintln!("measuring coffer");
     let ours = ours(&mut Coffer::apiserver(coffer, &etcd, &pki, &options("/ours")));
@@ -157,6 +159,7 @@ pub(crate) fn compare(rows: &[Row]) {
         "{:<48}{:>16}{:>12}{:>8}  {:<9}",
         "per CPU second, CPU ms, MiB or s", "kube-apiserver", "coffer", "ratio", "target"
     );
+
     let mut missed = 0;
     for (row, (theirs, ours)) in rows.iter().zip(theirs.into_iter().zip(ours)) {
         let (target, verdict) = match row.target {
@@ -174,6 +177,7 @@ pub(crate) fn compare(rows: &[Row]) {
         );
         println!("{}", line.trim_end());
     }
+
     if 0 < missed {
         println!("{missed} targets are missed");
     }
@@ -184,7 +188,7 @@ pub(crate) fn coffer() -> Command {
     Command::new(std::env::var_os("COFFER_BINARY").unwrap_or_else(|| env!("CARGO_BIN_EXE_coffer").into()))
 }
 
-/// The versions, and how busy the machine is.
+/// Prints the number of CPUs and the load average.
 pub(crate) fn print_machine() {
     let load = std::fs::read_to_string("/proc/loadavg").unwrap_or_default();
     let load: Vec<&str> = load.split_whitespace().take(3).collect();
@@ -206,8 +210,8 @@ fn measure(server: &mut dyn Server, rows: &[Row]) -> Vec<f64> {
                 Figure::Resident => resident(server.id()),
                 Figure::Holding(arguments) => number(&load(server, arguments), "rss_open_server"),
                 Figure::Closing(arguments) => {
-                    let answer = load(server, arguments);
-                    number(&answer, "rss_highest_server") / number(&answer, "rss_open_server")
+                    let report = load(server, arguments);
+                    number(&report, "rss_highest_server") / number(&report, "rss_open_server")
                 }
                 Figure::Ready => ready(server),
             };
@@ -218,12 +222,12 @@ fn measure(server: &mut dyn Server, rows: &[Row]) -> Vec<f64> {
 }
 
 /// Operations per CPU second of the server.
-pub(crate) fn rate(answer: &Value) -> f64 {
-    number(answer, "ops_per_cpu_s_server")
+pub(crate) fn rate(report: &Value) -> f64 {
+    number(report, "ops_per_cpu_s_server")
 }
 
-pub(crate) fn number(answer: &Value, name: &str) -> f64 {
-    answer[name].as_f64().unwrap_or(f64::NAN)
+pub(crate) fn number(report: &Value, name: &str) -> f64 {
+    report[name].as_f64().unwrap_or(f64::NAN)
 }
 
 /// Runs the load generator, and returns its report.
@@ -233,11 +237,11 @@ pub(crate) fn load(server: &dyn Server, arguments: &[&str]) -> Value {
         .args(arguments)
         .output()
         .expect("the load generator runs");
-    let answer = answer_of(&output);
-    let failed = answer["errors"].as_i64().unwrap_or(0) + answer["fail"].as_i64().unwrap_or(0);
-    assert_eq!(failed, 0, "load {arguments:?}: {answer} {}", String::from_utf8_lossy(&output.stderr));
-    eprintln!("  {answer}");
-    answer
+    let report = report_of(&output);
+    let failed = report["errors"].as_i64().unwrap_or(0) + report["fail"].as_i64().unwrap_or(0);
+    assert_eq!(failed, 0, "load {arguments:?}: {report} {}", String::from_utf8_lossy(&output.stderr));
+    eprintln!("  {report}");
+    report
 }
 
 fn generator(server: &dyn Server) -> Command {
@@ -246,13 +250,13 @@ fn generator(server: &dyn Server) -> Command {
     command
 }
 
-fn answer_of(output: &std::process::Output) -> Value {
+fn report_of(output: &std::process::Output) -> Value {
     let errors = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "the load generator failed: {errors}");
     serde_json::from_slice(&output.stdout).expect("a line of JSON")
 }
 
-/// Ends the server, starts it again and asks it every few milliseconds.
+/// Restarts the server, and returns the seconds until a prober that polls it finds it ready.
 fn ready(server: &mut dyn Server) -> f64 {
     server.end();
     let prober = generator(server)
@@ -261,20 +265,21 @@ fn ready(server: &mut dyn Server) -> f64 {
         .stderr(Stdio::piped())
         .spawn()
         .expect("the load generator runs");
-    std::thread::sleep(PROBER);
+    std::thread::sleep(PROBER_STARTUP);
+
     let started = SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970").as_secs_f64();
     server.restart();
-    let answer = answer_of(&prober.wait_with_output().expect("the load generator runs"));
-    number(&answer, "ready_at") - started
+    let report = report_of(&prober.wait_with_output().expect("the load generator runs"));
+    number(&report, "ready_at") - started
 }
 
-/// MiB.
+/// The resident memory of the process `id` in MiB, after it has been idle for `QUIET`.
 fn resident(id: u32) -> f64 {
     std::thread::sleep(QUIET);
     memory(id, "VmRSS:")
 }
 
-/// A line of a process's status, in MiB.
+/// Reads the field `name` of `/proc/ID/status`, such as `VmRSS:`, in MiB.
 pub(crate) fn memory(id: u32, name: &str) -> f64 {
     let status = std::fs::read_to_string(format!("/proc/{id}/status")).unwrap_or_default();
     let line = status.lines().find(|line| line.starts_with(name)).unwrap_or_default();

@@ -2,10 +2,10 @@
 
 use kube::Config;
 
-/// Asks the same server as `config`, as nobody.
+/// Returns a configuration for the same server as `config`, without any identity.
 ///
-/// It starts from an empty configuration and takes over how the server is reached and verified. What it does not
-/// name is not taken over: tokens, certificates, exec plugins, passwords, impersonation and headers.
+/// It starts from an empty configuration and copies only how the server is reached and verified. Tokens,
+/// certificates, exec plugins, passwords, impersonation and headers are not copied.
 pub fn anonymous(config: &Config) -> Config {
     let mut new = Config::new(config.cluster_url.clone());
     new.root_cert.clone_from(&config.root_cert);
@@ -47,7 +47,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn s13_an_anonymous_client_carries_no_identity() {
+    async fn an_anonymous_client_carries_no_identity() {
         // What a kubeconfig may hold of a user, each alone; the mark in the request of the client that has it.
         let users = [
             (json!({"token": "canary-token"}), "bearer canary-token"),
@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn s13_nothing_of_an_identity_is_taken_over() {
+    fn nothing_of_an_identity_is_taken_over() {
         let mut config = Config::new("https://server:6443/path".parse().unwrap());
         config.root_cert = Some(vec![vec![1]]);
         config.tls_server_name = Some("name".to_owned());

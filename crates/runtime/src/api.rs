@@ -1,7 +1,7 @@
 //! Objects of the Kubernetes API by path, with errors that hold no body.
 //!
-//! A thin layer over [`kube::Client`]: `kube`'s own errors print what a decoder
-//! stumbled over, which may be a Secret's value; the ones here never do.
+//! A thin layer over [`kube::Client`]. `kube`'s own errors print what a decoder failed on, which may be a Secret's
+//! value. The errors of this module never do.
 
 use std::fmt;
 
@@ -12,7 +12,7 @@ use serde::de::{DeserializeOwned, IgnoredAny};
 
 use crate::pages::Pages;
 
-/// The objects in one page of a list, as for kubectl.
+/// The number of objects in one page of a list, which is kubectl's default.
 const PAGE_SIZE: usize = 500;
 
 /// A namespace and a name; the namespace of a cluster-scoped object is "".
@@ -20,12 +20,12 @@ const PAGE_SIZE: usize = 500;
 pub struct ObjectKey {
     /// The namespace, or "".
     pub namespace: String,
-    /// The name.
+    /// The object's name.
     pub name: String,
 }
 
 impl ObjectKey {
-    /// From its two parts.
+    /// Creates a key. Pass "" as the namespace of a cluster-scoped object.
     pub fn new(namespace: impl Into<String>, name: impl Into<String>) -> Self {
         Self { namespace: namespace.into(), name: name.into() }
     }
@@ -41,16 +41,16 @@ impl fmt::Display for ObjectKey {
     }
 }
 
-/// A resource of the API.
+/// A resource type of the Kubernetes API, such as `secrets`, with what is needed to build its paths.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Resource {
     /// API group; "" is the core group.
     pub group: &'static str,
-    /// Version.
+    /// The API version without the group, such as `v1`.
     pub version: &'static str,
     /// Plural name in paths.
     pub plural: &'static str,
-    /// Kind.
+    /// The kind of its objects, such as `Secret`.
     pub kind: &'static str,
     /// Whether its objects are in namespaces.
     pub namespaced: bool,
@@ -77,7 +77,7 @@ impl Resource {
         Self { group, version, plural, kind, namespaced: false }
     }
 
-    /// `v1` or `group/version`.
+    /// Returns the `apiVersion` of its objects: `v1` or `group/version`.
     pub fn api_version(&self) -> String {
         coffer_types::meta::api_version(self.group, self.version)
     }
@@ -104,7 +104,7 @@ impl Resource {
         path
     }
 
-    /// The same for the typed parts of `kube`.
+    /// Converts this resource to the form that `kube`'s dynamic API needs.
     pub fn api_resource(&self) -> kube::core::ApiResource {
         kube::core::ApiResource {
             group: self.group.to_owned(),
@@ -116,43 +116,43 @@ impl Resource {
     }
 }
 
-/// Secrets.
+/// The core `secrets` resource.
 pub const SECRETS: Resource = Resource::namespaced("", "v1", "secrets", "Secret");
-/// ConfigMaps.
+/// The core `configmaps` resource.
 pub const CONFIG_MAPS: Resource = Resource::namespaced("", "v1", "configmaps", "ConfigMap");
-/// Pods.
+/// The core `pods` resource.
 pub const PODS: Resource = Resource::namespaced("", "v1", "pods", "Pod");
-/// ServiceAccounts.
+/// The core `serviceaccounts` resource.
 pub const SERVICE_ACCOUNTS: Resource = Resource::namespaced("", "v1", "serviceaccounts", "ServiceAccount");
-/// Namespaces.
+/// The core `namespaces` resource.
 pub const NAMESPACES: Resource = Resource::cluster("", "v1", "namespaces", "Namespace");
-/// Core events.
+/// The core `events` resource, not that of `events.k8s.io`.
 pub const EVENTS: Resource = Resource::namespaced("", "v1", "events", "Event");
-/// Leases.
+/// The `leases` resource, which leader election uses.
 pub const LEASES: Resource = Resource::namespaced("coordination.k8s.io", "v1", "leases", "Lease");
 
-/// Which object a change may touch.
+/// The UID and version that an object must still have for a deletion to succeed.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Preconditions<'a> {
-    /// Its UID, or "" for any.
+    /// The required UID, or "" for any.
     pub uid: &'a str,
-    /// Its resourceVersion, or "" for any.
+    /// The required resourceVersion, or "" for any.
     pub resource_version: &'a str,
 }
 
-/// The API as a controller uses it.
+/// A client for the requests that controllers send. Its errors never quote a response body.
 #[derive(Clone)]
 pub struct Api {
     client: kube::Client,
 }
 
 impl Api {
-    /// Over `client`, which speaks HTTPS or calls a server in the same process.
+    /// Wraps `client`, which either uses HTTPS or calls a server in the same process.
     pub fn new(client: kube::Client) -> Self {
         Self { client }
     }
 
-    /// The client itself, for watches.
+    /// Returns the underlying client, for watches.
     pub fn client(&self) -> &kube::Client {
         &self.client
     }
@@ -169,7 +169,7 @@ impl Api {
         Ok(objects)
     }
 
-    /// One object; `None` when there is none.
+    /// Reads one object. Returns `None` if it does not exist.
     pub async fn get<T: DeserializeOwned>(
         &self,
         resource: &Resource,
@@ -183,7 +183,8 @@ impl Api {
         }
     }
 
-    /// Creates an object or a subresource (`subresource` of `name`, or "" and "").
+    /// Creates an object in the namespace of `key`. If `subresource` is not empty, posts `body` to that subresource
+    /// of the object `key` instead. `manager` is the field manager, or "" for the server's default.
     pub async fn create<T: DeserializeOwned>(
         &self,
         resource: &Resource,
@@ -222,7 +223,7 @@ impl Api {
         self.send(Method::PATCH, path, "application/merge-patch+json", encode(body)?).await
     }
 
-    /// Deletes an object; whether there was one.
+    /// Deletes an object, and returns whether it existed.
     pub async fn delete(
         &self,
         resource: &Resource,
@@ -289,11 +290,11 @@ impl Api {
     }
 }
 
-/// What the API server answered, or why it did not.
+/// A failed request: the API server's error, or the reason why no usable response arrived.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct ApiError {
-    /// HTTP status code; 0 when there was no answer.
+    /// The HTTP status code, or 0 if there was no usable response.
     pub code: u16,
     /// The server's reason, or "".
     pub reason: String,
@@ -302,22 +303,22 @@ pub struct ApiError {
 }
 
 impl ApiError {
-    /// No (usable) answer.
+    /// Creates the error for a request that got no usable response. Its code is 0.
     pub fn unreachable(message: impl Into<String>) -> Self {
         Self { code: 0, reason: String::new(), message: message.into() }
     }
 
-    /// The object is not there.
+    /// Whether the server reported that the object or its resource type does not exist.
     pub fn is_not_found(&self) -> bool {
         self.code == 404
     }
 
-    /// Somebody else changed the object, or it is another one of the same name.
+    /// Whether the object has changed since it was read, or was replaced by another of the same name.
     pub fn is_conflict(&self) -> bool {
         self.reason == "Conflict"
     }
 
-    /// An object of this name is there already.
+    /// Whether a creation failed because an object of this name exists.
     pub fn is_already_exists(&self) -> bool {
         self.reason == "AlreadyExists"
     }
@@ -338,10 +339,10 @@ impl From<kube::Error> for ApiError {
             kube::Error::Api(status) => {
                 Self { code: status.code, reason: status.reason, message: status.message }
             }
-            kube::Error::HyperError(error) => Self::unreachable(chain(&error)),
-            kube::Error::Service(error) => Self::unreachable(chain(error.as_ref())),
+            kube::Error::HyperError(error) => Self::unreachable(with_causes(&error)),
+            kube::Error::Service(error) => Self::unreachable(with_causes(error.as_ref())),
             kube::Error::HttpError(error) => Self::unreachable(error.to_string()),
-            kube::Error::ReadEvents(error) => Self::unreachable(chain(&error)),
+            kube::Error::ReadEvents(error) => Self::unreachable(with_causes(&error)),
             kube::Error::Auth(_) => Self::unreachable("the API server's credentials could not be read"),
             // The other variants print what they could not decode.
             _ => Self::unreachable("the API server's response could not be decoded"),
@@ -349,8 +350,8 @@ impl From<kube::Error> for ApiError {
     }
 }
 
-/// An error with its causes: hosts, addresses and TLS alerts, never content.
-fn chain(error: &(dyn std::error::Error + 'static)) -> String {
+/// Formats an error with its causes. They name hosts, addresses and TLS alerts, but never content.
+fn with_causes(error: &(dyn std::error::Error + 'static)) -> String {
     let mut text = error.to_string();
     let mut cause = error.source();
     while let Some(error) = cause {

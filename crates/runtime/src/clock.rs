@@ -47,13 +47,13 @@ impl Clock for SystemClock {
 #[derive(Clone)]
 pub struct HttpTimer {
     clock: Arc<dyn Clock>,
-    /// An instant and the clock's time at it: hyper counts in instants.
+    /// The instant at which the clock's monotonic time was `started`. hyper needs its times as instants.
     start: std::time::Instant,
     started: Duration,
 }
 
 impl HttpTimer {
-    /// Over `clock`.
+    /// Creates a timer that reads its time from `clock`.
     pub fn new(clock: Arc<dyn Clock>) -> Self {
         let started = clock.monotonic();
         Self { clock, start: std::time::Instant::now(), started }
@@ -74,7 +74,7 @@ impl hyper::rt::Timer for HttpTimer {
     }
 }
 
-/// Behind a lock only because hyper wants to share it; it is polled through `&mut`.
+/// A clock's sleep for hyper. The lock only makes it `Sync`, as hyper requires; it is polled through `&mut`.
 struct HttpSleep(Mutex<Sleep>);
 
 impl Future for HttpSleep {

@@ -1,10 +1,10 @@
 //! Core v1 events about objects.
 //!
-//! A repeated event raises the count of the one before instead of making a new
-//! one; an object that is loud is cut off, as client-go does. Recording never
-//! waits and never fails the work that it tells about: events wait in a bounded
-//! backlog, and those that are dropped are counted. Only [`Recorder::write_last_warning`] bypasses the backlog.
-//! Absent (thin): client-go's grouping of events that differ in the message only.
+//! As in client-go, a repeated event raises the count of the earlier one, and each object's events are rate
+//! limited. Recording never waits and never fails the work that it reports on: events wait in a bounded backlog,
+//! and those that are dropped are counted. Only [`Recorder::write_last_warning`] bypasses the backlog.
+//!
+//! Unlike client-go, this module does not group events that differ only in their message.
 
 mod backlog;
 
@@ -25,43 +25,45 @@ use crate::metrics::{Family, Registry};
 
 /// How long waiting events are still written after a stop.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
-/// Remembered events; more are forgotten all at once, which only costs counts.
-const REMEMBERED: usize = 4096;
-/// How long an event is counted up instead of made anew (client-go's correlator).
+/// The number of entries in each map of a [`Correlator`]. A fuller map is cleared, which only resets counts and
+/// rate limits.
+const CACHE_LIMIT: usize = 4096;
+/// An event that repeats within this time raises the count of the earlier one, as in client-go's correlator.
 const AGGREGATION: Duration = Duration::from_secs(600);
-/// Events of one object that may come at once, and the time in which one more is earned (client-go's filter).
+/// The number of events that one object may have at once, as in client-go's spam filter.
 const SPAM_BURST: f64 = 25.0;
+/// The time after which an object may have one more event.
 const SPAM_REFILL: Duration = Duration::from_secs(300);
-/// The longest message that the API server takes.
+/// The longest message that the API server accepts, in bytes.
 const MESSAGE_LIMIT: usize = 1024;
 
-/// What an event is about.
+/// The object that an event is about: its `involvedObject`.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
 pub struct Reference {
-    /// `v1` or `group/version`.
+    /// The object's `apiVersion`: `v1` or `group/version`.
     pub api_version: String,
-    /// Kind.
+    /// The object's kind.
     pub kind: String,
-    /// Namespace, or "".
+    /// The object's namespace, or "" if it is cluster-scoped.
     pub namespace: String,
-    /// Name.
+    /// The object's name.
     pub name: String,
-    /// UID.
+    /// The object's UID.
     pub uid: String,
-    /// resourceVersion.
+    /// The object's resourceVersion.
     pub resource_version: String,
 }
 
-/// How serious.
+/// The `type` of an event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Severity {
-    /// All is well.
+    /// The event reports normal operation.
     Normal,
-    /// Somebody should look.
+    /// The event reports a problem that may need attention.
     Warning,
 }
 
-/// One event.
+/// An event that waits to be written.
 #[derive(Debug, Clone)]
 struct Note {
     about: Reference,
@@ -72,7 +74,7 @@ struct Note {
     time: Timestamp,
 }
 
-/// Takes events from anywhere; cheap to clone.
+/// Queues events for a [`Writer`]. It is cheap to clone.
 #[derive(Clone)]
 pub struct Recorder {
     source: &'static str,
@@ -80,17 +82,17 @@ pub struct Recorder {
     wake: mpsc::Sender<()>,
 }
 
-// It was released with these traits. A panic can lose an event, but leaves the backlog usable.
+// These traits are part of the released API. A panic can lose an event, but leaves the backlog usable.
 impl std::panic::UnwindSafe for Recorder {}
 impl std::panic::RefUnwindSafe for Recorder {}
 
-/// Writes what recorders take.
+/// Writes the events that [`Recorder`]s have queued to the API server.
 pub struct Writer {
     pending: Arc<Pending>,
     woken: mpsc::Receiver<()>,
     api: Api,
     clock: Arc<dyn Clock>,
-    memory: Memory,
+    correlator: Correlator,
 }
 
 struct Pending {
@@ -107,17 +109,17 @@ impl Pending {
     }
 }
 
-/// A recorder whose events come from `source`, and what writes them.
+/// Creates a recorder whose events name the component `source`, and the writer that sends them.
 pub fn channel(source: &'static str, api: Api, clock: Arc<dyn Clock>) -> (Recorder, Writer) {
     let (wake, woken) = mpsc::channel(1);
     let pending =
         Arc::new(Pending { clock: clock.clone(), backlog: Mutex::default(), dropped: OnceLock::new() });
     let recorder = Recorder { source, pending: pending.clone(), wake };
-    (recorder, Writer { pending, woken, api, clock, memory: Memory::default() })
+    (recorder, Writer { pending, woken, api, clock, correlator: Correlator::default() })
 }
 
 impl Recorder {
-    /// The same, as another source.
+    /// Returns a recorder with the same writer, whose events name the component `source`.
     pub fn with_source(&self, source: &'static str) -> Self {
         Self { source, ..self.clone() }
     }
@@ -175,7 +177,8 @@ impl Writer {
 
     /// Writes until every recorder is gone or `stop`. Events that still wait at `stop` get two more seconds.
     pub async fn run(mut self, stop: CancellationToken) {
-        let (clock, pending) = (self.clock.clone(), self.pending.clone());
+        let clock = self.clock.clone();
+        let pending = self.pending.clone();
         let timeout = async {
             stop.cancelled().await;
             clock.sleep(FLUSH_TIMEOUT).await;
@@ -191,7 +194,7 @@ impl Writer {
             biased;
             () = write => {}
             () = timeout => {
-                // One more was being written.
+                // The event that was being written is lost too.
                 let count = pending.backlog.lock().len() + 1;
                 pending.count_dropped("shutdown", count);
                 tracing::warn!(count, "some events were not written before the shutdown");
@@ -207,23 +210,24 @@ impl Writer {
     }
 
     async fn write(&mut self, note: Note) {
-        let (now, wall) = (self.clock.monotonic(), note.time);
-        let time = rfc3339(wall);
-        let result = match self.memory.decide(&note, now) {
+        let now = self.clock.monotonic();
+        let nanos = note.time.as_nanosecond();
+        let time = rfc3339(note.time);
+
+        let result = match self.correlator.decide(&note, now) {
             Decision::Drop => return self.pending.count_dropped("rate_limited", 1),
             Decision::Count { name, count } => {
                 let key = ObjectKey::new(namespace(&note.about), name);
                 let body = json!({"count": count, "lastTimestamp": time});
                 match self.api.merge_patch::<serde::de::IgnoredAny>(&EVENTS, &key, "", &body, "").await {
-                    // The event has expired: it is made anew.
-                    Err(error) if error.is_not_found() => {
-                        self.create(&note, wall.as_nanosecond(), count, &time).await
-                    }
+                    // The earlier event has expired, so it is created again.
+                    Err(error) if error.is_not_found() => self.create(&note, nanos, count, &time).await,
                     result => result.map(|_| ()),
                 }
             }
-            Decision::Create => self.create(&note, wall.as_nanosecond(), 1, &time).await,
+            Decision::Create => self.create(&note, nanos, 1, &time).await,
         };
+
         if let Err(error) = result {
             self.pending.count_dropped("write_failed", 1);
             tracing::debug!(reason = note.reason, code = error.code, "an event could not be written");
@@ -237,11 +241,11 @@ impl Writer {
         count: u32,
         time: &str,
     ) -> Result<(), crate::api::ApiError> {
-        let name = self.memory.name(note, nanos);
+        let name = self.correlator.name(note, nanos);
         let key = ObjectKey::new(namespace(&note.about), &name);
         let body = event(note, &key, count, time);
         self.api.create::<serde::de::IgnoredAny>(&EVENTS, &key, "", &body, "").await?;
-        self.memory.made(note, name, self.clock.monotonic());
+        self.correlator.record_written(note, name, self.clock.monotonic());
         Ok(())
     }
 }
@@ -291,37 +295,39 @@ enum Decision {
     Drop,
 }
 
-/// What was written before, by content; and how loud each object was.
+/// Decides whether an event is created, counted as a repetition, or dropped by its object's rate limit.
 #[derive(Debug, Default)]
-struct Memory {
-    /// By [`Memory::content`].
-    events: HashMap<u64, Made>,
-    /// By a digest of the object and the source.
+struct Correlator {
+    /// The events that were written, by [`Correlator::content`].
+    events: HashMap<u64, Written>,
+    /// The tokens that each object has left and when they were counted, by a digest of the object and the source.
     objects: HashMap<u64, (f64, Duration)>,
     /// Keyed, so that nobody can choose a name whose digest is that of another object.
     hasher: RandomState,
-    /// The time in the latest name.
+    /// The timestamp in the last generated name, in nanoseconds.
     named: i128,
 }
 
 #[derive(Debug)]
-struct Made {
+struct Written {
     name: String,
     count: u32,
     at: Duration,
 }
 
-impl Memory {
-    /// client-go's form of name. The time never repeats, or the second event of one instant would be rejected.
+impl Correlator {
+    /// Generates an event's name as client-go does. Its timestamp never repeats, because the second event of one
+    /// instant would be rejected.
     fn name(&mut self, note: &Note, nanos: i128) -> String {
         self.named = nanos.max(self.named + 1);
         format!("{}.{:x}", note.about.name, self.named)
     }
 
     fn decide(&mut self, note: &Note, now: Duration) -> Decision {
-        if REMEMBERED < self.objects.len() {
+        if CACHE_LIMIT < self.objects.len() {
             self.objects.clear();
         }
+
         let object = self.hasher.hash_one((identity(&note.about), note.source));
         let (tokens, at) = self.objects.entry(object).or_insert((SPAM_BURST, now));
         let earned = now.saturating_sub(*at).as_secs_f64() / SPAM_REFILL.as_secs_f64();
@@ -331,22 +337,23 @@ impl Memory {
             return Decision::Drop;
         }
         *tokens -= 1.0;
+
         let content = self.content(note);
         match self.events.get_mut(&content) {
-            Some(made) if now.saturating_sub(made.at) < AGGREGATION => {
-                made.count += 1;
-                made.at = now;
-                Decision::Count { name: made.name.clone(), count: made.count }
+            Some(written) if now.saturating_sub(written.at) < AGGREGATION => {
+                written.count += 1;
+                written.at = now;
+                Decision::Count { name: written.name.clone(), count: written.count }
             }
             _ => Decision::Create,
         }
     }
 
-    fn made(&mut self, note: &Note, name: String, now: Duration) {
-        if REMEMBERED < self.events.len() {
+    fn record_written(&mut self, note: &Note, name: String, now: Duration) {
+        if CACHE_LIMIT < self.events.len() {
             self.events.clear();
         }
-        self.events.insert(self.content(note), Made { name, count: 1, at: now });
+        self.events.insert(self.content(note), Written { name, count: 1, at: now });
     }
 
     fn content(&self, note: &Note) -> u64 {
@@ -364,7 +371,8 @@ mod tests {
 
     pub(super) fn note(name: &str, message: &str) -> Note {
         let about = Reference { name: name.to_owned(), ..Reference::default() };
-        let (severity, reason) = (Severity::Normal, "Updated".to_owned());
+        let severity = Severity::Normal;
+        let reason = "Updated".to_owned();
         Note {
             about,
             severity,
@@ -377,37 +385,38 @@ mod tests {
 
     #[test]
     fn a_repeated_event_is_counted() {
-        let mut memory = Memory::default();
+        let mut correlator = Correlator::default();
         let at = Duration::from_secs;
-        assert_eq!(memory.decide(&note("a", "x"), at(0)), Decision::Create);
-        memory.made(&note("a", "x"), "a.1".to_owned(), at(0));
+        assert_eq!(correlator.decide(&note("a", "x"), at(0)), Decision::Create);
+        correlator.record_written(&note("a", "x"), "a.1".to_owned(), at(0));
         let counted = |count| Decision::Count { name: "a.1".to_owned(), count };
-        assert_eq!(memory.decide(&note("a", "x"), at(10)), counted(2));
-        assert_eq!(memory.decide(&note("a", "x"), at(599)), counted(3));
-        assert_eq!(memory.decide(&note("a", "y"), at(600)), Decision::Create, "another message");
-        assert_eq!(memory.decide(&note("b", "x"), at(600)), Decision::Create, "another object");
-        assert_eq!(memory.decide(&note("a", "x"), at(1199)), Decision::Create, "too long ago");
+        assert_eq!(correlator.decide(&note("a", "x"), at(10)), counted(2));
+        assert_eq!(correlator.decide(&note("a", "x"), at(599)), counted(3));
+        assert_eq!(correlator.decide(&note("a", "y"), at(600)), Decision::Create, "another message");
+        assert_eq!(correlator.decide(&note("b", "x"), at(600)), Decision::Create, "another object");
+        assert_eq!(correlator.decide(&note("a", "x"), at(1199)), Decision::Create, "too long ago");
     }
 
     #[test]
     fn events_of_one_instant_have_different_names() {
-        let mut memory = Memory::default();
-        let names = [0x10, 0x10, 0x20].map(|nanos| memory.name(&note("a", "x"), nanos));
+        let mut correlator = Correlator::default();
+        let names = [0x10, 0x10, 0x20].map(|nanos| correlator.name(&note("a", "x"), nanos));
         assert_eq!(names, ["a.10", "a.11", "a.20"]);
     }
 
     #[test]
     fn a_loud_object_is_cut_off() {
-        let mut memory = Memory::default();
-        let decide = |memory: &mut Memory, seconds: u64| {
-            memory.decide(&note("a", &seconds.to_string()), Duration::from_secs(seconds)) != Decision::Drop
+        let mut correlator = Correlator::default();
+        let decide = |correlator: &mut Correlator, seconds: u64| {
+            correlator.decide(&note("a", &seconds.to_string()), Duration::from_secs(seconds))
+                != Decision::Drop
         };
-        let passed = (0..30).filter(|second| decide(&mut memory, *second)).count();
+        let passed = (0..30).filter(|second| decide(&mut correlator, *second)).count();
         assert_eq!(passed, 25);
-        assert!(decide(&mut memory, 400), "one more is earned in five minutes");
-        assert!(!decide(&mut memory, 401));
+        assert!(decide(&mut correlator, 400), "one more is earned in five minutes");
+        assert!(!decide(&mut correlator, 401));
         assert_ne!(
-            memory.decide(&note("b", "x"), Duration::from_secs(401)),
+            correlator.decide(&note("b", "x"), Duration::from_secs(401)),
             Decision::Drop,
             "another object"
         );

@@ -36,7 +36,7 @@ impl Health {
         self.checks.write().push(Check { name: name.to_owned(), liveness: true, passes: Box::new(check) });
     }
 
-    /// The names of the checks that fail.
+    /// Returns the names of the checks that fail.
     pub fn failing(&self) -> Vec<String> {
         self.failing_among(|_| true)
     }
@@ -72,7 +72,7 @@ impl Health {
     }
 }
 
-/// Serves until `stop`. What is not given is answered with 404.
+/// Serves the probes and the metrics until `stop`. The paths of an argument that is `None` respond with 404.
 pub async fn serve(
     listener: TcpListener,
     health: Option<Arc<Health>>,
@@ -90,11 +90,11 @@ struct Endpoints {
 #[async_trait::async_trait]
 impl Handler for Endpoints {
     async fn handle(&self, request: Request<Bytes>) -> Reply {
-        answer(request.method(), request.uri().path(), self.health.as_deref(), self.metrics.as_deref())
+        respond(request.method(), request.uri().path(), self.health.as_deref(), self.metrics.as_deref())
     }
 }
 
-fn answer(method: &Method, path: &str, health: Option<&Health>, metrics: Option<&Registry>) -> Reply {
+fn respond(method: &Method, path: &str, health: Option<&Health>, metrics: Option<&Registry>) -> Reply {
     let (code, kind, body) = match (method, path, health, metrics) {
         (&Method::GET, "/healthz" | "/livez" | "/readyz", Some(health), _) => {
             let failing = health.failing_among(|check| check.liveness || path == "/readyz");
@@ -117,10 +117,11 @@ mod tests {
 
     #[test]
     fn answers() {
-        let (health, metrics) = (Health::default(), Registry::default());
+        let health = Health::default();
+        let metrics = Registry::default();
         health.add("informers", || true);
         let code = |health: Option<&Health>, metrics: Option<&Registry>, path: &str| {
-            answer(&Method::GET, path, health, metrics).status().as_u16()
+            respond(&Method::GET, path, health, metrics).status().as_u16()
         };
         let cases = [
             ("/healthz", 200, 404),
@@ -136,7 +137,7 @@ mod tests {
         health.add("leader", || false);
         assert_eq!(code(Some(&health), None, "/readyz"), 500);
         assert_eq!(code(Some(&health), None, "/healthz"), 200);
-        assert_eq!(answer(&Method::POST, "/healthz", Some(&health), None).status().as_u16(), 404);
+        assert_eq!(respond(&Method::POST, "/healthz", Some(&health), None).status().as_u16(), 404);
         health.add_liveness("controller", || false);
         for path in ["/healthz", "/livez", "/readyz"] {
             assert_eq!(code(Some(&health), None, path), 500, "{path}");

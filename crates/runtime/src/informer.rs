@@ -24,41 +24,41 @@ use crate::queue::core::backoff;
 
 const RETRY_BASE: Duration = Duration::from_secs(1);
 const RETRY_MAX: Duration = Duration::from_secs(30);
-/// How many objects one answer to a list of metadata holds: annotations alone may be 256 KiB for each, and one
+/// The number of objects in one page of a metadata list. Each object can have 256 KiB of annotations, and a whole
 /// page is in memory at a time.
 const METADATA_PAGE: u32 = 50;
 
-/// What is kept of one object.
+/// An object as it is cached: reduced to the part that the cache's owner needs.
 #[derive(Debug, Clone)]
 pub struct Kept<T> {
-    /// Its key.
+    /// The object's namespace and name.
     pub key: ObjectKey,
-    /// Its resourceVersion.
+    /// The object's resourceVersion.
     pub resource_version: String,
-    /// What the owner keeps.
+    /// The part of the object that is cached.
     pub object: T,
 }
 
-/// What a cache is fed from.
+/// The watch that feeds a cache.
 pub struct Source<S> {
     /// Plural of the resource, for the log.
     pub plural: &'static str,
-    /// What is there and what happens to it.
+    /// The stream of listed objects and of their later changes.
     pub events: S,
 }
 
 /// A change in the cache: the object before and after.
 #[derive(Debug)]
 pub struct Change<'a, T> {
-    /// The key.
+    /// The object's namespace and name.
     pub key: &'a ObjectKey,
-    /// What was kept before.
+    /// The cached object before the change, or `None` if it is new.
     pub old: Option<Arc<T>>,
-    /// What is kept now; `None` when the object is gone.
+    /// The cached object after the change, or `None` if it is gone.
     pub new: Option<Arc<T>>,
 }
 
-/// The cache.
+/// A cache of one resource's objects, each reduced to a `T`. [`Informer::update`] keeps it current.
 pub struct Informer<T> {
     objects: RwLock<BTreeMap<ObjectKey, (String, Arc<T>)>>,
     synced: watch::Sender<bool>,
@@ -79,17 +79,17 @@ impl<T> Default for Informer<T> {
 }
 
 impl<T> Informer<T> {
-    /// One object.
+    /// Returns the cached object with this key.
     pub fn get(&self, key: &ObjectKey) -> Option<Arc<T>> {
         self.objects.read().get(key).map(|(_, object)| object.clone())
     }
 
-    /// One object with its resourceVersion.
+    /// Returns the resourceVersion and the cached object with this key.
     pub fn get_versioned(&self, key: &ObjectKey) -> Option<(String, Arc<T>)> {
         self.objects.read().get(key).cloned()
     }
 
-    /// Everything of one namespace ("" for all), with its key, that `pick` keeps.
+    /// Calls `pick` for each object in `namespace` ("" for all), and collects the results that are `Some`.
     pub fn select<R>(&self, namespace: &str, pick: impl Fn(&ObjectKey, &Arc<T>) -> Option<R>) -> Vec<R> {
         let objects = self.objects.read();
         let start = ObjectKey::new(namespace, "");
@@ -100,12 +100,12 @@ impl<T> Informer<T> {
             .collect()
     }
 
-    /// How many objects are kept.
+    /// Returns the number of cached objects.
     pub fn len(&self) -> usize {
         self.objects.read().len()
     }
 
-    /// Whether nothing is kept.
+    /// Whether the cache has no objects.
     pub fn is_empty(&self) -> bool {
         self.objects.read().is_empty()
     }
@@ -115,7 +115,8 @@ impl<T> Informer<T> {
         *self.synced.borrow()
     }
 
-    /// Whether it has had a list, and its watch is known to be broken or catching up. Such a cache proves no absence.
+    /// Whether the cache has synced, but its watch is now broken or catching up. An object that is missing from a
+    /// stale cache may still exist.
     pub fn is_stale(&self) -> bool {
         self.has_synced() && self.is_behind.load(Ordering::Acquire)
     }
@@ -134,8 +135,8 @@ impl<T> Informer<T> {
         self.synced.send_replace(true);
     }
 
-    /// Puts an answer to one's own write into the cache, unless a newer state is there or the object is gone.
-    /// The watch event of that write then changes nothing.
+    /// Caches the response to the caller's own write, unless the cache has a newer version or lacks the object. The
+    /// watch event of that write then changes nothing.
     pub fn write_through(&self, kept: Kept<T>) {
         let mut objects = self.objects.write();
         if let Some(entry) = objects.get_mut(&kept.key)
@@ -168,8 +169,8 @@ impl<T> Informer<T> {
         self.objects.write().values_mut().for_each(|(version, _)| version.clear());
     }
 
-    /// Feeds the cache from `source` until `stop`; `keep` reduces an object (`None`: not of interest),
-    /// `changed` hears of each change after it is in the cache.
+    /// Feeds the cache from `source` until `stop`. `keep` reduces an object, or returns `None` if it is of no
+    /// interest. `changed` is called after each change of the cache.
     #[deprecated(note = "use `update`")]
     pub async fn run<K>(
         &self,
@@ -186,10 +187,11 @@ impl<T> Informer<T> {
                 () = stop.cancelled() => return,
                 event = events.next() => event,
             };
+
             match event {
                 None => return,
                 Some(Ok(event)) => {
-                    // A list is begun before it is known whether it can be had.
+                    // `Init` arrives before the list's request is sent, so it shows no success.
                     if !matches!(event, Event::Init) {
                         failures = 0;
                     }
@@ -209,8 +211,8 @@ impl<T> Informer<T> {
     }
 
     /// Feeds the cache until `events` end or fail, for a caller that has to know when it is current. Unlike in
-    /// [`Self::run`], `changed` hears of every listed object, even an unchanged one. `complete` is called after
-    /// each list.
+    /// [`Self::run`], `changed` is called for every listed object, even an unchanged one. `complete` is called
+    /// after each list.
     ///
     /// # Errors
     /// The first failure of the list or the watch. The cache keeps its content.
@@ -273,7 +275,8 @@ impl<T> Informer<T> {
         }
     }
 
-    /// A list is the truth even where it is older: the cluster may have been restored from a backup.
+    /// Caches a listed object even if its version is older, because the cluster may have been restored from a
+    /// backup.
     fn replace(&self, kept: Kept<T>, changed: &impl Fn(Change<'_, T>)) {
         let new = Arc::new(kept.object);
         let old = self.objects.write().insert(kept.key.clone(), (kept.resource_version.clone(), new.clone()));
@@ -282,6 +285,7 @@ impl<T> Informer<T> {
         }
     }
 
+    /// Caches an object from a watch event, unless the cache has that version or a newer one.
     fn put(&self, kept: Kept<T>, changed: &impl Fn(Change<'_, T>)) {
         let new = Arc::new(kept.object);
         let old = {
@@ -289,7 +293,7 @@ impl<T> Informer<T> {
             if let Some((version, _)) = objects.get(&kept.key)
                 && (*version == kept.resource_version || newer(version, &kept.resource_version))
             {
-                // The echo of a write of our own: nothing new.
+                // This is the event of a write that `write_through` has already cached.
                 return;
             }
             objects.insert(kept.key.clone(), (kept.resource_version, new.clone())).map(|(_, old)| old)
@@ -305,7 +309,7 @@ impl<T> Informer<T> {
     }
 }
 
-/// Whether resourceVersion `left` is newer than `right`; versions that are no numbers cannot be compared.
+/// Whether resourceVersion `left` is newer than `right`. It is false unless both are numbers.
 fn newer(left: &str, right: &str) -> bool {
     match (left.parse::<u64>(), right.parse::<u64>()) {
         (Ok(left), Ok(right)) => right < left,
@@ -313,18 +317,18 @@ fn newer(left: &str, right: &str) -> bool {
     }
 }
 
-fn report(plural: &str, error: watcher::Error, wait: Duration, loud: bool) {
+fn report(plural: &str, error: watcher::Error, wait: Duration, is_first: bool) {
     let seconds = wait.as_secs();
     let (what, why) = explain(error);
-    // 410: too old, which listing again mends. 404: not installed yet, which the program tells by itself.
-    if loud && !matches!(why.code, 404 | 410) {
+    // A new list fixes a 410. A 404 means that the CRD is not installed yet, which the program reports itself.
+    if is_first && !matches!(why.code, 404 | 410) {
         tracing::warn!(resource = plural, why = %why, seconds, "{what} failed; retrying");
     } else {
         tracing::debug!(resource = plural, why = %why, seconds, "{what} failed");
     }
 }
 
-/// What failed, and why; never what could not be decoded.
+/// Returns the activity that failed and its error, which never quotes a response.
 fn explain(error: watcher::Error) -> (&'static str, ApiError) {
     match error {
         watcher::Error::InitialListFailed(error) => ("listing", error.into()),
@@ -338,7 +342,7 @@ fn explain(error: watcher::Error) -> (&'static str, ApiError) {
     }
 }
 
-/// Whole objects of one namespace, or of all when it is "".
+/// Watches the complete objects of `resource` in `namespace`, or in all namespaces if that is empty.
 pub fn objects(
     client: kube::Client,
     resource: &Resource,
@@ -348,8 +352,8 @@ pub fn objects(
     Source { plural: resource.plural, events }
 }
 
-/// Metadata only of one namespace, or of all when it is "". The values stay with the API server: neither the
-/// list nor the watch carries them.
+/// Watches only the metadata of `resource` in `namespace`, or in all namespaces if that is empty. Neither the list
+/// nor the watch carries a Secret's values.
 pub fn metadata(
     client: kube::Client,
     resource: &Resource,
@@ -442,7 +446,8 @@ mod tests {
     #[expect(deprecated, reason = "it is released")]
     fn following_reports_whole_lists_and_ends_at_a_failure() {
         use Event::{Apply, Init, InitApply, InitDone};
-        let (informer, heard) = (Informer::default(), Mutex::new(Vec::new()));
+        let informer = Informer::default();
+        let heard = Mutex::new(Vec::new());
         feed(&informer, vec![Apply("a@1=x"), Apply("b@1=y")]);
         let failure = Err(watcher::Error::NoResourceVersion);
         let events = [Ok(Init), Ok(InitApply("a@1=x")), Ok(InitDone), failure, Ok(Apply("c@2=z"))];
@@ -454,7 +459,7 @@ mod tests {
     }
 
     #[test]
-    fn o3_the_echo_of_an_own_write_is_not_heard() {
+    fn the_watch_event_of_an_own_write_reports_no_change() {
         let informer = Informer::default();
         feed(&informer, vec![Event::Apply("a@1=x")]);
         informer.write_through(keep("a@5=mine").unwrap());

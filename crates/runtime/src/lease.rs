@@ -1,7 +1,7 @@
 //! Leader election on a Lease, with client-go's rules.
 //!
-//! [`judge`] is the rule; [`Election::run`] performs it. A leader that cannot
-//! renew within its deadline stops its work before anyone else may start.
+//! [`judge`] decides what a candidate does, and [`Election::run`] carries it out. A leader that cannot renew within
+//! its deadline stops its work before anyone else may start.
 
 mod term;
 
@@ -20,23 +20,23 @@ use crate::api::{Api, ApiError, LEASES, ObjectKey};
 use crate::metrics::Registry;
 use crate::outage::Outages;
 
-/// Names and times.
+/// The Lease of an election, this candidate's identity, and the timing.
 #[derive(Debug, Clone)]
 pub struct ElectionConfig {
-    /// The Lease.
+    /// The namespace and name of the Lease.
     pub lease: ObjectKey,
-    /// Who runs; different for every process.
+    /// This candidate's `holderIdentity`, which must differ for every process.
     pub identity: String,
     /// How long others wait after they last saw a renewal.
     pub lease_duration: Duration,
     /// How long a leader tries to renew before it steps down.
     pub renew_deadline: Duration,
-    /// The time between tries.
+    /// The time between attempts to acquire or renew the Lease.
     pub retry_period: Duration,
 }
 
 impl ElectionConfig {
-    /// How long one call may take: half of the deadline, as upstream's, so that there is time for another try.
+    /// How long one attempt may take. As upstream, it is half of the deadline, which leaves time for another.
     fn call_timeout(&self) -> Duration {
         self.renew_deadline / 2
     }
@@ -47,15 +47,15 @@ impl ElectionConfig {
         self.lease_duration - self.lease_duration.saturating_sub(self.renew_deadline) / 5
     }
 
-    /// Whether the three times fit together; client-go's rules and texts.
+    /// Checks that the three durations fit together, with client-go's rules and messages.
     ///
     /// # Errors
-    /// What does not.
+    /// The message of the first rule that is broken.
     pub fn check(&self) -> Result<(), String> {
         if self.lease_duration <= self.renew_deadline {
             return Err("leaseDuration must be greater than renewDeadline".to_owned());
         }
-        // So that the jitter of client-go's retries fits in.
+        // The factor leaves time for the jitter of client-go's retries.
         if self.renew_deadline <= self.retry_period.mul_f64(1.2) {
             return Err("renewDeadline must be greater than retryPeriod*JitterFactor".to_owned());
         }
@@ -69,22 +69,22 @@ impl ElectionConfig {
     }
 }
 
-/// Upstream's defaults for the three times.
+/// Upstream's defaults for the lease duration, the renew deadline and the retry period.
 pub const DEFAULT_TIMES: (Duration, Duration, Duration) =
     (Duration::from_secs(15), Duration::from_secs(10), Duration::from_secs(2));
 
 /// How an election ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Ended {
-    /// The process is to stop.
+    /// The process was asked to shut down.
     Shutdown,
     /// Leadership was lost; the process should end or run again.
     Lost,
-    /// The work came to its end by itself.
+    /// The leader's work ended by itself.
     Finished,
 }
 
-/// What was last seen of the Lease.
+/// The state of the Lease when it was last read or written.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 struct Seen {
     holder: String,
@@ -96,16 +96,16 @@ struct Seen {
     at: Duration,
 }
 
-/// What to do now.
+/// What a candidate does next about the Lease.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Verdict {
     /// There is no Lease.
     Create,
-    /// It is ours.
+    /// This candidate holds the Lease.
     Renew,
-    /// It is free, or its holder has been silent for too long.
+    /// The Lease is free, or its holder has not renewed it in time.
     Take,
-    /// Somebody else leads.
+    /// Another candidate holds the Lease.
     Wait,
 }
 
@@ -123,23 +123,23 @@ fn judge(seen: Option<&Seen>, me: &str, lease_duration: Duration, now: Duration)
     }
 }
 
-/// Takes part in an election.
+/// One candidate in a leader election.
 pub struct Election {
     config: ElectionConfig,
     api: Api,
     clock: Arc<dyn Clock>,
     seen: Option<Seen>,
     outages: Outages,
+    /// Whether the API server accepts this candidate's attempts, for [`Self::readiness`].
     usable: Arc<AtomicBool>,
     leads: Arc<AtomicBool>,
 }
 
 impl Election {
-    /// A candidate.
+    /// Creates a candidate. It sends no request before [`Self::run`].
     pub fn new(config: ElectionConfig, api: Api, clock: Arc<dyn Clock>) -> Self {
-        let (usable, leads) = Default::default();
         let outages = Outages::new("lease", clock.clone());
-        Self { config, api, clock, seen: None, outages, usable, leads }
+        Self { config, api, clock, seen: None, outages, usable: Arc::default(), leads: Arc::default() }
     }
 
     /// Reports `leader_election_master_status`, and the failures of the election.
@@ -147,7 +147,8 @@ impl Election {
         self.outages.export(registry);
         let help = "1 while this replica holds the Lease, otherwise 0.";
         let gauge = registry.gauge("leader_election_master_status", help, &["name"]);
-        let (name, leads) = (self.config.lease.name.clone(), self.leads.clone());
+        let name = self.config.lease.name.clone();
+        let leads = self.leads.clone();
         registry.on_render(move || gauge.set(&[&name], f64::from(leads.load(Ordering::Relaxed))));
     }
 
@@ -181,25 +182,29 @@ impl Election {
         };
         tracing::info!(lease = %self.config.lease, identity = self.config.identity, "leading");
         self.leads.store(true, Ordering::Relaxed);
+
         let stop = shutdown.child_token();
         let term = Term::new(self.clock.clone(), acquired.saturating_add(self.config.term()));
         let mut work = std::pin::pin!(term.clone().bind(async { work(stop.clone()).await }));
-        let lost = tokio::select! {
+        let lost_since = tokio::select! {
             biased;
             renewed = self.renew(acquired, &term) => Some(renewed),
             () = &mut work => None,
         };
-        let ended = match lost {
+
+        let ended = match lost_since {
             _ if shutdown.is_cancelled() => Ended::Shutdown,
             Some(_) => Ended::Lost,
             None => Ended::Finished,
         };
         stop.cancel();
         self.leads.store(false, Ordering::Relaxed);
-        let Some(renewed) = lost else {
+
+        let Some(renewed) = lost_since else {
             self.release().await;
             return ended;
         };
+
         tracing::error!(lease = %self.config.lease, "the lease could not be renewed: stepping down");
         let left = renewed.saturating_add(self.config.term()).saturating_sub(self.clock.monotonic());
         tokio::select! {
@@ -210,7 +215,8 @@ impl Election {
         ended
     }
 
-    /// Returns when the successful attempt began. No other candidate can have seen its write earlier.
+    /// Retries until the Lease is acquired. Returns the time at which the successful attempt began, since no other
+    /// candidate can have seen its write earlier.
     async fn acquire(&mut self) -> Duration {
         loop {
             let began = self.clock.monotonic();
@@ -241,18 +247,21 @@ impl Election {
         }
     }
 
-    /// One try; whether the Lease is ours afterwards. A server that does not answer in time is asked again later.
-    async fn attempt(&mut self, patience: Duration) -> bool {
+    /// Tries once to acquire or renew the Lease, and returns whether this candidate holds it. Records the result
+    /// for readiness and as an outage.
+    async fn attempt(&mut self, timeout: Duration) -> bool {
         let clock = self.clock.clone();
         let result = tokio::select! {
             result = self.try_acquire() => result,
-            () = clock.sleep(patience) => Err(ApiError::unreachable("the request timed out")),
+            () = clock.sleep(timeout) => Err(ApiError::unreachable("the request timed out")),
         };
+
         match result.as_ref().map_err(|error| error.code) {
             Ok(_) | Err(409) => self.usable.store(true, Ordering::Relaxed),
             Err(400..=407 | 422) => self.usable.store(false, Ordering::Relaxed),
             Err(_) => {}
         }
+
         let lease = self.config.lease.to_string();
         match &result {
             // A conflict only means that another candidate was faster.
@@ -264,11 +273,12 @@ impl Election {
 
     async fn try_acquire(&mut self) -> Result<bool, ApiError> {
         let lease: Option<Json> = self.api.get(&LEASES, &self.config.lease).await?;
-        self.look(lease.as_ref());
+        self.observe(lease.as_ref());
         let now = self.clock.now();
         let config = &self.config;
         let verdict =
             judge(self.seen.as_ref(), &config.identity, config.lease_duration, self.clock.monotonic());
+
         let written: Json = match (verdict, lease) {
             (Verdict::Wait, _) => return Ok(false),
             (Verdict::Create, _) | (_, None) => {
@@ -295,11 +305,13 @@ impl Election {
                 self.api.update(&LEASES, &config.lease, &lease, "").await?
             }
         };
-        self.look(Some(&written));
+
+        self.observe(Some(&written));
         Ok(true)
     }
 
-    fn look(&mut self, lease: Option<&Json>) {
+    /// Records the Lease's state, if its holder or its renewal time has changed.
+    fn observe(&mut self, lease: Option<&Json>) {
         let Some(lease) = lease else {
             self.seen = None;
             return;
@@ -338,8 +350,9 @@ impl Election {
         let body = json!({"spec": {
             "holderIdentity": "", "leaseDurationSeconds": 1, "renewTime": now, "acquireTime": now,
         }});
+
         let write = || async {
-            // Only if it is still ours.
+            // Another candidate may have taken the Lease meanwhile.
             let lease: Option<Json> = self.api.get(&LEASES, &self.config.lease).await?;
             let Some(lease) = lease else { return Ok(()) };
             if lease["spec"]["holderIdentity"] != self.config.identity.as_str() {
@@ -356,6 +369,7 @@ impl Election {
                 result => result,
             }
         };
+
         tokio::select! {
             result = write => if let Err(error) = result {
                 tracing::debug!(code = error.code, "the lease could not be released");
@@ -370,7 +384,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn o9_times_must_fit_together() {
+    fn times_must_fit_together() {
         let config = |lease, renew, retry| ElectionConfig {
             lease: ObjectKey::new("ns", "l"),
             identity: "me".to_owned(),
@@ -408,7 +422,7 @@ mod tests {
             ("ours, even when it is old", seen("me", seconds(0)), 500, Verdict::Renew),
             ("given up", seen("", seconds(0)), 1, Verdict::Take),
             ("another's", seen("other", seconds(0)), 14, Verdict::Wait),
-            ("another's, silent (O9)", seen("other", seconds(0)), 15, Verdict::Take),
+            ("another's, silent", seen("other", seconds(0)), 15, Verdict::Take),
         ];
         for (name, seen, now, expected) in cases {
             assert_eq!(judge(seen.as_ref(), "me", seconds(15), seconds(now)), expected, "{name}");

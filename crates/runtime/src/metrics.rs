@@ -1,7 +1,6 @@
 //! Counters, gauges and histograms, and the Prometheus text format.
 //!
-//! Absent on purpose: global state. A registry is made in the binary and handed
-//! to whoever counts.
+//! There is no global state. The binary creates a registry and passes it to each component.
 //!
 //! The `prometheus` crate encodes the output. The series are stored here because its collectors cannot
 //! take over counts that were made elsewhere ([`Family::replace`]).
@@ -58,11 +57,11 @@ impl std::fmt::Debug for Collector {
 /// What a family's numbers mean.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum Kind {
-    /// Goes up only.
+    /// A number that only increases.
     Counter,
-    /// Goes up and down.
+    /// A number that can increase and decrease.
     Gauge,
-    /// Observations by upper bound.
+    /// Counts of observations, in buckets with these upper bounds.
     Histogram(&'static [f64]),
 }
 
@@ -73,18 +72,18 @@ pub struct Family {
     help: &'static str,
     kind: Kind,
     labels: &'static [&'static str],
-    /// In the order of their label values. Found without making the values' copies: this is on the way
-    /// of every request.
+    /// The series, sorted by their label values. Every request looks one up, so a lookup does not copy the values.
     series: Mutex<Vec<(Labels, Slot)>>,
 }
 
 // A panic loses at most one observation. Types that count their work stay unwind safe.
 impl std::panic::RefUnwindSafe for Family {}
 
-/// A series that [`One`] may change without looking for it.
+/// A series that a [`One`] can change without looking it up.
 type Shared = Arc<Mutex<Series>>;
 
-/// A controller has several series for each object, so a plain number takes no allocation.
+/// The storage of one series. A controller has several series for each object, so a plain number takes no
+/// allocation.
 #[derive(Debug)]
 enum Slot {
     Number(f64),
@@ -119,7 +118,7 @@ impl Slot {
 struct Series {
     value: f64,
     count: u64,
-    /// How many observations are above the bound before and not above this one.
+    /// For each bound, the number of observations that are above the previous bound and not above this one.
     buckets: Vec<u64>,
 }
 
@@ -150,9 +149,9 @@ impl Series {
     }
 }
 
-/// One series of a family, for what counts very often: it is looked for at the first use only. It is not
-/// shown before. Not for families of which series are removed or replaced: what this one counts then is
-/// shown no more.
+/// A handle to one series of a family, for hot paths. The series is looked up, and created, only at the first use.
+///
+/// Do not use it for a family whose series are removed or replaced: what the handle counts afterwards is not shown.
 #[derive(Debug)]
 pub struct One {
     family: Arc<Family>,
@@ -180,17 +179,18 @@ impl One {
     }
 }
 
-/// All series of a family as they are at a moment: numbers that are counted elsewhere.
+/// A snapshot of series that are counted elsewhere, for [`Family::replace`].
 #[derive(Debug, Default)]
 pub struct Counted(Vec<(Labels, Slot)>);
 
 impl Counted {
-    /// A counter or gauge.
+    /// Adds a series of a counter or gauge.
     pub fn number(&mut self, labels: &[&str], value: f64) {
         self.0.push((Labels::new(labels), Slot::Number(value)));
     }
 
-    /// A histogram: how many observations there are up to each bound, and in all, and their sum.
+    /// Adds a series of a histogram. `buckets` has the cumulative count for each bound, and `count` and `sum` cover
+    /// all observations.
     pub fn observed(&mut self, labels: &[&str], buckets: Vec<u64>, count: u64, sum: f64) {
         let mut before = 0;
         let each =
@@ -201,7 +201,7 @@ impl Counted {
 }
 
 impl Registry {
-    /// A counter; the same family when it was asked for before.
+    /// Registers a counter, or returns the family that already has this name.
     pub fn counter(
         &self,
         name: &'static str,
@@ -211,7 +211,7 @@ impl Registry {
         self.family(name, help, labels, Kind::Counter)
     }
 
-    /// A gauge; the same family when it was asked for before.
+    /// Registers a gauge, or returns the family that already has this name.
     pub fn gauge(
         &self,
         name: &'static str,
@@ -221,7 +221,7 @@ impl Registry {
         self.family(name, help, labels, Kind::Gauge)
     }
 
-    /// A histogram; the same family when it was asked for before.
+    /// Registers a histogram, or returns the family that already has this name.
     pub fn histogram(
         &self,
         name: &'static str,
@@ -244,7 +244,7 @@ impl Registry {
         family.series.lock().iter().map(|(_, slot)| slot.read(|series| series.value)).collect()
     }
 
-    /// Everything in the Prometheus text format.
+    /// Returns all metrics in the Prometheus text format.
     pub fn render(&self) -> String {
         self.collectors.read().iter().for_each(|collector| collector.0());
         let mut out = String::new();
@@ -272,12 +272,12 @@ impl Registry {
 }
 
 impl Family {
-    /// Adds one.
+    /// Adds one to the series with these label values.
     pub fn increment(&self, labels: &[&str]) {
         self.add(labels, 1.0);
     }
 
-    /// Adds `amount`.
+    /// Adds `amount` to the series with these label values.
     pub fn add(&self, labels: &[&str], amount: f64) {
         self.with(labels, |slot| slot.change(|value| *value += amount));
     }
@@ -293,18 +293,19 @@ impl Family {
         self.with(labels, |slot| slot.share().lock().observe(bounds, value));
     }
 
-    /// The series with these label values.
+    /// Returns a handle to the series with these label values.
     pub fn one(self: &Arc<Self>, labels: &[&str]) -> One {
         One { family: Arc::clone(self), labels: Labels::new(labels), series: OnceLock::new() }
     }
 
-    /// The present number (a histogram's sum); 0 for label values that were never used.
+    /// Returns the value of a series, which for a histogram is its sum. It is 0 for label values that were never
+    /// used.
     pub fn value(&self, labels: &[&str]) -> f64 {
         let series = self.series.lock();
         position(&series, labels).map_or(0.0, |index| series[index].1.read(|series| series.value))
     }
 
-    /// Drops the series whose label values `gone` says yes to.
+    /// Drops the series for whose label values `gone` returns true.
     pub fn remove(&self, gone: impl Fn(&[String]) -> bool) {
         self.series.lock().retain(|(labels, _)| !gone(&Vec::from_iter(labels.values().map(str::to_owned))));
     }
@@ -317,32 +318,33 @@ impl Family {
         series.drain(start..start + count);
     }
 
-    /// Puts numbers that are counted elsewhere in the place of all that is there.
+    /// Replaces all series with a snapshot of numbers that are counted elsewhere.
     pub fn replace(&self, Counted(mut series): Counted) {
         series.sort_by(|one, other| one.0.cmp(&other.0));
         *self.series.lock() = series;
     }
 
-    fn with<T>(&self, labels: &[&str], use_it: impl FnOnce(&mut Slot) -> T) -> T {
+    fn with<T>(&self, labels: &[&str], access: impl FnOnce(&mut Slot) -> T) -> T {
         debug_assert_eq!(labels.len(), self.labels.len(), "{}", self.name);
         let mut series = self.series.lock();
         let index = position(&series, labels).unwrap_or_else(|index| {
             series.insert(index, (Labels::new(labels), Slot::Number(0.0)));
             index
         });
-        use_it(&mut series[index].1)
+        access(&mut series[index].1)
     }
 
     fn render(&self, out: &mut String) {
         let metric = |(labels, slot): &(Labels, Slot)| slot.read(|series| self.metric(labels, series));
         let mut metrics: Vec<_> = self.series.lock().iter().map(metric).collect();
         if metrics.is_empty() {
-            // As the originals: a metric with labels is not shown before it has a series, one without is.
+            // As upstream, a metric without labels is always shown, and one with labels only once it has a series.
             if !self.labels.is_empty() {
                 return;
             }
             metrics.push(self.metric(&Labels::new(&[]), &Series::default()));
         }
+
         let mut family = proto::MetricFamily::default();
         family.set_name(self.name.to_owned());
         family.set_help(self.help.to_owned());
@@ -352,6 +354,7 @@ impl Family {
             Kind::Histogram(_) => proto::MetricType::HISTOGRAM,
         });
         family.set_metric(metrics);
+
         match (TextEncoder::new().encode_to_string(&[family]), self.kind) {
             (Ok(text), Kind::Histogram(bounds)) => out.push_str(&with_go_bounds(text, bounds)),
             (Ok(text), _) => out.push_str(&text),
@@ -366,6 +369,7 @@ impl Family {
             label.set_value(value.to_owned());
             label
         });
+
         let mut metric = proto::Metric::from_label(labels.collect());
         match self.kind {
             Kind::Counter => {
@@ -384,7 +388,8 @@ impl Family {
     }
 }
 
-/// A bound is part of a series' identity, so it needs Go's spelling: `5e-06`, not `0.000005`.
+/// Rewrites the `le` labels in Go's spelling (`5e-06`, not `0.000005`), because a bound is part of a series'
+/// identity.
 fn with_go_bounds(text: String, bounds: &[f64]) -> String {
     let spellings = bounds.iter().map(|bound| (bound.to_string(), go_float(*bound)));
     spellings
@@ -392,7 +397,7 @@ fn with_go_bounds(text: String, bounds: &[f64]) -> String {
         .fold(text, |text, (rust, go)| text.replace(&format!("le=\"{rust}\"}}"), &format!("le=\"{go}\"}}")))
 }
 
-/// Where the series with these label values is, or belongs.
+/// Returns the index of the series with these label values, or else the index at which to insert it.
 fn position(series: &[(Labels, Slot)], labels: &[&str]) -> Result<usize, usize> {
     series.binary_search_by(|(known, _)| known.compare(labels))
 }

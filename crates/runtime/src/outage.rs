@@ -37,7 +37,7 @@ pub enum Cause {
     Webhook,
     /// Any other HTTP 5xx.
     ServerError,
-    /// Only the error's message says more.
+    /// Any other failure, which only the error's message describes.
     Other,
 }
 
@@ -83,12 +83,13 @@ struct Shared {
 }
 
 impl Outages {
-    /// Logs the outage of each subject.
+    /// Creates a record in which each subject's outage is logged separately.
     pub fn new(activity: &'static str, clock: Arc<dyn Clock>) -> Self {
         Self(Arc::new(Shared { activity, clock, ongoing: Mutex::default(), gauge: OnceLock::new() }))
     }
 
-    /// For subjects that use one server. Of those with the same error, the first logs the start and the last the end.
+    /// Creates a record for subjects that use one server. Among subjects with the same error, only the first logs
+    /// the start of the outage, and only the last its end.
     pub fn grouped(activity: &'static str, clock: Arc<dyn Clock>) -> Self {
         let outages = Self::new(activity, clock);
         outages.0.ongoing.lock().is_grouped = true;
@@ -102,7 +103,7 @@ impl Outages {
         self.0.gauge.get_or_init(|| registry.gauge("coffer_failing_since_timestamp_seconds", help, labels));
     }
 
-    /// [`Self::export`], for a new value.
+    /// Calls [`Self::export`] and returns `self`, for chaining.
     #[must_use]
     pub fn exported(self, registry: &Registry) -> Self {
         self.export(registry);
@@ -117,7 +118,7 @@ impl Outages {
         }
     }
 
-    /// Records a failed request to the API server, and logs it if it is news.
+    /// Records a failed request to the API server, and logs it unless the error was logged recently.
     pub fn failed(&self, subject: &str, error: &ApiError) {
         self.failed_with(subject, Cause::of(error), &error.message);
     }
@@ -205,15 +206,15 @@ struct Ongoing {
 
 struct Outage {
     since: Timestamp,
-    /// The same moment on the monotonic clock.
+    /// The start of the outage on the monotonic clock.
     began: Duration,
     cause: Cause,
-    /// The last errors that the log has for it, with their times.
+    /// The last errors that were logged for this outage, with their times.
     logged: VecDeque<(Duration, String)>,
 }
 
 impl Ongoing {
-    /// Returns whether the error should be logged.
+    /// Records a failure, and returns whether its error should be logged.
     fn fail(&mut self, subject: &str, cause: Cause, error: &str, clock: &dyn Clock) -> bool {
         let now = clock.monotonic();
         let is_shared = self.group_has(error);
@@ -232,11 +233,11 @@ impl Ongoing {
         !is_shared
     }
 
-    /// Returns when the outage began, if its end should be logged.
+    /// Ends an outage. Returns when it began, if its end should be logged.
     fn end(&mut self, subject: &str) -> Option<Duration> {
         let outage = self.by_subject.remove(subject)?;
-        let goes_on = outage.logged.iter().all(|(_, error)| self.group_has(error));
-        (!goes_on).then_some(outage.began)
+        let continues_in_group = outage.logged.iter().all(|(_, error)| self.group_has(error));
+        (!continues_in_group).then_some(outage.began)
     }
 
     fn group_has(&self, error: &str) -> bool {

@@ -20,9 +20,9 @@ pub struct SystemRandom {
 
 struct Batch {
     bytes: [u8; BATCH],
-    /// Where the bytes begin that nobody has got yet.
+    /// The offset of the first byte that has not been handed out.
     next: usize,
-    /// The process that fetched the batch: a child made by fork(2) must not hand out the same bytes.
+    /// The ID of the process that fetched the batch. A child created by fork(2) must not hand out the same bytes.
     process: u32,
 }
 
@@ -51,15 +51,17 @@ impl Random for SystemRandom {
         if LARGEST_FROM_BATCH < buffer.len() {
             return getrandom::fill(buffer).map_err(|_| RandomError);
         }
+
         let mut batch = self.batch.lock();
         let process = std::process::id();
         if batch.process != process || BATCH - batch.next < buffer.len() {
-            // Nothing of a half filled batch may be handed out.
+            // If the call fails, no byte of the partly filled batch may be handed out.
             batch.next = BATCH;
             getrandom::fill(&mut batch.bytes).map_err(|_| RandomError)?;
             batch.next = 0;
             batch.process = process;
         }
+
         let (from, to) = (batch.next, batch.next + buffer.len());
         buffer.copy_from_slice(&batch.bytes[from..to]);
         batch.bytes[from..to].fill(0);

@@ -1,4 +1,4 @@
-//! Values that follow the certificate files from which they are built.
+//! Values that are rebuilt when their certificate files change.
 
 use std::fmt;
 use std::path::PathBuf;

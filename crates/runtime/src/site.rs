@@ -16,20 +16,20 @@ const MARKER: &str = "etcd-sync";
 const POLL: Duration = Duration::from_secs(2);
 const FORBIDDEN_POLL: Duration = Duration::from_secs(30);
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
-/// Bounds the effect of a connection that died silently.
+/// The longest wait for a watch, which bounds the effect of a connection that died silently.
 const WATCH_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// What the ConfigMap `kube-public/etcd-sync` says about a cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Site {
-    /// It does not exist.
+    /// The ConfigMap does not exist, so this is the active site.
     Active,
-    /// It exists.
+    /// The ConfigMap exists, so this is the standby site.
     Standby,
-    /// The caller may not read it. Roles that predate it must keep working, so this permits writes.
+    /// The caller may not read the ConfigMap. Roles that predate it must keep working, so this permits writes.
     Forbidden,
-    /// It could not be read.
+    /// The ConfigMap could not be read for another reason.
     Unknown(ApiError),
 }
 
@@ -70,9 +70,11 @@ impl Site {
         matches!(self, Self::Active | Self::Forbidden)
     }
 
-    /// Reports every read of the marker. Without the permission to watch it, this polls.
+    /// Passes the result of every read of the marker to `report`, forever. Without the permission to watch the
+    /// marker, this polls.
     pub async fn follow(api: &Api, clock: &dyn Clock, mut report: impl FnMut(&Self)) -> Infallible {
-        let (mut was_standby, mut watched) = (false, false);
+        let mut was_standby = false;
+        let mut watched = false;
         loop {
             let site = match Self::read(api, clock).await {
                 // Losing a permission is no promotion.
@@ -81,6 +83,8 @@ impl Site {
             };
             was_standby = site == Self::Standby || (was_standby && site != Self::Active);
             report(&site);
+
+            // A watch is followed by a pause, so that one that fails at once causes no busy loop.
             watched = site == Self::Active && !watched;
             let pause = if site == Self::Forbidden { FORBIDDEN_POLL } else { POLL };
             tokio::select! {
@@ -91,7 +95,8 @@ impl Site {
     }
 }
 
-/// A kube-apiserver that is starting denies every request, even discovery, and then some until its informers have synced.
+/// Whether the API server's denials can be trusted. One that is starting denies every request, even discovery, and
+/// then some until its informers have synced.
 async fn has_loaded_roles(api: &Api) -> bool {
     for path in ["/readyz", "/apis"] {
         let Ok(request) = http::Request::get(path).body(Vec::new()) else { break };

@@ -22,7 +22,7 @@ impl Rate {
     }
 }
 
-/// The default one is full. Every call for one bucket has to pass the same rate, and the monotonic time.
+/// A token bucket, which starts full. Every call for one bucket has to pass the same rate, and the monotonic time.
 #[derive(Debug, Default)]
 pub struct TokenBucket {
     /// When all tokens will be back.

@@ -18,7 +18,7 @@ pub(super) const RELOAD: Duration = Duration::from_secs(60);
 pub(super) struct Credentials {
     pub(super) tls: Tls,
     pub(super) authorization: Option<HeaderValue>,
-    /// When to load them again; `None` for only after a 401.
+    /// When to load the credentials again. With `None`, they are reloaded only after a 401.
     pub(super) expires: Option<Timestamp>,
     pub(super) from_plugin: bool,
 }
@@ -26,7 +26,7 @@ pub(super) struct Credentials {
 impl Credentials {
     pub(super) async fn load(config: &Config, clock: &dyn Clock) -> Result<Self, String> {
         let Config { cluster, user, .. } = config;
-        let authority = material(
+        let authority = data_or_file(
             "certificate-authority",
             &cluster.certificate_authority,
             &cluster.certificate_authority_data,
@@ -37,13 +37,15 @@ impl Credentials {
             expires: clock.now().checked_add(RELOAD).ok(),
             from_plugin: false,
         };
+
         if let Some(chain) =
-            material("client-certificate", &user.client_certificate, &user.client_certificate_data)?
+            data_or_file("client-certificate", &user.client_certificate, &user.client_certificate_data)?
         {
-            let key = material("client-key", &user.client_key, &user.client_key_data)?;
+            let key = data_or_file("client-key", &user.client_key, &user.client_key_data)?;
             credentials.tls.identity =
                 Some((chain, key.ok_or("the client certificate has no client-key")?.into()));
         }
+
         // As in kubectl, any other credential takes precedence over the plugin.
         if let Some(exec) = &user.exec
             && credentials.authorization.is_none()
@@ -57,7 +59,7 @@ impl Credentials {
 }
 
 /// Reads `FIELD-data`, or else the file that `FIELD` names.
-fn material(field: &str, path: &str, data: &str) -> Result<Option<Vec<u8>>, String> {
+fn data_or_file(field: &str, path: &str, data: &str) -> Result<Option<Vec<u8>>, String> {
     match (path, data) {
         ("", "") => Ok(None),
         // The path is not shown: people paste the key itself into this field.
@@ -71,8 +73,9 @@ fn material(field: &str, path: &str, data: &str) -> Result<Option<Vec<u8>>, Stri
     }
 }
 
+/// Builds the `Authorization` header from the user's token file, token, password or OIDC token, in that order.
 fn authorization(user: &User) -> Result<Option<HeaderValue>, String> {
-    match material("tokenFile", &user.token_file, "") {
+    match data_or_file("tokenFile", &user.token_file, "") {
         Ok(Some(token)) if !token.trim_ascii().is_empty() => {
             return bearer(&String::from_utf8_lossy(&token)).map(Some);
         }

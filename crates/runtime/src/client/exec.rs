@@ -67,11 +67,14 @@ impl Exec {
             .map_err(|reason| format!("the exec plugin {} {reason}", self.command))
     }
 
+    /// Runs the plugin and returns its standard output. An error continues the sentence "the exec plugin COMMAND
+    /// …".
     async fn output(&self, config: &Config, authority: Option<&[u8]>) -> Result<Vec<u8>, String> {
         let interactive = config.interactive && self.interactive_mode != "Never";
         if !interactive && self.interactive_mode == "Always" {
             return Err("needs a terminal on standard input".to_owned());
         }
+
         let mut info = json!({"kind": "ExecCredential", "apiVersion": self.api_version, "spec": {"interactive": interactive}});
         if self.provide_cluster_info {
             info["spec"]["cluster"] = cluster_info(&config.cluster, authority);
@@ -80,6 +83,7 @@ impl Exec {
             let hint = self.install_hint.replace(|one: char| one.is_control() && one != '\n', "");
             format!("cannot be run: {error}\n{hint}").trim_end().to_owned()
         };
+
         // Standard error is inherited: plugins print their login prompts there.
         let mut child = tokio::process::Command::new(&self.command)
             .args(&self.args)
@@ -90,16 +94,19 @@ impl Exec {
             .kill_on_drop(true)
             .spawn()
             .map_err(failed)?;
+
         let mut output = Vec::new();
         let mut stdout = child.stdout.take().ok_or("has no standard output")?.take(OUTPUT_LIMIT + 1);
         stdout.read_to_end(&mut output).await.map_err(failed)?;
         if stdout.limit() == 0 {
             return Err(format!("printed more than {OUTPUT_LIMIT} bytes"));
         }
+
         let status = child.wait().await.map_err(failed)?;
         if status.success() { Ok(output) } else { Err(format!("failed with {status}")) }
     }
 
+    /// Parses the ExecCredential that the plugin printed into `credentials`.
     fn accept(&self, output: &[u8], credentials: &mut Credentials) -> Result<(), String> {
         let output = document(output).unwrap_or_default();
         if output["apiVersion"] != *self.api_version {

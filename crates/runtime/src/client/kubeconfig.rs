@@ -112,9 +112,11 @@ impl Kubeconfig {
                 .map_err(|error| format!("{} has the wrong type", error.path()))?,
             _ => return Err("it is not a YAML or JSON object".to_owned()),
         };
+
         if !matches!((file.api_version.as_str(), file.kind.as_str()), ("" | "v1", "" | "Config")) {
             return Err("it must have apiVersion v1 and kind Config".to_owned());
         }
+
         for list in [&mut file.clusters, &mut file.contexts, &mut file.users] {
             list.sort_by(|left, right| left.name.cmp(&right.name));
             if let Some(pair) = list.windows(2).find(|pair| pair[0].name == pair[1].name) {
@@ -154,12 +156,13 @@ impl User {
     }
 
     pub(super) fn validate(&self) -> Result<(), String> {
-        let token = !self.token.is_empty() || !self.token_file.is_empty();
-        if token && !(self.username.is_empty() && self.password.is_empty()) {
+        let has_token = !self.token.is_empty() || !self.token_file.is_empty();
+        if has_token && !(self.username.is_empty() && self.password.is_empty()) {
             return Err("its user has both a token and a username or password".to_owned());
         }
-        let details = !(self.as_uid.is_empty() && self.as_groups.is_empty() && self.as_user_extra.is_empty());
-        if details && self.as_user.is_empty() {
+        let has_impersonation_details =
+            !(self.as_uid.is_empty() && self.as_groups.is_empty() && self.as_user_extra.is_empty());
+        if has_impersonation_details && self.as_user.is_empty() {
             return Err("as-uid, as-groups and as-user-extra require \"as\"".to_owned());
         }
         match (&self.exec, &self.auth_provider) {

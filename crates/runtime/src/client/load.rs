@@ -10,10 +10,10 @@ use reqwest::Url;
 use super::kubeconfig::{Cluster, Entry, Kubeconfig, User};
 use super::{Config, ConfigError, Sources};
 
-/// The largest kubeconfig or credential file: room for thousands of clusters.
+/// The size limit of a kubeconfig or credential file, which is enough for thousands of clusters.
 const FILE_LIMIT: u64 = 64 * 1024 * 1024;
 
-/// Between the files in `KUBECONFIG`.
+/// The separator between the files in `KUBECONFIG`.
 const SEPARATOR: &str = if cfg!(windows) { ";" } else { ":" };
 /// The variables that can name the directory of `.kube`.
 const HOMES: &[&str] = if cfg!(windows) { &["HOME", "USERPROFILE"] } else { &["HOME"] };
@@ -34,11 +34,13 @@ impl Sources {
             let file = Kubeconfig::parse(&bytes, path.parent().unwrap_or(path)).map_err(invalid)?;
             merged.get_or_insert_default().merge(file);
         }
+
         let path = paths.iter().map(|path| path.to_string_lossy()).collect::<Vec<_>>().join(SEPARATOR);
         let context = self.context.as_deref().filter(|name| !name.is_empty());
-        let empty =
+        let is_empty =
             merged.as_ref().is_none_or(|file| file.clusters.is_empty() && file.current_context.is_empty());
-        match (self.pod().filter(|_| empty && context.is_none() && self.explicit().is_none()), merged) {
+        let may_use_pod = is_empty && context.is_none() && self.explicit().is_none();
+        match (self.pod().filter(|_| may_use_pod), merged) {
             (Some((cluster, user)), _) => self.config(cluster, user, ""),
             (None, Some(file)) => self.select(&file, context.unwrap_or(&file.current_context)),
             (None, None) => return Err(ConfigError::Absent(path)),
@@ -92,6 +94,7 @@ impl Sources {
             let User { as_user, as_uid, as_groups, as_user_extra, .. } = user;
             user = User { as_user, as_uid, as_groups, as_user_extra, ..User::default() };
         }
+
         let proxies = Arc::new(match cluster.proxy_url.as_str() {
             "" => Proxies::from_variables(|name| self.variables.get(name).cloned()),
             url => Proxies::fixed(url).map_err(|error| error.to_string())?,
@@ -100,6 +103,7 @@ impl Sources {
             "" => self.pod_namespace().unwrap_or_else(|| "default".to_owned()),
             named => named.to_owned(),
         };
+
         let interactive = self.interactive;
         Ok(Config {
             namespace,
@@ -116,9 +120,10 @@ impl Sources {
         })
     }
 
+    /// Returns the cluster and the service account of the pod that this process runs in, if any.
     fn pod(&self) -> Option<(Cluster, User)> {
-        let (host, port) =
-            (self.variable("KUBERNETES_SERVICE_HOST")?, self.variable("KUBERNETES_SERVICE_PORT")?);
+        let host = self.variable("KUBERNETES_SERVICE_HOST")?;
+        let port = self.variable("KUBERNETES_SERVICE_PORT")?;
         let file = |name| {
             let path = self.service_account_dir.join(name);
             path.is_file().then(|| path.to_string_lossy().into_owned())
@@ -167,7 +172,7 @@ fn find<'a>(list: &'a [Entry], name: &str) -> Option<&'a Entry> {
     list.iter().find(|entry| entry.name == name)
 }
 
-/// kubectl reads `HOST:PORT` as plain HTTP.
+/// Parses a cluster's `server`. As in kubectl, `HOST:PORT` means plain HTTP.
 fn server_url(server: &str) -> Result<Url, String> {
     if server.is_empty() {
         return Err("its cluster has no server".to_owned());

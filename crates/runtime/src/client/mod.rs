@@ -78,7 +78,8 @@ pub struct Config {
     proxies: Arc<Proxies>,
     interactive: bool,
     requests: Option<Arc<Family>>,
-    /// Selects the same context again, for renewed credentials. `None` if they are not from a kubeconfig.
+    /// The sources that select the same context again, to read renewed credentials. `None` if the credentials are
+    /// not from a kubeconfig.
     origin: Option<Arc<Sources>>,
 }
 
@@ -101,7 +102,7 @@ impl Config {
         Self { requests: Some(requests), ..self }
     }
 
-    /// Lets a request fail after this silence. Zero means never.
+    /// Makes a request fail once the server has sent nothing for `silence`. Zero disables the timeout.
     #[must_use]
     pub fn with_timeout(self, silence: Duration) -> Self {
         Self { deadline: !silence.is_zero(), silence, ..self }
@@ -110,12 +111,13 @@ impl Config {
     /// Acts as `user` in `groups`, instead of whoever the kubeconfig impersonates.
     #[must_use]
     pub fn impersonating(self, user: &str, groups: &[String]) -> Self {
-        let (as_user, as_groups) = (user.to_owned(), groups.to_vec());
+        let as_user = user.to_owned();
+        let as_groups = groups.to_vec();
         let (as_uid, as_user_extra) = Default::default();
         Self { user: User { as_user, as_groups, as_uid, as_user_extra, ..self.user }, ..self }
     }
 
-    /// The same server without any identity.
+    /// Returns a configuration for the same server, without any identity.
     pub fn anonymous(&self) -> Self {
         let mut server = self.server.clone();
         // Both fail only for URLs without a host.
@@ -123,7 +125,7 @@ impl Config {
         Self { server, user: User::default(), origin: None, ..self.clone() }
     }
 
-    /// The same credentials for another server of the cluster. `None` unless `url` is an HTTPS URL.
+    /// Uses the same credentials for another server of the cluster. Returns `None` unless `url` is an HTTPS URL.
     pub fn with_server(self, url: &str) -> Option<Self> {
         let server = reqwest::Url::parse(url).ok().filter(|url| url.scheme() == "https")?;
         Some(Self { server, ..self })

@@ -29,7 +29,8 @@ pub(super) struct Pool {
 pub(super) struct Connection {
     pub(super) client: Arc<reqwest::Client>,
     pub(super) lifetime: Lifetime,
-    /// A watch would keep it open beside its replacement, so only a failure replaces it.
+    /// Whether a watch has used the connection. A watch would keep it open alongside its replacement, so only a
+    /// failure replaces it.
     has_watched: bool,
 }
 
@@ -43,16 +44,20 @@ impl Pool {
                 HttpsError::Invalid("the certificate authority has no PEM certificate".to_owned())
             })?
         };
-        let (mut url, mut proxies, mut dial) = (config.server.clone(), config.proxies.clone(), None);
-        let direct = proxies.select(&url)?.is_none();
+
+        let mut url = config.server.clone();
+        let mut proxies = config.proxies.clone();
+        let mut dial = None;
+        let is_direct = proxies.select(&url)?.is_none();
         if !name.is_empty() && url.scheme() == "https" {
             trust = trust.with_server_name(name)?;
             // Gateways route by SNI, which reqwest takes from the URL.
-            if direct && name.parse::<IpAddr>().is_err() && url.set_host(Some(name)).is_ok() {
+            if is_direct && name.parse::<IpAddr>().is_err() && url.set_host(Some(name)).is_ok() {
                 dial = config.server.host_str().map(str::to_owned);
                 proxies = Arc::default();
             }
         }
+
         let tls = client_config(trust, tls.identity.as_ref().map(|(chain, key)| (&chain[..], key.expose())))?;
         Ok(Self {
             base: url.as_str().trim_end_matches('/').to_owned(),
@@ -66,12 +71,18 @@ impl Pool {
     /// Returns a connection with a free stream at the monotonic time `now`.
     pub(super) fn connection(&self, is_watch: bool, now: Duration) -> Result<Connection, HttpsError> {
         let mut connections = self.connections.lock();
-        connections
-            .retain(|it| if it.has_watched { !it.lifetime.has_failed() } else { !it.lifetime.is_over(now) });
+        connections.retain(|connection| {
+            if connection.has_watched {
+                !connection.lifetime.has_failed()
+            } else {
+                !connection.lifetime.is_over(now)
+            }
+        });
         if let Some(open) = connections.iter_mut().find(|it| Arc::strong_count(&it.client) <= STREAMS) {
             open.has_watched |= is_watch;
             return Ok(open.clone());
         }
+
         // The connection's window covers all streams, so an unread watch stalls no other request.
         let builder = self
             .builder(self.tls.clone())

@@ -9,7 +9,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::token_bucket::{Rate, TokenBucket};
 
-/// A token bucket, as in client-go.
+/// A limit on a client's requests, which works like client-go's token bucket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RateLimit {
     /// The time in which one token is earned.

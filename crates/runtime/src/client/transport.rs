@@ -47,11 +47,13 @@ pub(super) struct Transport {
     login: Arc<Mutex<Arc<Login>>>,
 }
 
+/// One set of loaded credentials, with the connections that use them.
 struct Login {
-    /// What the credentials were loaded from. It outlasts a kubeconfig that has become invalid.
+    /// The configuration that the credentials were loaded from. It stays in use if the kubeconfig becomes invalid.
     config: Config,
     credentials: Credentials,
     pool: Arc<Pool>,
+    /// Whether the server has responded to these credentials with 401, so that they must be reloaded.
     rejected: AtomicBool,
 }
 
@@ -79,6 +81,8 @@ impl Transport {
         Ok(Arc::new(Self { config, clock, impersonation, is_silent: false.into(), login }))
     }
 
+    /// Sends a request. Repeats it after a broken connection, after a 401 if the credentials have changed since,
+    /// and after a response with `Retry-After`.
     pub(super) async fn send(
         self: Arc<Self>,
         request: Request<kube::client::Body>,
@@ -88,6 +92,7 @@ impl Transport {
         let limit = request.extensions().get::<FewRetries>().map_or(RETRIES, |_| FEW_RETRIES);
         let mut retries = if self.config.retry { limit } else { 0 };
         let mut refreshed = false;
+
         loop {
             let login = self.login().await?;
             let response = match self.attempt(&login, &request).await {
@@ -98,6 +103,7 @@ impl Transport {
                 }
                 result => result?,
             };
+
             if response.status() == StatusCode::UNAUTHORIZED && !refreshed {
                 refreshed = true;
                 login.rejected.store(true, Ordering::Relaxed);
@@ -105,19 +111,22 @@ impl Transport {
                     continue;
                 }
             }
+
             let Some(delay) = retry_delay(&response).filter(|_| 0 < retries) else { return Ok(response) };
             retries -= 1;
             self.clock.sleep(delay).await;
         }
     }
 
+    /// Returns the current credentials, after reloading them if they have expired or were rejected.
     async fn login(self: &Arc<Self>) -> Result<Arc<Login>, BoxError> {
         let mut login = self.login.clone().lock_owned().await;
         let expired = login.credentials.expires.is_some_and(|expires| expires <= self.clock.now());
         if !expired && !login.rejected.load(Ordering::Relaxed) {
             return Ok(login.clone());
         }
-        // In a task, so that a caller with a short timeout does not keep killing a slow plugin.
+
+        // The reload runs in a task, so that a caller with a short timeout does not keep killing a slow plugin.
         let this = self.clone();
         tokio::spawn(async move {
             *login = Arc::new(this.reload(&login).await?);
@@ -145,6 +154,8 @@ impl Transport {
         }
     }
 
+    /// Sends a request once. The response's body is streamed, and holds a stream of the connection until it is
+    /// dropped.
     async fn attempt(
         self: &Arc<Self>,
         login: &Login,
@@ -155,12 +166,14 @@ impl Transport {
         let mut headers = request.headers().clone();
         headers.extend(self.impersonation.clone());
         headers.extend(login.credentials.authorization.clone().map(|value| (AUTHORIZATION, value)));
+
         let watch = is_watch(request);
         let Connection { client, lifetime, .. } = if headers.contains_key(UPGRADE) {
             login.pool.upgrading_client(self.clock.monotonic())?
         } else {
             login.pool.connection(watch, self.clock.monotonic())?
         };
+
         let sent =
             client.request(request.method().clone(), url).headers(headers).body(request.body().clone());
         let received = self.within_deadline(sent.send(), false).await;
@@ -173,12 +186,15 @@ impl Transport {
         if let Some(address) = received.remote_addr() {
             login.pool.resolver.record_response(address);
         }
-        let (status, headers) = (received.status(), std::mem::take(received.headers_mut()));
-        // They carry the connection of an upgrade.
+
+        let status = received.status();
+        let headers = std::mem::take(received.headers_mut());
+        // The extensions carry the connection of an upgrade.
         let extensions = std::mem::take(received.extensions_mut());
         if status.is_redirection() {
             return Err(HttpsError::Redirect(status.as_u16()).into());
         }
+
         let chunks = futures::stream::try_unfold(
             (self.clone(), received, client),
             move |(this, mut received, client)| async move {
@@ -187,7 +203,8 @@ impl Transport {
             },
         );
         let mut response = Response::new(StreamBody::new(chunks.boxed()));
-        (*response.status_mut(), *response.headers_mut()) = (status, headers);
+        *response.status_mut() = status;
+        *response.headers_mut() = headers;
         *response.extensions_mut() = extensions;
         Ok(response)
     }
@@ -199,7 +216,8 @@ impl Transport {
         requests.increment(&[status.as_ref().map_or("<error>", StatusCode::as_str), &host, method.as_str()]);
     }
 
-    /// A watch may be silent; HTTP/2 pings notice when its connection is dead.
+    /// Awaits `step`, and fails if the server stays silent for too long. A watch is exempt: HTTP/2 pings notice
+    /// when its connection is dead.
     async fn within_deadline<T>(
         &self,
         step: impl Future<Output = reqwest::Result<T>>,
@@ -246,7 +264,7 @@ fn is_broken_connection(error: &(dyn Error + 'static)) -> bool {
     })
 }
 
-/// client-go's rule: a 429 or 5xx is retried only if the server says when.
+/// Returns the delay before a retry. As in client-go, a 429 or 5xx is retried only if it has `Retry-After`.
 fn retry_delay(response: &Response<Body>) -> Option<Duration> {
     let busy = response.status() == StatusCode::TOO_MANY_REQUESTS || response.status().is_server_error();
     let seconds: u64 = response.headers().get(RETRY_AFTER).filter(|_| busy)?.to_str().ok()?.parse().ok()?;

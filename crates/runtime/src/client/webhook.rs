@@ -1,4 +1,4 @@
-//! The kubeconfig files that tell an API server how to call its webhooks.
+//! The kubeconfig files that configure how an API server calls its webhooks.
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -56,10 +56,12 @@ impl Endpoint {
         }
         let sources = Sources { kubeconfig: Some(path.to_owned()), variables, ..Sources::default() };
         let mut config = sources.load().map_err(|error| error.to_string())?;
+
         let limit = duration::format(timeout.as_nanos().try_into().unwrap_or(i64::MAX));
         // client-go drops a trailing slash.
         let path_and_query =
             format!("/{}?timeout={}", config.server.path().trim_matches('/'), limit.replace('µ', "u"));
+
         config.server.set_path("");
         let origin = config.url();
         let transport =
@@ -140,6 +142,7 @@ impl Users {
         let file = Kubeconfig::parse(bytes.expose(), path.parent().unwrap_or(path))?;
         let context = file.contexts.iter().find(|entry| entry.name == file.current_context);
         let current = context.map(|entry| entry.context.user.clone());
+
         let mut by_name = BTreeMap::new();
         for entry in file.users {
             entry.user.validate()?;
@@ -154,12 +157,14 @@ impl Users {
     pub async fn credentials(&self, target: &str, clock: &dyn Clock) -> Result<Login, String> {
         let found = user_names(target).iter().chain(&self.current).find_map(|name| self.by_name.get(name));
         let Some((config, cached)) = found else { return Ok(Login::default()) };
+
         let mut cached = cached.lock().await;
         let credentials = match cached.clone() {
             Some(known) if known.expires.is_none_or(|expires| clock.now() < expires) => known,
             _ => Credentials::load(config, clock).await?,
         };
         *cached = Some(credentials.clone());
+
         let mut headers =
             impersonation(&config.user).map_err(|error| format!("cannot impersonate: {error}"))?;
         headers.extend(credentials.authorization.map(|value| (AUTHORIZATION, value)));

@@ -31,6 +31,7 @@ impl Backlog {
         line.bytes += size(&note);
         self.bytes += size(&note);
         line.notes.push_back(note);
+
         let mut dropped = 0;
         while LIMIT < self.bytes
             && let Some((largest, _)) = self.namespaces.iter().max_by_key(|(_, line)| line.bytes)

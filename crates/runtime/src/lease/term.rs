@@ -34,7 +34,8 @@ impl Term {
         Arc::new(Self { clock, end: Mutex::new(end) })
     }
 
-    /// Returns false if the term has ended. That is final, because nothing wakes the tasks that have stopped.
+    /// Moves the end of the term. Returns false if the term has already ended, which is final, because nothing
+    /// wakes the tasks that have stopped.
     pub(super) fn extend(&self, new_end: Duration) -> bool {
         let mut end = self.end.lock();
         let is_running = self.clock.monotonic() < *end;
@@ -44,6 +45,7 @@ impl Term {
         is_running
     }
 
+    /// Wraps `task` so that it is no longer polled once the term has ended.
     pub(super) fn bind<F: Future>(self: Arc<Self>, task: F) -> impl Future<Output = F::Output> {
         let mut task = Box::pin(TERM.scope(self.clone(), task));
         std::future::poll_fn(move |context| match self.has_ended() {

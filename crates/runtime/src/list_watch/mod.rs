@@ -33,7 +33,7 @@ use crate::pages::Pages;
 
 /// The pause after a failure doubles up to this.
 const MAX_PAUSE: Duration = Duration::from_secs(30);
-/// The server ends each watch within this time, before the five minutes at which many proxies would.
+/// The server ends each watch within this time, before the five minutes after which many proxies cut it.
 const WATCH_SECONDS: u32 = 290;
 const METADATA: &str = "application/json;as=PartialObjectMetadata;g=meta.k8s.io;v=v1";
 
@@ -41,7 +41,8 @@ const METADATA: &str = "application/json;as=PartialObjectMetadata;g=meta.k8s.io;
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum Update<K> {
-    /// Each list begins with [`Event::Init`], and is complete only after [`Event::InitDone`].
+    /// A listed or changed object. Each list begins with [`Event::Init`], and is complete only after
+    /// [`Event::InitDone`].
     Event(Event<K>),
     /// A watch is open, and has delivered what was missed.
     Current,
@@ -72,7 +73,8 @@ pub trait Watchable: kube::Resource + Clone + DeserializeOwned + Send + 'static 
 
 impl<K: kube::Resource + Clone + DeserializeOwned + Send + 'static> Watchable for K {}
 
-/// Each list begins with [`Event::Init`], and is complete only after [`Event::InitDone`].
+/// A stream of lists and changes. Each list begins with [`Event::Init`], and is complete only after
+/// [`Event::InitDone`].
 pub type Events<K> = BoxStream<'static, watcher::Result<Event<K>>>;
 
 /// A type that can stand for the objects of any resource.
@@ -96,7 +98,7 @@ impl<K> Listed for K where
 {
 }
 
-/// What is listed and watched.
+/// The resource, namespace and selectors to list and watch, with the options for doing so.
 #[derive(Clone)]
 pub struct ListWatch {
     client: kube::Client,
@@ -110,7 +112,8 @@ pub struct ListWatch {
 }
 
 impl ListWatch {
-    /// An empty `namespace` stands for all. `config` has the selectors and the size of a page.
+    /// Selects `resource` in `namespace`, or in all namespaces if that is empty. `config` has the selectors and the
+    /// size of a page.
     pub fn new(client: kube::Client, resource: &Resource, namespace: &str, config: Config) -> Self {
         Self {
             client,
@@ -130,7 +133,8 @@ impl ListWatch {
         Self { streams: false, ..self }
     }
 
-    /// Sets whether a role that may not watch fails before the list. Otherwise it gets a new list after each pause.
+    /// Sets whether a streamed list that is denied with 403 is a failure. By default, a caller that may list but
+    /// not watch gets a new list after each pause.
     #[must_use]
     pub fn needs_watch(self, needs_watch: bool) -> Self {
         Self { needs_watch, ..self }
@@ -148,7 +152,7 @@ impl ListWatch {
         Self { outages: Some((outages.clone(), subject.to_owned())), ..self }
     }
 
-    /// Never ends, and takes its own pauses.
+    /// Lists and then watches. The stream never ends, and pauses by itself after a failure.
     pub fn updates<K: Watchable>(self, clock: &dyn Clock) -> BoxStream<'_, Update<K>> {
         let start = (Box::new(Reflector::new(self, clock)), State::Unlisted);
         let updates = stream::unfold(start, move |(mut reflector, state)| async move {
@@ -158,7 +162,7 @@ impl ListWatch {
         updates.boxed()
     }
 
-    /// Only the list.
+    /// Returns the list in pages, without a watch.
     pub fn pages(&self) -> Pages {
         let limit = self.config.page_size.map(|size| size.to_string());
         let query = [
@@ -185,7 +189,8 @@ impl ListWatch {
         pages
     }
 
-    /// Without a `version`, the watch begins with a list that is as current as pages are.
+    /// Opens a watch from `version`. Without one, the watch begins with a streamed list that is as current as a
+    /// paged one.
     async fn watch<K: Watchable>(
         &self,
         version: Option<&str>,

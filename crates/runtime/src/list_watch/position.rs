@@ -8,7 +8,8 @@ use crate::api::ObjectKey;
 pub(super) struct Position {
     /// The resourceVersion from which the next watch starts.
     pub(super) version: String,
-    /// A restore that has undone any change that the watch has seen has undone this one.
+    /// The newest change that the watch has seen. If a restore of etcd has undone any seen change, it has undone
+    /// this one.
     newest: Option<Change>,
 }
 
@@ -37,6 +38,8 @@ impl Position {
         self.version.parse().unwrap_or(0)
     }
 
+    /// Whether the server may have lost changes that the watch has seen, as after a restore of etcd.
+    ///
     /// `latest` is the server's version, and `found` what it has under [`Self::newest_key`]. That object shows a
     /// restore even after new writes have passed the position. Its deletion looks the same, and only costs a list.
     pub(super) fn may_be_lost(&self, latest: Option<u64>, found: &[ObjectMeta]) -> bool {

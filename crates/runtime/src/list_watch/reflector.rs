@@ -15,13 +15,14 @@ use crate::api::ApiError;
 use crate::pages::Pages;
 use crate::queue::core::backoff;
 
-/// A server or proxy that ignores `sendInitialEvents` never ends the list. The silence of a socket is measured
-/// in real time.
+/// How long a streamed list may be silent, in real time. A server or proxy that ignores `sendInitialEvents` never
+/// ends the list.
 const LIST_SILENCE: Duration = Duration::from_secs(30);
-/// The time by which a server may miss the end that a watch has asked for.
+/// How far the end of a watch may differ from its `timeoutSeconds`.
 const MARGIN: Duration = Duration::from_secs(5);
-/// A watch that ends earlier without an event is empty. One that is quiet for this long has sent its backlog.
-const MOMENT: Duration = Duration::from_secs(1);
+/// A watch that ends sooner than this without an event has failed. One that is quiet for this long has sent its
+/// backlog.
+const SETTLE_TIME: Duration = Duration::from_secs(1);
 
 type Stream<K> = BoxStream<'static, kube::Result<WatchEvent<K>>>;
 
@@ -45,14 +46,14 @@ pub(super) struct Watch<K> {
 
 #[derive(Clone, Copy)]
 enum Progress {
-    /// The watch is current after an event beyond this version, or after a quiet [`MOMENT`].
+    /// The watch is current after an event beyond this version, or after a quiet [`SETTLE_TIME`].
     CatchingUp(u64),
-    /// It is current, which the consumer has yet to learn.
+    /// The watch is current, but [`Update::Current`] has not been sent yet.
     CaughtUp,
     Current,
 }
 
-/// The next state, and what the consumer learns on the way to it.
+/// The next state, and the update to send to the consumer, if any.
 type Step<K> = (State<K>, Option<Update<K>>);
 
 pub(super) struct Reflector<'a> {
@@ -113,7 +114,8 @@ impl<'a> Reflector<'a> {
         }
     }
 
-    /// After a failure, a watch has to show that it stays open.
+    /// Returns the progress of the watch that follows a list. After a failure, it counts as current only once it
+    /// has shown that it stays open.
     fn after_list(&self) -> Progress {
         if self.failures == 0 { Progress::CaughtUp } else { Progress::CatchingUp(self.position.number()) }
     }
@@ -168,8 +170,8 @@ impl<'a> Reflector<'a> {
         (next, Some(Update::Event(Event::InitDone)))
     }
 
-    /// A server accepts a watch from a version that it has yet to reach, and then sends nothing. So the position is
-    /// first compared with a consistent read.
+    /// Reopens a watch, after comparing its position with a consistent read. A server would accept a watch from a
+    /// version that it has yet to reach, and then send nothing.
     async fn resume<K: Watchable>(&mut self) -> Step<K> {
         #[derive(Deserialize)]
         struct Item {
@@ -199,6 +201,7 @@ impl<'a> Reflector<'a> {
         }
     }
 
+    /// Waits for the next event of a watch, or for the moment at which it has caught up.
     async fn read_watch<K: Watchable>(&mut self, mut watch: Watch<K>) -> Step<K> {
         let event = match watch.progress {
             Progress::Current => {
@@ -212,9 +215,10 @@ impl<'a> Reflector<'a> {
             Progress::CatchingUp(_) => tokio::select! {
                 biased;
                 event = watch.events.next() => event,
-                () = self.clock.sleep(MOMENT) => return self.catch_up(watch),
+                () = self.clock.sleep(SETTLE_TIME) => return self.catch_up(watch),
             },
         };
+
         let (version, event) = match event {
             Some(Ok(WatchEvent::Added(object) | WatchEvent::Modified(object))) => {
                 self.position.note_object(object.meta(), true);
@@ -251,12 +255,14 @@ impl<'a> Reflector<'a> {
         (State::Watching(Watch { progress: Progress::Current, ..watch }), Some(Update::Current))
     }
 
+    /// Chooses the step after a watch has ended, with `error` or normally.
     fn end_watch<K>(&mut self, watch: &Watch<K>, error: Option<kube::Error>) -> Step<K> {
         let age = self.clock.monotonic().saturating_sub(watch.opened);
         if MAX_PAUSE <= age {
             self.failures = 0;
         }
-        let has_worked = watch.has_advanced || MOMENT <= age;
+
+        let has_worked = watch.has_advanced || SETTLE_TIME <= age;
         match error {
             None if !has_worked => {
                 let error = ApiError::unreachable("the watch has ended at once, without an event");
@@ -277,7 +283,7 @@ impl<'a> Reflector<'a> {
         }
     }
 
-    /// Positions expire in normal operation, but not soon after their list.
+    /// Lists again because the position has expired. That is normal, but counts as a failure soon after a list.
     fn expire<K>(&mut self, error: ApiError) -> Step<K> {
         if self.clock.monotonic() < self.listed + MAX_PAUSE {
             return self.fail(State::Unlisted, error);
@@ -313,7 +319,7 @@ fn jitter(clock: &dyn Clock) -> u32 {
     1000 - clock.now().subsec_microsecond().unsigned_abs() % 250
 }
 
-/// Whether the API server itself has said nothing against the position.
+/// Whether the request failed on the way to the API server, so that the watch's position may still be valid.
 fn is_transport_error(error: &kube::Error) -> bool {
     match error {
         kube::Error::HyperError(_) | kube::Error::Service(_) | kube::Error::ReadEvents(_) => true,

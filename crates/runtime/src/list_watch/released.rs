@@ -1,4 +1,4 @@
-//! The same list and watch in the form of kube's watcher, which cannot say whether it is current.
+//! The list and watch as a stream of kube's watcher events, which cannot report whether the watch is current.
 
 use std::future::ready;
 use std::sync::LazyLock;
@@ -20,13 +20,13 @@ impl ListWatch {
         to_events(self.updates(&*CLOCK))
     }
 
-    /// Never ends, and never asks for a stream. It sends no watch before it is polled past the list.
+    /// Like [`Self::events`], but always lists in pages. It sends no watch before it is polled past the list.
     #[deprecated(note = "use `pages`, or `without_streaming` and `updates`")]
     pub fn paged<K: Listed>(&self) -> Events<K> {
         self.clone().without_streaming().events()
     }
 
-    /// Asks only for a stream, and ends without an error if a list cannot be completed.
+    /// Like [`Self::events`], but lists only as a stream, and ends without an error if a list cannot be completed.
     #[deprecated(note = "use `updates`")]
     pub fn only_streamed<K: Listed>(&self) -> Events<K> {
         let start = (Reflector::new(self.clone(), &*CLOCK), State::Unlisted);

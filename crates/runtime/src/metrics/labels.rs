@@ -2,10 +2,10 @@
 
 use std::cmp::Ordering;
 
-/// Ends each value. UTF-8 never contains it.
+/// The byte that ends each value. UTF-8 never contains it.
 const END: u8 = 0xff;
 
-/// Ordered like a list of the values.
+/// The values, each followed by [`END`]. They compare like a list of strings.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Labels(Box<[u8]>);
 

@@ -22,7 +22,7 @@ use crate::client::FewRetries;
 
 const METADATA: &str = "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1";
 
-/// One list. It cannot be continued after an error.
+/// A reader of one paged list. It cannot be continued after an error.
 pub struct Pages {
     client: Client,
     path: String,
@@ -40,7 +40,8 @@ pub struct Pages {
 struct Page<'a> {
     #[serde(default)]
     metadata: ListMeta,
-    /// May be null but not absent: a response that is no list does not prove that there are no objects.
+    /// The objects. The field may be null but not absent: a response that is no list does not prove that there are
+    /// none.
     #[serde(borrow, deserialize_with = "Option::deserialize")]
     items: Option<Vec<&'a RawValue>>,
 }
@@ -96,7 +97,7 @@ impl Pages {
         let mut body = self.download()?.await?;
         loop {
             let page: Page<'_> = decode(body.expose())?;
-            self.turn(page.metadata)?;
+            self.advance(page.metadata)?;
             let next = self.token.is_some().then(|| self.download()).transpose()?;
             let next = next.map(|download| AbortOnDropHandle::new(tokio::spawn(download)));
 
@@ -120,6 +121,7 @@ impl Pages {
                 (Box::pin(self.client.request_stream(request).await?) as _, Splitter::default())
             }
         };
+
         while let mut chunk @ [_, ..] = body.fill_buf().await.map_err(|it| Error::Service(it.into()))? {
             let length = chunk.len();
             let item = splitter.next(&mut chunk);
@@ -130,8 +132,9 @@ impl Pages {
                 return Ok(item);
             }
         }
+
         let Page { metadata, .. } = decode(splitter.finish().expose())?;
-        self.turn(metadata).map(|()| None)
+        self.advance(metadata).map(|()| None)
     }
 
     fn request(&self) -> Result<http::Request<Vec<u8>>, Error> {
@@ -149,7 +152,8 @@ impl Pages {
         request.uri(path).body(Vec::new()).map_err(Error::HttpError)
     }
 
-    fn turn(&mut self, metadata: ListMeta) -> Result<(), Error> {
+    /// Advances to the page that follows the one with this `metadata`.
+    fn advance(&mut self, metadata: ListMeta) -> Result<(), Error> {
         let token = metadata.continue_.filter(|token| !token.is_empty());
         if token.is_some() && token == self.token {
             return Err(Error::Service("the server has sent the same page of a list twice".into()));
@@ -160,7 +164,7 @@ impl Pages {
     }
 }
 
-/// Decodes JSON. serde's own errors would quote it.
+/// Decodes JSON, with an error that does not quote it as serde's would.
 pub fn decode<'a, T: Deserialize<'a>>(json: &'a [u8]) -> Result<T, Error> {
     serde_json::from_slice(json)
         .map_err(|_| Error::SerdeError(serde::de::Error::custom("unexpected content")))

@@ -23,7 +23,8 @@ pub(super) struct Splitter {
 impl Splitter {
     /// Consumes `input` up to the end of the next item, or all of it.
     pub(super) fn next(&mut self, input: &mut &[u8]) -> Option<SecretBytes> {
-        let (mut at, mut is_complete) = (0, false);
+        let mut at = 0;
+        let mut is_complete = false;
         while at < input.len() && !is_complete {
             match input[at] {
                 _ if self.is_escaped => self.is_escaped = false,
@@ -46,6 +47,7 @@ impl Splitter {
             }
             at += 1;
         }
+
         self.text.extend_from_slice(&input[..at]);
         *input = &input[at..];
         is_complete.then(|| {
@@ -61,7 +63,7 @@ impl Splitter {
     }
 }
 
-/// `skip_until` searches a word at a time.
+/// Returns `input` up to its first `"`, or all of it. It uses `skip_until`, which searches a word at a time.
 fn before_quote(input: &[u8]) -> &[u8] {
     let text = &input[..{ input }.skip_until(b'"').unwrap_or(input.len())];
     text.strip_suffix(b"\"").unwrap_or(text)
@@ -77,7 +79,8 @@ mod tests {
         let list = |items: &str| format!(r#"{{"kind":"[{{","items":[{items}],"metadata":{{"a":[{{}}]}}}}"#);
         let whole = list(&items.join(", "));
         for size in 1..=whole.len() {
-            let (mut splitter, mut found) = (Splitter::default(), Vec::new());
+            let mut splitter = Splitter::default();
+            let mut found = Vec::new();
             for mut chunk in whole.as_bytes().chunks(size) {
                 found.extend(std::iter::from_fn(|| splitter.next(&mut chunk)).map(|it| it.expose().to_vec()));
             }

@@ -1,9 +1,12 @@
 //! Which key runs next: a pure state machine.
 //!
-//! A key is in at most one of three places: waiting for its time, ready in a
-//! lane, or running. What is asked for while it runs is kept and done after.
+//! A key is in at most one of three states: scheduled for a time, ready in a lane, or running. A request for a key
+//! that is running is kept, and applied when the run ends.
 //!
-//! | asked | idle | scheduled | ready | running |
+//! A lane is a group of keys that depend on the same thing, such as one store, and has its own concurrency limit. A
+//! tenant is the owner of a key, such as its namespace, and gets a fair share of the slots.
+//!
+//! | call | idle | scheduled | ready | running |
 //! |---|---|---|---|---|
 //! | `add` | ready | ready, schedule dropped | keeps its age, takes the higher urgency | runs again after |
 //! | `add_after` | scheduled | the earlier time wins | stays ready | counts after it has ended, unless it is asked to run again |
@@ -26,9 +29,9 @@ const SLOW: Duration = Duration::from_secs(5);
 /// How soon a key should run. Higher is sooner.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Urgency {
-    /// Its turn came round; nobody waits for it.
+    /// Its scheduled time has come, and nobody is waiting for it.
     Periodic,
-    /// New or changed by somebody, who waits.
+    /// The object is new or has changed, so somebody is waiting for the result.
     Fresh,
     /// It is being deleted, and something else waits for it to be gone.
     Deletion,
@@ -39,9 +42,10 @@ pub enum Urgency {
 pub struct QueueConfig {
     /// How many keys of one lane may run at once.
     pub per_lane: usize,
-    /// How many keys may run at once in all lanes together, and how many deletions may twice. The first of each
-    /// lane does not count, so that however many dead stores there are, another one still has its turn.
-    /// [`Queue::with_reserves`] limits those too.
+    /// How many keys may run at once in all lanes together. Deletions have a separate limit of twice this number.
+    ///
+    /// The first key of a lane may exceed the limit, so that dead stores cannot block a healthy one.
+    /// [`Queue::with_reserves`] limits those keys too.
     pub total: usize,
     /// A periodic key that has waited so long counts as fresh, so that a stream of fresh ones cannot starve it.
     pub ageing: Duration,
@@ -49,7 +53,8 @@ pub struct QueueConfig {
     pub backoff_base: Duration,
     /// The longest wait after a failure.
     pub backoff_max: Duration,
-    /// Retries a second that the keys of one lane share. A tenant within its equal share does not wait for others.
+    /// The retries per second that the keys of one lane share. A tenant within its equal share does not wait for
+    /// others.
     pub retry_rate: f64,
     /// Retries of one lane that may come at once.
     pub retry_burst: f64,
@@ -70,35 +75,35 @@ impl Default for QueueConfig {
     }
 }
 
-/// What a queue hands out.
+/// A key that [`Queue::take`] has marked as running.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Taken<K> {
     /// The key to work on.
     pub key: K,
     /// Why it is worked on now.
     pub urgency: Urgency,
-    /// How long it was ready.
+    /// How long the key was ready before it was taken.
     pub waited: Duration,
 }
 
-/// What shall happen with a key after it ran.
+/// What happens to a key after its run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Next {
-    /// Nothing, and its failures are forgotten.
+    /// The key is not scheduled again, and its failure count is reset.
     Forget,
-    /// Again after this time; its failures are forgotten.
+    /// The key runs again after this time, and its failure count is reset.
     After(Duration),
-    /// Again after its back-off.
+    /// The run failed, so the key runs again after its back-off.
     Retry,
 }
 
-/// The state. Every method takes the present monotonic time, which never goes back.
+/// A queue of keys `K` in lanes `L`. Its methods take the current monotonic time, which must never go back.
 #[derive(Debug)]
 pub struct Queue<K, L> {
     config: QueueConfig,
     entries: HashMap<K, Entry<L>>,
     lanes: HashMap<L, Lane<K>>,
-    /// Ordered by time, then by when they were asked for.
+    /// The scheduled keys, ordered by their time and then by the order of the requests.
     schedule: BTreeSet<(Duration, u64, K)>,
     slots: Slots,
     tenant: fn(&K) -> u64,
@@ -106,23 +111,25 @@ pub struct Queue<K, L> {
     /// How often a key has become ready.
     pub(super) adds: u64,
     sequence: u64,
-    /// Only of lanes that have failed or been slow lately.
+    /// The histories of the lanes that have recently failed or been slow.
     histories: HashMap<L, History>,
     /// When old histories were last evicted.
     swept: Duration,
 }
 
+/// The retry budget of a lane, and whether the lane is slow.
 #[derive(Debug)]
 struct History {
     retries: Bucket,
-    /// Of the tenants that have retried since `retries` was last full.
+    /// Each tenant's share of the budget, for the tenants that have retried since `retries` was last full.
     shares: HashMap<u64, Bucket>,
     slow: bool,
     updated: Duration,
 }
 
 impl History {
-    /// The wait for a retry. A tenant that stays within an equal share of the rate does not pay the others' debt.
+    /// Reserves a retry, and returns how long it must wait. A tenant that stays within an equal share of the rate
+    /// is not delayed by the others' retries.
     fn reserve(&mut self, tenant: u64, config: &QueueConfig, now: Duration) -> Duration {
         let wait = self.retries.reserve(config, now);
         if config.retry_burst - 1.0 <= self.retries.tokens {
@@ -149,11 +156,21 @@ struct Entry<L> {
 #[derive(Debug, Clone, Copy)]
 enum Place {
     Idle,
-    Scheduled { at: Duration, sequence: u64 },
+    Scheduled {
+        at: Duration,
+        sequence: u64,
+    },
     Ready(Ticket),
-    Running { slot: Slot, since: Duration, again: Option<Urgency>, later: Option<Duration> },
+    /// `again` and `later` record the calls of `add` and `add_after` during the run.
+    Running {
+        slot: Slot,
+        since: Duration,
+        again: Option<Urgency>,
+        later: Option<Duration>,
+    },
 }
 
+/// The position of a ready key among the others.
 #[derive(Debug, Clone, Copy)]
 struct Ticket {
     urgency: Urgency,
@@ -161,7 +178,7 @@ struct Ticket {
     sequence: u64,
 }
 
-/// The lowest runs first: urgency, the slots that the tenant holds, and the place in the line.
+/// The order of ready keys, lowest first: by urgency, by the slots that the tenant holds, and then by arrival.
 type Rank = (Reverse<Urgency>, usize, Duration, u64);
 
 impl<K, L> Queue<K, L>
@@ -193,11 +210,12 @@ where
     /// that lane count, and tenants with equally many take turns.
     #[must_use]
     pub fn with_reserves(mut self, reserve: usize, tenant: fn(&K) -> u64) -> Self {
-        (self.slots.reserve, self.tenant) = (Some(reserve), tenant);
+        self.slots.reserve = Some(reserve);
+        self.tenant = tenant;
         self
     }
 
-    /// Asks for `key` to run as soon as its lane allows. The lane of a key that is ready or running stays.
+    /// Queues `key` to run as soon as its lane allows. A key that is ready or running keeps its present lane.
     pub fn add(&mut self, key: K, lane: L, urgency: Urgency, now: Duration) {
         let sequence = self.tick();
         let entry = self.entry(&key, &lane);
@@ -218,11 +236,12 @@ where
                 return;
             }
         }
+
         self.adds += 1;
         self.make_ready(key, Ticket { urgency, since: now, sequence });
     }
 
-    /// Asks for `key` to run once `delay` has passed.
+    /// Schedules `key` to run once `delay` has passed.
     pub fn add_after(&mut self, key: K, lane: L, delay: Duration, now: Duration) {
         let at = now.saturating_add(delay);
         let new = self.tick();
@@ -255,20 +274,23 @@ where
         entry.place = Place::Running { slot, since: now, again: None, later: None };
         let lane = entry.lane.clone();
         self.unready(&key, ticket);
+
         self.slots.acquire(slot);
-        // A deletion takes no place in a lane: it waits for no store.
+        // A deletion does not count against its lane's limit, because it waits for no store.
         if slot.pool != Pool::Deletion {
             self.lanes.entry(lane).or_default().start_run(slot.tenant);
         }
+
         Some(Taken { key, urgency: ticket.urgency, waited: now.saturating_sub(ticket.since) })
     }
 
-    /// Ends the run of `key`; returns how long a retry waits.
+    /// Ends the run of `key`. Returns the delay that `next` stands for, or `None` for [`Next::Forget`].
     pub fn done(&mut self, key: &K, next: Next, now: Duration) -> Option<Duration> {
         let entry = self.entries.get_mut(key)?;
         let Place::Running { slot, since, again, later } = entry.place else { return None };
         entry.place = Place::Idle;
         let lane = entry.lane.clone();
+
         self.slots.release(slot);
         if slot.pool != Pool::Deletion {
             if let Some(state) = self.lanes.get_mut(&lane) {
@@ -277,6 +299,7 @@ where
             self.record_speed(&lane, now.saturating_sub(since), next, now);
         }
         self.drop_empty_lane(&lane);
+
         let wait = match next {
             Next::Forget => None,
             Next::After(delay) => Some(delay),
@@ -287,6 +310,7 @@ where
         {
             entry.failures = 0;
         }
+
         if let Some(urgency) = again {
             self.add(key.clone(), lane, urgency, now);
         } else {
@@ -297,17 +321,15 @@ where
                 self.add_after(key.clone(), lane, at.saturating_sub(now), now);
             }
         }
-        if self
-            .entries
-            .get(key)
-            .is_some_and(|entry| matches!(entry.place, Place::Idle) && entry.failures == 0)
-        {
+
+        let is_unneeded = |entry: &Entry<L>| matches!(entry.place, Place::Idle) && entry.failures == 0;
+        if self.entries.get(key).is_some_and(is_unneeded) {
             self.entries.remove(key);
         }
         wait
     }
 
-    /// Drops whatever is planned for `key`. A run goes on to its end.
+    /// Drops whatever is planned for `key`. A run in progress continues to its end.
     pub fn forget(&mut self, key: &K) {
         let Some(entry) = self.entries.get_mut(key) else { return };
         entry.failures = 0;
@@ -329,7 +351,7 @@ where
         self.entries.remove(key);
     }
 
-    /// When [`Queue::take`] may next answer without another call, `None` for never.
+    /// Returns the time at which the next scheduled key becomes ready, if any key is scheduled.
     pub fn next_wake(&self) -> Option<Duration> {
         self.schedule.first().map(|(at, ..)| *at)
     }
@@ -362,6 +384,7 @@ where
         self.entries.is_empty()
     }
 
+    /// Makes the scheduled keys whose time has come ready.
     fn wake(&mut self, now: Duration) {
         while let Some((at, ..)) = self.schedule.first()
             && *at <= now
@@ -373,10 +396,10 @@ where
         }
     }
 
-    /// The most urgent of the lanes' firsts that can get a slot; among equals, that of the tenant with the fewest
-    /// running, and then the oldest. Linear in the lanes, of which there are as many as stores in use.
+    /// Chooses the key to run next, and its slot. Among the lanes' first keys that can get a slot, the lowest
+    /// [`Rank`] wins. The cost is linear in the lanes, of which there are as many as stores in use.
     fn best(&self, now: Duration) -> Option<(K, Slot)> {
-        // If a tenant that holds no slot is refused one, so are all after it.
+        // If a tenant that holds no slot cannot get one, no later tenant can, so the search can stop there.
         let limit = self.slots.holders() + 1;
         let mut best: Option<(Rank, Head, Slot)> = None;
         let mut best_lane = None;
@@ -395,6 +418,7 @@ where
                 (best, best_lane) = (found, Some(lane));
             }
         }
+
         let (_, head, slot) = best?;
         Some((best_lane?.key(&head)?.clone(), slot))
     }
@@ -417,6 +441,7 @@ where
             if lane.tenants() == 1 && !wins(0) {
                 return None;
             }
+
             let claim = match urgency {
                 Urgency::Deletion => Claim::Deletion,
                 _ if lane.running() == 0 && !self.is_slow(name) => Claim::FirstOfLane,
@@ -433,7 +458,8 @@ where
         self.slots.reserve.is_some() && self.histories.get(lane).is_some_and(|history| history.slow)
     }
 
-    /// A quick failure does not clear the mark, because it may have come from a cache.
+    /// Marks a lane as slow after a long run, and clears the mark after a quick success. A quick failure does not
+    /// clear it, because it may have come from a cache.
     fn record_speed(&mut self, lane: &L, took: Duration, next: Next, now: Duration) {
         if SLOW <= took {
             self.history(lane, now).slow = true;
@@ -444,6 +470,7 @@ where
         }
     }
 
+    /// Returns the history of `lane`, creating it if needed. Evicts old histories now and then.
     fn history(&mut self, lane: &L, now: Duration) -> &mut History {
         // A lane that still fails has had another retry by then.
         let lifetime = self.config.backoff_max.saturating_mul(2);
@@ -454,6 +481,7 @@ where
             }
             self.swept = now;
         }
+
         let retries = Bucket { tokens: self.config.retry_burst, at: now };
         let history = self.histories.entry(lane.clone()).or_insert(History {
             retries,
@@ -497,7 +525,8 @@ where
 
     fn unready(&mut self, key: &K, ticket: Ticket) {
         let Some(entry) = self.entries.get(key) else { return };
-        let (name, tenant) = (entry.lane.clone(), (self.tenant)(key));
+        let name = entry.lane.clone();
+        let tenant = (self.tenant)(key);
         if let Some(lane) = self.lanes.get_mut(&name)
             && lane.remove(tenant, ticket.urgency, &(ticket.since, ticket.sequence, key.clone()))
         {
@@ -524,7 +553,7 @@ pub fn backoff(base: Duration, max: Duration, failures: u32) -> Duration {
     base.checked_mul(factor).unwrap_or(max).min(max)
 }
 
-/// A token bucket whose debt is paid by waiting.
+/// A token bucket that can go negative. The caller then waits until the missing tokens are earned.
 #[derive(Debug)]
 struct Bucket {
     tokens: f64,

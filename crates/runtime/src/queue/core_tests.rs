@@ -45,6 +45,7 @@ fn parse(urgency: &str) -> Urgency {
 
 #[test]
 fn order_of_keys() {
+    // Each case has a name, the limit per lane, the total limit, a script for `run`, and the keys that are taken.
     let cases: &[(&str, usize, usize, &str, &str)] = &[
         ("first in, first out", 9, 9, "add a s fresh; add b s fresh; take; take; take", "a b -"),
         ("a key is queued once", 9, 9, "add a s fresh; add a s fresh; take; take", "a -"),
@@ -56,10 +57,10 @@ fn order_of_keys() {
             "add a s fresh; take; add a s fresh; take; done a forget; take",
             "a - a",
         ),
-        ("fresh before periodic (O1)", 1, 9, "add p s periodic; at 1; add f s fresh; take", "f"),
-        ("deletion before fresh (O29)", 1, 9, "add f s fresh; at 1; add d s deletion; take; take", "d f"),
+        ("fresh before periodic", 1, 9, "add p s periodic; at 1; add f s fresh; take", "f"),
+        ("deletion before fresh", 1, 9, "add f s fresh; at 1; add d s deletion; take; take", "d f"),
         (
-            "a deletion waits for no full lane (O29)",
+            "a deletion waits for no full lane",
             1,
             1,
             "add f s fresh; take; add g s fresh; add d s deletion; take; take",
@@ -73,7 +74,7 @@ fn order_of_keys() {
             "a b -",
         ),
         (
-            "a full lane holds up no other (O7)",
+            "a full lane holds up no other",
             1,
             9,
             "add a slow fresh; add b slow fresh; add c fast fresh; take; take; take",
@@ -81,14 +82,14 @@ fn order_of_keys() {
         ),
         ("the total is kept", 9, 2, "add a r fresh; add b s fresh; add c s fresh; take; take; take", "a b -"),
         (
-            "a lane's first waits for no other lane (O7)",
+            "a lane's first waits for no other lane",
             9,
             2,
             "add a r fresh; add b s fresh; add c t fresh; take; take; take",
             "a b c",
         ),
         (
-            "a deletion waits for no lanes that hang (O29)",
+            "a deletion waits for no lanes that hang",
             9,
             1,
             "add a r fresh; add b s fresh; add c t fresh; take; take; take; add d t deletion; take",
@@ -131,7 +132,7 @@ fn order_of_keys() {
             "a -",
         ),
         (
-            "asking at once drops the schedule (O3)",
+            "asking at once drops the schedule",
             9,
             9,
             "after a s 5; add a s fresh; take; done a forget; at 5; take",
@@ -139,7 +140,7 @@ fn order_of_keys() {
         ),
         ("a run's end schedules", 9, 9, "add a s fresh; take; done a 7; at 6; take; at 7; take", "a - a"),
         (
-            "asked again while it ran: no second run at the interval (O3)",
+            "asked again while it ran: no second run at the interval",
             9,
             9,
             "add a s fresh; take; add a s fresh; done a 7; take; done a 9; at 7; take; at 9; take",
@@ -368,9 +369,9 @@ fn nothing_is_left_of_a_key_that_has_ended() {
     assert_eq!((queue.depth(), queue.running(), queue.lanes.len(), queue.next_wake()), (0, 0, 0, None));
 }
 
-/// O1: 300 periodic keys are due at once on one worker; a new one runs next.
+/// 300 periodic keys are due at once on one worker; a new one runs next.
 #[test]
-fn o1_a_new_key_overtakes_300_periodic_ones() {
+fn a_new_key_overtakes_300_periodic_ones() {
     let mut queue = Queue::new(QueueConfig { per_lane: 1, total: 1, ..QueueConfig::default() });
     for key in 0..300_u32 {
         queue.add(key, "store", Urgency::Periodic, Duration::ZERO);

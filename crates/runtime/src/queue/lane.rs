@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use super::core::Urgency;
 
-/// A ready key: since when, then in which order it was asked for.
+/// A ready key, after the time at which it became ready and the sequence number of its request.
 type Waiting<K> = (Duration, u64, K);
 
-/// The lowest goes first: how many keys the tenant runs in the lane, then when it arrived or last ended a run.
+/// The order of a lane's tenants, lowest first: by how many keys the tenant runs in the lane, and then by when it
+/// arrived or last ended a run.
 type Turn = (usize, u64);
 
 /// The first key of one tenant's line.
@@ -22,9 +23,9 @@ pub(super) struct Head {
 
 #[derive(Debug)]
 pub(super) struct Lane<K> {
-    /// Only of tenants with a key that is ready or running.
+    /// The share of each tenant that has a ready or running key.
     shares: HashMap<u64, Share<K>>,
-    /// By [`Urgency`]. With this index, finding the next key does not visit every tenant.
+    /// Each tenant's first key, indexed by [`Urgency`], so that finding the next key does not visit every tenant.
     heads: [BTreeMap<Turn, Head>; 3],
     running: usize,
     sequence: u64,
@@ -33,7 +34,7 @@ pub(super) struct Lane<K> {
 /// One tenant's part of a lane.
 #[derive(Debug)]
 struct Share<K> {
-    /// By [`Urgency`].
+    /// The tenant's ready keys, indexed by [`Urgency`].
     lines: [BTreeSet<Waiting<K>>; 3],
     running: usize,
     sequence: u64,
@@ -46,12 +47,12 @@ impl<K> Default for Lane<K> {
 }
 
 impl<K: Ord> Lane<K> {
-    /// Returns whether the key was not in the line yet.
+    /// Adds a ready key, and returns whether it was new.
     pub(super) fn insert(&mut self, tenant: u64, line: Urgency, waiting: Waiting<K>) -> bool {
         self.edit(tenant, |share| share.lines[line as usize].insert(waiting))
     }
 
-    /// Returns whether the key was in the line.
+    /// Removes a ready key, and returns whether it was there.
     pub(super) fn remove(&mut self, tenant: u64, line: Urgency, waiting: &Waiting<K>) -> bool {
         self.edit(tenant, |share| share.lines[line as usize].remove(waiting))
     }
@@ -61,7 +62,8 @@ impl<K: Ord> Lane<K> {
         self.edit(tenant, |share| share.running += 1);
     }
 
-    /// The tenant goes behind the others, so that they take turns even in a lane with one place.
+    /// Ends a run. The tenant moves behind the others, so that they take turns even if the lane runs one key at a
+    /// time.
     pub(super) fn end_run(&mut self, tenant: u64) {
         self.running -= 1;
         self.sequence += 1;
@@ -84,7 +86,7 @@ impl<K: Ord> Lane<K> {
         self.shares.get(&head.tenant)?.lines[head.line as usize].first().map(|(_, _, key)| key)
     }
 
-    /// The heads of the first `limit` tenants in turn that wait in `line`.
+    /// Returns the first key with the urgency `line` of up to `limit` tenants, in the order of their turns.
     pub(super) fn heads(&self, line: Urgency, limit: usize) -> impl Iterator<Item = Head> {
         self.heads[line as usize].values().take(limit).copied()
     }
@@ -104,6 +106,7 @@ impl<K: Ord> Lane<K> {
         let share = self.shares.entry(tenant).or_insert(new);
         let before = (share.running, share.sequence);
         let result = change(&mut *share);
+
         for line in [Urgency::Periodic, Urgency::Fresh, Urgency::Deletion] {
             let heads = &mut self.heads[line as usize];
             heads.remove(&before);
@@ -111,6 +114,7 @@ impl<K: Ord> Lane<K> {
                 heads.insert((share.running, share.sequence), Head { tenant, line, since, sequence });
             }
         }
+
         if share.running == 0 && share.lines.iter().all(BTreeSet::is_empty) {
             self.shares.remove(&tenant);
         }

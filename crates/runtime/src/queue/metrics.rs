@@ -35,7 +35,8 @@ pub enum Remark {
 }
 
 impl Remark {
-    /// Applies to the reconcile that this task runs, if any. [`Remark::Failed`] prevails.
+    /// Attaches this remark to the reconcile that this task runs, if any. [`Remark::Failed`] overrides
+    /// [`Remark::Stale`].
     pub fn record(self) {
         let _ = RUN.try_with(|run| run.remark.set(run.remark.get().max(Some(self))));
     }
@@ -117,6 +118,7 @@ pub(super) struct Meter<K> {
 }
 
 impl<K> Meter<K> {
+    /// Registers the metric families.
     pub(super) fn new(registry: &Registry, controllers: Controllers<K>, limit: usize) -> Self {
         let counter = |name, labels, help| registry.counter(name, help, labels);
         let gauge = |name, labels, help| registry.gauge(name, help, labels);
@@ -187,7 +189,8 @@ impl<K> Meter<K> {
         }
     }
 
-    /// Creates the series, so that a rate includes the first error. A standby has none, or sums would count it.
+    /// Creates the series at zero, so that a rate includes the first error. A standby does not call this, because
+    /// sums would include its series.
     pub(super) fn start(&self) {
         for controller in self.controllers.all() {
             for result in ["error", "requeue", "requeue_after", "success"] {
@@ -204,15 +207,17 @@ impl<K> Meter<K> {
         self.waited.observe(&[self.controllers.first; 2], time.as_secs_f64());
     }
 
-    /// `outcome` is `None` after a panic.
+    /// Counts a reconcile that has ended. `outcome` is `None` after a panic.
     pub(super) fn finished(&self, key: &K, outcome: Option<Outcome>, remark: Option<Remark>, took: Duration) {
-        let (controller, queue) = (self.controllers.of(key), [self.controllers.first; 2]);
+        let controller = self.controllers.of(key);
+        let queue = [self.controllers.first; 2];
         let result = match (outcome, remark) {
             (Some(Outcome::Retry), Some(Remark::Stale)) => "requeue",
             (None | Some(Outcome::Retry), _) | (_, Some(Remark::Failed)) => "error",
             (Some(Outcome::After(_)), _) => "requeue_after",
             (Some(Outcome::Done), _) => "success",
         };
+
         self.reconciles.increment(&[controller, result]);
         self.errors.add(&[controller], f64::from(result == "error"));
         self.panics.add(&[controller], f64::from(outcome.is_none()));

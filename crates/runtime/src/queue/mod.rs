@@ -1,9 +1,7 @@
 //! The work queue of every controller.
 //!
-//! The rules stand in [`core`] as a pure state machine over an injected time;
-//! [`WorkQueue`] is the thin shell that waits, wakes and spawns.
-//! Absent on purpose: a second instance of a key at the same time, and any
-//! order that lets a slow lane hold up another one.
+//! The rules are in [`core`], a pure state machine that is given the time. [`WorkQueue`] is the thin shell that
+//! waits, wakes and spawns. A key never runs twice at once, and a slow lane never holds up another.
 
 pub mod core;
 mod lane;

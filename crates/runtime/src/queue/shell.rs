@@ -19,28 +19,28 @@ use super::metrics::{Controllers, Meter, Sample, remarked};
 use crate::lease::within_term;
 use crate::metrics::Registry;
 
-/// What a handler answers.
+/// The result of a handler, which decides when its key runs again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Outcome {
-    /// Nothing to do until somebody asks.
+    /// The key does not run again until it is added.
     Done,
-    /// Again after this time.
+    /// The key runs again after this time.
     After(Duration),
-    /// It failed: again after the back-off.
+    /// The run failed, so the key runs again after its back-off.
     Retry,
 }
 
-/// One piece of work.
+/// One run of a key, as it is passed to the handler.
 #[derive(Debug, Clone)]
 pub struct Work<K> {
-    /// The key.
+    /// The key to reconcile.
     pub key: K,
     /// Why it runs now.
     pub urgency: Urgency,
     /// How long it was ready before it ran.
     pub waited: Duration,
-    /// Cancelled when the key is asked for as a deletion while it runs, and at shutdown:
-    /// a handler that waits for a store then gives up.
+    /// Cancelled at shutdown, and when the key is added as a deletion during this run. A handler that is waiting
+    /// for a store should then give up.
     pub cancelled: CancellationToken,
 }
 
@@ -101,7 +101,7 @@ where
         Self { state: Mutex::new(state), ..self }
     }
 
-    /// Starts no work while `paused` is true. Work that has started goes on.
+    /// Starts no work while `paused` is true. Work that has started continues.
     #[must_use]
     pub fn with_pause(self, paused: watch::Receiver<bool>) -> Self {
         Self { paused, ..self }
@@ -125,14 +125,14 @@ where
         let now = self.clock.monotonic();
         let run = |key| Some((controllers.of(key), now.saturating_sub(state.queue.running_since(key)?)));
         Sample {
-            // What a standby has queued is not delayed.
+            // A standby reports no depth, because its keys are not being delayed.
             depth: if state.active { state.queue.depth() } else { 0 },
             adds: state.queue.adds,
             runs: state.tokens.keys().filter_map(run).collect(),
         }
     }
 
-    /// Asks for `key` as soon as possible.
+    /// Queues `key` to run as soon as possible. A deletion cancels the key's current run.
     pub fn add(&self, key: K, lane: L, urgency: Urgency) {
         let now = self.clock.monotonic();
         let mut state = self.state.lock();
@@ -147,7 +147,7 @@ where
         self.changed.notify_one();
     }
 
-    /// Asks for `key` after `delay`.
+    /// Schedules `key` to run after `delay`.
     pub fn add_after(&self, key: K, lane: L, delay: Duration) {
         self.state.lock().queue.add_after(key, lane, delay, self.clock.monotonic());
         self.changed.notify_one();
@@ -163,7 +163,7 @@ where
         self.state.lock().queue.depth()
     }
 
-    /// `None` before [`WorkQueue::run`], during a pause and after its shutdown.
+    /// Returns the queue's state, or `None` before [`WorkQueue::run`], during a pause and after its shutdown.
     pub fn status(&self) -> Option<QueueStatus> {
         let state = self.state.lock();
         let now = self.clock.monotonic();
@@ -183,8 +183,10 @@ where
         F: Fn(Work<K>) -> Fut,
         Fut: Future<Output = Outcome> + Send + 'static,
     {
-        let (mut tasks, mut paused) = (JoinSet::new(), self.paused.clone());
+        let mut tasks = JoinSet::new();
+        let mut paused = self.paused.clone();
         self.meter.get().into_iter().for_each(Meter::start);
+
         loop {
             while *paused.borrow_and_update() {
                 self.state.lock().active = false;
@@ -193,11 +195,15 @@ where
                     break;
                 }
             }
+
             while let Some(work) = self.next(&shutdown) {
-                let (queue, key) = (self.clone(), work.key.clone());
-                let (meter, started) = (self.meter.get(), self.clock.monotonic());
+                let queue = self.clone();
+                let key = work.key.clone();
+                let meter = self.meter.get();
+                let started = self.clock.monotonic();
                 meter.into_iter().for_each(|meter| meter.waited(work.waited));
                 let controller = meter.map(|meter| meter.controllers.of(&key));
+
                 // Boxed, or each wrapper would hold another copy of a large future.
                 let task = AssertUnwindSafe(within_term(Box::pin(handler(work)))).catch_unwind();
                 tasks.spawn(async move {
@@ -217,6 +223,7 @@ where
                     queue.finish(&key, outcome);
                 });
             }
+
             let wake = self.state.lock().queue.next_wake();
             let now = self.clock.monotonic();
             tokio::select! {
@@ -227,6 +234,7 @@ where
                 () = self.clock.sleep(wake.unwrap_or_default().saturating_sub(now)), if wake.is_some() => {}
             }
         }
+
         self.state.lock().active = false;
         while tasks.join_next().await.is_some() {}
     }
@@ -236,7 +244,8 @@ where
             return None;
         }
         let mut state = self.state.lock();
-        (state.active, state.unseen) = (true, None);
+        state.active = true;
+        state.unseen = None;
         let taken = state.queue.take(self.clock.monotonic())?;
         let cancelled = shutdown.child_token();
         state.tokens.insert(taken.key.clone(), cancelled.clone());
@@ -279,7 +288,9 @@ mod tests {
 
     #[tokio::test]
     async fn a_panic_is_a_failure_that_is_tried_again() {
-        let (queue, stop, runs) = (queue(1), CancellationToken::new(), Arc::new(AtomicUsize::new(0)));
+        let queue = queue(1);
+        let stop = CancellationToken::new();
+        let runs = Arc::new(AtomicUsize::new(0));
         queue.add(1, "s", Urgency::Fresh);
         let (counter, end) = (runs.clone(), stop.clone());
         within(
@@ -298,8 +309,9 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn o29_a_deletion_ends_the_wait_of_its_own_key() {
-        let (queue, stop) = (queue(1), CancellationToken::new());
+    async fn a_deletion_ends_the_wait_of_its_own_key() {
+        let queue = queue(1);
+        let stop = CancellationToken::new();
         queue.add(1, "s", Urgency::Fresh);
         let (feeder, end) = (queue.clone(), stop.clone());
         within(
@@ -321,8 +333,10 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn o7_a_hanging_lane_delays_only_its_own_keys() {
-        let (queue, stop, fast) = (queue(1), CancellationToken::new(), Arc::new(AtomicUsize::new(0)));
+    async fn a_hanging_lane_delays_only_its_own_keys() {
+        let queue = queue(1);
+        let stop = CancellationToken::new();
+        let fast = Arc::new(AtomicUsize::new(0));
         for key in 0..100 {
             queue.add(key, "dead", Urgency::Fresh);
             queue.add(100 + key, "alive", Urgency::Fresh);
@@ -378,7 +392,9 @@ mod tests {
             (Some(Outcome::Retry), Some(Remark::Stale), "requeue"),
             (None, None, "error"),
         ] {
-            let (queue, stop, registry) = (queue(1), CancellationToken::new(), Registry::default());
+            let queue = queue(1);
+            let stop = CancellationToken::new();
+            let registry = Registry::default();
             queue.export(&registry, Controllers::new("even").and("odd", |key: &u32| key % 2 == 1), 1);
             queue.add(1, "s", Urgency::Periodic);
             queue.add(1, "s", Urgency::Fresh);
@@ -399,7 +415,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_delayed_key_runs_when_its_time_has_come() {
-        let (queue, stop) = (queue(1), CancellationToken::new());
+        let queue = queue(1);
+        let stop = CancellationToken::new();
         let start = std::time::Instant::now();
         queue.add_after(1, "s", Duration::from_millis(30));
         let end = stop.clone();

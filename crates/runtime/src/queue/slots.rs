@@ -11,7 +11,7 @@ pub(super) enum Pool {
     Shared,
     /// For the first key of a lane that is not slow.
     LaneReserve,
-    /// Likewise, but each tenant gets only one slot.
+    /// Like `LaneReserve`, but each tenant gets only one slot.
     TenantReserve,
     /// For deletions.
     Deletion,
@@ -20,7 +20,7 @@ pub(super) enum Pool {
 /// What a key needs a slot for.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Claim {
-    /// Its lane is slow or already runs a key.
+    /// The key's lane is slow or already runs a key.
     Ordinary,
     FirstOfLane,
     Deletion,
@@ -32,7 +32,7 @@ pub(super) struct Slot {
     pub(super) tenant: u64,
 }
 
-/// Slots in use, by [`Pool`].
+/// The number of slots in use, indexed by [`Pool`].
 type Usage = [usize; 4];
 
 #[derive(Debug)]

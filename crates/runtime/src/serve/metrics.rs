@@ -52,10 +52,12 @@ async fn authorize(api: &Api, request: &Request<Bytes>) -> Result<StatusCode, Ap
     let Some((_, token)) = credentials.filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer")) else {
         return Ok(StatusCode::UNAUTHORIZED);
     };
+
     let identity = review(api, &TOKEN_REVIEWS, json!({"token": token})).await?;
     if identity["authenticated"] != true {
         return Ok(StatusCode::UNAUTHORIZED);
     }
+
     let user = &identity["user"];
     let access = json!({
         "user": user["username"], "uid": user["uid"], "groups": user["groups"], "extra": user["extra"],

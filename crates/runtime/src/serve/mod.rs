@@ -23,11 +23,12 @@ use tokio_util::sync::CancellationToken;
 pub use metrics::Metrics;
 pub use tls::{Certificate, TlsPolicy};
 
-/// Connections at once; more wait.
+/// The limit on open connections. Further clients wait to be accepted.
 const CONNECTIONS: usize = 256;
 /// The time limit of a handshake, a request's body, and the last requests at shutdown.
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// Longer than Go clients keep an idle connection, so that it never closes under a webhook call.
+/// The idle timeout of a TLS connection. It is longer than that of Go clients, so that a connection never closes
+/// during a webhook call.
 const TLS_IDLE: Duration = Duration::from_secs(120);
 
 /// A complete response.
@@ -78,6 +79,7 @@ pub async fn serve(
             },
         }
     }
+
     drop(listener);
     let _ = timeout(TIMEOUT, async { while connections.join_next().await.is_some() {} }).await;
 }
@@ -100,11 +102,13 @@ async fn connection(
             Err(_) => return,
         },
     };
+
     let service = hyper::service::service_fn(move |request| respond(handler.clone(), request));
     let connection = hyper::server::conn::http1::Builder::new()
         .timer(TokioTimer::new())
         .header_read_timeout(idle)
         .serve_connection(TokioIo::new(stream), service);
+
     tokio::pin!(connection);
     if stop.run_until_cancelled(&mut connection).await.is_none() {
         connection.as_mut().graceful_shutdown();

@@ -1,4 +1,4 @@
-//! A serving certificate that follows its files, and the allowed TLS versions and ciphers.
+//! A serving certificate that is reloaded from its files, and the allowed TLS versions and ciphers.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -66,16 +66,18 @@ impl TlsPolicy {
         let mut provider = rustls::crypto::aws_lc_rs::default_provider();
         for name in &self.ciphers {
             if !provider.cipher_suites.iter().any(|suite| iana_name(suite) == *name) {
-                // The only suites that Go offers and rustls lacks.
+                // CBC suites are the only ones that Go offers and rustls lacks.
                 if !(name.starts_with("TLS_") && name.ends_with("_CBC_SHA")) {
                     return Err(format!("cipher {name} was not found"));
                 }
                 tracing::warn!(cipher = name, "CBC cipher suites are never offered");
             }
         }
+
         provider.cipher_suites.retain(|suite| {
             suite.tls13().is_some() || self.ciphers.is_empty() || self.ciphers.contains(&iana_name(suite))
         });
+
         let versions = if self.only_tls13 { vec![&TLS13] } else { vec![&TLS13, &TLS12] };
         let builder = rustls::ServerConfig::builder_with_provider(Arc::new(provider))
             .with_protocol_versions(&versions)

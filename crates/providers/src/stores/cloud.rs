@@ -26,7 +26,7 @@ const FIND_CONCURRENCY: usize = 4;
 /// Tags, labels or annotations.
 pub(super) type Tags = BTreeMap<String, String>;
 
-/// A number of Unix seconds, without its fraction.
+/// Converts a JSON number of Unix seconds to a timestamp, without its fraction.
 pub(super) fn unix_time(seconds: &Json) -> Option<Timestamp> {
     let whole = std::time::Duration::try_from_secs_f64(seconds.as_f64()?).ok()?.as_secs();
     Timestamp::from_second(whole.try_into().ok()?).ok()
@@ -90,7 +90,8 @@ pub(crate) fn malformed(field: &str) -> ProviderError {
     ProviderError::Retryable(format!("the response has no valid {field:?} field"))
 }
 
-/// A value for a field that holds only strings. A pushed one comes from [`Push::text`], whose error names it.
+/// Returns `value` as a string, for a field that holds only strings. A pushed value should come from
+/// [`Push::text`], whose error names its key.
 pub(super) fn utf8(value: &SecretBytes) -> Result<&str> {
     std::str::from_utf8(value.expose())
         .map_err(|_| config("the value is not valid UTF-8 and cannot be stored as a string"))
@@ -115,7 +116,8 @@ pub(super) fn is_json(value: &SecretBytes) -> bool {
 
 /// The document, or a property of it. A member whose name has dots takes precedence over a path.
 pub(super) fn value(document: &Document, remote: &RemoteRef) -> Result<SecretBytes> {
-    let (path, key) = (&remote.property, &remote.remote.key);
+    let path = &remote.property;
+    let key = &remote.remote.key;
     if path.is_empty() {
         return Ok(SecretBytes::clone(&document.content));
     }

@@ -9,7 +9,7 @@ use crate::contract::{
     Address, Destination, Found, Leftover, ProviderError, Push, Receipt, Result, SecretWriter, SourceSecret,
 };
 
-/// Enough bytes of a digest to tell settings apart.
+/// The bytes of a digest that are kept, which are enough to distinguish settings.
 const FINGERPRINT_LENGTH: usize = 8;
 
 /// The backend of an address, such as `kubernetes https://cluster.test namespace=shop`. Empty parts are omitted.
@@ -93,8 +93,8 @@ pub(super) async fn is_gone(
 ) -> Result<bool> {
     let address = writer.address_of(&receipt.destination).await?;
     if address != receipt.address && is_reachable(&address) {
-        let (Destination { remote, secret_key, metadata }, secret) =
-            (&receipt.destination, &SourceSecret::default());
+        let Destination { remote, secret_key, metadata } = &receipt.destination;
+        let secret = &SourceSecret::default();
         if writer.inspect(&Push { secret, secret_key, remote, metadata: metadata.as_ref() }).await?
             == Found::Absent
         {

@@ -1,6 +1,6 @@
 //! Options with which upstream skips the verification of certificates. Coffer always verifies them.
 
-/// Tells the user that `option` has no effect, and what to do instead.
+/// Returns the message that `option` has no effect, and what to do instead.
 pub(super) fn notice(option: &str) -> String {
     format!(
         "{option} is not honoured: certificates are always verified. \

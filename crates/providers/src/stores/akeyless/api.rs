@@ -42,7 +42,8 @@ impl Api {
     pub(super) async fn new(spec: Spec, context: &ProviderContext) -> Result<Self> {
         let access_id = login::resolve(&spec.auth, context).await?;
         let tls = Tls { authority: spec.trust.authority(context).await?, identity: None };
-        let (http, session) = (context.http(LABEL, tls.into())?, TokenCache::new(context.clock().clone()));
+        let http = context.http(LABEL, tls.into())?;
+        let session = TokenCache::new(context.clock().clone());
         Ok(Self {
             http,
             spec,
@@ -95,7 +96,8 @@ impl Api {
         Ok((Session { base, token }, lifetime_until(&self.context, body["creds"]["expiry"].as_i64())))
     }
 
-    /// A gateway serves this version of the API either at the configured URL or at `/v2`.
+    /// Returns the base URL of commands. A gateway serves this version of the API either at the configured URL or
+    /// at `/v2`.
     async fn base(&self) -> Result<String> {
         let url = self.spec.url();
         if url == PUBLIC_API

@@ -13,7 +13,8 @@ use crate::references::ServiceAccountSelector;
 const CLIENT_ANNOTATION: &str = "azure.workload.identity/client-id";
 const TENANT_ANNOTATION: &str = "azure.workload.identity/tenant-id";
 
-/// `id` is the default client ID of `account`, or without one the object ID of a managed identity.
+/// Obtains the token. `id` is the default client ID of `account`, or without one the object ID of a managed
+/// identity.
 pub(super) async fn token(
     context: &ProviderContext,
     account: Option<&ServiceAccountSelector>,
@@ -25,6 +26,7 @@ pub(super) async fn token(
         None if id.is_empty() => operator(context).await?,
         None => None,
     };
+
     let grant = match application {
         Some(application) => {
             let authority = context.variable("AZURE_AUTHORITY_HOST").unwrap_or(authority);

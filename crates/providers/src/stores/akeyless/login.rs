@@ -38,8 +38,11 @@ pub(super) async fn proof(auth: &Auth, context: &ProviderContext) -> Result<Json
             "k8s-service-account-token": BASE64_STANDARD.encode(text(&token)?),
         }));
     }
+
     let [id, kind, parameter] = stored(auth, context).await?;
-    let (id, kind, parameter) = (text(&id)?, text(&kind)?, text(&parameter)?);
+    let id = text(&id)?;
+    let kind = text(&kind)?;
+    let parameter = text(&parameter)?;
     let identity = match kind {
         "api_key" | "access_key" if parameter.is_empty() => {
             return Err(config("missing AccessTypeParam for Akeyless access key auth"));
@@ -56,6 +59,7 @@ pub(super) async fn proof(auth: &Auth, context: &ProviderContext) -> Result<Json
         "k8s" => return Err(config("kubernetes auth configuration is required")),
         _ => return Err(config("accessType must be api_key, access_key, aws_iam, azure_ad or gcp")),
     };
+
     Ok(json!({"access-id": id, "access-type": kind, "cloud-id": BASE64_STANDARD.encode(identity)}))
 }
 
@@ -73,7 +77,7 @@ async fn stored(auth: &Auth, context: &ProviderContext) -> Result<[SecretBytes; 
     Ok([id, kind, parameter.map_err(|error| error.context("could not fetch AccessTypeParam secret"))?])
 }
 
-/// A ServiceAccount's legacy token takes precedence over a new one.
+/// Returns the token for the Kubernetes login. A ServiceAccount's legacy token takes precedence over a new one.
 async fn kubernetes_token(auth: &Kubernetes, context: &ProviderContext) -> Result<SecretBytes> {
     let Some(selector) = &auth.service_account_ref else {
         let secret =
@@ -90,7 +94,7 @@ async fn kubernetes_token(auth: &Kubernetes, context: &ProviderContext) -> Resul
     context.service_account_token(selector, &selector.audiences, ACCOUNT_TOKEN_SECONDS).await
 }
 
-/// The signed request that Vault takes, under other names.
+/// Returns the signed `GetCallerIdentity` request of Vault's AWS login, under Akeyless's field names.
 async fn aws_identity(context: &ProviderContext) -> Result<SecretBytes> {
     let signed = aws::vault_login(context, aws::Identity::default(), "").await?;
     let identity = json!({
@@ -113,19 +117,22 @@ async fn google_identity(context: &ProviderContext, audience: &str) -> Result<Se
             .query("format", "full");
         return Ok(metadata_client(context, LABEL)?.send("GetMetadata", request).await?.success()?.body);
     };
+
     let file: Json = serde_json::from_slice(context.read_file(path).await?.expose()).unwrap_or_default();
     let field = |name: &str| {
         file[name]
             .as_str()
             .ok_or_else(|| config("GOOGLE_APPLICATION_CREDENTIALS must name a service account key"))
     };
-    let (url, now) = (field("token_uri")?, context.clock().now().as_second());
+    let url = field("token_uri")?;
+    let now = context.clock().now().as_second();
     let claims = json!({
         "iss": field("client_email")?, "aud": url, "target_audience": audience,
         "iat": now, "exp": now + SUBJECT_TOKEN_SECONDS,
     });
     let key = RsaKey::from_pem(field("private_key")?.as_bytes())?;
     let assertion = key.sign_jwt(&[("kid", field("private_key_id")?)], &claims)?;
+
     let form =
         [("grant_type", "urn:ietf:params:oauth:grant-type:jwt-bearer"), ("assertion", text(&assertion)?)];
     let request = Request::post(url).form(&form).idempotent(true);

@@ -98,6 +98,7 @@ impl Api {
             }
             body
         };
+
         let (command, body) = match kind {
             STATIC_SECRET => ("get-secret-value", versioned(json!({"names": [name]}))),
             "ROTATED_SECRET" => ("get-rotated-secret-value", versioned(json!({"names": name}))),
@@ -105,6 +106,7 @@ impl Api {
             "DYNAMIC_SECRET" => ("get-dynamic-secret-value", json!({"name": name})),
             _ => return Err(config(format!("invalid item type: {kind}"))),
         };
+
         let response = self.call(command, body).await?;
         let body: Json = response.json()?;
         let value = match kind {

@@ -26,7 +26,8 @@ impl SecretWriter for Api {
     }
 
     async fn push(&self, push: &Push<'_>) -> Result<()> {
-        let (key, pushed) = (&push.remote.key, pushed_members(push)?);
+        let key = &push.remote.key;
+        let pushed = pushed_members(push)?;
         let _writing = self.writing.lock().await;
         let current = match self.describe(key).await? {
             Some(item) => Some(self.members(key, &item).await?),

@@ -53,7 +53,8 @@ impl StoreBackend for Aws {
     }
 
     async fn build(spec: Spec, context: &ProviderContext) -> Result<Clients> {
-        let (service, names) = (service(&spec), Names::new(&spec, context));
+        let service = service(&spec);
+        let names = Names::new(&spec, context);
         let identity = Identity {
             tags: session_tags(&spec, context)?,
             region: spec.region,
@@ -65,10 +66,12 @@ impl StoreBackend for Aws {
             transitive_tag_keys: spec.transitive_tag_keys,
             parameters: Vec::new(),
         };
+
         let session = Session::open(context, identity).await;
         let session = Arc::new(session.map_err(|error| error.context("unable to create session"))?);
         let api = Api::new(session.clone(), service)?;
         let names = names.in_account_of(session.role().as_deref());
+
         Ok(match spec.service {
             StoreService::SecretsManager => {
                 Clients::read_write(SecretsManager::new(api, names, spec.secrets_manager, context))

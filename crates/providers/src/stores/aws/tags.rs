@@ -24,13 +24,15 @@ pub(super) fn encode(tags: &Tags) -> Json {
     tags.iter().map(|(key, value)| json!({"Key": key, "Value": value})).collect()
 }
 
-/// The tags that `earlier` has and `now` lacks. An entry without tags keeps them all.
+/// Returns the tags that `earlier` has and `now` lacks, except the marker. An entry without any tags withdraws
+/// none.
 pub(super) fn withdrawn(mut earlier: Tags, now: &Tags) -> Tags {
     earlier.retain(|key, _| !now.is_empty() && !now.contains_key(key) && key != cloud::MANAGED_BY);
     earlier
 }
 
-/// Removes those of the `current` tags of `resource` that have a key of `withdrawn`, if it has the marker.
+/// Removes the `current` tags whose keys are in `withdrawn` from the resource that `input` names, if that resource
+/// has the marker.
 pub(super) async fn remove(
     api: &Api,
     actions: &Actions,

@@ -52,7 +52,8 @@ impl Client {
         application.token(&self.context, authority, &self.audience(is_operator).await?).await
     }
 
-    /// A store's author must not receive the operator's token by naming their own server as the vault.
+    /// Returns the audience of the vault's tokens. It must match the vault's domain, so that a store's author
+    /// cannot receive the operator's token by naming their own server.
     async fn audience(&self, is_operator: bool) -> Result<String> {
         let standard = self.spec.environment_type.endpoints().1;
         if is_within(&self.spec.vault_url, standard) || !(is_operator || self.spec.use_azure_sdk) {

@@ -74,8 +74,8 @@ impl<'a> Object<'a> {
 
 impl Client {
     pub(super) async fn connect(spec: Spec, context: &ProviderContext) -> Result<Self> {
-        let (http, tokens) =
-            (context.http(LABEL, Options::default())?, TokenCache::new(context.clock().clone()));
+        let http = context.http(LABEL, Options::default())?;
+        let tokens = TokenCache::new(context.clock().clone());
         let client = Self { spec, context: context.clone(), http, tokens };
         client.authenticate().await?;
         Ok(client)
@@ -106,7 +106,8 @@ impl Client {
 
     /// The names of the secrets whose listed item `is_wanted` accepts.
     pub(super) async fn list_secrets(&self, is_wanted: impl Fn(&Json) -> bool) -> Result<Vec<String>> {
-        let (mut names, mut request) = (Vec::new(), self.request(Method::GET, "secrets"));
+        let mut names = Vec::new();
+        let mut request = self.request(Method::GET, "secrets");
         let mut listing = Listing::default();
         for _ in 0..PAGE_LIMIT {
             let page = body(&self.send("GetSecrets", request).await?)?;

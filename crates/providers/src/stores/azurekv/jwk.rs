@@ -29,7 +29,7 @@ pub(super) fn encode(key: &Json, sorted: bool) -> Result<String> {
     Ok(format!("{{{}}}", members.join(",")))
 }
 
-/// A value that is not PEM is a symmetric key.
+/// Whether `value` is pushed as a symmetric key, which anything but PEM is.
 pub(super) fn is_symmetric(value: &[u8]) -> bool {
     const BEGIN: &[u8] = b"-----BEGIN ";
     !value.windows(BEGIN.len()).any(|window| window == BEGIN)

@@ -45,6 +45,7 @@ impl StoreBackend for AzureKeyVault {
                 ),
             ],
         )?;
+
         let message = match &spec.custom_cloud_config {
             Some(_) if !spec.use_azure_sdk => {
                 "CustomCloudConfig requires UseAzureSDK to be set to true - the legacy SDK does not support custom clouds"
@@ -68,7 +69,8 @@ impl StoreBackend for AzureKeyVault {
         Ok(Clients::read_write(client::Client::connect(spec, context).await?))
     }
 
-    /// A token endpoint has accepted the credentials before any read.
+    /// Treats a 403 of the probe as a denial of that key, because a token endpoint has accepted the credentials
+    /// before any read.
     fn diagnose(rejection: Rejection) -> Option<Diagnosis> {
         (rejection.is_probe && rejection.status == 403).then_some(Diagnosis::KeyDenied)
     }

@@ -114,7 +114,7 @@ impl SecretsClient for Client {
     }
 }
 
-/// Unlike in the other clouds, a path takes precedence over a member whose name has dots.
+/// Selects a property. Unlike in the other clouds, a path takes precedence over a member whose name has dots.
 fn select(text: &str, path: &str, key: &str) -> Result<SecretBytes> {
     let found = property::get(text, path)?.or_else(|| cloud::dotted_member(text, path));
     found

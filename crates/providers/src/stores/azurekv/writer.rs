@@ -19,7 +19,7 @@ use crate::stores::cloud::{self, Tags};
 use crate::stores::location::backend;
 
 const NOT_MANAGED: &str = "not managed by external-secrets";
-/// A recovery takes some seconds, during which writes conflict.
+/// The interval at which a recovery is polled. It takes some seconds, during which writes conflict.
 const RECOVERY_POLL: Duration = Duration::from_secs(2);
 const RECOVERY_POLLS: usize = 15;
 
@@ -37,7 +37,7 @@ impl SecretWriter for Client {
         true
     }
 
-    /// Key Vault returns nothing of a symmetric key.
+    /// False for a symmetric key, of which Key Vault returns nothing.
     fn recognizes(&self, push: &Push<'_>) -> bool {
         let is_key = Object::parse(&push.remote.key).is_ok_and(|object| matches!(object.kind, Kind::Key));
         !(is_key && push.bytes().is_ok_and(|value| jwk::is_symmetric(value.expose())))
@@ -52,12 +52,15 @@ impl SecretWriter for Client {
         let value = if matches!(object.kind, Kind::Secret) { push.text()? } else { push.bytes()? };
         let metadata = push.metadata_spec::<Metadata>()?;
         let declared_tags = cloud::managed_tags(&metadata.tags)?;
+
         let current = self.get(object, "").await?;
         if !current.as_ref().is_none_or(is_managed) {
             let message = format!("cannot get {} {}: {NOT_MANAGED}", object.names().noun, object.name);
             return Err(cloud::not_managed(&message, &push.remote.key));
         }
-        let (current, path) = (current.unwrap_or_default(), object.path()?);
+
+        let current = current.unwrap_or_default();
+        let path = object.path()?;
         let (call, method, path, change) = match object.kind {
             Kind::Secret => (
                 "SetSecret",
@@ -70,6 +73,7 @@ impl SecretWriter for Client {
                 ("ImportCertificate", Method::POST, path + "/import", certificate_change(&current, &value)?)
             }
         };
+
         let Some(mut body) = change else { return Ok(()) };
         // A new version starts without tags, so those that others added are copied.
         let mut tags = cloud::tags_of(&current["tags"]);
@@ -99,7 +103,7 @@ impl SecretWriter for Client {
         Ok(self.get(Object::parse(&remote.key)?, "").await?.is_some())
     }
 
-    /// Key Vault ignores the case of names.
+    /// Resolves the address in lower case, because Key Vault ignores the case of names.
     async fn address_of(&self, Destination { remote, .. }: &Destination) -> Result<Address> {
         let path = Object::parse(&remote.key)?.path()?.to_lowercase();
         Ok(Address::new(backend("azurekv", &self.spec.vault_url, &[]), path, ""))
@@ -118,7 +122,8 @@ impl SecretWriter for Client {
 }
 
 impl Client {
-    /// A deleted object keeps its name until it is purged, so it has to be recovered before it gets a new version.
+    /// Sends a write, after recovering a deleted object of that name. Such an object keeps its name until it is
+    /// purged.
     async fn write(&self, object: Object<'_>, call: &'static str, request: Request) -> Result<()> {
         let mut response = self.send(call, request.clone()).await?;
         if response.status == 409
@@ -171,10 +176,12 @@ fn secret_change(
     {
         body["attributes"]["exp"] = json!(expiry);
     }
+
     let wanted_type = Some(metadata.content_type.as_str()).filter(|name| !name.is_empty());
     if let Some(content_type) = wanted_type.or(current["contentType"].as_str()) {
         body["contentType"] = json!(content_type);
     }
+
     let unchanged = current["value"] == body["value"]
         && current["contentType"] == body["contentType"]
         && current["attributes"]["exp"] == body["attributes"]["exp"];

@@ -32,12 +32,14 @@ struct Listed {
 
 impl Api {
     async fn payload(&self, id: &str) -> Result<Document> {
-        let (path, mut accept) = (format!("secrets/{}/payload", segment(id)?), "text/plain");
+        let path = format!("secrets/{}/payload", segment(id)?);
+        let mut accept = "text/plain";
         let mut response = self.get("GetPayload", &path, accept).await?;
         if response.status == 406 {
             accept = "application/octet-stream";
             response = self.get("GetPayload", &path, accept).await?;
         }
+
         if !response.is_success() {
             let body: Json = response.json().unwrap_or_default();
             let error = response.error(body["description"].as_str().unwrap_or_default());
@@ -49,7 +51,8 @@ impl Api {
                 error
             });
         }
-        // A payload has no structure, so only its type tells it from a proxy's page.
+
+        // A payload has no structure, so only its type distinguishes it from a proxy's page.
         if response.status != 200
             || !response.header("content-type").is_some_and(|kind| kind.starts_with(accept))
         {
@@ -59,7 +62,8 @@ impl Api {
     }
 
     async fn list(&self) -> Result<Vec<Listed>> {
-        let (mut secrets, mut total) = (Vec::<Listed>::new(), None);
+        let mut secrets = Vec::<Listed>::new();
+        let mut total = None;
         let mut listing = Listing::default();
         for _ in 0..PAGE_LIMIT {
             // A deletion shifts the offsets, which would skip a secret. Pages overlap by one to detect it.
@@ -67,6 +71,7 @@ impl Api {
             let response = self.get("ListSecrets", &path, "application/json").await?.success()?;
             listing.count(response.room)?;
             let page: Page = response.json()?;
+
             let mut listed = page.secrets.into_iter();
             let shifted = secrets
                 .last()
@@ -77,6 +82,7 @@ impl Api {
                     "the secrets changed while they were listed".to_owned(),
                 ));
             }
+
             secrets.extend(listed);
             if secrets.len() >= page.total {
                 return Ok(secrets);
@@ -116,7 +122,8 @@ impl SecretsClient for Api {
         if find.name.as_deref().is_none_or(str::is_empty) {
             return Err(config("find requires name.regexp"));
         }
-        let (pattern, secrets) = (NamePattern::of(find).await?, self.list().await?);
+        let pattern = NamePattern::of(find).await?;
+        let secrets = self.list().await?;
         let mut ids = Vec::new();
         for secret in secrets {
             if pattern.matches(secret.name.as_deref().unwrap_or_default()).await? {

@@ -112,6 +112,7 @@ impl Api {
                 request.bearer(&grant(&self.http, "GetToken", login).await?.0)
             }
         };
+
         let response = self.http.send("SignIn", request.idempotent(true)).await?.success()?;
         let cookies = response.headers.get_all("set-cookie").iter();
         let cookies: Vec<&str> =

@@ -19,7 +19,8 @@ impl SecretsClient for Api {
         let separator = or(&self.server.separator, "/");
         let is_secret = self.server.retrieval_type.eq_ignore_ascii_case("SECRET");
         let (path, name) = key.rsplit_once(separator).unwrap_or((key, key));
-        let (path, name) = (path.trim(), name.trim());
+        let path = path.trim();
+        let name = name.trim();
         if path.is_empty() || name.is_empty() || (!is_secret && path.contains(separator)) {
             return Err(config("invalid retrieval path. Provide one path, separator and name"));
         }
@@ -67,7 +68,7 @@ impl Api {
         let secret = secret.ok_or_else(missing)?;
         let id = segment(string(&secret, "Id")?)?;
         if !secret["SecretType"].as_str().is_some_and(|kind| kind.eq_ignore_ascii_case("FILE")) {
-            // Only `decrypt: false` asks the server to leave the value out.
+            // Only with `decrypt: false` may the server leave the value out.
             let password = secret["Password"].as_str().or((!self.server.decrypt).then_some(""));
             return Ok(password.ok_or_else(|| malformed("Password"))?.to_owned().into());
         }
@@ -87,13 +88,16 @@ impl Api {
             "SystemID": id("SystemId")?, "AccountID": id("AccountId")?,
             "DurationMinutes": 5, "Reason": "ExternalSecret", "ConflictOption": "reuse",
         });
+
         let _checkout = self.checkout.lock().await;
         let request = self.request(Method::POST, "Requests").json(&body).idempotent(true);
         let id: u64 = self.send("CreateRequest", request).await?.json()?;
+
         let read = self.send("GetCredential", self.request(Method::GET, &format!("Credentials/{id}"))).await;
         let request = self.request(Method::PUT, &format!("Requests/{id}/checkin")).json(&json!({}));
         let returned = self.send("CheckIn", request).await;
-        let (password, returned): (String, _) = (read?.json()?, returned?);
+        let password: String = read?.json()?;
+        let returned = returned?;
         if returned.body.is_empty() { Ok(password.into()) } else { Err(returned.malformed()) }
     }
 }

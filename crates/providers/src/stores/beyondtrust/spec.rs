@@ -55,7 +55,7 @@ pub(super) struct Server {
 }
 
 impl Server {
-    /// The option that asks to skip the verification of certificates, if it is set.
+    /// Returns the option that would skip the verification of certificates, if it is set.
     pub(super) fn unverified(&self) -> Option<&'static str> {
         (!self.verify_ca).then_some("verifyCA: false")
     }

@@ -15,7 +15,7 @@ use crate::stores::multipart::Form;
 
 const NIL_UUID: &str = "00000000-0000-0000-0000-000000000000";
 
-/// Unlike other providers' metadata, this has no PushSecretMetadata envelope.
+/// The metadata of a push. Unlike that of other providers, it has no PushSecretMetadata envelope.
 #[derive(Deserialize, Default)]
 #[serde(default)]
 struct Metadata {
@@ -42,7 +42,8 @@ impl Metadata {
 #[async_trait]
 impl SecretWriter for Api {
     async fn push(&self, push: &Push<'_>) -> Result<()> {
-        let (metadata, value) = (Metadata::of(push.metadata)?, push.bytes()?);
+        let metadata = Metadata::of(push.metadata)?;
+        let value = push.bytes()?;
         let (kind, fields) = match or(&metadata.secret_type, "CREDENTIAL").to_uppercase().as_str() {
             "CREDENTIAL" => ("", json!({"Username": metadata.username, "Password": utf8(&push.text()?)?})),
             "TEXT" => ("/text", json!({"Text": utf8(&push.text()?)?, "FolderId": NIL_UUID})),
@@ -54,6 +55,7 @@ impl SecretWriter for Api {
                 "a push requires a value, a title, and the username or file_name of its type",
             ));
         }
+
         self.ensure_session().await?;
         let body = self.details(&metadata, fields)?;
         let folder = self.folder(metadata.folder_name.trim()).await?;
@@ -71,6 +73,7 @@ impl SecretWriter for Api {
             }
             _ => request.json(&body),
         };
+
         string(&self.send("CreateSecret", request).await?.json()?, "Id").map(drop)
     }
 
@@ -82,14 +85,14 @@ impl SecretWriter for Api {
         self.has_title(&remote.key).await
     }
 
-    /// The metadata alone decides where a push goes.
+    /// Resolves the address from the metadata alone, which decides where a push goes.
     async fn address_of(&self, destination: &Destination) -> Result<Address> {
         let Metadata { title, folder_name, .. } = Metadata::of(destination.metadata.as_ref())?;
         let backend = backend("beyondtrust", &self.server.api_url, &[("folder", folder_name.trim())]);
         Ok(Address::new(backend, title.trim().to_lowercase(), ""))
     }
 
-    /// The search covers all folders and returns no values.
+    /// Treats any secret with the title as foreign, because the search covers all folders and returns no values.
     async fn inspect(&self, push: &Push<'_>) -> Result<Found> {
         let title = Metadata::of(push.metadata)?.title;
         Ok(if self.has_title(&title).await? { Found::Foreign } else { Found::Absent })
@@ -110,6 +113,7 @@ impl Api {
             "owner_id": user["UserId"], "owner": user["UserName"], "email": user["EmailAddress"],
             "group_id": metadata.group_id, "user_id": user["UserId"], "name": user["Name"],
         });
+
         let describe: fn(&Json) -> Json = match self.server.api_version.as_str() {
             "3.0" => {
                 body["OwnerId"] = metadata.owner_id.into();
@@ -130,6 +134,7 @@ impl Api {
             let id = |field: &str| url[field].as_str().filter(|id| is_uuid(id)).unwrap_or(NIL_UUID);
             json!({"Id": id("id"), "CredentialId": id("credential_id"), "Url": url["url"]})
         };
+
         body["Owners"] = [&own].into_iter().chain(&metadata.owners).map(describe).map(compact).collect();
         body["Urls"] = metadata.urls.iter().map(link).collect();
         body["Title"] = metadata.title.as_str().into();
@@ -147,7 +152,8 @@ impl Api {
     }
 }
 
-/// The form's file part has the exact bytes. The SDK repeats them here, which JSON allows only for UTF-8.
+/// Returns the JSON fields of a file secret. The form's file part has the exact bytes. The SDK repeats them here,
+/// which JSON allows only for UTF-8.
 fn file_fields(name: &str, content: &[u8]) -> Json {
     match std::str::from_utf8(content) {
         Ok(content) => json!({"FileName": name, "FileContent": content}),

@@ -56,6 +56,7 @@ impl Client {
             request = request.query(name, value);
         }
         let request = if is_read { request } else { request.header("content-length", "0") };
+
         let response = self.http.send(call, request).await?;
         if response.is_success() && response.body.is_empty() {
             return Ok(response);
@@ -70,7 +71,8 @@ impl Client {
         }
     }
 
-    /// A 404 has no documented body and may be a gateway's, so it counts only if the site is reachable.
+    /// Sends a GET. A 404 has no documented body and may be a gateway's, so it is `NotFound` only if the site is
+    /// reachable.
     async fn get(&self, call: &'static str, path: &str, parameters: &[(&str, &str)]) -> Result<Response> {
         let result = self.send(call, Method::GET, path, parameters).await;
         if matches!(result, Err(ProviderError::NotFound)) {
@@ -113,6 +115,7 @@ impl SecretsClient for Client {
         let root = find.path.as_deref().map_or(self.folder.as_str(), |path| path.trim_end_matches('/'));
         let listing: Json =
             self.get("ListSecrets", "static", &[("path", root), ("recursive", "true")]).await?.json()?;
+
         let mut found = budget::Found::default();
         for item in list(&listing, "data")? {
             let path = string(item, "path")?;
@@ -134,6 +137,7 @@ impl SecretsClient for Client {
                 found.insert(format!("{path}/{key}"), value)?;
             }
         }
+
         let found = found.into_map();
         if found.is_empty() { Err(ProviderError::NotFound) } else { Ok(found) }
     }
@@ -146,7 +150,8 @@ impl SecretsClient for Client {
     }
 }
 
-/// Uses the text of the values, because parsing and printing it can change a number's last digit.
+/// Returns the `secret` object of a response. It uses the original text, because parsing and printing it can change
+/// a number's last digit.
 fn content(response: &Response) -> Result<SecretBytes> {
     let members = json::members(response.json::<&RawValue>()?.get()).unwrap_or_default();
     let values = json::member(&members, "secret").filter(|values| values.get().starts_with('{'));
@@ -154,7 +159,7 @@ fn content(response: &Response) -> Result<SecretBytes> {
     text.map(Into::into).ok_or_else(|| malformed("secret"))
 }
 
-/// Strings are unquoted. Every other value, including null, stays JSON.
+/// Splits a secret into its values. Strings are unquoted. Every other value, including null, stays JSON.
 fn values(content: &SecretBytes) -> Result<SecretMap> {
     let members = std::str::from_utf8(content.expose()).ok().and_then(json::members);
     let members = members.ok_or_else(|| malformed("secret"))?.into_iter();

@@ -20,7 +20,7 @@ use crate::stores::location::{backend, fingerprint, retract_if_present};
 
 /// The API that the SDK server calls by default.
 const DEFAULT_API: &str = "https://api.bitwarden.com";
-/// The server's errors are free text, so only these phrases are repeated.
+/// The phrases of the server's errors that may be repeated. The rest is free text, which could contain secrets.
 const KNOWN_CAUSES: [&str; 5] =
     ["failed to login", "invalid_client", "403 Forbidden", "404 Not Found", THROTTLED];
 const THROTTLED: &str = "429 Too Many Requests";
@@ -29,7 +29,7 @@ pub(super) struct Client {
     http: HttpClient,
     spec: Spec,
     token: SecretBytes,
-    /// Names are not unique, so concurrent pushes of a new name would create two secrets.
+    /// Held during a push. Names are not unique, so concurrent pushes of a new name would create two secrets.
     writing: tokio::sync::Mutex<()>,
 }
 
@@ -94,7 +94,7 @@ impl Client {
         Ok(response.map_err(|error| error.context("failed to get all secrets"))?.json::<Entries>()?.data)
     }
 
-    /// The project's secrets with this name. A listing does not show projects.
+    /// Reads the project's secrets with this name. Each has to be read, because a listing does not show projects.
     async fn named(&self, entries: Vec<Entry>, name: &str) -> Result<Vec<Secret>> {
         let mut secrets = Vec::new();
         for entry in entries {
@@ -126,7 +126,8 @@ impl Client {
     /// The secret that a push to `destination` changes, and the others that have its name. A key is an ID only
     /// if a secret has that ID and none is named after it, as upstream and earlier releases name what they push.
     async fn target(&self, destination: &Destination) -> Result<(Option<Secret>, Vec<Secret>)> {
-        let (key, entries) = (&destination.remote.key, self.list().await?);
+        let key = &destination.remote.key;
+        let entries = self.list().await?;
         if key.is_empty() {
             return Err(config("remote key must be defined"));
         }
@@ -199,7 +200,8 @@ impl SecretWriter for Client {
     }
 
     async fn push(&self, push: &Push<'_>) -> Result<()> {
-        let (destination, value) = (push.destination(), push.text()?);
+        let destination = push.destination();
+        let value = push.text()?;
         let mut body = json!({
             "key": push.remote.key,
             "value": utf8(&value)?,
@@ -207,12 +209,15 @@ impl SecretWriter for Client {
             "organizationId": self.spec.organization,
             "projectIds": [self.spec.project],
         });
+
         let _writing = self.writing.lock().await;
         let (call, method) = match self.target(&destination).await?.0 {
             Some(secret) if secret.value.as_bytes() == value.expose() => return Ok(()),
             // A secret that was found by ID keeps its name, note and project.
             Some(Secret { id, key, note, project_id, .. }) => {
-                (body["id"], body["key"], body["note"]) = (id.into(), key.into(), note.into());
+                body["id"] = id.into();
+                body["key"] = key.into();
+                body["note"] = note.into();
                 body["projectIds"] = project_id.into_iter().collect();
                 ("UpdateSecret", Method::PUT)
             }
@@ -251,6 +256,7 @@ impl SecretWriter for Client {
             format!("{name} (note {})", fingerprint(note.as_bytes()))
         };
         // The project is part of the object, because an ID can name a secret of any project.
+
         let backend = backend(
             "bitwarden",
             or(&self.spec.api_url, DEFAULT_API),
@@ -272,7 +278,8 @@ impl SecretWriter for Client {
     }
 }
 
-/// The server reports every SDK error as a 400, so the text decides the kind of error.
+/// Converts a failed response. The server reports every SDK error as a 400, so the message decides the kind of
+/// error.
 fn failure(response: &Response) -> ProviderError {
     let body = String::from_utf8_lossy(response.body.expose());
     let causes: Vec<&str> = KNOWN_CAUSES.into_iter().filter(|cause| body.contains(cause)).collect();
@@ -283,7 +290,7 @@ fn failure(response: &Response) -> ProviderError {
     }
 }
 
-/// `note` at any depth, which covers plain metadata and PushSecretMetadata.
+/// Finds `note` at any depth, which covers plain metadata and PushSecretMetadata.
 fn note(metadata: &Json) -> Option<&str> {
     metadata["note"].as_str().or_else(|| metadata.as_object()?.values().find_map(note))
 }

@@ -11,7 +11,7 @@ use granit_parser::{Event, Parser, ScalarStyle};
 use crate::contract::SecretMap;
 use crate::json;
 
-/// Booleans in v2 and strings in v3.
+/// The words that are booleans in go-yaml v2 and strings in v3.
 const OLD_BOOLEANS: [&str; 6] = ["y", "n", "yes", "no", "on", "off"];
 const INDENT: usize = 4;
 
@@ -29,9 +29,12 @@ pub(super) fn members(text: &str) -> Option<SecretMap> {
     Some(members.iter().map(|(name, value)| (name.clone(), print(value).into())).collect())
 }
 
+/// Parses YAML as go-yaml v3 does, by first tagging each of [`OLD_BOOLEANS`] as a string.
 fn parse(text: &str) -> Option<Value> {
     let text = text.trim_start_matches('\u{feff}');
-    let (mut tagged, mut rest, mut copied) = (String::new(), text.chars(), 0);
+    let mut tagged = String::new();
+    let mut rest = text.chars();
+    let mut copied = 0;
     for event in Parser::new_from_str(text) {
         if let (Event::Scalar(word, ScalarStyle::Plain, _, None), span) = event.ok()?
             && OLD_BOOLEANS.iter().any(|old| old.eq_ignore_ascii_case(&word))
@@ -45,7 +48,7 @@ fn parse(text: &str) -> Option<Value> {
     Some(yaml::decode_untyped(tagged.as_bytes()).ok()?.object)
 }
 
-/// Go's `%v`.
+/// Formats a value as Go's `%v` does.
 fn go_format(value: &Value) -> String {
     match value {
         Value::Null => "<nil>".to_owned(),
@@ -99,7 +102,7 @@ fn scalar(value: &Value, column: usize) -> String {
     })
 }
 
-/// Both versions sort keys alike (`a2` before `a10`), so the codec supplies the order.
+/// Returns the members in go-yaml's order (`a2` before `a10`). Both versions sort alike, so the codec supplies it.
 fn in_yaml_order(members: &Map) -> Vec<(&String, &Value)> {
     let entries: Vec<_> = members.iter().collect();
     let indexes = members.keys().cloned().zip((0..).map(Value::Int)).collect();

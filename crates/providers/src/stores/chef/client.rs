@@ -36,7 +36,8 @@ pub(super) struct Client {
 impl Client {
     /// Signs with version 1.3 of Chef's protocol, the only one that uses SHA-256.
     fn request(&self, path: &str) -> Result<Request> {
-        let (user, request) = (&self.spec.username, Request::get(format!("{}{path}", self.spec.server_url)));
+        let user = &self.spec.username;
+        let request = Request::get(format!("{}{path}", self.spec.server_url));
         let path: String = self
             .http
             .build(&request)?
@@ -46,12 +47,14 @@ impl Client {
             .filter(|part| !part.is_empty())
             .flat_map(|part| ["/", part])
             .collect();
+
         let time = self.clock.now().strftime("%Y-%m-%dT%H:%M:%SZ").to_string();
         let hash = BASE64_STANDARD.encode(digest(&SHA256, b""));
         let signed = format!(
             "Method:GET\nPath:{path}\nX-Ops-Content-Hash:{hash}\nX-Ops-Sign:version=1.3\n\
              X-Ops-Timestamp:{time}\nX-Ops-UserId:{user}\nX-Ops-Server-API-Version:{API_VERSION}"
         );
+
         let mut request = request
             .header("accept", "application/json")
             .header("x-chef-version", "14.0.0")
@@ -67,7 +70,7 @@ impl Client {
         Ok(request)
     }
 
-    /// A JSON object, encoded again as upstream does.
+    /// Reads a JSON object, and encodes it again as upstream does.
     async fn get(&self, call: &'static str, path: &str) -> Result<Document> {
         let response = self.http.send(call, self.request(path)?).await?;
         if !response.is_success() {
@@ -149,7 +152,8 @@ impl SecretsClient for Client {
     }
 }
 
-/// Chef's names need no escaping, and servers disagree on how an escaped path is signed.
+/// Accepts only a name that needs no escaping, as all of Chef's do. Servers disagree on how an escaped path is
+/// signed.
 fn name(name: &str) -> Result<&str> {
     let allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.:".contains(&byte);
     segment(name)?;

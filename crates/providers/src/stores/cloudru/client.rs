@@ -42,15 +42,15 @@ pub(super) struct Client {
 impl Client {
     pub(super) async fn connect(spec: &Spec, context: &ProviderContext) -> Result<Self> {
         let key = access_key(spec)?;
-        let (key_id, key_secret) =
-            (context.secret_text(&key.id).await?, context.secret_text(&key.secret).await?);
+        let key_id = context.secret_text(&key.id).await?;
+        let key_secret = context.secret_text(&key.secret).await?;
         if key_id.is_empty() || key_secret.is_empty() {
             return Err(ProviderError::Auth("the access key's ID and secret must not be empty".to_owned()));
         }
         let (iam, secrets) =
             discover(context).await.map_err(|error| error.context("discover cloud.ru API endpoints"))?;
-        let (grpc, token) =
-            (GrpcClient::new(context, PROVIDER, None)?, TokenCache::new(context.clock().clone()));
+        let grpc = GrpcClient::new(context, PROVIDER, None)?;
+        let token = TokenCache::new(context.clock().clone());
         Ok(Self { grpc, iam, secrets, key_id, key_secret, token, project_id: spec.project_id.clone() })
     }
 
@@ -93,7 +93,8 @@ impl SecretsClient for Client {
     }
 
     fn value(&self, document: &Document, remote: &RemoteRef) -> Result<SecretBytes> {
-        let (path, key) = (remote.property.trim(), &remote.remote.key);
+        let path = remote.property.trim();
+        let key = &remote.remote.key;
         if path.is_empty() {
             return Ok(SecretBytes::clone(&document.content));
         }

@@ -15,14 +15,14 @@ use crate::credentials::{TokenCache, Trust};
 use crate::https::segment;
 use crate::stores::support::send_with_token;
 
-/// Conjur's tokens last eight minutes by default.
+/// How long a token is used. Conjur's last eight minutes by default.
 const TOKEN_LIFETIME: Duration = Duration::from_secs(6 * 60);
 const JWT_SECONDS: i64 = 600;
 
 pub(super) struct Api {
     http: HttpClient,
     pub(super) spec: Spec,
-    /// Conjur rejects concurrent loads of one policy.
+    /// Held while a policy is loaded, because Conjur rejects concurrent loads of one policy.
     pub(super) loading: tokio::sync::Mutex<()>,
     context: ProviderContext,
     token: TokenCache,
@@ -36,7 +36,8 @@ impl Api {
             let certificate = context.secret(&auth.client_cert_ref).await?;
             tls.identity = Some((certificate.expose().to_vec(), context.secret(&auth.client_key_ref).await?));
         }
-        let (http, token) = (context.http("Conjur", tls.into())?, TokenCache::new(context.clock().clone()));
+        let http = context.http("Conjur", tls.into())?;
+        let token = TokenCache::new(context.clock().clone());
         let api =
             Self { http, spec, loading: tokio::sync::Mutex::default(), context: context.clone(), token };
         // Resolves the credentials. The login itself waits for the first read.
@@ -76,7 +77,8 @@ impl Api {
     }
 
     async fn login_request(&self) -> Result<Request> {
-        let (context, account) = (&self.context, segment(self.account()?)?);
+        let context = &self.context;
+        let account = segment(self.account()?)?;
         // `label` keeps a user name, which comes from a Secret, out of errors.
         let request = |authenticator: &str, identity: &str| -> Result<Request> {
             let url = format!("{}/{authenticator}/{account}", self.spec.api_url());
@@ -84,6 +86,7 @@ impl Api {
                 if identity.is_empty() { String::new() } else { format!("/{}", segment(identity)?) };
             Ok(Request::post(format!("{url}{identity}/authenticate")).label(coffer_http::redact_url(&url)))
         };
+
         match self.spec.auth.login()? {
             Login::ApiKey(auth) => {
                 let user = context.secret(&auth.user_ref).await;
@@ -115,7 +118,8 @@ impl Api {
     }
 }
 
-/// Upstream does not escape a service ID, so one with a slash is written as `%2F`.
+/// Converts a service ID to a path segment. Upstream does not escape it, so one with a slash is already written as
+/// `%2F`.
 fn service_path(id: &str) -> Result<String> {
     segment(&percent_encoding::percent_decode_str(id).decode_utf8_lossy())
 }

@@ -99,7 +99,7 @@ impl SecretsClient for Api {
 }
 
 impl Api {
-    /// A missing variable is not `NotFound`: Conjur sends the same response for a forbidden one.
+    /// Reads a variable. A missing one is not `NotFound`: Conjur sends the same response for a forbidden one.
     async fn variable(&self, id: &str) -> Result<Document> {
         let response = self.get("RetrieveSecret", "secrets", &format!("/variable/{}", segment(id)?)).await?;
         value_of(response).map(Document::new)

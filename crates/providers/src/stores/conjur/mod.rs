@@ -31,6 +31,7 @@ impl StoreBackend for Conjur {
             "" => Err(config(format!("missing Auth.{field}"))),
             _ => Ok(()),
         };
+
         let references = match spec.auth.login()? {
             Login::ApiKey(auth) => {
                 require("ApiKey.Account", &auth.account)?;
@@ -42,7 +43,8 @@ impl StoreBackend for Conjur {
             Login::Jwt(auth) => {
                 require("Jwt.Account", &auth.account)?;
                 require("Jwt.ServiceID", &auth.service)?;
-                let (secret, account) = (auth.secret_ref.as_ref(), auth.service_account_ref.as_ref());
+                let secret = auth.secret_ref.as_ref();
+                let account = auth.service_account_ref.as_ref();
                 if secret.is_none() && account.is_none() {
                     return Err(config(NO_JWT));
                 }

@@ -32,9 +32,12 @@ impl SecretWriter for Api {
         let (parent, policy) = key.rsplit_once('/').ok_or_else(|| {
             config(format!("the remote key {key:?} must have the form PARENT/POLICY, such as data/shop"))
         })?;
-        let (mut undeclared, mut changes) = (Vec::new(), Vec::new());
+
+        let mut undeclared = Vec::new();
+        let mut changes = Vec::new();
         for (name, value) in variables(push) {
-            let (path, value) = (path(key, name)?, value?);
+            let path = path(key, name)?;
+            let value = value?;
             if value.is_empty() {
                 return Err(config(format!("Conjur cannot store the empty value of {name:?}")));
             }
@@ -51,6 +54,7 @@ impl SecretWriter for Api {
             }
             changes.push((path, value));
         }
+
         if !undeclared.is_empty() {
             // A POST only adds to the parent policy.
             let request = Request::post(self.url("policies", &format!("/policy/{}", segment(parent)?))?);
@@ -59,6 +63,7 @@ impl SecretWriter for Api {
             let _loading = self.loading.lock().await;
             expect(self.send("LoadPolicy", request).await?, 201)?;
         }
+
         for (path, value) in changes {
             let request =
                 Request::post(self.url("secrets", &path)?).header("content-type", "application/octet-stream");
@@ -88,11 +93,15 @@ impl SecretWriter for Api {
         if variables.is_empty() {
             return Ok(Found::Unknown);
         }
-        let (mut exists, mut equal) = (false, true);
+        let mut exists = false;
+        let mut equal = true;
         for (name, value) in variables {
             match self.look_up(&path(&push.remote.key, name)?).await? {
                 Variable::Unmarked => return Ok(Found::Foreign),
-                Variable::Marked(Some(current)) => (exists, equal) = (true, equal && value == Ok(current)),
+                Variable::Marked(Some(current)) => {
+                    exists = true;
+                    equal = equal && value == Ok(current);
+                }
                 Variable::Undeclared | Variable::Marked(None) => equal = false,
             }
         }
@@ -115,7 +124,8 @@ impl Api {
             .map(Variable::Marked)
     }
 
-    /// A variable on which the login has no privilege looks absent too, but a write to it fails.
+    /// Reads a resource, or returns `None` if it is absent. A variable on which the login has no privilege looks
+    /// absent too, but a write to it fails.
     async fn get_if_present(
         &self,
         call: &'static str,
@@ -140,7 +150,8 @@ fn variables<'a>(push: &Push<'a>) -> Vec<(&'a str, Result<SecretBytes>)> {
     }
 }
 
-/// A policy resolves IDs like file names, so some would declare another variable than the one that is written.
+/// Returns the API path of a variable. A policy resolves IDs like file names, so an ID that would declare another
+/// variable than the one that is written is rejected.
 fn path(key: &str, name: &str) -> Result<String> {
     let id = format!("{key}/{name}");
     if id.split('/').any(|part| matches!(part, "" | "." | "..")) {

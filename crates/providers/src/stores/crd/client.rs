@@ -38,12 +38,14 @@ impl Client {
         let cluster = context.is_cluster_store();
         let rules = spec.whitelist;
         let whitelist = Budget::current().run(move |meter| Whitelist::new(meter, &rules, cluster)).await??;
+
         let prefix = match group.as_str() {
             "" => format!("/api/{}", name_segment(&version)?),
             group => format!("/apis/{}/{}", name_segment(group)?, name_segment(&version)?),
         };
         spec.server.url = or(&spec.server.url, "kubernetes.default").to_owned();
         let mut api = Api::connect(spec.server, spec.auth, spec.auth_ref, context).await?;
+
         let discovery = api.send("Discover", api.request(Method::GET, &prefix), &["APIResourceList"]).await;
         let discovery: Json =
             discovery.map_err(|error| error.context(&format!("cannot discover {prefix}")))?.json()?;
@@ -56,6 +58,7 @@ impl Client {
             context.caused_by(Cause::NoSuchResource, error)
         })?;
         api.resource = string(resource, "name")?.to_owned();
+
         Ok(Self {
             api,
             group,
@@ -74,7 +77,8 @@ impl Client {
     }
 
     fn collection(&self, namespace: &str) -> Result<String> {
-        let (prefix, resource) = (&self.prefix, name_segment(&self.api.resource)?);
+        let prefix = &self.prefix;
+        let resource = name_segment(&self.api.resource)?;
         Ok(match namespace {
             "" => format!("{prefix}/{resource}"),
             _ => format!("{prefix}/namespaces/{}/{resource}", name_segment(namespace)?),
@@ -113,7 +117,9 @@ impl SecretsClient for Client {
     }
 
     fn value(&self, document: &Document, remote: &RemoteRef) -> Result<SecretBytes> {
-        let (text, path, key) = (document.text()?, &remote.property, &remote.remote.key);
+        let text = document.text()?;
+        let path = &remote.property;
+        let key = &remote.remote.key;
         if path.is_empty() {
             return Ok(SecretBytes::clone(&document.content));
         }
@@ -129,7 +135,7 @@ impl SecretsClient for Client {
         Ok(members(&value, "").unwrap_or_else(|_| SecretMap::from([("value".to_owned(), value)])))
     }
 
-    /// The whitelist decides for each property.
+    /// False, because the whitelist decides for each property whether it may be read.
     fn shares_reads(&self) -> bool {
         false
     }
@@ -147,7 +153,8 @@ impl SecretsClient for Client {
     }
 
     async fn get_all_secrets(&self, find: &Find) -> Result<SecretMap> {
-        let (pattern, path) = (NamePattern::of(find).await?, self.collection(self.scope())?);
+        let pattern = NamePattern::of(find).await?;
+        let path = self.collection(self.scope())?;
         let mut keys = Vec::new();
         for object in self.api.list("ListObjects", &path, &self.kind, "").await? {
             let (namespace, name) = (object.namespace, object.name);
@@ -166,7 +173,8 @@ impl SecretsClient for Client {
     }
 
     async fn validate(&self) -> Result<Validation> {
-        let (group, resource) = (&self.group, &self.api.resource);
+        let group = &self.group;
+        let resource = &self.api.resource;
         let attributes = json!({
             "group": group, "version": self.version, "resource": resource, "verb": "get", "namespace": self.scope(),
         });

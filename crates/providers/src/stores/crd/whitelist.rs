@@ -26,7 +26,8 @@ impl Whitelist {
         rules.collect::<Result<_>>().map(Self)
     }
 
-    /// `namespace` is empty for a cluster-scoped object, and `property` for the whole object.
+    /// Whether the store may read this object and property. `namespace` is empty for a cluster-scoped object, and
+    /// `property` for the whole object.
     pub(super) async fn allows(&self, namespace: &str, name: &str, property: &str) -> Result<bool, Limit> {
         if self.0.is_empty() {
             return Ok(true);
@@ -64,7 +65,7 @@ impl Rule {
         })
     }
 
-    /// The result has no meaning if `meter` is exceeded.
+    /// Whether this rule admits the object and property. The result has no meaning if `meter` is exceeded.
     fn allows(&self, meter: &Meter, namespace: &str, name: &str, property: &str) -> bool {
         let matches = |pattern: &Compiled, text: &str| pattern.is_match(meter, text) == Ok(true);
         let is_set_and_matches = |pattern: &Compiled, text: &str| !text.is_empty() && matches(pattern, text);

@@ -44,7 +44,8 @@ impl Client {
     }
 
     async fn login(&self) -> Result<Grant> {
-        let (id, secret) = (utf8(&self.id)?, utf8(&self.secret)?);
+        let id = utf8(&self.id)?;
+        let secret = utf8(&self.secret)?;
         let body = json!({"grant_type": "client_credentials", "client_id": id, "client_secret": secret});
         let request = Request::post(url(&self.spec, "token", "")?).json(&body).idempotent(true);
         let response = self.http.send("Login", request).await?;
@@ -68,12 +69,14 @@ impl SecretsClient for Client {
         let address = url(&self.spec, "secrets", &format!("/{}", segments.join("/").replace("%3A", ":")))?;
         let send = |token: &SecretBytes| self.http.send("GetSecret", Request::get(&address).bearer(token));
         let (response, _) = send_with_token(&self.token, || self.login(), send).await?;
+
         let body: Json = response.json().unwrap_or_default();
         if !response.is_success() {
             let message = body["message"].as_str().unwrap_or_default();
             let is_missing = response.status == 404 && message.starts_with("unable to find item");
             return Err(absent_if(is_missing, response.error(message)));
         }
+
         // The text of `data` is used, because parsing and printing it can change a number's last digit.
         let members = json::members(response.json::<&RawValue>()?.get()).unwrap_or_default();
         let data = match (&body["data"], json::member(&members, "data")) {
@@ -112,7 +115,8 @@ impl SecretsClient for Client {
 
 /// Fills the template's placeholders with the tenant, the top-level domain, `resource` and `path`.
 pub(super) fn url(spec: &Spec, resource: &str, path: &str) -> Result<String> {
-    let (tenant, tld) = (&spec.tenant, or(&spec.tld, "com"));
+    let tenant = &spec.tenant;
+    let tld = or(&spec.tld, "com");
     if !is_host_label(tenant) || !tld.split('.').all(is_host_label) {
         return Err(config("tenant and tld must be parts of a host name"));
     }

@@ -87,7 +87,8 @@ impl Api {
     pub(super) async fn backend(&self) -> Result<&String> {
         let identify = || async {
             let caller: Json = self.send("GetMe", self.request(Method::GET, "me")).await?.json()?;
-            let (mut project, mut config) = (self.spec.project.clone(), self.spec.config.clone());
+            let mut project = self.spec.project.clone();
+            let mut config = self.spec.config.clone();
             if project.is_empty() || config.is_empty() {
                 let reserved = [("secrets", "DOPPLER_PROJECT,DOPPLER_CONFIG")];
                 let names: Json = self.download(&reserved, "application/json").await?.json()?;
@@ -138,9 +139,11 @@ impl Api {
         expiring_token(&response, &**self.context.clock())
     }
 
-    /// The last audience names the store, so that a Doppler identity can trust just that one.
+    /// Requests the token for the OIDC login. Its last audience names the store, so that a Doppler identity can
+    /// trust just that one.
     async fn service_account_token(&self, oidc: &Oidc) -> Result<SecretBytes> {
-        let (context, account) = (&self.context, &oidc.service_account_ref);
+        let context = &self.context;
+        let account = &oidc.service_account_ref;
         let mut audiences =
             if account.audiences.is_empty() { vec![self.base.clone()] } else { account.audiences.clone() };
         audiences.push(if context.is_cluster_store() {

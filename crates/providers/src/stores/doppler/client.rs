@@ -67,7 +67,8 @@ impl SecretWriter for Api {
     }
 
     async fn push(&self, push: &Push<'_>) -> Result<()> {
-        let (key, value) = (&push.remote.key, push.text()?);
+        let key = &push.remote.key;
+        let value = push.text()?;
         let pushed = self.update(json!({"secrets": {key: utf8(&value)?}})).await;
         pushed.map_err(|error| error.context(&format!("could not push secrets {key}")))
     }

@@ -20,7 +20,7 @@ pub struct Doppler;
 #[async_trait]
 impl StoreBackend for Doppler {
     const KEY: &'static str = "doppler";
-    /// Upstream reports this although it can push.
+    /// Upstream reports the store as read-only although it can push.
     const CAPABILITIES: Capabilities = Capabilities::ReadOnly;
     type Spec = Spec;
 

@@ -107,7 +107,7 @@ impl Api {
         Request::new(method, format!("{}/v1/vault{path}", self.base))
     }
 
-    /// Checks the session first, as the vendor's SDK does: tokens state no lifetime.
+    /// Sends a request after checking the session, as the vendor's SDK does, because tokens state no lifetime.
     async fn send(&self, call: &'static str, request: Request) -> Result<Response> {
         let mut token = self.token.get(self.login()).await?;
         let check = Request::get(format!("{}/is-logged", self.base)).secret_header("tokenid", token.expose());

@@ -37,7 +37,7 @@ fn properties(entry: &Json) -> Option<&'static [(&'static str, &'static str)]> {
 }
 
 impl Api {
-    /// `None` if only entries with similar names exist.
+    /// Resolves a remote key to an entry's IDs. `None` if only entries with similar names exist.
     async fn locate(&self, key: &str) -> Result<Option<Location>> {
         let Some(vault) = self.vault.clone() else {
             let ids = key.split_once('/').and_then(|(vault, entry)| uuid(vault).zip(uuid(entry)));
@@ -48,11 +48,13 @@ impl Api {
         if let Some(entry) = uuid(key) {
             return Ok(Some(Location { vault, entry }));
         }
+
         let key = key.trim().replace('/', "\\");
         let (path, name) = key.rsplit_once('\\').unwrap_or(("", &key));
         if name.is_empty() {
             return Err(config("entry name cannot be empty"));
         }
+
         let mut entries =
             self.list("ListEntries", &format!("/{vault}/entry"), &[("name", name), ("path", path)]).await?;
         for entry in &entries {
@@ -66,6 +68,7 @@ impl Api {
         if entries.is_empty() {
             return Err(ProviderError::NotFound);
         }
+
         // An entry with a similar name must never be overwritten or deleted.
         entries.retain(|entry| entry["name"].as_str().map(str::to_lowercase) == Some(name.to_lowercase()));
         match &entries[..] {
@@ -133,7 +136,8 @@ impl SecretWriter for Api {
     }
 
     async fn push(&self, push: &Push<'_>) -> Result<()> {
-        let (key, value) = (&push.remote.key, push.text()?);
+        let key = &push.remote.key;
+        let value = push.text()?;
         if push.secret_key.is_empty() || value.is_empty() {
             return Err(config("a DVLS push requires a secretKey whose value is not empty"));
         }
@@ -145,7 +149,7 @@ impl SecretWriter for Api {
         }
     }
 
-    /// A push never creates an entry, so only its password is removed.
+    /// Removes only the entry's password, because a push never creates an entry.
     async fn delete(&self, remote: &PushRef) -> Result<()> {
         is_present(self.set_password(&remote.key, "").await).map(drop)
     }

@@ -19,7 +19,7 @@ use crate::pattern::NamePattern;
 use crate::stores::location::backend;
 use crate::{json, property, strategies};
 
-/// The provider.
+/// The `fake` provider.
 #[derive(Debug, Default)]
 pub struct Fake;
 
@@ -110,7 +110,7 @@ impl Client {
 #[async_trait]
 impl SecretsClient for Client {
     async fn fetch(&self, remote: &RemoteKey) -> Result<Document, ProviderError> {
-        // Of equal entries the last one counts, as in upstream's map.
+        // The last of several equal entries counts, as in upstream's map.
         let entry = self
             .entries
             .iter()
@@ -184,7 +184,7 @@ impl SecretWriter for Client {
         self.pushed.insert(&push.remote.key, push.bytes()?)
     }
 
-    /// Keeps the value, as ESO does.
+    /// Deletes nothing, as in ESO.
     async fn delete(&self, _: &PushRef) -> Result<(), ProviderError> {
         Ok(())
     }

@@ -15,7 +15,7 @@ static STORES: Mutex<BTreeMap<Pushed, SecretMap>> = Mutex::new(BTreeMap::new());
 /// Identifies the pushed values of one store.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Pushed {
-    /// Empty for a ClusterSecretStore.
+    /// The store's namespace, which is empty for a ClusterSecretStore.
     pub(super) namespace: String,
     pub(super) store: String,
 }

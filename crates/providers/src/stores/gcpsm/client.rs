@@ -131,7 +131,8 @@ impl Client {
         first: Request,
         field: &str,
     ) -> Result<Vec<(String, Option<Timestamp>)>> {
-        let (mut items, mut request) = (Vec::new(), first.clone());
+        let mut items = Vec::new();
+        let mut request = first.clone();
         let mut listing = Listing::default();
         for _ in 0..PAGE_LIMIT {
             let response = self.send(call, request).await?;
@@ -147,6 +148,7 @@ impl Client {
                 None if page.keys().all(|key| key == "nextPageToken" || key == "totalSize") => {}
                 _ => return Err(malformed(field)),
             }
+
             match page.get("nextPageToken").and_then(Json::as_str) {
                 None | Some("") => return Ok(items),
                 Some(token) => request = first.clone().query("pageToken", token),

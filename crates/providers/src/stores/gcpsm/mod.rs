@@ -46,7 +46,8 @@ impl StoreBackend for GcpSecretManager {
         Ok(Clients::read_write(client::Client::connect(spec, context).await?))
     }
 
-    /// A token endpoint has accepted the credentials before any read.
+    /// Treats a 403 of the probe as a denial of that key, because a token endpoint has accepted the credentials
+    /// before any read.
     fn diagnose(rejection: Rejection) -> Option<Diagnosis> {
         (rejection.is_probe && rejection.status == 403).then_some(Diagnosis::KeyDenied)
     }
@@ -61,7 +62,7 @@ impl StoreBackend for GcpSecretManager {
         let is_number = |project: &str| project.bytes().all(|byte| byte.is_ascii_digit());
         let may_be_own =
             is_number(project) != is_number(&spec.project_id) || agree(project, &spec.project_id);
-        Vec::from_iter((may_be_own && *location == spec.location).then_some(id))
+        if may_be_own && *location == spec.location { vec![id] } else { Vec::new() }
     }
 
     fn is_guarded(address: &Address) -> bool {

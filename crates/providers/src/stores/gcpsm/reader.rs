@@ -84,14 +84,17 @@ impl SecretsClient for Client {
     }
 }
 
-/// A list filter. Characters that no label or name can have would be read as its operators.
+/// Builds the filter of a list. It rejects characters that no label or name can have, which would be read as
+/// operators.
 fn filter(labels: &Tags, path: &str) -> Result<String> {
     let mut words = labels.iter().flat_map(|(key, value)| [key.as_str(), value]).chain([path]);
     if let Some(word) = words.find(|word| !word.chars().all(|c| c.is_alphanumeric() || "-_*".contains(c))) {
         return Err(config(format!("invalid label or path {word:?} in find")));
     }
     let mut terms: Vec<_> = labels.iter().map(|(key, value)| format!("labels.{key}={value}")).collect();
-    terms.extend((!path.is_empty()).then(|| format!("name:{path}")));
+    if !path.is_empty() {
+        terms.push(format!("name:{path}"));
+    }
     Ok(terms.join(" "))
 }
 
@@ -100,7 +103,8 @@ fn metadata(secret: &Json, remote: &RemoteRef) -> Result<SecretBytes> {
         tags if tags.is_empty() => b"null".to_vec(),
         tags => cloud::tags_json(tags).expose().to_vec(),
     };
-    let (property, key) = (remote.property.as_str(), &remote.remote.key);
+    let property = remote.property.as_str();
+    let key = &remote.remote.key;
     match (property, property.split_once('.')) {
         ("", _) => Ok([
             &br#"{"annotations":"#[..],

@@ -43,8 +43,10 @@ impl SecretWriter for Client {
         if !property.is_empty() && push.metadata.is_some_and(|metadata| !metadata.is_null()) {
             return Err(config("cannot specify metadata and property at the same time"));
         }
-        let (value, mut metadata) = (cloud::property_value(push)?, push.metadata_spec::<Metadata>()?);
+        let value = cloud::property_value(push)?;
+        let mut metadata = push.metadata_spec::<Metadata>()?;
         metadata.labels.insert(MANAGED_BY.to_owned(), MANAGER.to_owned());
+
         let _writing = self.writing.lock().await;
         let secret = self.secret(key).await?;
         let marked = secret.as_ref().is_none_or(|secret| cloud::is_managed(&tags_of(&secret["labels"])));
@@ -61,6 +63,7 @@ impl SecretWriter for Client {
             // As in ESO, a property may be added to any secret, and that does not adopt it.
             Some(_) => {}
         }
+
         let Base { version: current, is_latest } = self.base(key, marked).await?;
         let target = RemoteRef { property: property.clone(), ..RemoteRef::default() };
         if is_latest
@@ -127,6 +130,7 @@ impl SecretWriter for Client {
         if !marked && property.is_empty() {
             return Ok(Found::Foreign);
         }
+
         let Base { version, is_latest } = self.base(key, true).await?;
         if marked && !is_latest {
             return Ok(Found::Marked { equal: false });
@@ -146,6 +150,7 @@ impl Client {
         let _writing = self.writing.lock().await;
         let Some(secret) = self.secret(&remote.key).await? else { return Ok(None) };
         let marked = cloud::is_managed(&tags_of(&secret["labels"]));
+
         if !remote.property.is_empty() {
             let current = self.access(&remote.key, "latest", false).await?.map(|current| current.content);
             match cloud::without_property(current.as_deref(), &remote.property)? {
@@ -160,12 +165,14 @@ impl Client {
                 Rest::Nothing => {}
             }
         }
+
         if !marked {
             return Ok(Some(Leftover::Unmarked));
         }
         if moved && self.access(&remote.key, "latest", false).await?.is_some_and(|it| it.version != "1") {
             return Ok(Some(Leftover::Irrecoverable));
         }
+
         let etag = secret["etag"].as_str().unwrap_or_default();
         let request = Request::new(Method::DELETE, self.url(&remote.key)?).query("etag", etag);
         let response = self.send("DeleteSecret", request).await?;

@@ -59,7 +59,8 @@ impl App {
     }
 
     async fn login(&self) -> Result<(SecretBytes, Option<Duration>)> {
-        let (id, installation) = (self.id.to_string(), self.installation.to_string());
+        let id = self.id.to_string();
+        let installation = self.installation.to_string();
         let request = token_request(&self.base, &id, &installation, &self.key, &*self.clock)?;
         expiring_token(&expect(self.http.send("Login", request).await?, &[201])?, &*self.clock)
     }
@@ -79,7 +80,7 @@ pub(crate) fn token_request(
     Ok(request(Method::POST, base, &path).bearer(&key.sign_jwt(&[], &claims)?))
 }
 
-/// GitHub redirects the requests for a renamed repository.
+/// Starts a request to GitHub's API. It follows a redirect, which GitHub sends for a renamed repository.
 fn request(method: Method, base: &str, path: &str) -> Request {
     Request::new(method, format!("{base}/{path}"))
         .header("accept", "application/vnd.github+json")

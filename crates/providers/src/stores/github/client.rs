@@ -35,7 +35,7 @@ struct Secret {
 
 #[derive(Deserialize)]
 struct PublicKey {
-    /// A number on older Enterprise servers.
+    /// The key's ID, which is a number on older Enterprise servers.
     key_id: Json,
     key: String,
 }
@@ -54,7 +54,8 @@ struct Repository {
 
 impl Client {
     pub(super) async fn new(spec: Spec, context: &ProviderContext) -> Result<Self> {
-        let (app, owner) = (App::new(&spec, context).await?, segment(&spec.organization)?);
+        let app = App::new(&spec, context).await?;
+        let owner = segment(&spec.organization)?;
         let service = spec.service()?;
         let collection = match (spec.repository.as_str(), spec.environment.as_str()) {
             ("", _) => format!("orgs/{owner}/{service}/secrets"),
@@ -82,7 +83,8 @@ impl Client {
         expect(response, &[200]).map_err(|error| error.context("error fetching secret"))?.json().map(Some)
     }
 
-    /// GitHub also sends 404 for a repository that the app cannot see, so access is checked too.
+    /// Whether a response shows that the secret is absent. GitHub also sends 404 for a repository that the app
+    /// cannot see, so access is checked too.
     async fn is_absent(&self, response: &Response) -> Result<bool> {
         if response.status != 404 || !response.json().is_ok_and(|body: Json| body["message"] == "Not Found") {
             return Ok(false);
@@ -102,7 +104,8 @@ impl Client {
         Ok(json!({"key_id": key_id, "encrypted_value": BASE64_STANDARD.encode(sealed)}))
     }
 
-    /// An update replaces this list, so an incomplete one would revoke access.
+    /// Lists the IDs of the repositories that may use a secret. An update replaces this list, so an incomplete one
+    /// would revoke access.
     async fn selected_repositories(&self, secret_path: &str) -> Result<Vec<u64>> {
         let mut ids = Vec::new();
         for number in 1..=PAGE_LIMIT {
@@ -128,6 +131,7 @@ impl SecretWriter for Client {
         let path = self.path(existing.as_ref().map_or(&push.remote.key, |secret| &secret.name))?;
         let mut body =
             self.encrypt(&value).await.map_err(|error| error.context("error fetching public key"))?;
+
         if self.spec.repository.is_empty() {
             body["visibility"] = match (self.spec.org_secret_visibility.as_str(), existing) {
                 ("", Some(secret)) => secret.visibility.into(),
@@ -143,6 +147,7 @@ impl SecretWriter for Client {
                 };
             }
         }
+
         let response = self.app.send("PutSecret", self.app.request(Method::PUT, &path).json(&body)).await?;
         expect(response, &[201, 204]).map(drop).map_err(|error| error.context("failed to create secret"))
     }
@@ -160,13 +165,13 @@ impl SecretWriter for Client {
         Ok(self.secret(&remote.key).await?.is_some())
     }
 
-    /// GitHub ignores the case of all names.
+    /// Resolves the address in one case, because GitHub ignores the case of all names.
     async fn address_of(&self, Destination { remote, .. }: &Destination) -> Result<Address> {
         let url = format!("{}/{}", self.spec.api_url(), self.collection.to_lowercase());
         Ok(Address::new(backend("github", &url, &[]), remote.key.to_uppercase(), ""))
     }
 
-    /// GitHub has no marker and returns no values.
+    /// Treats any existing secret as foreign, because GitHub has no marker and returns no values.
     async fn inspect(&self, push: &Push<'_>) -> Result<Found> {
         Ok(if self.exists(push.remote).await? { Found::Foreign } else { Found::Absent })
     }

@@ -33,7 +33,7 @@ pub(super) struct Client {
 #[derive(Deserialize)]
 struct Variable {
     key: String,
-    /// Null for a hidden variable.
+    /// The value, which is null for a hidden variable.
     value: Option<String>,
     #[serde(default)]
     environment_scope: String,
@@ -167,7 +167,8 @@ impl SecretsClient for Client {
     }
 
     fn value(&self, document: &Document, remote: &RemoteRef) -> Result<SecretBytes> {
-        let (path, key) = (&remote.property, &remote.remote.key);
+        let path = &remote.property;
+        let key = &remote.remote.key;
         if !path.is_empty() {
             let found = property::get(document.text()?, path)?;
             return found

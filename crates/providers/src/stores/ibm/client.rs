@@ -72,7 +72,8 @@ impl Client {
 }
 
 impl Container {
-    /// A store's author must not be able to read the operator's files or to receive its tokens.
+    /// Returns the path of the token file, after checks that keep a store's author from reading the operator's
+    /// files or receiving its tokens.
     pub(super) fn token_path(&self, service_url: &str) -> Result<String> {
         let is_in = |url, domain| https_host(url).is_some_and(|host| format!(".{host}").ends_with(domain));
         let name = match self.token_location.as_str() {
@@ -103,13 +104,16 @@ impl SecretsClient for Client {
         } else if group.is_empty() {
             return Err(config("failed to fetch the secret, secret group name is missing"));
         } else {
-            let (group, name) = (segment(group)?, segment(name)?);
+            let group = segment(group)?;
+            let name = segment(name)?;
             ("GetSecretByNameType", format!("secret_groups/{group}/secret_types/{kind}/secrets/{name}"))
         };
+
         let url = format!("{}/api/v2/{path}", self.spec.service_url.trim_end_matches('/'));
         let request = Request::get(url).header("accept", "application/json");
         let send = |token: &SecretBytes| self.http.send(call, request.clone().bearer(token));
         let (response, _) = send_with_token(&self.token, || self.login(), send).await?;
+
         if !response.is_success() {
             let body: Json = response.json().unwrap_or_default();
             let is_missing = body["status_code"] == 404 && body["errors"][0]["code"].is_string();

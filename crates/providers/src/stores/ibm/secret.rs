@@ -137,7 +137,7 @@ fn extracted(kind: &str) -> Result<&'static [&'static str]> {
     entry.map(|(_, attributes)| *attributes).ok_or_else(|| config(format!("unknown secret type {kind}")))
 }
 
-/// Go's `%v` format. The parser has bounded the depth.
+/// Formats a value as Go's `%v` does. The parser has bounded its depth.
 fn go_format(value: &Json) -> String {
     match value {
         Json::Null => "<nil>".to_owned(),

@@ -34,7 +34,7 @@ pub(super) struct Secret {
 }
 
 impl Secret {
-    /// Without the permission to read a value, Infisical sends a placeholder.
+    /// Returns the value. It fails for the placeholder that Infisical sends without the permission to read it.
     pub(super) fn value(self) -> Result<SecretBytes> {
         if self.secret_value_hidden {
             return Err(ProviderError::Auth(format!(
@@ -49,7 +49,8 @@ impl Secret {
 impl Api {
     pub(super) async fn new(spec: Spec, context: &ProviderContext) -> Result<Self> {
         let tls = Tls { authority: spec.trust.authority(context).await?, identity: None };
-        let (http, token) = (context.http(LABEL, tls.into())?, TokenCache::new(context.clock().clone()));
+        let http = context.http(LABEL, tls.into())?;
+        let token = TokenCache::new(context.clock().clone());
         let api = Self {
             http,
             spec,
@@ -141,6 +142,7 @@ impl Api {
                 self.spec.auth.token.as_ref().ok_or_else(|| config("authentication method not found"))?;
             return Ok((self.context.secret_text(&stored.access_token).await?, None));
         };
+
         let organization = &self.spec.secrets_scope.organization_slug;
         if !organization.is_empty() {
             body["organizationSlug"] = json!(organization);
@@ -148,6 +150,7 @@ impl Api {
         let request = self.request(Method::POST, &format!("v1/auth/{method}-auth/login")).json(&body);
         let response = success(self.http.send("Login", request.idempotent(true)).await?)
             .map_err(|error| error.context(&format!("failed to authenticate via {method} auth")))?;
+
         let grant: Json = response.json()?;
         let token = grant["accessToken"].as_str().ok_or_else(|| response.malformed())?;
         // A lifetime of 0 is unlimited.

@@ -23,7 +23,8 @@ const KEY_VARIABLES: [&str; 2] =
 pub(super) async fn proof(auth: &Auth, context: &ProviderContext) -> Result<Option<(&'static str, Json)>> {
     let read = |selector| read(context, selector);
     let (method, identity, mut body) = if let Some(auth) = &auth.universal {
-        let (id, secret) = (read(&auth.client_id).await?, read(&auth.client_secret).await?);
+        let id = read(&auth.client_id).await?;
+        let secret = read(&auth.client_secret).await?;
         return Ok(Some(("universal", json!({"clientId": id, "clientSecret": secret}))));
     } else if let Some(auth) = &auth.azure {
         let identity = read(&auth.identity_id).await?;
@@ -32,13 +33,14 @@ pub(super) async fn proof(auth: &Auth, context: &ProviderContext) -> Result<Opti
         let identity = read(&auth.identity_id).await?;
         ("gcp", identity.clone(), google_instance(context, &identity).await?)
     } else if let Some(auth) = &auth.gcp_iam {
-        let (identity, path) =
-            (read(&auth.identity_id).await?, read(&auth.service_account_key_file_path).await?);
+        let identity = read(&auth.identity_id).await?;
+        let path = read(&auth.service_account_key_file_path).await?;
         ("gcp", identity.clone(), google_key(context, &identity, &path).await?)
     } else if let Some(auth) = &auth.jwt {
         ("jwt", read(&auth.identity_id).await?, json!({"jwt": read(&auth.jwt).await?}))
     } else if let Some(auth) = &auth.ldap {
-        let (user, password) = (read(&auth.ldap_username).await?, context.secret(&auth.ldap_password).await?);
+        let user = read(&auth.ldap_username).await?;
+        let password = context.secret(&auth.ldap_password).await?;
         ("ldap", read(&auth.identity_id).await?, json!({"username": user, "password": utf8(&password)?}))
     } else if let Some(auth) = &auth.oci {
         ("oci", read(&auth.identity_id).await?, oci::proof(auth, context).await?)
@@ -54,6 +56,7 @@ pub(super) async fn proof(auth: &Auth, context: &ProviderContext) -> Result<Opti
     } else {
         return Ok(None);
     };
+
     body["identityId"] = identity.into();
     Ok(Some((method, body)))
 }

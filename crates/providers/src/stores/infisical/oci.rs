@@ -16,12 +16,14 @@ use crate::credentials::jwt::RsaKey;
 use crate::credentials::oauth::is_host_label;
 
 pub(super) async fn proof(auth: &Oci, context: &ProviderContext) -> Result<Json> {
-    let (user, region) = (read(context, &auth.user_id).await?, read(context, &auth.region).await?);
-    let (tenancy, fingerprint) =
-        (read(context, &auth.tenancy_id).await?, read(context, &auth.fingerprint).await?);
+    let user = read(context, &auth.user_id).await?;
+    let region = read(context, &auth.region).await?;
+    let tenancy = read(context, &auth.tenancy_id).await?;
+    let fingerprint = read(context, &auth.fingerprint).await?;
     if !is_host_label(&region) {
         return Err(config("invalid OCI region"));
     }
+
     let pem = context.secret(&auth.private_key).await?;
     let key = match auth.private_key_passphrase.as_ref().filter(|selector| !selector.name.is_empty()) {
         Some(selector) => {
@@ -33,6 +35,7 @@ pub(super) async fn proof(auth: &Oci, context: &ProviderContext) -> Result<Json>
         }
         None => RsaKey::from_pem(pem.expose())?,
     };
+
     let host = format!("identity.{region}.oraclecloud.com");
     let date = context.clock().now().strftime("%a, %d %b %Y %H:%M:%S GMT").to_string();
     let signed = format!("date: {date}\n(request-target): get /20160918/users/{user}\nhost: {host}");

@@ -28,7 +28,8 @@ impl SecretsClient for Api {
     }
 
     fn value(&self, document: &Document, remote: &RemoteRef) -> Result<SecretBytes> {
-        let (path, key) = (&remote.property, &remote.remote.key);
+        let path = &remote.property;
+        let key = &remote.remote.key;
         if path.is_empty() {
             return Ok(SecretBytes::clone(&document.content));
         }
@@ -50,7 +51,8 @@ impl SecretsClient for Api {
         if !find.tags.is_empty() {
             return Err(config("find by tags not supported"));
         }
-        let (pattern, prefix) = (NamePattern::of(find).await?, find.path.as_deref().unwrap_or_default());
+        let pattern = NamePattern::of(find).await?;
+        let prefix = find.path.as_deref().unwrap_or_default();
         let Listing { secrets, imports } = self.list(true).await?;
         let mut found = SecretMap::new();
         // Of equal names, the last own secret wins, and then the first import.

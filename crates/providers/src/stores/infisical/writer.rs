@@ -55,9 +55,10 @@ impl SecretWriter for Api {
         }
     }
 
-    /// Slugs repeat across organizations, so the address has the project's ID.
+    /// Resolves the address with the project's ID, because slugs repeat across organizations.
     async fn address_of(&self, Destination { remote, .. }: &Destination) -> Result<Address> {
-        let ((folder, _), project) = (self.locate(&remote.key)?, self.project.get(self.project_id()).await?);
+        let (folder, _) = self.locate(&remote.key)?;
+        let project = self.project.get(self.project_id()).await?;
         let scope =
             [("project", project.as_str()), ("environment", &self.spec.secrets_scope.environment_slug)];
         let name = remote.key.rsplit('/').next().unwrap_or_default();
@@ -92,12 +93,15 @@ impl Api {
             Method::PATCH => ("UpdateSecretV3", "update"),
             _ => ("DeleteSecretV3", "delete"),
         };
-        let ((folder, path), project) = (self.locate(key)?, self.project_id().await?);
+        let (folder, path) = self.locate(key)?;
+        let project = self.project_id().await?;
         let environment = &self.spec.secrets_scope.environment_slug;
         let mut body = json!({"workspaceId": project, "environment": environment, "secretPath": folder});
         if let Some(value) = value {
-            (body["secretValue"], body["skipMultilineEncoding"]) = (value.into(), true.into());
+            body["secretValue"] = value.into();
+            body["skipMultilineEncoding"] = true.into();
         }
+
         let response = self.send(call, self.request(method, &path).json(&body)).await?;
         if value.is_none() && is_absent(&response) {
             return Ok(());

@@ -15,7 +15,7 @@ use crate::client::{HttpClient, Options, Request, Response};
 use crate::contract::{ProviderContext, ProviderError, Result, config};
 use crate::credentials::oauth::{is_host_label, text};
 
-/// Keeper accepts only the versions of its own SDKs. This is the one that upstream sends.
+/// The client version that upstream sends. Keeper accepts only the versions of its own SDKs.
 const CLIENT_VERSION: &str = "mg16.6.4";
 const DEFAULT_KEY_ID: u64 = 10;
 /// Keeper's published keys by ID.
@@ -43,7 +43,7 @@ pub(super) struct Api {
     pub(super) host: String,
     client_id: String,
     signer: EcdsaKeyPair,
-    /// Replaces the published keys, in an isolated deployment.
+    /// A server key that replaces the published ones, in an isolated deployment.
     server_key: Option<SecretBytes>,
     server_key_id: AtomicU64,
 }
@@ -77,7 +77,8 @@ impl Api {
         })
     }
 
-    /// Returns the decrypted response, or null if it is empty. Switches once to a key that the server asks for.
+    /// Calls an operation, and returns the decrypted response, or null if it is empty. Switches once to another
+    /// server key if the server requests that.
     pub(super) async fn call(&self, operation: &'static str, mut payload: Json) -> Result<Json> {
         payload["clientVersion"] = CLIENT_VERSION.into();
         payload["clientId"] = self.client_id.as_str().into();

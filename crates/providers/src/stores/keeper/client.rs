@@ -30,15 +30,19 @@ pub(super) struct Client {
 #[async_trait]
 impl SecretsClient for Client {
     async fn fetch(&self, RemoteKey { key, .. }: &RemoteKey) -> Result<Document> {
-        let (mut found, mut failure) = (None, None);
+        let mut found = None;
+        let mut failure = None;
         if is_uid(key) {
             let vault = self.api.list(&[key]).await?;
-            (found, failure) = (vault.records.into_iter().find(|record| record.uid == *key), vault.failure);
+            found = vault.records.into_iter().find(|record| record.uid == *key);
+            failure = vault.failure;
         }
         if found.is_none() && self.spec.get_by_title_fallback {
             let vault = self.api.list(&[]).await?;
-            (found, failure) = (unique(vault.records, key)?, vault.failure);
+            found = unique(vault.records, key)?;
+            failure = vault.failure;
         }
+
         // Not `NotFound`: upstream applies no deletion policy to this provider.
         let missing = format!("no record {key:?} found");
         let record = found.ok_or_else(|| match failure {
@@ -67,7 +71,8 @@ impl SecretsClient for Client {
         if find.name.is_none() || find.path.is_some() || !find.tags.is_empty() {
             return Err(config("find in Keeper requires 'name' and supports neither 'path' nor 'tags'"));
         }
-        let (pattern, mut found) = (NamePattern::of(find).await?, budget::Found::default());
+        let pattern = NamePattern::of(find).await?;
+        let mut found = budget::Found::default();
         for record in self.api.list(&[]).await?.records {
             if pattern.matches(record.title()).await? {
                 found.insert(
@@ -94,7 +99,8 @@ impl SecretWriter for Client {
         if push.secret_key.is_empty() {
             return Err(config("pushing a whole Secret is not supported by Keeper"));
         }
-        let (target, value) = (Target::parse(push.remote)?, push.text()?);
+        let target = Target::parse(push.remote)?;
+        let value = push.text()?;
         let mut vault = self.api.list(&[]).await?;
         if let Some(mut record) = target.record(std::mem::take(&mut vault.records))? {
             let before = record.data.clone();
@@ -130,8 +136,8 @@ impl SecretWriter for Client {
         Ok(record.is_some_and(|record| target.position(&record.data).is_some()))
     }
 
-    /// A title is searched in all that the application can see, so `folderID` does not select the record.
-    /// The application's key stays the same for all its devices.
+    /// Resolves the address. A title is searched in all that the application can see, so `folderID` does not select
+    /// the record. The application's key, which is the same for all its devices, gives the fingerprint.
     async fn address_of(&self, Destination { remote, .. }: &Destination) -> Result<Address> {
         let target = Target::parse(remote)?;
         let backend = backend("keeper", &format!("https://{}", self.api.host), &[]);
@@ -140,7 +146,8 @@ impl SecretWriter for Client {
     }
 
     async fn inspect(&self, push: &Push<'_>) -> Result<Found> {
-        let (target, records) = (Target::parse(push.remote)?, self.api.list(&[]).await?.records);
+        let target = Target::parse(push.remote)?;
+        let records = self.api.list(&[]).await?.records;
         let is_taken = records.iter().any(|record| record.title() == target.title);
         let Some(record) = target.record(records)? else {
             // A second record with the title would make the first unreadable by title.

@@ -104,9 +104,10 @@ impl Values {
             format!(r#"{{"type":{},"content":{}}}"#, quote(&file.title), go_json::string(&file.bytes, true))
         });
         let files = if self.files.is_empty() { "null".to_owned() } else { array(files.collect()) };
-        let (title, kind) = (quote(&self.title), quote(&self.kind));
-        let (fields, custom) =
-            (fields_json(self.fields.as_deref(), false)?, fields_json(self.custom.as_deref(), true)?);
+        let title = quote(&self.title);
+        let kind = quote(&self.kind);
+        let fields = fields_json(self.fields.as_deref(), false)?;
+        let custom = fields_json(self.custom.as_deref(), true)?;
         Ok(format!(
             r#"{{"title":{title},"type":{kind},"fields":{fields},"custom":{custom},"files":{files}}}"#
         )

@@ -29,7 +29,8 @@ pub(super) fn decode(text: &str) -> Option<SecretBytes> {
 }
 
 pub(super) fn encrypt(key: &SecretBytes, plain: &[u8], random: &dyn Random) -> Result<Vec<u8>> {
-    let (nonce, mut data) = (random_bytes(random, NONCE_LEN)?, plain.to_vec());
+    let nonce = random_bytes(random, NONCE_LEN)?;
+    let mut data = plain.to_vec();
     let sealed = cipher(key).and_then(|cipher| {
         let nonce = Nonce::try_assume_unique_for_key(nonce.expose()).ok()?;
         cipher.seal_in_place_append_tag(nonce, Aad::empty(), &mut data).ok()

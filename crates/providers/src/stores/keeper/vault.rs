@@ -20,7 +20,7 @@ const UID_LENGTH: usize = 16;
 #[derive(Default)]
 pub(super) struct Vault {
     pub(super) records: Vec<Record>,
-    /// UIDs and keys.
+    /// The UID and the key of each shared folder.
     folders: Vec<(String, SecretBytes)>,
     /// Why the first record or folder that was left out could not be read.
     pub(super) failure: Option<ProviderError>,
@@ -80,6 +80,7 @@ impl Api {
         if !body.is_object() {
             return Err(malformed("records"));
         }
+
         let mut vault = Vault::default();
         for folder in optional_list(&body, "folders")? {
             match open(folder, "folderKey", &self.app_key) {
@@ -92,6 +93,7 @@ impl Api {
                 Err(error) => vault.skip(&folder["folderUid"], error),
             }
         }
+
         for record in optional_list(&body, "records")? {
             // Keeper also lists records here whose keys are wrapped with the key of their shared folder.
             let decrypted = Record::decrypt(record, &self.app_key).or_else(|error| {
@@ -99,10 +101,12 @@ impl Api {
             });
             vault.add(&record["recordUid"], decrypted);
         }
+
         // If nothing can be decrypted, the application's key is wrong.
         if let Some(error) = vault.failure.take_if(|_| vault.records.is_empty() && vault.folders.is_empty()) {
             return Err(error);
         }
+
         // A record can be shared both directly and through folders.
         let mut seen = BTreeSet::new();
         vault.records.retain(|record| seen.insert(record.uid.clone()));
@@ -111,7 +115,8 @@ impl Api {
 
     /// Downloads the record's attachments.
     pub(super) async fn content(&self, record: &Record) -> Result<Content> {
-        let (mut files, mut size) = (Vec::new(), 0);
+        let mut files = Vec::new();
+        let mut size = 0;
         for file in &record.files {
             let key = open(file, "fileKey", &record.key)?;
             let title = open_object(file, &key)?["title"].as_str().unwrap_or_default().to_owned();
@@ -139,6 +144,7 @@ impl Api {
         let (_, folder_key) = vault.folders.iter().find(|(uid, _)| uid == folder).ok_or_else(|| {
             config(format!("the folder {folder:?} is not shared with the application, or has no record yet"))
         })?;
+
         let random = &*self.random;
         let key = random_bytes(random, KEY_LENGTH)?;
         let mut uid = random_bytes(random, UID_LENGTH)?.expose().to_vec();

@@ -20,7 +20,8 @@ use crate::references::{SecretKeySelector, ServiceAccountSelector};
 const TOKEN_SECONDS: u32 = 3600;
 const METADATA_LIST: &str =
     "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1,application/json";
-/// A page fits the response size limit even if each object has the maximum of 256 KiB of annotations.
+/// The objects in one page of a list. A page fits the response size limit even if each has the maximum of 256 KiB
+/// of annotations.
 pub(super) const PAGE_SIZE: usize = 50;
 
 /// An API server and the credentials for it.
@@ -243,7 +244,8 @@ impl Api {
     }
 }
 
-/// The API server routes on the decoded path, so escaping a slash is not enough.
+/// Validates and escapes a name for a path. The API server routes on the decoded path, so escaping a slash is not
+/// enough.
 pub(crate) fn name_segment(name: &str) -> Result<String> {
     match names::is_path_segment(name).first() {
         Some(problem) => Err(config(format!("invalid resource name {name:?}: [{problem}]"))),
@@ -266,6 +268,7 @@ async fn endpoint(
         (None, Some(_)) if server.url.is_empty() => return Err(config("no server URL provided")),
         (None, auth) => auth.unwrap_or_default(),
     };
+
     let mut tls = Tls { authority: server.trust.authority(context).await?, identity: None };
     let bearer = match auth {
         Auth { cert: None, token: None, service_account: None } => {
@@ -296,5 +299,6 @@ async fn endpoint(
             ));
         }
     };
+
     Ok(Endpoint { url: server.url, tls, server_name: None, bearer })
 }

@@ -22,7 +22,8 @@ use crate::{go_json, strategies};
 const METADATA: &str = "application/json;as=PartialObjectMetadata;g=meta.k8s.io;v=v1";
 /// Leaves out the Secrets that Coffer keeps for itself, such as copies of replaced values.
 const NOT_INTERNAL: &str = "!coffer.dev/internal";
-/// Up to so many matches for each page of a list are read one by one, which transfers no unrelated Secret.
+/// A search reads its matches one by one, which transfers no unrelated Secret, if it has at most this many for each
+/// page of its list.
 const READS_PER_PAGE: usize = 3;
 
 pub(super) struct Client {
@@ -39,8 +40,9 @@ impl SecretsClient for Client {
     }
 
     fn value(&self, document: &Document, remote: &RemoteRef) -> Result<SecretBytes> {
-        let (secret, key, property) =
-            (Secret::parse(&document.content)?, &remote.remote.key, &remote.property);
+        let secret = Secret::parse(&document.content)?;
+        let key = &remote.remote.key;
+        let property = &remote.property;
         let (part, value) = if remote.remote.metadata {
             ("metadata", secret.metadata_value(property)?)
         } else {
@@ -78,7 +80,8 @@ impl SecretsClient for Client {
             Some(name) => NamePattern::new(name).await?,
             None => return Err(config("unexpected find operator: neither name nor tags are set")),
         };
-        let (path, selector) = (secrets_path(&self.namespace)?, selector(&find.tags)?);
+        let path = secrets_path(&self.namespace)?;
+        let selector = selector(&find.tags)?;
         let listed = self.api.list("ListSecrets", &path, "Secret", &selector).await;
         let listed = listed.map_err(|error| error.context("unable to list secrets"))?;
         let pages = listed.len().div_ceil(PAGE_SIZE);

@@ -29,8 +29,8 @@ const UNSUPPORTED: [&str; 11] = [
 pub(super) fn parse(bytes: &[u8]) -> Result<Endpoint> {
     let file = serde_json::from_slice(bytes).or_else(|_| yaml::to_json(bytes)).map_err(config)?;
     let context = entry(&file, "context", &file["current-context"])?;
-    let (cluster, user) =
-        (entry(&file, "cluster", &context["cluster"])?, entry(&file, "user", &context["user"])?);
+    let cluster = entry(&file, "cluster", &context["cluster"])?;
+    let user = entry(&file, "user", &context["user"])?;
     let is_set = |value: &Json| !(value.is_null() || value == "" || value == false);
     if let Some(field) = UNSUPPORTED.iter().find(|field| is_set(&cluster[field]) || is_set(&user[field])) {
         return Err(config(format!(

@@ -20,7 +20,7 @@ use crate::contract::{
 };
 use crate::references::SecretKeySelector;
 
-/// The provider.
+/// The `kubernetes` provider.
 #[derive(Debug)]
 pub struct Kubernetes;
 
@@ -55,7 +55,7 @@ impl StoreBackend for Kubernetes {
         NameFilter { pattern: find.name.as_deref().filter(|_| find.tags.is_empty()), ..NameFilter::default() }
     }
 
-    /// Invalid metadata fails a push, so it is read leniently here.
+    /// Returns the Secret that a push writes. Invalid metadata fails the push itself, so it is read leniently here.
     fn target_secret(spec: &Spec, destination: &Destination) -> Option<(String, String)> {
         let overridden = destination.metadata.as_ref().and_then(|it| it["spec"]["remoteNamespace"].as_str());
         let namespace = or(overridden.unwrap_or_default(), spec.namespace());
@@ -91,6 +91,7 @@ pub(super) fn check_connection(
             return Err(config("CAProvider.namespace must be empty with SecretStore"));
         }
     }
+
     let Some(auth) = auth else { return Ok(warnings) };
     if let Some(cert) = &auth.cert {
         check_selector(&cert.client_cert, "ClientCert", scope)?;

@@ -26,7 +26,8 @@ const IN_CLUSTER: [&str; 4] = [
     "https://kubernetes.default.svc.cluster.local",
 ];
 
-/// kubectl's copy of a whole manifest, with the keys that are not pushed.
+/// The annotation with kubectl's copy of a whole manifest. It is not copied, because it has keys that are not
+/// pushed.
 const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 /// Marks a Secret that existed without data before a property was pushed, so that it outlasts that property.
 const FOUND_EMPTY: &str = "coffer.dev/found-empty";
@@ -72,12 +73,14 @@ impl SecretWriter for Client {
                 "requires property in RemoteRef to push secret value if secret key is defined",
             ));
         }
+
         let (_, namespace) = &self.resolve(&push.destination())?;
         let current = self.get(namespace, &push.remote.key).await?;
         let mut secret = current.clone().unwrap_or_else(|| Secret::named(&push.remote.key));
         for push in pushes {
             secret = updated(secret, push, &self.resolve(&push.destination())?.0)?;
         }
+
         match current {
             // A token's Secret names its ServiceAccount by UID, and Kubernetes deletes one that names another.
             None if secret.secret_type == "kubernetes.io/service-account-token"
@@ -109,7 +112,8 @@ impl SecretWriter for Client {
         }
     }
 
-    /// It cannot report a leftover, so it also deletes from a Secret that something else manages.
+    /// Deletes a Secret or one property. This method cannot report a leftover, so it also deletes from a Secret
+    /// that something else manages.
     async fn delete(&self, PushRef { key, property }: &PushRef) -> Result<()> {
         let Some(secret) = self.get(&self.namespace, key).await? else { return Ok(()) };
         self.remove(&self.namespace, secret, &[property]).await
@@ -130,7 +134,8 @@ impl SecretWriter for Client {
     }
 
     async fn address_of(&self, destination: &Destination) -> Result<Address> {
-        let (url, (_, namespace)) = (server(&self.api.base), self.resolve(destination)?);
+        let url = server(&self.api.base);
+        let (_, namespace) = self.resolve(destination)?;
         let url = if IN_CLUSTER.contains(&url.as_str()) { IN_CLUSTER[0] } else { &url };
         let PushRef { key, property } = &destination.remote;
         Ok(Address::new(backend("kubernetes", url, &[("namespace", &namespace)]), key, property))
@@ -202,6 +207,7 @@ impl Client {
                 return self.update(namespace, &secret).await;
             }
         }
+
         // A key that was added since the read must not be deleted with the Secret.
         let options = json!({"preconditions": {"resourceVersion": secret.metadata.resource_version}});
         let path = secret_path(namespace, &secret.metadata.name)?;
@@ -218,33 +224,39 @@ impl Client {
     }
 }
 
+/// Returns `secret` with the data, type, labels and annotations that `push` gives it.
 fn updated(mut secret: Secret, push: &Push<'_>, options: &Options) -> Result<Secret> {
     let source = push.secret;
-    let (mut labels, mut annotations) = (source.labels.clone(), source.annotations.clone());
+    let mut labels = source.labels.clone();
+    let mut annotations = source.annotations.clone();
     annotations.retain(|key, _| key != LAST_APPLIED && key != FOUND_EMPTY);
-    let joins = !push.remote.property.is_empty() && !secret.metadata.resource_version.is_empty();
+
+    let adds_to_existing = !push.remote.property.is_empty() && !secret.metadata.resource_version.is_empty();
     // The type is immutable, and the source's type does not describe a single property.
-    if !joins {
+    if !adds_to_existing {
         secret.secret_type =
             if source.secret_type.is_empty() { "Opaque" } else { &source.secret_type }.to_owned();
     }
+
     let found_empty =
-        joins && (secret.data.is_empty() || secret.metadata.annotations.contains_key(FOUND_EMPTY));
+        adds_to_existing && (secret.data.is_empty() || secret.metadata.annotations.contains_key(FOUND_EMPTY));
     let is_foreign = |(key, value): (&String, &SecretBytes)| {
         *key != push.remote.property && !source.data.values().any(|own| own == value)
     };
     // Tools prune by label, so the source's labels would hand someone else's Secret to the source's owner.
     if options.target_merge_policy != "Replace"
-        && (found_empty || joins && secret.values()?.iter().any(is_foreign))
+        && (found_empty || adds_to_existing && secret.values()?.iter().any(is_foreign))
     {
         labels.clear();
         annotations.clear();
     }
+
     options.merge(&mut secret.metadata.labels, &labels, &options.labels)?;
     options.merge(&mut secret.metadata.annotations, &annotations, &options.annotations)?;
     if found_empty {
         secret.metadata.annotations.insert(FOUND_EMPTY.to_owned(), "true".to_owned());
     }
+
     if push.remote.property.is_empty() {
         secret.data =
             source.data.iter().map(|(key, value)| (key.clone(), BASE64_STANDARD.encode(value))).collect();

@@ -159,7 +159,7 @@ impl Secret {
         encoded_members(found.trim()).ok_or_else(|| config("failed to unmarshal secret: invalid JSON format"))
     }
 
-    /// Go encodes an absent map as `null`.
+    /// Returns the labels and annotations as JSON. An empty map is `null`, as Go encodes it.
     fn metadata_json(&self) -> Json {
         let part = |map: &Strings| if map.is_empty() { Json::Null } else { json!(map) };
         json!({"annotations": part(&self.metadata.annotations), "labels": part(&self.metadata.labels)})

@@ -86,7 +86,7 @@ impl SecretsClient for Client {
         entries(document, SecretBytes::new)
     }
 
-    /// The service selects the property, and reports a missing one as not found.
+    /// False, because the service selects the property, and reports a missing one as not found.
     fn shares_reads(&self) -> bool {
         false
     }

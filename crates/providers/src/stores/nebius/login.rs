@@ -57,6 +57,7 @@ impl Credentials {
             requested_token_type: "urn:ietf:params:oauth:token-type:access_token".to_owned(),
             ..Exchange::default()
         };
+
         let iam = match self {
             Self::Token(token) => return Ok((token.clone(), None)),
             Self::ServiceAccount { id, key_id, key, iam } => {
@@ -79,6 +80,7 @@ impl Credentials {
                 iam
             }
         };
+
         let Token { access_token, expires_in } = grpc.call(iam, EXCHANGE, &request).await?;
         if access_token.is_empty() {
             return Err(malformed("access_token"));

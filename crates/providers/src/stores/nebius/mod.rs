@@ -96,7 +96,7 @@ fn named(selector: &Option<SecretKeySelector>) -> Option<&SecretKeySelector> {
     selector.as_ref().filter(|selector| !selector.name.is_empty())
 }
 
-/// Each service has a subdomain of `apiDomain`, which therefore cannot be an IP address.
+/// Returns the address of a service. Each has a subdomain of `apiDomain`, which therefore cannot be an IP address.
 fn address(spec: &Spec, service: &str) -> Result<Address> {
     let top_level = spec.api_domain.split(':').next().and_then(|host| host.rsplit_once('.'));
     let is_domain = top_level.is_some_and(|(_, label)| !label.bytes().all(|byte| byte.is_ascii_digit()));

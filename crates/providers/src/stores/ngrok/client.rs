@@ -76,7 +76,7 @@ impl Client {
         Err(config(format!("the list has more than {PAGE_LIMIT} pages")))
     }
 
-    /// Looked up each time, because a vault can be renamed or recreated.
+    /// Returns the ID of the store's vault. It is looked up each time, because a vault can be renamed or recreated.
     async fn find_vault(&self) -> Result<Option<String>> {
         let Some(vault) = self.find(&self.vault, None).await? else { return Ok(None) };
         let id = string(&vault, "id")?;
@@ -103,15 +103,18 @@ impl SecretWriter for Client {
     }
 
     async fn push(&self, push: &Push<'_>) -> Result<()> {
-        let (name, value) = (&push.remote.key, write_only::value(push)?);
+        let name = &push.remote.key;
+        let value = write_only::value(push)?;
         let Metadata { description, metadata } = push.metadata_spec()?;
-        let (description, mut metadata) = (description.unwrap_or_default(), metadata.unwrap_or_default());
+        let description = description.unwrap_or_default();
+        let mut metadata = metadata.unwrap_or_default();
         metadata.insert(DIGEST.to_owned(), hex_digest(&value));
         let mut body = json!({
             "value": utf8(&value)?,
             "metadata": utf8(&tags_json(metadata))?,
             "description": or(&description, DESCRIPTION),
         });
+
         let vault = self.vault_id().await?;
         let (call, request) = match self.find(name, Some(&vault)).await? {
             Some(secret) => ("UpdateSecret", self.request(Method::PATCH, &secret_path(&secret)?)),
@@ -135,7 +138,7 @@ impl SecretWriter for Client {
         Ok(self.secret(&remote.key).await?.is_some())
     }
 
-    /// Only the vault's ID tells accounts apart.
+    /// Resolves the address with the vault's ID, which alone distinguishes accounts.
     async fn address_of(&self, Destination { remote, .. }: &Destination) -> Result<Address> {
         let vault = self.known_vault.get(self.vault_id()).await?;
         Ok(Address::new(backend("ngrok", &self.base, &[("vault", &vault)]), &remote.key, ""))

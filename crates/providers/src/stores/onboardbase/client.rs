@@ -35,7 +35,7 @@ impl Client {
         response.json().ok().filter(Json::is_object).ok_or_else(|| response.malformed())
     }
 
-    /// Names are encrypted too, so every read downloads the whole environment.
+    /// Downloads and decrypts the whole environment. Every read needs that, because names are encrypted too.
     async fn secrets(&self) -> Result<SecretMap> {
         let mut request = Request::get(format!("{API}/secrets"));
         for (name, value) in [("environment", &self.spec.environment), ("project", &self.spec.project)] {
@@ -66,7 +66,9 @@ impl SecretsClient for Client {
     }
 
     fn value(&self, document: &Document, remote: &RemoteRef) -> Result<SecretBytes> {
-        let (text, path, key) = (document.text()?, &remote.property, &remote.remote.key);
+        let text = document.text()?;
+        let path = &remote.property;
+        let key = &remote.remote.key;
         if path.is_empty() {
             return Ok(SecretBytes::clone(&document.content));
         }
@@ -89,7 +91,8 @@ impl SecretsClient for Client {
         if !find.tags.is_empty() {
             return Err(config("find by tags not supported"));
         }
-        let (pattern, prefix) = (NamePattern::of(find).await?, find.path.as_deref().unwrap_or_default());
+        let pattern = NamePattern::of(find).await?;
+        let prefix = find.path.as_deref().unwrap_or_default();
         let mut found = self.secrets().await?;
         found.retain(|name, _| name.starts_with(prefix));
         pattern.select_values(found).await

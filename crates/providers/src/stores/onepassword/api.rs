@@ -17,12 +17,12 @@ pub(super) struct Connect {
     http: HttpClient,
     host: String,
     token: SecretBytes,
-    /// Names or IDs, in search order.
+    /// The names or IDs of the vaults, in search order.
     pub(super) vaults: Vec<String>,
     /// The ID of the vault, if the store has only one.
     pub(super) only_vault: KnownId,
     pub(super) clock: Arc<dyn Clock>,
-    /// An update replaces a whole item, so concurrent updates would lose fields.
+    /// Held during a write. An update replaces a whole item, so concurrent updates would lose fields.
     pub(super) writing: tokio::sync::Mutex<()>,
 }
 
@@ -127,7 +127,7 @@ impl Connect {
         Request::new(method, format!("{}{path}", self.host)).bearer(&self.token)
     }
 
-    /// Strings in a SCIM filter have JSON's syntax.
+    /// Starts a request for the objects with this title. Strings in a SCIM filter have JSON's syntax.
     fn titled(&self, path: &str, title: &str) -> Request {
         self.request(Method::GET, path).query("filter", &format!("title eq {}", json!(title)))
     }

@@ -40,7 +40,7 @@ impl StoreBackend for OnePassword {
         api::Connect::new(spec, context).await.map(Clients::read_write)
     }
 
-    /// The pattern selects fields, not items.
+    /// Filters only by path, because the pattern selects fields, not items.
     fn filter_names(find: &Find) -> NameFilter<'_> {
         NameFilter { pattern: None, ..NameFilter::of(find) }
     }

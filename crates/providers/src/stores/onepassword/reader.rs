@@ -38,7 +38,7 @@ impl SecretsClient for Connect {
         item.fields(field_label(&item, remote)?)
     }
 
-    /// The property decides which files are downloaded.
+    /// False, because the property decides which files are downloaded.
     fn shares_reads(&self) -> bool {
         false
     }

@@ -17,7 +17,7 @@ use crate::contract::{
 use crate::stores::cloud::utf8;
 use crate::stores::location::{backend, retract_if_present};
 
-/// Connect applies writes asynchronously. These bound the wait at five seconds.
+/// How often a write is polled, because Connect applies it asynchronously. The wait is at most five seconds.
 const POLLS: u32 = 10;
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -38,15 +38,18 @@ impl SecretWriter for Connect {
         if push.secret_key.is_empty() {
             return Err(config("the 1Password provider cannot push a whole Secret: set secretKey"));
         }
-        let (value, metadata) = (push.text()?, push.metadata_spec::<Metadata>()?);
+        let value = push.text()?;
+        let metadata = push.metadata_spec::<Metadata>()?;
         let label = label(&push.remote.property);
         let field = json!({"id": "", "type": "CONCEALED", "label": label, "value": utf8(&value)?});
+
         let _writing = self.writing.lock().await;
         let Some(response) = self.find_item(&push.remote.key).await? else {
             let created = self.create(&push.remote.key, field, metadata).await;
             created.map_err(|error| error.context("error creating 1Password Item"))?;
             return self.wait_for(push.remote, Some(&value)).await;
         };
+
         let mut draft = Draft::new(&response)?;
         let tags = metadata.tags.filter(|tags| tags != draft.item.tags.as_deref().unwrap_or_default());
         match draft.item.position(label)? {
@@ -80,7 +83,8 @@ impl SecretWriter for Connect {
         Ok(remote.property.is_empty() || item.position(&remote.property) != Ok(None))
     }
 
-    /// Vault IDs are unique, so the address names no server and equals that of an `onepasswordSDK` store.
+    /// Resolves the address. Vault IDs are unique, so it names no server and equals that of an `onepasswordSDK`
+    /// store.
     async fn address_of(&self, destination: &Destination) -> Result<Address> {
         let PushRef { key, property } = &destination.remote;
         let address = |vault: &str, title: &str| Address::new(vault_backend(vault), title, label(property));
@@ -184,7 +188,7 @@ impl Draft {
         Ok(Self { item: response.json()?, fields, rest })
     }
 
-    /// The unnamed section that Connect adds by itself is not content.
+    /// Whether the item has no content. The unnamed section that Connect adds by itself does not count.
     fn is_empty(&self) -> bool {
         let unnamed = |section: &Json| {
             ["id", "label"].iter().all(|name| section[name].as_str().is_none_or(str::is_empty))

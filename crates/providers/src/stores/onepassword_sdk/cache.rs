@@ -18,7 +18,7 @@ pub(super) struct Cache {
     clock: Arc<dyn Clock>,
     lifetime: Duration,
     capacity: usize,
-    /// The least recently used comes first.
+    /// The cached responses, with the least recently used first.
     entries: Mutex<VecDeque<Entry>>,
 }
 
@@ -29,7 +29,7 @@ struct Entry {
 }
 
 impl Cache {
-    /// Without a spec, the cache keeps nothing.
+    /// Creates the cache. Without a spec, it keeps nothing.
     pub(super) fn new(spec: Option<&CacheSpec>, clock: Arc<dyn Clock>) -> Result<Self> {
         let ttl = spec.map(|spec| duration::parse_signed(&spec.ttl)).transpose();
         let lifetime = match ttl.map_err(|error| config(format!("invalid cache.ttl: {error}")))? {
@@ -45,7 +45,8 @@ impl Cache {
     }
 
     pub(super) fn get(&self, request: &str) -> Option<SecretBytes> {
-        let (mut entries, now) = (self.entries.lock(), self.clock.monotonic());
+        let mut entries = self.entries.lock();
+        let now = self.clock.monotonic();
         entries.retain(|entry| now.saturating_sub(entry.stored) < self.lifetime);
         let position = entries.iter().position(|entry| entry.request == request)?;
         let entry = entries.remove(position)?;

@@ -168,13 +168,15 @@ impl SecretsClient for Client {
                 Ok(variables)
             };
         }
+
         let item = self.find_item(&remote.remote.key, Freshness::Cached).await?.ok_or_else(key_not_found)?;
         let (is_file, label) = match property.split_once('/') {
             Some(("field", label)) => (false, label),
             Some(("file", label)) => (true, label),
             _ => (item.category == "Document", property),
         };
-        let (wanted, mut map) = (|name: &str| label.is_empty() || name == label, SecretMap::new());
+        let wanted = |name: &str| label.is_empty() || name == label;
+        let mut map = SecretMap::new();
         if is_file {
             self.add_files(&item, wanted, &mut map).await?;
         } else {
@@ -245,7 +247,8 @@ fn reject_version(remote: &RemoteKey) -> Result<()> {
     Err(config("'remoteRef.version' is not implemented in the 1Password SDK provider"))
 }
 
-/// Not [`ProviderError::NotFound`], because upstream applies no deletion policy for this store.
+/// The error for a missing item. It is not [`ProviderError::NotFound`], because upstream applies no deletion policy
+/// for this store.
 fn key_not_found() -> ProviderError {
     ProviderError::Retryable("key not found".to_owned())
 }

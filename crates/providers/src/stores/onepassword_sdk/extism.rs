@@ -32,7 +32,7 @@ pub(super) struct Host {
 #[derive(Default)]
 struct Call {
     input: Zeroizing<Vec<u8>>,
-    /// Addresses start at 1, because 0 is the empty buffer.
+    /// The contents of all buffers. Addresses start at 1, because 0 is the empty buffer.
     memory: Zeroizing<Vec<u8>>,
     lengths: BTreeMap<u64, u64>,
     output: (u64, u64),
@@ -79,12 +79,14 @@ impl Host {
         if !is_allowed(&url) {
             return Err(Error::new("the token's sign-in address is not in a domain of 1Password"));
         }
+
         let method =
             method.map_or(Ok(Method::GET), |name| name.to_uppercase().parse()).map_err(|_| invalid())?;
         // The core numbers the requests of a session, so none can be repeated.
         let request = Request::new(method, url).idempotent(false).body(self.call.buffer(body)?.to_vec());
         let request =
             headers.iter().fold(request, |request, (name, value)| request.secret_header(name, value));
+
         match self.runtime.block_on(self.http.send("Request", request)) {
             Ok(response) => {
                 self.call.status = response.status;
@@ -92,7 +94,8 @@ impl Host {
             }
             // A trap would lose the login, which takes seconds to repeat.
             Err(error) => {
-                (self.call.status, self.call.outage) = (500, Some(error.to_string()));
+                self.call.status = 500;
+                self.call.outage = Some(error.to_string());
                 self.call.share(b"{}")
             }
         }
@@ -147,43 +150,47 @@ impl Call {
     }
 }
 
+/// Defines the host functions that the core imports: Extism's buffers, input, output and HTTP, and then randomness
+/// and time.
 pub(super) fn linker(engine: &Engine) -> Result<Linker<Host>> {
     const ENV: &str = "extism:host/env";
     let now = |caller: Caller<'_>| caller.data().context.clock().now().as_millisecond();
     let length = |caller: Caller<'_>, address: u64| caller.data().call.length(address);
     let mut linker = Linker::new(engine);
     linker
-        .func_wrap(ENV, "alloc", |mut c: Caller<'_>, length: u64| c.data_mut().call.allocate(length))?
+        .func_wrap(ENV, "alloc", |mut caller: Caller<'_>, length: u64| {
+            caller.data_mut().call.allocate(length)
+        })?
         .func_wrap(ENV, "free", |_: u64| ())?
         .func_wrap(ENV, "length", length)?
         .func_wrap(ENV, "length_unsafe", length)?
-        .func_wrap(ENV, "load_u8", |mut c: Caller<'_>, at: u64| {
-            c.data_mut().call.load(at, 1).map(|byte| byte as u32)
+        .func_wrap(ENV, "load_u8", |mut caller: Caller<'_>, at: u64| {
+            caller.data_mut().call.load(at, 1).map(|byte| byte as u32)
         })?
-        .func_wrap(ENV, "load_u64", |mut c: Caller<'_>, at: u64| c.data_mut().call.load(at, 8))?
-        .func_wrap(ENV, "store_u8", |mut c: Caller<'_>, at: u64, byte: u32| {
-            c.data_mut().call.store(at, &[byte as u8])
+        .func_wrap(ENV, "load_u64", |mut caller: Caller<'_>, at: u64| caller.data_mut().call.load(at, 8))?
+        .func_wrap(ENV, "store_u8", |mut caller: Caller<'_>, at: u64, byte: u32| {
+            caller.data_mut().call.store(at, &[byte as u8])
         })?
-        .func_wrap(ENV, "store_u64", |mut c: Caller<'_>, at: u64, word: u64| {
-            c.data_mut().call.store(at, &word.to_le_bytes())
+        .func_wrap(ENV, "store_u64", |mut caller: Caller<'_>, at: u64, word: u64| {
+            caller.data_mut().call.store(at, &word.to_le_bytes())
         })?
-        .func_wrap(ENV, "input_length", |c: Caller<'_>| c.data().call.input.len() as u64)?
-        .func_wrap(ENV, "input_load_u8", |c: Caller<'_>, at: u64| {
-            c.data().call.load_input(at, 1).map(|byte| byte as u32)
+        .func_wrap(ENV, "input_length", |caller: Caller<'_>| caller.data().call.input.len() as u64)?
+        .func_wrap(ENV, "input_load_u8", |caller: Caller<'_>, at: u64| {
+            caller.data().call.load_input(at, 1).map(|byte| byte as u32)
         })?
-        .func_wrap(ENV, "input_load_u64", |c: Caller<'_>, at: u64| c.data().call.load_input(at, 8))?
-        .func_wrap(ENV, "output_set", |mut c: Caller<'_>, at: u64, length: u64| {
-            c.data_mut().call.output = (at, length)
+        .func_wrap(ENV, "input_load_u64", |caller: Caller<'_>, at: u64| caller.data().call.load_input(at, 8))?
+        .func_wrap(ENV, "output_set", |mut caller: Caller<'_>, at: u64, length: u64| {
+            caller.data_mut().call.output = (at, length)
         })?
-        .func_wrap(ENV, "error_set", |mut c: Caller<'_>, at: u64| c.data_mut().call.error = at)?
-        .func_wrap(ENV, "http_request", |mut c: Caller<'_>, request: u64, body: u64| {
-            c.data_mut().send(request, body)
+        .func_wrap(ENV, "error_set", |mut caller: Caller<'_>, at: u64| caller.data_mut().call.error = at)?
+        .func_wrap(ENV, "http_request", |mut caller: Caller<'_>, request: u64, body: u64| {
+            caller.data_mut().send(request, body)
         })?
-        .func_wrap(ENV, "http_status_code", |c: Caller<'_>| u32::from(c.data().call.status))?
+        .func_wrap(ENV, "http_status_code", |caller: Caller<'_>| u32::from(caller.data().call.status))?
         // The Go SDK does not pass response headers either.
         .func_wrap(ENV, "http_headers", || 0_u64)?
-        .func_wrap("op-extism-core", "random_fill_imported", |mut c: Caller<'_>, length: u32| {
-            c.data_mut().random(length.into())
+        .func_wrap("op-extism-core", "random_fill_imported", |mut caller: Caller<'_>, length: u32| {
+            caller.data_mut().random(length.into())
         })?
         .func_wrap("op-now", "unix_time_milliseconds_imported", now)?
         .func_wrap("zxcvbn", "unix_time_milliseconds_imported", now)?
@@ -200,7 +207,7 @@ fn little_endian(bytes: &[u8]) -> u64 {
     bytes.iter().rev().fold(0, |word, byte| word << 8 | u64::from(*byte))
 }
 
-/// The host comes from the token, which a store's author chooses.
+/// Whether `url` is HTTPS in a domain of 1Password. The host comes from the token, which a store's author chooses.
 fn is_allowed(url: &str) -> bool {
     let Some((host, _)) = url.strip_prefix("https://").and_then(|rest| rest.split_once('/')) else {
         return false;

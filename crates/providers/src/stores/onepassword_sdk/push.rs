@@ -73,6 +73,7 @@ impl SecretWriter for Client {
             None => push.text_data()?.iter().map(|(key, value)| field(key, value)).collect::<Result<_>>()?,
             Some(label) => vec![field(label, &push.text()?)?],
         };
+
         let Some(before) = self.target(push.remote, "PushSecret").await? else {
             let item = json!({
                 "category": "Server", "vaultId": self.vault_id, "title": push.remote.key,
@@ -80,6 +81,7 @@ impl SecretWriter for Client {
             });
             return self.write("ItemsCreate", json!({"params": item})).await;
         };
+
         let mut item = before.clone();
         item.tags = tags.unwrap_or(item.tags);
         if push.secret_key.is_empty() {
@@ -113,7 +115,7 @@ impl SecretWriter for Client {
         Ok(remote.property.is_empty() || item.fields.iter().any(|field| field.title == remote.property))
     }
 
-    /// Vault IDs are unique, so the address equals that of an `onepassword` store.
+    /// Resolves the address. Vault IDs are unique, so it equals that of an `onepassword` store.
     async fn address_of(&self, Destination { remote, secret_key, .. }: &Destination) -> Result<Address> {
         let item = if is_id(&remote.key) { self.target(remote, "PushSecret").await? } else { None };
         let title = item.as_ref().map_or(&remote.key, |item| &item.title);

@@ -14,7 +14,7 @@ use crate::contract::{ProviderError, Result};
 /// The build number of the Go SDK that contains the pinned core.
 const SDK_BUILD: &str = "0040102";
 const MESSAGE_LIMIT: usize = 512;
-/// Shorter values would match parts of ordinary words.
+/// The shortest value that is redacted. Shorter ones would match parts of ordinary words.
 const MIN_REDACTED_LENGTH: usize = 4;
 
 /// The core of 1Password's SDKs.

@@ -53,7 +53,8 @@ impl WasmCore {
 #[async_trait]
 impl Core for WasmCore {
     async fn call(&self, function: &'static str, input: SecretBytes) -> Result<Reply> {
-        let (module, running) = (self.module.clone(), self.running.clone());
+        let module = self.module.clone();
+        let running = self.running.clone();
         let host = Host::new(self.context.clone(), self.http.clone(), Handle::current());
         blocking(move || {
             let mut slot = running.lock();

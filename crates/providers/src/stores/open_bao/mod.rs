@@ -21,7 +21,7 @@ use crate::contract::{
 };
 use crate::pattern::NamePattern;
 
-/// The provider.
+/// The `openBao` provider.
 #[derive(Debug)]
 pub struct OpenBao;
 
@@ -46,7 +46,8 @@ impl StoreBackend for OpenBao {
 
     async fn build(spec: Spec, context: &ProviderContext) -> Result<Clients> {
         let spec = spec.to_vault()?;
-        let (mount, server) = (Mount::of(&spec).with_literal_keys(), coffer_http::redact_url(&spec.server));
+        let mount = Mount::of(&spec).with_literal_keys();
+        let server = coffer_http::redact_url(&spec.server);
         let engine =
             vault::Client::new(Api::connect("OpenBao", spec, Leases::of(&mount), context).await?, mount);
         Ok(Clients::read_write(Client { engine, server }))

@@ -101,7 +101,8 @@ impl Auth {
 }
 
 impl Kubernetes {
-    /// Unlike `vault`, this provider never uses the token of the operator's pod.
+    /// Converts this login to that of `vault`. Unlike there, it never falls back to the token of the operator's
+    /// pod.
     fn into_vault(self) -> Result<KubernetesAuth> {
         let Self { path, role, service_account_ref, secret_ref } = self;
         if service_account_ref.is_some() == secret_ref.is_some() {
@@ -111,7 +112,8 @@ impl Kubernetes {
     }
 }
 
-/// An empty `roleId` would count as set in the CEL rule. The `vault` provider allows it.
+/// Adds a minimum length to `roleId`, because an empty one would count as set in the CEL rule. The `vault` provider
+/// allows it.
 fn reject_empty_role_id(schema: &mut Schema) {
     if let Some(role_id) = schema.pointer_mut("/properties/roleId") {
         role_id["minLength"] = 1.into();

@@ -46,7 +46,8 @@ impl Api {
         Ok(api)
     }
 
-    /// The result is `Err` within `Ok` when the service says that the resource is absent or forbidden.
+    /// Sends a signed request. The inner result is an error if the service reports that the resource is absent or
+    /// forbidden.
     pub(super) async fn try_call(&self, call: &'static str, request: Request) -> Result<Result<Response>> {
         let send = |key_id: &SecretBytes| {
             let signed = self.sign(request.clone(), key_id);

@@ -84,7 +84,8 @@ impl SecretsClient for Api {
     }
 
     async fn validate(&self) -> Result<Validation> {
-        let (region, vault) = (&self.region, segment(&self.spec.vault)?);
+        let region = &self.region;
+        let vault = segment(&self.spec.vault)?;
         let url = format!("https://kms.{}.{}/20180608/vaults/{vault}", region.name, region.domain);
         match self.try_call("GetVault", Request::get(url)).await? {
             Ok(response) => string(&response.json()?, "id").map(|_| Validation::Ready),
@@ -179,7 +180,9 @@ impl Api {
         let first = Request::get(self.secrets_url())
             .query("compartmentId", &self.spec.compartment)
             .query("vaultId", &self.spec.vault);
-        let (mut request, mut summaries) = (first.clone(), Vec::new());
+
+        let mut request = first.clone();
+        let mut summaries = Vec::new();
         let mut listing = Listing::default();
         for _ in 0..PAGE_LIMIT {
             let response = self.call("ListSecrets", request).await?;

@@ -31,7 +31,7 @@ pub(super) struct SessionKey {
 }
 
 impl SessionKey {
-    /// One key serves all stores: generating it is slow, and it grants nothing without a token.
+    /// Returns the key that all stores share: generating it is slow, and it grants nothing without a token.
     pub(super) async fn get() -> Result<&'static Self> {
         static KEY: OnceCell<SessionKey> = OnceCell::const_new();
         let generate = async {
@@ -48,7 +48,7 @@ impl SessionKey {
     }
 }
 
-/// Exchanges the certificate of the compute instance.
+/// Exchanges the certificate of the compute instance for a session token.
 pub(super) async fn instance(context: &ProviderContext, http: &HttpClient) -> Result<Grant> {
     let metadata = metadata_client(context, LABEL)?;
     let base = context.variable("OCI_METADATA_BASE_URL").unwrap_or("http://169.254.169.254/opc/v2");
@@ -56,10 +56,12 @@ pub(super) async fn instance(context: &ProviderContext, http: &HttpClient) -> Re
         let request = Request::get(format!("{base}/{path}")).header("authorization", "Bearer Oracle");
         async { Ok::<_, ProviderError>(metadata.send("GetMetadata", request).await?.success()?.body) }
     };
+
     let region = Region::new(text(&get("instance/region").await?)?, context.variable("OCI_DEFAULT_REALM"))?;
     let leaf = certificate(&get("identity/cert.pem").await?)?;
     let key = RsaKey::from_pem(get("identity/key.pem").await?.expose())?;
     let intermediate = certificate(&get("identity/intermediate.pem").await?)?;
+
     let body = json!({
         "certificate": BASE64_STANDARD.encode(&leaf),
         "intermediateCertificates": [BASE64_STANDARD.encode(intermediate)],
@@ -74,11 +76,12 @@ pub(super) async fn instance(context: &ProviderContext, http: &HttpClient) -> Re
     let request = Request::post(format!("{url}/v1/x509")).json(&body).idempotent(true);
     let request =
         Signer { key: &key, key_id: &key_id, covers_host: false }.sign(request, context.clock().now())?;
+
     let response = http.send("Login", request).await?.success()?;
     grant(context, &response, response.json::<Json>()?["token"].as_str())
 }
 
-/// Exchanges a token of `account`, or of the operator's pod.
+/// Exchanges a token of `account`, or of the operator's pod, for a session token.
 pub(super) async fn workload(
     context: &ProviderContext,
     account: Option<&ServiceAccountSelector>,
@@ -90,12 +93,14 @@ pub(super) async fn workload(
         }
         None => context.pod_token().await?,
     };
+
     let host = context.variable("KUBERNETES_SERVICE_HOST");
     let host = host.ok_or_else(|| config("Workload requires the variable KUBERNETES_SERVICE_HOST"))?;
     let host = if host.contains(':') { format!("[{host}]") } else { host.to_owned() };
     let path = context.variable("OCI_KUBERNETES_SERVICE_ACCOUNT_CERT_PATH").unwrap_or(CLUSTER_CA);
     let tls =
         Tls { authority: Some(context.read_settings_file(path).await?.expose().to_vec()), identity: None };
+
     let key = pem::Pem::new("PUBLIC KEY", SessionKey::get().await?.public_der.clone());
     let key = pem::encode_config(&key, pem::EncodeConfig::new().set_line_ending(pem::LineEnding::LF));
     let request = Request::post(format!("https://{host}:{WORKLOAD_PORT}/resourcePrincipalSessionTokens"))
@@ -103,6 +108,7 @@ pub(super) async fn workload(
         .json(&json!({"podKey": key}))
         .idempotent(true);
     let response = context.http(LABEL, tls.into())?.send("Login", request).await?;
+
     if response.status == 403 {
         return Err(response.error("workload identity requires an enhanced cluster"));
     }

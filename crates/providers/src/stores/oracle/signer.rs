@@ -11,7 +11,7 @@ use crate::credentials::jwt::RsaKey;
 pub(super) struct Signer<'a> {
     pub(super) key: &'a RsaKey,
     pub(super) key_id: &'a str,
-    /// The federation endpoint expects a signature without the host.
+    /// Whether the signature includes the host. The federation endpoint expects one without it.
     pub(super) covers_host: bool,
 }
 
@@ -21,6 +21,7 @@ impl Signer<'_> {
         let (method, uri, body) = (built.method(), built.uri(), built.body());
         let date = now.strftime("%a, %d %b %Y %H:%M:%S GMT").to_string();
         let mut request = request.header("date", &date);
+
         let path = uri.path_and_query().map_or("/", |path| path.as_str());
         let target = format!("{} {path}", method.as_str().to_ascii_lowercase());
         let mut fields = vec![("date", date), ("(request-target)", target)];
@@ -37,10 +38,12 @@ impl Signer<'_> {
                 fields.push((name, value));
             }
         }
+
         let (names, lines): (Vec<_>, Vec<_>) =
             fields.iter().map(|(name, value)| (*name, format!("{name}: {value}"))).unzip();
         let signature = BASE64_STANDARD.encode(self.key.sign(lines.join("\n").as_bytes())?);
-        let (names, key_id) = (names.join(" "), self.key_id);
+        let names = names.join(" ");
+        let key_id = self.key_id;
         let authorization = format!(
             r#"Signature version="1",headers="{names}",keyId="{key_id}",algorithm="rsa-sha256",signature="{signature}""#
         );

@@ -55,7 +55,8 @@ struct Folder {
 
 impl Api {
     pub(super) async fn new(spec: Spec, context: &ProviderContext) -> Result<Self> {
-        let (mut tls, mut token) = (Tls::default(), None);
+        let mut tls = Tls::default();
+        let mut token = None;
         if let Some(auth) = &spec.auth.token {
             let value = context.secret_text(&auth.token_secret_ref).await?;
             if value.is_empty() {
@@ -67,6 +68,7 @@ impl Api {
             tls.identity = Some((certificate, context.secret(&auth.key_secret_ref).await?));
             tls.authority = auth.trust.authority(context).await?;
         }
+
         let mut options = Options::from(tls);
         options.timeout = Duration::from_secs(spec.okms_timeout.unsigned_abs().into());
         let base = format!("{}/api/{}", spec.server.trim_end_matches('/'), segment(&spec.okmsid)?);
@@ -83,12 +85,12 @@ impl Api {
         Request::new(method, format!("{}/v2/secret", self.base))
     }
 
-    /// The whole path is one segment, with its slashes escaped.
+    /// Starts a request for the secret at `path`. The whole path is one segment, with its slashes escaped.
     pub(super) fn secret(&self, method: Method, path: &str) -> Result<Request> {
         Ok(Request::new(method, format!("{}/v2/secret/{}", self.base, segment(path)?)))
     }
 
-    /// `None` means that the secret does not exist.
+    /// Sends a request. `None` means that the secret does not exist.
     pub(super) async fn try_call(&self, call: &'static str, request: Request) -> Result<Option<Response>> {
         let request = self.token.iter().fold(request, Request::bearer);
         let response = self.http.send(call, request).await?;
@@ -132,7 +134,8 @@ impl Api {
 
     /// The paths of all secrets below `root`.
     pub(super) async fn walk(&self, root: &str) -> Result<Vec<String>> {
-        let (mut folders, mut paths) = (vec![(root.to_owned(), 0)], Vec::new());
+        let mut folders = vec![(root.to_owned(), 0)];
+        let mut paths = Vec::new();
         let mut listing = budget::Listing::default();
         for _ in 0..=PAGE_LIMIT {
             let Some((folder, depth)) = folders.pop() else { return Ok(paths) };

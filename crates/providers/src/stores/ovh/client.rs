@@ -70,7 +70,8 @@ impl SecretsClient for Api {
     }
 
     async fn get_all_secrets(&self, find: &Find) -> Result<SecretMap> {
-        let (pattern, root) = (NamePattern::of(find).await?, find.path.as_deref().unwrap_or_default());
+        let pattern = NamePattern::of(find).await?;
+        let root = find.path.as_deref().unwrap_or_default();
         if root.starts_with('/') || root.contains("//") {
             return Err(config(format!("invalid path {root:?}: cannot start with a / or contain a //")));
         }
@@ -95,7 +96,8 @@ impl SecretWriter for Api {
     }
 
     async fn push(&self, push: &Push<'_>) -> Result<()> {
-        let (PushRef { key: path, property }, data) = (push.remote, data(push)?);
+        let PushRef { key: path, property } = push.remote;
+        let data = data(push)?;
         let _writing = self.writing.lock().await;
         let Some((mut members, number)) = self.current(path).await? else {
             let data = if property.is_empty() { data } else { encode(&[(property.clone(), data)].into()) };
@@ -157,7 +159,7 @@ impl SecretWriter for Api {
 }
 
 impl Api {
-    /// A secret whose value has `moved` keeps its earlier versions.
+    /// Deletes a secret or one property of it. A secret whose value has `moved` keeps its earlier versions.
     async fn delete_value(&self, remote: &PushRef, moved: bool) -> Result<Option<Leftover>> {
         let _writing = self.writing.lock().await;
         if moved || !remote.property.is_empty() {
@@ -224,7 +226,7 @@ fn selected(members: &Members, property: &str) -> Option<String> {
     if property.is_empty() { Some(encode(members)) } else { members.get(property).cloned() }
 }
 
-/// The service may round numbers.
+/// Whether two JSON values are equal after rounding their numbers, as the service may.
 fn is_same(stored: &str, data: &str) -> bool {
     let canonical = |text| json::canonical(text, Numbers::Float, true);
     canonical(stored).is_some_and(|stored| Some(stored) == canonical(data))

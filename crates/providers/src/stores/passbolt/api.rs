@@ -78,6 +78,7 @@ impl Api {
         let armored = percent_encoding::percent_decode_str(&header.replace('+', " "))
             .decode_utf8_lossy()
             .replace("\\ ", " ");
+
         let token = self.key.decrypt(&armored).await?;
         // Without this check, the server could have any of the user's secrets decrypted.
         let token = utf8(&token).ok().filter(|token| is_challenge(token));
@@ -127,7 +128,8 @@ fn body(response: &Response, cookie: &SecretBytes) -> Result<Json> {
     if envelope["header"]["status"] != "success" {
         return Err(failure(response, utf8(cookie)?));
     }
-    let (total, listed) = (envelope["header"]["pagination"]["count"].as_u64(), envelope["body"].as_array());
+    let total = envelope["header"]["pagination"]["count"].as_u64();
+    let listed = envelope["body"].as_array();
     if total.zip(listed).is_some_and(|(total, listed)| total > listed.len() as u64) {
         return Err(response.error("the server returned a partial list"));
     }

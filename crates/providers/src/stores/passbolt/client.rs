@@ -26,7 +26,7 @@ type SharedKeys = BTreeMap<String, Key>;
 
 #[async_trait]
 impl SecretsClient for Api {
-    /// A missing resource is an ordinary error: upstream applies no deletion policy to this provider.
+    /// Reads a resource. A missing one is an ordinary error: upstream applies no deletion policy to this provider.
     async fn fetch(&self, remote: &RemoteKey) -> Result<Document> {
         let resource = self.get("GetResource", &format!("resources/{}.json", uuid(&remote.key)?)).await?;
         let metadata = self.metadata(&resource, &mut SharedKeys::new()).await?;
@@ -55,8 +55,9 @@ impl SecretsClient for Api {
         if find.name.as_deref().is_none_or(str::is_empty) {
             return Err(config("missing: find.name.regexp"));
         }
-        let (pattern, mut keys, mut found) =
-            (NamePattern::of(find).await?, SharedKeys::new(), budget::Found::default());
+        let pattern = NamePattern::of(find).await?;
+        let mut keys = SharedKeys::new();
+        let mut found = budget::Found::default();
         let resources = self.get("ListResources", "resources.json").await?;
         for resource in resources.as_array().ok_or_else(|| malformed("body"))? {
             let metadata = self.metadata(resource, &mut keys).await?;
@@ -79,15 +80,18 @@ impl SecretsClient for Api {
 impl Api {
     /// The resource's JSON, with its secret.
     async fn read(&self, resource: &Json, metadata: &Json) -> Result<SecretBytes> {
-        let (id, type_id) = (uuid(string(resource, "id")?)?, uuid(string(resource, "resource_type_id")?)?);
+        let id = uuid(string(resource, "id")?)?;
+        let type_id = uuid(string(resource, "resource_type_id")?)?;
         let kind = self.get("GetResourceType", &format!("resource-types/{type_id}.json")).await?;
         let secret = self.get("GetSecret", &format!("secrets/resource/{id}.json")).await?;
         let plain = self.key.decrypt(string(&secret, "data")?).await?;
+
         let secret = if holds_only_a_password(&kind) {
             Json::from_iter([("password", utf8(&plain)?)])
         } else {
             object(&plain, "data")?
         };
+
         let values = [
             text(&metadata["name"]),
             text(&metadata["username"]),
@@ -120,7 +124,8 @@ impl Api {
 
     async fn shared_key(&self, id: &str) -> Result<Key> {
         let path = "metadata/keys.json?contain%5Bmetadata_private_keys%5D=true";
-        let (keys, user) = (self.get("ListMetadataKeys", path).await?, self.user_id().await?);
+        let keys = self.get("ListMetadataKeys", path).await?;
+        let user = self.user_id().await?;
         let copy = keys.as_array().and_then(|keys| {
             let key = keys.iter().find(|key| key["id"] == id)?;
             key["metadata_private_keys"].as_array()?.iter().find(|copy| copy["user_id"] == user)

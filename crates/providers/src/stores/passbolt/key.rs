@@ -12,9 +12,9 @@ use crate::contract::{ProviderError, Result};
 
 /// The largest decrypted message, equal to the largest Secret.
 const MESSAGE_LIMIT: u64 = 1024 * 1024;
-/// Unlocking derives one key from the passphrase for each subkey.
+/// The most subkeys of a key. Unlocking derives one key from the passphrase for each.
 const SUBKEY_LIMIT: usize = 16;
-/// Argon2 may use 2^16 KiB, the default of OpenPGP.js.
+/// The most memory that Argon2 may use, as an exponent: 2^16 KiB, the default of OpenPGP.js.
 const ARGON2_MEMORY_EXPONENT: u8 = 16;
 
 /// A private key whose subkeys are unlocked.
@@ -32,9 +32,10 @@ impl Key {
         format!("{:x}", self.0.primary_key.fingerprint())
     }
 
-    /// Checks the message's integrity but, like upstream, not its signature.
+    /// Decrypts a message. Checks its integrity but, like upstream, not its signature.
     pub(super) async fn decrypt(&self, armored: &str) -> Result<SecretBytes> {
-        let (key, armored) = (self.0.clone(), armored.to_owned());
+        let key = self.0.clone();
+        let armored = armored.to_owned();
         let plain = spawn_blocking(move || decrypt(&key, &armored)).await.ok().flatten();
         plain.ok_or_else(|| ProviderError::Auth("cannot decrypt the OpenPGP message".to_owned()))
     }
@@ -71,7 +72,8 @@ fn decrypt(key: &SignedSecretKey, armored: &str) -> Option<SecretBytes> {
     if !message.is_literal() && !message.is_signed() {
         return None;
     }
-    let (mut reader, mut plain) = (message.take(MESSAGE_LIMIT + 1), Vec::new());
+    let mut reader = message.take(MESSAGE_LIMIT + 1);
+    let mut plain = Vec::new();
     let complete = reader.read_to_end(&mut plain).is_ok() && reader.limit() > 0;
     complete.then_some(plain.into())
 }

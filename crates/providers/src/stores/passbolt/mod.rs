@@ -49,7 +49,8 @@ impl StoreBackend for Passbolt {
             .map(Clients::read_only)
     }
 
-    /// The client has logged in already, and rejects a key that is not a UUID without a request.
+    /// Accepts a probe that failed after a 200: the client has logged in already, and rejects a key that is not a
+    /// UUID without a request.
     fn diagnose(rejection: Rejection) -> Option<Diagnosis> {
         (rejection.is_probe && rejection.status == 200).then_some(Diagnosis::Accepted)
     }

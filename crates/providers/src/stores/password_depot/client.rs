@@ -18,7 +18,7 @@ use crate::credentials::TokenCache;
 use crate::stores::cloud::{list, malformed, string};
 use crate::stores::support::send_with_token;
 
-/// The server does not say when a session ends, so each is used only briefly.
+/// How long a session is used. The server does not report when one ends, so this is brief.
 const SESSION_LIFETIME: Duration = Duration::from_secs(300);
 /// The most names in a key. Each costs a request.
 const MAX_DEPTH: usize = 32;
@@ -43,7 +43,8 @@ struct Session {
 
 impl Client {
     pub(super) async fn new(spec: Spec, context: &ProviderContext) -> Result<Self> {
-        let (base, selector) = (base(&spec)?, credentials(&spec)?);
+        let base = base(&spec)?;
+        let selector = credentials(&spec)?;
         let data = context.secret_data(selector.namespace.as_deref(), &selector.name).await?;
         let mut login = Request::get(format!("{base}/login"));
         for (header, key) in [("user", "username"), ("pass", "password")] {
@@ -97,7 +98,7 @@ impl Client {
             )
         };
         match string(item.ok_or_else(missing)?, "fingerprint")? {
-            // It would address the root folder.
+            // An empty fingerprint would address the root folder.
             "" => Err(malformed("fingerprint")),
             fingerprint => Ok(fingerprint.to_owned()),
         }

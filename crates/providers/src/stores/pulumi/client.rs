@@ -29,7 +29,7 @@ pub(super) struct Client {
     url: String,
     context: ProviderContext,
     token: TokenCache,
-    /// A push replaces the whole definition, so concurrent ones would conflict.
+    /// Held during a push, which replaces the whole definition, so concurrent ones would conflict.
     pushing: tokio::sync::Mutex<()>,
 }
 
@@ -95,11 +95,14 @@ impl Client {
             Login::Token(secret) => return Ok((self.context.secret_text(secret).await?, None)),
             Login::Oidc(oidc) => oidc,
         };
-        let (base, account) = (self.spec.api_url().trim_end_matches("/api/esc"), &oidc.service_account_ref);
+
+        let base = self.spec.api_url().trim_end_matches("/api/esc");
+        let account = &oidc.service_account_ref;
         let audiences =
             if account.audiences.is_empty() { vec![base.to_owned()] } else { account.audiences.clone() };
         let subject =
             self.context.service_account_token(account, &audiences, oidc.expiration_seconds).await?;
+
         let body = json!({
             "audience": format!("urn:pulumi:org:{}", oidc.organization),
             "grant_type": "urn:ietf:params:oauth:grant-type:token-exchange",
@@ -161,6 +164,7 @@ impl SecretWriter for Client {
             return Err(config("pushing the whole secret is not yet implemented"));
         }
         let value = push.text()?;
+
         let _turn = self.pushing.lock().await;
         let (current, tag) = self.definition().await?;
         let Some(yaml) = definition::with_value(utf8(&current)?, &push.remote.key, utf8(&value)?)? else {
@@ -170,6 +174,7 @@ impl SecretWriter for Client {
         let request = Request::new(Method::PATCH, &self.url).header("etag", tag);
         let request = request.header("content-type", "application/x-yaml").body(yaml);
         // The error omits Pulumi's message, which can quote the definition.
+
         let response = self.send("UpdateEnvironment", request).await?.success()?;
         if response.body.is_empty() {
             return Ok(());
@@ -204,7 +209,8 @@ impl SecretWriter for Client {
     }
 }
 
-/// A missing value is not `NotFound`: upstream applies no deletion policy to this provider.
+/// Returns the value inside Pulumi's wrapper. A missing one is not `NotFound`: upstream applies no deletion policy
+/// to this provider.
 fn unwrap<'a>(wrapped: Wrapped<'a>, key: &str) -> Result<&'a RawValue> {
     let value = wrapped.value.filter(|_| !wrapped.unknown);
     value.ok_or_else(|| ProviderError::Retryable(format!("unable to get value for key {key}")))

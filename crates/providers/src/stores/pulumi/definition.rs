@@ -67,6 +67,7 @@ fn is_function(name: &str) -> bool {
     name.to_lowercase().starts_with("fn::")
 }
 
+/// Parses a YAML definition. `None` if it has tags, aliases, several documents or too much nesting.
 fn parse(definition: &str) -> Option<Node> {
     // The children so far of the stream and of each open collection.
     let mut open = vec![Vec::new()];
@@ -82,7 +83,8 @@ fn parse(definition: &str) -> Option<Node> {
             }
             Event::SequenceEnd => Node::List(open.pop()?),
             Event::MappingEnd => {
-                let (mut children, mut members) = (open.pop()?.into_iter(), Vec::new());
+                let mut children = open.pop()?.into_iter();
+                let mut members = Vec::new();
                 while let Some(name) = children.next() {
                     name.text()?;
                     members.push((name, children.next()?));
@@ -95,6 +97,7 @@ fn parse(definition: &str) -> Option<Node> {
         };
         open.last_mut()?.push(node);
     }
+
     let mut documents = open.pop().filter(|documents| documents.len() <= 1)?;
     Some(documents.pop().unwrap_or(Node::Map(Vec::new())))
 }

@@ -17,7 +17,7 @@ pub struct Pulumi;
 #[async_trait]
 impl StoreBackend for Pulumi {
     const KEY: &'static str = "pulumi";
-    /// Upstream reports this although it can push.
+    /// Upstream reports the store as read-only although it can push.
     const CAPABILITIES: Capabilities = Capabilities::ReadOnly;
     type Spec = Spec;
 

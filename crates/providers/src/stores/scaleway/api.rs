@@ -39,7 +39,8 @@ impl Api {
     pub(super) async fn new(spec: Spec, context: &ProviderContext) -> Result<Self> {
         // The API does not take the access key, but a broken reference is still an error.
         spec.access_key.resolve_text(context).await?;
-        let (base, region) = (or(&spec.api_url, API_URL).trim_end_matches('/'), segment(&spec.region)?);
+        let base = or(&spec.api_url, API_URL).trim_end_matches('/');
+        let region = segment(&spec.region)?;
         Ok(Self {
             http: context.http("Scaleway", Options::default())?,
             secrets_url: format!("{base}/secret-manager/v1beta1/regions/{region}/secrets"),
@@ -56,7 +57,7 @@ impl Api {
         Ok(request.secret_header("x-auth-token", &self.secret_key))
     }
 
-    /// `None` means that the secret or version does not exist.
+    /// Sends a request. `None` means that the secret or version does not exist.
     pub(super) async fn try_call(&self, call: &'static str, request: Request) -> Result<Option<Response>> {
         let response = self.http.send(call, request).await?;
         if response.is_success() {
@@ -105,7 +106,8 @@ impl Api {
         let mut listing = Listing::default();
         for number in 1..=PAGE_LIMIT {
             let Page { secrets, total_count } = self.page(filters, number, page_size).await?;
-            let (stop, empty) = (secrets.iter().any(&is_last), secrets.is_empty());
+            let stop = secrets.iter().any(&is_last);
+            let empty = secrets.is_empty();
             let size = |it: &Secret| size_of::<Secret>() + it.id.len() + it.name.len() + it.path.len();
             listing.count(secrets.iter().map(size).sum())?;
             found.extend(secrets);

@@ -105,7 +105,7 @@ impl SecretsClient for Api {
         Ok(found.into_map())
     }
 
-    /// A key that cannot list may still read by ID.
+    /// Lists one secret. A failure is inconclusive, because a key that cannot list may still read by ID.
     async fn validate(&self) -> Result<Validation> {
         let page = self.page(&[], 1, 1).await;
         Ok(page.map_or_else(|error| Validation::Undetermined(error.to_string()), |_| Validation::Ready))
@@ -122,7 +122,8 @@ impl SecretWriter for Api {
         if push.secret_key.is_empty() {
             return Err(config("the scaleway provider cannot push a whole Secret: set secretKey"));
         }
-        let (name, value) = (Name::parse(&push.remote.key)?, property_value(push)?);
+        let name = Name::parse(&push.remote.key)?;
+        let value = property_value(push)?;
         let _writing = self.writing.lock().await;
         let Some(Secret { id, .. }) = self.locate(&name).await? else {
             let value = with_property(None, &push.remote.property, value)?;
@@ -191,7 +192,7 @@ impl SecretWriter for Api {
 }
 
 impl Api {
-    /// A secret whose value has `moved` keeps its earlier versions.
+    /// Deletes a secret or one property of it. A secret whose value has `moved` keeps its earlier versions.
     async fn delete_value(&self, remote: &PushRef, moved: bool) -> Result<Option<Leftover>> {
         let _writing = self.writing.lock().await;
         let Some(Secret { id, .. }) = self.locate(&Name::parse(&remote.key)?).await? else { return Ok(None) };

@@ -82,7 +82,8 @@ impl Api {
             Login::Token(token) => return Ok((Session { url, token: token.clone() }, None)),
             Login::Password(user, password) => (utf8(user)?, utf8(password)?),
         };
-        // A platform may answer this path in any way, such as with a redirect to its login page.
+
+        // A platform may respond to this path in any way, such as with a redirect to its login page.
         let server = self.is_healthy("api/v1/healthcheck").await;
         if server == Ok(true) {
             let mut form = vec![("grant_type", "password"), ("password", password), ("username", user)];
@@ -93,6 +94,7 @@ impl Api {
             let (token, lifetime) = grant(&self.http, "Login", request).await?;
             return Ok((Session { url, token }, lifetime));
         }
+
         let platform = self.is_healthy("health").await;
         if platform != Ok(true) {
             server.and(platform)?;

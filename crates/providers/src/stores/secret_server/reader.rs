@@ -86,6 +86,7 @@ impl Api {
                     .query("paging.take", &PAGE_SIZE.to_string())
                     .query("paging.skip", &(page * PAGE_SIZE).to_string())
             };
+
             let body: Json =
                 self.send("SearchSecrets", Method::GET, "secrets", query).await?.success()?.json()?;
             let records = list(&body, "records")?;

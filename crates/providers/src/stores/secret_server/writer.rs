@@ -46,13 +46,17 @@ impl SecretWriter for Api {
     }
 
     async fn push(&self, push: &Push<'_>) -> Result<()> {
-        let (PushRef { key, property }, value) = (push.remote, push.text()?);
-        let (destination, value) = (push.destination(), utf8(&value)?);
+        let PushRef { key, property } = push.remote;
+        let value = push.text()?;
+        let destination = push.destination();
+        let value = utf8(&value)?;
         let Target { secret, folder, name, metadata } = self.target(&destination).await?;
         if let Some(secret) = secret {
             return self.update(secret, property, value).await;
         }
-        let (template, site) = (metadata.secret_template_id, metadata.site_id.max(LOCAL_SITE));
+
+        let template = metadata.secret_template_id;
+        let site = metadata.site_id.max(LOCAL_SITE);
         if folder == 0 || template == 0 {
             return Err(config(
                 "folderId and secretTemplateId must be provided in metadata to create a new secret",
@@ -67,6 +71,7 @@ impl SecretWriter for Api {
                 "folder {folder} has a secret named {name:?}, but {key:?} is not its path; correct the key or folderId"
             )));
         }
+
         self.create(
             json!({"Name": name, "FolderID": folder, "SecretTemplateID": template, "SiteID": site}),
             property,
@@ -81,7 +86,8 @@ impl SecretWriter for Api {
 
     async fn delete_at(&self, destination: &Destination) -> Result<Option<Leftover>> {
         let Some(secret) = self.target(destination).await?.secret else { return Ok(None) };
-        let (property, items) = (&destination.remote.property, list(&secret, "Items")?);
+        let property = &destination.remote.property;
+        let items = list(&secret, "Items")?;
         let Some(index) = position(items, property) else { return Ok(None) };
         if items.iter().enumerate().any(|(other, item)| other != index && has_value(item)) {
             return self.update(secret, property, "").await.map(|()| None);
@@ -96,7 +102,8 @@ impl SecretWriter for Api {
         Ok(self.target(&remote.destination()).await?.secret.is_some())
     }
 
-    /// IDs, paths and names all resolve to the folder and the name, and properties to the field's slug.
+    /// Resolves the address. IDs, paths and names all resolve to the folder and the name, and properties to the
+    /// field's slug.
     async fn address_of(&self, destination: &Destination) -> Result<Address> {
         let Target { secret, folder, name, metadata } = self.target(destination).await?;
         let property = destination.remote.property.as_str();
@@ -131,7 +138,8 @@ impl SecretWriter for Api {
 
 impl Api {
     async fn target<'a>(&self, destination: &'a Destination) -> Result<Target<'a>> {
-        let (key, metadata) = (destination.remote.key.as_str(), destination.metadata_spec::<Metadata>()?);
+        let key = destination.remote.key.as_str();
+        let metadata = destination.metadata_spec::<Metadata>()?;
         let (folder, name) = folder_prefix(key).unwrap_or((metadata.folder_id, key));
         let secret = self.locate(key, (folder > 0).then_some(folder), Duplicates::Reject).await?;
         // Only a path finds the secret again after its folders are dropped from the name.
@@ -165,7 +173,8 @@ impl Api {
     }
 
     async fn update(&self, mut secret: Json, property: &str, value: &str) -> Result<()> {
-        let (id, mut items) = (secret["ID"].clone(), list(&secret, "Items")?.to_vec());
+        let id = secret["ID"].clone();
+        let mut items = list(&secret, "Items")?.to_vec();
         let item = position(&items, property).map(|index| &mut items[index]);
         let item = item.ok_or_else(|| config(format!("field {property} not found in secret")))?;
         self.download(&id, item).await?;

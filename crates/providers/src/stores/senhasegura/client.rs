@@ -72,7 +72,7 @@ impl Client {
 
 #[async_trait]
 impl SecretsClient for Client {
-    /// The document lists the `data` of every secret that has the identity.
+    /// Reads a document that lists the `data` of every secret with the identity `remote.key`.
     async fn fetch(&self, remote: &RemoteKey) -> Result<Document> {
         let mut matches = Vec::new();
         for secret in self.secrets().await? {

@@ -22,7 +22,7 @@ pub struct Spec {
 }
 
 impl Spec {
-    /// The option that asks to skip the verification of certificates, if it is set.
+    /// Returns the option that would skip the verification of certificates, if it is set.
     pub(super) fn unverified(&self) -> Option<&'static str> {
         self.ignore_ssl_certificate.then_some("ignoreSslCertificate")
     }

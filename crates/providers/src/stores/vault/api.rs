@@ -19,7 +19,7 @@ const LOOKUP_SELF: &str = "auth/token/lookup-self";
 /// `default` policy cannot look itself up, so it always appears to be invalid.
 const LOGIN_PAUSE: Duration = Duration::from_secs(60);
 
-/// What the server says about a lease that it no longer has.
+/// The server's messages about a lease that it no longer has.
 const GONE: [&str; 3] = ["lease not found", "lease expired", "invalid lease"];
 
 /// The Vault namespace of a request.
@@ -49,7 +49,7 @@ struct State {
     logins_paused_until: Duration,
 }
 
-/// The fields that tell Vault's responses from those of a proxy.
+/// The fields that distinguish Vault's responses from those of a proxy.
 #[derive(Deserialize, Default)]
 struct Envelope {
     errors: Option<Vec<String>>,
@@ -58,7 +58,8 @@ struct Envelope {
     data: Option<IgnoredAny>,
 }
 
-/// The fields of a response whose content ends with the token. A wrapped response may hide either of the others.
+/// The fields of a response that show something which ends with the token: a lease or a child token. A wrapped
+/// response may hide either.
 #[derive(Deserialize)]
 struct Dependents {
     lease_id: Option<String>,
@@ -107,6 +108,7 @@ impl Api {
         if !matches!(scheme.as_deref(), Some("http" | "https")) {
             return Err(config("cannot setup new vault client: server must start with https:// or http://"));
         }
+
         spec.namespace = spec.namespace.or_else(|| context.variable("VAULT_NAMESPACE").map(str::to_owned));
         let product = provider.trim_start_matches("HashiCorp/");
         let authority = authority(&spec, context).await;
@@ -114,6 +116,7 @@ impl Api {
             authority.map_err(|error| error.context(&format!("cannot set {product} CA certificate")))?;
         let identity =
             identity(&spec, context).await.map_err(|error| error.context("error from Client TLS Auth"))?;
+
         // A replica responds with 412 until it has caught up.
         let http = context
             .http(provider, Tls { authority, identity }.into())?
@@ -169,7 +172,8 @@ impl Api {
         &self.spec.server
     }
 
-    /// A request about a lease or token that another login created. `None` if the server no longer has that lease.
+    /// Sends a request about a lease or token that another login created. `None` if the server no longer has that
+    /// lease.
     pub(super) async fn manage(
         &self,
         call: &'static str,
@@ -189,10 +193,12 @@ impl Api {
         body(response).map(Some)
     }
 
-    /// The token of the latest request. `None` if it does not expire, or nothing tells when.
+    /// Describes the token of the latest request. `None` if it does not expire, or its expiry is unknown.
     pub(super) async fn describe_login(&self) -> Option<lease::Login> {
-        let (clock, token) = (self.context.clock(), self.tokens.lock().await.latest());
-        let (now, token) = (clock.now(), token.as_deref());
+        let clock = self.context.clock();
+        let token = self.tokens.lock().await.latest();
+        let now = clock.now();
+        let token = token.as_deref();
         let stated = token.and_then(|token| token.ends).map(|ends| ends.saturating_sub(clock.monotonic()));
         // A lookup would spend one of its uses, and the last one ends its leases.
         let lookup = match token.is_some_and(|token| token.is_limited) {
@@ -233,7 +239,8 @@ impl Api {
         self.revoke(tokens.take_revocable()).await;
     }
 
-    /// Sends with the token. A 403 means either a policy or a dead token; only the latter needs a login.
+    /// Sends a request with the current token. A 403 means either a policy or a dead token, and only the latter
+    /// causes a new login.
     async fn authorized(&self, call: &'static str, request: Request, leases: Leases) -> Result<Response> {
         let Some(token) = self.token().await? else { return self.send(call, request, None).await };
         let response = self.send_tracked(call, request.clone(), &token, leases).await?;
@@ -270,6 +277,7 @@ impl Api {
         Ok(response)
     }
 
+    /// Whether a 403 means that `token` is no longer valid, so that a new login may help.
     async fn is_dead(&self, token: &Arc<Token>) -> Result<bool> {
         if token.source == Source::Static {
             return Ok(false);
@@ -293,7 +301,8 @@ impl Api {
     async fn token(&self) -> Result<Option<Arc<Token>>> {
         let mut tokens = self.tokens.lock().await;
         self.log_in_if_needed(&mut tokens).await?;
-        let (token, revocable) = (tokens.reserve(self.leases), tokens.take_revocable());
+        let token = tokens.reserve(self.leases);
+        let revocable = tokens.take_revocable();
         drop(tokens);
         if !revocable.is_empty() {
             Box::pin(self.revoke(revocable)).await;
@@ -439,7 +448,8 @@ fn body(response: Response) -> Result<SecretBytes> {
 fn error(response: &Response) -> ProviderError {
     let envelope: Envelope = response.json().unwrap_or_default();
     let Some(messages) = envelope.errors.or(envelope.warnings) else { return response.error("") };
-    let (request, status) = (response.describe(), response.status);
+    let request = response.describe();
+    let status = response.status;
     let messages = response.redact(&messages.join("\n* "));
     let text =
         format!("Error making API request.\n\nURL: {request}\nCode: {status}. Errors:\n\n* {messages}");

@@ -19,11 +19,11 @@ pub(crate) struct Login {
     pub(super) body: Json,
 }
 
-/// What to do for a token.
+/// How a client gets its token.
 pub(crate) enum Plan {
     /// The credential is the token.
     Static(SecretBytes),
-    /// It is exchanged for one.
+    /// The credential is exchanged for a token.
     Login(Login),
 }
 
@@ -45,7 +45,7 @@ impl super::Spec {
 }
 
 impl Auth {
-    /// Whether the certificate login is the one that counts.
+    /// Whether the certificate login is set, and no method that takes precedence over it.
     pub(super) fn uses_cert(&self) -> bool {
         self.cert.is_some()
             && self.token_secret_ref.is_none()
@@ -56,7 +56,7 @@ impl Auth {
             && self.jwt.is_none()
     }
 
-    /// Every reference to a namespace that the credentials hold, with upstream's word for it.
+    /// Returns the namespace of each reference in the credentials, with upstream's error prefix for it.
     fn namespaces(&self) -> Vec<(&'static str, Option<&str>)> {
         let mut found: Vec<(&'static str, Option<&str>)> = Vec::new();
         fn key(selector: &SecretKeySelector) -> Option<&str> {
@@ -98,7 +98,7 @@ impl Auth {
         found
     }
 
-    /// Checks without a network.
+    /// Validates the login's settings without a request.
     pub(crate) fn check(&self, scope: &Scope) -> Result<(), ProviderError> {
         for (what, namespace) in self.namespaces() {
             scope.check_namespace(namespace).map_err(|error| error.context(what))?;
@@ -208,7 +208,8 @@ impl Iam {
 
 impl Gcp {
     async fn body(&self, context: &ProviderContext, server: &str) -> Result<Json> {
-        let (key, identity) = (self.secret_ref.as_ref(), self.workload_identity.as_ref());
+        let key = self.secret_ref.as_ref();
+        let identity = self.workload_identity.as_ref();
         let token = gcp::vault_jwt(context, key, identity, server, &self.role).await;
         jwt_body(&self.role, &token.map_err(|error| error.context("failed to set up GCP authentication"))?)
     }

@@ -164,11 +164,13 @@ impl Client {
 
     /// The names of all secrets below `root`.
     async fn walk(&self, root: String) -> Result<Vec<String>> {
-        let (mut folders, mut names, mut listed) = (vec![(root, 0)], Vec::new(), 0);
+        let mut folders = vec![(root, 0)];
+        let mut names = Vec::new();
+        let mut listed = 0;
         let mut listing = Listing::default();
         while let Some((folder, depth)) = folders.pop() {
             let entries = match self.list(&folder).await {
-                // Its last secret was deleted during the search.
+                // The folder's last secret was deleted during the search.
                 Err(ProviderError::NotFound) if depth > 0 => continue,
                 Err(ProviderError::NotFound) => {
                     return Err(self.absence(&self.mount.metadata(&folder)?).await);

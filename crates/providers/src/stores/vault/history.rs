@@ -22,15 +22,15 @@ const MAX_VERSIONS: usize = 100;
 /// How a secret is pushed.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Pushed {
-    /// Any change of the keys without a checkpoint is another writer's.
+    /// The Secret is pushed whole, so any change of the keys without a checkpoint is another writer's.
     Whole,
     /// Keys are added and deleted one by one, so one that vanished without a checkpoint is another writer's.
     Properties,
 }
 
 impl Pushed {
-    /// States that the versions up to `checked` passed, and which keys the next one gets. It is written before
-    /// that version, so that no crash loses the proof.
+    /// Returns the checkpoint which states that the versions up to `checked` passed, and which keys the next one
+    /// gets. It is written before that version, so that no crash loses the proof.
     pub(super) fn checkpoint(self, checked: u64, next: &Fields) -> String {
         let keys = json!(Vec::from_iter(next.keys())).to_string();
         format!("{}{}", self.prefix(checked), fingerprint(keys.as_bytes()))
@@ -63,6 +63,7 @@ impl Client {
         }
         let versions = undestroyed_versions(current)?;
         let Some(newest) = &current.fields else { return Ok(versions.is_empty()) };
+
         for &version in versions.iter().rev().take(MAX_VERSIONS) {
             let fields = if version == current.version {
                 Some(newest.clone())

@@ -11,7 +11,7 @@ use crate::contract::{Document, ProviderError, RemoteKey, SecretMap, SecretsClie
 use crate::json::{self, Numbers};
 use crate::property;
 
-/// What of a secret's metadata counts beside its own.
+/// The fields of Vault's own metadata that are returned alongside a secret's custom metadata.
 const SYSTEM_METADATA: [&str; 3] = ["created_time", "current_version", "delete_version_after"];
 
 /// A secret's system and custom metadata.
@@ -24,14 +24,18 @@ pub(super) struct Entry {
     pub(super) version: Option<u64>,
 }
 
-/// The newest version that a secret's metadata tells, unless that one was deleted or destroyed.
-pub(super) fn current_version(answer: &SecretBytes, now: Timestamp) -> Result<Option<String>, ProviderError> {
-    let answer: Json = serde_json::from_slice(answer.expose()).map_err(|_| unreadable())?;
-    let data = &answer["data"];
+/// Returns the newest version in a secret's metadata. It is [`ProviderError::NotFound`] if that one was deleted or
+/// destroyed.
+pub(super) fn current_version(
+    response: &SecretBytes,
+    now: Timestamp,
+) -> Result<Option<String>, ProviderError> {
+    let response: Json = serde_json::from_slice(response.expose()).map_err(|_| unreadable())?;
+    let data = &response["data"];
     let Some(current) = data["current_version"].as_u64() else { return Ok(None) };
     let own = &data["versions"][current.to_string()];
     let deleted = own["deletion_time"].as_str().filter(|time| !time.is_empty()).is_some_and(|time| {
-        // A time to come is an expiry (`delete_version_after`).
+        // A future time is an expiry (`delete_version_after`).
         time.parse::<Timestamp>().map_or(true, |time| time <= now)
     });
     if current == 0 || deleted || own["destroyed"] == true {
@@ -135,8 +139,8 @@ pub(crate) fn map(whole: SecretBytes) -> Result<SecretMap, ProviderError> {
     values.collect()
 }
 
-/// The whole value of each of `keys`, by name. One that is gone in the meantime is left out: a listing still
-/// names what was deleted.
+/// Reads the whole value of each of `keys`, which are pairs of a result's name and a remote key. A secret that is
+/// gone is left out, because a listing still names what was deleted.
 pub(crate) async fn all<C: SecretsClient>(
     client: &C,
     keys: impl IntoIterator<Item = (String, String)>,
@@ -190,9 +194,9 @@ mod tests {
             ("<html>".to_owned(), Err(unreadable())),
         ];
         let now: Timestamp = "2026-01-02T03:04:06Z".parse().unwrap();
-        for (answer, expected) in cases {
+        for (response, expected) in cases {
             let expected = expected.map(|version| version.map(str::to_owned));
-            assert_eq!(current_version(&secret(&answer), now), expected, "{answer}");
+            assert_eq!(current_version(&secret(&response), now), expected, "{response}");
         }
     }
 
@@ -212,12 +216,12 @@ mod tests {
             (true, r#"{"data":{"data":[1]}}"#, Err(config("failed to unmarshall JSON"))),
             (true, "<html>", Err(unreadable())),
         ];
-        for (version_two, answer, expected) in cases {
-            let document = data_document(&secret(answer), version_two);
+        for (version_two, response, expected) in cases {
+            let document = data_document(&secret(response), version_two);
             assert_eq!(
                 document.map(|document| shown(&document.content)),
                 expected.map(str::to_owned),
-                "{answer}"
+                "{response}"
             );
         }
     }
@@ -232,9 +236,9 @@ mod tests {
             (true, r#"{"data":{"data":{}}}"#, ""),
             (false, r#"{"data":{"metadata":{"version":3},"version":4}}"#, ""),
         ];
-        for (version_two, answer, expected) in cases {
-            let document = data_document(&secret(answer), version_two).unwrap();
-            assert_eq!(document.version, expected, "{answer}");
+        for (version_two, response, expected) in cases {
+            let document = data_document(&secret(response), version_two).unwrap();
+            assert_eq!(document.version, expected, "{response}");
         }
     }
 
@@ -263,9 +267,9 @@ mod tests {
 
     #[test]
     fn metadata_is_text() {
-        let answer =
+        let response =
             r#"{"data":{"created_time":"t","current_version":3,"custom_metadata":{"owner":"me"},"x":1}}"#;
-        let found = serde_json::to_string(&metadata(&secret(answer)).unwrap()).unwrap();
+        let found = serde_json::to_string(&metadata(&secret(response)).unwrap()).unwrap();
         assert_eq!(found, r#"{"created_time":"t","current_version":"3","owner":"me"}"#);
         assert_eq!(metadata(&secret("{}")), Err(unreadable()));
     }

@@ -21,12 +21,12 @@ const FOREVER: u64 = 10 * 365 * 86_400;
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Lease {
-    /// Another server would report the revocation of this lease as a success.
+    /// The server that issued the lease. Another one would report its revocation as a success.
     pub(crate) server: String,
     lease_id: String,
     seconds: u64,
     renewable: bool,
-    /// `None` if it does not expire.
+    /// The token that owns the lease, or `None` if that does not expire.
     login: Option<Login>,
 }
 
@@ -34,9 +34,9 @@ pub(crate) struct Lease {
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct Login {
     pub(super) accessor: String,
-    /// Its lifetime when the lease was created.
+    /// The token's remaining lifetime when the lease was created.
     pub(super) seconds: u64,
-    /// Its end at that time, in Unix time.
+    /// The token's expiry as known at that time, in Unix time.
     pub(super) expires: i64,
     /// Whether it is renewable, and nobody else has it.
     pub(super) renews: bool,
@@ -69,7 +69,7 @@ struct Content {
     serial_number: Option<serde::de::IgnoredAny>,
     expiration: Json,
     secret_id_ttl: Json,
-    /// With one of these two, `ttl` is that of a token that was looked up, or of an identity token.
+    /// If this field or the next is present, `ttl` is that of a token that was looked up, or of an identity token.
     accessor: Option<serde::de::IgnoredAny>,
     client_id: Option<serde::de::IgnoredAny>,
     ttl: Json,
@@ -86,7 +86,8 @@ impl Content {
     }
 }
 
-/// The end of the lease, token, secret ID or certificate in the response to a request that began at `start`.
+/// Returns the earliest end of the lease, token, secret ID or certificate in a response, and the lease if it has
+/// one. The request began at `start`.
 pub(crate) async fn examine(
     api: &Api,
     body: &SecretBytes,
@@ -100,12 +101,14 @@ pub(crate) async fn examine(
     let login = if has_parent { api.describe_login().await } else { None };
     // A KV secret can have fields of these names too, but it also has a duration.
     let is_issued = lease.is_some() || grant.lease_duration == 0;
+
     let ends = [
         lease.map(|seconds| after(start, seconds)),
         child.map(|child| after(start, child.lease_duration)),
         login.as_ref().map(Login::end),
         grant.data.filter(|_| is_issued).and_then(|it| it.end(start)),
     ];
+
     let lease = lease.map(|seconds| Lease {
         server: api.server().to_owned(),
         lease_id: grant.lease_id,
@@ -121,7 +124,7 @@ impl Lease {
         self.renewable
     }
 
-    /// Extends it by its first duration. `None` if the server no longer has it.
+    /// Extends the lease by its first duration, and renews its login. `None` if the server no longer has it.
     pub(crate) async fn renew(&self, api: &Api, known: Lifetime) -> Result<Option<Lifetime>> {
         if !self.renewable {
             return Ok(self.exists(api).await?.then(|| Lifetime::until(known.expires)));
@@ -131,11 +134,13 @@ impl Lease {
             Some(limit) => Some(limit),
             None => self.extend(api, FOREVER).await?,
         };
+
         let wanted = after(api.context().clock().now(), self.seconds.saturating_sub(1));
         let (Some(limit), Some(end)) = (limit, self.extend(api, self.seconds).await?) else {
             return Ok(None);
         };
         let limit = if end < wanted { end } else { limit };
+
         let login = match &self.login {
             Some(login) => login.renew(api, self.seconds, known).await?,
             None => Lifetime::new(end, None),
@@ -143,7 +148,7 @@ impl Lease {
         Ok(Some(Lifetime::new(end.min(login.expires), Some(login.limit.map_or(limit, |it| it.min(limit))))))
     }
 
-    /// Revokes it, and waits until its engine has removed the credential.
+    /// Revokes the lease, and waits until its engine has removed the credential.
     pub(crate) async fn revoke(&self, api: &Api) -> Result<()> {
         // With the ID in the path, a policy can allow this for one role's leases.
         let path = format!("sys/leases/revoke/{}", self.lease_id);
@@ -159,8 +164,8 @@ impl Lease {
     }
 
     async fn extend(&self, api: &Api, seconds: u64) -> Result<Option<Timestamp>> {
-        let (start, body) =
-            (api.context().clock().now(), json!({"lease_id": self.lease_id, "increment": seconds}));
+        let start = api.context().clock().now();
+        let body = json!({"lease_id": self.lease_id, "increment": seconds});
         let response = api.manage("RenewLease", Scope::Secrets, "sys/leases/renew", &body).await?;
         response.map(|body| Ok(after(start, parse(&body)?.lease_duration))).transpose()
     }
@@ -171,7 +176,8 @@ impl Login {
         Timestamp::from_second(self.expires).unwrap_or(Timestamp::MAX)
     }
 
-    /// If its renewal is refused, as under the `default` policy alone, it ends no earlier than was `known`.
+    /// Renews the token that owns a lease. If that is denied, as under the `default` policy alone, it ends no
+    /// earlier than was `known`.
     async fn renew(&self, api: &Api, lease_seconds: u64, known: Lifetime) -> Result<Lifetime> {
         let last = Lifetime::until(self.end().max(known.expires));
         if !self.renews {
@@ -197,8 +203,8 @@ impl Login {
     }
 
     async fn extend(&self, api: &Api, seconds: u64) -> Result<Timestamp> {
-        let (start, body) =
-            (api.context().clock().now(), json!({"accessor": self.accessor, "increment": seconds}));
+        let start = api.context().clock().now();
+        let body = json!({"accessor": self.accessor, "increment": seconds});
         let response = api.manage("RenewAccessor", Scope::Login, "auth/token/renew-accessor", &body).await;
         let response =
             response.inspect_err(|error| tracing::debug!(%error, "cannot renew the login of a lease"))?;

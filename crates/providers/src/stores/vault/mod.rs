@@ -26,7 +26,7 @@ use crate::references::SecretKeySelector;
 /// The `provider` label of call metrics.
 pub(crate) const METRIC_LABEL: &str = "HashiCorp/Vault";
 
-/// The provider.
+/// The `vault` provider.
 #[derive(Debug)]
 pub struct Vault;
 

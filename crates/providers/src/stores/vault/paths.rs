@@ -75,7 +75,7 @@ impl Mount {
         }
     }
 
-    /// Cleans `key` on its own first, so that it cannot leave the mount.
+    /// Joins the parts of a path. It cleans `key` on its own first, so that it cannot leave the mount.
     fn join(&self, mount: &str, section: &str, key: &str) -> Result<String> {
         clean(&format!("{mount}/{}/{}", if self.versioned { section } else { "" }, clean(key)?))
     }

@@ -17,7 +17,7 @@ use crate::stores::cloud;
 use crate::stores::location::{backend, confirmed_properties};
 use crate::{go_json, json};
 
-/// Holds the ownership marker. KV v1 has no metadata, so there it is a field of the secret.
+/// The field that holds the ownership marker. KV v1 has no metadata, so there it is a field of the secret.
 pub(super) const METADATA: &str = "custom_metadata";
 const MARKER: &str = "managed-by";
 const OWNER: &str = "external-secrets";
@@ -28,19 +28,20 @@ pub(super) type Fields = BTreeMap<String, String>;
 /// A secret before a write.
 #[derive(Default)]
 pub(super) struct Current {
-    /// `None` if it is absent or deleted.
+    /// The secret's fields, or `None` if it is absent or deleted.
     pub(super) fields: Option<Fields>,
     /// The version for check-and-set; 0 if there never was one.
     pub(super) version: u64,
     managed: bool,
     /// The metadata of KV v2, or null.
     pub(super) metadata: Json,
-    /// The path of a marker that ESO wrote beside the secret instead of on it.
+    /// The path of a marker that ESO wrote to another path than the secret's.
     stray_marker: Option<String>,
 }
 
 impl Current {
-    /// A deleted version can be restored and has predecessors, so it still belongs to its author.
+    /// Whether the secret exists without the marker. A deleted version can be restored and has predecessors, so it
+    /// still belongs to its author.
     fn is_foreign(&self) -> bool {
         !self.managed && (self.fields.is_some() || self.version > 0)
     }
@@ -68,12 +69,14 @@ impl SecretWriter for Client {
         let Some(PushRef { key, property }) = pushes.first().map(|push| push.remote) else { return Ok(()) };
         let values = pushes.iter().map(Push::text).collect::<Result<Vec<_>>>()?;
         let properties: Vec<&str> = pushes.iter().map(|push| push.remote.property.as_str()).collect();
+
         let _writing = self.writing.lock().await;
         let current = self.current(key).await?;
         self.check_engine(key, &current)?;
         if current.is_foreign() {
             return Err(cloud::not_managed("secret not managed by external-secrets", key));
         }
+
         let mut fields = updated(current.fields.as_ref(), property, values[0].expose())?;
         for (property, value) in properties.iter().zip(&values).skip(1) {
             fields = updated(Some(&fields), property, value.expose())?;
@@ -86,6 +89,7 @@ impl SecretWriter for Client {
         if current.fields.as_ref().is_some_and(|stored| self.reads_alike(stored, &fields)) {
             return Ok(());
         }
+
         if self.mount.versioned && !property.is_empty() {
             self.check_restart(key, &current, &properties).await?;
         }
@@ -96,6 +100,7 @@ impl SecretWriter for Client {
         if property.is_empty() && current.fields.as_ref().is_some_and(|old| old.keys().ne(fields.keys())) {
             self.checkpoint(key, &current, Pushed::Whole, &fields).await?;
         }
+
         let response = self.store(key, fields, current.version).await?;
         // KV v2 responds with the new version. KV v1 accepts any path, and responds with nothing.
         if self.mount.versioned && response.expose().is_empty() {
@@ -118,8 +123,8 @@ impl SecretWriter for Client {
 
     async fn retract_properties(&self, receipts: &[Receipt]) -> Result<Option<Leftover>> {
         let Some(first) = receipts.first() else { return Ok(None) };
-        let (properties, moved) =
-            (confirmed_properties(self, receipts).await?, receipts.iter().any(|it| it.moved));
+        let properties = confirmed_properties(self, receipts).await?;
+        let moved = receipts.iter().any(|it| it.moved);
         self.delete_values(&first.destination.remote.key, &properties, moved).await
     }
 
@@ -183,14 +188,15 @@ impl SecretWriter for Client {
 }
 
 impl Client {
-    /// KV v2 returns each number through a float64. Writing `1.0` again for its `1` would push out the history.
+    /// Whether a read would return the same for both. KV v2 returns each number through a float64, and writing
+    /// `1.0` again for its `1` would push out the history.
     fn reads_alike(&self, stored: &Fields, wanted: &Fields) -> bool {
         let rounded = |fields: &Fields| json::canonical(&encode(fields), json::Numbers::Float, true);
         stored == wanted
             || self.mount.versioned && rounded(stored).is_some_and(|it| Some(it) == rounded(wanted))
     }
 
-    /// An empty property is the whole secret.
+    /// Deletes `properties` from the secret at `key`. An empty property is the whole secret.
     async fn delete_values(&self, key: &str, properties: &[&str], moved: bool) -> Result<Option<Leftover>> {
         let _writing = self.writing.lock().await;
         let current = self.current(key).await?;
@@ -236,7 +242,7 @@ impl Client {
         Ok(current)
     }
 
-    /// Every secret of KV v2 has a version.
+    /// Fails if the store says KV v2 but the mount is v1, which shows in a secret without a version.
     fn check_engine(&self, key: &str, current: &Current) -> Result<()> {
         if !self.mount.versioned || current.fields.is_none() || 0 < current.version {
             return Ok(());
@@ -249,7 +255,8 @@ impl Client {
     }
 
     async fn read_marker(&self, key: &str, current: &mut Current) -> Result<()> {
-        let (path, exists) = (self.history(key)?, current.is_foreign());
+        let path = self.history(key)?;
+        let exists = current.is_foreign();
         let metadata = match self.read_metadata(&path).await {
             // Creating a secret needs no permission to read metadata.
             Err(ProviderError::Auth(_)) if !exists => Json::Null,
@@ -257,6 +264,7 @@ impl Client {
         };
         current.managed = metadata[METADATA][MARKER] == OWNER;
         current.metadata = metadata;
+
         // If a key repeats the mount path, ESO marks another path. One with versions is another secret.
         if let Some(stray) = self.mount.metadata(key).ok().filter(|stray| exists && *stray != path) {
             let metadata = match self.read_metadata(&stray).await {
@@ -264,7 +272,8 @@ impl Client {
                 metadata => metadata?,
             };
             if metadata[METADATA][MARKER] == OWNER && metadata["current_version"] == 0 {
-                (current.managed, current.stray_marker) = (true, Some(stray));
+                current.managed = true;
+                current.stray_marker = Some(stray);
             }
         }
         Ok(())
@@ -325,7 +334,8 @@ impl Client {
         Ok(None)
     }
 
-    /// In KV v2 this is a soft deletion, which is recorded first so that a later push may follow it.
+    /// Deletes the newest version. In KV v2 this is a soft deletion, which is recorded first so that a later push
+    /// may follow it.
     async fn remove_newest(&self, key: &str, current: &Current) -> Result<()> {
         if self.mount.versioned && current.fields.is_some() {
             self.record(key, current, (DELETED, current.version.to_string())).await?;

@@ -25,7 +25,7 @@ pub(crate) enum Leases {
 }
 
 impl Leases {
-    /// The paths of KV v1 can belong to any engine.
+    /// Returns whether requests to `mount` can create leases. The paths of KV v1 can belong to any engine.
     pub(crate) fn of(mount: &Mount) -> Self {
         if mount.versioned { Self::Impossible } else { Self::Possible }
     }
@@ -39,7 +39,7 @@ pub(super) struct Token {
     pub(super) is_limited: bool,
     /// The monotonic time at which it expires, if its login has said so.
     pub(super) ends: Option<Duration>,
-    /// The requests that created a lease, or may have.
+    /// The number of requests that created a lease, or may have.
     leases: AtomicUsize,
 }
 
@@ -96,7 +96,7 @@ pub(super) struct Tokens {
 
 struct Current {
     token: Arc<Token>,
-    /// The monotonic time from which it gets no further request.
+    /// The monotonic time from which the token gets no further request.
     until: Duration,
     uses: Option<u64>,
 }

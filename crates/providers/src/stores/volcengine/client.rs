@@ -128,7 +128,7 @@ impl SecretsClient for Client {
         found.ok_or_else(|| absent(config(format!("property {name:?} not found in secret"))))
     }
 
-    /// Strings keep their quotes, as they do upstream.
+    /// Splits a JSON object. Strings keep their quotes, as they do upstream.
     fn map(&self, document: &Document, remote: &RemoteRef) -> Result<SecretMap> {
         let object = self.value(document, remote)?;
         Ok(members(&object)?.into_iter().map(|(name, value)| (name, value.get().to_owned().into())).collect())

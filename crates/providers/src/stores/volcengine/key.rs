@@ -1,4 +1,4 @@
-//! Access keys and the request signatures that they make.
+//! Access keys, and the signing of requests with them.
 
 use aws_lc_rs::{digest, hmac};
 use coffer_types::SecretBytes;
@@ -27,9 +27,10 @@ impl AccessKey {
         now: Timestamp,
     ) -> Result<Request> {
         let hash = |text: &str| HEXLOWER.encode(digest::digest(&digest::SHA256, text.as_bytes()).as_ref());
-        let (query, body_hash) = (format!("Action={action}&Version=2021-02-18"), hash(&body));
+        let query = format!("Action={action}&Version=2021-02-18");
+        let body_hash = hash(&body);
         let time = now.strftime("%Y%m%dT%H%M%SZ").to_string();
-        // In the order of their names.
+        // The signature needs the headers in the order of their names.
         let mut headers = vec![
             ("content-type", "application/json; charset=utf-8"),
             ("host", host),
@@ -39,12 +40,14 @@ impl AccessKey {
         if let Some(token) = self.token.as_ref().filter(|token| !token.is_empty()) {
             headers.push(("x-security-token", text(token)?));
         }
+
         let (names, lines): (Vec<_>, String) =
             headers.iter().map(|(name, value)| (*name, format!("{name}:{value}\n"))).unzip();
         let names = names.join(";");
         let canonical = hash(&format!("POST\n/\n{query}\n{lines}\n{names}\n{body_hash}"));
         let scope = format!("{}/{region}/kms/request", now.strftime("%Y%m%d"));
         let message = format!("HMAC-SHA256\n{time}\n{scope}\n{canonical}");
+
         // Each part of the scope derives the next key, and the last key signs the message.
         let signature = scope.split('/').chain([message.as_str()]).fold(self.secret.clone(), |key, part| {
             hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, key.expose()), part.as_bytes())
@@ -52,7 +55,9 @@ impl AccessKey {
                 .to_vec()
                 .into()
         });
-        let (id, signature) = (text(&self.id)?, HEXLOWER.encode(signature.expose()));
+
+        let id = text(&self.id)?;
+        let signature = HEXLOWER.encode(signature.expose());
         let authorization =
             format!("HMAC-SHA256 Credential={id}/{scope}, SignedHeaders={names}, Signature={signature}");
         let request =

@@ -17,7 +17,7 @@ use crate::stores::support::is_html;
 
 pub(super) struct Client {
     pub(super) endpoint: Endpoint,
-    /// A template.
+    /// The template of the JSONPath that selects from a response.
     pub(super) json_path: String,
     pub(super) namespace: String,
 }
@@ -43,7 +43,8 @@ impl Client {
         variables: SecretMap,
         select: fn(&SecretBytes, &str) -> Result<T>,
     ) -> impl Fn(&Meter) -> Result<T> + use<T> {
-        let (templates, template) = (self.endpoint.templates.clone(), self.json_path.clone());
+        let templates = self.endpoint.templates.clone();
+        let template = self.json_path.clone();
         let content = document.content.clone();
         move |meter: &Meter| {
             let path = templates.render(meter, "jsonPath", &template, &variables)?;
@@ -67,7 +68,7 @@ impl SecretsClient for Client {
         self.selection(document, self.variables(remote), select::map)(&budget::meter())
     }
 
-    /// Templates can put the property into the request.
+    /// False, because templates can put the property into the request.
     fn shares_reads(&self) -> bool {
         false
     }
@@ -86,7 +87,7 @@ impl SecretsClient for Client {
         Err(config("not implemented: the webhook provider cannot find secrets"))
     }
 
-    /// There is no request that is safe for every endpoint.
+    /// Sends nothing, because no request is safe for every endpoint.
     async fn validate(&self) -> Result<Validation> {
         Ok(Validation::Unknown)
     }

@@ -25,8 +25,8 @@ pub(super) const PROVIDER: &str = "Webhook";
 pub(super) const CALL: &str = "HTTPRequest";
 /// Parts of the names of headers that carry credentials.
 const CREDENTIAL_HEADERS: [&str; 6] = ["auth", "cookie", "key", "password", "secret", "token"];
-/// A Secret's key that ends with one of these selects a location. Any other may be a credential, which is rotated.
-const PLACES: [&str; 14] = [
+/// The endings of a Secret's keys that select a location. Any other key may be a credential, which is rotated.
+const LOCATION_KEYS: [&str; 14] = [
     "account",
     "cluster",
     "env",
@@ -54,9 +54,10 @@ pub(crate) enum Operation<'a> {
     Read,
     /// A read that may create something, so it is never retried.
     Generate,
-    /// Always a GET: the configured method and body could overwrite the secret.
+    /// A check for the secret. It is always a GET, because the configured method and body could overwrite the
+    /// secret.
     Exists,
-    /// Holds the default body.
+    /// A write, with the value that is the body unless the spec has a template for it.
     Push(&'a SecretBytes),
     Delete,
 }
@@ -64,12 +65,13 @@ pub(crate) enum Operation<'a> {
 /// The rules for templates and redirects.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Dialect {
-    /// Those of ESO.
+    /// ESO's rules.
     Upstream,
     /// `.credential` replaces `.remoteRef`, a missing member is an error, and the URL has every value escaped.
     /// No redirect is followed, because a login page would look like success.
     Credential,
-    /// Those of ESO for a request with a ServiceAccount's token. A missing member is an error, and no redirect is followed.
+    /// ESO's rules, for a request with a ServiceAccount's token. A missing member is an error, and no redirect is
+    /// followed.
     Exchange,
 }
 
@@ -97,7 +99,8 @@ impl Endpoint {
         Self::with_values(spec, references, BTreeMap::new(), dialect, context).await
     }
 
-    /// Its templates have these further `secrets` by their names.
+    /// Creates an endpoint whose templates see the Secrets in `references`, and also the given `secrets`, by their
+    /// names.
     pub(crate) async fn with_values(
         spec: RequestSpec,
         references: Vec<TemplateSecret<SecretKeySelector>>,
@@ -110,6 +113,7 @@ impl Endpoint {
                 "secrets has more than {MAX_SECRETS} entries; combine their Secrets"
             )));
         }
+
         let mut size = 0;
         for TemplateSecret { name, secret_ref } in references {
             check_label(&secret_ref, context).await?;
@@ -120,6 +124,7 @@ impl Endpoint {
             }
             secrets.entry(name).or_default().extend(SecretMap::clone(&data));
         }
+
         let mut options =
             Options::from(Tls { authority: spec.trust.authority(context).await?, identity: None });
         options.timeout = timeout(&spec)?.unwrap_or(options.timeout);
@@ -129,6 +134,7 @@ impl Endpoint {
             check_label(&auth.password_secret, context).await?;
             ntlm = Some(Ntlm::new(auth, options.clone(), context).await?);
         }
+
         let missing = if dialect == Dialect::Upstream { MissingKey::NoValue } else { MissingKey::Error };
         let engine = Engine::new(context.clock().clone(), context.random().clone()).with_missing_key(missing);
         Ok(Self {
@@ -154,7 +160,7 @@ impl Endpoint {
         self.http.build(&self.request(Operation::Generate, remote).await?).map(drop)
     }
 
-    /// For a request whose values are not known yet.
+    /// Parses the templates without rendering them, for a request whose values are not known yet.
     pub(crate) async fn check_syntax(&self) -> Result<()> {
         let templates = self.templates.clone();
         let parse = move |meter: &Meter| {
@@ -170,7 +176,7 @@ impl Endpoint {
         Budget::current().run(parse).await?
     }
 
-    /// Changes with its templates and their Secrets. It is no protection for them, so it stays in memory.
+    /// Returns a hash of the templates and their Secrets. It does not protect them, so it must stay in memory.
     pub(crate) fn digest(&self) -> u64 {
         let Templates { spec, secrets, .. } = &*self.templates;
         let values = Vec::from_iter(secrets.values().flat_map(SecretMap::values).map(SecretBytes::expose));
@@ -179,7 +185,7 @@ impl Endpoint {
         hasher.finish()
     }
 
-    /// The response, whatever its status.
+    /// Sends a request and returns the response, whatever its status.
     pub(crate) async fn respond(&self, operation: Operation<'_>, remote: SecretMap) -> Result<Response> {
         let response = self.send(operation, self.http.build(&self.request(operation, remote).await?)?).await;
         response.map_err(|error| error.context("failed to call endpoint"))
@@ -206,7 +212,7 @@ impl Endpoint {
     }
 
     /// A digest of what may select a location: the rendered host, the URL template, the templates of the
-    /// headers that carry no credential, and the [`PLACES`] that these take from Secrets.
+    /// headers that carry no credential, and the [`LOCATION_KEYS`] that these take from Secrets.
     pub(super) async fn fingerprint(&self, remote: SecretMap) -> Result<String> {
         let templates = self.templates.clone();
         let render = move |meter: &Meter| templates.render(meter, "url", &templates.spec.url, &remote);
@@ -223,7 +229,7 @@ impl Endpoint {
         }
         let templates = parts.join("\n");
         for (key, value) in self.templates.secrets.values().flatten() {
-            if templates.contains(key) && is_place(key) {
+            if templates.contains(key) && is_location_key(key) {
                 parts.push(String::from_utf8_lossy(value.expose()).into());
             }
         }
@@ -243,9 +249,11 @@ impl Endpoint {
             Operation::Push(value) if spec.body.is_empty() => Some(value.clone()),
             _ => None,
         };
+
         // A push may hold a lock on its remote key, so its request does not stay counted as data.
         let counts = matches!(operation, Operation::Read | Operation::Generate);
-        let (templates, is_push) = (self.templates.clone(), matches!(operation, Operation::Push(_)));
+        let templates = self.templates.clone();
+        let is_push = matches!(operation, Operation::Push(_));
         let render = move |meter: &Meter| -> Result<Request> {
             let (request, size) =
                 templates.request(meter, method.clone(), (body.clone(), is_push), &remote)?;
@@ -255,7 +263,7 @@ impl Endpoint {
         Budget::current().run(render).await?
     }
 
-    /// Follows redirects. Headers, body and NTLM credentials never reach another host.
+    /// Sends a request and follows redirects. Headers, body and NTLM credentials never reach another host.
     async fn send(&self, operation: Operation<'_>, mut request: http::Request<Vec<u8>>) -> Result<Response> {
         let mut ntlm = self.ntlm.as_ref();
         for _ in 0..REDIRECT_LIMIT {
@@ -270,6 +278,7 @@ impl Endpoint {
             if self.templates.dialect != Dialect::Upstream {
                 return Ok(response);
             }
+
             let head = Answer {
                 status: response.status,
                 headers: response.headers.clone(),
@@ -281,8 +290,12 @@ impl Endpoint {
                 (307 | 308, _) => {}
                 // Continuing with GET would report a write that never happened.
                 (301 | 302, Operation::Push(_) | Operation::Delete) => return Ok(response),
-                _ => (*request.method_mut(), *request.body_mut()) = (Method::GET, Vec::new()),
+                _ => {
+                    *request.method_mut() = Method::GET;
+                    *request.body_mut() = Vec::new();
+                }
             }
+
             if (target.host(), target.port_u16()) != (request.uri().host(), request.uri().port_u16()) {
                 if !request.body().is_empty() {
                     return Err(response.error("the request body is not sent to another host"));
@@ -334,6 +347,7 @@ impl Templates {
             size += output.len();
             if limits::TARGET < size { Err(meter.exceed(Limit::Target).into()) } else { Ok(output) }
         };
+
         let body = match body {
             Some(body) => body,
             None => {
@@ -345,6 +359,7 @@ impl Templates {
                 body
             }
         };
+
         let escaped: SecretMap = match self.dialect {
             Dialect::Upstream | Dialect::Exchange => {
                 remote.iter().map(|(name, value)| (name.clone(), query_escape(value))).collect()
@@ -363,6 +378,7 @@ impl Templates {
             require_members("url", url.expose().split(|byte| *byte == b'?').next().unwrap_or_default())?;
             require_members("url", render("url", &self.spec.url, &all)?.expose())?;
         }
+
         let mut request = Request::new(method, percent_encode(url.expose(), UNSAFE).to_string()).body(body);
         for (name, template) in &self.spec.headers {
             // Go's client derives these itself and ignores configured ones.
@@ -376,28 +392,29 @@ impl Templates {
     }
 }
 
-/// Judges the name of a header or of a Secret's key, in lower case.
+/// Whether the lower-case name of a header or of a Secret's key suggests a credential.
 fn is_credential(name: &str) -> bool {
     CREDENTIAL_HEADERS.iter().any(|word| name.contains(word))
 }
 
-/// Whether `key` is one like `tenant`, `PROJECT_ID` or `teamName`.
-fn is_place(key: &str) -> bool {
+/// Whether `key` selects a location, like `tenant`, `PROJECT_ID` or `teamName`.
+fn is_location_key(key: &str) -> bool {
     let name = key.to_ascii_lowercase().replace(['-', '_', '.'], "");
     let stem = ["id", "name", "slug"].iter().find_map(|suffix| name.strip_suffix(suffix)).unwrap_or(&name);
-    PLACES.iter().any(|word| stem.ends_with(word)) && !is_credential(&name)
+    LOCATION_KEYS.iter().any(|word| stem.ends_with(word)) && !is_credential(&name)
 }
 
-/// Those of `.remoteRef` in any request.
+/// The members that `.remoteRef` can have in any request.
 const MEMBERS: [&str; 6] = ["key", "version", "property", "namespace", "remoteKey", "secretKey"];
 
-/// Whether it has the text that a template prints for a member that does not exist.
+/// Whether `rendered` has the text that a template prints for a member that does not exist.
 fn lacks_member(rendered: &[u8]) -> bool {
     const MISSING: &[u8] = b"<no value>";
     rendered.windows(MISSING.len()).any(|it| it == MISSING)
 }
 
-/// Such a request would write that text, or take a wrong location's 404 for a deleted secret.
+/// Rejects a rendered `part` with `<no value>`. Such a request would write that text, or take a wrong location's
+/// 404 for a deleted secret.
 fn require_members(part: &str, rendered: &[u8]) -> Result<()> {
     if !lacks_member(rendered) {
         return Ok(());
@@ -427,7 +444,8 @@ pub(super) fn check_namespace(selector: &SecretKeySelector, cluster_store: bool)
     Ok(())
 }
 
-/// Only Secrets that opt in may be sent to a URL that the store's author chose.
+/// Fails unless a Secret opts in with its label. Only such Secrets may be sent to a URL that the store's author
+/// chose.
 async fn check_label(selector: &SecretKeySelector, context: &ProviderContext) -> Result<()> {
     check_namespace(selector, context.is_cluster_store())?;
     let SecretKeySelector { name, namespace, .. } = selector;
@@ -452,11 +470,11 @@ fn query_escape(value: &SecretBytes) -> SecretBytes {
 
 #[cfg(test)]
 mod tests {
-    use super::is_place;
+    use super::is_location_key;
 
     #[test]
     fn a_credential_that_is_named_after_a_place_is_in_no_fingerprint() {
-        assert_eq!(["tenant", "PROJECT_ID", "teamName", "namespace"].map(is_place), [true; 4]);
-        assert_eq!(["team_pat", "vaultJwt", "account-pin", "token-env"].map(is_place), [false; 4]);
+        assert_eq!(["tenant", "PROJECT_ID", "teamName", "namespace"].map(is_location_key), [true; 4]);
+        assert_eq!(["team_pat", "vaultJwt", "account-pin", "token-env"].map(is_location_key), [false; 4]);
     }
 }

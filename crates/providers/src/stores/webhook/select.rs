@@ -54,7 +54,7 @@ pub(crate) fn validate(path: &str) -> Result<()> {
     }
 }
 
-/// Errors omit the path, because its template can use secrets.
+/// Evaluates `path` on a JSON body. Errors omit the path, because its template can use secrets.
 fn select(body: &SecretBytes, path: &str) -> Result<String> {
     let text = String::from_utf8_lossy(body.expose());
     // Building the tree also enforces serde_json's depth limit.

@@ -26,7 +26,7 @@ pub(super) struct Api {
     /// The key and IAM's address; `None` for the instance's service account.
     key: Option<(AuthorizedKey, Address)>,
     token: TokenCache,
-    /// Set if keys are names.
+    /// The ID of the folder, which is set if remote keys are names.
     folder: Option<String>,
 }
 
@@ -49,12 +49,14 @@ impl Api {
             }
             None => None,
         };
+
         let grpc = GrpcClient::new(context, provider, authority)?;
         let endpoints = list_endpoints(&grpc, &discovery).await?;
         let address = |id: &str| match endpoints.get(id) {
             Some(address) => Address::parse(address),
             None => Err(ProviderError::Retryable(format!("the API endpoint lists no service {id:?}"))),
         };
+
         let api = Self {
             provider,
             context: context.clone(),
@@ -74,7 +76,8 @@ impl Api {
         Some(GetByName { folder_and_name: Some(name), version_id: remote.version.clone() })
     }
 
-    /// A missing resource is an ordinary error: upstream applies no deletion policy to these providers.
+    /// Calls a method of the service. A missing resource is an ordinary error: upstream applies no deletion policy
+    /// to these providers.
     pub(super) async fn call<M: Message + Default>(
         &self,
         method: &'static str,

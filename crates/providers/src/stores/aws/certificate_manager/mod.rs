@@ -34,7 +34,8 @@ pub(super) struct CertificateManager {
     tagging: Api,
     names: Names,
     context: ProviderContext,
-    /// By ARN, the public part and its export. AWS charges for exports, so only a renewal causes another.
+    /// The public part and the export of each certificate, by ARN. AWS charges for exports, so only a renewal
+    /// causes another.
     exports: Mutex<BTreeMap<String, (Json, Document)>>,
     /// ARNs by remote key. The tag search lags, and would let a second push import a duplicate.
     imported: tokio::sync::Mutex<BTreeMap<String, String>>,
@@ -99,7 +100,7 @@ impl SecretsClient for CertificateManager {
         Err(config(UNSUPPORTED))
     }
 
-    /// Makes no call, whose denial would hide that a certificate has no keys.
+    /// Always fails, without a call, whose denial would hide that a certificate has no keys.
     async fn get_secret_map(&self, _: &RemoteRef) -> Result<SecretMap> {
         Err(config(UNSUPPORTED))
     }

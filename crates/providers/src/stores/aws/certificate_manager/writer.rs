@@ -64,9 +64,10 @@ impl SecretWriter for CertificateManager {
 
     async fn withdraw_settings(&self, earlier: &Destination, now: &Destination) -> Result<()> {
         // Invalid metadata has set nothing.
-        let (old, new) =
-            (earlier.metadata_spec::<Metadata>().unwrap_or_default(), now.metadata_spec::<Metadata>()?);
-        let (key, mut withdrawn) = (&now.remote.key, tags::withdrawn(old.tags, &new.tags));
+        let old = earlier.metadata_spec::<Metadata>().unwrap_or_default();
+        let new = now.metadata_spec::<Metadata>()?;
+        let key = &now.remote.key;
+        let mut withdrawn = tags::withdrawn(old.tags, &new.tags);
         for (identifying, _) in self.identifying_tags(key) {
             withdrawn.remove(&identifying);
         }

@@ -114,6 +114,7 @@ impl SecretsClient for ParameterStore {
                 Ok(found) => return Ok(found),
             }
         }
+
         let input = json!({"ParameterFilters": filters});
         let names = listed(&self.api, "DescribeParameters", input, "Parameters", "Name").await?;
         cloud::read_all(pattern.select(names).await?, |name| self.read(name, true)).await

@@ -49,14 +49,17 @@ impl SecretWriter for ParameterStore {
 
     async fn push(&self, push: &Push<'_>) -> Result<()> {
         let metadata: Metadata = push.metadata_spec()?;
-        let (wanted_tags, value) = (cloud::managed_tags(&metadata.tags)?, value(push, &metadata)?);
+        let wanted_tags = cloud::managed_tags(&metadata.tags)?;
+        let value = value(push, &metadata)?;
         let name = self.names.of(&push.remote.key);
         let mut input = put_input(&name, cloud::utf8(&value)?, &metadata);
+
         let Some(current) = self.get_parameter(&name, true).await? else {
             input["Tags"] = tags::encode(&wanted_tags);
             self.api.call("PutParameter", &input).await?;
             return Ok(());
         };
+
         let current_tags = self.tags(&name).await?;
         if !cloud::is_managed(&current_tags) {
             return Err(cloud::not_managed(NOT_MANAGED, &name));
@@ -71,6 +74,7 @@ impl SecretWriter for ParameterStore {
             }
             self.api.call("PutParameter", &input).await?;
         }
+
         if !metadata.tags.is_empty() {
             tags::add(&self.api, &TAG_ACTIONS, resource(&name), &current_tags, &wanted_tags).await?;
         }
@@ -79,9 +83,10 @@ impl SecretWriter for ParameterStore {
 
     async fn withdraw_settings(&self, earlier: &Destination, now: &Destination) -> Result<()> {
         // Invalid metadata has set nothing.
-        let (old, new) =
-            (earlier.metadata_spec::<Metadata>().unwrap_or_default(), now.metadata_spec::<Metadata>()?);
-        let (name, withdrawn) = (self.names.of(&now.remote.key), tags::withdrawn(old.tags, &new.tags));
+        let old = earlier.metadata_spec::<Metadata>().unwrap_or_default();
+        let new = now.metadata_spec::<Metadata>()?;
+        let name = self.names.of(&now.remote.key);
+        let withdrawn = tags::withdrawn(old.tags, &new.tags);
         if withdrawn.is_empty() || self.get_parameter(&name, false).await?.is_none() {
             return Ok(());
         }
@@ -105,7 +110,7 @@ impl SecretWriter for ParameterStore {
         Ok(self.read(self.names.of(&remote.key), false).await?.is_some())
     }
 
-    /// A parameter's ARN is the same with and without a leading slash in its name.
+    /// Resolves the address without a leading slash, because a parameter's ARN is the same with and without one.
     async fn address_of(&self, Destination { remote, .. }: &Destination) -> Result<Address> {
         let id = self.names.of(&remote.key);
         let of_arn = id.strip_prefix("arn:").and_then(|arn| arn.split_once(":parameter/"));
@@ -118,11 +123,12 @@ impl SecretWriter for ParameterStore {
     }
 
     async fn identity(&self, Destination { remote, .. }: &Destination) -> Result<Option<String>> {
-        // The ARN has the account, but only the date of the first version tells a parameter from its predecessor.
+        // The ARN has the account, but only the date of the first version distinguishes a parameter from its
+        // predecessor.
         let name = self.names.of(&remote.key);
         let first = json!({"Name": format!("{name}:1"), "WithDecryption": false});
         Ok(match self.api.look_up("GetParameter", &first).await {
-            // A parameter keeps 100 versions.
+            // A parameter keeps only its last 100 versions.
             Err(failure) if failure.code == "ParameterVersionNotFound" => {
                 self.get_parameter(&name, false).await?.map(|parameter| names::identity(&[&parameter["ARN"]]))
             }
@@ -141,7 +147,8 @@ impl SecretWriter for ParameterStore {
 }
 
 impl ParameterStore {
-    /// The stated key, or the one that encrypts the parameter now. A write without a key would take AWS's own.
+    /// Returns the KMS key of the metadata, or else the one that encrypts the parameter now. A write without a key
+    /// would switch to AWS's own.
     async fn key_of(&self, name: &str, version: &Json, metadata: &Metadata) -> Result<String> {
         if !metadata.kms_key_id.is_empty() {
             return Ok(metadata.kms_key_id.clone());

@@ -16,14 +16,15 @@ use crate::pattern::NamePattern;
 use crate::stores::aws::tags;
 use crate::stores::cloud::{self, list, string};
 
-/// Lasting reasons for a batch to leave a secret out. Any other would drop its key only for a while.
+/// The error codes for which a batch lastingly leaves a secret out. Any other would drop its key only for a while,
+/// and so fails the search.
 const EXCLUDED: [&str; 3] = ["AccessDeniedException", "ResourceNotFoundException", "InvalidRequestException"];
 /// The most secrets that a warning names.
 const MAX_NAMED: usize = 10;
-/// The most searches that [`Checked`] remembers.
+/// The most searches that [`Checked`] caches.
 const MAX_CHECKED: usize = 4096;
 
-/// The searches by tags that have no warning as long as they find the same names, and so need no list.
+/// A cache of the searches by tags that had no warning. While they find the same names, they need no further list.
 #[derive(Default)]
 pub(super) struct Checked {
     hasher: RandomState,

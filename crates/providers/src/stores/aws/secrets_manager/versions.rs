@@ -23,13 +23,15 @@ impl SecretsManager {
             Err(failure) if failure.code != "ResourceExistsException" => return Err(failure.into()),
             _ => {}
         }
+
         // Reads can lag, so only a successor that has lost its stage shows that someone has gone back to `read`.
         let taken = self.api.look_up("GetSecretValue", &json!({"SecretId": name, "VersionId": next})).await?;
-        if taken.is_none_or(|it| is_current(&it["VersionStages"]))
-            || !self.describe(name).await?.is_some_and(|now| read["VersionId"] == current_version(&now))
-        {
+        let was_rolled_back = taken.is_some_and(|it| !is_current(&it["VersionStages"]))
+            && self.describe(name).await?.is_some_and(|now| read["VersionId"] == current_version(&now));
+        if !was_rolled_back {
             return Err(ProviderError::Retryable("another writer has just changed the secret".to_owned()));
         }
+
         input["ClientRequestToken"] = json!(self.request_token()?);
         self.api.call("PutSecretValue", &input).await?;
         Ok(())
@@ -50,7 +52,8 @@ fn is_current(stages: &Json) -> bool {
     stages.as_array().is_some_and(|it| it.contains(&json!("AWSCURRENT")))
 }
 
-/// Formatted as a UUID. The ARN differs in a secret that is created again.
+/// Derives the ID of the version that follows `read`, formatted as a UUID. It includes the ARN, which differs in a
+/// secret that is created again.
 fn successor(read: &Json) -> String {
     let parent = json!([read["ARN"], read["VersionId"]]).to_string();
     let hex = HEXLOWER.encode(digest(&SHA256, parent.as_bytes()).as_ref());

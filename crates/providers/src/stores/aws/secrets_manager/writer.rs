@@ -77,6 +77,7 @@ impl SecretWriter for SecretsManager {
             "string" => push.text()?,
             _ => cloud::property_value(push)?,
         };
+
         let _writing = self.writing.lock().await;
         let Some(secret) = self.describe(&desired.name).await? else {
             return self.create(&desired, &cloud::with_property(None, &push.remote.property, value)?).await;
@@ -91,6 +92,7 @@ impl SecretWriter for SecretsManager {
                 ProviderError::from(failure).context("cannot cancel the scheduled deletion of the secret")
             })?;
         }
+
         let updated = self.update(&desired, &secret, &push.remote.property, value).await;
         if updated.is_err()
             && is_retracted(&secret)
@@ -101,6 +103,7 @@ impl SecretWriter for SecretsManager {
             let _ = self.api.call("DeleteSecret", &self.scheduled_deletion(&secret)).await;
         }
         updated?;
+
         if let Some(mut input) = changed_details(&desired, &secret) {
             input["ClientRequestToken"] = json!(self.request_token()?);
             match self.api.call("UpdateSecret", &input).await {
@@ -117,8 +120,8 @@ impl SecretWriter for SecretsManager {
 
     async fn withdraw_settings(&self, earlier: &Destination, now: &Destination) -> Result<()> {
         // Invalid metadata has set nothing.
-        let (old, new) =
-            (earlier.metadata_spec::<Metadata>().unwrap_or_default(), now.metadata_spec::<Metadata>()?);
+        let old = earlier.metadata_spec::<Metadata>().unwrap_or_default();
+        let new = now.metadata_spec::<Metadata>()?;
         let withdrawn = tags::withdrawn(old.tags, &new.tags);
         let drops_policy = old.resource_policy.is_some() && new.resource_policy.is_none();
         if withdrawn.is_empty() && !drops_policy {
@@ -128,7 +131,8 @@ impl SecretWriter for SecretsManager {
         let Some(secret) = self.describe(&name).await?.filter(|it| it["DeletedDate"].is_null()) else {
             return Ok(());
         };
-        let (id, current) = (json!({"SecretId": name}), tags::decode(&secret["Tags"]));
+        let id = json!({"SecretId": name});
+        let current = tags::decode(&secret["Tags"]);
         if drops_policy && cloud::is_managed(&current) {
             self.api.look_up("DeleteResourcePolicy", &id).await?;
         }
@@ -224,16 +228,18 @@ impl SecretsManager {
     ) -> Result<()> {
         let stored = self.get_value(desired.name.clone(), "").await?;
         let current = stored.as_ref().map(payload).transpose()?;
-        // A property that a PushSecret has deleted must not return beside the new one.
+        // A property that a PushSecret has deleted must not return alongside the new one.
         let kept = current.as_ref().filter(|_| !is_retracted(secret));
         let value = cloud::with_property(kept, property, value)?;
         let is_string = |json: &Json| json["SecretString"].is_string();
-        // The readers of a string would lose it, although this entry has not asked for another format.
+
+        // The readers of a string would lose it, although this entry has not requested another format.
         let format = match desired.metadata.secret_push_format.as_str() {
             "" if stored.as_ref().is_some_and(is_string) => "string",
             format => format,
         };
         let mut input = value_input(format, &value)?;
+
         self.update_settings(desired, secret).await?;
         match &stored {
             Some(stored) if kept == Some(&value) && is_string(stored) == is_string(&input) => Ok(()),
@@ -256,7 +262,8 @@ impl SecretsManager {
         input
     }
 
-    /// A secret that a push has restored holds the versions of its earlier writer.
+    /// Whether a deletion skips the recovery window. It never does for a secret that a push has restored, which
+    /// holds the versions of its earlier writer.
     fn is_deleted_for_good(&self, secret: &Json) -> bool {
         self.deletion.force_delete_without_recovery && !tags::decode(&secret["Tags"]).contains_key(DELETED)
     }
@@ -275,10 +282,12 @@ impl SecretsManager {
         if !remote.property.is_empty() && !self.remove_property(&name, &remote.property).await? {
             return Ok(None);
         }
+
         let is_forced = self.is_deleted_for_good(&secret);
         if moved && is_forced && !has_only_first_version(&secret) {
             return Ok(Some(Leftover::Irrecoverable));
         }
+
         self.replicate(&name, &secret, &[]).await?;
         let mut input = json!({"SecretId": secret["ARN"]});
         if is_forced {
@@ -329,7 +338,7 @@ impl SecretsManager {
         Ok(Desired { name, tags: cloud::managed_tags(&metadata.tags)?, metadata, policy })
     }
 
-    /// Reads from the PushSecret's `namespace`, because namespaces may share this client.
+    /// Reads a resource policy from the PushSecret's own `namespace`, because namespaces may share this client.
     async fn policy_document(&self, source: &PolicySource, namespace: &str) -> Result<String> {
         let PolicySource { kind, name, key } = source;
         match kind.as_str() {
@@ -369,6 +378,7 @@ impl SecretsManager {
             tags::add(&self.api, &TAG_ACTIONS, id.clone(), &tags::decode(&secret["Tags"]), &desired.tags)
                 .await?;
         }
+
         if let Some(policy) = &desired.policy {
             let parsed =
                 |holder: &Json| serde_json::from_str::<Json>(holder["ResourcePolicy"].as_str()?).ok();
@@ -377,9 +387,10 @@ impl SecretsManager {
                 self.api.call("PutResourcePolicy", policy).await?;
             }
         } else if desired.metadata.resource_policy.is_some() {
-            // Its source is empty.
+            // The metadata names a policy, but its source is empty.
             self.api.look_up("DeleteResourcePolicy", &id).await?;
         }
+
         match &desired.metadata.replication_locations {
             Some(regions) => {
                 let mut secret = secret.clone();
@@ -418,7 +429,8 @@ fn changed_details(Desired { name, metadata, .. }: &Desired, secret: &Json) -> O
         input.insert("Description".to_owned(), json!(metadata.description));
     }
     // AWS omits its own key, and either side may be an ARN.
-    let (wanted, key) = (&metadata.kms_key_id, secret["KmsKeyId"].as_str().unwrap_or(DEFAULT_KEY));
+    let wanted = &metadata.kms_key_id;
+    let key = secret["KmsKeyId"].as_str().unwrap_or(DEFAULT_KEY);
     if !key.ends_with(wanted) && !wanted.ends_with(key) {
         input.insert("KmsKeyId".to_owned(), json!(wanted));
     }
@@ -428,13 +440,14 @@ fn changed_details(Desired { name, metadata, .. }: &Desired, secret: &Json) -> O
     })
 }
 
-/// Whether a PushSecret has scheduled its deletion.
+/// Whether it was a PushSecret that scheduled the deletion of `secret`.
 fn is_retracted(secret: &Json) -> bool {
     !secret["DeletedDate"].is_null()
         && tags::decode(&secret["Tags"]).get(DELETED).is_some_and(|it| it == current_version(secret))
 }
 
-/// A description omits the versions without a stage, so only the ID of a push's first version shows that there are none.
+/// Whether `secret` has had no version but a push's first. A description omits the versions without a stage, so
+/// only that version's ID shows it.
 fn has_only_first_version(secret: &Json) -> bool {
     secret["VersionIdsToStages"].as_object().is_some_and(|versions| versions.keys().eq([FIRST_VERSION]))
 }

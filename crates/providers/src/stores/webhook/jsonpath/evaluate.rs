@@ -75,7 +75,9 @@ impl<'a> Evaluator<'a> {
             Step::Slice(_) => {}
             Step::Filter(condition) => {
                 for child in self.children(value)? {
-                    found.extend(self.value(condition, child)?.is_some_and(is_true).then_some(child));
+                    if self.value(condition, child)?.is_some_and(is_true) {
+                        found.push(child);
+                    }
                 }
             }
         }
@@ -104,7 +106,8 @@ impl<'a> Evaluator<'a> {
     }
 }
 
-/// As in Go, the bounds are compared before negative ones are resolved, and a negative step reverses the range.
+/// Applies `[start:end:step]`. As in Go, the bounds are compared before negative ones are resolved, and a negative
+/// step reverses the range.
 fn slice<'a>(items: &[&'a str], [start, end, step]: [i32; 3]) -> Vec<&'a str> {
     let magnitude = |number: i32| number.unsigned_abs() as usize;
     let index = |bound: i32| match bound {

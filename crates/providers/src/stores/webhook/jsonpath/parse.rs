@@ -16,7 +16,7 @@ pub(super) fn parse(path: &str) -> Result<Expression, Error> {
     }
 }
 
-/// A method that returns `None` leaves the parser at the error.
+/// The state of parsing a path. A method that returns `None` leaves it at the position of the error.
 #[derive(Clone)]
 struct Parser<'a> {
     rest: &'a str,
@@ -61,7 +61,9 @@ impl<'a> Parser<'a> {
     fn steps(&mut self, mut steps: Vec<Step>) -> Option<Vec<Step>> {
         loop {
             let descend = self.eat("..");
-            steps.extend(descend.then_some(Step::Descendants));
+            if descend {
+                steps.push(Step::Descendants);
+            }
             if self.eat("[") {
                 steps.push(self.bracket().filter(|_| self.eat("]"))?);
             } else if descend || self.eat(".") {

@@ -18,7 +18,7 @@ pub enum Evidence {
     OwnError,
     /// The service lists what the login may see, and the key is not among that.
     Listing,
-    /// Nothing, for this reason.
+    /// The response does not prove absence, for the given reason.
     Inconclusive(&'static str),
 }
 
@@ -89,7 +89,8 @@ pub fn is_reported() -> bool {
     IS_REPORTED.try_with(|()| ()).is_ok()
 }
 
-/// Carries the result of [`is_reported`] to the thread that selects a property from a value.
+/// Runs `select` as if within [`reported`] if `is_reported`. This carries the result of [`is_reported`] to the
+/// thread that selects a property from a value.
 pub fn reported_if<T>(is_reported: bool, select: impl FnOnce() -> T) -> T {
     if is_reported { IS_REPORTED.sync_scope((), select) } else { select() }
 }

@@ -160,9 +160,9 @@ pub struct Entry {
     /// What a store reports in `status.capabilities`. As in ESO, `doppler` reports `ReadOnly` and can push.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub capabilities: Option<&'static str>,
-    /// What it can do.
+    /// The operations that it supports.
     pub operations: &'static [Operation],
-    /// The best thing that it was tested against.
+    /// The most realistic kind of server that it was tested against.
     pub witness: Witness,
     /// The details of its tests, in Markdown.
     pub tested_against: String,
@@ -193,7 +193,7 @@ pub enum Operation {
 }
 
 impl Operation {
-    /// Its name, as in JSON.
+    /// Returns the operation's name as it appears in JSON output.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Read => "read",
@@ -219,7 +219,7 @@ pub enum Witness {
 }
 
 impl Witness {
-    /// A few words for a table.
+    /// Returns a short description for a table's cell.
     pub fn summary(self) -> &'static str {
         match self {
             Self::RealServer => "the real server",
@@ -246,7 +246,8 @@ pub fn generators() -> Vec<Entry> {
     GENERATORS.iter().map(|row| entry(row, registry::generator(row.0).is_some())).collect()
 }
 
-/// Why the store `name` cannot use the provider `key`, which is not registered. It starts with ESO's text.
+/// Returns the error message for the store `name`, whose provider `key` is not registered. It starts with ESO's
+/// message.
 pub fn unregistered(key: &str, name: &str) -> String {
     let hint = feature(key).filter(|_| crate::registry::store(key).is_none());
     let hint = hint.map(|it| {

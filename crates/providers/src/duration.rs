@@ -1,17 +1,17 @@
-//! Go's duration texts.
+//! Durations in Go's syntax, such as `1h30m`.
 
 use std::time::Duration;
 
 use coffer_types::go::duration;
 
-/// Parses a duration as Go's `time.ParseDuration` does; `Err` holds its error text.
+/// Parses a duration as Go's `time.ParseDuration` does, with the same error messages.
 ///
-/// A negative duration is returned with `true`.
+/// Returns whether it is negative, and its absolute value.
 pub fn parse_signed(text: &str) -> Result<(bool, Duration), String> {
     duration::parse(text).map(|nanos| (nanos < 0, Duration::from_nanos(nanos.unsigned_abs())))
 }
 
-/// Parses a duration that must not be negative; a negative one counts as zero.
+/// Parses a duration in Go's syntax. A negative one counts as zero.
 pub fn parse(text: &str) -> Result<Duration, String> {
     duration::parse_non_negative(text)
 }

@@ -1,8 +1,7 @@
 //! JSON as Go's decoders and encoders treat it, on the original text.
 //!
-//! Values stay raw text until they are asked for, because the difference of
-//! `1.10` and `1.1`, or of a large number and its nearest float, is a different
-//! secret.
+//! Values stay raw text until they are needed, because `1.10` and `1.1`, or a large number and its nearest float,
+//! are different secrets.
 
 use std::fmt;
 
@@ -14,16 +13,16 @@ use serde_json::value::RawValue;
 /// The deepest nesting that is encoded again. Raw values are parsed without a limit of their own.
 const MAX_DEPTH: usize = 128;
 
-/// How a number becomes bytes.
+/// How a JSON number is converted to the bytes of a secret.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Numbers {
-    /// As it stands in the text (Go's `json.Number`).
+    /// The number keeps its original spelling, as with Go's `json.Number`.
     Raw,
-    /// Through a float64 (Go's default).
+    /// The number is rounded to a float64 and printed again, which is Go's default.
     Float,
 }
 
-/// The members of an object, in the order of the text; `None` when it is none.
+/// Returns the members of a JSON object in their original order, or `None` if `text` is no object.
 pub fn members(text: &str) -> Option<Vec<(String, &RawValue)>> {
     struct Members;
     impl<'de> Visitor<'de> for Members {
@@ -47,12 +46,12 @@ pub fn members(text: &str) -> Option<Vec<(String, &RawValue)>> {
     Some(members)
 }
 
-/// The items of a list; `None` when it is none.
+/// Returns the items of a JSON array, or `None` if `text` is no array.
 pub(crate) fn items(text: &str) -> Option<Vec<&RawValue>> {
     serde_json::from_str(text).ok()
 }
 
-/// The text of a JSON string; `None` when it is none.
+/// Decodes a JSON string, or returns `None` if `text` is no string.
 pub(crate) fn string(text: &str) -> Option<String> {
     serde_json::from_str(text).ok()
 }
@@ -74,7 +73,7 @@ fn write_canonical(text: &str, numbers: Numbers, html: bool, depth: usize, out: 
     match text.as_bytes().first()? {
         b'{' => {
             let mut members = members(text)?;
-            // Stable: of equal keys the last one is kept.
+            // The sort is stable, so the last of several equal keys is kept.
             members.sort_by(|(left, _), (right, _)| left.cmp(right));
             let mut kept: Vec<(String, &RawValue)> = Vec::with_capacity(members.len());
             for member in members {
@@ -83,6 +82,7 @@ fn write_canonical(text: &str, numbers: Numbers, html: bool, depth: usize, out: 
                     _ => kept.push(member),
                 }
             }
+
             out.push('{');
             for (index, (key, value)) in kept.iter().enumerate() {
                 if 0 < index {

@@ -1,4 +1,4 @@
-//! The regular expressions of searches and stores, which pay for their work.
+//! The regular expressions of searches and stores, whose work counts against the reconcile's budget.
 //!
 //! They have the dialect of the crate `regex`, in which `\w` includes all of Unicode.
 
@@ -13,9 +13,9 @@ use crate::contract::{Find, ProviderError, Result, SecretMap};
 /// The compiled sizes that are tried in turn, each with the steps that the attempt costs.
 const SIZES: [(usize, usize); 4] =
     [(32 << 10, 500), (1 << 20, 10_000), (4 << 20, 100_000), (10 << 20, 400_000)];
-/// At worst, each byte of a name costs one step for each so many bytes of compiled pattern.
+/// At worst, each byte of a name costs one step for every this many bytes of compiled pattern.
 const SIZE_PER_STEP: usize = 16 << 10;
-/// Few patterns come near their worst case, so a search pays for one of this many of those steps.
+/// A search is charged its worst case divided by this number, because few patterns come near that case.
 const DISCOUNT: usize = 4;
 
 /// `find.name.regexp`, which need not match the whole name. It draws on the budget under which it was compiled.
@@ -42,7 +42,8 @@ impl NamePattern {
         Self::new(find.name.as_deref().unwrap_or_default()).await
     }
 
-    /// Exceeding the budget is an error, so that it cannot be mistaken for a secret that is gone.
+    /// Whether `name` matches. Exceeding the budget is an error, so that it cannot be mistaken for a secret that is
+    /// gone.
     pub async fn matches(&self, name: &str) -> Result<bool> {
         let Some(compiled) = self.compiled.clone() else { return Ok(true) };
         self.budget.spend(compiled.worst_case(name).div_ceil(DISCOUNT))?;
@@ -86,7 +87,7 @@ pub(crate) fn may_match(source: &str, names: &[&str]) -> bool {
     }
 }
 
-/// A pattern for computations that have a meter.
+/// A compiled pattern, whose matches are charged to a meter.
 pub(crate) struct Compiled {
     regex: Regex,
     steps_per_byte: usize,

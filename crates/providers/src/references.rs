@@ -55,7 +55,7 @@ impl Scope {
         }
     }
 
-    /// Refuses a reference of a namespaced store into another namespace.
+    /// Rejects a reference of a namespaced store into another namespace.
     pub fn check_namespace(&self, namespace: Option<&str>) -> Result<(), ProviderError> {
         match namespace {
             Some(other) if !self.cluster && other != self.namespace => {
@@ -65,14 +65,14 @@ impl Scope {
         }
     }
 
-    /// Whether a reference depends on who asks.
+    /// Whether a reference of a ClusterSecretStore names no namespace, and so resolves in the caller's.
     pub fn is_referent(&self, namespace: Option<&str>) -> bool {
         self.cluster && namespace.is_none_or(str::is_empty)
     }
 }
 
 impl SecretKeySelector {
-    /// The value, at `default_key` when the selector names none.
+    /// Reads the referenced value, at `default_key` if the selector names no key.
     pub async fn read(
         &self,
         scope: &Scope,
@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn s19_a_namespaced_store_never_leaves_its_namespace() {
+    fn a_namespaced_store_never_leaves_its_namespace() {
         let cases = [
             (false, None, "own", true),
             (false, Some("own"), "own", true),

@@ -124,7 +124,7 @@ pub struct StoreEntry {
 }
 
 impl StoreEntry {
-    /// Describes `backend`.
+    /// Creates the entry of a store, with the schema of its spec.
     pub fn new<B: StoreBackend>(backend: B) -> Self {
         Self { provider: Arc::new(backend), schema: schema::<B::Spec> }
     }
@@ -140,7 +140,7 @@ pub struct GeneratorEntry {
 }
 
 impl GeneratorEntry {
-    /// Describes `backend`.
+    /// Creates the entry of a generator, with the schema of its spec.
     pub fn new<B: GeneratorBackend>(backend: B) -> Self {
         Self { generator: Arc::new(backend), schema: schema::<B::Spec> }
     }

@@ -1,7 +1,7 @@
 //! The parts of a spec that work only if its author is trusted.
 //!
-//! This module enforces nothing: [`ProviderContext`] withholds the identity whatever a spec says. It names the field
-//! for refusals, warnings and plans without logging in. A test compares it with what each login does.
+//! This module enforces nothing: [`ProviderContext`] withholds the identity whatever a spec says. It names the
+//! field for errors, warnings and plans without logging in. A test compares it with what each login does.
 
 use std::fmt;
 
@@ -18,14 +18,15 @@ const ADDRESS_ENDINGS: [&str; 6] = ["url", "uri", "server", "host", "hostapi", "
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Reliance {
-    /// This part of it selects the token, variables, files or metadata service of the process.
+    /// This part of the spec selects the token, variables, files or metadata service of the process.
     Identity(&'static str),
     /// This field names a local address.
     LocalAddress(String),
 }
 
 impl Reliance {
-    /// `kind` is the key of a store's provider, or the kind of a generator. It contacts no store and resolves no name.
+    /// Finds what `spec` relies on, if anything. `kind` is the key of a store's provider, or the kind of a
+    /// generator. It contacts no store and resolves no name.
     pub async fn of(kind: &str, spec: &Json, context: &ProviderContext) -> Option<Self> {
         match identity_field(kind, spec) {
             Some(field) if selects_identity(field, spec, context).await != Some(false) => {
@@ -148,7 +149,8 @@ fn infisical(auth: &Json) -> Option<&'static str> {
     uses_identity.then_some(method)
 }
 
-/// Two fields refer to an object that selects the login. `None` if that cannot be read.
+/// Whether `field` really selects the identity of the process. For two fields, that depends on a Secret or
+/// ConfigMap that they refer to. `None` if that object cannot be read.
 async fn selects_identity(field: &str, spec: &Json, context: &ProviderContext) -> Option<bool> {
     let reference = field.split('.').fold(spec, |it, name| &it[name]);
     match field {
@@ -182,7 +184,7 @@ fn local_field(object: &Json) -> Option<String> {
             let is_address = ADDRESS_ENDINGS.iter().any(|ending| name.to_lowercase().ends_with(ending));
             (is_address && is_local(text)).then(|| name.clone())
         }
-        // These are sent to the server, or delivered.
+        // The values of these fields are payload, and no address that is connected to.
         None if matches!(name.as_str(), "data" | "headers" | "parameters") => None,
         None => local_field(value).map(|inner| format!("{name}.{inner}")),
     })

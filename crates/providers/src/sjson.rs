@@ -5,13 +5,13 @@ use crate::contract::{Result, config};
 use crate::{go_json, json};
 
 const MAX_DEPTH: usize = 128;
-/// An index beyond the end pads the array with nulls.
+/// The highest array index of a path. The limit exists because an index beyond the end pads the array with nulls.
 const MAX_INDEX: usize = 10_000;
 
 #[derive(Default)]
 struct Step {
     name: String,
-    /// A leading colon makes a number the name of a member.
+    /// Whether the step has a leading colon, which makes a number the name of a member.
     is_member: bool,
 }
 
@@ -78,16 +78,18 @@ pub(crate) fn remove(document: &str, path: &str) -> Result<Rest> {
     Ok(without(document, &steps(path)?))
 }
 
-/// One spelling for all paths that lead to the same value.
+/// Returns the one spelling that all paths to the same value share.
 pub(crate) fn canonical(path: &str) -> Result<String> {
     let escaped = |step: &Step| step.name.replace('\\', "\\\\").replace('.', "\\.");
     Ok(steps(path)?.iter().map(escaped).collect::<Vec<_>>().join("."))
 }
 
+/// Removes the string that `steps` lead to from the JSON value `text`.
 fn without(text: &str, steps: &[Step]) -> Rest {
     let Some((step, rest)) = steps.split_first() else {
         return if json::string(text).is_some() { Rest::Nothing } else { Rest::Unchanged };
     };
+
     if let Some(members) = json::members(text) {
         let Some(index) = members.iter().position(|(name, _)| *name == step.name) else {
             return Rest::Unchanged;
@@ -105,6 +107,7 @@ fn without(text: &str, steps: &[Step]) -> Rest {
             Rest::Document(format!("{{{}}}", entries.join(",")))
         };
     }
+
     let mut items: Vec<_> = json::items(text).into_iter().flatten().map(ToString::to_string).collect();
     let Some(index) = step.index().filter(|index| *index < items.len()) else { return Rest::Unchanged };
     match without(&items[index], rest) {
@@ -122,7 +125,8 @@ fn without(text: &str, steps: &[Step]) -> Rest {
 }
 
 fn steps(path: &str) -> Result<Vec<Step>> {
-    let (mut steps, mut step) = (Vec::new(), Step::default());
+    let mut steps = Vec::new();
+    let mut step = Step::default();
     let mut characters = path.chars();
     while let Some(character) = characters.next() {
         match character {
@@ -137,6 +141,7 @@ fn steps(path: &str) -> Result<Vec<Step>> {
             _ => step.name.push(character),
         }
     }
+
     steps.push(step);
     if steps.len() > MAX_DEPTH {
         return Err(config(format!("the property is nested more than {MAX_DEPTH} levels deep")));
@@ -146,13 +151,15 @@ fn steps(path: &str) -> Result<Vec<Step>> {
 
 fn replace(text: &str, steps: &[Step], value: &str) -> Result<String> {
     let Some((step, rest)) = steps.split_first() else { return Ok(value.to_owned()) };
-    let (members, items) = (json::members(text), json::items(text));
+    let members = json::members(text);
+    let items = json::items(text);
     let member = members.iter().flatten().find(|(name, _)| *name == step.name).map(|(_, child)| child);
     if let Some(child) = member.or_else(|| items.as_ref()?.get(step.index()?)) {
         let child = child.get();
         let start = child.as_ptr().addr() - text.as_ptr().addr();
         return Ok([&text[..start], &replace(child, rest, value)?, &text[start + child.len()..]].concat());
     }
+
     let new = replace(if rest.first().is_some_and(Step::appends) { "[]" } else { "" }, rest, value)?;
     let member = format!("{}:{new}", quote(&step.name));
     match (members, items, step.index()) {
@@ -175,7 +182,8 @@ fn append(container: &str, is_empty: bool, entry: &str) -> String {
     [open, if is_empty { "" } else { "," }, entry, close].concat()
 }
 
-/// sjson calls Go's encoder, which escapes HTML, only for strings that need some escape.
+/// Quotes a string as sjson does. It calls Go's encoder, which escapes HTML, only for strings that need some
+/// escape.
 fn quote(text: &str) -> String {
     go_json::string(text.as_bytes(), text.bytes().any(|byte| matches!(byte, ..b' ' | b'"' | b'\\' | 0x80..)))
 }

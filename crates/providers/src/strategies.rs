@@ -10,12 +10,12 @@ use crate::contract::{ProviderError, SecretMap};
 /// The longest key of a Secret.
 pub const MAX_KEY: usize = 253;
 
-/// Go's decoder wants padding and does not mind bits after the last byte.
+/// The rules of Go's base64 decoder, which requires padding and ignores bits after the last byte.
 const GO: GeneralPurposeConfig = GeneralPurposeConfig::new().with_decode_allow_trailing_bits(true);
 const STANDARD: GeneralPurpose = GeneralPurpose::new(&alphabet::STANDARD, GO);
 const URL: GeneralPurpose = GeneralPurpose::new(&alphabet::URL_SAFE, GO);
 
-/// Makes keys into what a Secret takes (`conversionStrategy`).
+/// Converts keys to ones that a Secret accepts, by a `conversionStrategy`.
 ///
 /// # Errors
 /// When two keys become one.
@@ -51,10 +51,10 @@ fn keeps(character: char) -> bool {
     character.is_alphanumeric() || matches!(character, '-' | '.' | '_')
 }
 
-/// Drops empty keys and refuses those that no Secret takes.
+/// Drops empty keys, and rejects those that are not valid in a Secret.
 ///
 /// # Errors
-/// Upstream's text about the first key that is too long or holds a strange character.
+/// Upstream's message about the first key that is too long or has an invalid character.
 pub fn validate_keys(map: SecretMap) -> Result<SecretMap, String> {
     let mut out = SecretMap::new();
     for (key, value) in map {
@@ -86,7 +86,7 @@ pub fn validate_keys(map: SecretMap) -> Result<SecretMap, String> {
 /// Decodes a value (`decodingStrategy`).
 ///
 /// # Errors
-/// Go's text of what is wrong, which names an offset and no content.
+/// Go's error message, which names an offset and no content.
 pub fn decode(strategy: &str, value: SecretBytes) -> Result<SecretBytes, String> {
     match strategy {
         "" | "None" => Ok(value),
@@ -126,7 +126,7 @@ fn illegal(offset: usize) -> String {
     format!("illegal base64 data at input byte {offset}")
 }
 
-/// Go's decoder skips line breaks; the error is the offset in the input.
+/// Decodes base64 and, like Go's decoder, skips line breaks. The error is an offset in the input.
 fn base64_decode(engine: &GeneralPurpose, value: &SecretBytes) -> Result<SecretBytes, usize> {
     let input = value.expose();
     let kept =
@@ -137,7 +137,7 @@ fn base64_decode(engine: &GeneralPurpose, value: &SecretBytes) -> Result<SecretB
             | base64::DecodeError::InvalidLastSymbol(offset, _) => offset,
             base64::DecodeError::InvalidLength(_) | base64::DecodeError::InvalidPadding => kept.len() / 4 * 4,
         };
-        // From the offset without line breaks back to the one in the input.
+        // The offset has to count the line breaks that were skipped.
         let counted = input.iter().enumerate().filter(|(_, byte)| !matches!(byte, b'\r' | b'\n'));
         counted.map(|(index, _)| index).nth(offset).unwrap_or(input.len())
     })

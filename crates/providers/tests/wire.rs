@@ -111,7 +111,7 @@ const PROVIDERS: [(&str, &str, &str, &[&str]); 3] = [
 ];
 
 #[tokio::test]
-async fn s31_each_request_starts_from_nothing_and_carries_its_own_credential_alone() {
+async fn each_request_starts_from_nothing_and_carries_its_own_credential_alone() {
     for (name, header, prefix, others) in PROVIDERS {
         let (listener, server) = listen().await;
         let (one, two) = (connect(name, &server, "one").await, connect(name, &server, "two").await);

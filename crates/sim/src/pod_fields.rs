@@ -1,5 +1,5 @@
 //! Every place of a pod that names a Secret, from the generated tables: whoever looks for references is
-//! tested against them, and fails when a new field is added (field case S9).
+//! tested against them, and fails when a new field is added.
 
 use std::collections::BTreeSet;
 

@@ -45,9 +45,9 @@ const SMALL_DATA: usize = 128 << 10;
 const RESERVE: usize = 12 << 20;
 /// The part of [`RESERVE`] that one namespace may hold: a full Secret, both fetched and rendered.
 const SHARE: usize = 2 << 20;
-/// How many reconciles may hold data for which the reserve has no room.
+/// How many reconciles may hold more data than the reserve can lend them.
 const LARGE_RECONCILES: usize = 3;
-/// How long a reconcile waits to become one of them. Meanwhile it occupies a slot of its store, which other
+/// How long a reconcile waits to be admitted as a large one. Meanwhile it occupies a slot of its store, which other
 /// namespaces may need.
 const ADMISSION_TIMEOUT: Duration = Duration::from_secs(60);
 /// Estimated bytes of a map entry, apart from its key and value.
@@ -68,7 +68,7 @@ pub struct Pool {
     turns: Mutex<HashMap<String, Weak<Turn<()>>>>,
     /// The bytes of [`RESERVE`] that each namespace holds.
     lent: Mutex<HashMap<String, usize>>,
-    /// Without one, no wait times out.
+    /// The clock for [`ADMISSION_TIMEOUT`]. Without one, no wait times out.
     clock: Option<Arc<dyn Clock>>,
 }
 
@@ -92,7 +92,7 @@ impl Pool {
         Self { clock: Some(clock), ..Self::default() }
     }
 
-    /// A full budget for one reconcile of an object in `namespace`.
+    /// Returns a full budget for one reconcile of an object in `namespace`.
     pub fn budget(self: &Arc<Self>, namespace: &str) -> Budget {
         Budget::new(self.clone(), namespace, OnceCell::new())
     }
@@ -110,14 +110,14 @@ impl Pool {
     }
 }
 
-/// The right to hold [`limits::DATA`].
+/// The permission to be a large reconcile, which may hold up to [`limits::DATA`].
 #[derive(Default)]
 struct Admission {
     _permit: Option<OwnedSemaphorePermit>,
     _turn: Option<OwnedMutexGuard<()>>,
 }
 
-/// The steps and bytes of one reconcile. Clones share them.
+/// The steps and bytes that one reconcile may use. Clones draw on the same budget.
 #[derive(Clone)]
 pub struct Budget(Arc<Account>);
 
@@ -125,19 +125,20 @@ struct Account {
     seat: Arc<Seat>,
     steps: AtomicUsize,
     data: AtomicUsize,
-    /// The bytes of [`RESERVE`] that it holds, for `data` or for its largest response.
+    /// The bytes of [`RESERVE`] that the reconcile has borrowed, for `data` or for its largest response.
     borrowed: AtomicUsize,
-    /// What its requests count for against [`limits::TRAFFIC`].
+    /// The bytes that the reconcile's requests have counted against [`limits::TRAFFIC`].
     traffic: AtomicUsize,
     /// Whether something has failed only because the reconcile has no [`Admission`].
     lacks_room: AtomicBool,
     exceeded: OnceLock<Limit>,
-    /// When all waits for an [`Admission`] end, set by the first.
+    /// The time at which all waits for an [`Admission`] end. The first wait sets it.
     deadline: OnceLock<Duration>,
 }
 
 impl Account {
-    /// Whether a total of `bytes` can be held without an [`Admission`]. If so, it borrows what they need.
+    /// Whether the reconcile can hold a total of `bytes` without an [`Admission`]. If so, borrows what is missing
+    /// from the reserve.
     fn cover(&self, bytes: usize) -> bool {
         let covered = SMALL_DATA + self.borrowed.load(Relaxed);
         let needed = bytes.saturating_sub(covered);
@@ -187,7 +188,7 @@ impl Drop for Account {
     }
 }
 
-/// The standing of one reconcile in the pool.
+/// A reconcile's membership in the pool, which the budgets of its rehearsals share.
 struct Seat {
     pool: Arc<Pool>,
     namespace: String,
@@ -195,7 +196,7 @@ struct Seat {
     inline: AtomicUsize,
     /// How many computations wait for the pool.
     waiting: AtomicUsize,
-    /// [`Budget::end_reads`] may replace it with an empty one.
+    /// The admission, once it is granted. [`Budget::end_reads`] may replace the cell with an empty one.
     admission: Mutex<Arc<OnceCell<Admission>>>,
 }
 
@@ -245,7 +246,7 @@ impl Budget {
         BUDGET.scope(self, future)
     }
 
-    /// The first limit that this reconcile exceeded.
+    /// Returns the first limit that this reconcile exceeded, if any.
     pub fn exceeded(&self) -> Option<Limit> {
         self.0.exceeded.get().copied()
     }
@@ -256,7 +257,7 @@ impl Budget {
         limit
     }
 
-    /// Counts data that the reconcile holds. It may wait until other large reconciles end.
+    /// Counts `bytes` of data that the reconcile holds. The call may wait until other large reconciles end.
     pub async fn keep(&self, bytes: usize) -> Result<(), Limit> {
         self.run(move |meter| meter.keep(bytes)).await?
     }
@@ -267,13 +268,15 @@ impl Budget {
         if limits::STEPS < spent { Err(self.exceed(Limit::Steps)) } else { Ok(()) }
     }
 
-    /// Until the result is dropped, data is counted only temporarily. The caller must drop that data by then.
+    /// Returns a guard. Data that is counted while the guard lives is no longer counted once it is dropped, so the
+    /// caller must drop that data by then.
     #[must_use]
     pub fn temporary(&self) -> impl Send + Sync + use<> {
         Temporary { account: self.0.clone(), before: self.0.data.load(Relaxed) }
     }
 
-    /// Runs `work`, possibly several times. If it exceeds a limit, its result is discarded, whatever it is.
+    /// Runs `work` within this budget: first inline, and again on a thread of the pool if it needs a larger
+    /// allowance. If it exceeds a limit of the reconcile, its result is discarded and the limit is returned.
     pub async fn run<T: Send + 'static>(
         &self,
         work: impl Fn(&Meter) -> T + Send + Sync + 'static,
@@ -285,19 +288,23 @@ impl Budget {
             (Some(&pool.short), SHORT_STEPS, SHORT_MEMORY),
             (Some(&pool.long), limits::STEPS, limits::MEMORY),
         ];
+
         let mut stage = 0;
         loop {
             if INLINE_STEPS <= inline.load(Relaxed) {
                 inline.store(0, Relaxed);
                 tokio::task::yield_now().await;
             }
+
             let (thread, allowance, memory) = stages[stage];
             let left = limits::STEPS.saturating_sub(self.0.steps.load(Relaxed));
             let admitted = self.0.seat.admission().initialized();
             let room = if admitted { limits::DATA } else { SMALL_DATA + SHARE };
-            let (steps, data) = (allowance.min(left), room.saturating_sub(self.0.data.load(Relaxed)));
+            let steps = allowance.min(left);
+            let data = room.saturating_sub(self.0.data.load(Relaxed));
             let meter = Meter::new(steps, memory, data);
             let _cancel = CancelOnDrop(meter.clone());
+
             let result = match thread {
                 None => {
                     let result = work(&meter);
@@ -305,14 +312,16 @@ impl Budget {
                     result
                 }
                 Some(thread) => {
-                    let (work, meter) = (work.clone(), meter.clone());
+                    let work = work.clone();
+                    let meter = meter.clone();
                     self.wait(thread.run(namespace, move || work(&meter))).await
                 }
             };
+
             let kept = data - meter.data_left();
-            let no_room =
+            let data_limit =
                 || (!admitted && !self.0.cover(self.0.data.load(Relaxed) + kept)).then_some(Limit::Data);
-            let exceeded = meter.exceeded().or_else(no_room);
+            let exceeded = meter.exceeded().or_else(data_limit);
             match exceeded {
                 None => {
                     self.charge(steps - meter.steps_left(), kept);
@@ -355,7 +364,8 @@ impl Budget {
         signal: impl Future<Output = ()>,
         future: F,
     ) -> Option<F::Output> {
-        let (mut signal, mut future) = (pin!(signal), pin!(future));
+        let mut signal = pin!(signal);
+        let mut future = pin!(future);
         let poll = poll_fn(|context| match future.as_mut().poll(context) {
             Poll::Ready(output) => Poll::Ready(Some(output)),
             Poll::Pending if self.0.seat.waiting.load(Relaxed) == 0 => Poll::Pending,

@@ -1,8 +1,8 @@
 //! What the responses of stores cost a reconcile.
 //!
-//! A response needs room before it is buffered, under the same rules as fetched data. The room stays with the reconcile
-//! until its reads end, so it also covers the value that is taken from the response. A response for which there is no
-//! room is dropped, and requested again after the wait.
+//! Memory is reserved for a response before it is buffered, under the same rules as for fetched data. The reconcile
+//! keeps that memory until its reads end, so it also covers the value that is taken from the response. A response
+//! for which no memory is available is dropped, and requested again after the wait.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, PoisonError};
@@ -16,7 +16,7 @@ use super::tree::tree_size;
 
 /// What each request counts for against [`limits::TRAFFIC`], besides its response.
 const REQUEST: usize = 8 << 10;
-/// A decoded response is short-lived, so only one of this many of its bytes needs room.
+/// A decoded response is short-lived, so only its size divided by this number is reserved.
 const TREE_DISCOUNT: usize = 4;
 
 tokio::task_local! {
@@ -25,9 +25,9 @@ tokio::task_local! {
 }
 
 impl Budget {
-    /// Runs `read` under this budget. If it fails for lack of room, it runs again after the wait.
+    /// Runs `read` under this budget. If it fails for lack of memory, waits for an admission and runs it again.
     ///
-    /// Nothing inside `read` waits for room, so it may hold a lock that other reconciles need.
+    /// Nothing inside `read` waits for memory, so it may hold a lock that other reconciles need.
     pub async fn read<T, E: From<Limit>, F: Future<Output = Result<T, E>>>(
         &self,
         read: impl Fn() -> F,
@@ -42,7 +42,8 @@ impl Budget {
         }
     }
 
-    /// Stops being a large reconcile if only responses made it one. The caller must hold nothing but counted data.
+    /// Gives up the reconcile's admission as a large one, if only its responses needed it. The caller must hold
+    /// nothing but counted data.
     pub fn end_reads(&self) {
         let seat = &self.0.seat;
         // A rehearsal shares the seat with data that this budget does not count.
@@ -57,7 +58,7 @@ impl Budget {
         self.exceeded().is_some() || self.0.lacks_room.load(Relaxed)
     }
 
-    /// Takes room for `bytes` if that needs no wait, and returns whether the reconcile has it.
+    /// Reserves memory for `bytes` if that needs no wait, and returns whether the reconcile has it.
     pub fn try_hold(&self, bytes: usize) -> bool {
         let seat = &self.0.seat;
         let admission = seat.admission();
@@ -73,7 +74,7 @@ impl Budget {
         is_admitted
     }
 
-    /// Like [`Self::try_hold`], for bytes without which the caller fails.
+    /// Like [`Self::try_hold`], but records a failure, for a caller that cannot continue without the memory.
     pub(crate) fn hold(&self, bytes: usize) -> Result<(), Limit> {
         if self.try_hold(bytes) {
             return Ok(());
@@ -82,7 +83,8 @@ impl Budget {
         Err(Limit::Wait)
     }
 
-    /// Waits until [`Self::hold`] cannot fail. Inside [`Self::read`], it fails and leaves the wait to that.
+    /// Waits until [`Self::hold`] cannot fail. Inside [`Self::read`], it fails at once, and `read` does the
+    /// waiting.
     pub(crate) async fn wait_for_room(&self) -> Result<(), Limit> {
         if READING.try_with(|()| ()).is_ok() {
             return Err(Limit::Wait);
@@ -106,12 +108,12 @@ impl Budget {
         Ok(BodyGate::new(move |size| budget.hold(size).is_ok()))
     }
 
-    /// Whether a gate or [`Self::hold`] has found no room.
+    /// Whether a response's gate or [`Self::hold`] has failed for lack of memory.
     pub(crate) fn lacks_room(&self) -> bool {
         self.0.lacks_room.load(Relaxed)
     }
 
-    /// Counts a response before any provider decodes it, and returns the room that it takes.
+    /// Counts a response before any provider decodes it, and returns the bytes that are reserved for it.
     pub(crate) fn receive(&self, body: &[u8]) -> Result<usize, Limit> {
         let tree = tree_size(body);
         self.0.traffic.fetch_add(body.len() + tree, Relaxed);

@@ -14,7 +14,8 @@ fn pool() -> Arc<Pool> {
 
 #[tokio::test]
 async fn only_cheap_work_runs_on_the_callers_thread() {
-    let (budget, here) = (pool().budget("a"), std::thread::current().id());
+    let budget = pool().budget("a");
+    let here = std::thread::current().id();
     let thread = async |steps, memory| {
         let work = move |meter: &Meter| {
             meter.spend(steps).and(meter.fits(memory)).map(|()| std::thread::current().id())
@@ -43,7 +44,8 @@ async fn computations_share_the_limits_even_if_they_ignore_errors() {
 
 #[tokio::test]
 async fn dropping_the_future_stops_the_work() {
-    let (pool, (started, running)) = (pool(), mpsc::channel());
+    let pool = pool();
+    let (started, running) = mpsc::channel();
     let budget = pool.budget("a");
     let endless = move |meter: &Meter| {
         meter.spend(INLINE_STEPS + 1)?;
@@ -62,7 +64,8 @@ async fn dropping_the_future_stops_the_work() {
 
 #[tokio::test]
 async fn namespaces_take_turns_on_a_thread() {
-    let (thread, order) = (Thread::default(), Arc::new(Mutex::new(String::new())));
+    let thread = Thread::default();
+    let order = Arc::new(Mutex::new(String::new()));
     let (release, released) = mpsc::channel::<()>();
     let mut first = thread.run("a", move || released.recv().unwrap()).boxed();
     assert!(futures::poll!(&mut first).is_pending());

@@ -9,10 +9,11 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak};
 
 use tokio::sync::oneshot;
 
-/// Room for the deepest template, YAML document and regular expression together.
+/// The stack size, which suffices for the deepest template, YAML document and regular expression together.
 const STACK: usize = 16 << 20;
 
-/// The caller owns its job, so a caller that is dropped frees the job's inputs at once.
+/// A queued job. The caller owns it and the queue has only a weak reference, so dropping the caller frees the job's
+/// inputs at once.
 type Job = Mutex<Option<Box<dyn FnOnce() + Send>>>;
 
 #[derive(Default)]
@@ -26,7 +27,8 @@ struct Shared {
 
 #[derive(Default)]
 struct Queue {
-    /// A namespace stays first while its job runs, so that one that arrives meanwhile precedes its next job.
+    /// The jobs of each namespace. A namespace stays first while its job runs, so that one that arrives meanwhile
+    /// precedes its next job.
     turns: VecDeque<(String, VecDeque<Weak<Job>>)>,
     started: bool,
     closed: bool,

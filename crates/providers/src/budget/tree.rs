@@ -5,10 +5,11 @@ use coffer_template::{Limit, Meter};
 /// Estimated bytes of a decoded object, and of each member or item.
 const OBJECT: usize = 640;
 const VALUE: usize = 64;
-/// Encoding a document as Go does reads each byte once for each level around it. So many levels cost nothing extra.
+/// The levels of nesting that cost nothing extra. Encoding a document as Go does reads each byte once for each
+/// level around it.
 const FREE_LEVELS: usize = 16;
 
-/// Pays for reading `document`, and for its tree if it is JSON.
+/// Charges `meter` for reading `document`, and for its decoded tree if it is JSON.
 pub fn pay_for_decoding(meter: &Meter, document: &[u8]) -> Result<(), Limit> {
     meter.copy(document.len())?;
     let tree = tree_size(document);
@@ -42,7 +43,8 @@ pub(super) fn tree_size(document: &[u8]) -> usize {
     size
 }
 
-/// The bytes of `text` up to and including the quote that ends a string, or all of them.
+/// Returns the length of `text` up to and including the quote that ends a string, or its whole length if there is
+/// none.
 fn string_length(text: &[u8]) -> usize {
     let mut at = 0;
     while at < text.len() {

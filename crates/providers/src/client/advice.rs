@@ -49,7 +49,7 @@ const READERS: [(&str, &str); 5] = [
     ("Keeper", "KSM_"),
 ];
 
-/// Each prefix with each suffix is the name of a variable.
+/// A group of ignored variables, whose names are all combinations of a prefix and a suffix.
 struct Ignored {
     prefixes: &'static [&'static str],
     suffixes: &'static [&'static str],
@@ -62,7 +62,7 @@ pub fn ignored_variables(variables: &BTreeMap<String, String>) -> Vec<String> {
     IGNORED.iter().flat_map(|ignored| ignored.messages(variables, |_| true)).collect()
 }
 
-/// The advice for a failure of one of `provider`'s connections. Only TLS failures have any.
+/// Returns the advice for a failed connection of `provider`. It is empty unless the failure is one of TLS.
 pub(super) fn for_failure(
     kind: ErrorKind,
     provider: &str,

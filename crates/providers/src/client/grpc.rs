@@ -169,7 +169,7 @@ fn answer_code(answer: &Answer) -> Option<usize> {
     status_code(answer.status, &answer.headers)
 }
 
-/// The status of a gRPC response that has exactly one, and a known one.
+/// Returns the gRPC status of a response, if it has exactly one and that is a known code.
 fn status_code(http_status: u16, headers: &HeaderMap) -> Option<usize> {
     let is_grpc =
         http_status == 200 && headers.get("content-type")?.as_bytes().starts_with(b"application/grpc");

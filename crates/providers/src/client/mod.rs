@@ -37,10 +37,11 @@ use crate::contract::{
 
 /// The most pages that one listing may have. It stops a server whose page tokens never end.
 pub const PAGE_LIMIT: usize = 10_000;
-/// How much larger than a write its response is expected to be at most. Many servers return what was written.
+/// How much larger than its request the response to a write is expected to be at most. Many servers return what was
+/// written.
 const ECHO_MARGIN: usize = 16 << 10;
 
-/// The failures of a login's clients that a new login may end.
+/// Records which failures the clients of one context have had, of those that a new login may fix.
 #[derive(Default)]
 pub(crate) struct Failures {
     pub(crate) denied: AtomicBool,
@@ -99,13 +100,14 @@ impl HttpClient {
         Self { is_transient, ..self }
     }
 
-    /// Names the responses, in addition to 429, which prove that the server did not execute the request.
+    /// Sets the test for the responses, in addition to 429, which prove that the server did not execute the
+    /// request.
     #[must_use]
     pub(crate) fn unexecuted_when(self, is_unexecuted: fn(&Answer) -> bool) -> Self {
         Self { is_unexecuted, ..self }
     }
 
-    /// Names the responses that mean the same as 429.
+    /// Sets the test for the responses that mean the same as 429.
     #[must_use]
     pub(crate) fn throttled_when(self, is_throttled: fn(&Answer) -> bool) -> Self {
         Self { is_throttled, ..self }
@@ -117,7 +119,7 @@ impl HttpClient {
         Self { certificate_advice: advice, ..self }
     }
 
-    /// Words its errors for a spec that `author` wrote.
+    /// Sets who wrote the spec, which decides the advice in error messages.
     #[must_use]
     pub(crate) fn for_author(self, author: Author) -> Self {
         Self { author, ..self }
@@ -133,15 +135,16 @@ impl HttpClient {
         request.build_observed(&self.causes)
     }
 
-    /// Sends `request` and returns the last response, whatever its status. A request that may have been executed
-    /// is retried only if it is idempotent. `call` labels the call metric. It ends within ten minutes.
+    /// Sends `request` and returns the last response, whatever its status. A request that may have been executed is
+    /// retried only if it is idempotent. `call` labels the call metric. With all retries, this takes at most ten
+    /// minutes.
     ///
     /// The request and its response count against the current [`Budget`].
     pub async fn send(&self, call: &'static str, request: Request) -> Result<Response> {
         let last_start = self.context.clock.monotonic().saturating_add(retry::START_WINDOW);
         let budget = Budget::current();
         let is_idempotent = matches!(request.repeat, Repeat::Always);
-        // Its response cannot be requested again, so the wait for room has to come first.
+        // The response to such a request cannot be requested again, so memory has to be reserved before it is sent.
         if !is_idempotent && budget.hold(request.body.len() + ECHO_MARGIN).is_err() {
             Box::pin(budget.wait_for_room()).await?;
         }
@@ -155,6 +158,7 @@ impl HttpClient {
             let turn =
                 turn.map_err(|why| ProviderError::Retryable(format!("{}: {why}", request.describe())))?;
             let result = self.round_trip(&request, built, last_start).await;
+
             let room = match &result {
                 Ok(answer) => budget.receive(answer.body.expose()),
                 Err(error) if error.kind() == ErrorKind::TooLarge && budget.lacks_room() => Err(Limit::Wait),
@@ -170,17 +174,8 @@ impl HttpClient {
                 Err(limit) => return Err(dropped(&request, limit)),
             };
 
-            let success = result.as_ref().is_ok_and(self.is_success);
-            self.context.calls.observe(self.provider, call, success);
-            if result.as_ref().is_ok_and(|answer| matches!(answer.status, 401 | 403)) {
-                self.failures.denied.store(true, Ordering::Relaxed);
-            }
-            if result
-                .as_ref()
-                .is_err_and(|error| matches!(error.kind(), ErrorKind::Certificate(_) | ErrorKind::Tls(_)))
-            {
-                self.failures.tls.store(true, Ordering::Relaxed);
-            }
+            self.record_result(call, &result);
+
             let throttled =
                 result.as_ref().is_ok_and(|answer| answer.status == 429 || (self.is_throttled)(answer));
             let (unexecuted, transient) = match &result {
@@ -191,16 +186,19 @@ impl HttpClient {
                 Err(error) if error.kind() == ErrorKind::LocalAddress => (false, false),
                 Err(error) => (error.is_unsent(), retry::is_transient(error.kind())),
             };
+
             // GitHub sends `Retry-After` with 403, so every failure counts.
             let failed =
                 result.as_ref().ok().filter(|answer| unexecuted || transient || 400 <= answer.status);
             let requested = failed.and_then(|answer| retry::retry_after(answer, self.context.clock.now()));
-            let (now, pause) = (self.context.clock.monotonic(), requested.unwrap_or_default());
+            let now = self.context.clock.monotonic();
+            let pause = requested.unwrap_or_default();
             if throttled || requested.is_some() {
                 server.slow_down(turn, now, pause);
             } else if result.is_ok() && !transient {
                 server.record_served(now);
             }
+
             let repeatable = match request.repeat {
                 Repeat::Never => false,
                 Repeat::IfUnexecuted => unexecuted,
@@ -219,6 +217,20 @@ impl HttpClient {
                 Ok(answer) => Ok(Response::new(answer, request, room)),
                 Err(error) => Err(self.explain(&request, &error)),
             };
+        }
+    }
+
+    /// Counts a call in the metrics, and records a denial or a TLS failure for the context.
+    fn record_result(&self, call: &'static str, result: &Result<Answer, TransportError>) {
+        self.context.calls.observe(self.provider, call, result.as_ref().is_ok_and(self.is_success));
+        match result {
+            Ok(answer) if matches!(answer.status, 401 | 403) => {
+                self.failures.denied.store(true, Ordering::Relaxed)
+            }
+            Err(error) if matches!(error.kind(), ErrorKind::Certificate(_) | ErrorKind::Tls(_)) => {
+                self.failures.tls.store(true, Ordering::Relaxed)
+            }
+            _ => {}
         }
     }
 

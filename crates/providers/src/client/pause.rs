@@ -21,8 +21,10 @@ const FIRST_GAP: Duration = Duration::from_millis(50);
 const MAX_GAP: Duration = Duration::from_secs(5);
 /// Timers cannot keep a narrower gap, so the pacing ends there.
 const MIN_GAP: Duration = Duration::from_millis(1);
-/// With [`HALF_LIFE`], a busy store has one request throttled about every three seconds.
+/// The factor by which a throttled request widens the gap. With [`HALF_LIFE`], a busy store has one request
+/// throttled about every three seconds.
 const WIDENING: f64 = 1.5;
+/// The time in which the gap halves.
 const HALF_LIFE: Duration = Duration::from_secs(5);
 
 /// How fast one store may send to each of its servers. Clones share their state.
@@ -63,20 +65,20 @@ pub(super) struct Server {
     pace: Mutex<Pace>,
 }
 
-/// All times are monotonic.
+/// How fast requests may be sent to one server. All times are monotonic.
 #[derive(Debug, Default)]
 struct Pace {
     /// The earliest start of the next request.
     next: Duration,
     /// The time of the last rejection, plus its `Retry-After`.
     resumes: Duration,
-    /// The gap at that time.
+    /// The gap between requests at the time `resumes`, from which it narrows.
     gap: Duration,
     slowdowns: u64,
     last_served: Option<Duration>,
 }
 
-/// Permits one request. It has the number of slowdowns before it.
+/// The permission to send one request, with the number of slowdowns that preceded it.
 pub(super) struct Turn(u64);
 
 /// Why a request would have to wait too long.
@@ -127,7 +129,8 @@ impl Server {
         self.pace.lock().last_served = Some(now);
     }
 
-    /// Whether it has served a request lately. Its throttling is then a rate limit and not an outage, so waiting helps.
+    /// Whether the server has served a request lately. Its throttling is then a rate limit and not an outage, so
+    /// waiting helps.
     pub(super) fn is_serving(&self, now: Duration) -> bool {
         self.pace.lock().last_served.is_some_and(|served| now < served + QUOTA_PERIOD)
     }

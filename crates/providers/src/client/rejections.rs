@@ -7,12 +7,13 @@ use parking_lot::Mutex;
 
 use crate::contract::{ProviderError, Result};
 
-/// By default, Vault and OpenBao lock an account at the fifth failure, and forget failures after 15 minutes.
-/// This leaves room for a second mistake or a restart.
+/// The rejections after which a login is paused. By default, Vault and OpenBao lock an account at the fifth
+/// failure, and reset the count after 15 minutes. This leaves attempts for a second mistake or a restart.
 const ATTEMPTS: u32 = 2;
 const PAUSE: Duration = Duration::from_secs(16 * 60);
 
-/// By a digest of the login with its credentials, so that a corrected one is sent at once. Times are monotonic.
+/// The recent rejections of logins. The key is a digest of the login with its credentials, so that a corrected one
+/// is sent at once. Times are monotonic.
 #[derive(Debug, Default)]
 pub(crate) struct Rejections(Mutex<HashMap<u64, Series>>);
 

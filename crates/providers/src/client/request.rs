@@ -13,7 +13,7 @@ use crate::https::escape;
 pub struct Request {
     method: Method,
     url: String,
-    /// Stands for the URL in errors.
+    /// The string that errors show instead of the URL.
     label: Option<String>,
     invalid_header: Option<String>,
     pub(super) headers: HeaderMap,
@@ -101,8 +101,8 @@ impl Request {
         self.header("content-type", "application/x-www-form-urlencoded").body(body)
     }
 
-    /// Sets whether the request may be retried at all. By default, read methods such as GET are, and others only
-    /// if the server did not execute them.
+    /// Allows retries after any transient failure, or forbids all retries. By default, read methods such as GET are
+    /// retried, and others only if the server did not execute them.
     pub fn idempotent(self, idempotent: bool) -> Self {
         Self { repeat: if idempotent { Repeat::Always } else { Repeat::Never }, ..self }
     }

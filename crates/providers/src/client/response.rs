@@ -20,12 +20,12 @@ const REDACTION_LIMIT: usize = 64 << 20;
 pub struct Response {
     /// The HTTP status code.
     pub status: u16,
-    /// The headers.
+    /// The response's headers.
     pub headers: HeaderMap,
-    /// The body.
+    /// The complete body.
     pub body: SecretBytes,
     request: Request,
-    /// The bytes that it counts for while it is held, decoded or not.
+    /// The bytes of the budget that the response takes while it is held, decoded or not.
     pub(crate) room: usize,
 }
 

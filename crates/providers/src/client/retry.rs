@@ -20,7 +20,7 @@ pub(super) const START_WINDOW: Duration = Duration::from_secs(300);
 const FIRST_DELAY: Duration = Duration::from_millis(400);
 /// Longer waits are left to the work queue, where they do not occupy a worker.
 pub(super) const MAX_DELAY: Duration = Duration::from_secs(10);
-/// How long to wait at a rate limit instead. Many quotas are per minute.
+/// The longest wait at a rate limit, which replaces [`MAX_DELAY`] there. Many quotas are per minute.
 pub(super) const QUOTA_PERIOD: Duration = Duration::from_secs(65);
 /// Retries at a rate limit. Their default delays add up to more than [`QUOTA_PERIOD`].
 const RATE_LIMIT_RETRIES: u32 = 20;
@@ -47,7 +47,7 @@ pub(super) fn delay(
     Some(delay.max(requested))
 }
 
-/// Between half of `delay` and all of it.
+/// Returns a random duration between half of `delay` and all of it.
 pub(super) fn jitter(context: &Context, delay: Duration) -> Duration {
     let mut byte = [0];
     if delay.is_zero() || context.random.fill(&mut byte).is_err() {

@@ -11,23 +11,23 @@ use coffer_types::time::Clock;
 
 use super::SecretMap;
 
-/// Which store, for whom.
+/// The store that is being used, and the namespace on whose behalf it is used.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Scope {
     /// Whether the store is a ClusterSecretStore.
     pub cluster: bool,
     /// Name of the store.
     pub store: String,
-    /// The namespace of who asks; for a cluster store that is validated, "".
+    /// The requesting namespace, or "" while a ClusterSecretStore is validated.
     pub namespace: String,
 }
 
 /// `spec.retrySettings` of a store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct RetrySettings {
-    /// Further tries after a failed one.
+    /// The most retries after a failed attempt.
     pub max_retries: Option<u32>,
-    /// The time between tries.
+    /// The delay between attempts.
     pub interval: Option<Duration>,
 }
 
@@ -36,9 +36,9 @@ pub struct RetrySettings {
 pub struct Context {
     /// Secrets, ConfigMaps and tokens of the cluster.
     pub access: Arc<dyn Access>,
-    /// Time.
+    /// The source of time and timers.
     pub clock: Arc<dyn Clock>,
-    /// Randomness.
+    /// The source of random bytes.
     pub random: Arc<dyn Random>,
     /// Counts remote calls.
     pub calls: Arc<dyn Calls>,
@@ -48,14 +48,14 @@ pub struct Context {
 
 /// Counts remote calls: `externalsecret_provider_api_calls_count`.
 pub trait Calls: Send + Sync {
-    /// One call ended.
+    /// Counts one finished call of `provider` to the API operation `call`.
     fn observe(&self, provider: &'static str, call: &'static str, success: bool);
 }
 
 /// The Kubernetes objects that hold credentials.
 #[async_trait]
 pub trait Access: Send + Sync {
-    /// The data of a Secret. The error is the API server's text.
+    /// Returns the data of a Secret. The error is the API server's message.
     async fn secret(&self, namespace: &str, name: &str) -> Result<Arc<SecretMap>, String>;
 
     /// The data of a ConfigMap.
@@ -70,7 +70,7 @@ pub trait Access: Send + Sync {
         seconds: i64,
     ) -> Result<SecretBytes, String>;
 
-    /// The token of the pod that we run in.
+    /// Returns the ServiceAccount token of this process's pod.
     async fn pod_token(&self) -> Result<SecretBytes, String>;
 
     /// The labels of a Secret.
@@ -78,7 +78,7 @@ pub trait Access: Send + Sync {
         Err("Secret labels are not available".to_owned())
     }
 
-    /// A ServiceAccount.
+    /// Reads a ServiceAccount's annotations and the names of its token Secrets.
     async fn service_account(&self, _namespace: &str, _name: &str) -> Result<ServiceAccount, String> {
         Err("ServiceAccounts are not available".to_owned())
     }

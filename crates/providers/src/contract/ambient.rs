@@ -52,7 +52,7 @@ impl fmt::Debug for Ambient {
 /// Environment variables and credential files.
 #[async_trait]
 pub trait Environment: Send + Sync {
-    /// All variables.
+    /// Returns all environment variables by name.
     fn variables(&self) -> &BTreeMap<String, String>;
 
     /// The current content of a file.
@@ -65,9 +65,9 @@ pub trait Environment: Send + Sync {
     }
 }
 
-/// The given variables and the real file system.
+/// An [`Environment`] with the given variables and the real file system.
 pub struct ProcessEnvironment {
-    /// The variables.
+    /// The environment variables by name.
     pub variables: BTreeMap<String, String>,
 }
 
@@ -93,7 +93,7 @@ impl Environment for ProcessEnvironment {
 /// Variables and files held in memory.
 #[derive(Clone, Default)]
 pub struct StaticEnvironment {
-    /// The variables.
+    /// The environment variables by name.
     pub variables: BTreeMap<String, String>,
     /// File contents by path.
     pub files: BTreeMap<String, SecretBytes>,

@@ -32,7 +32,7 @@ const SETTINGS: [&str; 26] = [
     METADATA_DISABLED,
 ];
 
-/// How an administrator ends the isolation of a namespace.
+/// The end of an error message, which says how an administrator can lift a namespace's isolation.
 const TRUST_ADVICE: &str = "An administrator can also add the namespace to the chart's trustedNamespaces";
 
 /// Who wrote the spec that a provider acts on. It acts with that author's authority.
@@ -44,9 +44,10 @@ pub enum Author {
     /// A namespace that may use the identity and the local addresses of the process.
     #[default]
     Trusted,
-    /// A namespace that may use neither.
+    /// A namespace that may use neither the identity nor the local addresses of the process.
     Isolated,
-    /// A namespace that the operator trusts, but to which a command lends neither.
+    /// A namespace that the operator trusts, but to which a CLI command does not lend its user's identity or local
+    /// addresses.
     Stranger,
 }
 
@@ -55,7 +56,8 @@ impl Author {
         matches!(self, Self::Administrator | Self::Trusted)
     }
 
-    /// `field` is the part of the spec that selects the identity of the process.
+    /// Returns the error for a spec that may not use the identity of the process. `field` is the part of the spec
+    /// that selects that identity.
     pub(super) fn refusal(self, field: &str) -> ProviderError {
         ProviderError::Config(match self {
             Self::Stranger => {
@@ -68,7 +70,7 @@ impl Author {
         })
     }
 
-    /// Follows the error for an address that this author may not reach.
+    /// Returns the advice that follows the error for an address that this author may not reach.
     pub fn local_address_advice(self) -> String {
         match self {
             Self::Stranger => "a namespaced object reaches it only with --ambient-credentials=all".to_owned(),

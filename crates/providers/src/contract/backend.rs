@@ -53,12 +53,13 @@ pub trait StoreBackend: Send + Sync + 'static {
     /// which namespaces share the clients and which Secrets invalidate them.
     async fn build(spec: Self::Spec, context: &ProviderContext) -> Result<Clients>;
 
-    /// What a response during a store check means, where the general rules do not suffice.
+    /// Interprets a response during a store check, where the general rules do not suffice.
     fn diagnose(_rejection: Rejection) -> Option<Diagnosis> {
         None
     }
 
-    /// What to check when the server rejects a token of `account`, if there is more to say than for any store.
+    /// Returns this store's own advice for a server that rejects the token of the ServiceAccount `account`, if it
+    /// has any.
     fn advise_on_account(_account: &str) -> Option<String> {
         None
     }

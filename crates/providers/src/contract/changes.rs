@@ -1,6 +1,7 @@
 //! Comparing the reads of a store with the changes that a cloud announces.
 //!
-//! Where the two cannot be compared, they match: a needless refresh costs one read.
+//! If a read and a change cannot be compared, they count as matching, because a needless refresh costs only one
+//! read.
 
 use super::Find;
 use crate::pattern::may_match;
@@ -11,12 +12,12 @@ use crate::pattern::may_match;
 pub enum EventSource {
     /// AWS Secrets Manager.
     SecretsManager {
-        /// The region.
+        /// The AWS region of the secret.
         region: String,
     },
     /// AWS Parameter Store.
     ParameterStore {
-        /// The region.
+        /// The AWS region of the parameter.
         region: String,
     },
     /// Google Cloud Secret Manager.
@@ -41,7 +42,7 @@ pub enum EventSource {
 pub enum Read<'a> {
     /// One remote key.
     Key(&'a str),
-    /// A search.
+    /// A `dataFrom.find` search.
     Find(&'a Find),
 }
 
@@ -74,7 +75,7 @@ impl<'a> NameFilter<'a> {
     }
 }
 
-/// Whether two settings may be the same. An empty one may be anything.
+/// Whether two settings may be the same. An empty one matches anything.
 pub(crate) fn agree(one: &str, other: &str) -> bool {
     one.is_empty() || other.is_empty() || one == other
 }

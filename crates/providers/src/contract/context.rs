@@ -43,7 +43,7 @@ struct Inner {
 #[derive(Clone, Default)]
 struct Authority {
     author: Author,
-    /// The only variables that it sees, unless it sees all.
+    /// The environment variables that the author may see, or `None` for all.
     variables: Option<BTreeMap<String, String>>,
     /// The part of the spec that selects the identity of the process.
     field: Option<&'static str>,
@@ -58,17 +58,16 @@ struct Usage {
 }
 
 impl ProviderContext {
-    /// Binds `base` and `ambient` to `scope`.
+    /// Creates the context of the store and namespace in `scope`.
     pub fn new(scope: Scope, base: Context, ambient: Ambient) -> Self {
-        let (usage, pauses, causes, failures) = Default::default();
         Self(Arc::new(Inner {
             scope,
             base,
             ambient,
-            usage,
-            pauses,
-            causes,
-            failures,
+            usage: Arc::default(),
+            pauses: Pauses::default(),
+            causes: CauseObserver::default(),
+            failures: Arc::default(),
             warnings: None,
             authority: Authority::default(),
             exchange: None,
@@ -87,7 +86,8 @@ impl ProviderContext {
         Self(Arc::new(inner))
     }
 
-    /// The same context, whose refusals name the field of `spec`. `kind` is that of a provider or a generator.
+    /// Returns a context whose errors about the identity of the process name the field of `spec` that selects it.
+    /// `kind` is that of a provider or a generator.
     #[must_use]
     pub fn with_spec(&self, kind: &str, spec: &serde_json::Value) -> Self {
         let mut inner = Inner::clone(&self.0);
@@ -163,7 +163,7 @@ impl ProviderContext {
         }
     }
 
-    /// Whether the caller shows warnings to a person. If not, looking for them is not worth a request.
+    /// Whether the caller shows warnings to a person. If not, finding them is not worth a request.
     pub(crate) fn observes_warnings(&self) -> bool {
         self.0.warnings.is_some()
     }
@@ -183,7 +183,7 @@ impl ProviderContext {
         self.0.scope.cluster
     }
 
-    /// The clock.
+    /// Returns the clock, which providers use instead of the system's.
     pub fn clock(&self) -> &Arc<dyn Clock> {
         &self.0.base.clock
     }
@@ -230,7 +230,7 @@ impl ProviderContext {
         self.0.authority.author
     }
 
-    /// The part of the network that the author may reach.
+    /// Returns the network, restricted to the addresses that the author may reach.
     pub(crate) fn network(&self) -> Arc<dyn Network> {
         let network = self.0.ambient.network.clone();
         if self.0.authority.author.may_use_identity() { network } else { coffer_http::remote_only(network) }
@@ -331,15 +331,13 @@ impl ProviderContext {
         self.0.base.access.service_account(namespace, &selector.name).await.map_err(ProviderError::Auth)
     }
 
-    /// Fails unless a ServiceAccount lets a generator exchange its token. It says so as the Secrets of a webhook do.
+    /// Fails unless the ServiceAccount has the label `external-secrets.io/type=webhook`, which lets a generator
+    /// exchange its token. A webhook's Secrets opt in with the same label.
     pub(crate) async fn require_opt_in(&self, selector: &ServiceAccountSelector) -> Result<()> {
         let namespace = self.namespace(selector.namespace.as_deref())?;
         let labels = self.0.base.access.service_account_labels(namespace, &selector.name).await;
-        if labels
-            .map_err(ProviderError::Auth)?
-            .get("external-secrets.io/type")
-            .is_some_and(|it| it == "webhook")
-        {
+        let labels = labels.map_err(ProviderError::Auth)?;
+        if labels.get("external-secrets.io/type").is_some_and(|it| it == "webhook") {
             return Ok(());
         }
         Err(ProviderError::Auth(format!(
@@ -371,13 +369,14 @@ impl ProviderContext {
         self.0.base.access.pod_token().await.map_err(ProviderError::Auth)
     }
 
-    /// Whether a ClusterSecretStore has asked for the caller's namespace.
+    /// Whether a reference of a ClusterSecretStore has resolved in the caller's namespace, so that its clients
+    /// cannot be shared.
     pub fn is_per_namespace(&self) -> bool {
         self.0.usage.lock().per_namespace
     }
 
     /// Declares the clients shared between namespaces, or returns false if they depend on one.
-    /// After that, asking for the caller's namespace fails instead of exposing the first caller's credentials.
+    /// After that, resolving the caller's namespace fails instead of exposing the first caller's credentials.
     pub fn try_share(&self) -> bool {
         let mut usage = self.0.usage.lock();
         usage.shared |= !usage.per_namespace;

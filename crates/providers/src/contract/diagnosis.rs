@@ -23,13 +23,14 @@ pub enum Cause {
     NoSuchResource,
     /// Somebody else has taken the name of a prepared credential, so the caller has to prepare another.
     NameTaken,
-    /// The spec cannot use a credential that the service has issued, and that stays valid. A retry would add another.
+    /// The service has issued a credential that the spec cannot use, and that stays valid. A retry would add
+    /// another.
     CredentialLost,
     /// The service issues no credential until one of those in [`super::Generator::survey`] is released.
     ServerFull,
-    /// A cleanup has left a credential that may be valid, and so would a retry.
+    /// A cleanup has left a credential that may be valid, and a retry would not remove it either.
     StaysValid,
-    /// A cleanup has got no connection to its database, or could not log in there.
+    /// A cleanup could not connect to its database, or could not log in there.
     NoConnection,
     /// A cleanup has reached its database, where a statement has failed.
     StatementFailed,
@@ -62,7 +63,7 @@ pub enum Diagnosis {
     Accepted,
     /// The credentials work, but not for the key that was read.
     KeyDenied,
-    /// The status can mean anything.
+    /// The status shows neither that the credentials work nor that they fail.
     Inconclusive,
     /// The store cannot work until this fix is applied.
     Failed(&'static str),

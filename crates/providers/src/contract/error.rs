@@ -6,16 +6,16 @@ use serde_json::Value as Json;
 /// The result of a provider call.
 pub(crate) type Result<T, E = ProviderError> = std::result::Result<T, E>;
 
-/// Why a provider gave no value. No variant's text ever holds secret bytes.
+/// Why a provider call failed. No variant's message ever contains secret bytes.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ProviderError {
     /// There is no such secret (upstream's `NoSecretError`): the deletion policy applies.
     #[error("Secret does not exist")]
     NotFound,
-    /// The store refuses the credentials, or there are none.
+    /// The store rejects the credentials, or there are none.
     #[error("{0}")]
     Auth(String),
-    /// The store could not be asked or could not answer; the next try may succeed.
+    /// The store was unreachable or failed to respond properly, so a retry may succeed.
     #[error("{0}")]
     Retryable(String),
     /// The specification is wrong; only an edit helps.
@@ -34,7 +34,7 @@ impl ProviderError {
         }
     }
 
-    /// The same error with `prefix` before its text; a missing secret stays one.
+    /// Puts `prefix` before the error's message. [`Self::NotFound`] stays as it is.
     pub fn context(self, prefix: &str) -> Self {
         match self {
             Self::NotFound => Self::NotFound,
@@ -45,7 +45,7 @@ impl ProviderError {
     }
 }
 
-/// Only an edit of the specification helps.
+/// Creates a [`ProviderError::Config`], which only an edit of the spec can fix.
 pub(crate) fn config(text: impl Into<String>) -> ProviderError {
     ProviderError::Config(text.into())
 }

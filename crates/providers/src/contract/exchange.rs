@@ -6,7 +6,7 @@ use super::Result;
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Exchange {
-    /// The templates get a token of this identity.
+    /// The ServiceAccount and audience of the token that the templates receive, if any.
     pub identity: Option<Identity>,
     /// The JSONPath of the lifetime or the expiry.
     pub expires: Option<String>,

@@ -50,7 +50,7 @@ pub trait GeneratorBackend: Send + Sync + 'static {
         Ok(())
     }
 
-    /// The name of the existing user whose two places its credentials take, if there is one.
+    /// Returns the name of the existing user whose two credential slots the generator uses, if there is one.
     fn account_of(_spec: &Self::Spec) -> Option<String> {
         None
     }
@@ -127,7 +127,8 @@ pub trait GeneratorBackend: Send + Sync + 'static {
         Ok(())
     }
 
-    /// See [`Generator::survey_and_check`]. `None` leaves the work to the two methods above.
+    /// See [`Generator::survey_and_check`]. With `None`, [`Self::survey_server`] and [`Self::check_server`] are
+    /// called separately.
     async fn survey_and_check_server(
         _spec: Self::Spec,
         _state: &Json,
@@ -165,11 +166,12 @@ pub trait GeneratorBackend: Send + Sync + 'static {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Relation {
-    /// It names the same server, so it can take the place of the earlier spec.
+    /// The present spec names the same server, so it can replace the earlier spec.
     SameServer,
-    /// It names another server, which may be a copy that has the credential too. A cleanup there harms no other.
+    /// The present spec names another server, which may be a copy that has the credential too. A cleanup there
+    /// harms no other credential.
     Moved,
-    /// It must not be used, because the identifier could be that of another credential there.
+    /// The present spec must not be used, because the identifier could be that of another credential on its server.
     Unrelated,
 }
 
@@ -177,17 +179,17 @@ pub enum Relation {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ValidCredential {
-    /// What the server calls it.
+    /// The credential's name on the server.
     pub name: String,
     /// `KIND/NAME` of the object that it was issued for, in any cluster, or "" if that is unknown.
     pub owner: String,
-    /// Whether its operator has stopped telling the server that it is kept.
+    /// Whether its operator has stopped confirming to the server that the credential is still kept.
     pub is_overdue: bool,
-    /// `None` if the server could not say.
+    /// Whether it has open sessions, or `None` if the server could not report that.
     pub has_sessions: Option<bool>,
     /// The date of its last use, if the server records that.
     pub last_use: Option<String>,
-    /// Whether the server has no room for a new credential beside it and the surveying one.
+    /// Whether this credential and the surveying one together leave the server no slot for a new one.
     pub takes_last_slot: bool,
     /// Its [`Generated::state`].
     pub state: Json,
@@ -204,7 +206,7 @@ pub struct CheckedSurvey {
 }
 
 impl CheckedSurvey {
-    /// The results of both calls.
+    /// Combines the result of a survey with that of a check.
     pub fn new(others: Vec<ValidCredential>, check: Result<()>) -> Self {
         Self { others, check }
     }
@@ -219,7 +221,7 @@ pub enum Prepared {
     Full(Vec<Json>),
 }
 
-/// Who asks for a credential, within a namespace.
+/// The objects for which a credential is requested, within one namespace.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Claim {
@@ -233,7 +235,7 @@ pub struct Claim {
 }
 
 impl Claim {
-    /// Describes a request.
+    /// Creates a claim that is no emergency.
     pub fn new(owner: String, target: String) -> Self {
         Self { owner, target, is_emergency: false }
     }
@@ -242,7 +244,7 @@ impl Claim {
 /// The result of running a generator.
 #[derive(Clone, Default)]
 pub struct Generated {
-    /// The values.
+    /// The generated values, by key.
     pub data: SecretMap,
     /// What cleanup needs. It is stored in a GeneratorState, so it must not contain secrets.
     pub state: Option<Json>,
@@ -258,9 +260,9 @@ impl From<SecretMap> for Generated {
 #[derive(Clone, Default)]
 #[non_exhaustive]
 pub struct Issued {
-    /// The values.
+    /// The values, and the state that their cleanup needs.
     pub generated: Generated,
-    /// `None` if they do not expire, or the service does not say when.
+    /// How long the values are valid. `None` if they do not expire, or the service does not report when.
     pub lifetime: Option<Lifetime>,
     /// Whether the spec sets the expiry, so that a successor would have the same.
     pub has_fixed_expiry: bool,
@@ -295,19 +297,19 @@ impl Issued {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Lifetime {
-    /// The end, unless it is renewed.
+    /// When the credential expires unless it is renewed.
     pub expires: Timestamp,
     /// The latest end that renewals can reach, if that is known.
     pub limit: Option<Timestamp>,
 }
 
 impl Lifetime {
-    /// A `limit` before `expires` is raised to it.
+    /// Creates a lifetime. A `limit` before `expires` is raised to it.
     pub fn new(expires: Timestamp, limit: Option<Timestamp>) -> Self {
         Self { expires, limit: limit.map(|limit| limit.max(expires)) }
     }
 
-    /// One that no renewal extends.
+    /// Creates a lifetime that ends at `end` and that no renewal extends.
     pub fn until(end: Timestamp) -> Self {
         Self::new(end, Some(end))
     }
@@ -374,7 +376,8 @@ pub trait Generator: Send + Sync {
         Ok(())
     }
 
-    /// Tries the `values` that it has issued, before any rewrite or template. `None` if it has no check.
+    /// Tests whether the issued `values`, before any rewrite or template, work on their server. `None` if the
+    /// generator has no check.
     async fn check(
         &self,
         _spec: &Json,
@@ -395,7 +398,8 @@ pub trait Generator: Send + Sync {
     }
 
     /// Watches the sessions of the credential that `state` describes, or without one, of the hand-made login that the
-    /// generator replaces. `successors` are the states of later credentials. `None` if sessions say nothing about it.
+    /// generator replaces. `successors` are the states of later credentials. `None` if sessions do not show its
+    /// use.
     ///
     /// It may wait for a connection without a time limit, and takes none that another method needs.
     async fn watch_sessions(
@@ -429,8 +433,8 @@ pub trait Generator: Send + Sync {
         Relation::Unrelated
     }
 
-    /// Tells the server that the credential of `state` is still kept, and returns the other valid credentials of its
-    /// namespace. `None` if the service cannot list them.
+    /// Confirms to the server that the credential of `state` is still kept, and returns the other valid credentials
+    /// of its namespace. `None` if the service cannot list them.
     async fn survey(
         &self,
         _spec: &Json,
@@ -455,7 +459,8 @@ pub trait Generator: Send + Sync {
         Ok(None)
     }
 
-    /// A valid credential that Coffer has not issued and may retire, if `target` has it. Its values occur literally there.
+    /// Finds a valid credential that Coffer has not issued and may retire, if the data of `target` contains it. The
+    /// returned values occur literally in `target`.
     async fn original(
         &self,
         _spec: &Json,

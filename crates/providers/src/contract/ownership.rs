@@ -59,7 +59,7 @@ impl Address {
         Self { backend: backend.into(), object: object.into(), part: part.into(), ..Self::default() }
     }
 
-    /// Whether deleting one of the two could remove some of the other.
+    /// Whether deleting the value at one of the two addresses could remove some of the value at the other.
     pub fn overlaps(&self, other: &Self) -> bool {
         let may_match = |one: &str, other: &str| one.is_empty() || other.is_empty() || one == other;
         (&self.backend, &self.object) == (&other.backend, &other.object)
@@ -98,7 +98,7 @@ pub enum Found {
     Equal,
     /// Anything else: the marker is missing, or there is no marker and the value differs or cannot be read.
     Foreign,
-    /// The store cannot tell whether a value exists.
+    /// The store cannot show whether a value exists.
     Unknown,
 }
 
@@ -114,7 +114,7 @@ impl Found {
         Self::present(push, encoded.is_ok_and(|value| value == SecretBytes::from(stored.to_vec())))
     }
 
-    /// Classifies a value that exists. A source that is gone or empty equals nothing.
+    /// Classifies a value that exists as equal or foreign. A source that is gone or empty equals nothing.
     pub(crate) fn present(push: &Push<'_>, equal: bool) -> Self {
         if equal && !push.secret.data.is_empty() { Self::Equal } else { Self::Foreign }
     }

@@ -16,13 +16,13 @@ use super::{
 /// a wrapper around one need not forward the methods after [`Provider::address`].
 #[async_trait]
 pub trait Provider: Send + Sync {
-    /// Its key in `spec.provider`.
+    /// Returns the provider's key in `spec.provider`, such as `vault`.
     fn key(&self) -> &'static str;
 
-    /// What it can do.
+    /// Returns whether its stores can be read, written, or both.
     fn capabilities(&self) -> Capabilities;
 
-    /// Whether upstream maintains it.
+    /// Returns whether upstream maintains this provider.
     fn maintenance(&self) -> Maintenance {
         Maintenance::Maintained
     }
@@ -30,7 +30,8 @@ pub trait Provider: Send + Sync {
     /// Checks a specification without a network; returns warnings.
     fn check(&self, spec: &Json, scope: &Scope) -> Result<Vec<String>, ProviderError>;
 
-    /// Whether a cluster store's credentials lie in the namespace of who asks, so that each has its own.
+    /// Whether a ClusterSecretStore reads its credentials from the requesting namespace, so that each namespace has
+    /// its own.
     fn is_referent(&self, _spec: &Json, _scope: &Scope) -> bool {
         false
     }
@@ -137,12 +138,12 @@ pub enum Capabilities {
     ReadOnly,
     /// Values are written only.
     WriteOnly,
-    /// Both.
+    /// Values are read and written.
     ReadWrite,
 }
 
 impl Capabilities {
-    /// As `status.capabilities` says it.
+    /// Returns the value for `status.capabilities`.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::ReadOnly => "ReadOnly",
@@ -155,10 +156,10 @@ impl Capabilities {
 /// Whether upstream maintains a provider.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Maintenance {
-    /// It is.
+    /// Upstream maintains the provider.
     Maintained,
-    /// Nobody does.
+    /// The provider has no maintainer upstream.
     NotMaintained,
-    /// It will go away.
+    /// Upstream is going to remove the provider.
     Deprecated,
 }

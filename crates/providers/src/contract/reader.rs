@@ -12,21 +12,21 @@ use super::{Criteria, ProviderError, Search};
 /// Values by key.
 pub type SecretMap = BTreeMap<String, SecretBytes>;
 
-/// The result of asking a store whether it works.
+/// The result of checking whether a store works.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Validation {
-    /// It works.
+    /// The store works.
     Ready,
-    /// It cannot be known (credentials that differ by namespace), and that is no failure.
+    /// The store cannot be checked, for example because its credentials differ by namespace. That is no failure.
     Unknown,
-    /// It could not be found out.
+    /// The check gave no clear result, for this reason.
     Undetermined(String),
 }
 
-/// What of the remote secret is read: the unit that several entries share.
+/// The subject of one remote read. Entries that differ only in their property share it.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord, Default)]
 pub struct RemoteKey {
-    /// The key.
+    /// The secret's name or path in the store.
     pub key: String,
     /// The version, or "".
     pub version: String,
@@ -37,16 +37,16 @@ pub struct RemoteKey {
 /// One reference to a remote value.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
 pub struct RemoteRef {
-    /// What is read.
+    /// The secret and version to read.
     pub remote: RemoteKey,
-    /// Which part of it, or "".
+    /// The property to select from the secret, or "" for all of it.
     pub property: String,
 }
 
 /// A search for secrets.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord, Default)]
 pub struct Find {
-    /// Where to look.
+    /// The path or prefix to search under. Its exact meaning depends on the store.
     pub path: Option<String>,
     /// A regular expression on the name.
     pub name: Option<String>,
@@ -56,28 +56,28 @@ pub struct Find {
     pub conversion: String,
 }
 
-/// The answer to one remote read; only its provider understands it.
+/// The response to one remote read, in a format that only its provider understands.
 #[derive(Debug, Clone)]
 pub struct Document {
-    /// The answer itself.
+    /// The bytes that the provider has read.
     pub content: Arc<SecretBytes>,
-    /// The version that the store reported of what was read, or "". Never a part of the value.
+    /// The version that the store reported for the secret, or "". It never contains a part of the value.
     pub version: String,
 }
 
 impl Document {
-    /// Wraps an answer.
+    /// Creates a document without a version.
     pub fn new(content: SecretBytes) -> Self {
         Self { content: Arc::new(content), version: String::new() }
     }
 
-    /// The same answer as of `version`.
+    /// Sets the version that the store reported.
     #[must_use]
     pub fn with_version(self, version: impl Into<String>) -> Self {
         Self { version: version.into(), ..self }
     }
 
-    /// The answer as text.
+    /// Returns the content as a string.
     ///
     /// # Errors
     /// When it is not UTF-8.
@@ -105,7 +105,8 @@ pub enum PropertyRoot {
 /// properties than those to which a deletion policy applies.
 #[async_trait]
 pub trait SecretsClient: Send + Sync {
-    /// One remote read. What is made of it ([`SecretsClient::value`], [`SecretsClient::map`]) costs no other.
+    /// Reads one secret from the store. [`SecretsClient::value`] and [`SecretsClient::map`] then work on the result
+    /// without another request.
     async fn fetch(&self, remote: &RemoteKey) -> Result<Document, ProviderError>;
 
     /// Like [`SecretsClient::fetch`], with the time at which the values expire if the read has issued them.
@@ -113,19 +114,20 @@ pub trait SecretsClient: Send + Sync {
         Ok((self.fetch(remote).await?, None))
     }
 
-    /// One value of what was read.
+    /// Selects the value that `remote` refers to from a fetched document.
     fn value(&self, document: &Document, remote: &RemoteRef) -> Result<SecretBytes, ProviderError>;
 
-    /// Unless this is unknown, [`SecretsClient::value`] may get a document that has only the members on the path
-    /// of its property. Many properties then cost one pass over the whole document.
+    /// Returns where properties start in a document. Unless that is unknown, [`SecretsClient::value`] may get a
+    /// document that has only the members on the path of its property. Many properties then cost one pass over the
+    /// whole document.
     fn property_root(&self) -> PropertyRoot {
         PropertyRoot::Unknown
     }
 
-    /// All values of what was read.
+    /// Splits a fetched document into keys and values, for `dataFrom.extract`.
     fn map(&self, document: &Document, remote: &RemoteRef) -> Result<SecretMap, ProviderError>;
 
-    /// What [`SecretsClient::get_secret`] answers when `fetch` found nothing.
+    /// Returns the error of [`SecretsClient::get_secret`] for a secret that `fetch` did not find.
     fn missing_value(&self, _remote: &RemoteRef) -> ProviderError {
         ProviderError::NotFound
     }
@@ -138,7 +140,8 @@ pub trait SecretsClient: Send + Sync {
         Criteria::All
     }
 
-    /// Like [`SecretsClient::get_all_secrets`], with what else the store knows about the result.
+    /// Like [`SecretsClient::get_all_secrets`], but also returns warnings and what else the store knows about the
+    /// result.
     async fn search(&self, find: &Find) -> Result<Search, ProviderError> {
         Ok(Search::new(self.get_all_secrets(find).await?, find, self.criteria()))
     }
@@ -146,8 +149,8 @@ pub trait SecretsClient: Send + Sync {
     /// Whether the store works with these credentials.
     async fn validate(&self) -> Result<Validation, ProviderError>;
 
-    /// Which version of `key` the store holds now; `None` when it tells none. Never the value: a provider that
-    /// can ask for the version alone does so, another one reads and drops the rest at once.
+    /// Returns the store's current version of `key`, or `None` if it reports none. A provider that can request the
+    /// version alone does so. Any other reads the secret and drops its value at once.
     async fn current_version(&self, key: &str) -> Result<Option<String>, ProviderError> {
         fetched_version(self, key).await
     }
@@ -157,7 +160,7 @@ pub trait SecretsClient: Send + Sync {
         Ok(None)
     }
 
-    /// Gives back what the connection holds at the store.
+    /// Releases what the connection holds at the store, such as a token.
     async fn close(&self) {}
 
     /// Whether one [`SecretsClient::fetch`] serves every property of a key. If not, callers use
@@ -182,10 +185,10 @@ pub trait SecretsClient: Send + Sync {
     }
 }
 
-/// The version that a read of `key` tells; what was read is dropped.
+/// Reads `key` and returns only the version that the store reported, if any.
 ///
 /// # Errors
-/// The read's.
+/// The error of the read.
 pub async fn fetched_version<C: SecretsClient + ?Sized>(
     client: &C,
     key: &str,

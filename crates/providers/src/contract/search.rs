@@ -10,7 +10,7 @@ use super::{Find, SecretMap};
 pub struct Search {
     /// The values by key.
     pub values: SecretMap,
-    /// Why the values may include more than the author of the search expects. They contain no secret.
+    /// Warnings that the values may include more than the author of the search expects. They contain no secret.
     pub warnings: Vec<String>,
     /// The UIDs of the Kubernetes Secrets among the values, by namespace and name. The key of each is its name.
     pub secret_uids: BTreeMap<(String, String), String>,

@@ -45,7 +45,8 @@ pub trait SecretWriter: Send + Sync {
     }
 
     /// After [`Self::inspect`] has failed with [`super::ProviderError::Auth`], whether the store knows the login and
-    /// only forbids it to read. The default suits a writer that reads before each write, or cannot tell.
+    /// only forbids it to read. The default suits a writer that reads before each write, or cannot distinguish
+    /// that.
     async fn may_only_write(&self, _push: &Push<'_>) -> Result<bool> {
         Ok(false)
     }
@@ -60,7 +61,8 @@ pub trait SecretWriter: Send + Sync {
         self.recognizes_values()
     }
 
-    /// Whether two pushes to one address certainly replace each other. A webhook's body can tell them apart.
+    /// Whether two pushes to one address certainly replace each other. For a webhook they may not, because the body
+    /// can distinguish them.
     fn has_exact_addresses(&self) -> bool {
         true
     }
@@ -72,13 +74,14 @@ pub trait SecretWriter: Send + Sync {
         self.delete(&destination.remote).await.map(|()| None)
     }
 
-    /// Present if the store's reader finds a pushed secret under its remote key, and reports a version that each
-    /// write changes. The prefix turns such a version into one that a read can ask for.
+    /// Returns the prefix that turns a reported version into one that a read can request. `None` unless the store's
+    /// reader finds a pushed secret under its remote key, and reports a version that each write changes.
     fn version_prefix(&self) -> Option<&'static str> {
         None
     }
 
-    /// A reader that finds the remote secret of `destination`, if its metadata leads a write away from the store's.
+    /// Returns a reader for the remote secret of `destination`, if its metadata makes a push write somewhere that
+    /// the store's own reader does not read.
     fn reader_at(&self, _destination: &Destination) -> Option<Arc<dyn SecretsClient>> {
         None
     }
@@ -88,8 +91,8 @@ pub trait SecretWriter: Send + Sync {
         true
     }
 
-    /// What tells the remote secret at `destination` from an earlier one of its name. `None` if it is absent, or if
-    /// the store has no such thing.
+    /// Returns an identifier that distinguishes the remote secret at `destination` from an earlier one of the same
+    /// name. `None` if the secret is absent, or if the store has no such identifier.
     async fn identity(&self, _destination: &Destination) -> Result<Option<String>> {
         Ok(None)
     }
@@ -100,7 +103,7 @@ pub trait SecretWriter: Send + Sync {
     }
 
     /// Removes the settings that the metadata of `earlier` stated for a remote secret and that of `now` does not, such
-    /// as a tag. A push itself removes none, because it cannot tell them from those that others have added.
+    /// as a tag. A push itself removes none, because it cannot distinguish them from those that others have added.
     async fn withdraw_settings(&self, _earlier: &Destination, _now: &Destination) -> Result<()> {
         Ok(())
     }
@@ -187,11 +190,11 @@ pub struct SourceSecret {
 /// One entry of a PushSecret.
 #[derive(Clone, Copy)]
 pub struct Push<'a> {
-    /// The source.
+    /// The Secret whose data is pushed.
     pub secret: &'a SourceSecret,
     /// The key to push, or "" for the whole Secret.
     pub secret_key: &'a str,
-    /// The destination.
+    /// The remote key and property to write.
     pub remote: &'a PushRef,
     /// The entry's provider-specific `metadata`.
     pub metadata: Option<&'a Json>,
@@ -254,6 +257,7 @@ impl Destination {
         let Some(metadata) = self.metadata.as_ref().filter(|metadata| !metadata.is_null()) else {
             return Ok(T::default());
         };
+
         let Envelope { api_version, kind, spec } = parse(metadata, &prefix)?;
         if api_version != METADATA_API_VERSION {
             return Err(config(format!(

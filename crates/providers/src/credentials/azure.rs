@@ -75,10 +75,12 @@ impl Application {
         let version = if self.tenant == "adfs" { "" } else { "v2.0/" };
         let url =
             format!("{}/{}/oauth2/{version}token", authority.trim_end_matches('/'), segment(&self.tenant)?);
+
         let assertion;
         let scope = format!("{resource}/.default");
         let mut form =
             vec![("grant_type", "client_credentials"), ("client_id", &self.client_id), ("scope", &scope)];
+
         match &self.proof {
             Proof::Secret(secret) => form.push(("client_secret", text(secret)?)),
             Proof::Federated(token) => form.extend([ASSERTION_TYPE, ("client_assertion", text(token)?)]),
@@ -93,6 +95,7 @@ impl Application {
             .await
     }
 
+    /// Signs the JWT with which the application proves that it has the certificate in `bundle`.
     fn assertion(&self, context: &ProviderContext, bundle: &SecretBytes, url: &str) -> Result<SecretBytes> {
         let key = match Pkcs12Archive::from_pkcs12(bundle.expose(), "")
             .ok()
@@ -101,13 +104,16 @@ impl Application {
             Some(bag) => RsaKey::from_der(bag.key.as_der())?,
             None => RsaKey::from_pem(bundle.expose())?,
         };
+
         let certificate = certificates(bundle).into_iter().find(|certificate| key.is_in(certificate));
         let certificate = certificate.ok_or_else(|| config("no certificate matches the private key"))?;
         let thumbprint = digest::digest(&digest::SHA1_FOR_LEGACY_USE_ONLY, &certificate);
         let header =
             json!({"x5t": URL_SAFE_NO_PAD.encode(thumbprint), "x5c": [STANDARD.encode(certificate)]});
+
         let id = uuid(&**context.random()).map_err(|error| ProviderError::Retryable(error.to_string()))?;
-        let (client, now) = (&self.client_id, context.clock().now().as_second());
+        let client = &self.client_id;
+        let now = context.clock().now().as_second();
         let claims = json!({"aud": url, "iss": client, "sub": client, "jti": id, "nbf": now, "exp": now + ASSERTION_SECONDS});
         key.sign_with_header(header, &claims)
     }
@@ -132,6 +138,7 @@ pub(crate) async fn managed_identity_token(
         let url = format!("{}/metadata/identity/oauth2/token", host.trim_end_matches('/'));
         (Request::get(url).header("metadata", "true"), "2018-02-01", selector("msi_res_id"))
     };
+
     let mut request = request.query("api-version", version).query("resource", resource);
     if !identity.is_empty() {
         request = request.query(id_parameter, identity);

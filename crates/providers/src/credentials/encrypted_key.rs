@@ -4,7 +4,7 @@ use coffer_types::SecretBytes;
 use pkcs8::der::Decode as _;
 use pkcs8::der::asn1::AnyRef;
 
-/// The key sets the cost of its own derivation, which no timeout can interrupt.
+/// The most PBKDF2 iterations. The key sets the cost of its own derivation, which no timeout can interrupt.
 const MAX_ITERATIONS: u32 = 1_000_000;
 
 /// The plain key in the DER of an `ENCRYPTED PRIVATE KEY`. scrypt is rejected, because the key would also

@@ -34,7 +34,7 @@ impl ValueOrRef {
         }
     }
 
-    /// The exact bytes.
+    /// Returns the exact bytes of the inline value or of the referenced key.
     pub(crate) async fn resolve(&self, context: &ProviderContext) -> Result<SecretBytes> {
         match &self.secret_ref {
             Some(selector) => context.secret(selector).await,
@@ -42,7 +42,7 @@ impl ValueOrRef {
         }
     }
 
-    /// The text without surrounding white space, as a header needs it.
+    /// Returns the value without surrounding white space, as a header needs it.
     pub(crate) async fn resolve_text(&self, context: &ProviderContext) -> Result<SecretBytes> {
         match &self.secret_ref {
             Some(selector) => context.secret_text(selector).await,

@@ -14,7 +14,7 @@ use crate::contract::{
 const DEFAULT_LIFETIME: Duration = Duration::from_secs(600);
 /// Credentials are renewed at least this often, so that changed roles and annotations take effect.
 const MAX_LIFETIME: Duration = Duration::from_secs(3600);
-/// A metadata service responds at once or does not exist.
+/// The timeout of a metadata service, which responds at once or does not exist.
 const METADATA_TIMEOUT: Duration = Duration::from_secs(5);
 /// The lifetime of a ServiceAccount token that is exchanged at once.
 pub(crate) const SUBJECT_TOKEN_SECONDS: i64 = 900;

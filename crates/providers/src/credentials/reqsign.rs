@@ -17,12 +17,12 @@ use super::oauth;
 use crate::client::{HttpClient, Request};
 use crate::contract::{ProviderContext, ProviderError, Result};
 
-/// A context that can only sign.
+/// Returns a reqsign context that can only sign.
 pub(super) fn signing_context() -> Context {
     Context::new().with_crypto(Crypto)
 }
 
-/// Asks one source for its credential. `None` means that the source is not configured.
+/// Loads the credential of one reqsign source. `None` means that the source is not configured.
 pub(super) async fn load<P: ProvideCredential>(
     source: P,
     context: &ProviderContext,

@@ -34,6 +34,7 @@ impl<T: Clone> TokenCache<T> {
         {
             return Ok(token.clone());
         }
+
         let (token, lifetime) = login.await?;
         let usable = lifetime.map_or(Duration::MAX, |lifetime| lifetime - EXPIRY_MARGIN.min(lifetime / 2));
         *held = Some((token.clone(), now.saturating_add(usable)));

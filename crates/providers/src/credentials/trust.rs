@@ -74,7 +74,7 @@ impl CaProvider {
     }
 }
 
-/// PEM, or base64 of PEM once more.
+/// Returns the PEM in `bundle`, which may be base64-encoded up to twice.
 fn decode_bundle(bundle: &[u8]) -> Result<Vec<u8>, ProviderError> {
     const MARK: &[u8] = b"-----BEGIN CERTIFICATE-----";
     let is_pem = |text: &[u8]| text.windows(MARK.len()).any(|window| window == MARK);

@@ -1,6 +1,6 @@
 //! The access keys of a user of AWS IAM, or of a store with the same API.
 //!
-//! A revocation deactivates a key, which a person can reverse. The key is deleted when an issue needs its place.
+//! A revocation deactivates a key, which a person can reverse. The key is deleted when a new one needs its slot.
 
 use std::time::Duration;
 
@@ -24,7 +24,8 @@ const ID: &str = "access_key_id";
 const SECRET: &str = "secret_access_key";
 /// The keys that a user of AWS can have, including inactive ones.
 const SLOTS: usize = 2;
-/// How long AWS is given to spread a new key, before its check fails and again after that has passed.
+/// How long AWS may take to propagate a new key. It is allowed once before the key's check fails, and again after
+/// the check has passed.
 const SPREADING: SignedDuration = SignedDuration::from_secs(30);
 const SPREADING_POLL: Duration = Duration::from_secs(2);
 
@@ -115,7 +116,7 @@ impl Spec {
         Ok(Keys { cloud, administrator, user: &self.user })
     }
 
-    /// How much longer the key `id` may be rejected only because it is new.
+    /// Returns how much longer the key `id` may be rejected only because it is new.
     async fn spreading_time(&self, id: &[u8], context: &ProviderContext) -> Option<Duration> {
         let keys = active(&self.keys(context).await.ok()?).await.ok()?;
         let created = keys.iter().find(|it| it.id.as_bytes() == id)?.created()?;
@@ -141,7 +142,7 @@ impl GeneratorBackend for AccessKey {
             keys.delete(&inactive.id).await?;
         }
 
-        // Other stores have more slots, so only the server says when they are taken.
+        // Other stores than AWS have more slots, so only the server knows when all are taken.
         let (id, secret) = keys.create().await.map_err(|failure| match &*failure.code {
             "LimitExceeded" => context.caused_by(Cause::ServerFull, failure.error),
             _ => failure.error,
@@ -247,6 +248,7 @@ impl GeneratorBackend for AccessKey {
         if !spec.retire_original {
             return Ok(None);
         }
+
         let keys = spec.keys(context).await?;
         let administrator = keys.administrator.key().await?.id;
         let is_original = |id: &String| {
@@ -254,8 +256,9 @@ impl GeneratorBackend for AccessKey {
                 && id.as_bytes() != administrator.expose()
                 && target.values().any(|value| String::from_utf8_lossy(value.expose()).contains(id))
         };
+
         let original = active(&keys).await?.into_iter().map(|it| it.id).find(is_original);
-        // Nobody can use a key without its ID, so a search for that finds its holders.
+        // Nobody can use a key without its ID, so a search for the ID finds the key's holders.
         Ok(original
             .map(|id| Generated { state: Some(state_of(&id)), data: [(ID.to_owned(), id.into())].into() }))
     }

@@ -152,6 +152,7 @@ impl Spec {
         let form = [form, &[("service", self.registry.as_str())]].concat();
         let request = Request::post(format!("https://{}/oauth2/{endpoint}", self.registry)).form(&form);
         let response = http.send("GetToken", request.idempotent(true)).await?;
+
         let body: Json = response.json().unwrap_or_default();
         if !response.is_success() {
             return Err(response.error(body["errors"][0]["message"].as_str().unwrap_or_default()));
@@ -194,7 +195,8 @@ fn audiences(cloud: Cloud) -> Result<(&'static str, &'static str)> {
     })
 }
 
-/// A generator's author must not receive the operator's token by naming their own server as the registry.
+/// Rejects a registry outside Azure, so that a generator's author cannot receive the operator's token by naming
+/// their own server.
 fn require_azure_registry(host: &str) -> Result<()> {
     if REGISTRY_DOMAINS.iter().any(|domain| host.ends_with(domain)) {
         return Ok(());

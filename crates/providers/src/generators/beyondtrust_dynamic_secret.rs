@@ -11,7 +11,7 @@ use crate::https::segment;
 use crate::stores::beyondtrust_workload::{self, Client};
 use crate::stores::cloud::malformed;
 
-/// The generator.
+/// The `BeyondtrustWorkloadCredentialsDynamicSecret` generator.
 #[derive(Debug)]
 pub struct BeyondTrustDynamicSecret;
 

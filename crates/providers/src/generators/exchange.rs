@@ -12,10 +12,10 @@ use crate::stores::webhook::select;
 
 /// The shortest lifetime that the API server grants.
 const TOKEN_SECONDS: i64 = 600;
-/// A smaller number is a lifetime in seconds. As a Unix time, it would be before the year 2001.
+/// A number below this is a lifetime in seconds. As a Unix time, it would be before the year 2001.
 const EARLIEST_UNIX_TIME: f64 = 1e9;
 
-/// A token of `identity` that is of no use at the API server.
+/// Requests a token of `identity`. Fails if the API server would accept its audience.
 pub(super) async fn token(identity: &Identity, context: &ProviderContext) -> Result<SecretBytes> {
     let Identity { service_account: name, audience } = identity;
     let account = ServiceAccountSelector { name: name.clone(), ..ServiceAccountSelector::default() };
@@ -37,7 +37,8 @@ async fn api_audiences(account: &ServiceAccountSelector, context: &ProviderConte
     audiences.ok_or_else(|| config("cannot learn the API server's audiences, because its token names none"))
 }
 
-/// The end of the lifetime at `path` in the response to a request that was `sent` at that time. It is after `now`.
+/// Reads the expiry at `path` in a response. A lifetime counts from when the request was `sent`. Fails unless the
+/// expiry is after `now`.
 pub(super) fn expiry(body: &SecretBytes, path: &str, sent: Timestamp, now: Timestamp) -> Result<Timestamp> {
     let invalid = |problem: &str| ProviderError::Retryable(format!("coffer.dev/expires: {problem}"));
     let text = select::scalar(body, path).map_err(|error| error.context("coffer.dev/expires"))?;

@@ -2,7 +2,7 @@
 
 use coffer_types::time::Timestamp;
 
-/// A larger Unix time is in milliseconds. In seconds, it would be after the year 5000.
+/// A Unix time above this is in milliseconds. In seconds, it would be after the year 5000.
 const LATEST_SECOND: i64 = 100_000_000_000;
 
 /// Reads an RFC 3339 time, Unix time in seconds or milliseconds, or a date, which stands for its start in UTC.

@@ -65,6 +65,7 @@ impl GeneratorBackend for GithubAccessToken {
         let pem = pem.map_err(|error| error.context("error getting GH pem from secret"))?;
         let key =
             RsaKey::from_pem(pem.expose()).map_err(|error| error.context("error parsing RSA private key"))?;
+
         let base =
             if spec.url.is_empty() { "https://api.github.com" } else { spec.url.trim_end_matches('/') };
         let mut request = token_request(base, &spec.app, &spec.installation, &key, &**context.clock())?;
@@ -78,9 +79,11 @@ impl GeneratorBackend for GithubAccessToken {
         if !limits.is_empty() {
             request = request.json(&limits.into());
         }
+
         let response = context.http("GitHub", Options::default())?.send("CreateToken", request).await?;
         let response =
             expect(response, &[200, 201]).map_err(|error| error.context("error generating token"))?;
+
         let body: Json = response.json()?;
         let token =
             body["token"].as_str().filter(|token| !token.is_empty()).ok_or_else(|| response.malformed())?;

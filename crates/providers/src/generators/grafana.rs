@@ -74,7 +74,7 @@ impl From<LocalSecret> for SecretKeySelector {
     }
 }
 
-/// Upstream's format, so that either operator can delete the other's tokens.
+/// The record of a token, in upstream's format so that either operator can delete the other's tokens.
 #[derive(Deserialize, Serialize)]
 #[serde(rename_all = "camelCase")]
 struct State {
@@ -137,6 +137,7 @@ impl GeneratorBackend for Grafana {
                 success(api.send("CreateServiceAccount", request).await?)?.json()?
             }
         };
+
         let name = random::uuid(context.random().as_ref());
         let name = name.map_err(|error| ProviderError::Retryable(error.to_string()))?;
         let Token { id: token, key } = match api.create_token(id, &name, seconds_to_live).await {
@@ -146,6 +147,7 @@ impl GeneratorBackend for Grafana {
             }
             created => created?,
         };
+
         let data =
             SecretMap::from([("login".to_owned(), login.clone().into()), ("token".to_owned(), key.into())]);
         Ok(Generated {

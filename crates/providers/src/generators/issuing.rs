@@ -9,7 +9,7 @@ use serde::Deserialize;
 
 use crate::contract::{ProviderContext, ProviderError, Result};
 
-/// A restart of the operator begins the delay again, so a long one might never end.
+/// The longest delivery delay. A restart of the operator begins the delay again, so a long one might never end.
 const MAX_DELAY: Duration = Duration::from_secs(900);
 
 #[derive(Clone, Copy, Deserialize, JsonSchema)]
@@ -31,19 +31,20 @@ impl From<DeliveryDelay> for Duration {
     }
 }
 
-/// 128 bits in hexadecimal digits.
+/// Returns 128 random bits in hexadecimal digits.
 pub(super) fn random(context: &ProviderContext) -> Result<String> {
     let mut bytes = [0; 16];
     context.random().fill(&mut bytes).map_err(|error| ProviderError::Retryable(error.to_string()))?;
     Ok(HEXLOWER.encode(&bytes))
 }
 
-/// Its end satisfies the policies that ask for each class of characters.
+/// Generates a password. Its fixed ending satisfies the policies that require each class of characters.
 pub(super) fn password(context: &ProviderContext) -> Result<String> {
     Ok(random(context)? + "_aZ9")
 }
 
-/// Whether the search for holders can find `value`. Its `Needle::distinctive` skips one that is short or a word.
+/// Whether the search for a credential's holders can find `value`. That search (`Needle::distinctive`) skips a
+/// value that is short or looks like a word.
 pub(super) fn is_searchable(value: &[u8]) -> bool {
     let is_word = value.iter().all(u8::is_ascii_lowercase) || value.iter().all(u8::is_ascii_uppercase);
     value.len() >= if is_word { 16 } else { 8 }

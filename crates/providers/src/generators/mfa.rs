@@ -71,7 +71,7 @@ async fn seed(selector: &SecretKeySelector, context: &ProviderContext) -> Result
     })
 }
 
-/// RFC 4226, section 5.3.
+/// Computes a one-time password as in RFC 4226, section 5.3.
 fn hotp(seed: &SecretBytes, counter: i64, length: u8) -> String {
     let key = hmac::Key::new(hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY, seed.expose());
     let tag = hmac::sign(&key, &counter.to_be_bytes());

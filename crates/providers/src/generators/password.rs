@@ -18,7 +18,7 @@ const DEFAULT_SYMBOLS: &str = r#"~!@#$%^&*()_+`-={}|[]\:"<>?,./"#;
 /// The most characters in all passwords of one run.
 const LENGTH_LIMIT: usize = 65_536;
 const SYMBOL_LIMIT: usize = 1024;
-/// The price of one character: two random numbers.
+/// The budget steps that one character costs, for its two random numbers.
 const CHARACTER_STEPS: usize = 8;
 
 /// The Password generator.
@@ -97,14 +97,17 @@ impl Spec {
         if SYMBOL_LIMIT < self.symbol_characters.len() {
             return Err(config(format!("symbolCharacters may have at most {SYMBOL_LIMIT} bytes")));
         }
+
         let count = |given: Option<i64>| {
             given
                 .map_or(Ok(length / 4), usize::try_from)
                 .map_err(|_| config("digits and symbols must not be negative"))
         };
-        let (digits, symbols) = (count(self.digits)?, count(self.symbols)?);
+        let digits = count(self.digits)?;
+        let symbols = count(self.symbols)?;
         let letters = (length.checked_sub(digits.saturating_add(symbols)))
             .ok_or_else(|| config("number of digits and symbols must be less than total length"))?;
+
         let upper = ('A'..='Z').filter(|_| !self.no_upper);
         let characters =
             if self.symbol_characters.is_empty() { DEFAULT_SYMBOLS } else { &self.symbol_characters };

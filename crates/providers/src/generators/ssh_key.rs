@@ -14,7 +14,7 @@ use zeroize::Zeroizing;
 use crate::budget::Budget;
 use crate::contract::{Generated, GeneratorBackend, ProviderContext, Result, SecretMap, config};
 
-/// The price of an RSA key of 8192 bits, which can take a minute.
+/// The budget steps that an RSA key of 8192 bits costs. Generating one can take a minute.
 const LARGEST_STEPS: usize = 2_000_000;
 
 /// The SSHKey generator.
@@ -50,7 +50,7 @@ impl GeneratorBackend for SshKey {
 }
 
 impl Spec {
-    /// The price of the key, as in templates.
+    /// Returns the budget steps that generating the key costs, which are the same as in templates.
     fn steps(&self) -> usize {
         match (self.key_type.as_str(), self.key_size) {
             ("" | "rsa", None | Some(2048)) => 200_000,
@@ -112,7 +112,8 @@ fn ecdsa_pair(curve: &str, algorithm: &'static signature::EcdsaSigningAlgorithm)
 
 fn ed25519_pair() -> Option<KeypairData> {
     let pair = Ed25519KeyPair::generate().ok()?;
-    let (seed, public) = (pair.seed().ok()?.as_be_bytes().ok()?, pair.public_key().as_ref());
+    let seed = pair.seed().ok()?.as_be_bytes().ok()?;
+    let public = pair.public_key().as_ref();
     from_fields("ssh-ed25519", &[public, &Zeroizing::new([seed.as_ref(), public].concat())])
 }
 

@@ -18,7 +18,7 @@ use crate::json::{self, Numbers};
 use crate::stores::vault::lease::{self, Lease};
 use crate::stores::vault::{self, Api, Leases, kv};
 
-/// The generator.
+/// The `VaultDynamicSecret` generator.
 #[derive(Debug)]
 pub struct VaultDynamicSecret;
 
@@ -88,7 +88,9 @@ impl GeneratorBackend for VaultDynamicSecret {
             max_retries: max_retries.map(|count| count.try_into().unwrap_or(0)),
             interval: retry_interval.as_deref().map(crate::duration::parse).transpose().map_err(config)?,
         });
-        let (api, start) = (connect(&spec, Leases::Possible, &context).await?, context.clock().now());
+
+        let api = connect(&spec, Leases::Possible, &context).await?;
+        let start = context.clock().now();
         let result = match call(&api, &spec).await {
             Ok(Some(body)) if !body.is_empty() => issued(&api, &body, spec.result_type, start).await,
             Ok(_) if spec.allow_empty_response => Ok(Issued::default()),
@@ -166,7 +168,7 @@ async fn call(api: &Api, spec: &Spec) -> Result<Option<SecretBytes>> {
     let request = |method| api.request(method, &spec.path);
     match spec.method.as_str() {
         "" | "GET" => {
-            // A read can create a credential, so it is repeated only if the spec asks for that.
+            // A read can create a credential, so it is repeated only if the spec sets `maxRetries`.
             let mut request = request(Method::GET)?.execute_once(spec.retry_settings.max_retries.is_none());
             for (name, values) in &spec.get_parameters {
                 request = values.iter().fold(request, |request, value| request.query(name, value));

@@ -74,7 +74,8 @@ impl GeneratorBackend for Webhook {
 
 pub(super) fn selectors(secrets: &[TemplateSecret<LocalSecret>]) -> Vec<TemplateSecret<SecretKeySelector>> {
     Vec::from_iter(secrets.iter().map(|secret| {
-        let (name, key) = (secret.secret_ref.name.clone(), secret.secret_ref.key.clone());
+        let name = secret.secret_ref.name.clone();
+        let key = secret.secret_ref.key.clone();
         TemplateSecret {
             name: secret.name.clone(),
             secret_ref: SecretKeySelector { name, key, namespace: None },

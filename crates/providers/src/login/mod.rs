@@ -49,14 +49,14 @@ enum Service {
 #[derive(Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Credential {
-    /// Empty for a token.
+    /// The user's name, which is empty for a token.
     pub username: String,
     /// The password or token.
     pub password: SecretBytes,
 }
 
 impl Credential {
-    /// A token needs no `username`.
+    /// Creates a credential. For a token, `username` is empty.
     pub fn new(username: impl Into<String>, password: SecretBytes) -> Self {
         Self { username: username.into(), password }
     }
@@ -68,14 +68,14 @@ impl Credential {
 pub enum Outcome {
     /// The credential works.
     Accepted,
-    /// The server has refused the credential.
+    /// The server has rejected the credential, with this message.
     Rejected(String),
-    /// Nothing is known about the credential.
+    /// The attempt failed for this reason, which shows nothing about the credential.
     Unreachable(String),
 }
 
 impl Outcome {
-    /// Only [`ProviderError::Auth`] is a rejection.
+    /// Classifies the result of a login. Only [`ProviderError::Auth`] is a rejection.
     pub(crate) fn of<T>(result: Result<T>) -> Self {
         match result {
             Ok(_) => Self::Accepted,
@@ -89,9 +89,9 @@ impl Outcome {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Sessions {
-    /// Zero is no proof of disuse, because a client may connect only briefly.
+    /// The number of open sessions. Zero is no proof of disuse, because a client may connect only briefly.
     Count(u64),
-    /// Why the server could not say.
+    /// The sessions could not be counted, for this reason.
     Unknown(String),
 }
 
@@ -131,7 +131,7 @@ impl Target {
         matches!(self.0, Service::Https { .. })
     }
 
-    /// Makes one attempt, of at most 15 seconds.
+    /// Tries once to log in with `credential`. The connection may take at most 15 seconds.
     pub async fn try_login(&self, credential: &Credential, context: &ProviderContext) -> Outcome {
         match &self.0 {
             Service::Sql(database) => database.try_login(credential, context).await,

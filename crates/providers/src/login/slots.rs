@@ -1,4 +1,4 @@
-//! Limits the connections of this process to one database server, which the applications need more.
+//! Limits the connections of this process to one database server, to leave them for the applications.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};

@@ -21,7 +21,7 @@ use crate::https::escape;
 
 /// The most bytes that PostgreSQL may send on a connection, and MySQL in a packet.
 pub(super) const RESPONSE_LIMIT: usize = 1 << 20;
-/// A server that hangs must not keep all workers waiting for their turns.
+/// The longest wait for a connection slot, so that a server that hangs does not keep all workers waiting.
 const SLOT_TIMEOUT: Duration = Duration::from_secs(30);
 /// The login that [`Connection::require_rights`] names in its statements. It never exists for another session.
 #[cfg(any(feature = "postgresql", feature = "mysql"))]
@@ -68,7 +68,7 @@ pub(crate) struct Database {
     pub(crate) port: u16,
     pub(crate) name: String,
     pub(crate) tls: TlsMode,
-    /// PEM.
+    /// The PEM bundle of the CA that verifies the server, if one is given.
     pub(crate) authority: Option<Vec<u8>>,
 }
 
@@ -76,14 +76,15 @@ pub(crate) struct Database {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Role {
     Administrator,
-    /// The session is marked as Coffer's, so that no operator takes it for one of the application.
+    /// An application's login. The session is marked as Coffer's, so that no operator mistakes it for one of the
+    /// application.
     Application,
 }
 
 /// What a server says about a connection.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Identity {
-    /// Differs between two servers that have the same address.
+    /// A value that differs between two servers that have the same address.
     pub(crate) server: String,
     /// The user's name, as the list of sessions has it.
     pub(crate) user: String,
@@ -113,18 +114,18 @@ pub(crate) struct Grant<'a> {
     /// Builds the mark from the settings that have been copied.
     pub(crate) mark: &'a (dyn Fn(Vec<Copied>) -> String + Sync),
     pub(crate) progress: Progress,
-    /// For PostgreSQL.
+    /// For PostgreSQL, the role that the login acts as.
     pub(crate) role: &'a str,
     /// For PostgreSQL, the settings in the login's present mark.
     pub(crate) copied: &'a [Copied],
     /// For PostgreSQL, the login that this one replaces, or "".
     pub(crate) predecessor: &'a str,
     pub(crate) predecessor_copied: &'a [Copied],
-    /// For PostgreSQL.
+    /// For PostgreSQL, whether the password is sent hashed.
     pub(crate) password_format: PasswordFormat,
-    /// For MySQL. They consist of ASCII letters and blanks.
+    /// For MySQL, the privileges to grant. They consist of ASCII letters and blanks.
     pub(crate) privileges: &'a [String],
-    /// For MySQL.
+    /// For MySQL, whether the account gets `REQUIRE SSL`.
     pub(crate) requires_tls: bool,
 }
 
@@ -140,7 +141,7 @@ pub(crate) struct User {
 /// The operations on a [`User`]. An interruption never ends the password that is to stay.
 #[async_trait]
 pub(crate) trait TwoPasswords: Connection {
-    /// `host` is needed if several accounts have this name.
+    /// Reads the account `name`. `host` is needed if several accounts have this name.
     async fn user(&mut self, name: &str, host: Option<&str>) -> Result<Option<User>>;
 
     async fn read_mark(&mut self, name: &str) -> Result<Option<String>>;
@@ -152,13 +153,14 @@ pub(crate) trait TwoPasswords: Connection {
     async fn keep_only(&mut self, user: &User, hash: &SecretBytes) -> Result<()>;
 }
 
-/// Dropping a connection closes it.
+/// A connection to a database server. Dropping it closes it.
 #[async_trait]
 pub(crate) trait Connection: Send {
     /// Counts the sessions that others than Coffer have as `username`, or as the user that is logged in.
     async fn sessions(&mut self, username: Option<&str>) -> Result<u64>;
 
-    /// Precedes [`Self::list_sessions`]. It fails for an administrator who would not see the sessions of other users.
+    /// Prepares for [`Self::list_sessions`], and identifies the server and the user. Fails for an administrator who
+    /// would not see the sessions of other users.
     async fn begin_watch(&mut self, role: Role) -> Result<Identity>;
 
     /// The sessions of these users, each with its user.
@@ -189,7 +191,8 @@ pub(crate) trait Connection: Send {
 
     async fn commit(&mut self) -> Result<()>;
 
-    /// Returns warnings. An interruption leaves the login as it was, or disabled and marked.
+    /// Creates or enables the login of `grant`, and returns warnings. An interruption leaves the login as it was,
+    /// or disabled and marked.
     async fn enable(&mut self, grant: &Grant<'_>) -> Result<Vec<String>>;
 
     async fn disable(&mut self, username: &str) -> Result<()>;
@@ -216,7 +219,8 @@ impl Database {
         Ok(Self { engine, host: host.to_owned(), port, name, tls: TlsMode::default(), authority: None })
     }
 
-    /// A public CA signs certificates for anybody, so `verify-ca` needs a given one.
+    /// Whether the server's certificate may have any name. A public CA signs certificates for anybody, so
+    /// `verify-ca` allows that only with a given CA.
     pub(super) fn accepts_any_name(&self) -> bool {
         self.tls == TlsMode::VerifyCa && self.authority.is_some()
     }
@@ -244,7 +248,7 @@ impl Database {
         Outcome::of(self.with_deadline(context, self.connect(credential, Role::Application, context)).await)
     }
 
-    /// A refusal of `credential` is [`ProviderError::Auth`]. Call it within [`Self::with_deadline`].
+    /// Logs in. A rejection of `credential` is [`ProviderError::Auth`]. Call it within [`Self::with_deadline`].
     pub(crate) async fn connect(
         &self,
         credential: &Credential,
@@ -254,6 +258,7 @@ impl Database {
         if credential.username.is_empty() || credential.username.contains('\0') {
             return Err(config("the user name is empty or has a NUL character"));
         }
+
         let addresses = context.network().addresses(&self.host, self.port).await;
         let addresses = addresses.map_err(|error| match error.kind() {
             std::io::ErrorKind::PermissionDenied => {
@@ -261,6 +266,7 @@ impl Database {
             }
             _ => failure(&error),
         })?;
+
         match (self.engine, addresses, role) {
             #[cfg(feature = "postgresql")]
             (Engine::Postgresql, addresses, _) => {
@@ -275,7 +281,7 @@ impl Database {
         }
     }
 
-    /// Gives `work` one of the server's slots and a deadline, and its error the address.
+    /// Runs `work` in one of the server's connection slots and within the deadline. An error names the server.
     pub(crate) async fn with_deadline<T>(
         &self,
         context: &ProviderContext,
@@ -293,7 +299,8 @@ impl Database {
         self.without_slot(context, work).await
     }
 
-    /// Gives `work` a deadline, and its error the address. A client may panic on a response that it does not support.
+    /// Runs `work` within the deadline. An error names the server. A panic becomes an error, because a client may
+    /// panic on a response that it does not support.
     pub(super) async fn without_slot<T>(
         &self,
         context: &ProviderContext,
@@ -333,7 +340,7 @@ fn unsupported_response(panic: &(dyn Any + Send)) -> ProviderError {
     failure(&"the server's response is not supported")
 }
 
-/// A server chooses part of the text, so it is cut to one short line.
+/// Creates a retryable error. A server chooses part of the message, so it is cut to one short line.
 pub(super) fn failure(why: &dyn fmt::Display) -> ProviderError {
     ProviderError::Retryable(why.to_string().chars().filter(|it| !it.is_control()).take(300).collect())
 }

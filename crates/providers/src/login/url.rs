@@ -22,6 +22,7 @@ pub(super) fn parse(url: &str) -> Result<(Service, Option<Credential>)> {
         }
         _ => return Err(config("the URL must start with postgresql://, mysql:// or https://")),
     };
+
     let (user, rest) = rest.rsplit_once('@').unwrap_or(("", rest));
     if user.contains(['/', '?']) {
         return Err(config("the URL has a \"/\", \"?\" or \"@\" that must be percent-encoded"));
@@ -32,6 +33,7 @@ pub(super) fn parse(url: &str) -> Result<(Service, Option<Credential>)> {
         Some((host, port)) => (host, Some(port.parse().map_err(|_| config("the URL has an invalid port"))?)),
         None => (address, None),
     };
+
     let mut database = Database::new(engine, host, port, decode(name)?)?;
     // The other parameters are for the application's driver.
     for (key, value) in form_urlencoded::parse(query.as_bytes()) {
@@ -49,6 +51,7 @@ pub(super) fn parse(url: &str) -> Result<(Service, Option<Credential>)> {
             };
         }
     }
+
     let (username, password) = user.split_once(':').unwrap_or((user, ""));
     let credential = Credential::new(decode(username)?, decode(password)?.into());
     Ok((Service::Sql(database), (!user.is_empty()).then_some(credential)))

@@ -27,7 +27,7 @@ const MAX_TEXT: usize = 64;
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Session {
-    /// No other open session has it, but a later one may.
+    /// The server's ID of the session. No other open session has it, but a later one may.
     pub id: u64,
     /// Who has opened it.
     pub origin: Origin,
@@ -38,7 +38,7 @@ pub struct Session {
 }
 
 impl Session {
-    /// The client chooses the texts, so they are cut to one short line.
+    /// Creates a session. The client chooses `address` and `application`, so they are cut to one short line.
     pub fn new(id: u64, origin: Origin, address: &str, application: &str) -> Self {
         let printable = |text: &str| text.chars().filter(|it| !it.is_control()).take(MAX_TEXT).collect();
         Self { id, origin, address: printable(address), application: printable(application) }
@@ -62,9 +62,9 @@ pub enum Origin {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct SessionList {
-    /// Those of the watched login.
+    /// The sessions of the watched login.
     pub watched: Vec<Session>,
-    /// Those of the logins that have replaced it.
+    /// The sessions of the logins that have replaced the watched one.
     pub successors: Vec<Session>,
 }
 
@@ -84,7 +84,8 @@ struct Sample {
 /// The watched users, each with the number of its watches.
 type Users = Arc<Mutex<BTreeMap<String, usize>>>;
 
-/// The lists of one connection. It has no task: whichever watch needs the next list first drives the connection.
+/// One connection that lists sessions for several watches. It has no task: whichever watch needs the next list
+/// first drives the connection.
 struct Feed {
     users: Users,
     progress: tokio::sync::Mutex<Progress>,
@@ -92,14 +93,15 @@ struct Feed {
 }
 
 struct Progress {
-    /// A stream keeps its pending query if the watch that has begun it is dropped.
+    /// The lists. As a stream, it keeps its pending query if the watch that has begun it is dropped.
     samples: BoxStream<'static, Result<Sample>>,
     count: u64,
-    /// An error is final.
+    /// The latest list, or the error that has ended the feed.
     last: Option<Result<Arc<Sample>>>,
 }
 
-/// Two databases behind one pooler can be on different servers, so the address alone does not identify a feed.
+/// The host, port and identity of a feed. Two databases behind one pooler can be on different servers, so the
+/// address alone does not suffice.
 type FeedKey = (String, u16, Identity);
 
 static FEEDS: Mutex<BTreeMap<FeedKey, Weak<Feed>>> = Mutex::new(BTreeMap::new());

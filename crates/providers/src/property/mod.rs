@@ -25,8 +25,9 @@ const MAX_DEPTH: usize = 128;
 const MAX_WORK: usize = 128 << 20;
 /// The work that one step of a reconcile's budget pays for.
 pub(crate) const WORK_PER_STEP: usize = 32;
-/// The work of writing one byte and of visiting one element. These also bound memory.
+/// The work of writing one byte. It also bounds memory.
 const WRITE: usize = 4;
+/// The work of visiting one element. It also bounds memory.
 const ELEMENT: usize = 64;
 
 /// The value at `path` as gjson's `String()` prints it; `None` when there is none.
@@ -37,6 +38,7 @@ pub fn get(text: &str, path: &str) -> Result<Option<String>, ProviderError> {
     if MAX_PATH < path.len() {
         return Err(ProviderError::Config(format!("property is longer than {MAX_PATH} bytes")));
     }
+
     let meter = crate::budget::meter();
     let allowed = MAX_WORK.min(meter.steps_left() * WORK_PER_STEP);
     let work = Cell::new(allowed);
@@ -46,6 +48,7 @@ pub fn get(text: &str, path: &str) -> Result<Option<String>, ProviderError> {
     let found = found.map_err(|Exceeded| {
         ProviderError::Config(format!("property {path:?} exceeds the limit on depth or work"))
     })?;
+
     if found.is_empty() && crate::absence::is_reported() {
         meter.spend(text.len() / WORK_PER_STEP)?;
         if !is_object_or_array(text) {
@@ -162,7 +165,9 @@ mod tests {
     #[test]
     fn generated_paths_match_gjson() {
         let file = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/gjson.jsonl");
-        let (mut document, mut count, mut wrong) = (String::new(), 0, Vec::new());
+        let mut document = String::new();
+        let mut count = 0;
+        let mut wrong = Vec::new();
         for line in std::fs::read_to_string(file).unwrap().lines() {
             let record: serde_json::Value = serde_json::from_str(line).unwrap();
             let Some(path) = record["in"].as_str() else {

@@ -7,7 +7,7 @@ use serde_json::value::RawValue;
 use super::scan::{self, children, first};
 use super::{Budget, Limited, pretty, select};
 
-/// Receives the current JSON and the argument.
+/// A modifier's function, which receives the current JSON and the modifier's argument.
 type Modifier = fn(Budget<'_>, &str, &str) -> Limited;
 
 /// The modifier that `path` starts with, and the text after its name. An unknown name is an ordinary key.
@@ -103,7 +103,8 @@ fn values(budget: Budget<'_>, json: &str, _: &str) -> Limited {
 
 fn flatten(budget: Budget<'_>, json: &str, argument: &str) -> Limited {
     let Some(items) = first(json).strip_prefix('[') else { return Ok(json.to_owned()) };
-    let (deep, mut list) = (flag(argument, "deep"), String::new());
+    let deep = flag(argument, "deep");
+    let mut list = String::new();
     for item in scan::items(items) {
         let is_array = item.starts_with('[');
         let item = if is_array && deep {
@@ -116,7 +117,8 @@ fn flatten(budget: Budget<'_>, json: &str, argument: &str) -> Limited {
     Ok(format!("[{list}]"))
 }
 
-/// A repeated key keeps its first position and its last value.
+/// Implements `@join`, which merges an array of objects. A repeated key keeps its first position and its last
+/// value.
 fn join(budget: Budget<'_>, json: &str, argument: &str) -> Limited {
     if !first(json).starts_with('[') {
         return Ok(json.to_owned());
@@ -126,7 +128,9 @@ fn join(budget: Budget<'_>, json: &str, argument: &str) -> Limited {
     if flag(argument, "preserve") {
         return Ok(format!("{{{}}}", objects.map(contents).collect::<Vec<_>>().join(",")));
     }
-    let (mut members, mut positions) = (Vec::<(&str, &str)>::new(), HashMap::new());
+
+    let mut members = Vec::<(&str, &str)>::new();
+    let mut positions = HashMap::new();
     for object in objects {
         for (key, value) in children(budget, object)? {
             let position = *positions.entry(scan::display(key)).or_insert(members.len());

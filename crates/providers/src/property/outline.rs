@@ -30,7 +30,7 @@ pub struct Outline {
 }
 
 impl Outline {
-    /// It parses nothing yet.
+    /// Wraps `document`. It is parsed only when an excerpt needs it.
     pub fn new(document: Document) -> Self {
         Self { document, objects: Mutex::default() }
     }

@@ -14,7 +14,7 @@ pub(super) enum Rest<'p> {
 }
 
 impl<'p> Rest<'p> {
-    /// `text` starts with the separator. A dot before a modifier or a multipath acts as a pipe.
+    /// Parses `text`, which starts with the separator. A dot before a modifier or a multipath acts as a pipe.
     pub(super) fn new(text: &'p str) -> Self {
         match Self::literal(text) {
             Self::Dot(path) if path.starts_with(['[', '{']) || modifiers::find(path).is_some() => {
@@ -38,9 +38,11 @@ pub(super) fn step(path: &str) -> (&str, &str) {
     path.split_at(path.find(['.', '|']).unwrap_or(path.len()))
 }
 
-/// The name of a member without its escapes, and whether it has a wildcard.
+/// Splits off the first step as a member's name. Returns it without its escapes, whether it has a wildcard, and the
+/// rest of the path.
 pub(super) fn name(path: &str) -> (String, bool, Rest<'_>) {
-    let (mut name, mut wild) = (String::new(), false);
+    let mut name = String::new();
+    let mut wild = false;
     let mut characters = path.char_indices();
     while let Some((at, character)) = characters.next() {
         wild |= matches!(character, '*' | '?');
@@ -88,7 +90,10 @@ pub(super) fn pipe_offset(path: &str) -> Option<usize> {
 /// The names and paths of `[a,b]` or `{"name":a,b}`, and the text after it.
 pub(super) fn selectors(path: &str) -> Option<(Vec<(&str, &str)>, &str)> {
     let mut selectors = Vec::new();
-    let (mut depth, mut start, mut name, mut in_modifier) = (1, 1, None, false);
+    let mut depth = 1;
+    let mut start = 1;
+    let mut name = None;
+    let mut in_modifier = false;
     for (at, byte) in syntax(path).skip(1) {
         match byte {
             b'@' => in_modifier |= path[..at].ends_with(['.', '|']),

@@ -53,11 +53,13 @@ impl Printer {
             self.out.push_str(&line);
             return Ok(());
         }
+
         let is_object = scan::kind(raw) == Kind::Object;
         let mut children = scan::children(budget, raw)?;
         if self.sorted && is_object {
             children.sort_by_cached_key(|(key, value)| (scan::display(key), *value));
         }
+
         let inner = [margin, &self.indent].concat();
         self.out.push_str(&raw[..1]);
         for (index, (key, value)) in children.iter().enumerate() {

@@ -14,9 +14,10 @@ pub(super) struct Query<'p> {
 }
 
 impl<'p> Query<'p> {
-    /// `text` starts with `#(` or `#[`. Also returns the text after the query.
+    /// Parses the query at the start of `text`, which is `#(` or `#[`. Also returns the text after the query.
     pub(super) fn parse(text: &'p str) -> Option<(Self, &'p str)> {
-        let (mut depth, mut comparison) = (1, None);
+        let mut depth = 1;
+        let mut comparison = None;
         let (end, _) = path::syntax(text).skip(2).find(|(at, byte)| {
             match byte {
                 b'!' | b'=' | b'<' | b'>' | b'%' if depth == 1 => comparison = comparison.or(Some(*at)),
@@ -26,6 +27,7 @@ impl<'p> Query<'p> {
             }
             depth == 0
         })?;
+
         let (path, test) = text[2..end].split_at(comparison.unwrap_or(end) - 2);
         let operator = ["==", "!=", "!%", "<=", ">=", "=", "<", ">", "%", ""]
             .into_iter()
@@ -78,9 +80,10 @@ impl<'p> Query<'p> {
     }
 }
 
-/// `*` matches any text, `?` any character, and `\` escapes either.
+/// Whether `text` matches `pattern`, in which `*` matches any text, `?` any character, and `\` escapes either.
 pub(super) fn is_like(budget: Budget<'_>, text: &str, pattern: &str) -> Limited<bool> {
-    let (mut text, mut pattern) = (text.chars(), pattern.chars());
+    let mut text = text.chars();
+    let mut pattern = pattern.chars();
     let mut after_star = None;
     loop {
         budget.spend(4)?;

@@ -46,7 +46,8 @@ pub(super) fn string_length(text: &[u8]) -> Option<usize> {
 
 /// The length up to the bracket that closes the first byte, or all of `text`.
 pub(super) fn group_length(text: &[u8]) -> usize {
-    let (mut at, mut depth) = (1, 1);
+    let mut at = 1;
+    let mut depth = 1;
     while at < text.len() && 0 < depth {
         match text[at] {
             b'"' => at += string_length(&text[at..]).unwrap_or(text.len()) - 1,
@@ -102,7 +103,8 @@ pub(super) fn members(rest: &str) -> impl Iterator<Item = (&str, &str)> {
     pairs(rest, Some('}'))
 }
 
-/// Without `close`, continues through any further objects, as gjson's modifiers do on JSON lines.
+/// Iterates over quoted keys and their values up to `close`. Without one, it continues through any further objects,
+/// as gjson's modifiers do on JSON lines.
 pub(super) fn pairs(mut rest: &str, close: Option<char>) -> impl Iterator<Item = (&str, &str)> {
     std::iter::from_fn(move || {
         rest = &rest[rest.find(|c: char| c == '"' || Some(c) == close)?..];
@@ -162,7 +164,8 @@ pub(super) fn quote(text: &str) -> String {
     quoted
 }
 
-/// As in gjson, a string with escapes ends at the first invalid escape or control character.
+/// Decodes the escapes of a JSON string. As in gjson, a string with escapes ends at the first invalid escape or
+/// control character.
 fn unescape(text: &str) -> Cow<'_, str> {
     if !text.contains('\\') {
         return text.into();

@@ -23,6 +23,7 @@ pub(super) fn get(budget: Budget<'_>, json: &str, path: &str) -> Limited {
             malformed => path = malformed.unwrap_or_default().1,
         }
     }
+
     let mut search = Search::default();
     match path.strip_prefix("..") {
         Some(path) => search.array(nested, json, path)?,
@@ -71,7 +72,7 @@ fn multipath(budget: Budget<'_>, json: &str, is_object: bool, selectors: &[(&str
 #[derive(Default)]
 struct Search<'p> {
     found: String,
-    /// Set once the search reaches the pipe. It then runs even if nothing was found.
+    /// The path after the pipe, once the search has reached it. That path then runs even if nothing was found.
     pipe: Option<&'p str>,
 }
 
@@ -121,7 +122,8 @@ impl<'p> Search<'p> {
         let rest = self.reach(if step.contains('#') { Rest::literal(after) } else { Rest::new(after) });
         self.found = match (step, rest) {
             ("#", Rest::Dot(path)) => {
-                let (path, mut list) = (self.before_pipe(path), String::new());
+                let path = self.before_pipe(path);
+                let mut list = String::new();
                 scan::items(items)
                     .try_for_each(|item| budget.push(&mut list, "", &get(budget, item, path)?))?;
                 format!("[{list}]")
@@ -139,7 +141,9 @@ impl<'p> Search<'p> {
     fn query(&mut self, budget: Budget<'_>, items: &str, path: &'p str) -> Limited<bool> {
         let (query, after) = Query::parse(path).unwrap_or_default();
         let rest = self.reach(Rest::literal(path::step(after).1));
-        let (all, mut list) = (after.starts_with('#'), String::new());
+        let all = after.starts_with('#');
+        let mut list = String::new();
+
         for item in scan::items(items) {
             budget.spend(after.len())?;
             if !query.accepts(budget, item)? {

@@ -15,7 +15,8 @@ use crate::contract::{Cause, ProviderContext, ProviderError, Result, Validation}
 /// Codes that AWS sends with status 400 instead of 429.
 const THROTTLED: [&str; 4] =
     ["Throttling", "ThrottlingException", "ThrottledException", "TooManyRequestsException"];
-/// Other codes that it sends with status 400 for a request that it did not execute, and that may succeed later.
+/// Other error codes that AWS sends with status 400 for a request that it did not execute, and that may succeed
+/// later.
 const TRANSIENT: [&str; 2] = ["TooManyUpdates", "IDPCommunicationError"];
 /// Codes after which the cached key is dropped.
 const STALE_KEY: [&str; 4] =
@@ -64,6 +65,7 @@ impl Api {
             .header("content-type", "application/x-amz-json-1.1")
             .header("x-amz-target", format!("{}.{action}", self.service.target))
             .body(input.to_string());
+
         let key = self.session.key().await?;
         let request = Request::from(key.sign(request, self.service, self.session.region()).await?)
             .label(format!("{}:{action}", self.service.name))
@@ -72,6 +74,7 @@ impl Api {
         if response.is_success() {
             return Ok(response);
         }
+
         let mut failure = Failure::of(&response);
         // AWS authorizes only requests whose signature is valid.
         if failure.code.starts_with("AccessDenied") {
@@ -145,7 +148,7 @@ impl Pages<'_> {
 impl Failure {
     pub(super) fn of(response: &Response) -> Self {
         let Detail { code, message } = Detail::parse(&response.body).unwrap_or_default();
-        // A signature error goes on to quote the whole signed request.
+        // The later lines of a signature error quote the whole signed request.
         let message = message.lines().next().unwrap_or_default();
         let error = response.error(format!("{code}: {message}").trim_matches([':', ' ']));
         let error = match code.as_str() {
@@ -180,7 +183,7 @@ struct Detail {
     message: String,
 }
 
-/// Some services wrap `Error` in `Errors`, and in S3 it is the root.
+/// An error response in XML. Some services wrap `Error` in `Errors`, and in S3 it is the root.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct XmlFailure {

@@ -12,7 +12,7 @@ use crate::client::{Request, Response};
 use crate::contract::{ProviderContext, Result};
 use crate::login::Outcome;
 
-/// The codes with which STS and S3 refuse a key.
+/// The error codes with which STS and S3 reject a key.
 const REJECTED: [&str; 3] = ["InvalidClientTokenId", "InvalidAccessKeyId", "SignatureDoesNotMatch"];
 /// The most pages that are read of one list. IAM may truncate even a list of two keys.
 const MAX_PAGES: usize = 20;
@@ -26,7 +26,7 @@ pub(crate) struct Cloud<'a> {
     pub(crate) authority: Option<Vec<u8>>,
 }
 
-/// The URLs of a compatible store.
+/// The URLs of an IAM-compatible object store.
 #[derive(Clone, Copy)]
 pub(crate) struct Store<'a> {
     pub(crate) iam: &'a str,
@@ -124,7 +124,7 @@ impl Cloud<'_> {
     }
 }
 
-/// A web interface returns its page for any key.
+/// Fails unless the response has the XML element `name`. A web interface would return its page for any key.
 fn require_element(response: &Response, name: &str) -> Result<(), Failure> {
     let is_present = String::from_utf8_lossy(response.body.expose()).contains(&format!("<{name}"));
     is_present.then_some(()).ok_or_else(|| response.malformed().into())
@@ -164,7 +164,7 @@ impl Keys<'_> {
         }
     }
 
-    /// Returns the ID and the secret.
+    /// Creates an access key for the user, and returns its ID and its secret.
     pub(crate) async fn create(&self) -> Result<(String, String), Failure> {
         #[derive(Deserialize)]
         #[serde(rename_all = "PascalCase")]
@@ -191,7 +191,7 @@ impl Keys<'_> {
         self.call("DeleteAccessKey", &[("UserName", self.user), ("AccessKeyId", id)]).await.map(drop)
     }
 
-    /// `None` if the key was never used, or the server does not say.
+    /// Returns when the key `id` was last used. `None` if it never was, or the server does not report it.
     pub(crate) async fn last_use(&self, id: &str) -> Option<Timestamp> {
         #[derive(Deserialize)]
         #[serde(rename_all = "PascalCase")]

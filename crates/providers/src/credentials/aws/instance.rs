@@ -14,7 +14,7 @@ use crate::https::segment;
 pub(super) struct Instance {
     http: HttpClient,
     base: String,
-    /// `None` for IMDSv1.
+    /// The session token, or `None` for IMDSv1.
     token: Option<SecretBytes>,
 }
 
@@ -30,28 +30,31 @@ struct RoleCredentials {
 impl Instance {
     /// Starts an IMDSv2 session or, like the SDK for Go, falls back to IMDSv1.
     pub(super) async fn connect(context: &ProviderContext) -> Result<Self> {
-        let is =
+        let is_set_to =
             |name, wanted| context.variable(name).is_some_and(|value| value.eq_ignore_ascii_case(wanted));
         let http = metadata_client(context, Service::STS.label)?;
-        if is("AWS_EC2_METADATA_DISABLED", "true") {
+        if is_set_to("AWS_EC2_METADATA_DISABLED", "true") {
             return Err(ProviderError::Auth("instance metadata is disabled".to_owned()));
         }
+
         let base = match context.variable("AWS_EC2_METADATA_SERVICE_ENDPOINT") {
             Some(base) => base.trim_end_matches('/'),
-            None if is("AWS_EC2_METADATA_SERVICE_ENDPOINT_MODE", "IPv6") => "http://[fd00:ec2::254]",
+            None if is_set_to("AWS_EC2_METADATA_SERVICE_ENDPOINT_MODE", "IPv6") => "http://[fd00:ec2::254]",
             None => "http://169.254.169.254",
         };
+
         let request = Request::new(Method::PUT, format!("{base}/latest/api/token"))
             .header("content-length", "0")
             .header("x-aws-ec2-metadata-token-ttl-seconds", "60")
             .idempotent(true);
         let response = http.send("GetMetadata", request).await;
+
         // With a hop limit of 1, the response to this request never reaches a pod.
         let lacks_sessions = match &response {
             Ok(response) => matches!(response.status, 403..=405),
             Err(_) => true,
         };
-        let token = match lacks_sessions && !is("AWS_EC2_METADATA_V1_DISABLED", "true") {
+        let token = match lacks_sessions && !is_set_to("AWS_EC2_METADATA_V1_DISABLED", "true") {
             true => None,
             false => Some(response?.success()?.body),
         };
@@ -70,6 +73,7 @@ impl Instance {
         let role = role.ok_or_else(|| ProviderError::Auth("the instance has no role".to_owned()))?;
         let request = format!("{ROLES}{}", role_segment(role)?);
         let response = self.read("GetCredentials", &request).await?;
+
         let found: RoleCredentials = response.json()?;
         let expiry: Timestamp = found.expiration.parse().map_err(|_| response.malformed())?;
         Ok(AccessKey {

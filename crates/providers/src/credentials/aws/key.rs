@@ -17,7 +17,7 @@ pub(crate) struct AccessKey {
     pub id: SecretBytes,
     pub secret: SecretBytes,
     pub session_token: Option<SecretBytes>,
-    /// In Unix seconds.
+    /// The expiry of temporary credentials, in Unix seconds.
     pub expiry: Option<i64>,
 }
 
@@ -80,6 +80,7 @@ impl AccessKey {
             session_token: session_token.filter(|token| !token.is_empty()).map(str::to_owned),
             expires_in: None,
         };
+
         let (mut parts, body) = request.build()?.into_parts();
         let library = reqsign::signing_context();
         let signing = async {

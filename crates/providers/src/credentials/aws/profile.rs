@@ -81,6 +81,7 @@ impl Chain {
                 profiles.add(&String::from_utf8_lossy(content.expose()), file == "config");
             }
         }
+
         match context.variable("AWS_PROFILE").or_else(|| context.variable("AWS_DEFAULT_PROFILE")) {
             None if !profiles.0.contains_key("default") => Ok(Self { base: Base::Host, roles: Vec::new() }),
             name => profiles.chain(name.unwrap_or("default"), context),
@@ -89,8 +90,11 @@ impl Chain {
 }
 
 impl Profiles {
+    /// Parses one INI file, and adds its settings to the profiles. In the `config` file, a section's name starts
+    /// with `profile`, except for `default`.
     fn add(&mut self, content: &str, is_config: bool) {
-        let (mut section, mut block_indent) = (None, None);
+        let mut section = None;
+        let mut block_indent = None;
         for raw in content.trim_start_matches('\u{feff}').lines() {
             let line = without_comment(raw).trim();
             let indent = raw.len() - raw.trim_start().len();
@@ -100,7 +104,8 @@ impl Profiles {
                     name if !is_config || name == ["default"] => Some(name.join(" ")),
                     _ => None,
                 };
-                (section, block_indent) = (name.map(|name| self.0.entry(name).or_default()), None);
+                section = name.map(|name| self.0.entry(name).or_default());
+                block_indent = None;
             } else if let (Some(profile), Some((key, value))) = (&mut section, line.split_once(['=', ':']))
                 // A setting without a value opens a block of more deeply indented settings for one service.
                 && block_indent.is_none_or(|outer| indent <= outer)
@@ -116,13 +121,16 @@ impl Profiles {
 
     /// Follows `source_profile` from the profile `selected` to one that has credentials.
     fn chain(&self, selected: &str, context: &ProviderContext) -> Result<Chain> {
-        let (mut name, mut roles, mut visited) = (selected.to_owned(), Vec::new(), Vec::new());
+        let mut name = selected.to_owned();
+        let mut roles = Vec::new();
+        let mut visited = Vec::new();
         loop {
             let invalid = |cause: &str| invalid(&name, cause);
             let profile = self.0.get(&name).ok_or_else(|| {
                 invalid("does not exist; check its name, AWS_CONFIG_FILE and AWS_SHARED_CREDENTIALS_FILE")
             })?;
             let key = profile.key().map_err(invalid)?;
+
             // The key of a source profile is used without that profile's role.
             if let Some(key) = key.clone().filter(|_| !visited.is_empty()) {
                 return Ok(Chain { base: Base::Key(key), roles });
@@ -130,6 +138,7 @@ impl Profiles {
             if visited.contains(&name) {
                 return Err(invalid("is part of a source_profile cycle"));
             }
+
             let role = profile.role();
             let unsupported = UNSUPPORTED.into_iter().find(|setting| profile.0.contains_key(*setting));
             if let Some(setting) = unsupported.filter(|_| key.is_none() || role.is_some()) {
@@ -138,6 +147,7 @@ impl Profiles {
                      or a role with credential_source"
                 )));
             }
+
             let [source_profile, source, token_file] =
                 ["source_profile", "credential_source", "web_identity_token_file"]
                     .map(|key| profile.text(key));
@@ -207,7 +217,7 @@ fn credential_source(source: &str, context: &ProviderContext) -> Result<Base, &'
     }
 }
 
-/// A comment starts with `#` or `;` at the start of the line or after white space.
+/// Removes a line's comment, which starts with `#` or `;` at the start of the line or after white space.
 fn without_comment(line: &str) -> &str {
     let mut marks = line.match_indices(['#', ';']).map(|(offset, _)| &line[..offset]);
     marks.find(|before| before.is_empty() || before.ends_with([' ', '\t'])).unwrap_or(line)

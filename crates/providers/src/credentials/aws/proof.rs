@@ -25,6 +25,7 @@ pub(crate) async fn vault_login(
     if identity.region.is_empty() {
         identity.region = GLOBAL_REGION.to_owned();
     }
+
     let session = Session::open(context, identity).await?;
     let region = session.region();
     let url = if region == GLOBAL_REGION {
@@ -32,10 +33,12 @@ pub(crate) async fn vault_login(
     } else {
         Service::STS.url(region)
     };
+
     let mut request = Request::post(&url).form(&[ACTION, sts::VERSION]);
     if !server_id.is_empty() {
         request = request.header("x-vault-aws-iam-server-id", server_id);
     }
+
     let signed = session.key().await?.sign(request, Service::STS, region).await?;
     let headers: Json = headers(&signed).map(|(name, value)| (name, json!([value]))).collect();
     Ok(json!({
@@ -73,6 +76,7 @@ pub(crate) async fn google_subject_token(
         (None, None) => (AccessKey::from_instance(context).await?, instance_region(context).await?),
     };
     check_region(&region)?;
+
     let endpoint = Service::STS.url(&region);
     let url = format!("{}?Action={}&Version={}", endpoint.trim_end_matches('/'), ACTION.1, sts::VERSION.1);
     let request = Request::post(&url).header("x-goog-cloud-target-resource", audience);

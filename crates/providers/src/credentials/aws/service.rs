@@ -38,7 +38,7 @@ impl Partition {
         others.into_iter().find(|it| region.starts_with(it.prefix)).unwrap_or(Self::STANDARD)
     }
 
-    /// What IAM's host name has in the place of a region.
+    /// Returns the part of IAM's host name that replaces the region, if there is one.
     fn iam_location(self, fips: bool, dual_stack: bool) -> Option<&'static str> {
         match (self, fips, dual_stack) {
             (Self::GOV, ..) => Some("us-gov"),

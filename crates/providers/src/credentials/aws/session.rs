@@ -32,7 +32,7 @@ pub(crate) struct Identity {
 }
 
 impl Identity {
-    /// That of a generator. Unlike in stores, `secretRef` takes precedence over `jwt`.
+    /// Returns the identity of a generator. Unlike in stores, `secretRef` takes precedence over `jwt`.
     pub(crate) fn of_generator(auth: Auth, region: String, role: String) -> Self {
         let jwt = auth.jwt.filter(|_| auth.secret_ref.is_none());
         Self { region, role, jwt, secret_ref: auth.secret_ref, ..Self::default() }
@@ -51,7 +51,7 @@ pub(crate) struct Session {
     /// The content of `AWS_CA_BUNDLE`, which replaces the system's roots.
     pub(super) authority: Option<Vec<u8>>,
     identity: Identity,
-    /// The ARN of the role that the last login has assumed last.
+    /// The ARN of the final role that the last login assumed.
     role: Mutex<Option<String>>,
 }
 
@@ -65,6 +65,7 @@ impl Session {
             identity.region = region?.to_owned();
         }
         check_region(&identity.region)?;
+
         let session = Self {
             context: with_max_attempts(context)?,
             keys: TokenCache::new(context.clock().clone()),
@@ -86,7 +87,7 @@ impl Session {
         sts::credentials(self, Some(&self.key().await?), "GetSessionToken", parameters).await
     }
 
-    /// The ARN of the role that its key belongs to, if it has assumed one.
+    /// Returns the ARN of the role that the session's key belongs to, if it has assumed one.
     pub(crate) fn role(&self) -> Option<String> {
         self.role.lock().clone()
     }
@@ -127,11 +128,13 @@ impl Session {
         let account = self.context.service_account(selector).await?;
         let annotation = |name: &str| account.annotations.get(name).filter(|value| !value.is_empty());
         let Some(role) = annotation("eks.amazonaws.com/role-arn") else {
-            let (name, namespace) = (&selector.name, self.context.namespace(selector.namespace.as_deref())?);
+            let name = &selector.name;
+            let namespace = self.context.namespace(selector.namespace.as_deref())?;
             return Err(config(format!(
                 "an IAM role must be associated with service account {name} (namespace: {namespace})"
             )));
         };
+
         let audience = annotation("eks.amazonaws.com/audience").map_or("sts.amazonaws.com", String::as_str);
         let audiences = [&[audience.to_owned()], &selector.audiences[..]].concat();
         let token = self.context.service_account_token(selector, &audiences, SUBJECT_TOKEN_SECONDS).await?;
@@ -140,7 +143,7 @@ impl Session {
         self.web_identity(role, SESSION_NAME, &token, parameters).await
     }
 
-    /// The default chain, in the order of the AWS SDK for Go.
+    /// Obtains the operator's own key from the default chain, in the order of the AWS SDK for Go.
     async fn operator_key(&self) -> Result<AccessKey> {
         let context = &self.context;
         context.require_identity()?;

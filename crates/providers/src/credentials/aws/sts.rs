@@ -17,17 +17,20 @@ pub(super) async fn credentials(
     action: &'static str,
     parameters: &[(&str, &str)],
 ) -> Result<AccessKey> {
-    let (context, region) = (&session.context, session.region());
+    let context = &session.context;
+    let region = session.region();
     let form = [&[("Action", action), VERSION], parameters].concat();
     let mut request = Request::post(Service::STS.endpoint(context, region)).form(&form);
     if let Some(key) = key {
         request = key.sign(request, Service::STS, region).await?.into();
     }
+
     let request = request.label(format!("sts:{action}")).idempotent(true);
     let response = http_client(session, Service::STS)?.send(action, request).await?;
     if !response.is_success() {
         return Err(Failure::of(&response).into());
     }
+
     let found = xml::<Envelope>(&response.body).ok_or_else(|| response.malformed())?.result.credentials;
     let expiry: Timestamp = found.expiration.trim().parse().map_err(|_| response.malformed())?;
     Ok(AccessKey {

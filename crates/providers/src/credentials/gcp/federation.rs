@@ -61,6 +61,7 @@ impl Login {
         let mut account =
             ExternalAccount { universe_domain: Some(self.universe.clone()), ..ExternalAccount::default() };
         account.apply(spec, self);
+
         let subject = match (&spec.cred_config, &spec.service_account_ref, &spec.aws_security_credentials) {
             (Some(source), None, None) => return self.with_config_map(source, spec).await,
             (None, Some(_), None) | (None, None, Some(_)) if spec.audience.is_empty() => {
@@ -92,7 +93,7 @@ impl Login {
         self.exchange(&account, &subject).await
     }
 
-    /// Uses a configuration that is the operator's own or has been checked.
+    /// Obtains a token with a credential configuration, which must be the operator's own or have been checked.
     pub(super) async fn with_external_account(&self, account: &ExternalAccount) -> Result<Grant> {
         self.check_universe(account.universe_domain.as_deref())?;
         self.exchange(account, &self.subject_token(account).await?).await
@@ -125,6 +126,7 @@ impl Login {
         if !source.executable.is_null() {
             return Err(invalid("credential_source.executable.command is not allowed"));
         }
+
         let content = match source.environment_id.as_str() {
             "aws1" => return google_subject_token(&self.context, None, &account.audience).await,
             "" if !source.file.is_empty() => self.context.read_file(&source.file).await?,
@@ -137,6 +139,7 @@ impl Login {
             }
             _ => return Err(invalid("credential_source needs a file, a url or the environment_id aws1")),
         };
+
         if source.format["type"] != "json" {
             return Ok(content);
         }
@@ -156,6 +159,7 @@ impl Login {
             let cause = "workforce_pool_user_project needs the audience of a workforce pool";
             return Err(config(cause).context(INVALID_ACCOUNT));
         }
+
         let options = json!({"userProject": project}).to_string();
         let mut fields = exchange_fields(&account.audience, kind, text(subject)?).to_vec();
         // A client ID already determines the project.
@@ -167,6 +171,7 @@ impl Login {
             let pair = STANDARD.encode(format!("{}:{}", account.client_id, account.client_secret));
             request = request.secret_header("authorization", format!("Basic {pair}"));
         }
+
         let grant = oauth::grant(&self.http, "ExchangeToken", request).await?;
         match account.service_account_impersonation_url.as_str() {
             "" => Ok(grant),
@@ -200,7 +205,8 @@ impl ExternalAccount {
     /// The reason why a store may not use this configuration. The operator's files and instance
     /// identity must reach nobody but Google.
     fn problem(&self, allowed_url: &str, universe: &str) -> Option<&'static str> {
-        let (source, impersonation) = (&self.credential_source, &self.service_account_impersonation_url);
+        let source = &self.credential_source;
+        let impersonation = &self.service_account_impersonation_url;
         let impersonates = google_path(impersonation, "iamcredentials", universe)
             .is_some_and(|path| path.starts_with("v1/projects/") && path.ends_with(":generateAccessToken"));
         let rules = [

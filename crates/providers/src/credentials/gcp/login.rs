@@ -54,7 +54,8 @@ impl Login {
 
     /// Rejects credentials of another universe, whose tokens must not reach this one.
     pub(super) fn check_universe(&self, of_credentials: Option<&str>) -> Result<()> {
-        let (own, theirs) = (&self.universe, of_credentials.filter(|domain| !domain.is_empty()));
+        let own = &self.universe;
+        let theirs = of_credentials.filter(|domain| !domain.is_empty());
         if own == theirs.unwrap_or(DEFAULT_UNIVERSE) {
             return Ok(());
         }
@@ -100,7 +101,8 @@ impl Login {
         Request::get(format!("http://{host}/computeMetadata/v1/{path}")).header("metadata-flavor", "Google")
     }
 
-    /// Only a key is accepted from a Secret: other credential types can name the operator's files.
+    /// Reads a service account key from a Secret. Other credential types are rejected, because they can name the
+    /// operator's files.
     pub(super) async fn key_file(&self, source: &SecretRef) -> Result<Json> {
         let file = credential_file(self.context.secret(&source.key).await?.expose())?;
         if file["type"] != "service_account" {
@@ -123,11 +125,13 @@ impl Login {
         self.load(source).await
     }
 
-    /// Other universes have no token endpoint for keys. Their APIs accept a JWT as the access token.
+    /// Signs an access token with a service account key. Other universes than the public one have no token endpoint
+    /// for keys, and their APIs accept such a JWT.
     fn self_signed(&self, file: &Json) -> Result<Grant> {
         let field =
             |name| file[name].as_str().ok_or_else(|| config(format!("{INVALID_FILE}: {name} is missing")));
-        let (email, now) = (field("client_email")?, self.context.clock().now().as_second());
+        let email = field("client_email")?;
+        let now = self.context.clock().now().as_second();
         let expiry = now + SELF_SIGNED_SECONDS;
         let claims = json!({"iss": email, "sub": email, "scope": SCOPE, "iat": now, "exp": expiry});
         let key = RsaKey::from_pem(field("private_key")?.as_bytes())?;
@@ -141,6 +145,7 @@ impl Login {
                 "workloadIdentity does not work with {UNIVERSE_VARIABLE}; use workloadIdentityFederation"
             )));
         }
+
         let selector = &identity.service_account_ref;
         let email = self.linked_account(selector).await?;
         let (project, location, name) = futures::try_join!(
@@ -149,6 +154,7 @@ impl Login {
             self.or_metadata(&identity.cluster_name, "instance/attributes/cluster-name"),
         )
         .map_err(|error| error.context("unable to lookup workload identity"))?;
+
         let pool = format!("{project}.svc.id.goog");
         let cluster = format!(
             "https://container.googleapis.com/v1/projects/{project}/locations/{location}/clusters/{name}"
@@ -156,6 +162,7 @@ impl Login {
         let audience = format!("identitynamespace:{pool}:{cluster}");
         let audiences = [&[pool], &selector.audiences[..]].concat();
         let subject = self.context.service_account_token(selector, &audiences, SUBJECT_TOKEN_SECONDS).await?;
+
         let body = exchange_fields(&audience, JWT, text(&subject)?).into_iter().collect();
         let request = Request::post("https://securetoken.googleapis.com/v1/identitybindingtoken").json(&body);
         let grant = oauth::grant(&self.http, "GenerateIDBindToken", request).await;
@@ -178,6 +185,7 @@ impl Login {
                 .ok(),
             (None, None) => None,
         };
+
         let Some(content) = content else {
             let request =
                 self.metadata_request("instance/service-accounts/default/token").query("scopes", SCOPE);
@@ -186,6 +194,7 @@ impl Login {
                 context.caused_by(Cause::NoIdentity, error.context("could not find default credentials"))
             });
         };
+
         let file = credential_file(content.expose())?;
         match file["type"].as_str() {
             Some("service_account") => self.with_key(&file).await,

@@ -8,7 +8,7 @@ use crate::client::Request;
 use crate::contract::{ProviderContext, Result, config};
 use crate::credentials::jwt::RsaKey;
 
-/// Vault rejects more than 15 minutes by default.
+/// The lifetime of the JWT. Vault rejects more than 15 minutes by default.
 const LIFETIME_SECONDS: i64 = 600;
 
 /// A service account's JWT for an `iam` role or, without `key` and `identity`, the instance's for a `gce` role.
@@ -22,6 +22,7 @@ pub(crate) async fn vault_jwt(
     let login = Login::new(context)?;
     let expiry = context.clock().now().as_second() + LIFETIME_SECONDS;
     let claims = |email: &str| json!({"sub": email, "aud": format!("vault/{role}"), "exp": expiry});
+
     if let Some(key) = key {
         let file = login.key_file(key).await?;
         let field = |name| {
@@ -30,11 +31,13 @@ pub(crate) async fn vault_jwt(
         let key = RsaKey::from_pem(field("private_key")?.as_bytes())?;
         return key.sign_jwt(&[("kid", field("private_key_id")?)], &claims(field("client_email")?));
     }
+
     let Some(identity) = identity else {
         let audience = format!("{}/vault/{role}", vault_address.trim_end_matches('/'));
         let request = login.metadata_request("instance/service-accounts/default/identity");
         return login.metadata(request.query("audience", &audience).query("format", "full")).await;
     };
+
     let email = login.linked_account(&identity.service_account_ref).await?;
     let email = email
         .ok_or_else(|| config("the ServiceAccount needs the annotation iam.gke.io/gcp-service-account"))?;

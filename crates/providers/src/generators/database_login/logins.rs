@@ -11,13 +11,15 @@ use crate::contract::{Claim, Result, config};
 use crate::login::settings::Copied;
 use crate::login::sql::{Account, Progress};
 
-/// The enabled logins of one role, over all namespaces and clusters. It ends a loop that keeps losing their records.
+/// The most enabled logins of one role, over all namespaces and clusters. The limit ends a loop that keeps losing
+/// their records.
 const MAX_ENABLED: usize = 100;
-/// The letters of a suffix. The list of that many logins still fits a connection's limit.
+/// The most letters in a login's suffix. A list of all such logins still fits a connection's response limit.
 const MAX_SUFFIX: usize = 3;
-/// A login is overdue when its operator has been silent for so many whole days.
+/// A login is overdue when its operator has not confirmed it for this many whole days.
 const DUE_DAYS: i64 = 7;
-/// The name of a leaked login rests for so many issues. A pooler would let its old clients in again under that name.
+/// The name of a leaked login is not reused for this many issues. A pooler would let its old clients in again under
+/// that name.
 const LEAKED_REST: u64 = 20;
 const SECONDS_PER_DAY: i64 = 86_400;
 
@@ -25,7 +27,7 @@ const SECONDS_PER_DAY: i64 = 86_400;
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct State {
     pub(super) username: String,
-    /// Random, so that a late release leaves a later issue alone.
+    /// A random ID of the issue, so that a late release leaves a later issue of the same login alone.
     pub(super) id: String,
     pub(super) claim: Claim,
 }
@@ -43,16 +45,16 @@ pub(super) struct Mark {
     pub(super) copied: Vec<Copied>,
     #[serde(rename = "coffer.dev/database", default, skip_serializing_if = "Option::is_none")]
     pub(super) database: Option<String>,
-    /// Orders the issues of one namespace.
+    /// A counter that orders the issues of one namespace.
     #[serde(rename = "coffer.dev/serial", default)]
     pub(super) serial: u64,
-    /// The Unix time until which its operator has promised to keep it.
+    /// The Unix time until which the operator has promised to keep the login.
     #[serde(rename = "coffer.dev/due", default, skip_serializing_if = "Option::is_none")]
     pub(super) due: Option<i64>,
-    /// Whether Coffer has disabled it. Somebody else may have done so on purpose.
+    /// Whether it was Coffer that disabled the login. Somebody else may have done so on purpose.
     #[serde(rename = "coffer.dev/retired", default, skip_serializing_if = "Option::is_none")]
     pub(super) is_retired: Option<bool>,
-    /// If an emergency has disabled it, the highest serial of the namespace at that time.
+    /// If an emergency has disabled the login, the highest serial of the namespace at that time.
     #[serde(rename = "coffer.dev/leaked", default, skip_serializing_if = "Option::is_none")]
     pub(super) leaked_at: Option<u64>,
 }
@@ -148,7 +150,8 @@ impl<'a> Logins<'a> {
         others.max_by_key(likeness).map(|(mark, _)| mark)
     }
 
-    /// A login keeps its grants and its views, so it never passes to another namespace or database.
+    /// Whether a disabled login may be issued again. A login keeps its grants and its views, so it never passes to
+    /// another namespace or database.
     fn is_reusable(&self, login: &Login) -> bool {
         let Some(mark) = login.mark.as_ref().filter(|_| !login.is_enabled) else { return false };
         mark.namespace == self.namespace
@@ -165,7 +168,7 @@ pub(super) fn is_login_of(spec: &Spec, name: &str) -> bool {
     })
 }
 
-/// `a` to `z`, then `aa` and so on.
+/// Returns the suffix with this index: `a` to `z`, then `aa` and so on.
 fn suffix(index: usize) -> String {
     const LETTERS: &[u8; 26] = b"abcdefghijklmnopqrstuvwxyz";
     let mut text = (index / LETTERS.len()).checked_sub(1).map(suffix).unwrap_or_default();

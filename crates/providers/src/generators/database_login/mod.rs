@@ -33,17 +33,16 @@ async fn administer<T, F: Future<Output = Result<T>>>(
     context: &ProviderContext,
     work: impl FnOnce(Box<dyn Connection>) -> F,
 ) -> Result<T> {
-    let (database, administrator) = (spec.database(context).await?, spec.administrator(context).await?);
+    let database = spec.database(context).await?;
+    let administrator = spec.administrator(context).await?;
     let connected = async {
-        let server =
-            database.connect(&administrator, Role::Administrator, context).await.map_err(
-                |error| match error {
-                    ProviderError::Auth(why) => ProviderError::Auth(format!(
-                        "{why}. Check spec.database, and the Secret of spec.adminSecretRef"
-                    )),
-                    other => other,
-                },
-            );
+        let server = database.connect(&administrator, Role::Administrator, context).await;
+        let server = server.map_err(|error| match error {
+            ProviderError::Auth(why) => ProviderError::Auth(format!(
+                "{why}. Check spec.database, and the Secret of spec.adminSecretRef"
+            )),
+            other => other,
+        });
         work(server.map_err(|error| error.context("cannot log in as the administrator"))?).await
     };
     database.with_deadline(context, connected).await
@@ -166,7 +165,7 @@ impl GeneratorBackend for DatabaseLogin {
 
     async fn count_sessions(spec: Spec, state: &Json, context: &ProviderContext) -> Result<Option<Sessions>> {
         let State { username, .. } = parse(state, "invalid state")?;
-        // A server cannot tell the sessions of two passwords apart.
+        // A server cannot distinguish the sessions of one user's two passwords.
         if spec.user.is_some() || !logins::is_login_of(&spec, &username) {
             return Ok(None);
         }

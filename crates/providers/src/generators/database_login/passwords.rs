@@ -11,14 +11,14 @@ use crate::login::sql::User;
 
 /// The ID of a password that no issue has set. A digest would allow guesses at it, because states are not secret.
 const ORIGINAL: &str = "original";
-/// The ended issues that a mark keeps, so that a repeated release has the same result.
+/// The most ended issues that a mark keeps, so that a repeated release has the same result.
 const MAX_ENDED: usize = 8;
 
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct Mark {
     #[serde(rename = "coffer.dev/namespace")]
     pub(super) namespace: String,
-    /// The latest is last.
+    /// The issues of this account, with the latest last.
     #[serde(rename = "coffer.dev/issues")]
     issues: Vec<Issue>,
 }
@@ -28,20 +28,21 @@ pub(super) struct Issue {
     #[serde(flatten)]
     state: State,
     setting: Setting,
-    /// The Unix time until which its operator has promised to keep it. `None` once it was released.
+    /// The Unix time until which the operator has promised to keep the password. `None` once it was released.
     pub(super) due: Option<i64>,
     /// Whether Coffer has begun to remove its password.
     #[serde(rename = "removed")]
     pub(super) is_removed: bool,
 }
 
-/// MySQL salts a password itself, so an issue learns its hash only after the statement.
+/// How far an issue has come in setting its password. MySQL salts a password itself, so the hash is known only
+/// after the statement.
 #[derive(PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 enum Setting {
-    /// It is about to be set beside the hash with this fingerprint.
+    /// The password is about to be added alongside the hash with this fingerprint.
     Beside(String),
-    /// The fingerprint of its own hash.
+    /// The password is set, and its hash has this fingerprint.
     Done(String),
     Cancelled,
 }
@@ -53,13 +54,14 @@ pub(super) struct Password {
     pub(super) keeper: Keeper,
 }
 
+/// Who is responsible for a password.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) enum Keeper {
-    /// Coffer has not set it.
+    /// Coffer has not set the password.
     Unknown,
-    /// With its due time.
+    /// An operator keeps the password, and has promised to until this Unix time.
     Operator(i64),
-    /// It was released as the account's last password.
+    /// The password was released, but stays because it was the account's last.
     Nobody,
 }
 
@@ -72,7 +74,8 @@ impl Mark {
         self.issues.iter_mut().find(|it| it.state.id == id)
     }
 
-    /// Whether it says why the hash of an issue is absent. Somebody else may have set its password with another salt.
+    /// Whether the mark records why the hash of the issue `id` is absent. If not, somebody else may have set the
+    /// same password with another salt.
     pub(super) fn explains_absence(&self, id: &str) -> bool {
         self.issues.iter().any(|it| it.state.id == id && (it.is_removed || it.setting == Setting::Cancelled))
     }
@@ -89,7 +92,8 @@ impl Mark {
         self.issues.push(Issue { state: state.clone(), setting, due: Some(due), is_removed: false });
     }
 
-    /// Notes what has become of an intention, and returns the passwords of `user`.
+    /// Compares the mark with the hashes of `user`: records whether each begun issue has set its password, and
+    /// returns the account's passwords.
     pub(super) fn compare(&mut self, user: &User) -> Vec<Password> {
         let mut hashes = user.hashes.clone();
         hashes.dedup();

@@ -123,6 +123,7 @@ pub(super) async fn enable(
     Ok(warnings)
 }
 
+/// Disables the login of `state`, unless a later issue has taken it over. `ends_sessions` is for a leaked login.
 pub(super) async fn disable(
     mut server: Box<dyn Connection>,
     spec: &Spec,

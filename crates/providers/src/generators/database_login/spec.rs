@@ -94,13 +94,14 @@ impl Spec {
         format!("{}_", self.role)
     }
 
-    /// How many letters the server's limit on a name leaves after the prefix.
+    /// Returns how many letters the server's limit on a name leaves after the prefix.
     pub(super) fn suffix_room(&self) -> usize {
         let (length, limit, _) = self.role_length();
         (limit + 1).saturating_sub(length)
     }
 
-    /// The length of the role, its limit, and their unit. PostgreSQL would cut all names to the same 63 bytes.
+    /// Returns the length of the role's name, its limit, and their unit. PostgreSQL would cut longer login names to
+    /// the same 63 bytes.
     fn role_length(&self) -> (usize, usize, &'static str) {
         match self.engine {
             Engine::Postgresql => (self.role.len(), 61, "bytes"),
@@ -134,7 +135,7 @@ impl Spec {
         self.admin_secret_ref.namespace.is_some()
     }
 
-    /// The first field that does not fit the others.
+    /// Returns the message for the first field that conflicts with the others, if any.
     fn mistake(&self) -> Option<&'static str> {
         let is_postgresql = self.engine == Engine::Postgresql;
         let has_user = self.user.is_some();

@@ -16,12 +16,12 @@ use crate::generators::issuing::is_searchable;
 use crate::login::sql::{Connection, TwoPasswords, User};
 use crate::login::{Credential, Outcome, Target};
 
-/// The values of a target that are tried as the original password. More failures could lock the account.
+/// The most values of a target that are tried as the original password. More failures could lock the account.
 const MAX_GUESSES: usize = 2;
-/// So much of its ID names a leftover.
+/// The number of characters of its ID by which a leftover password is named.
 const NAME_LENGTH: usize = 8;
 
-/// An account and its mark, which no other connection of Coffer changes meanwhile.
+/// A locked account with its mark. No other connection of Coffer changes them while this value exists.
 pub(super) struct Account<'a> {
     server: Box<dyn TwoPasswords>,
     context: &'a ProviderContext,
@@ -56,18 +56,19 @@ impl<'a> Account<'a> {
         Ok(Self { server, context, namespace: context.namespace(None)?, user, mark, passwords })
     }
 
-    /// The states of its passwords, if one of them has to be released before an issue.
+    /// Returns the states of the account's passwords, if one of them has to be released before an issue.
     pub(super) fn occupants(&self) -> Result<Option<Vec<Json>>> {
         self.require_no_other_owner()?;
         Ok(self.kept_at_issue().is_none().then(|| self.passwords.iter().map(|it| json!(it.state)).collect()))
     }
 
-    /// Fails if it could not get another password, even after one was released.
+    /// Fails if the account could not get another password, even after one was released.
     pub(super) async fn check_issue(&mut self, spec: &Spec) -> Result<()> {
         self.server.require_rights(&spec.role).await?;
         self.require_no_other_owner()
     }
 
+    /// Adds `password` to the account as the issue `state`. It can be repeated.
     pub(super) async fn add(mut self, state: &State, password: &str) -> Result<()> {
         self.require_no_other_owner()?;
         // On MySQL, repeating the statement would evict the password that is in use.
@@ -95,6 +96,7 @@ impl<'a> Account<'a> {
         self.has(state).then_some(()).ok_or_else(|| unchanged(&self.user))
     }
 
+    /// Removes the password of `state`, unless it is the account's last.
     pub(super) async fn remove(mut self, state: &State, ends_sessions: bool) -> Result<()> {
         let name = self.user.name.clone();
         let stays_valid = |why: String| Err(self.context.caused_by(Cause::StaysValid, config(why)));
@@ -157,7 +159,8 @@ impl<'a> Account<'a> {
         matches!(password.keeper, Keeper::Operator(due) if self.context.clock().now().as_second() < due)
     }
 
-    /// Two owners would take one password each, and neither could rotate.
+    /// Fails if another namespace rotates this account. Two owners would take one password each, and neither could
+    /// rotate.
     fn require_no_other_owner(&self) -> Result<()> {
         if self.mark.namespace != self.namespace && self.passwords.iter().any(|it| self.is_kept(it)) {
             return Err(config(format!(
@@ -168,7 +171,7 @@ impl<'a> Account<'a> {
         Ok(())
     }
 
-    /// The position of the password that stays beside a new one. `None` if both are needed.
+    /// Returns the position of the password that stays alongside a new one. `None` if both are needed.
     fn kept_at_issue(&self) -> Option<usize> {
         match self.passwords[..] {
             [_] | [_, Password { keeper: Keeper::Nobody, .. }] => Some(0),
@@ -177,13 +180,15 @@ impl<'a> Account<'a> {
         }
     }
 
+    /// Removes every password of the account but the one with `hash`.
     async fn keep_only(&mut self, hash: &SecretBytes) -> Result<()> {
         for password in self.passwords.iter().filter(|it| it.hash != *hash) {
             if let Some(issue) = self.mark.issue(&password.state.id) {
                 issue.is_removed = true;
             }
         }
-        // An interrupted issue is recognized only while the password beside it exists.
+        // The mark is written first, because an interrupted issue is recognized only while the password alongside
+        // it exists.
         self.write_mark().await?;
         self.server.keep_only(&self.user, hash).await?;
         self.read_again().await?;
@@ -208,7 +213,8 @@ impl<'a> Account<'a> {
     }
 }
 
-/// A name with its host can be longer than the table's key.
+/// Returns the key of the account's mark. It is a digest, because a name with its host can be longer than the
+/// table's key.
 fn mark_name(user: &User) -> String {
     format!("@{}", fingerprint(json!([user.name, user.host]).to_string().as_bytes()))
 }
@@ -248,7 +254,7 @@ pub(super) async fn find_original(
 }
 
 struct Guess {
-    /// As the target has it.
+    /// The target's value as it is, which may be a whole URL.
     value: SecretBytes,
     credential: Credential,
 }

@@ -136,7 +136,8 @@ impl GeneratorBackend for HttpCredential {
     }
 }
 
-/// A failed login of the administrator is an error, and no rejection of `values`.
+/// Sends the spec's `check` request with `values`. A failed login of the administrator is an error, and no
+/// rejection of `values`.
 async fn check(session: &mut Session<'_>, call: Call, values: &SecretMap) -> Result<Outcome> {
     let endpoint = session.endpoint(call.request, Method::GET).await?;
     let response = endpoint.respond(Operation::Generate, values.clone()).await;

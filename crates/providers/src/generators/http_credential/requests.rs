@@ -15,7 +15,7 @@ use crate::stores::webhook::spec::{RequestSpec, TemplateSecret};
 pub(super) struct Session<'a> {
     secrets: Vec<TemplateSecret<LocalSecret>>,
     context: &'a ProviderContext,
-    /// `None` once it was sent.
+    /// The administrator's login request, or `None` if there is none or it was sent.
     login: Option<Login>,
     /// The result of the login, under its name in templates.
     values: BTreeMap<String, SecretMap>,
@@ -30,7 +30,8 @@ impl<'a> Session<'a> {
         Self { secrets, context, login, values: BTreeMap::new() }
     }
 
-    /// `method` is the default.
+    /// Prepares `request`, whose method defaults to `method`. Logs in first if its templates use the login's
+    /// result.
     pub(super) async fn endpoint(&mut self, request: RequestSpec, method: Method) -> Result<Endpoint> {
         if let Some(login) = self.login.take_if(|_| request.mentions(&format!(".{LOGIN}"))) {
             let values = self.log_in(login).await.map_err(|error| failed_step(LOGIN, error))?;
@@ -91,7 +92,8 @@ pub(super) struct Revoker {
 }
 
 impl Revoker {
-    /// Builds its request without sending it. A credential that could not be revoked is never requested.
+    /// Builds the revocation's request without sending it, so that a credential that could not be revoked is never
+    /// requested.
     pub(super) async fn rehearse(&self) -> Result<()> {
         self.endpoint.rehearse(identified("1")).await.map_err(|error| error.context("revoke"))
     }
@@ -99,7 +101,7 @@ impl Revoker {
     pub(super) async fn revoke(&self, id: &str) -> Result<()> {
         check_id(id)?;
         let response = self.endpoint.respond(Operation::Generate, identified(id)).await?;
-        // A page comes from a proxy or a wrong path, not from the API.
+        // An HTML page comes from a proxy or a wrong path, not from the API.
         if self.gone.contains(&response.status.into()) && !is_html(&response) {
             return Ok(());
         }

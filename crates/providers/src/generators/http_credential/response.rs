@@ -1,4 +1,4 @@
-//! Reads the responses of a service. No error quotes a value of them. Pure.
+//! Reads the responses of a service. No error quotes a value from them. Pure.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,10 +17,12 @@ use crate::stores::webhook::select;
 
 /// The longest identifier, in bytes. It has to fit a URL.
 const ID_LIMIT: usize = 1024;
-/// A shorter value, such as a user's name, can be a part of an identifier without being a secret.
+/// The length from which a value counts as a token. A shorter one, such as a user's name, can be a part of an
+/// identifier without being a secret.
 const SHORTEST_TOKEN: usize = 16;
-/// The paths that an error lists, and the bytes of each.
+/// The most paths that an error lists.
 const LISTED_PATHS: usize = 20;
+/// The longest path that an error lists, in bytes.
 const LONGEST_PATH: usize = 60;
 
 #[derive(Deserialize, JsonSchema)]
@@ -77,7 +79,8 @@ impl Paths {
         Ok(Issued::until(Generated { data, state: Some(state) }, self.expiry(body, now)?))
     }
 
-    /// `None` without a path, or if the response has null there.
+    /// Reads the credential's expiry from a response. `None` if the spec has no path for it, or the response has
+    /// null there.
     fn expiry(&self, body: &SecretBytes, now: Timestamp) -> Result<Option<Timestamp>> {
         let read = |field: &str, path: &str, end: &dyn Fn(&str) -> Option<Timestamp>| {
             let invalid = || config(format!("result.{field} selects no valid time in the response"));
@@ -99,7 +102,8 @@ pub(super) fn validate_paths<'a>(field: &str, mut paths: impl Iterator<Item = &'
     })
 }
 
-/// Another value than the expected one is a rejection. A response without that member says nothing.
+/// Fails unless the response is a success and has the values in `expect`. A different value is a rejection
+/// ([`ProviderError::Auth`]), but a missing member is not.
 pub(super) fn require_success(response: Response, expect: &BTreeMap<String, String>) -> Result<()> {
     let response = response.success()?;
     // A web interface or a sign-in proxy returns its page for any path and token.
@@ -146,7 +150,8 @@ fn list_paths(value: &Json, path: &str, found: &mut Vec<String>) {
     }
 }
 
-/// A token can be the name of a member too. A field's name has a few short words, and at most three final digits.
+/// Whether `name` looks like a field's name and may be shown, since a token can be the name of a member too. A
+/// field's name has a few short words, and at most three final digits.
 fn is_field_name(name: &str) -> bool {
     let stem = name.trim_end_matches(|it: char| it.is_ascii_digit());
     let words = Vec::from_iter(stem.split(|it: char| it == '_' || it.is_ascii_uppercase()));
@@ -154,7 +159,8 @@ fn is_field_name(name: &str) -> bool {
     !stem.is_empty() && name.len() <= stem.len() + 3 && words.len() <= 4 && words.iter().all(is_word)
 }
 
-/// In a URL's path, these would name the collection of all tokens or its parent.
+/// Rejects an identifier that is too long, or that in a URL's path would name the collection of all tokens or its
+/// parent.
 pub(super) fn check_id(id: &str) -> Result<()> {
     if matches!(id, "" | "." | "..") || ID_LIMIT < id.len() {
         return Err(config(format!("result.id needs 1 to {ID_LIMIT} bytes, and must not be . or ..")));

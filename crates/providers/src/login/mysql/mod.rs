@@ -41,11 +41,12 @@ const COMMON_PRIVILEGES: &str = "SELECT, INSERT, UPDATE, DELETE, CREATE, DROP, R
     CREATE TEMPORARY TABLES, LOCK TABLES, EXECUTE, CREATE VIEW, SHOW VIEW, CREATE ROUTINE, ALTER ROUTINE, EVENT, TRIGGER";
 /// With these, RDS and Azure let an administrator end the sessions of other users.
 const KILL_PROCEDURES: [&str; 2] = ["mysql.rds_kill", "mysql.az_kill"];
-/// The client ignores a wrong name if the error's text has `NotValidForName`. rustls no longer prints that word, but
-/// it prints the expected name, and in no other error.
+/// The TLS name that is expected when any name is acceptable. The client ignores a wrong name if the error's
+/// message has `NotValidForName`. rustls no longer prints that word, but it prints the expected name, and in no
+/// other error.
 const ANY_NAME: &str = "NotValidForName.invalid";
 const NEEDS_CREATE_USER: &str = "the administrator needs the privilege CREATE USER";
-/// The mode for which [`secret`] quotes.
+/// The statement that sets the SQL mode for which [`secret`] quotes.
 const PLAIN_QUOTING: &str = "SET sql_mode = 'NO_BACKSLASH_ESCAPES,STRICT_ALL_TABLES'";
 
 struct Mysql {
@@ -54,8 +55,8 @@ struct Mysql {
     database: String,
 }
 
-/// When the next address is tried. The client opens its own socket, so this covers a whole login. A bare TCP probe
-/// would count towards the server's `max_connect_errors`.
+/// The delay before the next address is tried. The client opens its own socket, so this covers a whole login. A
+/// bare TCP probe would count towards the server's `max_connect_errors`.
 const NEXT_ADDRESS: Duration = Duration::from_secs(2);
 
 pub(super) async fn connect(
@@ -98,6 +99,7 @@ async fn log_in(
         .with_danger_skip_domain_validation(database.accepts_any_name())
         .with_danger_tls_hostname_override(database.accepts_any_name().then_some(ANY_NAME))
         .with_danger_accept_invalid_certs(database.tls == TlsMode::Require);
+
     let is_encrypted = database.tls != TlsMode::Disable;
     // By default, the client moves to any Unix socket that the server names. Without a handler, it sends no local file.
     let options = OptsBuilder::default()
@@ -111,6 +113,7 @@ async fn log_in(
         .db_name(Some(default_database).filter(|name| !name.is_empty()))
         // A server can ignore the character set of the handshake, and quoting depends on it.
         .init(vec!["SET NAMES utf8mb4, autocommit = 1, wait_timeout = 15"]);
+
     let attempt = |address: SocketAddr| {
         let login =
             Conn::new(options.clone().resolved_ips(Some(vec![address.ip()])).tcp_port(address.port()));
@@ -125,7 +128,8 @@ async fn log_in(
     Ok(first_to_connect(addresses, NEXT_ADDRESS, clock, attempt).await.flatten())
 }
 
-/// The server's own text has the user name, which comes from a Secret.
+/// Describes a failed login by its code. The server's own message is not used: it has the user name, which comes
+/// from a Secret.
 fn login_error(error: Error) -> ProviderError {
     let Some(code) = code(&error) else { return failure(&error) };
     let why = match code {
@@ -163,7 +167,8 @@ fn native_hash(password: &str) -> String {
     format!("*{}", HEXUPPER.encode(sha1(sha1(password.as_bytes()).as_ref()).as_ref()))
 }
 
-/// What follows `IDENTIFIED BY`. MySQL removes a password from what it logs. MariaDB does not, and gets the hash.
+/// Returns the SQL that follows `IDENTIFIED BY`. MySQL removes a password from what it logs. MariaDB does not, so
+/// it gets the hash.
 fn secret(password: &str, is_mariadb: bool) -> String {
     if is_mariadb {
         format!("PASSWORD '{}'", native_hash(password))
@@ -208,7 +213,7 @@ impl Mysql {
         self.client()?.query_drop(format!("USE {name}")).await.map_err(login_error)
     }
 
-    /// The only column of the first row.
+    /// Runs a query for one number, and returns it from the first row.
     async fn number(&mut self, query: &str) -> Result<Option<u64>> {
         let row = self.client()?.query_first::<Option<u64>, _>(query).await;
         row.map(Option::flatten).map_err(|error| failure(&error))
@@ -235,7 +240,8 @@ impl Mysql {
         self.run_secretly(command, &format!("{account} IDENTIFIED BY {secret} ACCOUNT LOCK")).await
     }
 
-    /// Changes an account. The server's text may quote the statement, so it is dropped.
+    /// Runs a statement that contains a password. The server's message may quote the statement, so an error has
+    /// only its code.
     async fn run_secretly(&mut self, command: &str, rest: &str) -> Result<()> {
         let statement = format!("{command} {rest}");
         let Err(error) = self.client()?.query_drop(statement).await else { return Ok(()) };
@@ -249,7 +255,7 @@ impl Mysql {
         }
     }
 
-    /// Without `privileges`, it grants all. `database` is a pattern.
+    /// Grants `privileges`, or all if there are none, on the databases that match the pattern `database`.
     async fn grant(&mut self, privileges: &[String], database: &str, login: &str) -> Result<()> {
         let statement =
             |privileges: &str| format!("GRANT {privileges} ON {}.* TO {login}", identifier(database));
@@ -310,7 +316,7 @@ impl Connection for Mysql {
         self.sessions_of(users).await
     }
 
-    /// A login has its own grant, without which it could not have selected its database.
+    /// Always succeeds: a login has its own grant, without which it could not have selected its database.
     async fn require_membership(&mut self, _: &str, _: &str) -> Result<()> {
         Ok(())
     }
@@ -331,9 +337,8 @@ impl Connection for Mysql {
         let grants: Vec<String> =
             self.client()?.query("SHOW GRANTS").await.map_err(|error| failure(&error))?;
         let mut global = grants.iter().filter_map(|grant| Some(grant.split_once(" ON *.* ")?.0));
-        if global
-            .any(|privileges| privileges.contains("CREATE USER") || privileges.contains("ALL PRIVILEGES"))
-        {
+        let may_create_users = global.any(|it| it.contains("CREATE USER") || it.contains("ALL PRIVILEGES"));
+        if may_create_users {
             return Ok(());
         }
 
@@ -380,7 +385,7 @@ impl Connection for Mysql {
         self.run(&format!("USE {}", identifier(&self.database))).await
     }
 
-    /// The connection commits each statement by itself.
+    /// Does nothing, because the connection commits each statement by itself.
     async fn commit(&mut self) -> Result<()> {
         Ok(())
     }
@@ -390,7 +395,8 @@ impl Connection for Mysql {
             return Ok(Vec::new());
         }
 
-        let (login, is_mariadb) = (format!("{}@'%'", identifier(grant.username)), self.is_mariadb().await?);
+        let login = format!("{}@'%'", identifier(grant.username));
+        let is_mariadb = self.is_mariadb().await?;
         // In a grant, the name of a database is a pattern, unless MySQL has partial revokes.
         let database = match !is_mariadb && self.number("SELECT @@partial_revokes").await? == Some(1) {
             true => self.database.clone(),
@@ -423,7 +429,8 @@ impl Connection for Mysql {
     }
 
     async fn end_sessions(&mut self, username: &str) -> Result<()> {
-        let (rows, mut last) = (self.session_rows(Some(username)).await?, 0);
+        let rows = self.session_rows(Some(username)).await?;
+        let mut last = 0;
         while let Some(id) = self.number(&format!("SELECT MIN(ID) {rows} AND ID > {last}")).await? {
             self.kill(id).await?;
             last = id;

@@ -14,8 +14,9 @@ use crate::login::{Origin, Session};
 pub(super) const MARK: &str = "information_schema";
 
 const LIST: &str = "FROM information_schema.PROCESSLIST";
-/// Leaves out what the list shows under a user's name although nobody has logged in with it. A scheduled event and an
-/// unfinished login have the command `Connect`, and a session inside a routine has the account of its definer.
+/// The SQL condition that leaves out what the list shows under a user's name although nobody has logged in with it.
+/// A scheduled event and an unfinished login have the command `Connect`, and a session inside a routine has the
+/// account of its definer.
 const HAS_LOGGED_IN: &str = "COMMAND <> 'Connect' AND LEFT(HOST, 1) <> '%'";
 
 impl Mysql {

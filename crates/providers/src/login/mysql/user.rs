@@ -52,7 +52,8 @@ impl Mysql {
         rows.into_iter().map(user).collect()
     }
 
-    /// `IF EXISTS` is for replicas. On MariaDB it hides failures, so the caller reads the account again.
+    /// Runs `ALTER USER IF EXISTS` with `clause`. `IF EXISTS` is for replicas. On MariaDB it hides failures, so the
+    /// caller reads the account again.
     async fn alter(&mut self, user: &User, clause: &str) -> Result<()> {
         self.run(PLAIN_QUOTING).await?;
         let rest = format!("IF EXISTS {}@{} {clause}", identifier(&user.name), identifier(&user.host));
@@ -60,7 +61,7 @@ impl Mysql {
     }
 }
 
-/// One of MariaDB's methods in a statement.
+/// Returns the SQL for one of MariaDB's authentication methods with this password hash.
 fn method(hash: &[u8]) -> String {
     format!("{NATIVE} USING '{}'", String::from_utf8_lossy(hash).replace('\'', "''"))
 }

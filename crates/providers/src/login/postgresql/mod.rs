@@ -33,7 +33,8 @@ use super::sql::{
 use super::{Credential, Session};
 use crate::contract::{ProviderError, Result, config};
 
-/// The owner of a database could otherwise have its own functions and operators run as the administrator.
+/// The statement that restricts the search path. Without it, the owner of a database could have its own functions
+/// and operators run as the administrator.
 const SEARCH_PATH: &str = "SET LOCAL search_path = pg_catalog, pg_temp";
 
 /// The `application_name` by which every operator recognizes the sessions of all others.
@@ -64,7 +65,8 @@ type Rows = Vec<Vec<String>>;
 pub(super) struct Postgresql {
     /// `None` only while it is dropped.
     client: Option<Client>,
-    /// Does the client's I/O. As a task of its own, it could outlive the deadline.
+    /// The future that does the client's I/O. It is polled with each query, because as a task of its own it could
+    /// outlive the deadline.
     driver: Fuse<BoxFuture<'static, Result<(), Error>>>,
     /// The bytes that count towards [`RESPONSE_LIMIT`].
     received: Arc<AtomicUsize>,
@@ -89,6 +91,7 @@ pub(super) async fn connect(
         &mut MakeRustlsConnect::new(tls),
         &database.host,
     );
+
     let mut settings = Config::new();
     settings
         .user(credential.username.as_str())
@@ -96,6 +99,7 @@ pub(super) async fn connect(
         .dbname(database.name.as_str())
         .application_name(APPLICATION)
         .ssl_mode(if database.tls == TlsMode::Disable { SslMode::Disable } else { SslMode::Require });
+
     let (inner, writer) =
         coffer_http::dial::connect(addresses, clock).await.map_err(|error| failure(&error))?.into_split();
     let received = Arc::<AtomicUsize>::default();
@@ -104,7 +108,8 @@ pub(super) async fn connect(
     Ok(Box::new(Postgresql { client: Some(client), driver: driver.boxed().fuse(), received }))
 }
 
-/// The server's own text has the user name, which comes from a Secret.
+/// Describes a failed login by its SQLSTATE. The server's own message is not used: it has the user name, which
+/// comes from a Secret.
 fn login_error(error: Error) -> ProviderError {
     let Some(code) = error.code().map(|it| it.code()) else { return statement_error(error) };
     let why = match code {
@@ -133,7 +138,7 @@ fn statement_error(error: Error) -> ProviderError {
     }
 }
 
-/// A null becomes an empty string.
+/// Collects the rows of a response. A null becomes an empty string.
 fn rows_of(messages: &[SimpleQueryMessage]) -> Result<Rows> {
     let mut rows = Vec::new();
     for message in messages {
@@ -147,7 +152,7 @@ fn rows_of(messages: &[SimpleQueryMessage]) -> Result<Rows> {
 }
 
 impl Postgresql {
-    /// The inner result is the response to the statements.
+    /// Sends statements. The outer error is a broken connection, and the inner result is the server's response.
     async fn send(&mut self, statements: &str) -> Result<Result<Vec<SimpleQueryMessage>, Error>> {
         let closed = || failure(&"the server closed the connection");
         let client = self.client.as_ref().ok_or_else(closed)?;
@@ -163,12 +168,13 @@ impl Postgresql {
         rows_of(&response.map_err(statement_error)?)
     }
 
-    /// Returns the first row, or nothing.
+    /// Runs statements and returns the first row, which is empty if there is none.
     async fn run(&mut self, statements: &str) -> Result<Vec<String>> {
         Ok(self.rows(statements).await?.into_iter().next().unwrap_or_default())
     }
 
-    /// From version 16 on, only a superuser can give anybody the right to grant a managed server's first user.
+    /// Grants `role` to `login`, and explains a denial. From version 16 on, only a superuser can give anybody the
+    /// right to grant a managed server's first user.
     async fn grant_role(&mut self, role: &str, login: &str) -> Result<()> {
         match self.send(&format!("{SEARCH_PATH}; GRANT {role} TO {login}")).await? {
             Err(error) if error.code() == Some(&SqlState::INSUFFICIENT_PRIVILEGE) => {
@@ -182,8 +188,8 @@ impl Postgresql {
         }
     }
 
-    /// From version 16 on, only the administrators of a role can change it. The server makes its creator one, but an
-    /// upgrade does not.
+    /// Makes the current user an administrator of `login` on a server before version 16. From that version on, only
+    /// the administrators of a role can change it. The server then makes its creator one, but an upgrade does not.
     async fn keep_administering(&mut self, login: &str) -> Result<()> {
         if self.run("SELECT current_setting('server_version_num')::int < 160000").await? != ["t"] {
             return Ok(());
@@ -334,7 +340,7 @@ impl Connection for Postgresql {
         Ok(())
     }
 
-    /// Every login acts as the role, and [`copy`] reports the settings that differ.
+    /// Returns no warning: every login acts as the role, and [`copy`] reports the settings that differ.
     async fn unshared_rights(&mut self, _: &str) -> Result<Vec<String>> {
         Ok(Vec::new())
     }
@@ -396,7 +402,8 @@ impl Connection for Postgresql {
     }
 
     async fn enable(&mut self, grant: &Grant<'_>) -> Result<Vec<String>> {
-        let (login, role) = (escape_identifier(grant.username), escape_identifier(grant.role));
+        let login = escape_identifier(grant.username);
+        let role = escape_identifier(grant.role);
         if grant.progress != Progress::Enabled {
             let verb = if grant.progress == Progress::Absent { "CREATE" } else { "ALTER" };
             let secret = escape_literal(&match grant.password_format {
@@ -434,8 +441,8 @@ impl Connection for Postgresql {
     }
 }
 
-/// Limits what the server sends, and hides a request for a plaintext password, which the client would obey.
-/// It lies below TLS, so it sees that request only on an unencrypted connection.
+/// A reader that limits what the server sends, and fails on a request for a plaintext password, which the client
+/// would obey. It is below TLS, so it sees that request only on an unencrypted connection.
 struct Guarded {
     inner: OwnedReadHalf,
     /// The tag, the length and the method of the first message.
@@ -449,9 +456,11 @@ impl AsyncRead for Guarded {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let (Self { inner, start, received }, before) = (self.get_mut(), buffer.filled().len());
+        let Self { inner, start, received } = self.get_mut();
+        let before = buffer.filled().len();
         ready!(Pin::new(inner).poll_read(context, buffer))?;
         let new = &buffer.filled()[before..];
+
         start.extend(new.iter().take(9_usize.saturating_sub(start.len())));
         let length = received.fetch_add(new.len(), Ordering::Relaxed) + new.len();
         let why = match start[..] {

@@ -15,7 +15,8 @@ use crate::login::{Origin, Session};
 const CLIENTS: &str = "FROM pg_stat_activity WHERE pid <> pg_backend_pid() \
     AND coalesce(backend_type IN ('client backend', 'walsender'), true)";
 
-/// `user` is an expression.
+/// Returns the query that counts the sessions of `user`, which is an SQL expression. Coffer's own sessions are left
+/// out.
 pub(super) fn count_query(user: &str) -> String {
     format!("SELECT count(*) {CLIENTS} AND usename = {user} AND application_name <> '{APPLICATION}'")
 }
@@ -50,14 +51,15 @@ impl Row {
         })
     }
 
-    /// A parallel worker lives only during its leader's statement, and takes its application's name soon after its start.
+    /// Whether this row may be a parallel worker of `leader`. A worker lives only during its leader's statement,
+    /// and takes its application's name soon after its start.
     fn may_work_for(&self, leader: &Self) -> bool {
         let has_same_application = self.application.is_empty() || self.application == leader.application;
         self.id != leader.id && self.user == leader.user && has_same_application
     }
 }
 
-/// The result of [`list_query`].
+/// Converts the result of [`list_query`] to sessions, each with its user.
 pub(super) fn parse(rows: Rows) -> Result<Vec<(String, Session)>> {
     let rows = rows.into_iter().map(Row::parse).collect::<Option<Vec<_>>>();
     let rows = rows.ok_or_else(|| failure(&"the server did not list the sessions"))?;

@@ -12,7 +12,8 @@ use crate::contract::ProviderError;
 use crate::login::postgresql::{Failure, Postgresql};
 use crate::login::sql::Grant;
 
-/// For the role and both logins together. More could exceed a connection's limits, and so block an emergency.
+/// The most settings of the role and both logins together. More could exceed a connection's limits, and so block an
+/// emergency.
 const MAX_SETTINGS: usize = 300;
 const MAX_BYTES: usize = 100_000;
 /// How many settings a warning names.
@@ -23,7 +24,8 @@ const INVALID_PARAMETER_VALUE: &str = "22023";
 
 /// The parameter that makes a session act as another role.
 const ROLE: &str = "role";
-/// The server quotes each item of these lists, so one literal would become one item.
+/// The parameters whose value is a list of names. The server quotes each item, so one literal would become one
+/// item.
 const LISTS_OF_NAMES: [&str; 2] = ["search_path", "temp_tablespaces"];
 const LISTS_OF_FILES: [&str; 2] = ["local_preload_libraries", "session_preload_libraries"];
 
@@ -139,14 +141,16 @@ async fn read(server: &mut Postgresql, name: &str) -> Result<Settings, ProviderE
     Ok(rows.map(setting).collect())
 }
 
-/// Omits the parameter `role`, which Coffer sets at every issue and so does not record.
+/// Reads the settings of a login, without the parameter `role`, which Coffer sets at every issue and so does not
+/// record.
 async fn read_login(server: &mut Postgresql, name: &str) -> Result<Settings, ProviderError> {
     let mut settings = read(server, name).await?;
     settings.remove(&Key::Parameter { name: ROLE.to_owned(), database: None });
     Ok(settings)
 }
 
-/// Omits a parameter `role` that would have no effect. With it, the login would act as itself and own its tables.
+/// Reads the settings of the role, without a parameter `role` that would have no effect. With that one, the login
+/// would act as itself and own its tables.
 async fn read_role(server: &mut Postgresql, grant: &Grant<'_>) -> Result<Settings, ProviderError> {
     let mut settings = Settings::new();
     for (key, value) in read(server, grant.role).await? {
@@ -168,7 +172,8 @@ async fn can_act_as(server: &mut Postgresql, login: &str, role: &str) -> Result<
     Ok(server.rows(&query).await? == [["t"]])
 }
 
-/// Sets `key`, or resets it without a `value`. `None` if SQL cannot express the value.
+/// Returns the statement that sets `key`, or resets it if there is no `value`. `None` if SQL cannot express the
+/// value.
 fn statement(login: &str, key: &Key, value: Option<&str>) -> Option<String> {
     let login = escape_identifier(login);
     let Key::Parameter { name, database } = key else {

@@ -40,7 +40,7 @@ impl Key {
         }
     }
 
-    /// A connection limit of 0 disables one user, and must not spread to another.
+    /// Whether this setting is a connection limit of 0, which disables one user and must not spread to another.
     fn disables(&self, value: &str) -> bool {
         *self == Self::ConnectionLimit && value == "0"
     }
@@ -110,14 +110,14 @@ impl Login<'_> {
 
 /// What one issue does to the settings of a login.
 struct Plan {
-    /// `None` resets a setting.
+    /// The new value of each setting that changes. `None` resets it.
     changes: BTreeMap<Key, Option<String>>,
     /// The manual settings that keep the login from getting the value that it would otherwise have.
     conflicts: Vec<Key>,
     sources: BTreeMap<Key, Source>,
 }
 
-/// Applies the table of this module.
+/// Decides the settings of `login`, by the table in this module's documentation.
 fn plan(role: &Settings, login: &Login<'_>, predecessor: &Login<'_>) -> Plan {
     let mut wanted = BTreeMap::new();
     for (key, value) in &predecessor.settings {
@@ -166,7 +166,8 @@ fn plan(role: &Settings, login: &Login<'_>, predecessor: &Login<'_>) -> Plan {
 }
 
 impl Plan {
-    /// The next record. It describes the settings `after` the changes, because the server may reject or reformat one.
+    /// Returns the record of copied settings for the login's next mark. It describes the settings `after` the
+    /// changes, because the server may reject or reformat one.
     fn record(&self, before: &Login<'_>, after: &Settings) -> Vec<Copied> {
         let copies = after.iter().filter(|(key, _)| !before.is_manual(key));
         let describe = |(key, value): (&Key, &String)| {

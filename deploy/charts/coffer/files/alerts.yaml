@@ -188,7 +188,7 @@ groups:
             Run `kubectl describe pods -A -l app.kubernetes.io/name=coffer-webhook`, and repair what keeps the pods from running.
             If they run, check that Prometheus scrapes them.
             A webhook without a valid certificate exits after two minutes, so also check the certcontroller or whatever else issues it.
-            For both, see docs/start/webhook.md.
+            For both, see docs/start/helm.md#the-webhook-and-the-certcontroller.
 
   - name: coffer-cert-controller
     rules:

@@ -1,4 +1,4 @@
-// The parts of the server's responses that the pages use. docs/reference/trace.md and docs/encryption/keys.md describe them.
+// The parts of the server's responses that the pages use. docs/reference/json-output.md and docs/encryption/keys.md describe them.
 
 export type Verdict = "current" | "unknown" | "stale";
 export type Standing = Verdict | "possiblyStale" | "inProgress";

@@ -1,4 +1,4 @@
-//! The reports. `docs/reference/trace.md` documents their JSON form.
+//! The reports. `docs/reference/json-output.md` documents their JSON form.
 //!
 //! These types cannot gain fields, and their strings are for display. `facts` has the typed evidence.
 
@@ -376,7 +376,7 @@ mod tests {
         paths("", &nested, &mut found);
         paths("", &json!({"kind": InputKind::Secret, "starts": [PodStart::default()]}), &mut found);
 
-        let page = include_str!("../../../../docs/reference/trace.md");
+        let page = include_str!("../../../../docs/reference/json-output.md");
         let documented = page.lines().filter_map(|line| line.strip_prefix("| `")?.split('`').next());
         assert_eq!(found, documented.map(str::to_owned).collect());
     }

@@ -146,7 +146,7 @@ groups:
             Find the credential with `kubectl get events -A --field-selector reason=CredentialAbandoned`, or in the operator's log if the event has expired.
             Revoke it at its server once nothing uses it.
             The alert ends after a day, whether or not you have done so.
-            For the exceptions, see docs/rotation/life-cycle.md#abandoned-credentials.
+            For the exceptions, see docs/rotation/runbooks.md#abandoned-credentials.
       - alert: CofferLeftoverOverdue
         expr: >-
           max by (namespace, name) (label_replace(
@@ -160,7 +160,7 @@ groups:
             Run `coffer rotate -n {{ $labels.namespace }} --status`, which lists the login with its ExternalSecret.
             The same command with that ExternalSecret, as `es/` and its name, prints the `--revoke-leftover` command that disables the login.
             Make sure that nothing uses the login, and run that command.
-            For how such a login arises, see docs/rotation/life-cycle.md#leftovers.
+            For how such a login arises, see docs/rotation/runbooks.md#leftovers.
       # It fires when half of the time from the start of a rotation to that end has passed.
       - alert: CofferHeldCredentialExpiring
         expr: >-

@@ -194,7 +194,7 @@ pub(super) const CREDENTIALS: &[Name] = &[
     annotation(
         "coffer.dev/leftovers",
         "GeneratorState",
-        "The [leftovers](../rotation/life-cycle.md#leftovers) on its server",
+        "The [leftovers](../rotation/runbooks.md#leftovers) on its server",
     ),
     other(
         "finalizer",

@@ -94,7 +94,7 @@ pub(super) const SETTINGS: &[Name] = &[
         kinds: &[Kind::ExternalSecret],
         syntax: Some(&values::DURATION),
         location: "ExternalSecret",
-        description: "Under `coffer.dev/retire`, a replaced credential [stays valid for at least this time](../rotation/life-cycle.md#time-for-holders-that-coffer-cannot-see).",
+        description: "Under `coffer.dev/retire`, a replaced credential [stays valid for at least this time](../rotation/rotate.md#time-for-holders-that-coffer-cannot-see).",
         ..SETTING
     },
     Name {
@@ -102,7 +102,7 @@ pub(super) const SETTINGS: &[Name] = &[
         kinds: &[Kind::ExternalSecret],
         syntax: Some(&values::DEADLINE),
         location: "ExternalSecret",
-        description: "A replaced credential is [revoked after this time](../rotation/life-cycle.md#a-deadline-and-a-pause), whoever holds it.",
+        description: "A replaced credential is [revoked after this time](../rotation/rotate.md#a-deadline-and-a-pause), whoever holds it.",
         ..SETTING
     },
     Name {
@@ -110,7 +110,7 @@ pub(super) const SETTINGS: &[Name] = &[
         kinds: &[Kind::ExternalSecret],
         syntax: Some(&values::PAUSE),
         location: "ExternalSecret",
-        description: "Its refreshes, restarts and revocations [wait](../rotation/life-cycle.md#a-deadline-and-a-pause).",
+        description: "Its refreshes, restarts and revocations [wait](../rotation/rotate.md#a-deadline-and-a-pause).",
         ..SETTING
     },
     Name {
@@ -118,7 +118,7 @@ pub(super) const SETTINGS: &[Name] = &[
         kinds: &[Kind::ExternalSecret],
         syntax: Some(&values::SHARE),
         location: "ExternalSecret",
-        description: "A credential that [expires](../rotation/expiry.md) is replaced after this share of its lifetime. The default is `67%`.",
+        description: "A credential that [expires](rotations.md#expiry) is replaced after this share of its lifetime. The default is `67%`.",
         ..SETTING
     },
     Name {
@@ -126,7 +126,7 @@ pub(super) const SETTINGS: &[Name] = &[
         kinds: &[Kind::ExternalSecret],
         syntax: Some(&values::LOGIN),
         location: "ExternalSecret",
-        description: "A changed credential is delivered only after it has [logged in](../rotation/login-check.md).",
+        description: "A changed credential is delivered only after it has [logged in](../rotation/rotate.md#check-the-login-before-delivery).",
         ..SETTING
     },
     Name {

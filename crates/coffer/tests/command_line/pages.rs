@@ -120,10 +120,20 @@ fn links_and_their_anchors_resolve() {
 /// The rows of each table come from the table of names. The text around them is written by hand.
 #[test]
 fn the_page_of_names_is_current() {
-    const PAGE: &str = "docs/reference/names.md";
+    let pages = ["docs/reference/names.md", "docs/contributing/internal-names.md"];
+    let mut written = Vec::from_iter(pages.into_iter().flat_map(assert_names_are_current));
+    let mut titles = Vec::from_iter(SECTIONS.iter().map(|section| section.title));
+    written.sort_unstable();
+    titles.sort_unstable();
+    assert_eq!(written, titles, "each section needs one table on one of {pages:?}");
+}
+
+/// Checks the tables whose headings are titles of sections, and returns those titles.
+fn assert_names_are_current(file: &str) -> Vec<&'static str> {
     let mut page = String::new();
+    let mut titles = Vec::new();
     let mut section = None;
-    for line in read(&path(PAGE)).lines() {
+    for line in read(&path(file)).lines() {
         if line.starts_with('#') {
             section = SECTIONS.iter().find(|section| line.trim_start_matches(['#', ' ']) == section.title);
         }
@@ -132,9 +142,11 @@ fn the_page_of_names_is_current() {
         }
         if let Some(section) = section.filter(|_| line.starts_with("|---")) {
             page.extend(section.names.iter().map(row_of_name));
+            titles.push(section.title);
         }
     }
-    coffer_sim::pages::assert_current(PAGE, &page);
+    coffer_sim::pages::assert_current(file, &page);
+    titles
 }
 
 fn row_of_name(row: &Name) -> String {

@@ -32,9 +32,10 @@ pub struct Section {
 }
 
 /// Every name under `coffer.dev`, grouped as in the manual.
-pub static SECTIONS: [Section; 9] = [
+pub static SECTIONS: [Section; 10] = [
     Section { title: "Names that you set", names: settings::SETTINGS },
     Section { title: "Names that commands set", names: settings::REQUESTS },
+    Section { title: "Names that you read", names: records::REPORTS },
     Section { title: "Syncing", names: records::SYNCING },
     Section { title: "Pushing", names: records::PUSHING },
     Section { title: "Credentials, rotations and restarts", names: records::CREDENTIALS },

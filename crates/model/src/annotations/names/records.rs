@@ -33,12 +33,44 @@ const fn on_external_secret(name: &'static str, description: &'static str) -> Na
     Name { kinds: &[Kind::ExternalSecret], ..annotation(name, "ExternalSecret", description) }
 }
 
-pub(super) const SYNCING: &[Name] = &[
+/// The records that users read. The other lists are on the contributors' page.
+pub(super) const REPORTS: &[Name] = &[
     label(
         "coffer.dev/internal",
         "Records, copies and saved credentials",
         "What the Secret holds. Selectors, triggers, reports and every search but `--value-file` skip it.",
     ),
+    annotation(
+        "coffer.dev/delete-after",
+        "A copy of replaced values, or the record of a deleted ExternalSecret",
+        "The time of its deletion. Remove it to keep a copy; for a record, set a later time.",
+    ),
+    on_external_secret("coffer.dev/source-versions", "The version of each remote key at the last sync"),
+    annotation("coffer.dev/key-changes", "Target Secret", "The time at which each key last changed"),
+    annotation(
+        "coffer.dev/exported-keys",
+        "EtcdEncryptionConfig",
+        "The check values of the keys that `coffer keys export` has saved",
+    ),
+    annotation(
+        "coffer.dev/authenticator",
+        "An event in the audit log",
+        "The authenticator that identified the user",
+    ),
+    other(
+        "condition",
+        "coffer.dev/SecretsMaterialized",
+        "Pod",
+        "Where Coffer's node has written its volumes",
+    ),
+    annotation(
+        "coffer.dev/ignored-values",
+        "The chart's workloads, under a wrapper chart",
+        "The values that have no effect",
+    ),
+];
+
+pub(super) const SYNCING: &[Name] = &[
     annotation("coffer.dev/target", "A record of generated values", "The name of its target"),
     annotation(
         "coffer.dev/generator-state",
@@ -50,19 +82,12 @@ pub(super) const SYNCING: &[Name] = &[
         "The mark of a database login, on its server",
         "The namespace that may change the login",
     ),
-    annotation(
-        "coffer.dev/delete-after",
-        "A copy of replaced values, or the record of a deleted ExternalSecret",
-        "The time of its deletion. Remove it to keep a copy; for a record, set a later time.",
-    ),
-    on_external_secret("coffer.dev/source-versions", "The version of each remote key at the last sync"),
     on_external_secret("coffer.dev/notified-at", "The time of the last notification from its store"),
     annotation(
         "coffer.dev/login-checked",
         "Target Secret",
         "That its values have logged in, and whether the change is a cut-over",
     ),
-    annotation("coffer.dev/key-changes", "Target Secret", "The time at which each key last changed"),
     annotation(
         "coffer.dev/provenance-HASH",
         "Target Secret",
@@ -134,12 +159,12 @@ pub(super) const CREDENTIALS: &[Name] = &[
     annotation(
         "coffer.dev/unconfirmed",
         "GeneratorState",
-        "A mark that the credential may not have reached every destination. With the value `saving`, it has reached none unless its values are saved",
+        "A mark that the credential may not have reached every destination. It is `saving` while the values are being saved, so a credential with that mark and no saved values was never delivered.",
     ),
     annotation(
         "coffer.dev/generator-signatures",
         "GeneratorState",
-        "The operator's [proof](rotations.md#the-operators-own-identity) that a generator had the recorded spec",
+        "The operator's [proof](../reference/rotations.md#the-operators-own-identity) that a generator had the recorded spec",
     ),
     annotation(
         "coffer.dev/readers",
@@ -159,7 +184,7 @@ pub(super) const CREDENTIALS: &[Name] = &[
     annotation(
         "coffer.dev/original",
         "GeneratorState",
-        "A mark that Coffer has [not issued](rotations.md#the-original-credential) the credential",
+        "A mark that Coffer has [not issued](../reference/rotations.md#the-original-credential) the credential",
     ),
     annotation(
         "coffer.dev/uncopied",
@@ -189,7 +214,7 @@ pub(super) const CREDENTIALS: &[Name] = &[
     annotation(
         "coffer.dev/returned",
         "GeneratorState",
-        "It [repeats a revocation](rotations.md#revoked-stays-revoked).",
+        "It [repeats a revocation](../reference/rotations.md#revoked-stays-revoked).",
     ),
     annotation(
         "coffer.dev/leftovers",
@@ -217,7 +242,7 @@ pub(super) const CREDENTIALS: &[Name] = &[
         "label and annotation",
         "coffer.dev/rotates",
         "The operator's Lease",
-        "The namespaces in which it carries out [rotations](rotations.md)",
+        "The namespaces in which it carries out [rotations](../reference/rotations.md)",
     ),
     annotation(
         "coffer.dev/copied",
@@ -242,7 +267,7 @@ pub(super) const CREDENTIALS: &[Name] = &[
     annotation(
         "coffer.dev/restart",
         "Workload",
-        "Its unfinished restart, for a process [without the record](restarts.md#without-the-record)",
+        "Its unfinished restart, for a process [without the record](../reference/restarts.md#without-the-record)",
     ),
     annotation(
         "coffer.dev/unverified",
@@ -264,11 +289,6 @@ pub(super) const KEYS: &[Name] = &[
         "The check value of the key's root",
     ),
     annotation("coffer.dev/seed-bundle", "A derived key's Secret", "The seed from which the key was derived"),
-    annotation(
-        "coffer.dev/exported-keys",
-        "EtcdEncryptionConfig",
-        "The check values of the keys that `coffer keys export` has saved",
-    ),
     other(
         "label and annotation",
         "coffer.dev/escrow",
@@ -293,17 +313,6 @@ pub(super) const KEYS: &[Name] = &[
 ];
 
 pub(super) const COMPONENTS: &[Name] = &[
-    annotation(
-        "coffer.dev/authenticator",
-        "An event in the audit log",
-        "The authenticator that identified the user",
-    ),
-    other(
-        "condition",
-        "coffer.dev/SecretsMaterialized",
-        "Pod",
-        "Where Coffer's node has written its volumes",
-    ),
     annotation("node.coffer.dev/secrets", "Pod", "The versions of the Secrets that the node has delivered"),
     label("node.coffer.dev/instance", "Sandbox or container in the runtime", "The node that manages it"),
     annotation("node.coffer.dev/image", "Container in the runtime", "The image as the pod's spec named it"),
@@ -326,11 +335,6 @@ pub(super) const COMPONENTS: &[Name] = &[
         "coffer.dev/image",
         "A published chart's `Chart.yaml`",
         "The name and the digest of its release's image",
-    ),
-    annotation(
-        "coffer.dev/ignored-values",
-        "The chart's workloads, under a wrapper chart",
-        "The values that have no effect",
     ),
 ];
 

@@ -12,6 +12,7 @@ mod discovery;
 mod early_errors;
 mod full_disk;
 mod hook;
+mod interrupted_deletion;
 mod kinds;
 mod kms;
 mod kubelets;

@@ -376,9 +376,10 @@ enum GraceChange {
 
 fn grace_change(object: &Value, wanted: Option<i64>) -> GraceChange {
     let Some(deletion) = object.deletion_timestamp() else { return GraceChange::NotDeleting };
-    let Some(grace) = object.at(&["metadata", "deletionGracePeriodSeconds"]).and_then(Value::as_i64) else {
-        return GraceChange::Force;
-    };
+    let grace = object.at(&["metadata", "deletionGracePeriodSeconds"]).and_then(Value::as_i64);
+    // As upstream, zero counts as absent. A deletion that was interrupted between the mark and the removal leaves a
+    // zero, which no later request could shorten.
+    let Some(grace) = grace.filter(|grace| *grace != 0) else { return GraceChange::Force };
     let Some(wanted) = wanted.filter(|wanted| *wanted < grace) else { return GraceChange::Pending };
 
     let wanted = wanted.max(0);

@@ -221,6 +221,31 @@ async fn services_have_addresses_of_their_own() {
 }
 
 #[tokio::test]
+async fn a_rejected_node_port_is_reported_at_the_index_of_its_port() {
+    let api = server().await;
+    let client = Client::new(&api);
+    let url = "/api/v1/namespaces/default/services";
+    let service = |name: &str, ports: Value| {
+        json!({"metadata": {"name": name}, "spec": {"type": "NodePort", "ports": ports}}).to_string()
+    };
+    let holder = client.post(url, &service("holder", json!([{"port": 80, "nodePort": 30_080}]))).await;
+    assert_eq!(holder.code, 201, "{}", holder.text);
+
+    for (node_port, why) in [(30_080, "is already allocated"), (80, "is not in the valid range")] {
+        let ports = json!([
+            {"name": "absent", "port": 80},
+            {"name": "zero", "port": 81, "nodePort": 0},
+            {"name": "rejected", "port": 82, "nodePort": node_port},
+        ]);
+
+        let rejected = client.post(url, &service("s", ports)).await;
+
+        assert!(rejected.code == 422 && rejected.text.contains(why), "{}", rejected.text);
+        assert_eq!(rejected.json()["details"]["causes"][0]["field"], "spec.ports[2].nodePort");
+    }
+}
+
+#[tokio::test]
 async fn the_address_of_a_replicated_service_is_not_given_out_again() {
     let api = server().await;
     let client = Client::new(&api);

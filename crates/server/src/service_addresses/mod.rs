@@ -320,16 +320,21 @@ async fn other_services(scope: &Scope<'_>, service: &Value) -> Result<Vec<Value>
     Ok(others)
 }
 
+/// Returns the node port of an entry of `spec.ports`, unless it is absent or zero.
+fn node_port(port: &Value) -> Option<i64> {
+    port.get("nodePort")?.as_i64().filter(|number| *number != 0)
+}
+
 /// Validates the node ports that a Service has chosen, and allocates a random free one to each port without one.
 async fn allocate_node_ports(scope: &Scope<'_>, service: &mut Value) -> Result<(), Status> {
     let node_ports = |service: &Value| -> Vec<i64> {
-        let ports = service.at(&["spec", "ports"]).and_then(Value::as_array).unwrap_or_default();
-        ports.iter().filter_map(|port| port.get("nodePort")?.as_i64()).filter(|port| *port != 0).collect()
+        service.items_at(&["spec", "ports"]).iter().filter_map(node_port).collect()
     };
     let mut used: BTreeSet<i64> = other_services(scope, service).await?.iter().flat_map(node_ports).collect();
 
     let path = Path::of(&["spec", "ports"]);
-    for (index, port) in node_ports(service).into_iter().enumerate() {
+    for (index, port) in service.items_at(&["spec", "ports"]).iter().enumerate() {
+        let Some(port) = node_port(port) else { continue };
         let fault = if used.contains(&port) {
             "provided port is already allocated"
         } else if !NODE_PORTS.contains(&port) {

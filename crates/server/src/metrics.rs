@@ -61,7 +61,8 @@ impl Metrics {
     /// Counts a finished request and, unless it is a watch, records its duration.
     pub(crate) fn request(&self, info: &RequestInfo, code: u16, elapsed: Duration) {
         let verb = verb(info);
-        // A client can send any unknown resource name, which must not create a new series.
+
+        // A 404 for a collection means that the resource is unknown, so its name is left out of the labels.
         let resource = if code == 404 && info.name.is_empty() { "" } else { info.resource.as_str() };
         let scope = scope(info);
         let code_text = code.to_string();

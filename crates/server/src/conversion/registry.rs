@@ -352,7 +352,7 @@ impl Registry for Converted {
         preconditions: &Preconditions,
         check: &mut dyn DeleteCheck,
     ) -> Result<Arc<Stored>, Status> {
-        // The check reads only metadata, so it can run on the unconverted object.
+        // The check gets the object in the version in which it is stored.
         let stored = self.0.stored.delete(namespace, name, preconditions, check).await?;
         self.0.convert_one(stored).await
     }

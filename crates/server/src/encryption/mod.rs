@@ -30,8 +30,8 @@ pub trait ConfigFile: Send + Sync + 'static {
     /// Reads the whole file. An error message must not quote its content.
     async fn read(&self) -> Result<SecretBytes, String>;
 
-    /// Completes when the file may have changed since it was last read. It may miss a change, because the file is
-    /// also read every minute.
+    /// Completes when the file may have changed since it was last read. Missing a change is tolerable, because the file
+    /// is also read every minute.
     async fn changed(&self);
 }
 

@@ -196,7 +196,7 @@ async fn attempt(scope: &mut Scope<'_>, options: &DeleteOptions) -> Result<Delet
 
             match (result, marker.outcome) {
                 (Ok(output), MarkOutcome::Marked) => return Ok(still_present(output)),
-                // The mark was written to the required version, and has changed that version.
+                // The required `resourceVersion` was checked when the mark was written, and the mark has changed it.
                 (Ok(_), MarkOutcome::DeleteNow) => version = None,
                 (Err(status), MarkOutcome::Pending(existing)) if status.code == INTERRUPTED => {
                     return Ok(still_present(Output::Value(*existing)));
@@ -398,8 +398,11 @@ const INTERRUPTED: u16 = 0;
 
 /// What [`Marker`] decided for the latest state of the object.
 enum MarkOutcome {
+    /// The object was marked, and waits for its grace period or its finalizers.
     Marked,
+    /// Nothing holds the object, so it must be removed next.
     DeleteNow,
+    /// Another request has already marked the object, which is in this state.
     Pending(Box<Value>),
 }
 

@@ -92,8 +92,8 @@ impl WriteOptions {
         })
     }
 
-    /// Returns the options as an AdmissionReview carries them. For a patch, `kind` is that of the update or creation that
-    /// it causes.
+    /// Returns the options as an AdmissionReview carries them. For a patch, `kind` is that of the update or creation
+    /// that it causes.
     pub(crate) fn to_value(&self, kind: &str) -> Value {
         super::forms::options(
             kind,

@@ -50,7 +50,8 @@ pub(crate) struct Resource {
     pub(crate) deprecation: Option<String>,
     /// The `resourceVersion` of a custom resource's CRD, or "" for a built-in resource.
     pub(crate) definition_version: String,
-    /// Ends the watches of a custom resource. It is cancelled when the spec of the CRD changes or the server stops.
+    /// Ends the watches of a custom resource. It is cancelled when the CRD is removed, its spec changes or the server
+    /// stops.
     pub(crate) retired: Option<CancellationToken>,
 }
 

@@ -502,7 +502,7 @@ fn with_nosniff(mut response: Response<Body>) -> Response<Body> {
     response
 }
 
-/// The admission of a request under the limits. It has no permit if the request is exempt from them.
+/// A request's slot under the limit on requests in flight. It has no permit if the request is exempt from the limit.
 struct Slot(Option<OwnedSemaphorePermit>);
 
 fn too_many_requests() -> Response<Body> {

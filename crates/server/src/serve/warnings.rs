@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 
 use http::HeaderValue;
 
-/// The limit on the characters of all warnings of one response. Above it, each is truncated to [`TRUNCATED_CHARACTERS`].
+/// The limit on the characters of all warnings of one response. Above it, each is truncated to
+/// [`TRUNCATED_CHARACTERS`].
 const MAX_TOTAL_CHARACTERS: usize = 4096;
 
 /// The number of characters to which each warning is truncated when together they are too long.

@@ -154,12 +154,12 @@ fn keep_allocated(new: &mut Value, old: &Value) {
     let before = old.at(&["spec", "ports"]).and_then(Value::as_array).unwrap_or_default();
     let ports = new.get_mut("spec").and_then(|spec| spec.get_mut("ports")).and_then(Value::as_array_mut);
     for port in ports.into_iter().flatten() {
-        if port.get("nodePort").and_then(Value::as_i64).unwrap_or_default() != 0 {
+        if node_port(port).is_some() {
             continue;
         }
         let same =
-            |one: &&Value| one.get("port") == port.get("port") && one.get("protocol") == port.get("protocol");
-        if let Some(given) = before.iter().find(same).and_then(|one| one.get("nodePort")).cloned() {
+            |old: &&Value| old.get("port") == port.get("port") && old.get("protocol") == port.get("protocol");
+        if let Some(given) = before.iter().find(same).and_then(|old| old.get("nodePort")).cloned() {
             port.set(&["nodePort"], given);
         }
     }
@@ -349,7 +349,7 @@ async fn allocate_node_ports(scope: &Scope<'_>, service: &mut Value) -> Result<(
     used.extend(node_ports(service));
     let ports = service.get_mut("spec").and_then(|spec| spec.get_mut("ports")).and_then(Value::as_array_mut);
     for port in ports.into_iter().flatten() {
-        if port.get("nodePort").and_then(Value::as_i64).unwrap_or_default() != 0 {
+        if node_port(port).is_some() {
             continue;
         }
         let mut bytes = [0_u8; 4];

@@ -75,7 +75,7 @@ async fn admit(scope: &mut Scope<'_>, mut eviction: Value) -> Result<DeleteOptio
     Ok(options)
 }
 
-/// Deletes the pod if it may go. A finished or pending pod needs no budget.
+/// Deletes the pod unless its PodDisruptionBudget forbids that. A finished or pending pod needs no budget.
 async fn evict(scope: &mut Scope<'_>, options: &DeleteOptions) -> Result<(), Status> {
     let mut attempts = 1;
     loop {

@@ -1,5 +1,5 @@
-//! Server-side apply over HTTP. Tests are named as upstream's that show the same
-//! (`test/integration/apiserver/apply`).
+//! Server-side apply over HTTP. Most tests are named after their counterparts in upstream's
+//! `test/integration/apiserver/apply`.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -16,7 +16,7 @@ const MAPS: &str = "/api/v1/namespaces/default/configmaps";
 const PODS: &str = "/api/v1/namespaces/default/pods";
 const APPLY: &str = "application/apply-patch+yaml";
 
-/// A clock that is a second further each time it is read, so that no two writes have one time.
+/// A clock that advances by a second each time that it is read, so that no two writes have the same timestamp.
 struct Ticking(SystemClock, AtomicI64);
 
 impl Clock for Ticking {
@@ -58,8 +58,8 @@ fn version(answer: &Answer) -> String {
     answer.json()["metadata"]["resourceVersion"].as_str().expect("a version").to_owned()
 }
 
-/// Each entry as `manager operation {fields}`.
-fn entries(object: &Value) -> Vec<String> {
+/// Renders each entry of `managedFields` as `manager operation {fields}`.
+fn managed_fields(object: &Value) -> Vec<String> {
     let entries = object["metadata"]["managedFields"].as_array().cloned().unwrap_or_default();
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     entries
@@ -76,7 +76,7 @@ async fn apply_also_creates() {
     let client = Client::new(&api);
     let created = apply(&client, &url(), "one", map(json!({"a": "1"}))).await;
     assert_eq!(created.code, 201, "{}", created.text);
-    assert_eq!(entries(&created.json()), [r#"one Apply {"f:data":{"f:a":{}}}"#]);
+    assert_eq!(managed_fields(&created.json()), [r#"one Apply {"f:data":{"f:a":{}}}"#]);
     let again = apply(&client, &url(), "one", map(json!({"a": "2"}))).await;
     assert_eq!(again.code, 200, "{}", again.text);
 }
@@ -89,11 +89,13 @@ async fn no_op_apply_same_resource_version() {
     let same = apply(&client, &url(), "one", map(json!({"a": "1"}))).await;
     assert_eq!(version(&same), version(&created), "what changes nothing is not written");
     assert_eq!(same.json(), created.json(), "nor does it move the time");
+
     let watched =
         client.open("GET", &format!("{MAPS}?watch=1&resourceVersion={}", version(&created)), &[], b"").await;
     let mut events = Events::new(watched);
     apply(&client, &url(), "one", map(json!({"a": "1"}))).await;
-    // Somebody who wants the same comes to own it too: that is written.
+
+    // A second manager that applies the same value becomes a co-owner, which is a write.
     let shared = apply(&client, &url(), "two", map(json!({"a": "1"}))).await;
     assert_ne!(version(&shared), version(&created));
     let event = events.next().await.expect("an event");
@@ -107,15 +109,15 @@ async fn apply_requires_field_manager() {
     let api = server().await;
     let client = Client::new(&api);
     let body = map(json!({})).to_string();
-    let refused = client.patch(&url(), APPLY, &body).await;
-    assert_eq!(refused.code, 422);
+    let rejected = client.patch(&url(), APPLY, &body).await;
+    assert_eq!(rejected.code, 422);
     assert_eq!(
-        refused.json()["message"],
+        rejected.json()["message"],
         "PatchOptions.meta.k8s.io \"\" is invalid: fieldManager: Required value: is required for apply patch"
     );
-    let refused = client.patch(&format!("{}?force=true", url()), "merge", "{}").await;
+    let rejected = client.patch(&format!("{}?force=true", url()), "merge", "{}").await;
     assert_eq!(
-        refused.json()["message"],
+        rejected.json()["message"],
         "PatchOptions.meta.k8s.io \"\" is invalid: force: Forbidden: may not be specified for non-apply patch"
     );
 }
@@ -126,10 +128,10 @@ async fn create_on_apply_fails_with_uid() {
     let client = Client::new(&api);
     let mut object = map(json!({}));
     object["metadata"]["uid"] = json!("88e00824-7f0e-11e8-94a1-c8d3ffb15800");
-    let refused = apply(&client, &url(), "one", object).await;
-    assert_eq!(refused.code, 409);
+    let rejected = apply(&client, &url(), "one", object).await;
+    assert_eq!(rejected.code, 409);
     assert_eq!(
-        refused.json()["message"],
+        rejected.json()["message"],
         "Operation cannot be fulfilled on configmaps \"m\": uid mismatch: the provided object specified uid 88e00824-7f0e-11e8-94a1-c8d3ffb15800, and no existing object was found"
     );
 }
@@ -142,9 +144,10 @@ async fn apply_update_apply_conflict_forced() {
     let edited =
         client.patch(&format!("{}?fieldManager=edit", url()), "merge", r#"{"data":{"a":"2"}}"#).await;
     assert_eq!(edited.code, 200, "{}", edited.text);
-    let refused = apply(&client, &url(), "one", map(json!({"a": "3", "b": "1"}))).await;
-    assert_eq!(refused.code, 409);
-    let status = refused.json();
+
+    let rejected = apply(&client, &url(), "one", map(json!({"a": "3", "b": "1"}))).await;
+    assert_eq!(rejected.code, 409);
+    let status = rejected.json();
     assert_eq!(status["message"], "Apply failed with 1 conflict: conflict with \"edit\" using v1: .data.a");
     assert_eq!(status["reason"], "Conflict");
     assert_eq!(
@@ -153,9 +156,11 @@ async fn apply_update_apply_conflict_forced() {
     );
     let before = client.get(&url()).await;
     assert_eq!(before.json()["data"]["a"], "2", "a refused apply changes nothing");
+
     let forced = force(&client, &url(), "one", map(json!({"a": "3", "b": "1"}))).await;
     assert_eq!(forced.json()["data"], json!({"a": "3", "b": "1"}), "{}", forced.text);
-    assert_eq!(entries(&forced.json()), [r#"one Apply {"f:data":{"f:a":{},"f:b":{}}}"#]);
+    assert_eq!(managed_fields(&forced.json()), [r#"one Apply {"f:data":{"f:a":{},"f:b":{}}}"#]);
+
     let both = apply(&client, &url(), "two", map(json!({"a": "4", "b": "4"}))).await;
     assert_eq!(
         both.json()["message"],
@@ -187,8 +192,9 @@ async fn apply_groups_many_separate_updates() {
         let answer = client.patch(&format!("{}?fieldManager=u{number:02}", url()), "merge", &body).await;
         last = answer.json();
     }
+
     let managers: Vec<String> =
-        entries(&last).iter().filter_map(|entry| entry.split(' ').next().map(str::to_owned)).collect();
+        managed_fields(&last).iter().filter_map(|entry| entry.split(' ').next().map(str::to_owned)).collect();
     let expected: Vec<String> = std::iter::once("one".to_owned())
         .chain(std::iter::once("ancient-changes".to_owned()))
         .chain((11..20).map(|number| format!("u{number:02}")))
@@ -215,17 +221,18 @@ async fn clear_managed_fields_with_patches_and_updates() {
         force(&client, &url(), "one", map(json!({"a": "1"}))).await;
         let cleared = client.patch(&url(), kind, body).await;
         assert_eq!(cleared.code, 200, "{kind} {body}: {}", cleared.text);
-        assert_eq!(entries(&cleared.json()), Vec::<String>::new(), "{kind} {body}");
+        assert_eq!(managed_fields(&cleared.json()), Vec::<String>::new(), "{kind} {body}");
     }
     force(&client, &url(), "one", map(json!({"a": "1"}))).await;
     let mut object = map(json!({"a": "1"}));
     object["metadata"]["managedFields"] = json!([]);
     let cleared = client.put(&url(), &object.to_string()).await;
-    assert_eq!(entries(&cleared.json()), Vec::<String>::new(), "{}", cleared.text);
-    // What was there before anybody applied has an owner of its own.
+    assert_eq!(managed_fields(&cleared.json()), Vec::<String>::new(), "{}", cleared.text);
+
+    // The fields that existed before the first apply get the manager `before-first-apply`.
     let applied = apply(&client, &url(), "two", map(json!({"b": "1"}))).await;
     assert_eq!(
-        entries(&applied.json()),
+        managed_fields(&applied.json()),
         [r#"two Apply {"f:data":{"f:b":{}}}"#, r#"before-first-apply Update {"f:data":{".":{},"f:a":{}}}"#]
     );
 }
@@ -239,10 +246,10 @@ async fn errors_dont_fail_updates_and_managed_fields_are_kept() {
     let changed = client.patch(&format!("{}?fieldManager=edit", url()), "merge", invalid).await;
     assert_eq!(changed.code, 200, "{}", changed.text);
     assert_eq!(
-        entries(&changed.json()),
+        managed_fields(&changed.json()),
         [r#"one Apply {"f:data":{"f:a":{}}}"#, r#"edit Update {"f:data":{"f:b":{}}}"#]
     );
-    let refused = apply(
+    let rejected = apply(
         &client,
         &url(),
         "one",
@@ -250,7 +257,7 @@ async fn errors_dont_fail_updates_and_managed_fields_are_kept() {
     )
     .await;
     assert_eq!(
-        (refused.code, refused.json()["message"].as_str()),
+        (rejected.code, rejected.json()["message"].as_str()),
         (400, Some("metadata.managedFields must be nil"))
     );
 }
@@ -263,10 +270,10 @@ async fn apply_fails_with_version_mismatch() {
     apply(&client, &url(), "one", map(json!({"a": "2"}))).await;
     let mut old = map(json!({"a": "3"}));
     old["metadata"]["resourceVersion"] = json!(version(&created));
-    let refused = apply(&client, &url(), "one", old).await;
-    assert_eq!(refused.code, 409, "{}", refused.text);
+    let rejected = apply(&client, &url(), "one", old).await;
+    assert_eq!(rejected.code, 409, "{}", rejected.text);
     assert_eq!(
-        refused.json()["message"],
+        rejected.json()["message"],
         "Operation cannot be fulfilled on configmaps \"m\": the object has been modified; please apply your changes to the latest version and try again"
     );
     for (body, message) in [
@@ -277,8 +284,8 @@ async fn apply_fails_with_version_mismatch() {
         (json!({"apiVersion": "a/v1", "kind": "ConfigMap"}), "invalid object type: a/v1, Kind=ConfigMap"),
         (json!({}), "invalid object type: /, Kind="),
     ] {
-        let refused = apply(&client, &url(), "one", body).await;
-        assert_eq!((refused.code, refused.json()["message"].as_str()), (400, Some(message)));
+        let rejected = apply(&client, &url(), "one", body).await;
+        assert_eq!((rejected.code, rejected.json()["message"].as_str()), (400, Some(message)));
     }
 }
 
@@ -301,10 +308,10 @@ async fn apply_default_missing_keys_and_duplicates_in_associative_lists() {
     assert_eq!(created.code, 201, "{}", created.text);
     let container = r#""k:{\"name\":\"c\"}":{".":{},"f:image":{},"f:name":{},"f:ports":{"k:{\"containerPort\":80,\"protocol\":\"TCP\"}":{".":{},"f:containerPort":{}},"k:{\"containerPort\":80,\"protocol\":\"UDP\"}":{".":{},"f:containerPort":{},"f:protocol":{}}}}"#;
     assert_eq!(
-        entries(&created.json())[0],
+        managed_fields(&created.json())[0],
         format!(r#"one Apply {{"f:spec":{{"f:containers":{{{container}}}}}}}"#)
     );
-    let refused = apply(
+    let rejected = apply(
         &client,
         &url,
         "one",
@@ -312,7 +319,7 @@ async fn apply_default_missing_keys_and_duplicates_in_associative_lists() {
     )
     .await;
     assert_eq!(
-        (refused.code, refused.json()["message"].as_str()),
+        (rejected.code, rejected.json()["message"].as_str()),
         (
             500,
             Some(
@@ -341,11 +348,13 @@ async fn apply_converts_managed_fields_version() {
     client.post("/apis/apiextensions.k8s.io/v1/customresourcedefinitions", &definition.to_string()).await;
     let things = |version: &str| format!("/apis/example.net/{version}/namespaces/default/things");
     crate::support::eventually(&client, &things("v2"), |answer| answer.code == 200).await;
+
     let thing = |version: &str, spec: Value| json!({"apiVersion": format!("example.net/{version}"), "kind": "Thing", "metadata": {"name": "t"}, "spec": spec});
     let (one, two) = (format!("{}/t", things("v1")), format!("{}/t", things("v2")));
     let created = apply(&client, &one, "one", thing("v1", json!({"a": "1", "set": ["x", "y"]}))).await;
     assert_eq!(created.code, 201, "{}", created.text);
-    // The same manager in another version keeps its one entry.
+
+    // A manager that applies in another version keeps its single entry.
     let moved = apply(&client, &two, "one", thing("v2", json!({"a": "1", "set": ["y"]}))).await;
     assert_eq!(moved.code, 200, "{}", moved.text);
     assert_eq!(moved.json()["spec"], json!({"a": "1", "set": ["y"]}));
@@ -357,19 +366,21 @@ async fn apply_converts_managed_fields_version() {
     );
     let other = apply(&client, &one, "two", thing("v1", json!({"a": "2"}))).await;
     assert_eq!(other.json()["message"], "Apply failed with 1 conflict: conflict with \"one\": .spec.a");
-    // A status has its own entry, and owns nothing but the status.
+
+    // An apply to `status` gets its own entry, which owns only the status.
     let status = json!({"apiVersion": "example.net/v1", "kind": "Thing",
         "metadata": {"name": "t", "labels": {"a": "b"}}, "spec": {"b": "1"}, "status": {"ready": true}});
     let ready = apply(&client, &format!("{one}/status"), "one", status).await;
     assert_eq!(ready.json()["status"]["ready"], true, "{}", ready.text);
     assert_eq!(ready.json()["metadata"].get("labels"), None);
     assert_eq!(
-        entries(&ready.json()),
+        managed_fields(&ready.json()),
         [
             r#"one Apply {"f:spec":{"f:a":{},"f:set":{"v:\"y\"":{}}}}"#,
             r#"one Apply {"f:status":{"f:ready":{}}}"#
         ]
     );
+
     let missing = apply(&client, &format!("{}/u/status", things("v1")), "one", thing("v1", json!({}))).await;
     assert_eq!(missing.code, 404, "a subresource creates nothing");
     let unknown = apply(&client, &one, "one", thing("v1", json!({"bogus": 1}))).await;
@@ -388,12 +399,13 @@ async fn apply_converts_managed_fields_version() {
 async fn kubectl_takes_over_what_it_applied_from_the_client_side() {
     let api = server().await;
     let client = Client::new(&api);
-    let said = map(json!({"a": "1", "b": "1"}));
-    let mut object = said.clone();
+    let last_applied = map(json!({"a": "1", "b": "1"}));
+    let mut object = last_applied.clone();
     object["metadata"]["annotations"] =
-        json!({"kubectl.kubernetes.io/last-applied-configuration": said.to_string()});
+        json!({"kubectl.kubernetes.io/last-applied-configuration": last_applied.to_string()});
     client.post(&format!("{MAPS}?fieldManager=kubectl-client-side-apply"), &object.to_string()).await;
     client.patch(&format!("{}?fieldManager=edit", url()), "merge", r#"{"data":{"b":"2"}}"#).await;
+
     let other = apply(&client, &url(), "other", map(json!({"a": "3"}))).await;
     assert_eq!(other.code, 409, "only kubectl itself");
     let changed = apply(&client, &url(), "kubectl", map(json!({"a": "3", "b": "3"}))).await;
@@ -401,6 +413,7 @@ async fn kubectl_takes_over_what_it_applied_from_the_client_side() {
         changed.json()["message"],
         "Apply failed with 1 conflict: conflict with \"edit\" using v1: .data.b"
     );
+
     let taken = apply(&client, &url(), "kubectl", map(json!({"a": "3"}))).await;
     assert_eq!(taken.json()["data"], json!({"a": "3", "b": "2"}), "{}", taken.text);
     let annotation =
@@ -412,11 +425,11 @@ async fn kubectl_takes_over_what_it_applied_from_the_client_side() {
 async fn a_dry_run_of_an_apply_writes_nothing() {
     let api = server().await;
     let client = Client::new(&api);
-    let rehearsed = client
+    let dry_run = client
         .patch(&format!("{}?fieldManager=one&dryRun=All", url()), APPLY, &map(json!({"a": "1"})).to_string())
         .await;
-    assert_eq!(rehearsed.code, 201, "{}", rehearsed.text);
-    assert_eq!(entries(&rehearsed.json()), [r#"one Apply {"f:data":{"f:a":{}}}"#]);
+    assert_eq!(dry_run.code, 201, "{}", dry_run.text);
+    assert_eq!(managed_fields(&dry_run.json()), [r#"one Apply {"f:data":{"f:a":{}}}"#]);
     assert_eq!(client.get(&url()).await.code, 404);
 }
 
@@ -436,9 +449,13 @@ async fn no_value_of_a_secret_is_in_the_answer_to_a_bad_apply() {
         object["apiVersion"] = json!("v1");
         object["kind"] = json!("Secret");
         object["metadata"] = json!({"name": "s"});
-        let refused = apply(&client, url, "one", object).await;
-        assert!(400 <= refused.code, "{}", refused.text);
-        assert!(!refused.text.contains("hunter2") && !refused.text.contains("123454321"), "{}", refused.text);
+        let rejected = apply(&client, url, "one", object).await;
+        assert!(400 <= rejected.code, "{}", rejected.text);
+        assert!(
+            !rejected.text.contains("hunter2") && !rejected.text.contains("123454321"),
+            "{}",
+            rejected.text
+        );
     }
 }
 
@@ -446,7 +463,8 @@ async fn no_value_of_a_secret_is_in_the_answer_to_a_bad_apply() {
 async fn update_and_patch_very_large_object() {
     let api = server().await;
     let client = Client::new(&api);
-    // Large by its keys, each of which is in managed fields again.
+
+    // The object is large because of its keys, each of which `managedFields` repeats.
     let keys = |count: usize| {
         let entries = (0..count).map(|number| (format!("{number:0>120}"), json!("")));
         Value::Object(entries.collect())
@@ -454,14 +472,14 @@ async fn update_and_patch_very_large_object() {
     let large = map(keys(9_000));
     let created = client.post(MAPS, &large.to_string()).await;
     assert_eq!(created.code, 201, "{}", &created.text[..200]);
-    assert_eq!(entries(&created.json()), Vec::<String>::new());
+    assert_eq!(managed_fields(&created.json()), Vec::<String>::new());
     client.post(MAPS, &json!({"metadata": {"name": "small"}, "data": {"a": "1"}}).to_string()).await;
     let small = format!("{MAPS}/small");
     let patched = client.patch(&small, "merge", &json!({"data": keys(9_000)}).to_string()).await;
-    assert_eq!((patched.code, entries(&patched.json()).len()), (200, 0), "{}", &patched.text[..200]);
-    let refused = apply(&client, &url(), "one", map(keys(11_500))).await;
+    assert_eq!((patched.code, managed_fields(&patched.json()).len()), (200, 0), "{}", &patched.text[..200]);
+    let rejected = apply(&client, &url(), "one", map(keys(11_500))).await;
     assert_eq!(
-        (refused.code, refused.text.contains("too large")),
+        (rejected.code, rejected.text.contains("too large")),
         (500, true),
         "an apply is not tried again"
     );

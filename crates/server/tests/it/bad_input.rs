@@ -1,11 +1,11 @@
-//! Bad input over HTTP: the exact answer of kube-apiserver 1.37.2, observed on the original.
+//! Bad requests get exactly the responses that were observed from kube-apiserver 1.37.2.
 
 use crate::support::{Client, server};
 
 const SECRETS: &str = "/api/v1/namespaces/default/secrets";
 
-/// Method, URL below the Secrets of a namespace (or an absolute one), content type, body, and the Status:
-/// code, reason, message, details.
+/// A request's method, URL, content type and body, followed by the expected Status: code, reason, message and details.
+/// A URL that does not start with `/api` is relative to [`SECRETS`]. An empty reason or details must be absent.
 type Case =
     (&'static str, &'static str, &'static str, &'static str, u16, &'static str, &'static str, &'static str);
 
@@ -14,7 +14,6 @@ const MERGE: &str = "application/merge-patch+json";
 const PATCH: &str = "application/json-patch+json";
 const STRATEGIC: &str = "application/strategic-merge-patch+json";
 
-/// What kube-apiserver answers to each.
 const CASES: &[Case] = &[
     ("GET", "/api/v2", "", "", 404, "NotFound", "the server could not find the requested resource", "{}"),
     ("GET", "/api/v1/foo", "", "", 404, "NotFound", "the server could not find the requested resource", "{}"),
@@ -484,11 +483,12 @@ const CASES: &[Case] = &[
 ];
 
 #[tokio::test]
-async fn s1_bad_requests_are_answered_as_upstream() {
+async fn bad_requests_get_upstreams_responses() {
     let api = server().await;
     let client = Client::new(&api);
     let seed = client.post(SECRETS, r#"{"metadata":{"name":"seed"}}"#).await;
     assert_eq!(seed.code, 201, "{}", seed.text);
+
     let mut failures = Vec::new();
     for (method, url, content_type, body, code, reason, message, details) in CASES {
         let url = if url.starts_with("/api") { (*url).to_owned() } else { format!("{SECRETS}{url}") };
@@ -502,6 +502,7 @@ async fn s1_bad_requests_are_answered_as_upstream() {
         if *method == "HEAD" {
             continue;
         }
+
         let status = answer.json();
         let mut expected = serde_json::json!({
             "kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Failure",
@@ -517,13 +518,14 @@ async fn s1_bad_requests_are_answered_as_upstream() {
             failures.push(format!("{method} {url} {body}:\n  got      {status}\n  expected {expected}"));
         }
     }
+
     assert!(failures.is_empty(), "{} of {}:\n{}", failures.len(), CASES.len(), failures.join("\n"));
     let seed = client.get(&format!("{SECRETS}/seed")).await;
     assert_eq!(seed.code, 200, "nothing of that changed the Secret: {}", seed.text);
 }
 
 #[tokio::test]
-async fn s29_large_bodies_are_refused_and_deep_ones_too() {
+async fn large_and_deeply_nested_bodies_are_rejected() {
     let api = server().await;
     let client = Client::new(&api);
     let large =
@@ -531,17 +533,19 @@ async fn s29_large_bodies_are_refused_and_deep_ones_too() {
     let answer = client.post(SECRETS, &large).await;
     assert_eq!(answer.code, 413);
     assert_eq!(answer.json()["message"], "Request entity too large: limit is 3145728");
+
     let deep =
         format!(r#"{{"metadata":{{"name":"a"}},"x":{}1{}}}"#, "[".repeat(100_000), "]".repeat(100_000));
     let answer = client.post(SECRETS, &deep).await;
     assert_eq!(answer.code, 400, "{}", answer.text);
-    // Refused before the user is even known.
+
+    // The declared length is rejected before the user is authorized.
     let stranger = Client::named(&api, "nobody");
     assert_eq!(stranger.send("POST", SECRETS, &[("content-length", "9999999999")], b"").await.code, 413);
 }
 
 #[tokio::test]
-async fn s5_a_patch_of_too_many_operations_is_refused() {
+async fn a_patch_with_too_many_operations_is_rejected() {
     let api = server().await;
     let client = Client::new(&api);
     client.post(SECRETS, r#"{"metadata":{"name":"seed"}}"#).await;
@@ -556,7 +560,7 @@ async fn s5_a_patch_of_too_many_operations_is_refused() {
 }
 
 #[tokio::test]
-async fn who_may_not_is_told_so() {
+async fn a_denied_request_gets_upstreams_message() {
     let api = server().await;
     let client = Client::named(&api, "nobody");
     for (method, url, message, details) in [

@@ -1,4 +1,4 @@
-//! What becomes of custom resources when their definition changes or goes.
+//! What happens to custom resources when their CRD changes or is deleted.
 
 use serde_json::{Value, json};
 
@@ -23,9 +23,9 @@ fn schema(spec: Value) -> Value {
     json!({"openAPIV3Schema": {"type": "object", "properties": {"spec": {"type": "object", "properties": spec}}}})
 }
 
-/// While a definition is being deleted, its objects can still be changed: else nobody could let go of them.
+/// While a CRD is terminating, its objects can still be updated. Otherwise their finalizers could never be removed.
 #[tokio::test]
-async fn objects_of_a_definition_that_goes_can_be_let_go() {
+async fn objects_of_a_terminating_crd_can_be_finalized() {
     let api = server().await;
     let client = Client::new(&api);
     let versions = json!([{"name": "v1", "served": true, "storage": true, "schema": schema(json!({"note": {"type": "string"}}))}]);
@@ -35,6 +35,7 @@ async fn objects_of_a_definition_that_goes_can_be_let_go() {
     assert_eq!(client.post(&lamps("v1"), &lamp.to_string()).await.code, 201);
     let url = format!("{DEFINITIONS}/lamps.life.example.org");
     assert_eq!(client.delete(&url, "").await.code, 200);
+
     let held = format!("{}/held", lamps("v1"));
     eventually(&client, &held, |answer| answer.json()["metadata"]["deletionTimestamp"].is_string()).await;
     eventually(&client, "/apis/life.example.org/v1", |answer| {
@@ -42,25 +43,29 @@ async fn objects_of_a_definition_that_goes_can_be_let_go() {
             == json!(["delete", "deletecollection", "get", "list", "watch"])
     })
     .await;
+
+    // No object can be created, in any way.
     let new =
         json!({"apiVersion": "life.example.org/v1", "kind": "Lamp", "metadata": {"name": "new"}}).to_string();
     let why = "create not allowed while custom resource definition is terminating";
-    let refused = client.post(&lamps("v1"), &new).await;
+    let rejected = client.post(&lamps("v1"), &new).await;
     let message = format!("lamps.life.example.org \"new\" is forbidden: {why}");
-    assert_eq!((refused.code, refused.json()["message"].as_str()), (403, Some(message.as_str())));
+    assert_eq!((rejected.code, rejected.json()["message"].as_str()), (403, Some(message.as_str())));
     let unnamed = new.replace("\"name\"", "\"generateName\"");
-    let refused = client.post(&lamps("v1"), &unnamed).await;
+    let rejected = client.post(&lamps("v1"), &unnamed).await;
     let message = format!("lamps.life.example.org is forbidden: {why}");
-    assert_eq!((refused.code, refused.json()["message"].as_str()), (403, Some(message.as_str())));
+    assert_eq!((rejected.code, rejected.json()["message"].as_str()), (403, Some(message.as_str())));
     let applied = format!("{}/new?fieldManager=x", lamps("v1"));
     assert_eq!(client.patch(&applied, "application/apply-patch+yaml", &new).await.code, 403);
+
+    // The existing object can be changed, and removing its finalizer completes the deletion.
     assert_eq!(client.patch(&held, "merge", r#"{"spec":{"note":"late"}}"#).await.code, 200);
     assert_eq!(client.patch(&held, "merge", r#"{"metadata":{"finalizers":null}}"#).await.code, 200);
     eventually(&client, &url, |answer| answer.code == 404).await;
 }
 
 #[tokio::test]
-async fn clients_of_a_deprecated_version_are_told() {
+async fn clients_of_a_deprecated_version_get_a_warning() {
     let api = server().await;
     let client = Client::new(&api);
     let version = |name: &str, storage: bool, more: Value| {
@@ -89,7 +94,7 @@ async fn clients_of_a_deprecated_version_are_told() {
     }
 }
 
-/// A stricter schema does not stand in the way of changes elsewhere in an object.
+/// A field that violates a new, stricter schema does not block changes to other fields.
 #[tokio::test]
 async fn objects_that_a_new_schema_would_refuse_can_be_changed() {
     let api = server().await;
@@ -101,6 +106,8 @@ async fn objects_that_a_new_schema_would_refuse_can_be_changed() {
     let lamp = json!({"apiVersion": "life.example.org/v1", "kind": "Lamp", "metadata": {"name": "old"},
                       "spec": {"note": "too long"}});
     assert_eq!(client.post(&lamps("v1"), &lamp.to_string()).await.code, 201);
+
+    // Tighten the schema, and wait until new objects are validated against it.
     let patch = json!({"spec": {"versions": version(3)}}).to_string();
     let url = format!("{DEFINITIONS}/lamps.life.example.org");
     assert_eq!(client.patch(&url, "merge", &patch).await.code, 200);
@@ -113,15 +120,16 @@ async fn objects_that_a_new_schema_would_refuse_can_be_changed() {
         assert!(attempt < 5000, "the new schema was not taken up");
         tokio::time::sleep(std::time::Duration::from_millis(20)).await;
     }
+
     let old = format!("{}/old", lamps("v1"));
     let changed = client.patch(&old, "merge", r#"{"spec":{"size":1}}"#).await;
     assert_eq!(changed.code, 200, "{}", changed.text);
-    let refused = client.patch(&old, "merge", r#"{"spec":{"note":"still too long"}}"#).await;
-    assert_eq!(refused.code, 422, "{}", refused.text);
+    let rejected = client.patch(&old, "merge", r#"{"spec":{"note":"still too long"}}"#).await;
+    assert_eq!(rejected.code, 422, "{}", rejected.text);
 }
 
 #[tokio::test]
-async fn formats_that_mean_nothing_are_told() {
+async fn an_unknown_format_gets_a_warning() {
     let api = server().await;
     let client = Client::new(&api);
     let versions = json!([{"name": "v1", "served": true, "storage": true,

@@ -6,7 +6,7 @@ use crate::support::{Client, define, server};
 
 const GEARS: &str = "/apis/scale.example.org/v1/namespaces/default/gears";
 
-async fn gears(client: &Client) {
+async fn define_gears(client: &Client) {
     let definition = json!({
         "apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition",
         "metadata": {"name": "gears.scale.example.org"},
@@ -28,11 +28,13 @@ async fn gears(client: &Client) {
 async fn a_scale_reads_and_writes_three_fields() {
     let api = server().await;
     let client = Client::new(&api);
-    gears(&client).await;
+    define_gears(&client).await;
     let url = format!("{GEARS}/a/scale");
     let gear =
         r#"{"apiVersion":"scale.example.org/v1","kind":"Gear","metadata":{"name":"a"},"spec":{"note":"x"}}"#;
     assert_eq!(client.post(&format!("{GEARS}?fieldManager=maker"), gear).await.code, 201);
+
+    // The object has no replica count yet.
     let absent = client.get(&url).await;
     assert_eq!(
         (absent.code, absent.json()["message"].as_str()),
@@ -43,6 +45,7 @@ async fn a_scale_reads_and_writes_three_fields() {
         (empty.code, empty.json()["message"].as_str()),
         (400, Some("the spec replicas field \".spec.wanted\" cannot be empty"))
     );
+
     let scaled = client.patch(&url, "merge", r#"{"spec":{"replicas":3}}"#).await;
     assert_eq!(scaled.code, 200, "{}", scaled.text);
     let scale = scaled.json();
@@ -53,15 +56,15 @@ async fn a_scale_reads_and_writes_three_fields() {
     let scale = client.get(&url).await.json();
     assert_eq!(scale["status"], json!({"replicas": 2, "selector": "app=a"}));
 
-    // PUT: with the version, without, with another, as a rehearsal.
+    // PUT as a dry run, and with a current, a stale and an empty `resourceVersion`.
     let version = scale["metadata"]["resourceVersion"].as_str().unwrap_or_default().to_owned();
     let body = |version: &str, replicas: i64| {
         json!({"apiVersion": "autoscaling/v1", "kind": "Scale",
                "metadata": {"name": "a", "resourceVersion": version}, "spec": {"replicas": replicas}})
         .to_string()
     };
-    let rehearsed = client.put(&format!("{url}?dryRun=All"), &body(&version, 9)).await;
-    assert_eq!(rehearsed.json()["spec"]["replicas"], 9, "{}", rehearsed.text);
+    let dry_run = client.put(&format!("{url}?dryRun=All"), &body(&version, 9)).await;
+    assert_eq!(dry_run.json()["spec"]["replicas"], 9, "{}", dry_run.text);
     assert_eq!(client.put(&url, &body(&version, 5)).await.json()["spec"]["replicas"], 5);
     let stale = client.put(&url, &body(&version, 6)).await;
     assert_eq!(stale.code, 409, "{}", stale.text);
@@ -78,9 +81,9 @@ async fn a_scale_reads_and_writes_three_fields() {
         ),
     ] {
         let patch = json!({"spec": {"replicas": replicas}}).to_string();
-        let refused = client.patch(&url, "merge", &patch).await;
-        assert_eq!(refused.code, 422, "{}", refused.text);
-        assert!(refused.text.contains(why), "{}", refused.text);
+        let rejected = client.patch(&url, "merge", &patch).await;
+        assert_eq!(rejected.code, 422, "{}", rejected.text);
+        assert!(rejected.text.contains(why), "{}", rejected.text);
     }
     assert_eq!(client.patch(&url, "strategic", "{}").await.code, 415);
     assert_eq!(client.delete(&url, "").await.code, 405);
@@ -89,13 +92,13 @@ async fn a_scale_reads_and_writes_three_fields() {
     assert!(nobody.text.contains("cannot get resource \\\"gears/scale\\\""), "{}", nobody.text);
 }
 
-/// Beyond upstream, whose field manager fails on a Scale that nobody owns yet, or that changes.
+/// This goes beyond upstream, whose field manager fails on a Scale that has no owner yet or that changes.
 #[tokio::test]
 async fn a_scale_is_applied_and_owned() {
     const APPLY: &str = "application/apply-patch+yaml";
     let api = server().await;
     let client = Client::new(&api);
-    gears(&client).await;
+    define_gears(&client).await;
     let url = |manager: &str, force: bool| format!("{GEARS}/a/scale?fieldManager={manager}&force={force}");
     let gear = r#"{"apiVersion":"scale.example.org/v1","kind":"Gear","metadata":{"name":"a"},"spec":{"note":"x","wanted":1}}"#;
     assert_eq!(client.patch(&format!("{GEARS}/a?fieldManager=applier"), APPLY, gear).await.code, 201);
@@ -104,13 +107,14 @@ async fn a_scale_is_applied_and_owned() {
                "spec": {"replicas": replicas}})
         .to_string()
     };
-    let refused = client.patch(&url("scaler", false), APPLY, &scale(5)).await;
+    let rejected = client.patch(&url("scaler", false), APPLY, &scale(5)).await;
     assert_eq!(
-        (refused.code, refused.json()["message"].as_str()),
+        (rejected.code, rejected.json()["message"].as_str()),
         (409, Some("Apply failed with 1 conflict: conflict with \"applier\": .spec.replicas"))
     );
     let forced = client.patch(&url("scaler", true), APPLY, &scale(5)).await;
     assert_eq!(forced.json()["spec"]["replicas"], 5, "{}", forced.text);
+
     let owners = || async {
         let gear = client.get(&format!("{GEARS}/a")).await.json();
         let entries = gear["metadata"]["managedFields"].as_array().cloned().unwrap_or_default();
@@ -136,7 +140,7 @@ async fn a_scale_is_applied_and_owned() {
 async fn a_scale_is_in_discovery_and_printed() {
     let api = server().await;
     let client = Client::new(&api);
-    gears(&client).await;
+    define_gears(&client).await;
     let resources = client.get("/apis/scale.example.org/v1").await.json();
     assert_eq!(
         resources["resources"][2],

@@ -6,6 +6,7 @@ use crate::support::{Client, Events, define, server};
 
 const GROUP: &str = "/apis/tests.example.org";
 
+/// Builds a version of the CRD, in which `color` is the name of the field for the shirt's color.
 fn version(name: &str, color: &str, storage: bool) -> Value {
     json!({"name": name, "served": true, "storage": storage,
         "schema": {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": true, "properties": {
@@ -29,20 +30,23 @@ fn shirts(version: &str) -> String {
     format!("{GROUP}/{version}/namespaces/default/shirts")
 }
 
-async fn make(client: &Client, name: &str, spec: Value) {
+async fn create_shirt(client: &Client, name: &str, spec: Value) {
     let shirt = json!({"apiVersion": "tests.example.org/v1", "kind": "Shirt",
                        "metadata": {"name": name, "labels": {"made": "here"}}, "spec": spec});
     let made = client.post(&shirts("v1"), &shirt.to_string()).await;
     assert_eq!(made.code, 201, "{}", made.text);
 }
 
-async fn three(client: &Client) {
+/// Creates the CRD and the three shirts among which the tests select.
+async fn create_three_shirts(client: &Client) {
     define(client, &definition(), &shirts("v1beta1")).await;
-    make(client, "shirt1", json!({"color": "blue", "quantity": 2, "size": "S", "branded": true})).await;
-    make(client, "shirt2", json!({"color": "blue", "quantity": 3, "branded": false})).await;
-    make(client, "shirt3", json!({"color": "green", "size": "M"})).await;
+    create_shirt(client, "shirt1", json!({"color": "blue", "quantity": 2, "size": "S", "branded": true}))
+        .await;
+    create_shirt(client, "shirt2", json!({"color": "blue", "quantity": 3, "branded": false})).await;
+    create_shirt(client, "shirt3", json!({"color": "green", "size": "M"})).await;
 }
 
+/// Returns the `continue` token of the page at `url`, or `None` for the last page.
 async fn next_page(client: &Client, url: &str) -> Option<String> {
     let token = client.get(url).await.json()["metadata"]["continue"].as_str().map(str::to_owned);
     token.filter(|token| !token.is_empty())
@@ -60,19 +64,19 @@ async fn names(client: &Client, url: &str) -> Vec<String> {
 async fn lists_are_selected_by_declared_fields() {
     let api = server().await;
     let client = Client::new(&api);
-    three(&client).await;
+    create_three_shirts(&client).await;
     for (version, selector, expected) in [
         ("v1", "spec.color=blue", &["shirt1", "shirt2"][..]),
         ("v1", "spec.color!=blue", &["shirt3"]),
         ("v1", "spec.quantity=2", &["shirt1"]),
-        // The default is selected by, too.
+        // A selector matches a defaulted value too.
         ("v1", "spec.quantity=1", &["shirt3"]),
         ("v1", "spec.size=M", &["shirt3"]),
         ("v1", "spec.size=", &["shirt2"]),
         ("v1", "spec.branded=false", &["shirt2"]),
         ("v1", "spec.color=blue,spec.branded=false", &["shirt2"]),
         ("v1", "spec.color=blue,metadata.name=shirt1", &["shirt1"]),
-        // Each version has fields of its own: what another version calls them is not there.
+        // Without a conversion webhook, `color` does not become `hue`.
         ("v1beta1", "spec.hue=", &["shirt1", "shirt2", "shirt3"]),
         ("v1beta1", "spec.quantity=3", &["shirt2"]),
     ] {
@@ -88,6 +92,7 @@ async fn lists_are_selected_by_declared_fields() {
             assert_eq!(found, expected, "{version} {selector} {at}");
         }
     }
+
     for (version, selector, field) in [
         ("v1", "spec.nosuchfield=xyz", "spec.nosuchfield"),
         ("v1", "spec.hue=blue", "spec.hue"),
@@ -110,7 +115,7 @@ async fn lists_are_selected_by_declared_fields() {
 async fn a_watch_sees_objects_enter_and_leave() {
     let api = server().await;
     let client = Client::new(&api);
-    three(&client).await;
+    create_three_shirts(&client).await;
     let list = client.get(&shirts("v1")).await.json();
     let version = list["metadata"]["resourceVersion"].as_str().unwrap_or_default().to_owned();
     let url = format!(
@@ -118,6 +123,7 @@ async fn a_watch_sees_objects_enter_and_leave() {
         shirts("v1")
     );
     let mut events = Events::new(client.open("GET", &url, &[], b"").await);
+
     let paint = |name: &'static str, color: &'static str| {
         let (client, patch) = (&client, json!({"spec": {"color": color}}).to_string());
         async move { client.patch(&format!("{}/{name}", shirts("v1")), "merge", &patch).await.code }
@@ -131,9 +137,10 @@ async fn a_watch_sees_objects_enter_and_leave() {
     assert_eq!(client.delete(&format!("{}/shirt2", shirts("v1")), "").await.code, 200);
     assert_eq!(client.delete(&format!("{}/shirt1", shirts("v1")), "").await.code, 200);
     assert_eq!(paint("shirt3", "red").await, 200);
+
     for (kind, name, color) in [
         ("ADDED", "shirt3", "blue"),
-        // Who leaves is told as it last was in the selection.
+        // An object that stops matching is delivered in its last matching state.
         ("DELETED", "shirt1", "blue"),
         ("MODIFIED", "shirt2", "blue"),
         ("DELETED", "shirt2", "blue"),
@@ -153,7 +160,7 @@ async fn a_watch_sees_objects_enter_and_leave() {
 async fn a_collection_is_deleted_by_a_declared_field() {
     let api = server().await;
     let client = Client::new(&api);
-    three(&client).await;
+    create_three_shirts(&client).await;
     let deleted = client.delete(&format!("{}?fieldSelector=spec.color=blue", shirts("v1")), "").await;
     assert_eq!(deleted.code, 200, "{}", deleted.text);
     assert_eq!(names(&client, &shirts("v1")).await, ["shirt3"]);
@@ -163,7 +170,7 @@ async fn a_collection_is_deleted_by_a_declared_field() {
 async fn a_changed_definition_changes_what_is_selected() {
     let api = server().await;
     let client = Client::new(&api);
-    three(&client).await;
+    create_three_shirts(&client).await;
     let url = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions/shirts.tests.example.org";
     let fields = r#"[{"op":"replace","path":"/spec/versions/0/selectableFields","value":[{"jsonPath":".spec.size"}]}]"#;
     assert_eq!(client.patch(url, "json", fields).await.code, 200);
@@ -176,7 +183,7 @@ async fn a_changed_definition_changes_what_is_selected() {
 async fn selectable_fields_are_in_the_document() {
     let api = server().await;
     let client = Client::new(&api);
-    three(&client).await;
+    create_three_shirts(&client).await;
     let document = client.get("/openapi/v3/apis/tests.example.org/v1").await.json();
     let expected = json!([{"fieldPath": "spec.color"}, {"fieldPath": "spec.quantity"},
                           {"fieldPath": "spec.size"}, {"fieldPath": "spec.branded"}]);
@@ -186,12 +193,12 @@ async fn selectable_fields_are_in_the_document() {
     }
 }
 
-/// Two versions of one object: each watch gets its own.
+/// A watch gets the object in its own version, even after a watch of another version has encoded it.
 #[tokio::test]
 async fn each_version_is_watched_in_its_own_form() {
     let api = server().await;
     let client = Client::new(&api);
-    three(&client).await;
+    create_three_shirts(&client).await;
     for version in ["v1", "v1beta1", "v1"] {
         let url = format!("{}?watch=1&timeoutSeconds=5", shirts(version));
         let mut events = Events::new(client.open("GET", &url, &[], b"").await);
@@ -200,7 +207,6 @@ async fn each_version_is_watched_in_its_own_form() {
     }
 }
 
-/// A definition that changes its stored version while objects are watched.
 #[tokio::test]
 async fn a_new_storage_version_ends_open_watches() {
     let api = server().await;
@@ -210,10 +216,11 @@ async fn a_new_storage_version_ends_open_watches() {
         plain["spec"]["versions"][index]["selectableFields"] = Value::Null;
     }
     define(&client, &plain, &shirts("v1beta1")).await;
-    make(&client, "old", json!({"color": "blue"})).await;
+    create_shirt(&client, "old", json!({"color": "blue"})).await;
     let url = format!("{}?watch=1", shirts("v1"));
     let mut events = Events::new(client.open("GET", &url, &[], b"").await);
     assert_eq!(events.next().await.expect("an event")["object"]["metadata"]["name"], "old");
+
     let definitions = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions/shirts.tests.example.org";
     let mut v2 = version("v2", "color", true);
     v2["selectableFields"] = Value::Null;
@@ -226,6 +233,6 @@ async fn a_new_storage_version_ends_open_watches() {
     assert_eq!(changed.json()["status"]["storedVersions"], json!(["v1", "v2"]));
     assert_eq!(events.next().await, None);
 
-    make(&client, "new", json!({"color": "red"})).await;
+    create_shirt(&client, "new", json!({"color": "red"})).await;
     assert_eq!(names(&client, &shirts("v2")).await, ["new", "old"]);
 }

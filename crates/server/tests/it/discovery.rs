@@ -1,4 +1,4 @@
-//! Discovery, version, health, OpenAPI: the facts that clients rely on, observed on kube-apiserver 1.37.2.
+//! Discovery, version, health and OpenAPI, as observed on kube-apiserver 1.37.2.
 
 use serde_json::{Value, json};
 
@@ -72,6 +72,7 @@ async fn resources_are_listed_as_upstream_lists_them() {
     ] {
         assert_eq!(entry(&core, name), expected);
     }
+
     for (group, name, hash) in [
         ("coordination.k8s.io", "leases", "gqkMMb/YqFM="),
         ("rbac.authorization.k8s.io", "roles", "7FuwZcIIItM="),
@@ -96,6 +97,7 @@ async fn aggregated_discovery_has_a_tag() {
     assert_eq!(tag.len(), 130);
     let again = client.send("GET", "/apis", &[("accept", AGGREGATED), ("if-none-match", &tag)], b"").await;
     assert_eq!((again.code, again.bytes.len()), (304, 0));
+
     let items = answer.json()["items"].clone();
     assert_eq!(items[0]["metadata"]["name"], "apiregistration.k8s.io");
     let core = client.send("GET", "/api", &[("accept", AGGREGATED)], b"").await.json();
@@ -111,6 +113,7 @@ async fn aggregated_discovery_has_a_tag() {
             json!({"resource": "secrets", "responseKind": {"group": "", "version": "", "kind": "Secret"}, "scope": "Namespaced", "singularResource": "secret", "verbs": ["create", "delete", "deletecollection", "get", "list", "patch", "update", "watch"]})
         )
     );
+
     let old = client
         .send(
             "GET",
@@ -127,13 +130,12 @@ async fn aggregated_discovery_has_a_tag() {
     );
 }
 
-/// Whatever the aggregated documents list can be asked for, and what is built into the original and not served here
-/// is not listed.
+/// Every resource in aggregated discovery is served, and upstream's groups that Coffer does not serve are not listed.
 #[tokio::test]
 async fn what_aggregated_discovery_lists_is_served() {
     let api = server().await;
     let client = Client::new(&api);
-    let mut asked = 0;
+    let mut checked = 0;
     for (root, core) in [("/api", true), ("/apis", false)] {
         let list = client.send("GET", root, &[("accept", AGGREGATED)], b"").await.json();
         for group in list["items"].as_array().expect("groups") {
@@ -148,32 +150,33 @@ async fn what_aggregated_discovery_lists_is_served() {
                 };
                 for resource in version["resources"].as_array().expect("resources") {
                     let plural = resource["resource"].as_str().expect("a name");
-                    let place = if resource["scope"] == "Namespaced" { "/namespaces/default" } else { "" };
+                    let namespace =
+                        if resource["scope"] == "Namespaced" { "/namespaces/default" } else { "" };
                     let verbs: Vec<&str> = resource["verbs"]
                         .as_array()
                         .expect("verbs")
                         .iter()
                         .filter_map(Value::as_str)
                         .collect();
-                    let path = format!("{base}{place}/{plural}");
+                    let path = format!("{base}{namespace}/{plural}");
                     if verbs.contains(&"list") {
                         assert_eq!(client.get(&path).await.code, 200, "{path}");
                     } else {
-                        // Only made, never kept: the body is what is wrong.
+                        // The resource stores nothing. The empty body may be rejected, but the route must exist.
                         assert_eq!(verbs, ["create"], "{path}");
                         let code = client.post(&path, "{}").await.code;
                         assert!(![404, 405].contains(&code), "{path}: {code}");
                     }
-                    asked += 1;
+                    checked += 1;
                 }
             }
         }
     }
-    assert!(50 < asked, "{asked} resources");
+    assert!(50 < checked, "{checked} resources");
 }
 
 #[tokio::test]
-async fn the_rest_of_the_paths() {
+async fn version_health_index_and_metrics_are_served() {
     let api = server().await;
     let client = Client::new(&api);
     let version = client.get("/version").await.json();
@@ -193,16 +196,19 @@ async fn the_rest_of_the_paths() {
         let answer = client.get(url).await;
         assert_eq!((answer.code, answer.text.as_str()), (code, text), "{url}");
     }
+
     let index = client.get("/").await.json();
     let paths = index["paths"].as_array().expect("paths");
     for path in ["/api", "/apis/rbac.authorization.k8s.io/v1", "/readyz/ping", "/version"] {
         assert!(paths.contains(&json!(path)), "{path}");
     }
+
     client.get("/api/v1/namespaces/default/secrets").await;
     let metrics = client.get("/metrics").await.text;
     assert!(metrics.contains("apiserver_request_total{"), "{metrics}");
     assert!(metrics.contains("apiserver_request_duration_seconds_bucket{"), "{metrics}");
-    // A consistent list was answered by the watch cache.
+
+    // The list of Secrets above was a consistent read from the watch cache.
     for line in [
         "apiserver_resource_objects{group=\"\",resource=\"secrets\"} 0\n",
         "apiserver_watch_cache_initializations_total{group=\"\",resource=\"secrets\"} 1\n",

@@ -15,9 +15,10 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use tokio::io::AsyncWriteExt as _;
 
 use crate::support::{ADMIN_TOKEN, Client, USER_TOKEN, secured, secured_with};
-use crate::wire_client::{Listening, listening, rest};
+use crate::wire_client::{Listening, listening, read_until_closed};
 
 const PATH: &str = "/apis/unknown.example/v1/things";
+/// Tokens, each with the status code that a POST to [`PATH`] gets before its body is read.
 const CASES: [(&str, u16); 3] = [(ADMIN_TOKEN, 404), (USER_TOKEN, 403), ("wrong", 401)];
 
 /// The delay between the head and the body.
@@ -29,6 +30,7 @@ async fn patient_server() -> Listening {
     listening(secured_with(clock, Vec::new()).await).await
 }
 
+/// Builds the head of a POST with a body of two bytes. `more` has further header lines.
 fn head(token: &str, more: &str) -> String {
     format!(
         "POST {PATH} HTTP/1.1\r\nhost: x\r\nauthorization: Bearer {token}\r\ncontent-length: 2\r\n{more}\r\n"
@@ -44,7 +46,7 @@ async fn an_http1_connection_survives_an_early_error() {
             stream.write_all(part.as_bytes()).await.expect("sent");
             tokio::time::sleep(DELAY).await;
         }
-        let responses = String::from_utf8(rest(&mut stream).await).expect("UTF-8");
+        let responses = String::from_utf8(read_until_closed(&mut stream).await).expect("UTF-8");
         assert!(
             responses.starts_with(&format!("HTTP/1.1 {code}")) && responses.ends_with("ok"),
             "{responses}"
@@ -56,7 +58,7 @@ async fn an_http1_connection_survives_an_early_error() {
 async fn a_body_that_never_arrives_ends_the_connection_with_notice() {
     let server = listening(secured().await).await;
     for more in ["", "expect: 100-continue\r\n"] {
-        let response = server.ask(&head("wrong", more)).await;
+        let response = server.send(&head("wrong", more)).await;
         assert!(response.starts_with("HTTP/1.1 401") && response.contains("connection: close"), "{response}");
     }
 }

@@ -1,4 +1,4 @@
-//! A webhook on a socket of its own, for conversions and for admission.
+//! A conversion or admission webhook that listens on a local TLS port.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -13,71 +13,77 @@ use rustls::pki_types::PrivatePkcs8KeyDer;
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
 
-/// What a webhook answers to the objects of a review; an error is the message of a failure.
+/// Converts the objects of a ConversionReview to an `apiVersion`. An error becomes the message of a failed review.
 type Convert = dyn Fn(&str, Vec<Value>) -> Result<Vec<Value>, String> + Send + Sync;
 
-/// What a webhook makes of a path and a review.
-type Answer = dyn Fn(&str, Value) -> Value + Send + Sync;
+/// Builds the review that is returned, from the request's path and the review that was sent.
+type Handler = dyn Fn(&str, Value) -> Value + Send + Sync;
 
 /// A running webhook.
 pub(crate) struct Hook {
     pub(crate) port: u16,
-    /// `caBundle`.
+    /// The webhook's self-signed certificate, encoded as a `caBundle`.
     pub(crate) bundle: String,
     calls: Arc<AtomicUsize>,
-    answer: Arc<Mutex<Arc<Answer>>>,
+    handler: Arc<Mutex<Arc<Handler>>>,
 }
 
 impl Hook {
-    /// Starts one that converts.
+    /// Starts a conversion webhook.
     pub(crate) async fn start(
         convert: impl Fn(&str, Vec<Value>) -> Result<Vec<Value>, String> + Send + Sync + 'static,
     ) -> Self {
-        Self::answering(move |_, review| converted(&review, &convert)).await
+        Self::with_handler(move |_, review| converted(&review, &convert)).await
     }
 
-    /// Starts one that is known as 127.0.0.1 and as the service `hook` in `default`. It does not answer to
-    /// what it makes `null` of.
-    pub(crate) async fn answering(answer: impl Fn(&str, Value) -> Value + Send + Sync + 'static) -> Self {
+    /// Starts a webhook whose certificate is valid for 127.0.0.1 and for the Service `hook` in `default`. If `handler`
+    /// returns `null`, the call hangs.
+    pub(crate) async fn with_handler(handler: impl Fn(&str, Value) -> Value + Send + Sync + 'static) -> Self {
         let names = vec!["127.0.0.1".to_owned(), "hook.default.svc".to_owned()];
-        let made = rcgen::generate_simple_self_signed(names).expect("a certificate");
-        let key = PrivatePkcs8KeyDer::from(made.signing_key.serialize_der());
+        let certified = rcgen::generate_simple_self_signed(names).expect("a certificate");
+        let key = PrivatePkcs8KeyDer::from(certified.signing_key.serialize_der());
         let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
         let config = rustls::ServerConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .expect("versions")
             .with_no_client_auth()
-            .with_single_cert(vec![made.cert.der().clone()], key.into())
+            .with_single_cert(vec![certified.cert.der().clone()], key.into())
             .expect("a configuration");
         let acceptor = tokio_rustls::TlsAcceptor::from(Arc::new(config));
+
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let hook = Self {
             port: listener.local_addr().expect("an address").port(),
-            bundle: base64::engine::general_purpose::STANDARD.encode(made.cert.pem()),
+            bundle: base64::engine::general_purpose::STANDARD.encode(certified.cert.pem()),
             calls: Arc::default(),
-            answer: Arc::new(Mutex::new(Arc::new(answer))),
+            handler: Arc::new(Mutex::new(Arc::new(handler))),
         };
-        let (calls, answer) = (Arc::clone(&hook.calls), Arc::clone(&hook.answer));
+
+        let calls = Arc::clone(&hook.calls);
+        let handler = Arc::clone(&hook.handler);
         tokio::spawn(async move {
             loop {
                 let (stream, _) = listener.accept().await.expect("a connection");
-                let (acceptor, calls, answer) = (acceptor.clone(), Arc::clone(&calls), Arc::clone(&answer));
+                let acceptor = acceptor.clone();
+                let calls = Arc::clone(&calls);
+                let handler = Arc::clone(&handler);
                 tokio::spawn(async move {
                     let Ok(stream) = acceptor.accept(stream).await else { return };
                     let service =
                         hyper::service::service_fn(move |request: http::Request<hyper::body::Incoming>| {
-                            let (calls, answer) = (Arc::clone(&calls), Arc::clone(&*answer.lock()));
+                            let calls = Arc::clone(&calls);
+                            let handler = Arc::clone(&*handler.lock());
                             async move {
                                 let path = request.uri().path().to_owned();
                                 let body = request.into_body().collect().await.expect("a body").to_bytes();
                                 calls.fetch_add(1, Ordering::SeqCst);
                                 let review = serde_json::from_slice(&body).expect("a review");
-                                let answer = answer(&path, review);
-                                if answer.is_null() {
+                                let response = handler(&path, review);
+                                if response.is_null() {
                                     std::future::pending::<()>().await;
                                 }
-                                let answer = answer.to_string();
-                                Ok::<_, Infallible>(http::Response::new(Full::new(Bytes::from(answer))))
+                                let response = response.to_string();
+                                Ok::<_, Infallible>(http::Response::new(Full::new(Bytes::from(response))))
                             }
                         });
                     let io = TokioIo::new(stream);
@@ -89,25 +95,25 @@ impl Hook {
         hook
     }
 
-    /// Converts otherwise from now on.
-    pub(crate) fn becomes(
+    /// Replaces the conversion for all later calls.
+    pub(crate) fn set_conversion(
         &self,
         convert: impl Fn(&str, Vec<Value>) -> Result<Vec<Value>, String> + Send + Sync + 'static,
     ) {
-        *self.answer.lock() = Arc::new(move |_: &str, review: Value| converted(&review, &convert));
+        *self.handler.lock() = Arc::new(move |_: &str, review: Value| converted(&review, &convert));
     }
 
-    /// How often it was called.
+    /// The number of reviews that the webhook has received.
     pub(crate) fn calls(&self) -> usize {
         self.calls.load(Ordering::SeqCst)
     }
 
-    /// A `clientConfig` that calls a path.
+    /// Builds a `clientConfig` that calls this webhook at `path`.
     pub(crate) fn client_config(&self, path: &str) -> Value {
         json!({"url": format!("https://127.0.0.1:{}{path}", self.port), "caBundle": self.bundle})
     }
 
-    /// A `conversion` of a definition that calls it by its address.
+    /// Builds the `spec.conversion` of a CRD that calls this webhook by its URL.
     pub(crate) fn conversion(&self) -> Value {
         json!({"strategy": "Webhook", "webhook": {
             "conversionReviewVersions": ["v1", "v1beta1"],
@@ -115,6 +121,7 @@ impl Hook {
     }
 }
 
+/// Builds the ConversionReview that responds to `review`.
 fn converted(review: &Value, convert: &Convert) -> Value {
     let request = &review["request"];
     let desired = request["desiredAPIVersion"].as_str().expect("a version");

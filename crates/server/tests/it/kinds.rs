@@ -1,11 +1,14 @@
-//! The kinds that other components expect: listed as upstream lists them, and written as it writes them.
+//! The built-in kinds are listed in discovery and written as upstream does.
 
 use serde_json::{Value, json};
 
 use crate::support::{Client, secured, server};
 
-/// What upstream lists: one line for each resource and subresource (`peers/go/kinds`).
+/// Upstream's discovery, as recorded by `peers/go/kinds`, with one tab-separated line for each resource and
+/// subresource.
 const RESOURCES: &str = include_str!("../../../types/tests/golden/kinds/resources.txt");
+/// Upstream's writes, one per tab-separated line. Columns 0 to 3 are the group, version, kind and operation. Column 5
+/// is the object that was sent, and column 6 the result, which is empty if upstream rejected it.
 const WRITES: &str = include_str!("../../../types/tests/golden/kinds/writes.txt");
 
 #[tokio::test]
@@ -17,12 +20,14 @@ async fn every_resource_is_listed_as_upstream_lists_it() {
         let fields: Vec<&str> = line.split('\t').collect();
         upstream.insert((fields[0], fields[1]), fields[2..].join("\t"));
     }
+
     let mut versions = vec!["v1".to_owned()];
     for group in client.get("/apis").await.json()["groups"].as_array().expect("groups") {
         for version in group["versions"].as_array().expect("versions") {
             versions.push(version["groupVersion"].as_str().expect("a version").to_owned());
         }
     }
+
     let mut listed = 0;
     for version in &versions {
         let root = if version == "v1" { "api" } else { "apis" };
@@ -53,7 +58,7 @@ async fn every_resource_is_listed_as_upstream_lists_it() {
     assert!(80 < listed, "{listed} resources and subresources");
 }
 
-/// Path of a resource in its namespace.
+/// Returns the path of a collection, in the namespace `n` if the resource is namespaced.
 fn path(version: &str, plural: &str, namespaced: bool) -> String {
     let root = if version == "v1" { "api" } else { "apis" };
     match namespaced {
@@ -62,19 +67,20 @@ fn path(version: &str, plural: &str, namespaced: bool) -> String {
     }
 }
 
-/// Every object that upstream takes is taken, listed, and read back with what upstream set; every one that
-/// it refuses is refused.
+/// Each object that upstream accepts can be created, listed and read back with upstream's defaults. Each that it
+/// rejects is rejected.
 #[tokio::test]
 async fn each_kind_is_created_and_read_back() {
     let api = server().await;
     let client = Client::new(&api);
-    let made = client.post("/api/v1/namespaces", r#"{"metadata":{"name":"n"}}"#).await;
-    assert_eq!(made.code, 201, "{}", made.text);
+    let created = client.post("/api/v1/namespaces", r#"{"metadata":{"name":"n"}}"#).await;
+    assert_eq!(created.code, 201, "{}", created.text);
     let mut tried = 0;
     for line in WRITES.lines().filter(|line| !line.starts_with('#')) {
         let fields: Vec<&str> = line.split('\t').collect();
         let (group, version, kind, operation) = (fields[0], fields[1], fields[2], fields[3]);
-        // Services get addresses, which upstream's golden file has none of; pods get what admission gives.
+
+        // Services get addresses and pods get fields from admission, neither of which the recording has.
         if operation != "create" || matches!(kind, "Service" | "Pod") {
             continue;
         }
@@ -85,6 +91,7 @@ async fn each_kind_is_created_and_read_back() {
         let row = resources.iter().find(|one| one["kind"] == kind && one["storageVersionHash"].is_string());
         let row = row.unwrap_or_else(|| panic!("{kind} is not served"));
         let collection = path(&api_version, row["name"].as_str().expect("a name"), row["namespaced"] == true);
+
         let answer = client.post(&collection, fields[5]).await;
         tried += 1;
         if fields[6].is_empty() {
@@ -126,9 +133,10 @@ async fn a_status_is_written_by_its_subresource_alone() {
         },
         "status": {"replicas": 7},
     });
-    let made = client.post(url, &body.to_string()).await;
-    assert_eq!(made.code, 201, "{}", made.text);
-    assert_eq!(made.json()["status"], json!({}));
+    let created = client.post(url, &body.to_string()).await;
+    assert_eq!(created.code, 201, "{}", created.text);
+    assert_eq!(created.json()["status"], json!({}));
+
     let merge = "application/merge-patch+json";
     let one = format!("{url}/d");
     let patched = client
@@ -146,9 +154,9 @@ async fn a_status_is_written_by_its_subresource_alone() {
         client.patch(&one, merge, r#"{"spec":{"replicas":3},"status":{"replicas":5}}"#).await.json();
     assert_eq!(patched["spec"]["replicas"], 3);
     assert_eq!((&patched["status"]["replicas"], &patched["metadata"]["generation"]), (&json!(1), &json!(2)));
-    let refused = client.patch(&one, merge, r#"{"spec":{"selector":{"matchLabels":{"a":"c"}}}}"#).await;
-    assert_eq!(refused.code, 422);
-    assert!(refused.text.contains("field is immutable"), "{}", refused.text);
+    let rejected = client.patch(&one, merge, r#"{"spec":{"selector":{"matchLabels":{"a":"c"}}}}"#).await;
+    assert_eq!(rejected.code, 422);
+    assert!(rejected.text.contains("field is immutable"), "{}", rejected.text);
 }
 
 #[tokio::test]
@@ -171,6 +179,7 @@ async fn services_have_addresses_of_their_own() {
         assert_eq!(held.code, 200, "{}", held.text);
         assert!(seen.insert(address), "each has its own");
     }
+
     let taken = seen.first().expect("one").clone();
     let answer = client.post(url, &service("t", json!({"clusterIP": taken, "ports": port}))).await;
     assert_eq!(answer.code, 422);
@@ -194,7 +203,7 @@ async fn services_have_addresses_of_their_own() {
     assert_eq!(client.delete(&format!("{url}/s0"), "").await.code, 200);
     assert_eq!(held().await, 19);
 
-    // What was given stays, also for a client that sends back less; it may not be exchanged.
+    // An allocated address is kept when an update omits it, and cannot be changed.
     let before = client.get(&format!("{url}/s1")).await.json();
     let mut put = before.clone();
     put["spec"] = json!({"ports": [{"port": 81}], "type": "NodePort"});
@@ -291,18 +300,21 @@ async fn certificates_are_asked_for_approved_and_issued_one_after_the_other() {
         })
         .to_string()
     };
-    let refused = client.post(url, &body("m", "system:masters")).await;
-    // Admission is asked in the secured server only; here the request is just kept.
-    assert!(matches!(refused.code, 201 | 403), "{}", refused.text);
-    let made = client.post(url, &body("r", "g")).await;
-    assert_eq!(made.code, 201, "{}", made.text);
-    let made = made.json();
-    assert_eq!(made["spec"]["username"], "asker");
-    assert_eq!(made["status"], json!({}));
+    let rejected = client.post(url, &body("m", "system:masters")).await;
+
+    // Only admission forbids this subject, and the minimal server has none.
+    assert!(matches!(rejected.code, 201 | 403), "{}", rejected.text);
+    let created = client.post(url, &body("r", "g")).await;
+    assert_eq!(created.code, 201, "{}", created.text);
+    let created = created.json();
+    assert_eq!(created["spec"]["username"], "asker");
+    assert_eq!(created["status"], json!({}));
     let merge = "application/merge-patch+json";
     let one = format!("{url}/r");
     let condition =
         r#"{"status":{"conditions":[{"type":"Approved","status":"True","reason":"R","message":"m"}]}}"#;
+
+    // Only the subresource `approval` can approve a request.
     let wrong = client.patch(&format!("{one}/status"), merge, condition).await;
     assert_eq!(wrong.code, 422);
     assert!(wrong.text.contains("updates may not add a condition of type"), "{}", wrong.text);
@@ -310,10 +322,13 @@ async fn certificates_are_asked_for_approved_and_issued_one_after_the_other() {
     assert_eq!(approved.code, 200, "{}", approved.text);
     let stamped = approved.json()["status"]["conditions"][0].clone();
     assert!(stamped["lastUpdateTime"].is_string() && stamped["lastTransitionTime"].is_string(), "{stamped}");
+
+    // The certificate can be set only once.
     let issued = client.patch(&format!("{one}/status"), merge, r#"{"status":{"certificate":"YQ=="}}"#).await;
     assert_eq!(issued.code, 200, "{}", issued.text);
     let again = client.patch(&format!("{one}/status"), merge, r#"{"status":{"certificate":"Yg=="}}"#).await;
     assert!(again.text.contains("updates may not modify existing certificate content"), "{}", again.text);
+
     let kept = client
         .patch(&one, merge, r#"{"metadata":{"labels":{"a":"b"}},"spec":{"username":"x"}}"#)
         .await
@@ -323,11 +338,10 @@ async fn certificates_are_asked_for_approved_and_issued_one_after_the_other() {
         (&json!("asker"), &json!("YQ=="))
     );
     let denied = r#"{"status":{"conditions":[{"type":"Denied","status":"True"}]}}"#;
-    let refused = client.patch(&format!("{one}/approval"), merge, denied).await;
-    assert!(refused.text.contains("updates may not remove a condition of type"), "{}", refused.text);
+    let rejected = client.patch(&format!("{one}/approval"), merge, denied).await;
+    assert!(rejected.text.contains("updates may not remove a condition of type"), "{}", rejected.text);
 }
 
-/// With authentication, authorization, admission and the controllers.
 #[tokio::test]
 async fn a_secured_server_has_the_defaults_of_a_cluster() {
     let api = secured().await;
@@ -338,6 +352,7 @@ async fn a_secured_server_has_the_defaults_of_a_cluster() {
         let class = crate::support::eventually(&admin, &url, |answer| answer.code == 200).await.json();
         assert_eq!(class["value"], value);
     }
+
     let url = "/api/v1/namespaces/default/services/kubernetes";
     let service = crate::support::eventually(&admin, url, |answer| answer.code == 200).await.json();
     assert_eq!(service["spec"]["clusterIP"], "10.0.0.1");
@@ -353,15 +368,17 @@ async fn a_secured_server_has_the_defaults_of_a_cluster() {
         answer.code == 200
     })
     .await;
+
+    // Admission gives a pod its priority and the default tolerations.
     let pods = "/api/v1/namespaces/default/pods";
     let pod = |name: &str, more: Value| {
         let mut spec = json!({"containers": [{"name": "c", "image": "i:1"}]});
         spec.as_object_mut().expect("an object").extend(more.as_object().cloned().unwrap_or_default());
         json!({"metadata": {"name": name}, "spec": spec}).to_string()
     };
-    let made = admin.post(pods, &pod("a", json!({"priorityClassName": "system-node-critical"}))).await;
-    assert_eq!(made.code, 201, "{}", made.text);
-    let spec = made.json()["spec"].clone();
+    let created = admin.post(pods, &pod("a", json!({"priorityClassName": "system-node-critical"}))).await;
+    assert_eq!(created.code, 201, "{}", created.text);
+    let spec = created.json()["spec"].clone();
     assert_eq!(
         (&spec["priority"], &spec["preemptionPolicy"]),
         (&json!(2_000_001_000), &json!("PreemptLowerPriority"))
@@ -373,14 +390,14 @@ async fn a_secured_server_has_the_defaults_of_a_cluster() {
         .filter_map(|one| one["key"].as_str())
         .collect();
     assert_eq!(keys, ["node.kubernetes.io/not-ready", "node.kubernetes.io/unreachable"]);
-    let refused = admin.post(pods, &pod("b", json!({"priorityClassName": "nope"}))).await;
-    assert_eq!(refused.code, 403);
-    assert!(refused.text.contains("no PriorityClass with name nope was found"), "{}", refused.text);
-    let refused = admin.post(pods, &pod("b", json!({"priority": 7}))).await;
-    assert!(refused.text.contains("must not be provided in pod spec"), "{}", refused.text);
+    let rejected = admin.post(pods, &pod("b", json!({"priorityClassName": "nope"}))).await;
+    assert_eq!(rejected.code, 403);
+    assert!(rejected.text.contains("no PriorityClass with name nope was found"), "{}", rejected.text);
+    let rejected = admin.post(pods, &pod("b", json!({"priority": 7}))).await;
+    assert!(rejected.text.contains("must not be provided in pod spec"), "{}", rejected.text);
 }
 
-/// An Event that says no source is found by who reported it, in both groups.
+/// In both groups, an Event without a source is selected by its reporting controller.
 #[tokio::test]
 async fn an_event_is_selected_by_its_source_or_its_reporter() {
     let api = server().await;
@@ -395,8 +412,8 @@ async fn an_event_is_selected_by_its_source_or_its_reporter() {
         "involvedObject": {"namespace": "default"}, "source": {"component": "other"}
     });
     for (group, event) in [("/apis/events.k8s.io/v1", new), ("/api/v1", old)] {
-        let made = client.post(&format!("{group}/namespaces/default/events"), &event.to_string()).await;
-        assert_eq!(made.code, 201, "{}", made.text);
+        let created = client.post(&format!("{group}/namespaces/default/events"), &event.to_string()).await;
+        assert_eq!(created.code, 201, "{}", created.text);
     }
     for (base, selector, expected) in [
         ("/api/v1", "source=reporter", "plain"),
@@ -415,7 +432,7 @@ async fn an_event_is_selected_by_its_source_or_its_reporter() {
     }
 }
 
-/// Both versions of an autoscaler are one object: what the older cannot say stands in its annotations.
+/// Both versions of an autoscaler are one object. The fields that `v1` lacks appear in its annotations.
 #[tokio::test]
 async fn an_autoscaler_is_served_in_two_versions() {
     let api = server().await;
@@ -423,13 +440,15 @@ async fn an_autoscaler_is_served_in_two_versions() {
     let of =
         |version: &str| format!("/apis/autoscaling/{version}/namespaces/default/horizontalpodautoscalers");
     let old = json!({"metadata": {"name": "h"}, "spec": {"scaleTargetRef": {"apiVersion": "apps/v1", "kind": "Deployment", "name": "d"}, "maxReplicas": 3}});
-    let made = client.post(&of("v1"), &old.to_string()).await;
-    assert_eq!(made.code, 201, "{}", made.text);
-    assert_eq!(made.json()["apiVersion"], "autoscaling/v1");
-    assert_eq!(made.json()["spec"]["targetCPUUtilizationPercentage"], 80);
+    let created = client.post(&of("v1"), &old.to_string()).await;
+    assert_eq!(created.code, 201, "{}", created.text);
+    assert_eq!(created.json()["apiVersion"], "autoscaling/v1");
+    assert_eq!(created.json()["spec"]["targetCPUUtilizationPercentage"], 80);
     let new = client.get(&format!("{}/h", of("v2"))).await.json();
     assert_eq!(new["apiVersion"], "autoscaling/v2");
     assert_eq!(new["spec"]["metrics"][0]["resource"]["target"]["averageUtilization"], 80);
+
+    // A metric that only `v2` can express survives a write in `v1`.
     let pods = r#"{"spec":{"metrics":[{"type":"Pods","pods":{"metric":{"name":"m"},"target":{"type":"AverageValue","averageValue":"5"}}}]}}"#;
     assert_eq!(client.patch(&format!("{}/h", of("v2")), "merge", pods).await.code, 200);
     let patched =
@@ -447,6 +466,7 @@ async fn an_autoscaler_is_served_in_two_versions() {
         (&list["apiVersion"], &list["items"][0]["spec"]["maxReplicas"]),
         (&json!("autoscaling/v1"), &json!(4))
     );
+
     let table = "application/json;as=Table;v=v1;g=meta.k8s.io";
     let rows = |version: &str| {
         let url = of(version);

@@ -1,4 +1,4 @@
-//! Plugins over real sockets: the client of both versions, its waiting, its health checks.
+//! The KMS clients of both versions against plugins on Unix sockets: calls, timeouts, polling and health checks.
 
 use std::convert::Infallible;
 use std::path::{Path, PathBuf};
@@ -26,50 +26,53 @@ use tokio_util::sync::CancellationToken;
 
 const KEY: &[u8] = b"/registry/secrets/default/s1";
 
-/// Turns bytes around, and does what a test wants.
+/// A backend that "encrypts" by reversing the bytes, and counts its calls.
 #[derive(Default)]
-pub(crate) struct Mirror {
+pub(crate) struct ReversingBackend {
     key_id: Mutex<String>,
-    pub(crate) ill: Mutex<Option<BackendError>>,
+    /// While this is set, every call fails with it.
+    pub(crate) failure: Mutex<Option<BackendError>>,
     calls: AtomicUsize,
 }
 
-impl Mirror {
-    fn well(&self) -> Result<(), BackendError> {
+impl ReversingBackend {
+    /// Counts a call, and fails if the test has set a failure.
+    fn count_call(&self) -> Result<(), BackendError> {
         self.calls.fetch_add(1, Ordering::SeqCst);
-        self.ill.lock().clone().map_or(Ok(()), Err)
+        self.failure.lock().clone().map_or(Ok(()), Err)
     }
 }
 
 #[async_trait]
-impl Backend for Mirror {
+impl Backend for ReversingBackend {
     async fn current_key_id(&self) -> Result<String, BackendError> {
-        self.well()?;
+        self.count_call()?;
         Ok(self.key_id.lock().clone())
     }
 
     async fn encrypt(&self, plaintext: &SecretBytes) -> Result<KmsEncrypted, BackendError> {
-        self.well()?;
+        self.count_call()?;
         let ciphertext = plaintext.expose().iter().rev().copied().collect();
         let annotations = Annotations::from([("a.example.com".to_owned(), b"1".to_vec())]);
         Ok(KmsEncrypted { ciphertext, key_id: self.key_id.lock().clone(), annotations })
     }
 
     async fn decrypt(&self, encrypted: &KmsEncrypted) -> Result<SecretBytes, BackendError> {
-        self.well()?;
+        self.count_call()?;
         assert_eq!(encrypted.annotations["a.example.com"], b"1");
         Ok(SecretBytes::new(encrypted.ciphertext.iter().rev().copied().collect()))
     }
 }
 
-pub(crate) struct Running {
+/// A KMS v2 plugin that serves on a socket until it is ended.
+pub(crate) struct RunningPlugin {
     stop: CancellationToken,
     serving: JoinHandle<()>,
     _socket: Socket,
 }
 
-impl Running {
-    pub(crate) fn start(path: &Path, backend: &Arc<Mirror>) -> Self {
+impl RunningPlugin {
+    pub(crate) fn start(path: &Path, backend: &Arc<ReversingBackend>) -> Self {
         let (listener, socket) = Socket::bind(path).expect("can be bound");
         let stop = CancellationToken::new();
         let serving = tokio::spawn(serve(listener, backend.clone(), stop.clone()));
@@ -82,16 +85,17 @@ impl Running {
     }
 }
 
+/// A socket path and a backend for a plugin, and the settings with which configurations for it are loaded.
 pub(crate) struct Fixture {
     directory: tempfile::TempDir,
-    pub(crate) backend: Arc<Mirror>,
+    pub(crate) backend: Arc<ReversingBackend>,
     metrics: Arc<Registry>,
     allow_v1: bool,
 }
 
 impl Fixture {
     pub(crate) fn new() -> Self {
-        let backend = Mirror { key_id: Mutex::new("1".to_owned()), ..Mirror::default() };
+        let backend = ReversingBackend { key_id: Mutex::new("1".to_owned()), ..ReversingBackend::default() };
         Self {
             directory: tempfile::tempdir().expect("a directory"),
             backend: Arc::new(backend),
@@ -104,7 +108,8 @@ impl Fixture {
         self.directory.path().join("kms.sock")
     }
 
-    /// The transformers of a configuration whose providers are `kms`, `SOCKET` standing for the socket.
+    /// Loads a configuration for Secrets with one KMS provider for each entry of `kms`, as a new server would. An entry
+    /// has the provider's JSON members, in which `SOCKET` stands for this fixture's endpoint.
     fn load(&self, kms: &[&str]) -> Result<(Transformers, Arc<Plugins>), String> {
         self.load_at(Arc::new(SystemClock::new()), kms)
     }
@@ -134,11 +139,13 @@ impl Fixture {
 const V1: &str = r#""apiVersion":"v1","name":"old","endpoint":"SOCKET","timeout":"60s""#;
 const V2: &str = r#""apiVersion":"v2","name":"prov","endpoint":"SOCKET","timeout":"60s""#;
 
-async fn ask_once(plugins: &Arc<Plugins>) {
+/// Probes every plugin once, as a server does at start. A v2 provider can write only after that.
+async fn probe(plugins: &Arc<Plugins>) {
     let plugins = plugins.clone();
     tokio::task::spawn_blocking(move || plugins.ask_once()).await.expect("does not panic");
 }
 
+/// Runs the single health check that covers all v2 plugins.
 async fn check(plugins: &Plugins) -> Result<(), String> {
     let checks = plugins.health_checks(false);
     assert_eq!(checks.len(), 1);
@@ -146,27 +153,28 @@ async fn check(plugins: &Plugins) -> Result<(), String> {
     checks[0].check().await
 }
 
-/// Upstream's TestGRPCService and TestKMSOperationsMetric; the calls are made from async code.
+/// Upstream's TestGRPCService and TestKMSOperationsMetric. The blocking calls are made from async code.
 #[tokio::test(flavor = "multi_thread")]
 async fn test_grpc_service() {
     let fixture = Fixture::new();
-    let running = Running::start(&fixture.socket(), &fixture.backend);
-    let (transformers, plugins) = fixture.load(&[V2]).expect("keeps the rules");
-    ask_once(&plugins).await;
-    check(&plugins).await.expect("is well");
+    let running = RunningPlugin::start(&fixture.socket(), &fixture.backend);
+    let (transformers, plugins) = fixture.load(&[V2]).expect("valid");
+    probe(&plugins).await;
+    check(&plugins).await.expect("healthy");
     let secrets = transformers.transformer_for("", "secrets");
     let stored = secrets.to_storage(b"value", KEY).expect("can be written");
     assert!(stored.starts_with(b"k8s:enc:kms:v2:prov:"));
     assert_eq!(secrets.from_storage(&stored, KEY).expect("can be read").bytes.expose(), b"value");
 
-    // Another server, with nothing remembered, in a current-thread runtime's place: no runtime at all.
-    let (others, plugins) = fixture.load(&[V2]).expect("keeps the rules");
-    ask_once(&plugins).await;
+    // A second server has no cached keys and must call the plugin. It reads on a thread without a Tokio runtime.
+    let (others, plugins) = fixture.load(&[V2]).expect("valid");
+    probe(&plugins).await;
     let read = std::thread::spawn(move || {
         let plain = others.transformer_for("", "secrets").from_storage(&stored, KEY).expect("can be read");
         plain.bytes.expose().to_vec()
     });
     assert_eq!(read.join().expect("does not panic"), b"value");
+
     let text = fixture.metrics.render();
     for line in [
         "apiserver_envelope_encryption_kms_operations_latency_seconds_count{provider_name=\"prov\",\
@@ -184,14 +192,15 @@ async fn test_grpc_service() {
 #[tokio::test(flavor = "multi_thread")]
 async fn test_kms_plugin_late_start() {
     let fixture = Fixture::new();
-    let (transformers, plugins) = fixture.load(&[V2]).expect("keeps the rules");
+    let (transformers, plugins) = fixture.load(&[V2]).expect("valid");
     let asked = tokio::spawn({
         let plugins = plugins.clone();
-        async move { ask_once(&plugins).await }
+        async move { probe(&plugins).await }
     });
-    // Whether the call is on its way by now or not, it must succeed.
+
+    // The call must succeed whether or not it has started by now.
     tokio::task::yield_now().await;
-    let running = Running::start(&fixture.socket(), &fixture.backend);
+    let running = RunningPlugin::start(&fixture.socket(), &fixture.backend);
     asked.await.expect("does not panic");
     let secrets = transformers.transformer_for("", "secrets");
     assert!(secrets.to_storage(b"value", KEY).is_ok());
@@ -202,14 +211,15 @@ async fn test_kms_plugin_late_start() {
 #[tokio::test(flavor = "multi_thread")]
 async fn test_intermittent_connection_loss() {
     let fixture = Fixture::new();
-    let running = Running::start(&fixture.socket(), &fixture.backend);
-    let (first, plugins) = fixture.load(&[V2]).expect("keeps the rules");
-    ask_once(&plugins).await;
+    let running = RunningPlugin::start(&fixture.socket(), &fixture.backend);
+    let (first, plugins) = fixture.load(&[V2]).expect("valid");
+    probe(&plugins).await;
     let stored = first.transformer_for("", "secrets").to_storage(b"value", KEY).expect("can be written");
     running.end().await;
-    let (second, others) = fixture.load(&[V2]).expect("keeps the rules");
-    let asked = tokio::spawn(async move { ask_once(&others).await });
-    let running = Running::start(&fixture.socket(), &fixture.backend);
+
+    let (second, others) = fixture.load(&[V2]).expect("valid");
+    let asked = tokio::spawn(async move { probe(&others).await });
+    let running = RunningPlugin::start(&fixture.socket(), &fixture.backend);
     asked.await.expect("does not panic");
     let read = tokio::task::spawn_blocking(move || {
         second.transformer_for("", "secrets").from_storage(&stored, KEY).map(|plain| plain.bytes)
@@ -218,31 +228,32 @@ async fn test_intermittent_connection_loss() {
     running.end().await;
 }
 
-/// Upstream's TestTimeouts: nobody listens, and the call ends at its time with Go's text.
+/// Upstream's TestTimeouts: without a plugin, a call ends at its timeout with Go's message.
 #[tokio::test(flavor = "multi_thread")]
 async fn test_timeouts() {
     let fixture = Fixture::new();
     let short = V2.replace("60s", "50ms");
-    let (transformers, plugins) = fixture.load(&[&short]).expect("keeps the rules");
-    ask_once(&plugins).await;
+    let (transformers, plugins) = fixture.load(&[&short]).expect("valid");
+    probe(&plugins).await;
     let raw = "rpc error: code = DeadlineExceeded desc = context deadline exceeded";
     let error = check(&plugins).await.expect_err("nobody answers");
-    // Remembered or asked anew, depending on how busy the machine is.
+
+    // The result is the cached one or that of a new probe, depending on how busy the machine is.
     let fresh =
         format!("failed to perform status section of the healthz check for KMS Provider prov, error: {raw}");
     assert!([raw, &fresh].iter().any(|text| error == format!("kms-provider-0: {text}")), "{error}");
     let error =
-        transformers.transformer_for("", "secrets").to_storage(b"x", KEY).expect_err("was never well");
+        transformers.transformer_for("", "secrets").to_storage(b"x", KEY).expect_err("was never healthy");
     assert_eq!(error.to_string(), "got unexpected nil transformer");
 }
 
-/// What the plugin says comes through, with the code that it chose.
+/// A plugin's error reaches the caller with its message and its gRPC code.
 #[tokio::test(flavor = "multi_thread")]
 async fn errors_of_the_plugin() {
     let fixture = Fixture::new();
-    let running = Running::start(&fixture.socket(), &fixture.backend);
-    let (transformers, plugins) = fixture.load(&[V2]).expect("keeps the rules");
-    ask_once(&plugins).await;
+    let running = RunningPlugin::start(&fixture.socket(), &fixture.backend);
+    let (transformers, plugins) = fixture.load(&[V2]).expect("valid");
+    probe(&plugins).await;
     let secrets = transformers.transformer_for("", "secrets");
     let stored = secrets.to_storage(b"value", KEY).expect("can be written");
     for (error, code) in [
@@ -251,71 +262,73 @@ async fn errors_of_the_plugin() {
         (BackendError::NoSuchKey("no".to_owned()), "FailedPrecondition"),
         (BackendError::Invalid("no".to_owned()), "InvalidArgument"),
     ] {
-        let (others, plugins) = fixture.load(&[V2]).expect("keeps the rules");
-        ask_once(&plugins).await;
-        *fixture.backend.ill.lock() = Some(error);
+        let (others, plugins) = fixture.load(&[V2]).expect("valid");
+        probe(&plugins).await;
+        *fixture.backend.failure.lock() = Some(error);
         let failed = others.transformer_for("", "secrets").from_storage(&stored, KEY).map(|_| ());
         let expected = format!("failed to decrypt DEK, error: rpc error: code = {code} desc = no");
-        assert_eq!(failed.expect_err("is ill").to_string(), expected);
-        // The status tells it, and goes on naming the key.
-        let error = fixture.load(&[V2]).expect("keeps the rules").1;
-        ask_once(&error).await;
-        *fixture.backend.ill.lock() = None;
+        assert_eq!(failed.expect_err("unhealthy").to_string(), expected);
+
+        // A server that starts now probes the unhealthy plugin without a panic.
+        let (_, plugins) = fixture.load(&[V2]).expect("valid");
+        probe(&plugins).await;
+        *fixture.backend.failure.lock() = None;
     }
     running.end().await;
 }
 
-/// Every minute, and every ten seconds while it is not well, on the injected clock: the key follows.
+/// A plugin is polled every minute, or every ten seconds while it is unhealthy. The write key follows its status.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_rotation_is_noticed_by_polling() {
     let fixture = Fixture::new();
-    let running = Running::start(&fixture.socket(), &fixture.backend);
+    let running = RunningPlugin::start(&fixture.socket(), &fixture.backend);
     let clock = SimClock::new(Timestamp::UNIX_EPOCH);
-    // A call waits on the clock too, never for as long as the poll.
+
+    // The timeout of a call is a sleep on the same clock, so it must differ from the interval of the poll.
     let kms = V2.replace("60s", "45s");
-    let (transformers, plugins) = fixture.load_at(Arc::new(clock.clone()), &[&kms]).expect("keeps the rules");
-    ask_once(&plugins).await;
+    let (transformers, plugins) = fixture.load_at(Arc::new(clock.clone()), &[&kms]).expect("valid");
+    probe(&plugins).await;
     let polling = tokio::spawn(plugins.poll());
     let secrets = transformers.transformer_for("", "secrets");
-    let writes_under = || {
+    let write_key_id = || {
         let stored = secrets.to_storage(b"value", KEY).expect("can be written");
-        let object =
-            EncryptedObject::decode(&stored["k8s:enc:kms:v2:prov:".len()..]).expect("keeps the rules");
+        let object = EncryptedObject::decode(&stored["k8s:enc:kms:v2:prov:".len()..]).expect("valid");
         object.source.key_id
     };
-    // Until the poll waits again: calls, which also wait on the clock, are over by then.
+
+    // Waits until the next poll is the earliest timer, which means that the calls of the last one have ended.
     let idle_until = |due: Duration| {
         until("the poll to wait", || (clock.next_wake() == Some(due)).then_some(()));
     };
     let seconds = Duration::from_secs;
-    assert_eq!(writes_under(), "1");
+    assert_eq!(write_key_id(), "1");
     idle_until(seconds(60));
     "2".clone_into(&mut fixture.backend.key_id.lock());
     clock.advance(seconds(59));
-    assert_eq!(writes_under(), "1");
+    assert_eq!(write_key_id(), "1");
     clock.advance(seconds(1));
     idle_until(seconds(120));
-    assert_eq!(writes_under(), "2");
+    assert_eq!(write_key_id(), "2");
 
-    *fixture.backend.ill.lock() = Some(BackendError::Unavailable("away".to_owned()));
+    *fixture.backend.failure.lock() = Some(BackendError::Unavailable("away".to_owned()));
     clock.advance(seconds(60));
     idle_until(seconds(130));
     "3".clone_into(&mut fixture.backend.key_id.lock());
-    *fixture.backend.ill.lock() = None;
+    *fixture.backend.failure.lock() = None;
     clock.advance(seconds(10));
     idle_until(seconds(190));
-    assert_eq!(writes_under(), "3");
+    assert_eq!(write_key_id(), "3");
     polling.abort();
     running.end().await;
 }
 
-/// Upstream's TestInvalidConfiguration, and the plugins of version 1: their version is asked for first.
+/// Upstream's TestInvalidConfiguration, the names of the health checks, and the version check of a v1 client.
 #[tokio::test(flavor = "multi_thread")]
 async fn names_and_versions() {
     let fixture = Fixture::new();
-    let running = Running::start(&fixture.socket(), &fixture.backend);
-    let (transformers, plugins) = fixture.load(&[V1, V2]).expect("keeps the rules");
-    ask_once(&plugins).await;
+    let running = RunningPlugin::start(&fixture.socket(), &fixture.backend);
+    let (transformers, plugins) = fixture.load(&[V1, V2]).expect("valid");
+    probe(&plugins).await;
     let checks = plugins.health_checks(false);
     let names: Vec<&str> = checks.iter().map(|check| check.name()).collect();
     assert_eq!(names, ["kms-provider-0", "kms-provider-1"]);
@@ -330,13 +343,13 @@ async fn names_and_versions() {
          unknown method /v1beta1.KeyManagementService/Version"
     );
     assert!(checks[0].check().await.expect_err("speaks v2 only").contains("Unimplemented"));
-    checks[1].check().await.expect("is well");
+    checks[1].check().await.expect("healthy");
     // Upstream's TestEncryptionProviderConfigCorrect: 2 × (2 × 5 s + 3 s).
-    let grace = fixture.load(&[&V1.replace("60s", "5s"), &V2.replace("60s", "3s")]).expect("keeps the rules");
+    let grace = fixture.load(&[&V1.replace("60s", "5s"), &V2.replace("60s", "3s")]).expect("valid");
     assert_eq!(grace.1.close_grace_period(), Duration::from_secs(26));
-    let refused = fixture.load(&[r#""apiVersion":"v2","name":"p","endpoint":"tcp://localhost:1""#]);
+    let rejected = fixture.load(&[r#""apiVersion":"v2","name":"p","endpoint":"tcp://localhost:1""#]);
     assert!(
-        refused
+        rejected
             .map(|_| ())
             .expect_err("is no socket")
             .contains("unsupported scheme \"tcp\" for KMS provider")
@@ -344,7 +357,7 @@ async fn names_and_versions() {
     running.end().await;
 }
 
-/// Upstream's TestKMSvsEnablement: without the feature gate, one plugin of version 1 spoils a configuration.
+/// Upstream's TestKMSvsEnablement: without the feature gate, one v1 provider makes a configuration invalid.
 #[tokio::test(flavor = "multi_thread")]
 async fn test_kms_vs_enablement() {
     let fixture = Fixture { allow_v1: false, ..Fixture::new() };
@@ -375,12 +388,13 @@ async fn test_unsupported_version() {
             tokio::spawn(builder.serve_connection(TokioIo::new(stream), hyper::service::service_fn(answer)));
         }
     });
-    let (transformers, _plugins) = fixture.load(&[V1]).expect("keeps the rules");
+
+    let (transformers, _plugins) = fixture.load(&[V1]).expect("valid");
     let secrets = transformers.transformer_for("", "secrets");
     let written = secrets.to_storage(b"x", KEY).map(|_| ());
     let read = secrets.from_storage(b"k8s:enc:kms:v1:old:\0\x03keyvalue", KEY).map(|_| ());
-    for refused in [written, read] {
-        let error = refused.expect_err("speaks another version").to_string();
+    for rejected in [written, read] {
+        let error = rejected.expect_err("speaks another version").to_string();
         assert!(error.contains("api version v9 is not supported, only v1beta1 is supported now"), "{error}");
     }
     serving.abort();
@@ -390,17 +404,19 @@ async fn test_unsupported_version() {
 #[tokio::test(flavor = "multi_thread")]
 async fn test_grpc_service_concurrent_access() {
     let fixture = Fixture::new();
-    let running = Running::start(&fixture.socket(), &fixture.backend);
-    // Each value is of another server, so under a seed that the reader must ask for.
+    let running = RunningPlugin::start(&fixture.socket(), &fixture.backend);
+
+    // Each value is written by another server under its own seed, so reading it needs a call to the plugin.
     let mut values = Vec::new();
     for number in 0..32_u8 {
-        let (writer, plugins) = fixture.load(&[V2]).expect("keeps the rules");
-        ask_once(&plugins).await;
+        let (writer, plugins) = fixture.load(&[V2]).expect("valid");
+        probe(&plugins).await;
         let stored = writer.transformer_for("", "secrets").to_storage(&[number], KEY);
         values.push((number, stored.expect("can be written")));
     }
-    let (reader, plugins) = fixture.load(&[V2]).expect("keeps the rules");
-    ask_once(&plugins).await;
+
+    let (reader, plugins) = fixture.load(&[V2]).expect("valid");
+    probe(&plugins).await;
     let before = fixture.backend.calls.load(Ordering::SeqCst);
     let (secrets, start) = (&reader.transformer_for("", "secrets"), &std::sync::Barrier::new(values.len()));
     std::thread::scope(|scope| {
@@ -415,29 +431,30 @@ async fn test_grpc_service_concurrent_access() {
     running.end().await;
 }
 
-/// Upstream's TestKMSv2Healthz: one check for two plugins names those that are unwell, by their places.
+/// Upstream's TestKMSv2Healthz: the one check for two plugins names the unhealthy ones by their positions.
 #[tokio::test(flavor = "multi_thread")]
 async fn test_kmsv2_healthz() {
     let (one, two) = (Fixture::new(), Fixture::new());
-    let running = [&one, &two].map(|fixture| Running::start(&fixture.socket(), &fixture.backend));
+    let running = [&one, &two].map(|fixture| RunningPlugin::start(&fixture.socket(), &fixture.backend));
     let clock = SimClock::new(Timestamp::UNIX_EPOCH);
     let other = V2.replace("prov", "other").replace("SOCKET", &format!("unix://{}", two.socket().display()));
-    let (_transformers, plugins) =
-        one.load_at(Arc::new(clock.clone()), &[V2, &other]).expect("keeps the rules");
-    let unwell = "is not healthy, error: got unexpected healthz status: away";
-    let first = format!("kms-provider-0: kmsv2 Provider prov {unwell}");
-    let second = format!("kms-provider-1: kmsv2 Provider other {unwell}");
-    for (ill, expected) in [
+    let (_transformers, plugins) = one.load_at(Arc::new(clock.clone()), &[V2, &other]).expect("valid");
+    let unhealthy = "is not healthy, error: got unexpected healthz status: away";
+    let first = format!("kms-provider-0: kmsv2 Provider prov {unhealthy}");
+    let second = format!("kms-provider-1: kmsv2 Provider other {unhealthy}");
+    for (are_failing, expected) in [
         ([false, false], Ok(())),
         ([true, true], Err(format!("[{first}, {second}]"))),
         ([true, false], Err(first)),
         ([false, true], Err(second)),
         ([false, false], Ok(())),
     ] {
-        for (fixture, ill) in [&one, &two].into_iter().zip(ill) {
-            *fixture.backend.ill.lock() = ill.then(|| BackendError::Unavailable("away".to_owned()));
+        for (fixture, is_failing) in [&one, &two].into_iter().zip(are_failing) {
+            *fixture.backend.failure.lock() =
+                is_failing.then(|| BackendError::Unavailable("away".to_owned()));
         }
-        // The last answer counts for 20 s at most.
+
+        // The result of a probe is cached for at most 20 s.
         clock.advance(Duration::from_secs(21));
         assert_eq!(check(&plugins).await, expected);
     }
@@ -450,10 +467,10 @@ async fn test_kmsv2_healthz() {
 #[tokio::test(flavor = "multi_thread")]
 async fn test_record_key_id() {
     let fixture = Fixture::new();
-    let running = Running::start(&fixture.socket(), &fixture.backend);
+    let running = RunningPlugin::start(&fixture.socket(), &fixture.backend);
     let clock = SimClock::new(Timestamp::from_second(77).expect("in range"));
-    let (transformers, plugins) = fixture.load_at(Arc::new(clock), &[V2]).expect("keeps the rules");
-    ask_once(&plugins).await;
+    let (transformers, plugins) = fixture.load_at(Arc::new(clock), &[V2]).expect("valid");
+    probe(&plugins).await;
     let secrets = transformers.transformer_for("", "secrets");
     let stored = secrets.to_storage(b"value", KEY).expect("can be written");
     for _ in 0..2 {

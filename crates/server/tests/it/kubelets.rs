@@ -1,4 +1,4 @@
-//! Logs of containers and streams into them, beside a kubelet on a socket of its own.
+//! Container logs and streams, against a fake kubelet on a local TLS port.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ use crate::wire_client::listening;
 
 const PODS: &str = "/api/v1/namespaces/default/pods";
 
-/// Starts a kubelet that takes clients of its own authority only, and gives its port and a client of it.
+/// Starts a fake kubelet that requires a client certificate from its own CA. Returns its port and a client for it.
 async fn kubelet() -> (u16, Kubelets) {
     let key = KeyPair::generate().expect("a key");
     let mut parameters = CertificateParams::default();
@@ -35,6 +35,7 @@ async fn kubelet() -> (u16, Kubelets) {
     };
     let (own, own_key) = certificate(&["127.0.0.1"]);
     let (client, client_key) = certificate(&["client"]);
+
     let mut roots = rustls::RootCertStore::empty();
     roots.add(authority.der().clone()).expect("a root");
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
@@ -46,6 +47,7 @@ async fn kubelet() -> (u16, Kubelets) {
         .with_single_cert(vec![own.der().clone()], PrivatePkcs8KeyDer::from(own_key.serialize_der()).into())
         .expect("a configuration");
     let acceptor = tokio_rustls::TlsAcceptor::from(Arc::new(config));
+
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let port = listener.local_addr().expect("an address").port();
     tokio::spawn(async move {
@@ -64,6 +66,7 @@ async fn kubelet() -> (u16, Kubelets) {
             });
         }
     });
+
     let kubelets = Kubelets::new(
         client.pem().as_bytes(),
         client_key.serialize_pem().as_bytes(),
@@ -73,18 +76,19 @@ async fn kubelet() -> (u16, Kubelets) {
     (port, kubelets.expect("a client"))
 }
 
-/// Tells the path that was asked for; in a tunnel the names of the headers too, and then what it is told.
+/// The fake kubelet's handler, which responds with the request's path. After an upgrade it also sends the names of the
+/// headers, and then echoes. `/waiting` in the path gives a 400, and `plain` declines the upgrade.
 fn answer(request: http::Request<hyper::body::Incoming>) -> http::Response<Full<Bytes>> {
     let path = request.uri().to_string();
     let response = http::Response::builder();
     let response = if path.contains("/waiting") {
         response.status(400).body(path.into())
     } else if request.headers().contains_key("upgrade") && !path.contains("plain") {
-        let told = format!("{path} {:?}\n", request.headers().keys().collect::<Vec<_>>());
+        let greeting = format!("{path} {:?}\n", request.headers().keys().collect::<Vec<_>>());
         tokio::spawn(async move {
             let (mut from, mut to) =
                 tokio::io::split(TokioIo::new(hyper::upgrade::on(request).await.expect("a tunnel")));
-            to.write_all(told.as_bytes()).await?;
+            to.write_all(greeting.as_bytes()).await?;
             tokio::io::copy(&mut from, &mut to).await
         });
         response.status(101).header("connection", "Upgrade").header("upgrade", "SPDY/3.1").body("".into())
@@ -98,7 +102,7 @@ fn administrator(api: &ApiServer) -> Client {
     Client::in_groups(api, "admin", &["system:masters"])
 }
 
-/// A server with pods on a node that answers, on one that does not, and on none.
+/// Starts a server with three pods: `p` on the fake kubelet's node, `q` on an unreachable node, and `unbound` on none.
 async fn with_pods() -> (ApiServer, Client) {
     let (port, kubelets) = kubelet().await;
     let api = secured_with_kubelets(kubelets).await;
@@ -119,7 +123,7 @@ async fn with_pods() -> (ApiServer, Client) {
     (api, client)
 }
 
-/// Lets everybody ask for streams with one verb.
+/// Grants `verb` on the streaming subresources of pods to anonymous users.
 async fn allow(client: &Client, verb: &str) {
     const RBAC: &str = "/apis/rbac.authorization.k8s.io/v1";
     let rule = json!({"apiGroups": [""], "resources": ["pods/exec", "pods/attach", "pods/portforward"], "verbs": [verb]});
@@ -133,15 +137,20 @@ async fn allow(client: &Client, verb: &str) {
 #[tokio::test]
 async fn streams_lead_to_the_kubelet_for_who_may_create_them() {
     let (api, client) = with_pods().await;
-    let (anybody, exec) =
-        (Client::in_groups(&api, "system:anonymous", &[]), format!("{PODS}/p/exec?container=c"));
+    let anybody = Client::in_groups(&api, "system:anonymous", &[]);
+    let exec = format!("{PODS}/p/exec?container=c");
+
+    // The verb `get` is not enough for a stream.
     allow(&client, "get").await;
     assert_eq!(eventually(&anybody, &exec, |answer| !answer.text.contains("cannot get")).await.code, 403);
     allow(&client, "create").await;
     eventually(&anybody, &exec, |answer| answer.text.contains("Upgrade request required")).await;
+
+    // Admission sees the options of a stream, and this policy forbids one command.
     let rule = json!({"apiGroups": [""], "apiVersions": ["v1"], "resources": ["pods/exec"], "operations": ["CONNECT"]});
     let spec = json!({"matchConstraints": {"resourceRules": [rule]}, "validations": [{"expression": "object.command != ['sh']"}]});
     crate::policies::enforce(&client, "validating", "no-shell", spec).await;
+
     let server = listening(api).await;
     for (url, code, expected) in [
         (
@@ -156,20 +165,28 @@ async fn streams_lead_to_the_kubelet_for_who_may_create_them() {
         ("p/attach?container=waiting", 400, "/attach/default/p/waiting"),
         ("unbound/attach?container=c", 400, "pod unbound does not have a host assigned"),
     ] {
-        let (mut stream, mut told) = (server.connect(b"http/1.1").await, String::new());
-        let mut say = async |text: &str, until: &str| {
+        let mut stream = server.connect(b"http/1.1").await;
+        let mut received = String::new();
+        let mut send_and_await = async |text: &str, until: &str| {
             stream.write_all(text.as_bytes()).await.expect("sent");
-            while !told.contains(until) {
+            while !received.contains(until) {
                 let byte = tokio::time::timeout(std::time::Duration::from_secs(30), stream.read_u8()).await;
-                told.push(byte.expect(&told).expect(&told).into());
+                received.push(byte.expect(&received).expect(&received).into());
             }
         };
         let head = "Host: a\r\nCookie: a\r\nConnection: Upgrade\r\nUpgrade: SPDY/3.1";
-        say(&format!("POST {PODS}/{url} HTTP/1.1\r\n{head}\r\n\r\n"), expected).await;
-        // What follows is the kubelet's in a tunnel, and ours after anything else (CVE-2018-1002105).
-        say("GET /pods HTTP/1.1\r\nHost: a\r\n\r\n", if code == 101 { "GET /pods" } else { "403 Forbidden" })
-            .await;
-        assert!(told.starts_with(&format!("HTTP/1.1 {code}")) && !told.contains("cookie"), "{url}: {told}");
+        send_and_await(&format!("POST {PODS}/{url} HTTP/1.1\r\n{head}\r\n\r\n"), expected).await;
+
+        // Further bytes reach the kubelet only after a 101. Otherwise this server handles them (CVE-2018-1002105).
+        send_and_await(
+            "GET /pods HTTP/1.1\r\nHost: a\r\n\r\n",
+            if code == 101 { "GET /pods" } else { "403 Forbidden" },
+        )
+        .await;
+        assert!(
+            received.starts_with(&format!("HTTP/1.1 {code}")) && !received.contains("cookie"),
+            "{url}: {received}"
+        );
     }
 }
 
@@ -213,11 +230,13 @@ async fn logs_come_from_the_kubelet_of_the_pods_node() {
             assert!(message.contains(expected), "{url}: {message}");
         }
     }
+
     let listed = |answer: &serde_json::Value| {
         answer["resources"].as_array().is_some_and(|all| all.iter().any(|one| one["name"] == "pods/log"))
     };
     assert!(listed(&client.get("/api/v1").await.json()));
-    // Without a certificate for kubelets there is nothing to ask.
+
+    // A server without a client for kubelets does not serve logs.
     let api = server().await;
     let client = Client::new(&api);
     assert!(!listed(&client.get("/api/v1").await.json()));

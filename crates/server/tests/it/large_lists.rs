@@ -1,4 +1,4 @@
-//! Lists that are sent while they are still being made: the same bytes as in one piece.
+//! Large lists are streamed while they are encoded, and have the same content as if they were encoded as a whole.
 
 use std::io::Read as _;
 use std::sync::Arc;
@@ -17,11 +17,11 @@ use crate::support::{Answer, Client, define, secured_on, server};
 const SECRETS: &str = "/api/v1/namespaces/default/secrets";
 const JSON: &str = "application/json";
 const PROTOBUF: &str = "application/vnd.kubernetes.protobuf";
-/// So many that lists of them are far larger than what is made at once, their metadata included.
+/// Enough Secrets that even a list of their metadata is streamed.
 const COUNT: usize = 1200;
 
-/// A server with many Secrets of 700 bytes; the store is readable as it is.
-async fn world() -> (Arc<dyn Kv>, Client) {
+/// Starts a server with [`COUNT`] Secrets, and returns its unencrypted store and an administrator's client.
+async fn server_with_secrets() -> (Arc<dyn Kv>, Client) {
     let clock = Arc::new(SystemClock::new());
     let kv: Arc<dyn Kv> =
         Arc::new(Embedded::in_memory(EmbeddedOptions::new(clock.clone())).await.expect("a store in memory"));
@@ -37,6 +37,7 @@ async fn world() -> (Arc<dyn Kv>, Client) {
     (kv, admin)
 }
 
+/// Gets a list, and returns the response and its uncompressed body.
 async fn list(admin: &Client, url: &str, accept: &str, gzip: bool) -> (Answer, Vec<u8>) {
     let coding = if gzip { "gzip" } else { "identity" };
     let answer = admin.send("GET", url, &[("accept", accept), ("accept-encoding", coding)], b"").await;
@@ -52,8 +53,8 @@ async fn list(admin: &Client, url: &str, accept: &str, gzip: bool) -> (Answer, V
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_list_in_pieces_has_the_bytes_of_one_in_one_piece() {
-    let (_kv, admin) = world().await;
+async fn a_streamed_list_has_the_same_content_in_every_encoding() {
+    let (_kv, admin) = server_with_secrets().await;
     let partial = |media: &str| format!("{media};as=PartialObjectMetadataList;g=meta.k8s.io;v=v1");
     for (url, accept, count) in [
         (SECRETS.to_owned(), JSON.to_owned(), COUNT),
@@ -64,7 +65,8 @@ async fn a_list_in_pieces_has_the_bytes_of_one_in_one_piece() {
         (format!("{SECRETS}?limit=1000"), JSON.to_owned(), 1000),
     ] {
         let (answer, plain) = list(&admin, &url, &accept, false).await;
-        // Nobody knows the length before the end is made.
+
+        // The length of a streamed response is not known at its start.
         assert_eq!(answer.header("content-length"), "", "{accept}");
         let (_, unzipped) = list(&admin, &url, &accept, true).await;
         assert!(plain == unzipped, "{accept}: compressed, it is another list");
@@ -89,8 +91,8 @@ async fn a_list_in_pieces_has_the_bytes_of_one_in_one_piece() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_large_list_comes_in_many_small_pieces() {
-    let (_kv, admin) = world().await;
+async fn a_large_list_comes_in_many_small_chunks() {
+    let (_kv, admin) = server_with_secrets().await;
     for (accept, coding) in [(JSON, "identity"), (PROTOBUF, "identity")] {
         let headers = [("accept", accept), ("accept-encoding", coding)];
         let mut body = admin.open("GET", SECRETS, &headers, b"").await.into_body();
@@ -103,11 +105,12 @@ async fn a_large_list_comes_in_many_small_pieces() {
     }
 }
 
-/// What was sent cannot be taken back, so an object that cannot be written is found out before.
+/// A response that has started cannot become an error, so an object that cannot be encoded must be found first.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_list_with_an_object_that_cannot_be_written_fails_before_anything_is_sent() {
-    let (kv, admin) = world().await;
-    // Metadata and type are as they should be; an entry of `data` is a number.
+    let (kv, admin) = server_with_secrets().await;
+
+    // This Secret has a valid type and metadata, but its `data` is a number.
     let mut stored = Vec::new();
     proto::wrap(&mut stored, "v1", "Secret", |out| {
         out.extend_from_slice(b"\x0a\x0c\x0a\x01x\x1a\x07default\x10\x07\x1a\x06Opaque");
@@ -115,6 +118,8 @@ async fn a_list_with_an_object_that_cannot_be_written_fails_before_anything_is_s
     let key = Bytes::from_static(b"/registry/secrets/default/zzz");
     let put = Op::Put { key, value: SharedValue(Bytes::from(stored)), lease: 0 };
     kv.txn(Txn { success: vec![put], ..Txn::default() }).await.expect("written");
+
+    // Wait until the watch cache has the object.
     let mut code = 200;
     for _ in 0..10_000 {
         code = admin.get(SECRETS).await.code;

@@ -1,4 +1,4 @@
-//! What a client may take: connections, time, size, places; and what it gets when that is used up.
+//! The limits on a client's connections, time, body size and concurrent requests, and the responses beyond them.
 
 use std::io::Read as _;
 use std::sync::Arc;
@@ -23,7 +23,7 @@ use tokio::net::TcpStream;
 use crate::support::{
     ADMIN_TOKEN, Client, FastClock, USER_TOKEN, secured, secured_with, server_of, server_with, wait,
 };
-use crate::wire_client::{listening, rest};
+use crate::wire_client::{listening, read_until_closed};
 
 const LIVEZ: &str = "GET /livez HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n";
 const SECRETS: &str = "/api/v1/namespaces/default/secrets";
@@ -32,23 +32,27 @@ const SECRETS: &str = "/api/v1/namespaces/default/secrets";
 const NEVER: Duration = Duration::from_secs(60);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn s41_10_000_silent_connections_keep_nobody_out() {
+async fn ten_thousand_silent_connections_keep_nobody_out() {
     const SILENT: usize = 10_000;
     let limit = rustix::process::getrlimit(Resource::Nofile);
     rustix::process::setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit }).expect("raised");
-    let room = limit.maximum.unwrap_or(u64::MAX);
-    assert!(12_000 <= room, "this test needs 12000 file descriptors, and {room} are allowed (ulimit -Hn)");
+    let max_files = limit.maximum.unwrap_or(u64::MAX);
+    assert!(
+        12_000 <= max_files,
+        "this test needs 12000 file descriptors, and {max_files} are allowed (ulimit -Hn)"
+    );
 
     let listening = listening(secured().await).await;
     let mut silent = Vec::with_capacity(SILENT);
     for number in 0..SILENT {
         silent.push(TcpStream::connect(listening.address).await.expect("connects"));
         if number % 2_500 == 0 {
-            assert!(listening.ask(LIVEZ).await.starts_with("HTTP/1.1 200 OK"), "after {number}");
+            assert!(listening.send(LIVEZ).await.starts_with("HTTP/1.1 200 OK"), "after {number}");
         }
     }
-    assert!(listening.ask(LIVEZ).await.starts_with("HTTP/1.1 200 OK"));
-    // What the server holds is bounded: the others have been cut off.
+    assert!(listening.send(LIVEZ).await.starts_with("HTTP/1.1 200 OK"));
+
+    // The server keeps only a bounded number of them, and has cut off the others.
     let held = || silent.iter().filter(|stream| is_open(stream)).count();
     wait(|| held() <= MAX_HALF_OPEN).await;
     assert!(0 < held());
@@ -60,12 +64,13 @@ fn is_open(stream: &TcpStream) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn s41_slow_headers_are_cut_off() {
+async fn slow_headers_are_cut_off() {
     let clock = Arc::new(FastClock::new());
-    clock.hold();
+    clock.use_real_time();
     let listening = listening(server_with(clock.clone()).await).await;
-    // In HTTP/2: nothing, the preface alone, the beginning of a frame of headers. In HTTP/1.1:
-    // nothing, a request line, a request whose successor never comes.
+
+    // Each client stalls. In HTTP/2 it has sent nothing, only the preface, or part of a HEADERS frame. In HTTP/1.1 it
+    // has sent nothing, part of a request, or one whole request.
     let preface: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
     let frame = [preface, &[0, 0, 100, 1, 0, 0, 0, 0, 1, 0x82]].concat();
     let cases: [(&[u8], &[u8]); 6] = [
@@ -77,18 +82,19 @@ async fn s41_slow_headers_are_cut_off() {
         (b"http/1.1", b"GET /livez HTTP/1.1\r\nhost: x\r\n\r\n"),
     ];
     for (protocol, bytes) in cases {
-        clock.hold();
+        clock.use_real_time();
         let mut stream = listening.connect(protocol).await;
         stream.write_all(bytes).await.expect("sends");
         stream.flush().await.expect("sends");
-        clock.go();
-        let ended = tokio::time::timeout(NEVER, rest(&mut stream)).await;
+        clock.use_fast_time();
+        let ended = tokio::time::timeout(NEVER, read_until_closed(&mut stream)).await;
         assert!(ended.is_ok(), "{}", String::from_utf8_lossy(bytes));
     }
-    // One byte of a header at a time is no activity.
-    clock.hold();
+
+    // Sending a header one byte at a time does not extend the deadline.
+    clock.use_real_time();
     let stream = listening.connect(b"http/1.1").await;
-    clock.go();
+    clock.use_fast_time();
     let (mut read, mut write) = tokio::io::split(stream);
     let drip = tokio::spawn(async move {
         let mut sent = write.write_all(b"GET /livez HTTP/1.1\r\nhost: x\r\nx: ").await;
@@ -104,12 +110,12 @@ async fn s41_slow_headers_are_cut_off() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn s41_slow_bodies_are_cut_off() {
+async fn slow_bodies_are_cut_off() {
     let clock = Arc::new(FastClock::new());
-    clock.hold();
+    clock.use_real_time();
     let listening = listening(secured_with(clock.clone(), Vec::new()).await).await;
     for (token, code) in [(ADMIN_TOKEN, "504 Gateway Timeout"), (USER_TOKEN, "403 Forbidden")] {
-        clock.hold();
+        clock.use_real_time();
         let mut stream = listening.connect(b"http/1.1").await;
         let head = format!(
             "POST {SECRETS} HTTP/1.1\r\nhost: x\r\nauthorization: Bearer {token}\r\n\
@@ -117,7 +123,7 @@ async fn s41_slow_bodies_are_cut_off() {
         );
         stream.write_all(head.as_bytes()).await.expect("sends");
         stream.flush().await.expect("sends");
-        clock.go();
+        clock.use_fast_time();
         let (mut read, mut write) = tokio::io::split(stream);
         let drip = tokio::spawn(async move {
             let mut sent = Ok(());
@@ -127,6 +133,7 @@ async fn s41_slow_bodies_are_cut_off() {
                 let _flushed = write.flush().await;
             }
         });
+
         let mut answer = Vec::new();
         let ended = tokio::time::timeout(NEVER, read.read_to_end(&mut answer)).await;
         assert!(ended.is_ok(), "{code}");
@@ -154,8 +161,8 @@ impl Clock for SlowClock {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn s29_limits_come_before_authentication_and_can_be_read() {
-    // The server reads a refused body for only a second, which is too short on a busy machine.
+async fn size_limits_precede_authentication_and_their_errors_reach_the_client() {
+    // The server drains a rejected body for only a second, which is too short on a busy machine.
     let clock = Arc::new(SlowClock(SystemClock::new()));
     let listening = listening(secured_with(clock, Vec::new()).await).await;
     let head = |token: &str, length: usize| {
@@ -165,7 +172,7 @@ async fn s29_limits_come_before_authentication_and_can_be_read() {
         )
     };
     for (token, length, expected) in [
-        // Nobody is asked for a token first.
+        // The size is checked before the token.
         ("no-such-token", MAX_BODY + 1, "413 Payload Too Large"),
         (ADMIN_TOKEN, MAX_BODY + 1, "413 Payload Too Large"),
         (ADMIN_TOKEN, 3 * MAX_BODY, "413 Payload Too Large"),
@@ -176,25 +183,26 @@ async fn s29_limits_come_before_authentication_and_can_be_read() {
         // The client sends all of the body before it reads, as simple clients do.
         let mut request = head(token, length).into_bytes();
         request.resize(request.len() + length, b'x');
-        let answer = listening.ask_bytes(&request).await;
+        let answer = listening.send_bytes(&request).await;
         let answer = String::from_utf8_lossy(&answer);
         assert!(answer.starts_with(&format!("HTTP/1.1 {expected}")), "{token} {length}: {answer}");
         assert!(answer.contains("\"kind\":\"Status\""), "{answer}");
     }
-    // Nested values are refused by depth, not by memory.
+
+    // Deeply nested JSON is rejected for its depth, before it can exhaust memory.
     let nested = "[".repeat(MAX_BODY / 2);
     let request = format!("{}{nested}", head(ADMIN_TOKEN, nested.len()));
-    let answer = listening.ask(&request).await;
+    let answer = listening.send(&request).await;
     assert!(answer.starts_with("HTTP/1.1 400 Bad Request"), "{answer}");
 }
 
-/// A document that never comes.
+/// A route whose handler never responds.
 fn hanging() -> Route {
     Route::new("/hang", "text/plain", Box::new(|_| Box::pin(std::future::pending())))
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn requests_beyond_the_places_are_told_to_come_back() {
+async fn reads_beyond_the_limit_get_429() {
     let listening = listening(secured_with(Arc::new(SystemClock::new()), vec![hanging()]).await).await;
     let api: &ApiServer = &listening.api;
     let admin = Client::in_groups(api, "admin", &["system:masters", "system:authenticated"]);
@@ -204,17 +212,18 @@ async fn requests_beyond_the_places_are_told_to_come_back() {
         let admin = Arc::clone(&admin);
         hanging.spawn(async move { admin.get("/hang").await });
     }
-    let ask = |method: &str, path: &str, token: &str| {
+    let send = |method: &str, path: &str, token: &str| {
         let request = format!(
             "{method} {path} HTTP/1.1\r\nhost: x\r\nauthorization: Bearer {token}\r\nconnection: close\r\n\r\n"
         );
         let listening = &listening;
-        async move { listening.ask(&request).await }
+        async move { listening.send(&request).await }
     };
-    // The places fill up while the tasks start.
+
+    // The spawned requests take all slots only once they have started.
     let mut answer = String::new();
     for _ in 0..10_000 {
-        answer = ask("GET", SECRETS, USER_TOKEN).await;
+        answer = send("GET", SECRETS, USER_TOKEN).await;
         if answer.starts_with("HTTP/1.1 429") {
             break;
         }
@@ -223,27 +232,30 @@ async fn requests_beyond_the_places_are_told_to_come_back() {
     assert!(answer.starts_with("HTTP/1.1 429 Too Many Requests\r\n"), "{answer}");
     assert!(answer.contains("\r\nretry-after: 1\r\n"), "{answer}");
     assert!(answer.ends_with("\r\n\r\nToo many requests, please try again later.\n"), "{answer}");
-    // Nobody is counted who is not known.
-    assert!(ask("GET", SECRETS, "no-such-token").await.starts_with("HTTP/1.1 401"));
-    // Writes, watches, probes and administrators have places of their own.
+
+    // Authentication comes before the limit.
+    assert!(send("GET", SECRETS, "no-such-token").await.starts_with("HTTP/1.1 401"));
+
+    // The limit on reads does not affect writes, watches, probes or administrators.
     for (method, path, token, expected) in [
         ("DELETE", "/api/v1/namespaces/default/secrets/none", USER_TOKEN, "403"),
         ("GET", "/api/v1/secrets?watch=1&timeoutSeconds=1", USER_TOKEN, "403"),
         ("GET", "/livez", USER_TOKEN, "200"),
         ("GET", SECRETS, ADMIN_TOKEN, "200"),
     ] {
-        let answer = ask(method, path, token).await;
+        let answer = send(method, path, token).await;
         assert!(answer.starts_with(&format!("HTTP/1.1 {expected}")), "{method} {path}: {answer}");
     }
+
     hanging.shutdown().await;
-    assert!(ask("GET", SECRETS, USER_TOKEN).await.starts_with("HTTP/1.1 403"));
+    assert!(send("GET", SECRETS, USER_TOKEN).await.starts_with("HTTP/1.1 403"));
 }
 
-/// A document may take longer than a request: only its beginning has to be there in time.
+/// A streamed route only has to start within the request's timeout.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_streamed_document_has_no_deadline_and_ends_with_the_server() {
     let clock = Arc::new(FastClock::new());
-    clock.hold();
+    clock.use_real_time();
     let pieces = {
         let clock = Arc::clone(&clock);
         move |_| -> futures::future::BoxFuture<'static, _> {
@@ -258,24 +270,26 @@ async fn a_streamed_document_has_no_deadline_and_ends_with_the_server() {
             Box::pin(async move { Ok(pieces.boxed()) })
         }
     };
+
     let route = Route::streamed("/pieces", "application/x-ndjson", Box::new(pieces));
     let api = secured_with(clock.clone(), vec![route]).await;
     let admin = Client::in_groups(&api, "admin", &["system:masters", "system:authenticated"]);
     let response = admin.open("GET", "/pieces", &[], b"").await;
     assert_eq!(response.headers()["content-type"], "application/x-ndjson");
-    clock.go();
+    clock.use_fast_time();
     let mut body = response.into_body();
     for _ in 0..5 {
         let frame = body.frame().await.expect("goes on").expect("no failure");
         assert_eq!(frame.into_data().expect("data"), "piece\n");
     }
+
     api.shutdown();
     while let Some(frame) = body.frame().await {
         assert!(frame.is_ok());
     }
 }
 
-/// A check that never ends, and how many wait for it.
+/// A health check that never ends, and counts how often it was started.
 #[derive(Default)]
 struct Hanging(AtomicUsize);
 
@@ -292,23 +306,25 @@ impl HealthCheck for Hanging {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn twenty_health_probes_have_places_of_their_own() {
-    const PLACES: usize = 20;
+async fn health_probes_have_their_own_limit_of_twenty() {
+    const MAX_PROBES: usize = 20;
     let check = Arc::new(Hanging::default());
     let api = server_of(Arc::new(SystemClock::new()), Vec::new(), Vec::new(), vec![check.clone()]).await;
     let ann = Arc::new(Client::named(&api, "ann"));
     let mut probes = tokio::task::JoinSet::new();
-    for count in 1..=PLACES {
+    for count in 1..=MAX_PROBES {
         assert_eq!(ann.get("/livez/ping").await.code, 200, "{} probes under way", count - 1);
         let ann = Arc::clone(&ann);
         probes.spawn(async move { ann.get("/readyz/hang").await });
         wait(|| check.0.load(Ordering::SeqCst) == count).await;
     }
+
     for path in ["/livez/ping", "/readyz", "/healthz"] {
         let answer = ann.get(path).await;
         assert_eq!((answer.code, answer.header("retry-after")), (429, "1"), "{path}");
     }
-    // Other requests have theirs, and the administrators are never kept out.
+
+    // Other requests have their own limit, and administrators are exempt.
     assert_eq!(ann.get(SECRETS).await.code, 200);
     let admin = Client::in_groups(&api, "admin", &["system:masters"]);
     assert_eq!(admin.get("/livez/ping").await.code, 200);
@@ -325,6 +341,7 @@ async fn large_answers_are_compressed_for_those_who_ask() {
     assert_eq!(admin.post(SECRETS, &secret).await.code, 201);
     let small = r#"{"metadata":{"name":"small"},"data":{"k":"QUJD"}}"#;
     assert_eq!(admin.post(SECRETS, small).await.code, 201);
+
     for (name, accept, compressed) in [
         ("large", "accept-encoding: gzip\r\n", true),
         ("large", "accept-encoding: deflate, gzip;q=0.5\r\n", true),
@@ -336,11 +353,12 @@ async fn large_answers_are_compressed_for_those_who_ask() {
             "GET {SECRETS}/{name} HTTP/1.1\r\nhost: x\r\nauthorization: Bearer {ADMIN_TOKEN}\r\n\
              {accept}connection: close\r\n\r\n"
         );
-        let answer = listening.ask_bytes(request.as_bytes()).await;
+        let answer = listening.send_bytes(request.as_bytes()).await;
         let end = answer.windows(4).position(|four| four == b"\r\n\r\n").expect("an end of the headers");
         let (head, body) = (String::from_utf8_lossy(&answer[..end]).into_owned(), &answer[end + 4..]);
         assert!(head.starts_with("HTTP/1.1 200 OK"), "{head}");
         assert_eq!(head.contains("\r\ncontent-encoding: gzip"), compressed, "{accept}: {head}");
+
         let mut plain = Vec::new();
         if compressed {
             assert!(body.len() < value.len() / 10);
@@ -366,6 +384,6 @@ async fn a_proxy_can_impersonate_a_user_with_a_thousand_groups() {
              impersonate-user: ann\r\n{groups}\r\n"
         );
 
-        assert!(listening.ask(&request).await.starts_with(expected), "{expected}");
+        assert!(listening.send(&request).await.starts_with(expected), "{expected}");
     }
 }

@@ -1,4 +1,4 @@
-//! The server over HTTP, in one process and without a socket, on the embedded store.
+//! Tests of the API server on the embedded store. Most call it in process, and some over a TLS socket.
 #![allow(missing_docs, reason = "tests")]
 
 mod apply;

@@ -1,4 +1,4 @@
-//! What a namespace's LimitRanges and ResourceQuotas let in; texts as a real kube-apiserver v1.37.2 answers them.
+//! Admission by ResourceQuotas, LimitRanges and RuntimeClasses. The messages are those of kube-apiserver 1.37.2.
 
 use coffer_server::api::ApiServer;
 use serde_json::{Value, json};
@@ -9,34 +9,35 @@ fn admin(api: &ApiServer) -> Client {
     Client::in_groups(api, "admin", &["system:masters", "system:authenticated"])
 }
 
-const HOME: &str = "/api/v1/namespaces/default";
+const NAMESPACE: &str = "/api/v1/namespaces/default";
 
+/// Waits for the ServiceAccount `default`, without which no pod is admitted.
 async fn ready(client: &Client) {
-    eventually(client, &format!("{HOME}/serviceaccounts/default"), |answer| answer.code == 200).await;
+    eventually(client, &format!("{NAMESPACE}/serviceaccounts/default"), |answer| answer.code == 200).await;
 }
 
 fn pod(name: &str, resources: Value) -> Value {
     json!({"metadata": {"name": name}, "spec": {"containers": [{"name": "c", "image": "i", "resources": resources}]}})
 }
 
-/// The code and the message of a POST.
+/// Creates an object in the namespace, and returns the status code and the error message, if any.
 async fn post(client: &Client, resource: &str, body: &Value) -> (u16, String) {
-    let answer = client.post(&format!("{HOME}/{resource}"), &body.to_string()).await;
+    let answer = client.post(&format!("{NAMESPACE}/{resource}"), &body.to_string()).await;
     let text = answer.json()["message"].as_str().unwrap_or_default().to_owned();
     (answer.code, text)
 }
 
-/// A quota whose use the quota controller has counted, and found so.
+/// Creates a quota, and waits until the controller has set its `status.used` to `used`.
 async fn quota(client: &Client, name: &str, spec: Value, used: Value) {
     let body = json!({"metadata": {"name": name}, "spec": spec});
-    let made = post(client, "resourcequotas", &body).await;
-    assert_eq!(made.0, 201, "{}", made.1);
-    let path = format!("{HOME}/resourcequotas/{name}");
+    let created = post(client, "resourcequotas", &body).await;
+    assert_eq!(created.0, 201, "{}", created.1);
+    let path = format!("{NAMESPACE}/resourcequotas/{name}");
     eventually(client, &path, |answer| answer.json()["status"]["used"] == used).await;
 }
 
 async fn used(client: &Client, name: &str) -> Value {
-    client.get(&format!("{HOME}/resourcequotas/{name}")).await.json()["status"]["used"].clone()
+    client.get(&format!("{NAMESPACE}/resourcequotas/{name}")).await.json()["status"]["used"].clone()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -49,12 +50,14 @@ async fn a_quota_is_charged_and_not_exceeded() {
     quota(&admin, "q", json!({"hard": hard}), none).await;
 
     let half = json!({"requests": {"cpu": "500m", "memory": "252Mi"}});
-    let dry = admin.post(&format!("{HOME}/pods?dryRun=All"), &pod("dry", half.clone()).to_string()).await;
+    let dry =
+        admin.post(&format!("{NAMESPACE}/pods?dryRun=All"), &pod("dry", half.clone()).to_string()).await;
     assert_eq!(dry.code, 201, "{}", dry.text);
     assert_eq!(used(&admin, "q").await["pods"], "0");
     assert_eq!(post(&admin, "pods", &pod("a", half)).await.0, 201);
     let now = used(&admin, "q").await;
     assert_eq!((&now["pods"], &now["cpu"], &now["memory"]), (&json!("1"), &json!("500m"), &json!("252Mi")));
+
     for (resource, body, expected) in [
         (
             "pods",
@@ -74,36 +77,43 @@ async fn a_quota_is_charged_and_not_exceeded() {
     ] {
         assert_eq!(post(&admin, resource, &body).await, (403, expected.to_owned()));
     }
+
     let secret = |name: &str| json!({"metadata": {"name": name}});
     assert_eq!(post(&admin, "secrets", &secret("a")).await.0, 201);
     assert_eq!(
         post(&admin, "secrets", &secret("b")).await,
         (403, "secrets \"b\" is forbidden: exceeded quota: q, requested: secrets=1, used: secrets=1, limited: secrets=1".to_owned())
     );
+
     let deployment = json!({"metadata": {"name": "d"}, "spec": {"selector": {"matchLabels": {"a": "b"}}, "template": {"metadata": {"labels": {"a": "b"}}, "spec": {"containers": [{"name": "c", "image": "i"}]}}}});
+
     let answer = admin.post("/apis/apps/v1/namespaces/default/deployments", &deployment.to_string()).await;
     assert_eq!(
         answer.json()["message"],
         "deployments.apps \"d\" is forbidden: exceeded quota: q, requested: count/deployments.apps=1, used: count/deployments.apps=0, limited: count/deployments.apps=0"
     );
-    // A Service that becomes something else is charged for the difference.
+
+    // A Service that changes its type is charged for the difference.
     let service = json!({"metadata": {"name": "s"}, "spec": {"ports": [{"port": 80}]}});
     assert_eq!(post(&admin, "services", &service).await.0, 201);
-    let answer = admin.patch(&format!("{HOME}/services/s"), "merge", r#"{"spec":{"type":"NodePort"}}"#).await;
+    let answer =
+        admin.patch(&format!("{NAMESPACE}/services/s"), "merge", r#"{"spec":{"type":"NodePort"}}"#).await;
     assert_eq!(answer.code, 200, "{}", answer.text);
     let now = used(&admin, "q").await;
     assert_eq!((&now["services"], &now["services.nodeports"]), (&json!("2"), &json!("1")));
-    // What is gone is given back.
-    assert_eq!(admin.delete(&format!("{HOME}/secrets/a"), "").await.code, 200);
-    eventually(&admin, &format!("{HOME}/resourcequotas/q"), |answer| {
+
+    // A deleted object no longer counts.
+    assert_eq!(admin.delete(&format!("{NAMESPACE}/secrets/a"), "").await.code, 200);
+    eventually(&admin, &format!("{NAMESPACE}/resourcequotas/q"), |answer| {
         answer.json()["status"]["used"]["secrets"] == "0"
     })
     .await;
     assert_eq!(post(&admin, "secrets", &secret("b")).await.0, 201);
-    // And so is what has ended.
+
+    // Neither does a pod that has finished.
     let ended = json!({"status": {"phase": "Succeeded"}}).to_string();
-    assert_eq!(admin.patch(&format!("{HOME}/pods/a/status"), "merge", &ended).await.code, 200);
-    eventually(&admin, &format!("{HOME}/resourcequotas/q"), |answer| {
+    assert_eq!(admin.patch(&format!("{NAMESPACE}/pods/a/status"), "merge", &ended).await.code, 200);
+    eventually(&admin, &format!("{NAMESPACE}/resourcequotas/q"), |answer| {
         answer.json()["status"]["used"]["pods"] == "0"
     })
     .await;
@@ -122,6 +132,7 @@ async fn a_quota_counts_what_is_in_its_scope_once_its_use_is_known() {
     let class = json!([{"scopeName": "PriorityClass", "operator": "In", "values": ["system-node-critical"]}]);
     let critical = json!({"hard": {"pods": "5"}, "scopeSelector": {"matchExpressions": class}});
     quota(&admin, "critical", critical, zero).await;
+
     assert_eq!(post(&admin, "pods", &pod("plain", json!({}))).await.0, 201);
     let mut short = pod("short", json!({"requests": {"cpu": "1"}}));
     short["spec"]["activeDeadlineSeconds"] = json!(3600);
@@ -136,27 +147,31 @@ async fn a_quota_counts_what_is_in_its_scope_once_its_use_is_known() {
     ] {
         assert_eq!(used(&admin, name).await["pods"], expected, "{name}");
     }
-    // A pod whose end is set moves from one scope into another, and is charged there.
-    let answer =
-        admin.patch(&format!("{HOME}/pods/plain"), "merge", r#"{"spec":{"activeDeadlineSeconds":60}}"#).await;
+
+    // A pod that gets a deadline moves to the scope `Terminating`, and is charged there at once.
+    let answer = admin
+        .patch(&format!("{NAMESPACE}/pods/plain"), "merge", r#"{"spec":{"activeDeadlineSeconds":60}}"#)
+        .await;
     assert_eq!(answer.code, 200, "{}", answer.text);
     assert_eq!(used(&admin, "terminating").await["pods"], "2");
-    // And in the end it is in its new scope only.
-    eventually(&admin, &format!("{HOME}/resourcequotas/notterminating"), |answer| {
+
+    // The controller later removes it from its old scope.
+    eventually(&admin, &format!("{NAMESPACE}/resourcequotas/notterminating"), |answer| {
         answer.json()["status"]["used"]["pods"] == "0"
     })
     .await;
 }
 
-/// What is served while there are no quotas is counted for the next one.
+/// A CRD that is created while no quota exists is still counted by the next quota.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn custom_resources_are_counted() {
     let api = secured().await;
     let admin = admin(&api);
     ready(&admin).await;
-    let path = format!("{HOME}/resourcequotas/q");
+    let path = format!("{NAMESPACE}/resourcequotas/q");
     quota(&admin, "q", json!({"hard": {"secrets": "1"}}), json!({"secrets": "0"})).await;
     assert_eq!(admin.delete(&path, "").await.code, 200);
+
     let definition = json!({"metadata": {"name": "lamps.example.com"}, "spec": {
         "group": "example.com", "scope": "Namespaced", "names": {"plural": "lamps", "kind": "Lamp"},
         "versions": [{"name": "v1", "served": true, "storage": true, "schema": {"openAPIV3Schema": {"type": "object"}}}]}});
@@ -164,6 +179,7 @@ async fn custom_resources_are_counted() {
     define(&admin, &definition, lamps).await;
     let count = |number: &str| json!({"count/lamps.example.com": number});
     quota(&admin, "q", json!({"hard": count("1")}), count("0")).await;
+
     let lamp = |name: &str| {
         json!({"apiVersion": "example.com/v1", "kind": "Lamp", "metadata": {"name": name}}).to_string()
     };
@@ -204,18 +220,19 @@ async fn a_limit_range_sets_and_holds() {
     ]}});
     assert_eq!(post(&admin, "limitranges", &limits).await.0, 201);
     let answer = admin
-        .post(&format!("{HOME}/pods"), &pod("a", json!({"requests": {"cpu": "200m"}})).to_string())
+        .post(&format!("{NAMESPACE}/pods"), &pod("a", json!({"requests": {"cpu": "200m"}})).to_string())
         .await;
     assert_eq!(answer.code, 201, "{}", answer.text);
-    let made = answer.json();
+    let created = answer.json();
     assert_eq!(
-        made["spec"]["containers"][0]["resources"],
+        created["spec"]["containers"][0]["resources"],
         json!({"limits": {"cpu": "500m", "memory": "500Mi"}, "requests": {"cpu": "200m", "memory": "200Mi"}})
     );
     assert_eq!(
-        made["metadata"]["annotations"]["kubernetes.io/limit-ranger"],
+        created["metadata"]["annotations"]["kubernetes.io/limit-ranger"],
         "LimitRanger plugin set: memory request for container c; cpu, memory limit for container c"
     );
+
     for (resources, expected) in [
         (
             json!({"requests": {"cpu": "10m"}, "limits": {"cpu": "50m"}}),
@@ -233,6 +250,7 @@ async fn a_limit_range_sets_and_holds() {
         let found = post(&admin, "pods", &pod("b", resources)).await;
         assert_eq!(found, (403, format!("pods \"b\" is forbidden: {expected}")));
     }
+
     let claim = |size: &str| json!({"metadata": {"name": "c"}, "spec": {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": size}}}});
     for (size, expected) in [
         ("500Mi", "minimum storage usage per PersistentVolumeClaim is 1Gi, but request is 500Mi"),
@@ -249,27 +267,30 @@ async fn a_pod_has_what_its_runtime_class_says() {
     let api = secured().await;
     let admin = admin(&api);
     ready(&admin).await;
-    let mut wants = pod("p", json!({}));
-    wants["spec"]["runtimeClassName"] = json!("deep");
+    let mut sandboxed = pod("p", json!({}));
+    sandboxed["spec"]["runtimeClassName"] = json!("deep");
     assert_eq!(
-        post(&admin, "pods", &wants).await,
+        post(&admin, "pods", &sandboxed).await,
         (403, "pods \"p\" is forbidden: pod rejected: RuntimeClass \"deep\" not found".to_owned())
     );
+
     let class = json!({"metadata": {"name": "deep"}, "handler": "h", "overhead": {"podFixed": {"cpu": "10m"}}, "scheduling": {"nodeSelector": {"a": "b"}, "tolerations": [{"key": "k", "operator": "Exists"}]}});
-    let made = admin.post("/apis/node.k8s.io/v1/runtimeclasses", &class.to_string()).await;
-    assert_eq!(made.code, 201, "{}", made.text);
-    let answer = admin.post(&format!("{HOME}/pods"), &wants.to_string()).await;
+    let created = admin.post("/apis/node.k8s.io/v1/runtimeclasses", &class.to_string()).await;
+    assert_eq!(created.code, 201, "{}", created.text);
+    let answer = admin.post(&format!("{NAMESPACE}/pods"), &sandboxed.to_string()).await;
     assert_eq!(answer.code, 201, "{}", answer.text);
-    let made = answer.json();
-    assert_eq!(made["spec"]["overhead"], json!({"cpu": "10m"}));
-    assert_eq!(made["spec"]["nodeSelector"], json!({"a": "b"}));
-    let tolerations = made["spec"]["tolerations"].as_array().expect("tolerations");
+    let created = answer.json();
+    assert_eq!(created["spec"]["overhead"], json!({"cpu": "10m"}));
+    assert_eq!(created["spec"]["nodeSelector"], json!({"a": "b"}));
+    let tolerations = created["spec"]["tolerations"].as_array().expect("tolerations");
     assert!(tolerations.iter().any(|one| one["key"] == "k"), "{tolerations:?}");
-    let mut other = wants.clone();
+
+    let mut other = sandboxed.clone();
     other["metadata"]["name"] = json!("q");
     other["spec"]["nodeSelector"] = json!({"a": "c"});
     let conflict = "conflict: runtimeClass.scheduling.nodeSelector[a] = b; pod.spec.nodeSelector[a] = c";
     assert_eq!(post(&admin, "pods", &other).await, (403, format!("pods \"q\" is forbidden: {conflict}")));
+
     let mut bare = pod("r", json!({}));
     bare["spec"]["overhead"] = json!({"cpu": "1"});
     let why = "pod rejected: Pod Overhead set without corresponding RuntimeClass defined Overhead";

@@ -16,21 +16,24 @@ async fn both_protocols_are_offered_and_certificates_are_swapped() {
         let stream = listening.connect(protocol).await;
         assert_eq!(stream.get_ref().1.alpn_protocol(), Some(protocol));
     }
-    let answer = listening.ask("GET /version HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n").await;
+
+    let answer = listening.send("GET /version HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n").await;
     assert!(answer.starts_with("HTTP/1.1 401 Unauthorized"), "{answer}");
     assert!(answer.contains(r#""message":"Unauthorized","reason":"Unauthorized","code":401"#), "{answer}");
+
     let before = listening.connect(b"h2").await.get_ref().1.peer_certificates().expect("one")[0].to_vec();
     let (chain, key) = certificate(&files());
     let leaf = chain[0].to_vec();
     listening.certificate.replace(chain, key).expect("replaced");
     assert_ne!(leaf, before);
+
     listening.api.shutdown();
     let address = listening.address;
     wait(|| std::net::TcpStream::connect_timeout(&address, Duration::from_millis(100)).is_err()).await;
 }
 
 #[tokio::test]
-async fn s41_a_silent_handshake_is_cut_off() {
+async fn a_silent_handshake_is_cut_off() {
     let listening = listening(server_with(Arc::new(FastClock::new())).await).await;
     let mut socket = TcpStream::connect(listening.address).await.expect("connects");
     let mut buffer = [0_u8; 16];
@@ -51,6 +54,7 @@ async fn kube_works_over_the_in_process_connection() {
     let mut secret = Secret::default();
     secret.metadata.name = Some("s".to_owned());
     secret.string_data = Some([("k".to_owned(), "v".to_owned())].into());
+
     let created = secrets.create(&PostParams::default(), &secret).await.expect("created");
     assert_eq!(created.data.expect("data")["k"].0, b"v");
     assert_eq!(secrets.list(&ListParams::default()).await.expect("listed").items.len(), 1);

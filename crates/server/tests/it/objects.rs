@@ -56,7 +56,7 @@ async fn a_secret_lives_its_whole_life() {
     assert_eq!(client.get(&format!("{SECRETS}/s1")).await.code, 404);
 }
 
-/// The garbage collector and a client often take their finalizers away at the same time.
+/// Removing the last finalizer removes the object even if other writers, such as the garbage collector, race with it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_last_finalizer_goes_whoever_else_changes_the_object() {
     let api = server().await;
@@ -88,6 +88,7 @@ async fn a_dry_run_stores_nothing() {
     assert_eq!(answer.json()["metadata"].get("resourceVersion"), None);
     assert!(answer.json()["metadata"]["uid"].is_string());
     assert_eq!(client.get(&format!("{SECRETS}/s1")).await.code, 404);
+
     client.post(SECRETS, r#"{"metadata":{"name":"s2"}}"#).await;
     let patched = client.patch(&format!("{SECRETS}/s2?dryRun=All"), "merge", r#"{"data":{"a":""}}"#).await;
     assert_eq!(patched.json()["data"], json!({"a": ""}), "{}", patched.text);
@@ -130,12 +131,15 @@ async fn finalizers_hold_an_object() {
     assert_eq!(object["kind"], "Secret");
     assert!(object["metadata"]["deletionTimestamp"].is_string());
     assert_eq!(object["metadata"]["deletionGracePeriodSeconds"], 0);
+
+    // While the object is terminating, its name is taken and no finalizer can be added.
     let again = client.post(SECRETS, r#"{"metadata":{"name":"s1"}}"#).await;
     assert_eq!(again.json()["message"], "object is being deleted: secrets \"s1\" already exists");
     let added = client
         .patch(&format!("{SECRETS}/s1"), "merge", r#"{"metadata":{"finalizers":["a.b/c","d.e/f"]}}"#)
         .await;
     assert_eq!(added.code, 422, "{}", added.text);
+
     let freed = client.patch(&format!("{SECRETS}/s1"), "merge", r#"{"metadata":{"finalizers":null}}"#).await;
     assert_eq!(freed.code, 200, "{}", freed.text);
     assert_eq!(client.get(&format!("{SECRETS}/s1")).await.code, 404);
@@ -169,6 +173,7 @@ async fn preconditions_are_compared() {
             version.as_str().expect("text")
         )
     );
+
     let wrong = client.put(&format!("{SECRETS}/s1"), r#"{"metadata":{"name":"s1","uid":"x"}}"#).await;
     assert_eq!(
         wrong.json()["message"],
@@ -177,6 +182,7 @@ async fn preconditions_are_compared() {
             uid.as_str().expect("text")
         )
     );
+
     let right = client
         .delete(
             &format!("{SECRETS}/s1"),
@@ -186,7 +192,7 @@ async fn preconditions_are_compared() {
     assert_eq!(right.code, 200, "{}", right.text);
 }
 
-/// TestValidateListOptions: a limit makes a list exact only where it can cut it.
+/// Upstream's TestValidateListOptions: a `limit` makes a list exact only if the list can have more than one object.
 #[tokio::test]
 async fn a_limited_list_of_one_object_is_not_older_than_asked_for() {
     let api = server().await;
@@ -195,7 +201,8 @@ async fn a_limited_list_of_one_object_is_not_older_than_asked_for() {
     let created = version(&client.post(SECRETS, r#"{"metadata":{"name":"a"}}"#).await.json());
     let change = r#"{"stringData":{"k":"v"}}"#;
     let changed = version(&client.patch(&format!("{SECRETS}/a"), "merge", change).await.json());
-    // From here on the cache has the change.
+
+    // After this consistent list, the watch cache has the change.
     assert_eq!(version(&client.get(SECRETS).await.json()), changed);
     for (namespace, query, expected) in [
         ("/namespaces/default", "", &changed),
@@ -241,6 +248,7 @@ async fn lists_come_in_every_form() {
         names(&client.get(&format!("{SECRETS}?fieldSelector=type%3DOpaque,metadata.name!%3Db")).await.json()),
         ["a", "c"]
     );
+
     let page = client.get(&format!("{SECRETS}?limit=2")).await.json();
     assert_eq!(
         (names(&page), page["metadata"]["remainingItemCount"].as_i64()),
@@ -281,6 +289,7 @@ async fn lists_come_in_every_form() {
             )
         )
     );
+
     let protobuf = client.send("GET", SECRETS, &accept("application/vnd.kubernetes.protobuf"), b"").await;
     assert_eq!(protobuf.header("content-type"), "application/vnd.kubernetes.protobuf");
     assert!(protobuf.bytes.starts_with(b"k8s\0\x0a\x10\x0a\x02v1\x12\x0aSecretList"));
@@ -303,6 +312,7 @@ async fn watches_show_every_change() {
     let bookmark = events.next().await.expect("a bookmark");
     assert_eq!(bookmark["type"], "BOOKMARK");
     assert_eq!(bookmark["object"]["metadata"]["annotations"], json!({"k8s.io/initial-events-end": "true"}));
+
     client.patch(&format!("{SECRETS}/a"), "merge", r#"{"data":{"k":"dg=="}}"#).await;
     client.delete(&format!("{SECRETS}/a"), "").await;
     let modified = events.next().await.expect("an event");
@@ -365,6 +375,7 @@ async fn a_pod_is_bound_reported_on_and_deleted() {
     let created = client.post(pods, pod).await;
     assert_eq!(created.code, 201, "{}", created.text);
     assert_eq!(created.json()["status"]["phase"], "Pending");
+
     let bound = client
         .post(
             &format!("{pods}/p/binding"),
@@ -373,6 +384,7 @@ async fn a_pod_is_bound_reported_on_and_deleted() {
         .await;
     assert_eq!(bound.code, 201, "{}", bound.text);
     assert_eq!(client.get(&format!("{pods}/p")).await.json()["spec"]["nodeName"], "n1");
+
     let other = client
         .post(&format!("{pods}/p/binding"), r#"{"metadata":{"name":"q"},"target":{"name":"n2"}}"#)
         .await;
@@ -393,6 +405,7 @@ async fn a_pod_is_bound_reported_on_and_deleted() {
         (status.json()["status"]["phase"].as_str(), status.json()["spec"]["nodeName"].as_str()),
         (Some("Running"), Some("n1"))
     );
+
     let terminating = client.delete(&format!("{pods}/p"), "").await;
     assert_eq!(terminating.json()["metadata"]["deletionGracePeriodSeconds"], 30, "{}", terminating.text);
     let gone = client.delete(&format!("{pods}/p"), r#"{"gracePeriodSeconds":0}"#).await;
@@ -415,6 +428,7 @@ async fn leases_are_created_by_put_and_both_events_are_one() {
         unconditional.json()["message"],
         "leases.coordination.k8s.io \"l\" is invalid: metadata.resourceVersion: Invalid value: 0: must be specified for an update"
     );
+
     let event = client.post("/apis/events.k8s.io/v1/namespaces/default/events", r#"{"metadata":{"name":"e"},"note":"hello","reason":"R","type":"Normal","action":"A","eventTime":"2026-01-01T00:00:00.000000Z","reportingController":"c.d/e","reportingInstance":"i","regarding":{"kind":"Secret","namespace":"default","name":"s"}}"#).await;
     assert_eq!(event.code, 201, "{}", event.text);
     let core = client.get("/api/v1/namespaces/default/events/e").await.json();
@@ -467,6 +481,7 @@ async fn custom_resources_come_and_go_without_a_restart() {
         assert!(attempt < 10_000, "{}", client.get(&format!("{definitions}/widgets.example.org")).await.text);
         tokio::time::sleep(std::time::Duration::from_millis(10)).await;
     }
+
     let widget = r#"{"apiVersion":"example.org/v1","kind":"Widget","metadata":{"name":"w"},"spec":{"size":1},"status":{"x":1}}"#;
     let created = client.post(widgets, widget).await;
     assert_eq!(created.code, 201, "{}", created.text);
@@ -489,6 +504,7 @@ async fn custom_resources_come_and_go_without_a_restart() {
         "{}",
         status.text
     );
+
     let list = client.get(widgets).await.json();
     assert_eq!(
         (list["kind"].as_str(), list["items"][0]["kind"].as_str()),
@@ -500,6 +516,7 @@ async fn custom_resources_come_and_go_without_a_restart() {
     assert_eq!(protobuf.code, 415);
     let resources = client.get("/apis/example.org/v1").await.json();
     assert_eq!(resources["resources"][0]["shortNames"], json!(["wd"]));
+
     let gone = client.delete(&format!("{definitions}/widgets.example.org"), "").await;
     assert_eq!(gone.code, 200, "{}", gone.text);
     for attempt in 0.. {

@@ -1,4 +1,4 @@
-//! A deletion that another write overtakes, between its decision and the store.
+//! A deletion whose object is changed by another write after the deletion was planned.
 
 use std::sync::Arc;
 
@@ -33,21 +33,26 @@ impl Admit for Overtaker {
 }
 
 #[tokio::test]
-async fn an_overtaken_deletion_is_decided_anew() {
-    let (rotates, holds) = (r#"{"stringData":{"k":"new"}}"#, r#"{"metadata":{"finalizers":["a.b/c"]}}"#);
-    // The codes of the deletion and of a read after it, and whether that shows a deletion.
-    for (patch, of_version, expected) in [
-        (rotates, false, (200, 404, false)),
-        (rotates, true, (409, 200, false)),
-        (holds, false, (200, 200, true)),
+async fn an_overtaken_deletion_is_planned_again() {
+    let change_data = r#"{"stringData":{"k":"new"}}"#;
+    let add_finalizer = r#"{"metadata":{"finalizers":["a.b/c"]}}"#;
+
+    // Each case expects the code of the deletion, the code of a GET after it, and whether the object is then
+    // terminating.
+    for (patch, requires_version, expected) in [
+        (change_data, false, (200, 404, false)),
+        (change_data, true, (409, 200, false)),
+        (add_finalizer, false, (200, 200, true)),
     ] {
         let overtaker = Arc::new(Overtaker::default());
         let api =
             server_of(Arc::new(SystemClock::new()), vec![overtaker.clone()], Vec::new(), Vec::new()).await;
-        let (client, url) = (Client::new(&api), format!("{SECRETS}/a"));
-        let made = client.post(SECRETS, r#"{"metadata":{"name":"a"}}"#).await.json();
-        let version = of_version.then_some(&made["metadata"]["resourceVersion"]);
+        let client = Client::new(&api);
+        let url = format!("{SECRETS}/a");
+        let created = client.post(SECRETS, r#"{"metadata":{"name":"a"}}"#).await.json();
+        let version = requires_version.then_some(&created["metadata"]["resourceVersion"]);
         *overtaker.0.lock() = Some((Client::new(&api), patch));
+
         let deleted =
             client.delete(&url, &json!({"preconditions": {"resourceVersion": version}}).to_string()).await;
         let read = client.get(&url).await;

@@ -1,5 +1,5 @@
-//! A part that panics while it holds a marked value, with the worst text that a careless author could write: all
-//! that it holds, printed for debugging. Neither the panic's text nor the answer nor the log tells the value.
+//! An admission plugin and a controller panic with the `Debug` output of a Secret. Its value must not appear in the
+//! panic's message, the response or the log.
 
 use std::sync::{Arc, LazyLock};
 
@@ -15,21 +15,23 @@ use parking_lot::Mutex;
 
 use crate::support::{Client, Log, server_of, wait};
 
+/// The Secret's value, which the test searches for.
 const MARK: &str = "pAn1c+7Qz/x&Vw=9~Kp";
 const SECRETS: &str = "/api/v1/namespaces/default/secrets";
 
-/// Every panic's text of this process.
-static TEXTS: LazyLock<Arc<Mutex<String>>> = LazyLock::new(|| {
-    let texts = Arc::new(Mutex::new(String::new()));
-    let kept = Arc::clone(&texts);
+/// The messages of all panics in this process, collected by a panic hook.
+static PANIC_MESSAGES: LazyLock<Arc<Mutex<String>>> = LazyLock::new(|| {
+    let messages = Arc::new(Mutex::new(String::new()));
+    let kept = Arc::clone(&messages);
     let before = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
         kept.lock().push_str(&format!("{panic}\n"));
         before(panic);
     }));
-    texts
+    messages
 });
 
+/// Panics as an admission plugin for the user `careless`, and as a controller for every change of the Secrets.
 struct Careless;
 
 #[async_trait]
@@ -65,9 +67,9 @@ impl Controller for Careless {
 }
 
 #[tokio::test]
-async fn a_panic_with_a_marked_value_in_hand_does_not_tell_it() {
+async fn a_panic_does_not_reveal_the_value_of_a_secret() {
     let mark = Mark::new(MARK);
-    let texts = Arc::clone(&TEXTS);
+    let messages = Arc::clone(&PANIC_MESSAGES);
     let log = Log::start();
     let api = server_of(
         Arc::new(SystemClock::new()),
@@ -76,30 +78,35 @@ async fn a_panic_with_a_marked_value_in_hand_does_not_tell_it() {
         Vec::new(),
     )
     .await;
-    let (client, careless) = (Client::new(&api), Client::named(&api, "careless"));
+    let client = Client::new(&api);
+    let careless = Client::named(&api, "careless");
     let secret = |name: &str| {
         let encoded = STANDARD.encode(MARK);
         format!(
             r#"{{"metadata":{{"name":"{name}"}},"data":{{"v":"{encoded}"}},"stringData":{{"w":"{MARK}"}}}}"#
         )
     };
+
     let answer = careless.post(SECRETS, &secret("bad")).await;
     assert_eq!(answer.code, 500, "{}", answer.text);
     assert!(answer.text.contains("caused apiserver to panic"), "{}", answer.text);
     mark.assert_absent("the answer", &answer.bytes);
-    assert!(texts.lock().contains("careless admission: "), "{}", texts.lock());
-    // The plugin lets this one pass, and the controller hears of it.
+    assert!(messages.lock().contains("careless admission: "), "{}", messages.lock());
+
+    // The plugin admits another user's Secret, which then reaches the controller.
     let kept = client.post(SECRETS, &secret("kept")).await;
     assert_eq!(kept.code, 201, "{}", kept.text);
-    wait(|| texts.lock().contains("careless controller: ")).await;
-    // It goes on with the next change.
+    wait(|| messages.lock().contains("careless controller: ")).await;
+
+    // The controller survives its panic, and receives the next change.
     let next = client.post(SECRETS, &secret("next")).await;
     assert_eq!(next.code, 201, "{}", next.text);
-    wait(|| texts.lock().matches("careless controller: ").count() > 1).await;
+    wait(|| messages.lock().matches("careless controller: ").count() > 1).await;
+
     let changed = careless.put(&format!("{SECRETS}/kept"), &secret("kept")).await;
     assert_eq!(changed.code, 500, "{}", changed.text);
     mark.assert_absent("the answer to a change", &changed.bytes);
-    mark.assert_absent("the panics' texts", texts.lock().as_bytes());
+    mark.assert_absent("the panics' texts", messages.lock().as_bytes());
     assert!(log.text().contains("a handler panicked"), "{}", log.text());
     mark.assert_absent("the log", log.text());
 }

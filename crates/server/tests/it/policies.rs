@@ -1,4 +1,4 @@
-//! Admission policies over HTTP: limits and status. What both servers do alike is compared beside kube-apiserver.
+//! The limits and the status of admission policies. The differential tests compare the rest with kube-apiserver.
 
 use serde_json::{Value, json};
 
@@ -17,7 +17,7 @@ pub(crate) async fn enforce(client: &Client, phase: &str, name: &str, spec: Valu
     }
 }
 
-/// A policy of JSON patches for the ConfigMap `map`.
+/// Builds the spec of a mutating policy for the ConfigMap named `map`. Each expression yields JSON patches.
 fn patching(map: &str, reinvocation: &str, expressions: &[&str]) -> Value {
     let rule = json!({"apiGroups": [""], "apiVersions": ["v1"], "resources": ["configmaps"], "operations": ["*"], "resourceNames": [map]});
     let each =
@@ -25,6 +25,7 @@ fn patching(map: &str, reinvocation: &str, expressions: &[&str]) -> Value {
     json!({"matchConstraints": {"resourceRules": [rule]}, "reinvocationPolicy": reinvocation, "mutations": each.collect::<Vec<_>>()})
 }
 
+/// Builds the CEL for a patch that sets `data.k` to the CEL expression `value`.
 fn setting(value: &str) -> String {
     format!("[JSONPatch{{op: 'add', path: '/data/k', value: {value}}}]")
 }
@@ -74,7 +75,7 @@ async fn mutations_do_not_run_away() {
     }
 }
 
-/// A validating policy for what is created of one resource; its variables are `v0`, `v1` and so on.
+/// Builds the spec of a validating policy for creations of one resource. Its variables are named `v0`, `v1` and so on.
 fn validating(group: &str, resource: &str, variables: &[String], expressions: &[&str]) -> Value {
     let rule = json!({"apiGroups": [group], "apiVersions": ["v1"], "resources": [resource], "operations": ["CREATE"]});
     let variables: Vec<_> = variables
@@ -88,6 +89,7 @@ fn validating(group: &str, resource: &str, variables: &[String], expressions: &[
 
 #[tokio::test]
 async fn variables_made_of_each_other_do_not_run_away() {
+    // Builds variables that start with `1`. Each further one is `step`, with its predecessor in place of `@`.
     let chain = |step: &str, length: usize| -> Vec<String> {
         let rest = (0..length).map(|at| step.replace('@', &format!("variables.v{at}")));
         std::iter::once("1".to_owned()).chain(rest).collect()
@@ -113,7 +115,7 @@ async fn warnings_about_types_fit_into_the_status() {
     assert!(client.get(&path).await.json()["status"].to_string().len() < 256 << 10);
 }
 
-/// As on kube-apiserver 1.37.2.
+/// As on kube-apiserver 1.37.2, a policy can read the empty `status` of a new object.
 #[tokio::test]
 async fn what_is_created_has_an_empty_status() {
     let client = Client::in_groups(&secured().await, "admin", &["system:masters"]);
@@ -146,16 +148,17 @@ async fn a_patch_that_fails_on_a_secret_shows_none_of_it() {
     }
 }
 
-/// On one thread: the deadline is only seen if the evaluation lets go of it.
+/// This runs on one thread, so the request can time out only if the evaluation yields.
 #[tokio::test]
 async fn evaluation_ends_with_the_time_of_its_request() {
     let client = Client::in_groups(&secured().await, "admin", &["system:masters"]);
-    let dear = setting("lists.range(200).all(a, lists.range(200).all(b, a + b >= 0)) ? object.nothing : ''");
-    enforce(&client, "mutating", "dear", patching("m", "Never", &[&*dear; 500])).await;
+    let expensive =
+        setting("lists.range(200).all(a, lists.range(200).all(b, a + b >= 0)) ? object.nothing : ''");
+    enforce(&client, "mutating", "dear", patching("m", "Never", &[&*expensive; 500])).await;
     assert_eq!(client.post(&format!("{MAPS}?timeout=50ms"), &map("m")).await.code, 504);
 }
 
-/// Policies after upstream's TestTypeCheck, with the status that kube-controller-manager 1.37.2 gave them.
+/// The policies follow upstream's TestTypeCheck, and each status was recorded from kube-controller-manager 1.37.2.
 #[tokio::test]
 async fn types_are_checked_as_by_kube_controller_manager() {
     let client = Client::in_groups(&secured().await, "admin", &["system:masters"]);

@@ -1,4 +1,4 @@
-//! What is written down about requests, and what those get who say nothing about themselves.
+//! What the log records about a request's user, and what anonymous requests may do.
 
 use std::sync::Arc;
 
@@ -10,12 +10,13 @@ use crate::support::{ADMIN_TOKEN, Client, Log, secured, secured_with};
 use crate::wire_client::{Listening, listening};
 
 #[tokio::test]
-async fn s35_records_of_requests_name_who_vouched_for_the_user() {
+async fn the_request_log_names_the_user_and_the_authenticator() {
     let listening = listening(secured().await).await;
     let admin = Client::in_groups(&listening.api, "root", &["system:masters"]);
     let url = "/api/v1/namespaces/default/serviceaccounts/default/token";
     let token = admin.post(url, r#"{"spec":{}}"#).await.json()["status"]["token"].clone();
     let token = token.as_str().expect("a token");
+
     let log = Log::start();
     let robot = "system:serviceaccount:default:default";
     for (id, headers, user, authenticator, acting_as) in [
@@ -34,7 +35,8 @@ async fn s35_records_of_requests_name_who_vouched_for_the_user() {
         let request = format!(
             "GET /api/v1/secrets HTTP/1.1\r\nhost: x\r\naudit-id: {id}\r\n{headers}connection: close\r\n\r\n"
         );
-        listening.ask(&request).await;
+        listening.send(&request).await;
+
         let record = log
             .lines()
             .into_iter()
@@ -51,18 +53,20 @@ async fn s35_records_of_requests_name_who_vouched_for_the_user() {
     }
 }
 
-/// Status code of a request without credentials.
+/// Sends a request without credentials, and returns its status code.
 async fn anonymous(listening: &Listening, method: &str, path: &str) -> u16 {
     let request = format!("{method} {path} HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n");
-    let answer = listening.ask(&request).await;
+    let answer = listening.send(&request).await;
     answer.split(' ').nth(1).and_then(|code| code.parse().ok()).unwrap_or_else(|| panic!("{answer}"))
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn s37_without_credentials_there_is_health_and_version_only() {
+async fn anonymous_users_get_only_health_and_version() {
     let keys = Route::fixed("/openid/v1/jwks", "application/json", "public", b"{}".to_vec());
     let listening = listening(secured_with(Arc::new(SystemClock::new()), vec![keys]).await).await;
     let admin = Client::in_groups(&listening.api, "root", &["system:masters"]);
+
+    // Collect every path of the index, of discovery and of OpenAPI.
     let mut paths: Vec<String> = Vec::new();
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     for path in admin.get("/").await.json()["paths"].as_array().expect("paths") {
@@ -96,8 +100,9 @@ async fn s37_without_credentials_there_is_health_and_version_only() {
     for path in ["/metrics", "/openapi/v2", "/openid/v1/jwks", "/api/v1/namespaces/default/secrets/x"] {
         assert!(paths.iter().any(|found| found == path), "{path} is walked");
     }
+
     for path in paths {
-        // `system:public-info-viewer` of the bootstrap policy: the endpoints, not the checks below them.
+        // The role `system:public-info-viewer` allows these endpoints, but not the single checks below them.
         let open = ["/healthz", "/livez", "/readyz", "/version"].contains(&path.as_str());
         assert_eq!(anonymous(&listening, "GET", &path).await, if open { 200 } else { 403 }, "{path}");
         for method in ["POST", "PUT", "PATCH", "DELETE"] {

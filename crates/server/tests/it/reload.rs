@@ -1,4 +1,4 @@
-//! The encryption configuration replaced while the server runs: noticed, checked, swapped, told.
+//! Reloads of the encryption configuration: how a change is detected, checked, put into use and reported.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -25,18 +25,19 @@ use parking_lot::Mutex;
 use serde_json::json;
 use tokio::sync::Notify;
 
-use crate::kms::{Fixture, Running};
+use crate::kms::{Fixture, RunningPlugin};
 use crate::support::{Client, Log, define, secured_on, secured_over};
 
+/// The storage key to which a test's ciphertext is bound.
 const CONTEXT: &[u8] = b"/registry/secrets/default/s1";
 const RELOADS: &str = "apiserver_encryption_config_controller_automatic_reloads_total";
 
-/// A key in base64 that no other text holds.
+/// Returns a key of 32 equal bytes, in base64.
 fn key(byte: u8) -> String {
     STANDARD.encode([byte; 32])
 }
 
-/// A configuration for Secrets with these providers.
+/// Builds a configuration for Secrets from a comma-separated list of providers.
 fn config(providers: &str) -> String {
     format!(
         "apiVersion: apiserver.config.k8s.io/v1\nkind: EncryptionConfiguration\nresources:\n\
@@ -44,19 +45,19 @@ fn config(providers: &str) -> String {
     )
 }
 
-/// An aesgcm provider with these keys.
+/// Builds an `aesgcm` provider. Each key is given as its name and the byte that it repeats.
 fn gcm(keys: &[(&str, u8)]) -> String {
     let keys: Vec<String> =
         keys.iter().map(|(name, byte)| format!("{{name: {name}, secret: {}}}", key(*byte))).collect();
     format!("{{aesgcm: {{keys: [{}]}}}}", keys.join(","))
 }
 
-/// A plugin of version 2 that nobody serves.
-fn nobody(name: &str, timeout: &str) -> String {
+/// Builds a KMS v2 provider whose socket does not exist.
+fn absent_plugin(name: &str, timeout: &str) -> String {
     format!("{{kms: {{apiVersion: v2, name: {name}, endpoint: 'unix:///nobody.sock', timeout: {timeout}}}}}")
 }
 
-/// A file in memory.
+/// A configuration file in memory, which counts its reads. Its content is an error if it cannot be read.
 struct MemoryFile {
     content: Mutex<Result<String, String>>,
     changed: Notify,
@@ -75,21 +76,23 @@ impl ConfigFile for MemoryFile {
     }
 }
 
-struct World {
+/// A running [`Reloader`] with a file in memory and a simulated clock.
+struct Harness {
     clock: SimClock,
     file: Arc<MemoryFile>,
     encryption: Arc<Encryption>,
     metrics: Arc<Registry>,
-    /// What was swapped in, in order.
+    /// The transformers that reloads have installed, in order.
     swapped: Arc<Mutex<Vec<Arc<Transformers>>>>,
     running: tokio::task::JoinHandle<()>,
 }
 
-impl World {
+impl Harness {
     async fn start(reload: Reload, text: &str) -> Self {
         Self::start_with(reload, text, None, |_| {}).await
     }
 
+    /// Loads `text` and starts the reloader. `vet` is its final check of new transformers, and `swap` installs them.
     async fn start_with(
         reload: Reload,
         text: &str,
@@ -106,7 +109,8 @@ impl World {
             metrics: metrics.clone(),
             allow_kms_v1: true,
         });
-        // Plugins that do not answer take their time, which must pass meanwhile.
+
+        // The first probe of an absent plugin ends only at its timeout, so advance the clock during the load.
         let loaded = {
             let loading = loader.load(text.as_bytes());
             tokio::pin!(loading);
@@ -118,6 +122,7 @@ impl World {
                 }
             }
         };
+
         let encryption = Encryption::start(&loader, loaded);
         let file = Arc::new(MemoryFile {
             content: Mutex::new(Ok(text.to_owned())),
@@ -137,17 +142,18 @@ impl World {
             vet,
         };
         let running = tokio::spawn(reloader.run());
-        let world = Self { clock, file, encryption, metrics, swapped, running };
-        // The first look comes at once, and then it waits for a change or for the poll.
-        world.settled(1).await;
-        world
+        let harness = Self { clock, file, encryption, metrics, swapped, running };
+
+        // The reloader reads the file at once, and then waits for a change or the next poll.
+        harness.settled(1).await;
+        harness
     }
 
-    /// Waits, without any time passing, until so many reads have been made and the next is waited for.
+    /// Waits, without advancing the clock, until the file has been read `reads` times and the reloader sleeps again.
     async fn settled(&self, reads: usize) {
         for _ in 0..10_000 {
             if self.file.reads.load(Ordering::SeqCst) == reads && self.clock.next_wake().is_some() {
-                // Between the read and the wait nothing sleeps for long.
+                // Give the reloader a moment to finish handling that read.
                 tokio::time::sleep(Duration::from_millis(2)).await;
                 return;
             }
@@ -156,7 +162,7 @@ impl World {
         panic!("{} reads", self.file.reads.load(Ordering::SeqCst));
     }
 
-    /// Lets time pass in small steps until `reached`.
+    /// Advances the clock in small steps until `reached` is true. `what` names the condition in the panic.
     async fn until(&self, what: &str, reached: impl Fn(&Self) -> bool) {
         for _ in 0..20_000 {
             if reached(self) {
@@ -168,12 +174,13 @@ impl World {
         panic!("never {what}: {:?}", self.encryption.on_disk());
     }
 
-    /// Another content, of which the file system tells.
+    /// Replaces the file's content, or makes reads fail, and notifies the reloader.
     fn write(&self, content: Result<&str, &str>) {
         *self.file.content.lock() = content.map(str::to_owned).map_err(str::to_owned);
         self.file.changed.notify_one();
     }
 
+    /// Returns the metric that counts the reloads with this `status`.
     fn reloads(&self, status: &str) -> u32 {
         let line = format!("{RELOADS}{{status=\"{status}\",apiserver_id_hash=\"\"}} ");
         let text = self.metrics.render();
@@ -182,21 +189,23 @@ impl World {
             .map_or(0, |count| count.parse().expect("a number"))
     }
 
-    fn has(&self, line: &str) -> bool {
+    /// Whether the metrics have exactly this line.
+    fn has_metric(&self, line: &str) -> bool {
         self.metrics.render().lines().any(|found| found == line)
     }
 
+    /// Whether `text` is the configuration in use. It also asserts that the metrics agree.
     fn in_use(&self, text: &str) -> bool {
         let hash = content_hash(text.as_bytes());
-        let told = format!(
+        let metric = format!(
             "apiserver_encryption_config_controller_last_config_info{{apiserver_id_hash=\"\",hash=\"{hash}\"}} 1"
         );
         let used = self.encryption.current().hash() == hash;
-        assert_eq!(used, self.has(&told), "what is told is what is used");
+        assert_eq!(used, self.has_metric(&metric), "the metric names the configuration in use");
         used
     }
 
-    /// The text of `encryption-config` at `/readyz?verbose`, after "ok".
+    /// The note that the check `encryption-config` shows after its `ok` in `/readyz?verbose`.
     fn detail(&self) -> Option<String> {
         let checks = self.encryption.health_checks();
         let check = checks.iter().find(|check| check.name() == "encryption-config").expect("is there");
@@ -204,23 +213,23 @@ impl World {
     }
 }
 
-impl Drop for World {
+impl Drop for Harness {
     fn drop(&mut self) {
         self.running.abort();
     }
 }
 
-/// The log of what comes. Every place that logs has been passed before, as [`Log::start`] asks.
+/// Starts to capture the log, after running the expected log statements once, as [`Log::start`] requires.
 async fn log() -> Log {
     for reload in [Reload::Automatic, Reload::Never] {
-        let world = World::start(reload, &config(&gcm(&[("one", 1)]))).await;
-        world.write(Ok(""));
-        world.until("told", |world| world.detail().is_some()).await;
+        let harness = Harness::start(reload, &config(&gcm(&[("one", 1)]))).await;
+        harness.write(Ok(""));
+        harness.until("reported", |harness| harness.detail().is_some()).await;
     }
     Log::start()
 }
 
-/// Upstream's TestController: a file that cannot be used changes nothing but counts, and is told.
+/// Upstream's TestController: an unusable file leaves the configuration unchanged, and is counted and reported.
 #[tokio::test]
 async fn test_controller() {
     let log = log().await;
@@ -246,24 +255,31 @@ async fn test_controller() {
             "error reading encryption provider configuration file",
         ),
     ];
-    for (name, content, why) in cases {
-        let world = World::start(Reload::Automatic, &good).await;
-        world.write(content);
-        world.until(name, |world| 2 <= world.reloads("failure")).await;
-        assert!(world.in_use(&good) && world.swapped.lock().is_empty(), "{name}");
-        let OnDisk::Other { why: told } = world.encryption.on_disk() else { panic!("{name} is not told") };
-        assert!(told.contains(why), "{name}: {told}");
-        assert!(world.has("coffer_encryption_config_file_differs 1"), "{name}");
-        let detail = Some("the file is not the configuration that is in use".to_owned());
-        assert_eq!(world.detail(), detail, "{name}");
 
-        // What comes after a failure is used as if there had been none.
-        world.write(Ok(&next));
-        world.until("used", |world| world.reloads("success") == 1).await;
-        assert!(world.in_use(&next) && world.swapped.lock().len() == 1, "{name}");
-        world.until("told", |world| world.encryption.on_disk() == OnDisk::InUse).await;
-        assert!(world.has("coffer_encryption_config_file_differs 0") && world.detail().is_none(), "{name}");
+    for (name, content, why) in cases {
+        let harness = Harness::start(Reload::Automatic, &good).await;
+        harness.write(content);
+        harness.until(name, |harness| 2 <= harness.reloads("failure")).await;
+        assert!(harness.in_use(&good) && harness.swapped.lock().is_empty(), "{name}");
+        let OnDisk::Other { why: reported } = harness.encryption.on_disk() else {
+            panic!("{name} is not reported")
+        };
+        assert!(reported.contains(why), "{name}: {reported}");
+        assert!(harness.has_metric("coffer_encryption_config_file_differs 1"), "{name}");
+        let detail = Some("the file is not the configuration that is in use".to_owned());
+        assert_eq!(harness.detail(), detail, "{name}");
+
+        // A valid file is used after a failure.
+        harness.write(Ok(&next));
+        harness.until("used", |harness| harness.reloads("success") == 1).await;
+        assert!(harness.in_use(&next) && harness.swapped.lock().len() == 1, "{name}");
+        harness.until("reported", |harness| harness.encryption.on_disk() == OnDisk::InUse).await;
+        assert!(
+            harness.has_metric("coffer_encryption_config_file_differs 0") && harness.detail().is_none(),
+            "{name}"
+        );
     }
+
     let text = log.text();
     assert!(text.contains("error processing encryption config file"), "{text}");
     for byte in 1..=3 {
@@ -274,78 +290,82 @@ async fn test_controller() {
 }
 
 #[tokio::test]
-async fn the_same_failure_is_told_once_and_counted_each_time() {
+async fn the_same_failure_is_logged_once_and_counted_each_time() {
     let log = log().await;
-    let world = World::start(Reload::Automatic, &config(&gcm(&[("one", 1)]))).await;
-    world.write(Ok(""));
-    world.until("failed often", |world| 12 <= world.reloads("failure")).await;
-    let told = log.lines().iter().filter(|line| line["level"] == "ERROR").count();
-    assert_eq!(told, 1, "{}", log.text());
+    let harness = Harness::start(Reload::Automatic, &config(&gcm(&[("one", 1)]))).await;
+    harness.write(Ok(""));
+    harness.until("failed often", |harness| 12 <= harness.reloads("failure")).await;
+    let errors = log.lines().iter().filter(|line| line["level"] == "ERROR").count();
+    assert_eq!(errors, 1, "{}", log.text());
 }
 
-/// "when same valid config is provided previous config shouldn't be changed": nothing is built nor counted.
+/// Upstream's case "when same valid config is provided previous config shouldn't be changed".
 #[tokio::test]
 async fn the_same_content_changes_nothing() {
     let text = config(&gcm(&[("one", 1)]));
-    let world = World::start(Reload::Automatic, &text).await;
-    let before = world.encryption.current();
-    world.write(Ok(&text));
-    world.until("read", |world| world.file.reads.load(Ordering::SeqCst) == 2).await;
-    // A look at something else shows that the one before is over.
-    world.write(Err("gone"));
-    world.until("failed", |world| 1 <= world.reloads("failure")).await;
-    assert_eq!(world.reloads("success"), 0);
-    assert!(Arc::ptr_eq(&before, &world.encryption.current()) && world.swapped.lock().is_empty());
+    let harness = Harness::start(Reload::Automatic, &text).await;
+    let before = harness.encryption.current();
+    harness.write(Ok(&text));
+    harness.until("read", |harness| harness.file.reads.load(Ordering::SeqCst) == 2).await;
+
+    // A later failure proves that the reloader has finished with the unchanged content.
+    harness.write(Err("gone"));
+    harness.until("failed", |harness| 1 <= harness.reloads("failure")).await;
+    assert_eq!(harness.reloads("success"), 0);
+    assert!(Arc::ptr_eq(&before, &harness.encryption.current()) && harness.swapped.lock().is_empty());
 }
 
-/// A change of which the file system tells is read after it has settled; one of which it does not, within
-/// the minute. Field case K13: a file below a mount of its own changes without a word.
+/// A change with a notification is read after a short delay. One without, as happens to a file that is a mount of its
+/// own, is read within a minute.
 #[tokio::test]
-async fn k13_changes_are_seen_at_once_or_within_the_minute() {
-    let world = World::start(Reload::Automatic, &config(&gcm(&[("one", 1)]))).await;
-    let start = world.clock.monotonic();
-    assert_eq!(world.clock.next_wake(), Some(start + Duration::from_secs(60)));
+async fn changes_are_seen_at_once_or_within_a_minute() {
+    let harness = Harness::start(Reload::Automatic, &config(&gcm(&[("one", 1)]))).await;
+    let start = harness.clock.monotonic();
+    assert_eq!(harness.clock.next_wake(), Some(start + Duration::from_secs(60)));
+
     let silent = config(&gcm(&[("two", 2)]));
-    *world.file.content.lock() = Ok(silent.clone());
-    world.clock.advance(Duration::from_millis(59_999));
-    world.settled(1).await;
-    assert!(!world.in_use(&silent));
-    world.clock.advance(Duration::from_millis(1));
-    world.settled(2).await;
+    *harness.file.content.lock() = Ok(silent.clone());
+    harness.clock.advance(Duration::from_millis(59_999));
+    harness.settled(1).await;
+    assert!(!harness.in_use(&silent));
+    harness.clock.advance(Duration::from_millis(1));
+    harness.settled(2).await;
     for _ in 0..10_000 {
-        if world.in_use(&silent) {
+        if harness.in_use(&silent) {
             break;
         }
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
-    assert!(world.in_use(&silent));
-    world.settled(2).await;
+    assert!(harness.in_use(&silent));
+    harness.settled(2).await;
 
-    let told = config(&gcm(&[("three", 3)]));
-    let before = world.clock.monotonic();
-    world.write(Ok(&told));
-    world.until("used", |world| world.reloads("success") == 2).await;
-    assert!(world.in_use(&told));
-    // Far from the minute, whatever the machine does.
-    assert!(world.clock.monotonic() - before < SETTLE + Duration::from_secs(30));
+    let notified = config(&gcm(&[("three", 3)]));
+    let before = harness.clock.monotonic();
+    harness.write(Ok(&notified));
+    harness.until("used", |harness| harness.reloads("success") == 2).await;
+    assert!(harness.in_use(&notified));
+
+    // The bound is generous for a busy machine, but well below the interval of the poll.
+    assert!(harness.clock.monotonic() - before < SETTLE + Duration::from_secs(30));
 }
 
-/// "when transformer's health check fails previous config shouldn't be changed".
+/// Upstream's case "when transformer's health check fails previous config shouldn't be changed".
 #[tokio::test]
-async fn plugins_that_are_not_well_in_time_keep_the_old_configuration() {
+async fn plugins_that_stay_unhealthy_keep_the_old_configuration() {
     let good = config(&gcm(&[("one", 1)]));
-    let world = World::start(Reload::Automatic, &good).await;
-    let before = world.clock.monotonic();
-    world.write(Ok(&config(&format!("{}, {}", nobody("p", "1s"), gcm(&[("one", 1)])))));
-    world.until("failed", |world| 1 <= world.reloads("failure")).await;
-    assert!(Duration::from_secs(10) <= world.clock.monotonic() - before, "asked until the limit");
-    assert!(world.in_use(&good) && world.swapped.lock().is_empty());
-    let OnDisk::Other { why } = world.encryption.on_disk() else { panic!("is told") };
+    let harness = Harness::start(Reload::Automatic, &good).await;
+    let before = harness.clock.monotonic();
+    harness.write(Ok(&config(&format!("{}, {}", absent_plugin("p", "1s"), gcm(&[("one", 1)])))));
+    harness.until("failed", |harness| 1 <= harness.reloads("failure")).await;
+    assert!(Duration::from_secs(10) <= harness.clock.monotonic() - before, "asked until the limit");
+    assert!(harness.in_use(&good) && harness.swapped.lock().is_empty());
+    let OnDisk::Other { why } = harness.encryption.on_disk() else { panic!("not reported") };
     let expected = "health check for new transformers failed, polling error context deadline exceeded: \
                     kms-provider-0: ";
     assert!(why.starts_with(expected), "{why}");
-    // The check of the plugins is that of the configuration in use, which has none.
-    let checks = world.encryption.health_checks();
+
+    // The health check covers the plugins of the configuration in use, which has none.
+    let checks = harness.encryption.health_checks();
     let names: Vec<&str> = checks.iter().map(|check| check.name()).collect();
     assert_eq!(
         names,
@@ -358,57 +378,65 @@ async fn plugins_that_are_not_well_in_time_keep_the_old_configuration() {
     assert_eq!(checks[0].check().await, Ok(()));
 }
 
-/// Upstream's TestKMSHealthzWithReload: the check is that of the plugins in use. A plugin that comes up
-/// while its configuration waits lets it in without another change of the file.
+/// Upstream's TestKMSHealthzWithReload: the health check covers the plugins in use. A configuration whose plugin starts
+/// late is put into use without another change of the file.
 #[tokio::test(flavor = "multi_thread")]
 async fn test_kms_healthz_with_reload() {
     let plugin = Fixture::new();
     let local = config(&gcm(&[("one", 1)]));
-    let world = World::start(Reload::Automatic, &local).await;
+    let harness = Harness::start(Reload::Automatic, &local).await;
     let socket = plugin.socket().display().to_string();
-    let next =
-        config(&format!("{}, {}", nobody("prov", "2s").replace("/nobody.sock", &socket), gcm(&[("one", 1)])));
-    world.write(Ok(&next));
-    world.until("failed", |world| 1 <= world.reloads("failure")).await;
-    assert!(world.in_use(&local));
-    let running = Running::start(&plugin.socket(), &plugin.backend);
-    world.until("used", |world| world.reloads("success") == 1).await;
-    assert!(world.in_use(&next));
-    let stored = world.encryption.current().transformers().transformer_for("", "secrets");
+    let next = config(&format!(
+        "{}, {}",
+        absent_plugin("prov", "2s").replace("/nobody.sock", &socket),
+        gcm(&[("one", 1)])
+    ));
+    harness.write(Ok(&next));
+    harness.until("failed", |harness| 1 <= harness.reloads("failure")).await;
+    assert!(harness.in_use(&local));
+
+    let running = RunningPlugin::start(&plugin.socket(), &plugin.backend);
+    harness.until("used", |harness| harness.reloads("success") == 1).await;
+    assert!(harness.in_use(&next));
+    let stored = harness.encryption.current().transformers().transformer_for("", "secrets");
     let stored = stored.to_storage(b"value", CONTEXT).expect("written");
     assert!(stored.starts_with(b"k8s:enc:kms:v2:prov:"));
 
-    let checks = world.encryption.health_checks();
+    let checks = harness.encryption.health_checks();
     assert_eq!((checks[0].name(), checks[0].check().await), ("kms-providers", Ok(())));
-    *plugin.backend.ill.lock() = Some(BackendError::Unavailable("no".to_owned()));
-    // The last answer counts for 20 s.
-    world.clock.advance(Duration::from_secs(21));
+    *plugin.backend.failure.lock() = Some(BackendError::Unavailable("no".to_owned()));
+
+    // The result of a probe is cached for 20 s.
+    harness.clock.advance(Duration::from_secs(21));
     let error = checks[0].check().await.expect_err("is unwell");
     assert!(error.starts_with("kms-provider-0: "), "{error}");
     running.end().await;
 }
 
-/// Reads that began before a swap end with the keys that they began with; the old plugins are closed
-/// after twice the sum of their timeouts.
+/// A read that began before a reload keeps its keys. The old plugins are closed after twice the sum of their timeouts.
 #[tokio::test]
 async fn the_old_configuration_is_closed_after_its_grace() {
-    let old = config(&format!("{}, {}", gcm(&[("one", 1)]), nobody("p", "13s")));
-    let world = World::start(Reload::Automatic, &old).await;
-    let kept = Arc::downgrade(&world.encryption.current());
-    let in_flight = world.encryption.current().transformers().transformer_for("", "secrets");
+    let old = config(&format!("{}, {}", gcm(&[("one", 1)]), absent_plugin("p", "13s")));
+    let harness = Harness::start(Reload::Automatic, &old).await;
+    let kept = Arc::downgrade(&harness.encryption.current());
+    let in_flight = harness.encryption.current().transformers().transformer_for("", "secrets");
     let stored = in_flight.to_storage(b"value", CONTEXT).expect("written");
-    world.write(Ok(&config(&gcm(&[("two", 2)]))));
-    world.until("used", |world| world.reloads("success") == 1).await;
-    let swapped = world.clock.monotonic();
-    let new = world.encryption.current().transformers().transformer_for("", "secrets");
+
+    harness.write(Ok(&config(&gcm(&[("two", 2)]))));
+    harness.until("used", |harness| harness.reloads("success") == 1).await;
+    let swapped = harness.clock.monotonic();
+    let new = harness.encryption.current().transformers().transformer_for("", "secrets");
     assert!(new.from_storage(&stored, CONTEXT).is_err());
     assert_eq!(in_flight.from_storage(&stored, CONTEXT).expect("read").bytes.expose(), b"value");
+
     assert!(kept.upgrade().is_some());
-    world.until("closed", |_| kept.upgrade().is_none()).await;
-    let grace = world.clock.monotonic() - swapped;
-    // Seen a step or two late.
+    harness.until("closed", |_| kept.upgrade().is_none()).await;
+    let grace = harness.clock.monotonic() - swapped;
+
+    // The grace period is 26 s, and the test measures it only to within some steps of the clock.
     assert!(Duration::from_secs(25) < grace && grace < Duration::from_secs(40), "{grace:?}");
-    // Whoever still reads then can.
+
+    // A reader that still holds the old transformer can use it even then.
     assert_eq!(in_flight.from_storage(&stored, CONTEXT).expect("read").bytes.expose(), b"value");
 }
 
@@ -417,6 +445,8 @@ async fn the_old_configuration_is_closed_after_its_grace() {
 async fn test_kms_max_timeout() {
     use coffer_config::encryption::KmsPlugins as _;
     use coffer_server::kms::{PluginMetrics, PluginParts, Plugins};
+
+    // Each case has the timeouts of the v1 plugins, those of the v2 plugins, and the grace period that follows.
     for (v1, v2, seconds) in [
         (&["10s"][..], &["3s"][..], 46),
         (&["3s"], &["10s"], 32),
@@ -454,41 +484,43 @@ async fn test_kms_max_timeout() {
     }
 }
 
-/// Field case K27: reload is off and the file is changed, so that the key on disk is not the key in use.
+/// Without automatic reload, a changed file means that the key on disk is not the key in use, which must be reported.
 #[tokio::test]
-async fn k27_a_changed_file_alarms_when_it_is_not_reloaded() {
+async fn a_changed_file_is_reported_when_it_is_not_reloaded() {
     let log = log().await;
     let text = config(&gcm(&[("key1", 1)]));
-    let world = World::start(Reload::Never, &text).await;
-    assert_eq!((world.detail(), world.encryption.on_disk()), (None, OnDisk::InUse));
-    let in_use = |world: &World, byte: u8| {
+    let harness = Harness::start(Reload::Never, &text).await;
+    assert_eq!((harness.detail(), harness.encryption.on_disk()), (None, OnDisk::InUse));
+    let is_key_in_use = |harness: &Harness, byte: u8| {
         let check = coffer_crypto::check_value::key_check_value(
             &[byte; 32],
             coffer_crypto::check_value::KeyIdentity { group: "", dimension: "", revision: 0 },
         );
         let check = check.expect("short names");
-        world.has(&format!(
+        harness.has_metric(&format!(
             "coffer_encryption_key_info{{provider=\"aesgcm\",key=\"key1\",check_value=\"{check}\"}} 1"
         ))
     };
-    assert!(in_use(&world, 1));
-    world.write(Ok(&config(&gcm(&[("key1", 2)]))));
-    world.until("told", |world| world.detail().is_some()).await;
-    assert!(world.in_use(&text) && in_use(&world, 1) && !in_use(&world, 2));
-    assert!(world.has("coffer_encryption_config_file_differs 1"));
+    assert!(is_key_in_use(&harness, 1));
+
+    harness.write(Ok(&config(&gcm(&[("key1", 2)]))));
+    harness.until("reported", |harness| harness.detail().is_some()).await;
+    assert!(harness.in_use(&text) && is_key_in_use(&harness, 1) && !is_key_in_use(&harness, 2));
+    assert!(harness.has_metric("coffer_encryption_config_file_differs 1"));
     let warnings = |log: &Log| log.lines().iter().filter(|line| line["level"] == "WARN").count();
     assert_eq!(warnings(&log), 1, "{}", log.text());
-    // A file that is gone is no better, and is another reason to say so.
-    world.write(Err("No such file or directory (os error 2)"));
-    world.until("told", |_| warnings(&log) == 2).await;
-    world.write(Ok(&text));
-    world.until("well", |world| world.detail().is_none()).await;
-    assert!(world.has("coffer_encryption_config_file_differs 0"));
-    assert_eq!((world.reloads("success"), world.reloads("failure")), (0, 0));
-    assert!(world.swapped.lock().is_empty() && !log.text().contains(&key(2)));
+
+    // A missing file is a different problem, and gets a warning of its own.
+    harness.write(Err("No such file or directory (os error 2)"));
+    harness.until("reported", |_| warnings(&log) == 2).await;
+    harness.write(Ok(&text));
+    harness.until("matching", |harness| harness.detail().is_none()).await;
+    assert!(harness.has_metric("coffer_encryption_config_file_differs 0"));
+    assert_eq!((harness.reloads("success"), harness.reloads("failure")), (0, 0));
+    assert!(harness.swapped.lock().is_empty() && !log.text().contains(&key(2)));
 }
 
-/// Who holds the store may refuse keys that do not open what it holds.
+/// The owner of the store can reject a configuration whose keys do not decrypt the stored objects.
 #[tokio::test]
 async fn a_configuration_that_is_vetoed_is_not_used() {
     let vet: Vet = Box::new(|transformers| {
@@ -497,63 +529,70 @@ async fn a_configuration_that_is_vetoed_is_not_used() {
         Box::pin(async move { if ours { Ok(()) } else { Err("no key opens what is stored".to_owned()) } })
     });
     let text = config(&gcm(&[("one", 1)]));
-    let world = World::start_with(Reload::Automatic, &text, Some(vet), |_| {}).await;
-    world.write(Ok(&config(&gcm(&[("two", 2)]))));
-    world.until("failed", |world| 1 <= world.reloads("failure")).await;
-    assert!(world.in_use(&text) && world.swapped.lock().is_empty());
+    let harness = Harness::start_with(Reload::Automatic, &text, Some(vet), |_| {}).await;
+    harness.write(Ok(&config(&gcm(&[("two", 2)]))));
+    harness.until("failed", |harness| 1 <= harness.reloads("failure")).await;
+    assert!(harness.in_use(&text) && harness.swapped.lock().is_empty());
     let next = config(&gcm(&[("one", 1), ("two", 2)]));
-    world.write(Ok(&next));
-    world.until("used", |world| world.in_use(&next)).await;
+    harness.write(Ok(&next));
+    harness.until("used", |harness| harness.in_use(&next)).await;
 }
 
+/// Returns the stored bytes of a Secret in `default`, as lossy UTF-8.
 async fn raw(kv: &Arc<dyn Kv>, name: &str) -> String {
     let start = Bytes::from(format!("/registry/secrets/default/{name}"));
     let range = kv.range(RangeRequest { start, limit: 1, ..RangeRequest::default() }).await.expect("read");
     String::from_utf8_lossy(&range.items.first().expect("stored").value).into_owned()
 }
 
-/// Field case K7: three rotations, and the server runs on: writes go under the new key, a write that
-/// changes nothing rewrites what is under an old one, watches do not notice.
+/// The server runs through three key rotations. New objects are encrypted with the write key, and an update that
+/// changes nothing re-encrypts an object that has an older key.
 #[tokio::test]
-async fn k7_keys_are_rotated_without_a_restart() {
+async fn keys_are_rotated_without_a_restart() {
     const SECRETS: &str = "/api/v1/namespaces/default/secrets";
     let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
     let embedded = Embedded::in_memory(EmbeddedOptions::new(clock.clone())).await.expect("a store");
     let kv: Arc<dyn Kv> = Arc::new(embedded);
     let text = config(&gcm(&[("key0", 10)]));
-    let storage_of: Arc<Mutex<Option<Arc<Storage>>>> = Arc::default();
-    let (swapping, by_resource) = (storage_of.clone(), |transformers: Arc<Transformers>| {
+
+    // The reloader must exist before the storage, so it finds that through a shared slot.
+    let storage_slot: Arc<Mutex<Option<Arc<Storage>>>> = Arc::default();
+    let reloader_slot = storage_slot.clone();
+    let by_resource = |transformers: Arc<Transformers>| {
         Box::new(move |group: &str, resource: &str| transformers.transformer_for(group, resource))
-    });
-    let world = World::start_with(Reload::Automatic, &text, None, move |transformers| {
-        swapping.lock().as_ref().expect("a store").set_transformers(by_resource(transformers));
+    };
+    let harness = Harness::start_with(Reload::Automatic, &text, None, move |transformers| {
+        reloader_slot.lock().as_ref().expect("a store").set_transformers(by_resource(transformers));
     })
     .await;
-    let first = by_resource(world.encryption.current().transformers());
+    let first = by_resource(harness.encryption.current().transformers());
     let storage = Storage::new(kv.clone(), clock.clone(), "/registry", first);
-    *storage_of.lock() = Some(storage.clone());
+    *storage_slot.lock() = Some(storage.clone());
     let api = secured_over(storage, clock, Vec::new(), None).await;
     let admin = Client::in_groups(&api, "admin", &["system:masters"]);
+
     let create = async |name: &str| {
         let answer = admin.post(SECRETS, &json!({"metadata": {"name": name}}).to_string()).await;
         assert_eq!(answer.code, 201, "{}", answer.text);
     };
     create("lasting").await;
     assert!(raw(&kv, "lasting").await.starts_with("k8s:enc:aesgcm:v1:key0:"));
+
     for rotation in 1..=3_u8 {
         let (old, new) = (format!("key{}", rotation - 1), format!("key{rotation}"));
         let (old_key, new_key) = ((&old[..], 9 + rotation), (&new[..], 10 + rotation));
+        // A rotation adds the new key, makes it the write key, and removes the old one.
         let steps = [gcm(&[old_key, new_key]), gcm(&[new_key, old_key]), gcm(&[new_key])];
         for (step, providers) in steps.iter().enumerate() {
             let text = config(providers);
-            world.write(Ok(&text));
-            world.until("used", |world| world.in_use(&text)).await;
+            harness.write(Ok(&text));
+            harness.until("used", |harness| harness.in_use(&text)).await;
             let name = format!("s{rotation}-{step}");
             create(&name).await;
-            let writes = if step == 0 { &old } else { &new };
-            assert!(raw(&kv, &name).await.starts_with(&format!("k8s:enc:aesgcm:v1:{writes}:")), "{name}");
+            let write_key = if step == 0 { &old } else { &new };
+            assert!(raw(&kv, &name).await.starts_with(&format!("k8s:enc:aesgcm:v1:{write_key}:")), "{name}");
             if step == 1 {
-                // The API server rewrites what a client puts back unchanged.
+                // Re-encrypt every Secret by writing it back unchanged.
                 let list = admin.get(SECRETS).await.json();
                 for secret in list["items"].as_array().expect("items") {
                     let name = secret["metadata"]["name"].as_str().expect("a name");
@@ -566,11 +605,11 @@ async fn k7_keys_are_rotated_without_a_restart() {
             assert_eq!(admin.get(&format!("{SECRETS}/lasting")).await.code, 200);
         }
     }
-    assert_eq!((world.reloads("success"), world.reloads("failure")), (9, 0));
+    assert_eq!((harness.reloads("success"), harness.reloads("failure")), (9, 0));
 }
 
-/// Upstream's TestEncryptAll, TestEncryptAllWithWildcard and TestEncryptSupportedForAllResourceTypes: all that a
-/// server stores, for itself too, is under the first rule that fits.
+/// Upstream's TestEncryptAll, TestEncryptAllWithWildcard and TestEncryptSupportedForAllResourceTypes: every stored
+/// object, including the server's own, is encrypted by the first rule that matches it.
 #[tokio::test]
 async fn test_encrypt_all() {
     const WIDGETS: &str = "/apis/example.com/v1/namespaces/default/widgets";
@@ -580,8 +619,8 @@ async fn test_encrypt_all() {
         rule("*.example.com", &gcm(&[("group", 1)])),
         rule("*.*", &gcm(&[("all", 2)])),
     ];
-    let world = World::start(Reload::Automatic, &text.concat()).await;
-    let transformers = world.encryption.current().transformers();
+    let harness = Harness::start(Reload::Automatic, &text.concat()).await;
+    let transformers = harness.encryption.current().transformers();
     let by_resource =
         Box::new(move |group: &str, resource: &str| transformers.transformer_for(group, resource));
     let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
@@ -589,6 +628,7 @@ async fn test_encrypt_all() {
     let kv: Arc<dyn Kv> = Arc::new(embedded);
     let api = secured_on(kv.clone(), by_resource, clock, Vec::new()).await;
     let admin = Client::in_groups(&api, "admin", &["system:masters"]);
+
     let definition = json!({
         "apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition",
         "metadata": {"name": "widgets.example.com"},
@@ -611,6 +651,7 @@ async fn test_encrypt_all() {
         let answer = admin.post(url, &object.to_string()).await;
         assert_eq!(answer.code, 201, "{}", answer.text);
     }
+
     let (start, end) = (Bytes::from("/registry/"), Bytes::from("/registry0"));
     let all = kv.range(RangeRequest { start, end, ..RangeRequest::default() }).await.expect("read");
     let mut seen = std::collections::BTreeSet::new();

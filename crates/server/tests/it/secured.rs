@@ -49,12 +49,13 @@ async fn a_service_account_gets_a_token_and_rights() {
 
     let robot = Client::in_groups(&api, "system:serviceaccount:default:default", &["system:authenticated"]);
     let secrets = "/api/v1/namespaces/default/secrets";
-    let refused = robot.get(secrets).await;
-    assert_eq!(refused.code, 403);
+    let denied = robot.get(secrets).await;
+    assert_eq!(denied.code, 403);
     assert_eq!(
-        refused.json()["message"],
+        denied.json()["message"],
         "secrets is forbidden: User \"system:serviceaccount:default:default\" cannot list resource \"secrets\" in API group \"\" in the namespace \"default\""
     );
+
     let binding = json!({
         "metadata": {"name": "robots"},
         "roleRef": {"apiGroup": "rbac.authorization.k8s.io", "kind": "ClusterRole", "name": "edit"},
@@ -73,9 +74,9 @@ async fn a_service_account_gets_a_token_and_rights() {
     let roles = format!("{RBAC}/namespaces/default/roles");
     created(&admin, &format!("{RBAC}/namespaces/default/rolebindings"), binder).await;
     eventually(&robot, &roles, |answer| answer.code == 200).await;
-    let refused = robot.post(&roles, &more.to_string()).await;
-    assert_eq!(refused.code, 403);
-    let message = refused.json()["message"].as_str().expect("a message").to_owned();
+    let denied = robot.post(&roles, &more.to_string()).await;
+    assert_eq!(denied.code, 403);
+    let message = denied.json()["message"].as_str().expect("a message").to_owned();
     assert!(message.starts_with("roles.rbac.authorization.k8s.io \"more\" is forbidden: user \"system:serviceaccount:default:default\" (groups=[\"system:authenticated\"]) is attempting to grant RBAC permissions not currently held:\n"), "{message}");
 }
 
@@ -93,15 +94,15 @@ async fn pods_get_a_token_volume_and_a_node() {
     assert!(volume["name"].as_str().is_some_and(|name| name.starts_with("kube-api-access-")), "{volume}");
     let bound = |answer: &Answer| answer.json()["spec"]["nodeName"] == "n1";
     eventually(&admin, "/api/v1/namespaces/default/pods/p", bound).await;
-    let refused =
+    let denied =
         admin.post("/api/v1/namespaces/gone/pods", &json!({"metadata": {"name": "p"}}).to_string()).await;
     assert_eq!(
-        (refused.code, refused.json()["message"].clone()),
+        (denied.code, denied.json()["message"].clone()),
         (404, json!("namespaces \"gone\" not found"))
     );
 }
 
-/// A node from its registration to a pod of its own, and what stays closed to it.
+/// A node registers itself and gets a pod. It can then read and change only what belongs to it and that pod.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_reads_and_changes_only_what_is_its_own() {
     let api = secured().await;
@@ -116,6 +117,7 @@ async fn a_node_reads_and_changes_only_what_is_its_own() {
     assert_eq!(n1.patch("/api/v1/nodes/n1/status", "merge", ready).await.code, 200);
     let leases = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases";
     created(&n1, leases, json!({"metadata": {"name": "n1"}})).await;
+
     for name in ["used", "unused"] {
         let secret = json!({"metadata": {"name": name}, "stringData": {"k": "v"}});
         created(&admin, "/api/v1/namespaces/default/secrets", secret).await;
@@ -142,9 +144,10 @@ async fn a_node_reads_and_changes_only_what_is_its_own() {
         let answer = n1.get(&allowed).await;
         assert_eq!(answer.code, 200, "{allowed}: {}", answer.text);
     }
+
     let get = "User \"system:node:n1\" cannot get resource \"secrets\" in API group \"\" in the namespace \"default\"";
     let none = "no relationship found between node 'n1' and this object";
-    for (refused, expected) in [
+    for (denied, expected) in [
         (format!("{secrets}/unused"), format!("secrets \"unused\" is forbidden: {get}: node: {none}")),
         (secrets.to_owned(), "No Object name found".to_owned()),
         (format!("{secrets}?fieldSelector=metadata.name%3Dunused"), none.to_owned()),
@@ -152,14 +155,15 @@ async fn a_node_reads_and_changes_only_what_is_its_own() {
         ("/api/v1/pods".to_owned(), "can only list/watch pods with spec.nodeName field selector".to_owned()),
         ("/api/v1/nodes".to_owned(), "node 'n1' cannot read all nodes, only its own Node object".to_owned()),
     ] {
-        let answer = n1.get(&refused).await;
+        let answer = n1.get(&denied).await;
         let message = answer.json()["message"].as_str().unwrap_or_default().to_owned();
-        assert_eq!((answer.code, message.ends_with(&expected)), (403, true), "{refused}: {message}");
+        assert_eq!((answer.code, message.ends_with(&expected)), (403, true), "{denied}: {message}");
     }
     assert_eq!(node("n2").get(&format!("{secrets}/used")).await.code, 403);
 
-    // Admission: another's Node, a label of trust, its own pod's labels, a pod of its own making.
-    let refusals = [
+    // Admission denies another Node, a restricted label, a pod's labels, a pod that is no mirror pod, and an unbound
+    // token.
+    let denials = [
         (n1.post("/api/v1/nodes", r#"{"metadata":{"name":"n2"}}"#).await, "node \"n1\" is not allowed to modify node \"n2\""),
         (
             n1.patch("/api/v1/nodes/n1", "merge", r#"{"metadata":{"labels":{"node-restriction.kubernetes.io/x":"y"}}}"#).await,
@@ -178,7 +182,7 @@ async fn a_node_reads_and_changes_only_what_is_its_own() {
             "node requested token not bound to a pod",
         ),
     ];
-    for (answer, expected) in refusals {
+    for (answer, expected) in denials {
         let message = answer.json()["message"].as_str().unwrap_or_default().to_owned();
         assert_eq!((answer.code, message.ends_with(expected)), (403, true), "{message}");
     }
@@ -186,7 +190,7 @@ async fn a_node_reads_and_changes_only_what_is_its_own() {
     let token = json!({"spec": {"boundObjectRef": reference}});
     created(&n1, "/api/v1/namespaces/default/serviceaccounts/default/token", token).await;
 
-    // Its pod is gone: so is its right.
+    // Once its pod is gone, the node can no longer read the pod's Secret.
     let own = "/api/v1/namespaces/default/pods/p";
     assert_eq!(n1.delete(own, r#"{"gracePeriodSeconds":0}"#).await.code, 200);
     eventually(&n1, &format!("{secrets}/used"), |answer| answer.code == 403).await;

@@ -1,4 +1,4 @@
-//! Field case S1 (CVE-2022-3162) over HTTP: resources of one group whose names begin alike.
+//! A request for one resource never reaches another whose name starts alike, whatever its namespace (CVE-2022-3162).
 
 use std::time::Duration;
 
@@ -28,10 +28,10 @@ async fn create(client: &Client, plural: &str, kind: &str, namespace: &str, name
     assert_eq!(created.code, 201, "{}", created.text);
 }
 
-/// The names in a list, or in the events of a watch; nothing for a refusal.
+/// Returns the sorted names in a list or in the events of a watch, and none if the request was rejected.
 fn names(answer: &Answer) -> Vec<String> {
     if answer.code != 200 {
-        // A key that cannot be is a 500 here as upstream.
+        // A namespace that forms an invalid key gets a 500, as upstream.
         assert!((400..=500).contains(&answer.code), "{} {}", answer.code, answer.text);
         return Vec::new();
     }
@@ -39,7 +39,7 @@ fn names(answer: &Answer) -> Vec<String> {
         answer.text.lines().map(|line| serde_json::from_str(line).expect("JSON")).collect();
     let items = documents.iter().flat_map(|document| match document.get("items") {
         Some(items) => items.as_array().cloned().unwrap_or_default(),
-        // A watch that cannot be is refused by its only event.
+        // A rejected watch has an error as its only event.
         None if document["type"] == "ERROR" && document["object"]["kind"] == "Status" => Vec::new(),
         None => vec![document["object"].clone()],
     });
@@ -50,7 +50,7 @@ fn names(answer: &Answer) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn s1_no_namespace_reaches_a_sibling_resource() {
+async fn no_namespace_reaches_a_sibling_resource() {
     let api = server().await;
     let client = Client::new(&api);
     let kinds = [("widgets", "Widget"), ("widgetsx", "WidgetX")];
@@ -61,10 +61,10 @@ async fn s1_no_namespace_reaches_a_sibling_resource() {
         let namespace = json!({"metadata": {"name": namespace}}).to_string();
         assert_eq!(client.post("/api/v1/namespaces", &namespace).await.code, 201);
     }
-    let own = |plural: &str, namespace: &str| format!("{plural}-in-{namespace}");
+    let object_name = |plural: &str, namespace: &str| format!("{plural}-in-{namespace}");
     for (plural, kind) in kinds {
         for namespace in ["default", "other", "x"] {
-            create(&client, plural, kind, namespace, &own(plural, namespace)).await;
+            create(&client, plural, kind, namespace, &object_name(plural, namespace)).await;
         }
     }
     let secret =
@@ -97,15 +97,16 @@ async fn s1_no_namespace_reaches_a_sibling_resource() {
     ];
     for (plural, _) in kinds {
         let everywhere: Vec<String> =
-            ["default", "other", "x"].iter().map(|namespace| own(plural, namespace)).collect();
+            ["default", "other", "x"].iter().map(|namespace| object_name(plural, namespace)).collect();
         for query in ["", "?watch=1&timeoutSeconds=1", "?limit=1000&resourceVersion=0"] {
-            // Cluster-wide, and in one namespace: everything of its own, and nothing else.
+            // Across all namespaces and in one, the result has exactly the objects of this resource.
             let all = client.get(&format!("{GROUP}/{plural}{query}")).await;
             assert_eq!(names(&all), everywhere, "{plural} {query}: {}", all.text);
             let one = client.get(&format!("{GROUP}/namespaces/x/{plural}{query}")).await;
-            assert_eq!(names(&one), [own(plural, "x")], "{plural} {query}: {}", one.text);
+            assert_eq!(names(&one), [object_name(plural, "x")], "{plural} {query}: {}", one.text);
+
             for namespace in hostile {
-                // An empty one is no namespace: the list of all, still of its own only.
+                // An empty namespace means all namespaces, still for this resource only.
                 let expected = if namespace.is_empty() { everywhere.clone() } else { Vec::new() };
                 let url = format!("{GROUP}/namespaces/{namespace}/{plural}{query}");
                 let answer = client.get(&url).await;
@@ -121,9 +122,8 @@ async fn s1_no_namespace_reaches_a_sibling_resource() {
     }
 }
 
-/// A watch that is open while siblings change hears of its own only.
 #[tokio::test]
-async fn s1_an_open_watch_hears_of_no_sibling() {
+async fn an_open_watch_gets_no_events_of_a_sibling() {
     let api = server().await;
     let client = Client::new(&api);
     define(&client, "widgets", "Widget").await;

@@ -1,4 +1,4 @@
-//! A server in memory and a client that speaks HTTP to it.
+//! The harness: servers on a store in memory, an in-process HTTP client, and helpers that wait and capture logs.
 
 use std::io;
 use std::sync::Arc;
@@ -33,21 +33,21 @@ use parking_lot::Mutex;
 use serde_json::Value;
 use tower::Service as _;
 
-/// Everybody with the right header is a user; everybody else is anonymous.
-struct ByHeader;
+/// Rejects every request from a socket. In-process clients skip authentication.
+struct RejectAll;
 
 #[async_trait]
-impl Authenticator for ByHeader {
+impl Authenticator for RejectAll {
     async fn authenticate(&self, _credentials: Credentials<'_>) -> Result<Authenticated, Status> {
         Err(Status::unauthorized())
     }
 }
 
-/// User `nobody` may do nothing, everybody else everything.
-struct NotNobody;
+/// Allows everything to every user except `nobody`.
+struct AllowAllButNobody;
 
 #[async_trait]
-impl Authorizer for NotNobody {
+impl Authorizer for AllowAllButNobody {
     async fn authorize(&self, attributes: &Attributes) -> (Decision, Option<String>) {
         if attributes.user.name == "nobody" {
             (Decision::NoOpinion(String::new()), None)
@@ -57,26 +57,26 @@ impl Authorizer for NotNobody {
     }
 }
 
-/// A clock on which waiting takes a fiftieth of the time, except while it is held: then what a client
-/// still has to do on a busy machine meets no deadline that was not meant for it.
+/// A clock whose sleeps take a fiftieth of their duration. A test switches it to real time while it sets up a client,
+/// so that a busy machine does not run into a deadline too early.
 pub(crate) struct FastClock {
     real: SystemClock,
-    runs: tokio::sync::watch::Sender<bool>,
+    is_fast: tokio::sync::watch::Sender<bool>,
 }
 
 impl FastClock {
     pub(crate) fn new() -> Self {
-        Self { real: SystemClock::new(), runs: tokio::sync::watch::Sender::new(true) }
+        Self { real: SystemClock::new(), is_fast: tokio::sync::watch::Sender::new(true) }
     }
 
-    /// Time is real from now on, also for who waits already.
-    pub(crate) fn hold(&self) {
-        self.runs.send_replace(false);
+    /// Makes sleeps take their whole duration, including those that have already started.
+    pub(crate) fn use_real_time(&self) {
+        self.is_fast.send_replace(false);
     }
 
-    /// Time is fast from now on, also for who waits already.
-    pub(crate) fn go(&self) {
-        self.runs.send_replace(true);
+    /// Makes sleeps short again, including those that have already started.
+    pub(crate) fn use_fast_time(&self) {
+        self.is_fast.send_replace(true);
     }
 }
 
@@ -90,13 +90,15 @@ impl Clock for FastClock {
     }
 
     fn sleep(&self, duration: Duration) -> Sleep {
-        let (whole, short) = (self.real.sleep(duration), self.real.sleep(duration / 50));
-        let mut runs = self.runs.subscribe();
+        let whole = self.real.sleep(duration);
+        let short = self.real.sleep(duration / 50);
+        let mut is_fast = self.is_fast.subscribe();
         Box::pin(async move {
             let fast = async {
                 short.await;
-                // The sender is the clock, which whoever waits holds.
-                let _ = runs.wait_for(|runs| *runs).await;
+
+                // This fails only if the clock has been dropped.
+                let _ = is_fast.wait_for(|is_fast| *is_fast).await;
             };
             tokio::select! {
                 () = whole => {}
@@ -106,21 +108,22 @@ impl Clock for FastClock {
     }
 }
 
-/// A server with the namespace `default`.
+/// Starts a minimal server. It has the namespace `default` and serves CRDs, but has no admission and no RBAC.
 pub(crate) async fn server() -> ApiServer {
     server_with(Arc::new(SystemClock::new())).await
 }
 
-/// A server by another clock.
+/// Like [`server`], with the given clock.
 pub(crate) async fn server_with(clock: Arc<dyn Clock>) -> ApiServer {
     server_of(clock, Vec::new(), Vec::new(), Vec::new()).await
 }
 
-/// A server with these plugins, controllers and checks.
+/// Like [`server`], with the given clock, admission plugins, additional controllers and health checks. Every minimal
+/// server also has the route `/panic`, whose handler panics.
 pub(crate) async fn server_of(
     clock: Arc<dyn Clock>,
     admission: AdmissionChain,
-    more: Vec<Box<dyn Controller>>,
+    extra_controllers: Vec<Box<dyn Controller>>,
     health_checks: Vec<Arc<dyn HealthCheck>>,
 ) -> ApiServer {
     let kv = Embedded::in_memory(EmbeddedOptions::new(clock.clone())).await.expect("a store in memory");
@@ -135,9 +138,10 @@ pub(crate) async fn server_of(
     })
     .expect("stores");
     let objects = foundation.objects();
+
     let policy = Policy {
-        authenticator: Arc::new(ByHeader),
-        authorizer: Arc::new(NotNobody),
+        authenticator: Arc::new(RejectAll),
+        authorizer: Arc::new(AllowAllButNobody),
         admission,
         create_only: Default::default(),
         routes: vec![Route::new(
@@ -150,6 +154,7 @@ pub(crate) async fn server_of(
         audit_log: None,
     };
     let api = foundation.build_with(policy, Options::default());
+
     let settings = Settings {
         root_ca: String::new(),
         policy_ready: Arc::default(),
@@ -157,41 +162,44 @@ pub(crate) async fn server_of(
         bind_pods: false,
         service_range: Range::default(),
     };
-    for controller in more {
+    for controller in extra_controllers {
         tokio::spawn(controllers::run(controller, objects.clone(), clock.clone()));
     }
-    // Definitions of custom resources are established by their controller.
+
+    // Of the server's own controllers, only the one that establishes CRDs runs.
     for controller in controllers::all(&settings).expect("controllers") {
         if controller.name().contains("custom") || controller.name().contains("crd") {
             tokio::spawn(controllers::run(controller, objects.clone(), clock.clone()));
         }
     }
+
     wait(|| api.ready()).await;
     let created = Client::new(&api).post("/api/v1/namespaces", r#"{"metadata":{"name":"default"}}"#).await;
     assert_eq!(created.code, 201, "{}", created.text);
     api
 }
 
-/// A token of `admin`, who may do everything.
+/// The bearer token of `admin`, who is in `system:masters`.
 pub(crate) const ADMIN_TOKEN: &str = "admin-token";
 
-/// A token of `ann`, who is nobody in particular.
+/// The bearer token of `ann`, who has no role bindings of her own.
 pub(crate) const USER_TOKEN: &str = "user-token";
 
 const TOKENS: &str = "admin-token,admin,1,system:masters\nuser-token,ann,2\n";
 
-/// The whole server: RBAC with the bootstrap policy, admission and every controller.
+/// Starts a complete server, with RBAC and the bootstrap policy, admission and every controller. Over a socket it
+/// accepts [`ADMIN_TOKEN`] and [`USER_TOKEN`].
 pub(crate) async fn secured() -> ApiServer {
     secured_with(Arc::new(SystemClock::new()), Vec::new()).await
 }
 
-/// The whole server by another clock, with more documents. [`ADMIN_TOKEN`] and [`USER_TOKEN`] open it.
+/// Like [`secured`], with the given clock and additional non-resource routes.
 pub(crate) async fn secured_with(clock: Arc<dyn Clock>, routes: Vec<Route>) -> ApiServer {
     let kv = Embedded::in_memory(EmbeddedOptions::new(clock.clone())).await.expect("a store in memory");
     secured_on(Arc::new(kv), Box::new(|_, _| Arc::new(Identity)), clock, routes).await
 }
 
-/// The whole server, which asks these kubelets.
+/// Like [`secured`], with a client for kubelets.
 pub(crate) async fn secured_with_kubelets(kubelets: Kubelets) -> ApiServer {
     let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
     let kv = Embedded::in_memory(EmbeddedOptions::new(clock.clone())).await.expect("a store in memory");
@@ -199,7 +207,7 @@ pub(crate) async fn secured_with_kubelets(kubelets: Kubelets) -> ApiServer {
     secured_over(storage, clock, Vec::new(), Some(kubelets)).await
 }
 
-/// The whole server over a given store.
+/// Like [`secured_with`], on the given key-value store and with the given encryption.
 pub(crate) async fn secured_on(
     kv: Arc<dyn Kv>,
     transformers: Transformers,
@@ -209,7 +217,7 @@ pub(crate) async fn secured_on(
     secured_over(Storage::new(kv, clock.clone(), "/registry", transformers), clock, routes, None).await
 }
 
-/// The whole server over given stores.
+/// Starts a complete server on `storage`, and waits until its default objects and bootstrap policy are stored.
 pub(crate) async fn secured_over(
     storage: Arc<Storage>,
     clock: Arc<dyn Clock>,
@@ -229,7 +237,9 @@ pub(crate) async fn secured_over(
     };
     let foundation = Foundation::open(config).expect("stores");
     let objects = foundation.objects();
-    let (ca, key) = (files["ca.crt"].expose(), files["service-account.key"].expose());
+
+    let ca = files["ca.crt"].expose();
+    let key = files["service-account.key"].expose();
     let config = SecurityConfig {
         token_file: Some(("tokens.csv".to_owned(), TOKENS.to_owned())),
         root_ca: "PEM".to_owned(),
@@ -248,25 +258,28 @@ pub(crate) async fn secured_over(
         audit_log: None,
     };
     let api = foundation.build_with(policy, Options::default());
-    let fed = Arc::default();
-    tokio::spawn(controllers::feed_policy(security.rbac, objects.clone(), Arc::clone(&fed)));
+
+    let rbac_loaded = Arc::default();
+    tokio::spawn(controllers::feed_policy(security.rbac, objects.clone(), Arc::clone(&rbac_loaded)));
     tokio::spawn(controllers::feed_node_graph(security.node, objects.clone()));
     for controller in security.controllers {
         tokio::spawn(controllers::run(controller, objects.clone(), clock.clone()));
     }
+
     let ready = security.policy_ready;
-    wait(|| api.ready() && fed.load(std::sync::atomic::Ordering::Acquire)).await;
+    wait(|| api.ready() && rbac_loaded.load(std::sync::atomic::Ordering::Acquire)).await;
     let admin = Client::in_groups(&api, "admin", &["system:masters"]);
     eventually(&admin, "/api/v1/namespaces/default/serviceaccounts/default", |answer| answer.code == 200)
         .await;
-    // The policy is whole once its last binding is stored.
+
+    // The bootstrap policy is complete once its last binding is stored.
     let last = "/apis/rbac.authorization.k8s.io/v1/clusterrolebindings/coffer:operator".to_owned();
     eventually(&admin, &last, |answer| answer.code == 200).await;
     drop(ready);
     api
 }
 
-/// Asks until the answer is as wanted, for at most ten seconds.
+/// Repeats a GET until its response is as `wanted`, and returns that. Panics after 200 seconds or more.
 pub(crate) async fn eventually(client: &Client, url: &str, wanted: impl Fn(&Answer) -> bool) -> Answer {
     let mut answer = client.get(url).await;
     for _ in 0..10_000 {
@@ -279,7 +292,7 @@ pub(crate) async fn eventually(client: &Client, url: &str, wanted: impl Fn(&Answ
     panic!("{url} never was as wanted: {} {}", answer.code, answer.text);
 }
 
-/// Makes a custom resource, and waits until it is served at `url`.
+/// Creates a CRD, and waits until its resource is served at `url`.
 pub(crate) async fn define(client: &Client, definition: &Value, url: &str) {
     let definitions = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
     let created = client.post(definitions, &definition.to_string()).await;
@@ -287,7 +300,7 @@ pub(crate) async fn define(client: &Client, definition: &Value, url: &str) {
     eventually(client, url, |answer| answer.code == 200).await;
 }
 
-/// Waits until something holds, for at most ten seconds.
+/// Polls a condition until it is true. Panics after 100 seconds or more.
 pub(crate) async fn wait(mut holds: impl FnMut() -> bool) {
     for _ in 0..10_000 {
         if holds() {
@@ -298,12 +311,12 @@ pub(crate) async fn wait(mut holds: impl FnMut() -> bool) {
     panic!("it never held");
 }
 
-/// A client as one user.
+/// An in-process client that makes its requests as one user.
 pub(crate) struct Client {
     service: coffer_server::serve::InProcess,
 }
 
-/// An answer with its whole body.
+/// A response whose body has been read to its end.
 #[derive(Debug)]
 pub(crate) struct Answer {
     pub(crate) code: u16,
@@ -317,12 +330,15 @@ impl Answer {
         serde_json::from_slice(&self.bytes).unwrap_or_else(|error| panic!("{error}: {}", self.text))
     }
 
+    /// Returns the first value of a header, or "" if it is absent.
     pub(crate) fn header(&self, name: &str) -> &str {
         self.headers.get(name).map_or("", |value| value.to_str().expect("text"))
     }
 }
 
 impl Client {
+    /// Connects as `admin`, without groups. That user may do everything on a minimal server, but has no role under
+    /// RBAC.
     pub(crate) fn new(api: &ApiServer) -> Self {
         Self::named(api, "admin")
     }
@@ -355,7 +371,7 @@ impl Client {
         }
     }
 
-    /// Sends and gives the answer with its body unread.
+    /// Sends a request, and returns the response with its body unread.
     pub(crate) async fn open(
         &self,
         method: &str,
@@ -383,6 +399,7 @@ impl Client {
         self.send("PUT", url, &[("content-type", "application/json")], body.as_bytes()).await
     }
 
+    /// Sends a PATCH. `kind` is `json`, `merge`, `strategic` or a full content type.
     pub(crate) async fn patch(&self, url: &str, kind: &str, body: &str) -> Answer {
         let kind = match kind {
             "json" => "application/json-patch+json",
@@ -393,6 +410,7 @@ impl Client {
         self.send("PATCH", url, &[("content-type", kind)], body.as_bytes()).await
     }
 
+    /// Sends a DELETE, with `body` as its DeleteOptions unless that is empty.
     pub(crate) async fn delete(&self, url: &str, body: &str) -> Answer {
         let headers: &[(&str, &str)] =
             if body.is_empty() { &[] } else { &[("content-type", "application/json")] };
@@ -412,7 +430,7 @@ impl Events {
         Self { body: response.into_body(), buffer: Vec::new() }
     }
 
-    /// The next event, or `None` at the end; fails after ten seconds.
+    /// Returns the next event, or `None` when the watch ends. Panics after two minutes without data.
     pub(crate) async fn next(&mut self) -> Option<Value> {
         loop {
             if let Some(end) = self.buffer.iter().position(|byte| *byte == b'\n') {
@@ -429,7 +447,7 @@ impl Events {
     }
 }
 
-/// What this thread logs while it lives.
+/// Captures the log lines of the current thread, as JSON, until it is dropped.
 pub(crate) struct Log {
     bytes: Arc<Mutex<Vec<u8>>>,
     _guard: tracing::subscriber::DefaultGuard,
@@ -449,8 +467,9 @@ impl io::Write for Writer {
 }
 
 impl Log {
-    /// Another thread may have been the first to pass a place that logs, and have it remembered as
-    /// unheard. So what a test waits for must have been passed before this.
+    /// Starts to capture. `tracing` caches whether a log statement is enabled when it first runs, and a thread without
+    /// a subscriber may do that during this test. So a test must have run the statements that it expects once before
+    /// this call.
     pub(crate) fn start() -> Self {
         let bytes = Arc::new(Mutex::new(Vec::new()));
         let own = Arc::clone(&bytes);

@@ -14,7 +14,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::sync::watch;
 
 use crate::support::{ADMIN_TOKEN, Client, secured_with, server, wait};
-use crate::wire_client::{listening, rest};
+use crate::wire_client::{listening, read_until_closed};
 
 /// More than the buffers of a connection and of the kernel hold.
 const HUGE: usize = 32 * 1024 * 1024;
@@ -95,7 +95,7 @@ async fn an_unread_response_loses_its_http1_connection_at_the_deadline() {
 
     pass_deadline(&clock).await;
 
-    assert!(rest(&mut stream).await.len() < HUGE);
+    assert!(read_until_closed(&mut stream).await.len() < HUGE);
 }
 
 #[tokio::test]

@@ -1,4 +1,5 @@
-//! Stored objects that nobody can read: named, counted, removable, and the same to everyone who asks.
+//! Stored objects that cannot be read: they are named, counted and can be deleted, and no error reveals why decryption
+//! failed.
 
 use std::sync::Arc;
 
@@ -19,11 +20,11 @@ use crate::support::{Client, Events, Log, secured_on, wait};
 const SECRETS: &str = "/api/v1/namespaces/default/secrets";
 const OPTION: &str = "ignoreStoreReadErrorWithClusterBreakingPotential";
 const CORRUPT: &str = "data from the storage is not transformable revision=0: the value cannot be decrypted";
-const WAY_OUT: &str = "give the server the key that it was written under, or delete it unread with the delete \
+const REMEDY: &str = "give the server the key that it was written under, or delete it unread with the delete \
                        option ignoreStoreReadErrorWithClusterBreakingPotential=true, for which the verb \
                        unsafe-delete-ignore-read-errors is needed";
 
-/// Secrets under one provider with a key of the name `key1`; everything else as it is.
+/// Encrypts Secrets with `provider` and a key named `key1`, and nothing else.
 fn transformers(provider: Provider) -> Transformers {
     let random: Arc<dyn Random> = Arc::new(SystemRandom::new());
     let key = NamedKey { name: "key1".to_owned(), secret: SecretBytes::new(vec![7; 32]) };
@@ -46,19 +47,21 @@ fn admin(api: &ApiServer) -> Client {
     Client::in_groups(api, "admin", &["system:masters"])
 }
 
+/// Writes the stored bytes of a Secret in `default`, bypassing the server.
 async fn put(kv: &Arc<dyn Kv>, name: &str, value: &[u8]) {
     let key = Bytes::from(format!("/registry/secrets/default/{name}"));
     let put = Op::Put { key, value: SharedValue(Bytes::copy_from_slice(value)), lease: 0 };
     kv.txn(Txn { success: vec![put], ..Txn::default() }).await.expect("written");
 }
 
+/// Reads the stored bytes of a Secret in `default`, bypassing the server.
 async fn raw(kv: &Arc<dyn Kv>, name: &str) -> Option<Vec<u8>> {
     let start = Bytes::from(format!("/registry/secrets/default/{name}"));
     let range = kv.range(RangeRequest { start, limit: 1, ..RangeRequest::default() }).await.expect("read");
     range.items.first().map(|found| found.value.to_vec())
 }
 
-/// Waits until the server has seen so many unreadable Secrets, and gives the page of its metrics.
+/// Waits until the metrics report `count` unreadable Secrets, and returns them.
 async fn metrics_with_unreadable(admin: &Client, count: usize) -> String {
     let line = format!("coffer_storage_unreadable_objects{{resource=\"secrets\"}} {count}\n");
     for _ in 0..10_000 {
@@ -75,10 +78,10 @@ fn message(answer: &Value) -> &str {
     answer["message"].as_str().unwrap_or_default()
 }
 
-/// TestAllowUnsafeMalformedObjectDeletionFeature, TestAuthorizeUnsafeDelete and ValidateIgnoreStoreReadError;
-/// the texts were measured at kube-apiserver 1.37.
+/// Upstream's TestAllowUnsafeMalformedObjectDeletionFeature, TestAuthorizeUnsafeDelete and
+/// ValidateIgnoreStoreReadError. The messages were observed on kube-apiserver 1.37.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn k21_one_corrupt_of_ten_is_named_and_can_be_deleted_unread() {
+async fn one_corrupt_secret_of_ten_is_named_and_can_be_deleted_unread() {
     let kv = store().await;
     let api = server(&kv, Provider::AesGcm).await;
     let admin = admin(&api);
@@ -89,7 +92,7 @@ async fn k21_one_corrupt_of_ten_is_named_and_can_be_deleted_unread() {
     put(&kv, "s3", b"k8s:enc:aesgcm:v1:key1:garbagegarbagegarbagegarbagegarbage").await;
     metrics_with_unreadable(&admin, 1).await;
 
-    // The list names the one.
+    // A list fails and names the corrupt Secret. The others can still be read.
     let answer = admin.get(SECRETS).await;
     assert_eq!(answer.code, 500);
     let list = answer.json();
@@ -106,15 +109,15 @@ async fn k21_one_corrupt_of_ten_is_named_and_can_be_deleted_unread() {
     assert_eq!(admin.get(&format!("{SECRETS}/s4")).await.code, 200);
     assert_eq!(admin.get(&format!("{SECRETS}?fieldSelector=metadata.name=s4")).await.code, 200);
 
-    // Who reads or deletes it is told what to do.
+    // A GET explains the remedy, and an ordinary DELETE fails.
     let bad = format!("{SECRETS}/s3");
     let get = admin.get(&bad).await.json();
     assert_eq!(get["reason"], "InternalError");
     let relative = corrupt.replace("/registry/", "/");
-    assert_eq!(message(&get), format!("Internal error occurred: {relative}; {WAY_OUT}"));
+    assert_eq!(message(&get), format!("Internal error occurred: {relative}; {REMEDY}"));
     assert_eq!(admin.delete(&bad, "").await.code, 500);
 
-    // What does not go together.
+    // The option cannot be combined with other delete options, or used on a collection.
     let invalid = |parts: &[&str]| {
         let part = |text: &&str| format!("{OPTION}: Invalid value: true: {text}");
         let parts: Vec<String> = parts.iter().map(part).collect();
@@ -142,7 +145,7 @@ async fn k21_one_corrupt_of_ten_is_named_and_can_be_deleted_unread() {
         assert_eq!((answer.code, message(&answer.json())), (422, expected.as_str()), "{url}");
     }
 
-    // `delete` is not enough.
+    // The verb `delete` does not permit the option.
     let unread = |name: &str| format!("{SECRETS}/{name}?{OPTION}=true");
     let rule = json!({"verbs": ["delete"], "apiGroups": [""], "resources": ["secrets"]});
     let role = json!({"metadata": {"name": "deleter"}, "rules": [rule]});
@@ -168,7 +171,7 @@ async fn k21_one_corrupt_of_ten_is_named_and_can_be_deleted_unread() {
         "secrets \"s3\" is forbidden: not permitted to do \"unsafe-delete-ignore-read-errors\", reason: ";
     assert_eq!(message(&answer.json()), expected);
 
-    // What can be read is not deleted so; what is not there is not found.
+    // The option is rejected for a readable object, and a missing one is a 404.
     let answer = admin.delete(&unread("s4"), "").await;
     assert_eq!(answer.code, 409);
     assert_eq!(
@@ -179,7 +182,7 @@ async fn k21_one_corrupt_of_ten_is_named_and_can_be_deleted_unread() {
     );
     assert_eq!(admin.delete(&unread("none"), "").await.code, 404);
 
-    // Its finalizers are not known, so they hold nothing. Whoever watches starts anew.
+    // The corrupt Secret's finalizers cannot be read, so they do not hold it. Open watches end with an error.
     let success = json!({
         "kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Success",
         "details": {"name": "s3", "kind": "Secret"}, "code": 200
@@ -200,18 +203,18 @@ async fn k21_one_corrupt_of_ten_is_named_and_can_be_deleted_unread() {
     metrics_with_unreadable(&admin, 0).await;
 }
 
-/// What tells a wrong padding from a wrong key would let a client decrypt, one byte at a time.
+/// An error that distinguished bad padding from a wrong key would let a client decrypt one byte at a time.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn s45_every_failure_to_decrypt_reads_the_same() {
+async fn every_failure_to_decrypt_has_the_same_message() {
     for provider in [Provider::AesCbc, Provider::AesGcm, Provider::Secretbox] {
         let kv = store().await;
         let api = server(&kv, provider).await;
         let admin = admin(&api);
         let good = json!({"metadata": {"name": "a"}, "data": {"k": "dg=="}}).to_string();
         assert_eq!(admin.post(SECRETS, &good).await.code, 201);
-        let sealed = raw(&kv, "a").await.expect("stored");
+        let encrypted = raw(&kv, "a").await.expect("stored");
         let prefix = format!("{}key1:", provider.prefix());
-        let body = sealed.strip_prefix(prefix.as_bytes()).expect("under the key").to_vec();
+        let body = encrypted.strip_prefix(prefix.as_bytes()).expect("under the key").to_vec();
         let flipped = |at: usize| {
             let mut changed = body.clone();
             changed[at] ^= 0x80;
@@ -220,19 +223,20 @@ async fn s45_every_failure_to_decrypt_reads_the_same() {
         // Under CBC a bit flips the same bit of the next block, but garbles its own block, which then ends in
         // valid padding once in 256 times. So the padding is changed through the block before it.
         let end = body.len() - if provider == Provider::AesCbc { 17 } else { 1 };
-        let under = |prefix: &str, body: &[u8]| [prefix.as_bytes(), body].concat();
+        let with_prefix = |prefix: &str, body: &[u8]| [prefix.as_bytes(), body].concat();
         let cases = [
-            under(&prefix, &flipped(end)),
+            with_prefix(&prefix, &flipped(end)),
             // Under CBC the padding stays valid, and the first byte of the plaintext is wrong.
-            under(&prefix, &flipped(0)),
-            under(&prefix, &body[..body.len() - 16]),
-            under(&prefix, &body[..8]),
-            under(&prefix, &body[..body.len() - 1]),
-            under(&prefix, b""),
-            under(&format!("{}gone:", provider.prefix()), &body),
-            under("k8s:enc:kms:v2:p:", &body),
+            with_prefix(&prefix, &flipped(0)),
+            with_prefix(&prefix, &body[..body.len() - 16]),
+            with_prefix(&prefix, &body[..8]),
+            with_prefix(&prefix, &body[..body.len() - 1]),
+            with_prefix(&prefix, b""),
+            with_prefix(&format!("{}gone:", provider.prefix()), &body),
+            with_prefix("k8s:enc:kms:v2:p:", &body),
             body.clone(),
         ];
+
         for (number, value) in cases.iter().enumerate() {
             let name = format!("b{number}");
             put(&kv, &name, value).await;
@@ -240,15 +244,16 @@ async fn s45_every_failure_to_decrypt_reads_the_same() {
             let what = format!("{provider:?} {number}");
             let expected = format!(
                 "Internal error occurred: StorageError: corrupt object, Code: 7, Key: /secrets/default/{name}, \
-                 ResourceVersion: 0, AdditionalErrorMsg: {CORRUPT}; {WAY_OUT}"
+                 ResourceVersion: 0, AdditionalErrorMsg: {CORRUPT}; {REMEDY}"
             );
             assert_eq!(message(&admin.get(&url).await.json()), expected, "{what}");
             let object = json!({"metadata": {"name": name}}).to_string();
-            let on_write = format!("Internal error occurred: {CORRUPT}; {WAY_OUT}");
+            let on_write = format!("Internal error occurred: {CORRUPT}; {REMEDY}");
             assert_eq!(message(&admin.put(&url, &object).await.json()), on_write, "{what}");
             let patched = admin.patch(&url, "merge", r#"{"data":{}}"#).await;
             assert_eq!(message(&patched.json()), on_write, "{what}");
         }
+
         metrics_with_unreadable(&admin, cases.len()).await;
         let list = admin.get(SECRETS).await.json();
         let causes = list["details"]["causes"].as_array().expect("causes");
@@ -260,7 +265,7 @@ async fn s45_every_failure_to_decrypt_reads_the_same() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn s45_the_writes_of_an_aesgcm_key_are_a_metric() {
+async fn the_writes_of_an_aesgcm_key_are_a_metric() {
     let kv = store().await;
     let api = server(&kv, Provider::AesGcm).await;
     let admin = admin(&api);
@@ -274,7 +279,8 @@ async fn s45_the_writes_of_an_aesgcm_key_are_a_metric() {
         };
         assert!(answer.code < 300, "{}", answer.text);
     }
-    // Reading takes no nonce, and neither does what was not encrypted.
+
+    // Reads and unencrypted writes use no nonce, so they are not counted.
     assert_eq!(admin.get(&format!("{SECRETS}/s")).await.code, 200);
     let text = admin.get("/metrics").await.text;
     assert!(text.contains(&format!("{line} 2\n")), "{text}");
@@ -287,7 +293,8 @@ async fn a_server_that_starts_on_unreadable_objects_says_so_and_is_ready() {
     for number in 0..3 {
         put(&kv, &format!("s{number}"), b"k8s:enc:aesgcm:v1:gone:garbagegarbagegarbagegarbage").await;
     }
-    // See `Log::start`: the place of the warning has been passed before.
+
+    // Run the log statement once before capturing, as `Log::start` requires.
     let earlier = server(&kv, Provider::AesGcm).await;
     let log = Log::start();
     let api = server(&kv, Provider::AesGcm).await;
@@ -311,14 +318,15 @@ async fn a_server_that_starts_on_unreadable_objects_says_so_and_is_ready() {
     drop(earlier);
 }
 
-/// Upstream's TestLogTransformErr: the reason that the client is not told is logged, with the request.
+/// Upstream's TestLogTransformErr: the cause that is withheld from the client is logged with the request.
 #[tokio::test]
 async fn test_log_transform_err() {
     let kv = store().await;
     put(&kv, "s", b"k8s:enc:aesgcm:v1:gone:garbagegarbagegarbagegarbage").await;
     let api = server(&kv, Provider::AesGcm).await;
     let (admin, url) = (admin(&api), format!("{SECRETS}/s"));
-    // See `Log::start`: the place of the warning has been passed before.
+
+    // Run the log statement once before capturing, as `Log::start` requires.
     assert_eq!(admin.get(&url).await.code, 500);
     let log = Log::start();
     assert_eq!(admin.get(&url).await.code, 500);

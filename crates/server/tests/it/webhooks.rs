@@ -1,4 +1,4 @@
-//! Admission webhooks over HTTP. What both servers do alike is compared beside kube-apiserver.
+//! Admission webhooks over HTTP. The differential tests compare further cases with kube-apiserver.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -14,7 +14,7 @@ const MUTATING: &str = "/apis/admissionregistration.k8s.io/v1/mutatingwebhookcon
 const VALIDATING: &str = "/apis/admissionregistration.k8s.io/v1/validatingwebhookconfigurations";
 const MAPS: &str = "/api/v1/namespaces/default/configmaps";
 
-/// One webhook for everything in `default`.
+/// Builds a configuration with one webhook for every write in `default`. The fields of `more` override the webhook's.
 fn configuration(name: &str, hook: &Hook, path: &str, more: Value) -> String {
     let mut webhook = json!({
         "name": format!("{name}.example.com"),
@@ -33,7 +33,7 @@ fn map(name: &str) -> String {
     json!({"metadata": {"name": name}}).to_string()
 }
 
-/// `/allow`, `/deny`, `/hang`, or `/patch/KEY`, which adds a label.
+/// Responds to a review as its path says: `/allow`, `/deny`, `/hang`, or `/patch/KEY`, which adds the label `KEY`.
 fn answer(path: &str, review: &Value) -> Value {
     let mut response = json!({"uid": review["request"]["uid"], "allowed": path != "/deny"});
     if path == "/hang" {
@@ -52,15 +52,15 @@ fn answer(path: &str, review: &Value) -> Value {
     json!({"apiVersion": review["apiVersion"], "kind": review["kind"], "response": response})
 }
 
-/// A webhook with what it was told, path and request.
+/// Starts a webhook, and returns it with a record of the path and the request of each call.
 async fn hook() -> (Hook, Arc<Mutex<Vec<(String, Value)>>>) {
-    let told: Arc<Mutex<Vec<(String, Value)>>> = Arc::default();
-    let noted = Arc::clone(&told);
-    let hook = Hook::answering(move |path, review| {
-        noted.lock().push((path.to_owned(), review["request"].clone()));
+    let calls: Arc<Mutex<Vec<(String, Value)>>> = Arc::default();
+    let recorder = Arc::clone(&calls);
+    let hook = Hook::with_handler(move |path, review| {
+        recorder.lock().push((path.to_owned(), review["request"].clone()));
         answer(path, &review)
     });
-    (hook.await, told)
+    (hook.await, calls)
 }
 
 async fn admin() -> Client {
@@ -77,8 +77,8 @@ async fn a_configuration_holds_from_the_next_request_on() {
     let (hook, _) = hook().await;
     for round in 0..5 {
         let name = format!("round{round}");
-        let made = client.post(VALIDATING, &configuration("deny", &hook, "/deny", json!({}))).await;
-        assert_eq!(made.code, 201, "{}", made.text);
+        let created = client.post(VALIDATING, &configuration("deny", &hook, "/deny", json!({}))).await;
+        assert_eq!(created.code, 201, "{}", created.text);
         let denied = client.post(MAPS, &map(&name)).await;
         let text = "admission webhook \"deny.example.com\" denied the request without explanation";
         assert_eq!(message(&denied), (400, text.to_owned()), "{round}");
@@ -90,16 +90,20 @@ async fn a_configuration_holds_from_the_next_request_on() {
 #[tokio::test]
 async fn webhooks_change_an_object_in_the_order_of_their_names() {
     let client = admin().await;
-    let (hook, told) = hook().await;
+    let (hook, calls) = hook().await;
     for (name, path, policy) in [("b", "/patch/b", "Never"), ("a", "/patch/a", "IfNeeded")] {
         let body = configuration(name, &hook, path, json!({"reinvocationPolicy": policy}));
         assert_eq!(client.post(MUTATING, &body).await.code, 201);
     }
     assert_eq!(client.post(VALIDATING, &configuration("v", &hook, "/allow", json!({}))).await.code, 201);
-    let made = client.post(MAPS, &map("m")).await;
-    assert_eq!((made.code, &made.json()["metadata"]["labels"]), (201, &json!({"a": "yes", "b": "yes"})));
-    let told: Vec<(String, Value)> = std::mem::take(&mut *told.lock());
-    let seen: Vec<(&str, &Value)> = told
+    let created = client.post(MAPS, &map("m")).await;
+    assert_eq!(
+        (created.code, &created.json()["metadata"]["labels"]),
+        (201, &json!({"a": "yes", "b": "yes"}))
+    );
+
+    let calls: Vec<(String, Value)> = std::mem::take(&mut *calls.lock());
+    let seen: Vec<(&str, &Value)> = calls
         .iter()
         .map(|(path, request)| (path.as_str(), &request["object"]["metadata"]["labels"]))
         .collect();
@@ -114,8 +118,8 @@ async fn webhooks_change_an_object_in_the_order_of_their_names() {
         ]
     );
     let identities: std::collections::BTreeSet<String> =
-        told.iter().map(|(_, request)| request["uid"].to_string()).collect();
-    assert_eq!(identities.len(), told.len(), "each call has an identity of its own");
+        calls.iter().map(|(_, request)| request["uid"].to_string()).collect();
+    assert_eq!(identities.len(), calls.len(), "each call has an identity of its own");
 }
 
 #[tokio::test]
@@ -126,13 +130,14 @@ async fn a_webhook_that_hangs_takes_no_longer_than_it_may() {
         let more = json!({"timeoutSeconds": 1, "failurePolicy": policy});
         assert_eq!(client.post(VALIDATING, &configuration(name, &hook, "/hang", more)).await.code, 201);
         let started = Instant::now();
-        let made = client.post(MAPS, &map(name)).await;
-        assert_eq!(made.code, expected, "{}", made.text);
+        let created = client.post(MAPS, &map(name)).await;
+        assert_eq!(created.code, expected, "{}", created.text);
         assert!(Duration::from_secs(1) <= started.elapsed());
-        assert_eq!(made.text.contains("?timeout=1s"), policy == "Fail", "{}", made.text);
+        assert_eq!(created.text.contains("?timeout=1s"), policy == "Fail", "{}", created.text);
         assert_eq!(client.send("DELETE", &format!("{VALIDATING}/{name}"), &[], b"").await.code, 200);
     }
-    // The request's own time is the webhook's too, and is told to it.
+
+    // The request's own timeout also limits the call, even if the webhook's failures are ignored.
     let more = json!({"timeoutSeconds": 30, "failurePolicy": "Ignore"});
     assert_eq!(client.post(VALIDATING, &configuration("long", &hook, "/hang", more)).await.code, 201);
     let late = client.post(&format!("{MAPS}?timeout=1s"), &map("late")).await;
@@ -143,7 +148,7 @@ async fn a_webhook_that_hangs_takes_no_longer_than_it_may() {
 #[tokio::test]
 async fn conditions_decide_and_the_policy_where_they_fail() {
     let client = admin().await;
-    let (hook, told) = hook().await;
+    let (hook, calls) = hook().await;
     for (name, expression, policy, expected) in [
         ("no", "request.name == 'other'", "Fail", 201),
         ("yes", "object.metadata.name == 'yes' && request.userInfo.username == 'admin'", "Fail", 400),
@@ -153,16 +158,18 @@ async fn conditions_decide_and_the_policy_where_they_fail() {
     ] {
         let conditions = json!([{"name": "a", "expression": expression}]);
         let more = json!({"matchConditions": conditions, "failurePolicy": policy});
-        let made = client.post(VALIDATING, &configuration(name, &hook, "/deny", more)).await;
-        assert_eq!(made.code, 201, "{}", made.text);
-        let made = client.post(MAPS, &map(name)).await;
-        assert_eq!(made.code, expected, "{name}: {}", made.text);
+        let created = client.post(VALIDATING, &configuration(name, &hook, "/deny", more)).await;
+        assert_eq!(created.code, 201, "{}", created.text);
+        let created = client.post(MAPS, &map(name)).await;
+        assert_eq!(created.code, expected, "{name}: {}", created.text);
         assert_eq!(client.send("DELETE", &format!("{VALIDATING}/{name}"), &[], b"").await.code, 200);
     }
-    assert_eq!(told.lock().len(), 1, "only the one whose condition holds is asked");
+    assert_eq!(calls.lock().len(), 1, "only the one whose condition holds is asked");
+
     let bad = json!({"matchConditions": [{"name": "a", "expression": "1"}]});
     let refused = client.post(VALIDATING, &configuration("bad", &hook, "/deny", bad)).await;
     assert_eq!(refused.code, 422, "{}", refused.text);
+
     let metrics = client.get("/metrics").await.text;
     for line in [
         r#"apiserver_admission_match_condition_exclusions_total{name="no.example.com",kind="webhook",type="validate",operation="CREATE"} 1"#,
@@ -196,12 +203,13 @@ async fn webhooks_are_counted_under_upstreams_names() {
     }
 }
 
-/// A webhook for one version is asked about the object as it is in that version, whichever is written.
+/// A webhook that is registered for one version gets the object in that version, whichever the client writes.
 #[tokio::test]
 async fn objects_are_converted_for_a_webhook_and_back() {
     let client = admin().await;
-    let (hook, told) = hook().await;
-    // The one version calls `name` what the other calls `title`.
+    let (hook, calls) = hook().await;
+
+    // The field `name` of `v1` is `title` in `v2`.
     let converter = Hook::start(|desired, objects| {
         let (from, to) = if desired.ends_with("/v2") { ("name", "title") } else { ("title", "name") };
         let convert = |mut object: Value| {
@@ -227,18 +235,24 @@ async fn objects_are_converted_for_a_webhook_and_back() {
                  "versions": [version("v1", "name", true), version("v2", "title", false)]}
     });
     define(&client, &definition, "/apis/example.org/v2/books").await;
+
     let rules = json!([{"apiGroups": ["example.org"], "apiVersions": ["v2"], "resources": ["books"], "operations": ["CREATE"]}]);
     let body = configuration("m", &hook, "/patch/seen", json!({"rules": rules}));
     assert_eq!(client.post(MUTATING, &body).await.code, 201);
+
     let books = "/apis/example.org/v1/namespaces/default/books";
     let book =
         json!({"apiVersion": "example.org/v1", "kind": "Book", "metadata": {"name": "b"}, "name": "Ulysses"});
-    let made = client.post(books, &book.to_string()).await;
-    assert_eq!(made.code, 201, "{}", made.text);
-    let made = made.json();
-    assert_eq!((&made["name"], &made["metadata"]["labels"]), (&json!("Ulysses"), &json!({"seen": "yes"})));
-    let told = told.lock();
-    let (_, request) = told.first().expect("it was asked");
+    let created = client.post(books, &book.to_string()).await;
+    assert_eq!(created.code, 201, "{}", created.text);
+    let created = created.json();
+    assert_eq!(
+        (&created["name"], &created["metadata"]["labels"]),
+        (&json!("Ulysses"), &json!({"seen": "yes"}))
+    );
+
+    let calls = calls.lock();
+    let (_, request) = calls.first().expect("it was asked");
     assert_eq!(
         (&request["kind"]["version"], &request["requestKind"]["version"]),
         (&json!("v2"), &json!("v1"))

@@ -10,9 +10,9 @@ use coffer_types::time::Clock;
 use http::{Method, Request};
 use http_body_util::BodyExt as _;
 
-use crate::local::names_local;
+use crate::local::has_local_host;
 use crate::pool::Pool;
-use crate::resolve::{ForReqwest, NameResolver, SystemResolver};
+use crate::resolve::{NameResolver, ReqwestResolver, SystemResolver};
 use crate::tls::{Trust, client_config};
 use crate::{
     Answer, BodyGate, ErrorKind, HttpsError, Network, Options, Proxies, Tls, Transport, TransportError,
@@ -22,9 +22,9 @@ use crate::{
 /// The time limit of opening a connection, including the proxy and TLS handshakes.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// A silent HTTP/2 connection is pinged after this time, and closed if it stays silent as long again.
-const PING: Duration = Duration::from_secs(15);
+const PING_INTERVAL: Duration = Duration::from_secs(15);
 /// Idle connections per host: enough for the workers of one store.
-const IDLE: usize = 32;
+const MAX_IDLE_CONNECTIONS: usize = 32;
 
 /// The machine's network. Transports without TLS material of their own share connections.
 pub struct SystemNetwork {
@@ -32,7 +32,7 @@ pub struct SystemNetwork {
     clock: Arc<dyn Clock>,
     resolver: Arc<dyn NameResolver>,
     shared: OnceLock<Result<Arc<Pool>, HttpsError>>,
-    /// A connection in `shared` may lead to a local address.
+    /// Remote-only transports need their own pool, because a connection in `shared` may lead to a local address.
     shared_remote_only: OnceLock<Result<Arc<Pool>, HttpsError>>,
 }
 
@@ -54,7 +54,7 @@ impl SystemNetwork {
         Self { resolver, ..self }
     }
 
-    /// Creates a client.
+    /// Creates a client with these options. It fails if their TLS material is invalid.
     pub fn client(&self, options: Options) -> Result<Https, HttpsError> {
         let has_default_tls = options.tls == Tls::default() && options.server_name.is_none();
         let pool = if has_default_tls && !options.single_connection && !options.grpc {
@@ -63,17 +63,16 @@ impl SystemNetwork {
         } else {
             self.pool(&options)?
         };
-        let Options { timeout, body_limit, grpc, remote_only, .. } = options;
-        let (proxies, clock) = (self.proxies.clone(), self.clock.clone());
+
         Ok(Https {
             pool,
-            proxies,
-            created: clock.monotonic(),
-            clock,
-            timeout,
-            body_limit,
-            keep_trailers: grpc,
-            remote_only,
+            proxies: self.proxies.clone(),
+            created: self.clock.monotonic(),
+            clock: self.clock.clone(),
+            timeout: options.timeout,
+            body_limit: options.body_limit,
+            keep_trailers: options.grpc,
+            remote_only: options.remote_only,
         })
     }
 
@@ -85,6 +84,7 @@ impl SystemNetwork {
         if let Some(name) = &options.server_name {
             trust = trust.with_server_name(name)?;
         }
+
         let identity = options.tls.identity.as_ref().map(|(chain, key)| (chain.as_slice(), key.expose()));
         let mut tls = client_config(trust, identity)?;
         if options.single_connection {
@@ -92,14 +92,16 @@ impl SystemNetwork {
         } else if options.grpc {
             tls.alpn_protocols = vec![b"h2".to_vec()];
         }
-        let idle = if options.single_connection { 1 } else { IDLE };
+
+        let idle = if options.single_connection { 1 } else { MAX_IDLE_CONNECTIONS };
         let proxies = self.proxies.clone();
         let resolver = self.resolver.clone();
         let Options { grpc: is_grpc, remote_only, .. } = *options;
         Ok(Arc::new(Pool::new(options.single_connection, move |url| {
             // With a proxy, the client resolves only the proxy's name, which the administrator has chosen.
             let has_proxy = matches!(proxies.select(url), Ok(Some(_)));
-            let resolver = ForReqwest { resolver: resolver.clone(), remote_only: remote_only && !has_proxy };
+            let resolver =
+                ReqwestResolver { resolver: resolver.clone(), remote_only: remote_only && !has_proxy };
             let builder = client_builder(tls.clone(), proxies.clone())
                 .dns_resolver(resolver)
                 .pool_max_idle_per_host(idle);
@@ -133,12 +135,12 @@ pub fn client_builder(mut tls: rustls::ClientConfig, proxies: Arc<Proxies>) -> r
         .redirect(reqwest::redirect::Policy::none())
         .user_agent(concat!("coffer/", env!("CARGO_PKG_VERSION")))
         .connect_timeout(CONNECT_TIMEOUT)
-        .http2_keep_alive_interval(PING)
-        .http2_keep_alive_timeout(PING)
+        .http2_keep_alive_interval(PING_INTERVAL)
+        .http2_keep_alive_timeout(PING_INTERVAL)
         .http2_keep_alive_while_idle(true)
 }
 
-/// The client.
+/// An HTTP and HTTPS client with fixed [`Options`]. [`SystemNetwork::client`] creates it.
 pub struct Https {
     pool: Arc<Pool>,
     proxies: Arc<Proxies>,
@@ -147,7 +149,7 @@ pub struct Https {
     body_limit: usize,
     keep_trailers: bool,
     remote_only: bool,
-    /// On the monotonic clock.
+    /// When the client was created, on the monotonic clock.
     created: Duration,
 }
 
@@ -167,10 +169,10 @@ impl Https {
         }
     }
 
-    async fn without_deadline(&self, request: Request<Vec<u8>>) -> Result<Answer, TransportError> {
+    async fn exchange_without_deadline(&self, request: Request<Vec<u8>>) -> Result<Answer, TransportError> {
         let (mut head, body) = request.into_parts();
         let url = request_url(&head.uri.to_string())?;
-        if self.remote_only && names_local(&url) {
+        if self.remote_only && has_local_host(&url) {
             return Err(TransportError::local_address());
         }
         let proxy =
@@ -179,13 +181,16 @@ impl Https {
         if body.is_empty() && matches!(head.method, Method::POST | Method::PUT | Method::PATCH) {
             head.headers.insert(http::header::CONTENT_LENGTH, 0.into());
         }
+
         let gate = head.extensions.remove::<BodyGate>();
         let connections = self.pool.connections(&url, self.created, self.clock.monotonic())?;
         let response =
             connections.client.request(head.method, url).headers(head.headers).body(body).send().await;
-        if response.as_ref().map_or(true, |response| response.status().is_server_error()) {
+        let has_failed = response.as_ref().map_or(true, |response| response.status().is_server_error());
+        if has_failed {
             connections.lifetime.end();
         }
+
         let response = response.map_err(|error| match proxy {
             Some(_) => TransportError::from(error).through_proxy(),
             None => error.into(),
@@ -193,6 +198,7 @@ impl Https {
         self.read(response, gate).await
     }
 
+    /// Buffers the response, unless its body exceeds the size limit or `gate` rejects it.
     async fn read(
         &self,
         response: reqwest::Response,
@@ -207,8 +213,12 @@ impl Https {
         let (mut head, mut frames) = http::Response::<reqwest::Body>::from(response).into_parts();
         let mut body = Vec::with_capacity(announced);
         while let Some(frame) = frames.frame().await.transpose()? {
-            for (name, value) in frame.trailers_ref().filter(|_| self.keep_trailers).into_iter().flatten() {
-                head.headers.try_append(name, value.clone()).map_err(|_| HttpsError::TooLarge)?;
+            if self.keep_trailers
+                && let Some(trailers) = frame.trailers_ref()
+            {
+                for (name, value) in trailers {
+                    head.headers.try_append(name, value.clone()).map_err(|_| HttpsError::TooLarge)?;
+                }
             }
             let Some(chunk) = frame.data_ref() else { continue };
             if !fits(body.len() + chunk.len()) {
@@ -228,7 +238,7 @@ impl Transport for Https {
 
     async fn exchange(&self, request: Request<Vec<u8>>) -> Result<Answer, TransportError> {
         tokio::select! {
-            response = self.without_deadline(request) => response,
+            response = self.exchange_without_deadline(request) => response,
             () = self.clock.sleep(self.timeout) => Err(HttpsError::TimedOut(self.timeout.as_secs()).into()),
         }
     }

@@ -1,7 +1,7 @@
 //! Opens a connection to a name that has several addresses.
 //!
-//! A machine that is off does not refuse a connection, so an attempt lasts until the caller's deadline. As in
-//! RFC 8305, the next address is therefore tried beside it after a short delay.
+//! A machine that is off does not refuse a connection, so an attempt lasts until the caller's deadline. As in RFC
+//! 8305, the next address is therefore tried in parallel after a short delay.
 
 use std::future::poll_fn;
 use std::io;
@@ -19,7 +19,7 @@ const TCP_DELAY: Duration = Duration::from_millis(250);
 /// Connects to the first of `addresses` that accepts. The caller sets the deadline.
 ///
 /// # Errors
-/// That of the last address, if all fail.
+/// If every address fails, returns the error of the last one.
 pub async fn connect(addresses: &[SocketAddr], clock: &dyn Clock) -> io::Result<TcpStream> {
     let stream = first_to_connect(addresses, TCP_DELAY, clock, TcpStream::connect).await?;
     stream.set_nodelay(true)?;
@@ -41,10 +41,13 @@ where
     let mut running = Vec::new();
     let mut failure = E::from(io::Error::new(io::ErrorKind::NotFound, "the name has no address"));
     loop {
-        running.extend(untried.next().map(|&address| (address, Box::pin(attempt(address)))));
+        if let Some(&address) = untried.next() {
+            running.push((address, Box::pin(attempt(address))));
+        }
         if running.is_empty() {
             return Err(failure);
         }
+
         tokio::select! {
             biased;
             (address, result) = next_finished(&mut running) => match result {

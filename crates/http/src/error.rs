@@ -101,7 +101,7 @@ impl TransportError {
         Self::new(ErrorKind::LocalAddress, HttpsError::Invalid(LocalAddress.to_string()))
     }
 
-    /// The cause.
+    /// Returns the class of the failure, by which a caller can decide what to do.
     pub fn kind(&self) -> ErrorKind {
         self.kind
     }
@@ -111,7 +111,7 @@ impl TransportError {
         self.is_unsent
     }
 
-    /// Attributes a failure to connect to the proxy, which is the only peer that the client resolves and dials.
+    /// Blames a failure to connect on the proxy. With a proxy, the client resolves and dials no other peer.
     pub(crate) fn through_proxy(self) -> Self {
         match self.kind {
             ErrorKind::Dns | ErrorKind::ConnectionRefused | ErrorKind::Connection if self.is_unsent => {
@@ -185,6 +185,7 @@ fn classify(error: &reqwest::Error) -> ErrorKind {
             _ => None,
         }
     };
+
     if error.is_builder() {
         ErrorKind::InvalidRequest
     } else if error.is_dns() {
@@ -204,8 +205,9 @@ fn causes(error: &reqwest::Error) -> impl Iterator<Item = &(dyn Error + 'static)
     })
 }
 
-/// The alert behind an I/O error of which the HTTP/2 library kept only the message. Under TLS 1.3, that is how a
-/// rejected client certificate arrives. rustls renders the candidates, so its wording does not matter.
+/// Recovers the TLS alert from an I/O error of which the HTTP/2 library kept only the message. Under TLS 1.3, that
+/// is how a rejected client certificate arrives. The message is compared with rustls's own rendering of every
+/// alert, so a change of its wording does no harm.
 fn flattened_alert(error: &io::Error) -> Option<rustls::Error> {
     let message = error.to_string();
     let mut alerts = (0..=u8::MAX).map(|code| rustls::Error::AlertReceived(code.into()));

@@ -54,8 +54,8 @@ pub const DEADLINE: Duration = Duration::from_secs(30);
 /// Sends single requests.
 #[async_trait]
 pub trait Transport: Send + Sync {
-    /// Like [`Transport::exchange`], whose default calls it. A transport that overrides that method converts its
-    /// result here.
+    /// Sends `request` like [`Transport::exchange`], but returns an error without a kind. The default `exchange`
+    /// calls this method. A transport that overrides `exchange` implements this method by converting that result.
     #[deprecated(note = "call `Transport::exchange`, whose error has a kind")]
     async fn round_trip(&self, request: Request<Vec<u8>>) -> Result<Answer, HttpsError>;
 
@@ -161,12 +161,12 @@ impl HttpsError {
     }
 }
 
-/// A response.
+/// An HTTP response whose body has been read completely.
 pub struct Answer {
     /// HTTP status code.
     pub status: u16,
-    /// Headers.
+    /// The response headers. With [`Options::grpc`], they include the trailers.
     pub headers: HeaderMap,
-    /// Body.
+    /// The response body, which is wiped when it is dropped.
     pub body: SecretBytes,
 }

@@ -1,4 +1,4 @@
-//! How long a connection that only carries requests gets new ones.
+//! Decides when a pooled connection stops getting new requests.
 //!
 //! A busy connection never becomes idle, so it would stay with its server after a DNS name or a load balancer has
 //! moved to another one. Requests that are under way finish on the old connection.
@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-/// A server that has moved is reached after this time, at the price of two handshakes a minute.
+/// A connection is replaced at this age. A moved server is then reached, at the price of two handshakes a minute.
 const MAX_AGE: Duration = Duration::from_secs(30);
 
 /// Says when a connection is replaced: at the age of 30 seconds, or after a failure. Clones share their state.
@@ -19,12 +19,13 @@ pub struct Lifetime {
 }
 
 impl Lifetime {
-    /// That of a connection which opens at the monotonic time `now`.
+    /// Starts the lifetime of a connection that opens at the monotonic time `now`.
     pub fn starting(now: Duration) -> Self {
         Self { start: now, has_failed: Arc::default() }
     }
 
-    /// Reports a server error or a broken exchange. A load balancer sends the next connection to a healthy server.
+    /// Retires the connection after a server error or a broken exchange, so that a load balancer can send the next
+    /// connection to a healthy server.
     pub fn end(&self) {
         self.has_failed.store(true, Ordering::Relaxed);
     }

@@ -1,4 +1,5 @@
-//! Keeps an untrusted author away from the addresses that trust this process for where it runs.
+//! Prevents server-side request forgery: a URL from an untrusted manifest must not reach services that trust this
+//! process because of where it runs.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -24,10 +25,11 @@ const METADATA: [IpAddr; 6] = [
 #[error("the host is a loopback, unspecified, link-local or metadata address")]
 pub(crate) struct LocalAddress;
 
-/// The same network without loopback, unspecified, link-local and metadata addresses.
+/// Wraps `network` so that it cannot reach loopback, unspecified, link-local and metadata addresses.
 ///
-/// A request to one fails with [`crate::ErrorKind::LocalAddress`], and [`Network::addresses`] with
-/// [`io::ErrorKind::PermissionDenied`]. A proxy may itself be local, and answers for the names that it resolves.
+/// A request to such an address fails with [`crate::ErrorKind::LocalAddress`], and [`Network::addresses`] with
+/// [`io::ErrorKind::PermissionDenied`]. A proxy may itself be local, and is responsible for the names that it
+/// resolves.
 pub fn remote_only(network: Arc<dyn Network>) -> Arc<dyn Network> {
     Arc::new(RemoteOnly(network))
 }
@@ -51,8 +53,8 @@ pub(crate) fn without_local(mut addresses: Vec<SocketAddr>) -> Result<Vec<Socket
     if addresses.is_empty() { Err(LocalAddress) } else { Ok(addresses) }
 }
 
-/// Whether the host is written as a local address. No resolver sees such a host.
-pub(crate) fn names_local(url: &Url) -> bool {
+/// Whether the URL's host is a local IP address. Such a host bypasses the resolver, which filters all others.
+pub(crate) fn has_local_host(url: &Url) -> bool {
     url.host_str().unwrap_or_default().trim_matches(['[', ']']).parse().is_ok_and(is_local)
 }
 
@@ -72,7 +74,7 @@ mod tests {
 
     #[test]
     fn every_spelling_of_a_local_address_is_recognized() {
-        let is_rejected = |host| names_local(&crate::request_url(&format!("http://{host}/")).unwrap());
+        let is_rejected = |host| has_local_host(&crate::request_url(&format!("http://{host}/")).unwrap());
         for host in
             ["127.9.9.9", "127.1", "2130706433", "0x7f.1", "0.0.0.0", "[::]", "[::1]", "[::ffff:127.0.0.1]"]
         {

@@ -11,14 +11,15 @@ use reqwest::{Client, ClientBuilder, Url};
 
 use crate::Lifetime;
 
-/// A new client takes over only connections of up to this age. A requested refresh logs in with a new client, and so
-/// reaches the current server, while many logins at once still share their connections.
+/// A new client reuses only connections of up to this age. A refresh that a user requests logs in with a new
+/// client, and so reaches the current server, while many logins at once still share their connections.
 const INHERITED_AGE: Duration = Duration::from_secs(1);
 
 /// The connections that have the same TLS and proxy settings.
 pub(crate) struct Pool {
     builder: Box<dyn Fn(&Url) -> ClientBuilder + Send + Sync>,
-    /// The steps of an NTLM handshake need the same connection, however long they take.
+    /// Whether connections outlive the maximum age. The steps of an NTLM handshake need the same connection,
+    /// however long they take.
     ignores_age: bool,
     by_origin: Mutex<HashMap<String, Connections>>,
 }
@@ -38,7 +39,8 @@ impl Pool {
         Self { builder: Box::new(builder), ignores_age, by_origin: Mutex::default() }
     }
 
-    /// The connections for a request to `url`. The times are monotonic.
+    /// Returns the connections for a request to `url`, and replaces them first if they have failed or are too old.
+    /// Both times are monotonic.
     pub(crate) fn connections(
         &self,
         url: &Url,

@@ -70,7 +70,7 @@ fn parse_proxy(setting: &str, value: &str) -> Result<Url, HttpsError> {
     url.filter(|url| url.has_host() && url.as_str().parse::<http::Uri>().is_ok()).ok_or_else(invalid)
 }
 
-/// Hosts that are reached directly.
+/// An entry of `NO_PROXY`: hosts that are reached directly. An entry without a port matches every port.
 #[derive(Clone)]
 enum Exception {
     All,
@@ -89,9 +89,11 @@ impl Exception {
         if let Ok(range) = entry.parse() {
             return Some(Self::Range(range));
         }
+
         let (host, port) = match entry.rsplit_once(':') {
             Some((host, port)) if host.ends_with(']') || !host.contains(':') => {
-                (host.trim_matches(['[', ']']), if port.is_empty() { None } else { Some(port.parse().ok()?) })
+                let port = if port.is_empty() { None } else { Some(port.parse().ok()?) };
+                (host.trim_matches(['[', ']']), port)
             }
             _ => (entry, None),
         };
@@ -103,14 +105,14 @@ impl Exception {
     }
 
     fn matches(&self, host: &str, port: Option<u16>) -> bool {
-        let on = |wanted: &Option<u16>| wanted.is_none() || *wanted == port;
+        let port_matches = |wanted: &Option<u16>| wanted.is_none() || *wanted == port;
         match (self, host.parse::<IpAddr>().ok().map(|address| address.to_canonical())) {
             (Self::All, _) => true,
             (Self::Loopback, address) => address.map_or(host == "localhost", |address| address.is_loopback()),
             (Self::Range(range), Some(address)) => range.contains(&address),
-            (Self::Address(wanted, port), Some(address)) => *wanted == address && on(port),
+            (Self::Address(wanted, port), Some(address)) => *wanted == address && port_matches(port),
             (Self::Domain(domain, port), None) => host.strip_suffix(domain).is_some_and(|rest| {
-                on(port) && (domain.starts_with('.') || rest.is_empty() || rest.ends_with('.'))
+                port_matches(port) && (domain.starts_with('.') || rest.is_empty() || rest.ends_with('.'))
             }),
             _ => false,
         }

@@ -27,12 +27,12 @@ impl NameResolver for SystemResolver {
 
 /// Gives reqwest the addresses that it dials, so that a name cannot change between a check and the connection.
 #[derive(Clone)]
-pub(crate) struct ForReqwest {
+pub(crate) struct ReqwestResolver {
     pub(crate) resolver: Arc<dyn NameResolver>,
     pub(crate) remote_only: bool,
 }
 
-impl Resolve for ForReqwest {
+impl Resolve for ReqwestResolver {
     fn resolve(&self, name: Name) -> Resolving {
         let Self { resolver, remote_only } = self.clone();
         Box::pin(async move {

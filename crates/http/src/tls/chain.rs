@@ -78,6 +78,7 @@ impl Bundle {
         if let Some(root) = self.0.iter().find(|root| root.der.as_ref() == leaf) {
             return root.verify_itself(usage, now);
         }
+
         let current = self.0.iter().filter(|root| root.validity.contains(&now));
         let anchors: Vec<_> = current.filter_map(|root| root.anchor.clone()).collect();
         let leaf = Leaf::new(leaf)?;
@@ -85,6 +86,7 @@ impl Bundle {
             webpki::ALL_VERIFICATION_ALGS.iter().map(|&inner| OverOriginal { inner, leaf: &leaf }).collect();
         let algorithms: Vec<_> =
             algorithms.iter().map(|one| one as &dyn SignatureVerificationAlgorithm).collect();
+
         let usage = if usage == Usage::Server { KeyUsage::server_auth() } else { KeyUsage::client_auth() };
         EndEntityCert::try_from(&leaf.der)?.verify_for_usage(
             &algorithms,
@@ -100,6 +102,7 @@ impl Bundle {
 }
 
 impl Root {
+    /// Checks the validity period and key usage of a peer's certificate that is itself in the bundle.
     fn verify_itself(&self, usage: Usage, time: UnixTime) -> Result<(), Error> {
         let (not_before, not_after) = self.validity.clone().into_inner();
         if time < not_before {
@@ -108,6 +111,7 @@ impl Root {
         if not_after < time {
             return Err(Error::CertExpired { time, not_after });
         }
+
         let certificate = parse(&self.der)?;
         let allowed = certificate.extended_key_usage().map_err(|_| Error::BadDer)?.is_none_or(|usages| {
             let usages = usages.value;

@@ -44,11 +44,13 @@ pub fn key_pair(chain: &[u8], key: &[u8]) -> Result<CertifiedKey, HttpsError> {
     let chain: Vec<_> = CertificateDer::pem_slice_iter(chain).collect::<Result<_, _>>().unwrap_or_default();
     let leaf = chain.first().and_then(|leaf| chain::parse(leaf).ok());
     let leaf = leaf.ok_or_else(|| HttpsError::invalid("the certificate is not valid PEM"))?;
+
     let key =
         PrivateKeyDer::from_pem_slice(key).map_err(|_| HttpsError::invalid("the key is not valid PEM"))?;
     let key = PROVIDER.key_provider.load_private_key(key).map_err(|_| {
         HttpsError::invalid("the key is not an RSA (2048 bits or more), ECDSA or Ed25519 key")
     })?;
+
     if key.public_key().is_some_and(|public| public.as_ref() != leaf.public_key().raw) {
         return Err(HttpsError::invalid("the key does not match the certificate"));
     }

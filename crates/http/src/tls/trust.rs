@@ -10,7 +10,8 @@ use rustls::{CertificateError, DigitallySignedStruct, Error, OtherError, Signatu
 use super::{Bundle, PROVIDER, Usage, handshake};
 use crate::HttpsError;
 
-/// Loaded on first use, so that plain HTTP and private CAs work on a machine without any.
+/// The system's root certificates. They are loaded on first use, so that plain HTTP and private CAs work on a
+/// machine without any.
 static SYSTEM: LazyLock<Bundle> =
     LazyLock::new(|| Bundle::from_der(rustls_native_certs::load_native_certs().certs));
 
@@ -73,6 +74,7 @@ impl ServerCertVerifier for Trust {
         if self.insecure {
             return Ok(ServerCertVerified::assertion());
         }
+
         let verify = |bundle: &Bundle| bundle.verify(leaf, intermediates, Usage::Server, now);
         let mut result = self.bundle.as_ref().map_or(Err(webpki::Error::UnknownIssuer), verify);
         if result.is_err() && self.system_roots {
@@ -86,6 +88,7 @@ impl ServerCertVerifier for Trust {
             }
             other => CertificateError::Other(OtherError(Arc::new(other))),
         })?;
+
         if self.checks_name {
             let name = self.server_name.as_ref().unwrap_or(host);
             rustls::client::verify_server_name(

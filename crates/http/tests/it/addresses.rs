@@ -14,7 +14,8 @@ use super::*;
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// Each server accepts or refuses after so many seconds. Returns whose result counts, and when.
+/// Dials servers that are given as (delay in seconds, whether it accepts). Returns the index of the server whose
+/// connection or error is the result, and the seconds that have passed.
 fn dial(servers: &[(u32, bool)]) -> (Result<u16, String>, u64) {
     let clock = &SimClock::new(Timestamp::UNIX_EPOCH);
     let addresses =

@@ -12,7 +12,8 @@ use rustls::pki_types::UnixTime;
 
 type Issued = CertifiedIssuer<'static, KeyPair>;
 
-/// Marked as a CA unless `change` says otherwise, like the result of `openssl req -x509`.
+/// Issues a certificate. Like the result of `openssl req -x509`, it is marked as a CA unless `change` says
+/// otherwise.
 fn issue(name: &str, issuer: Option<&Issued>, change: fn(&mut CertificateParams)) -> Issued {
     let mut parameters = CertificateParams::new([name.to_owned()]).expect("a name");
     parameters.distinguished_name.push(DnType::CommonName, name);
@@ -37,6 +38,7 @@ fn servers_are_trusted_as_in_go() {
     let client =
         issue("vault", None, |it| it.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth]);
     let below = |issuer| issue("vault", Some(issuer), |_| {});
+
     for (case, bundle, server, expected) in [
         ("self-signed", &own, &own, "Ok"),
         ("a chain", &ca, &leaf, "Ok"),
@@ -82,12 +84,15 @@ fn a_version_1_certificate_is_verified_in_full() {
     let read = |name| std::fs::read(pki.path(name)).unwrap();
     assert!(key_pair(&read("ann.crt"), &read("admin.key")).is_err());
     assert!(key_pair(b"junk", b"junk").is_err());
+
     let leaf = key_pair(&read("ann.crt"), &read("ann.key")).unwrap().cert.remove(0);
     assert_eq!(webpki::EndEntityCert::try_from(&leaf).err(), Some(webpki::Error::UnsupportedCertVersion));
+
     let bundle = Bundle::from_pem(&read("ca.crt")).unwrap();
     let verify = |der: &[u8], time| bundle.verify(der, &[], Usage::Client, time);
     assert_eq!(verify(&leaf, UnixTime::now()), Ok(()));
     assert!(verify(&leaf, UnixTime::since_unix_epoch(Duration::ZERO)).is_err());
+
     for index in 0..leaf.len() {
         let mut changed = leaf.to_vec();
         changed[index] ^= 1;

@@ -24,7 +24,9 @@ async fn a_busy_connection_is_replaced_every_30_seconds_except_in_an_ntlm_handsh
 
         let mut opened = Vec::new();
         for second in 0..=60 {
-            opened.extend(connects(&client, &server).await.then_some(second));
+            if connects(&client, &server).await {
+                opened.push(second);
+            }
             clock.advance(Duration::from_secs(1));
         }
         assert_eq!(opened, expected);

@@ -47,6 +47,7 @@ fn serve_tls(name: &str, protocol: &str, change: fn(&mut CertificateParams)) -> 
     change(&mut parameters);
     let key = KeyPair::generate().expect("a key");
     let certificate = parameters.self_signed(&key).expect("a certificate");
+
     let mut config =
         ServerConfig::builder_with_provider(rustls::crypto::aws_lc_rs::default_provider().into())
             .with_safe_default_protocol_versions()
@@ -59,8 +60,10 @@ fn serve_tls(name: &str, protocol: &str, change: fn(&mut CertificateParams)) -> 
             .expect("a key pair");
     config.alpn_protocols = vec![protocol.into()];
     let mut connection = ServerConnection::new(config.into()).expect("a connection");
+
     let address = serve(move |stream| {
-        let (mut received, mut byte) = (Vec::new(), [0]);
+        let mut received = Vec::new();
+        let mut byte = [0];
         while !received.ends_with(BODY) {
             rustls::Stream::new(&mut connection, stream).read_exact(&mut byte)?;
             received.extend(byte);

@@ -61,12 +61,14 @@ async fn https_is_tunnelled_and_only_the_proxy_sees_its_password() {
     let proxies = Proxies::fixed(&format!("http://ann:p%40ss@{}", listener.local_addr().unwrap())).unwrap();
     let (sender, mut received) = tokio::sync::oneshot::channel();
     tokio::spawn(async move {
-        let (mut stream, mut head) = (BufReader::new(listener.accept().await.unwrap().0), String::new());
+        let mut stream = BufReader::new(listener.accept().await.unwrap().0);
+        let mut head = String::new();
         while 2 < stream.read_line(&mut head).await.unwrap() {}
         sender.send(head).unwrap();
         stream.write_all(b"HTTP/1.1 200 OK\r\n\r\n").await.unwrap();
         tokio::io::copy_bidirectional(&mut stream, &mut TcpStream::connect(target).await.unwrap()).await
     });
+
     let tls = Tls { authority: Some(server.ca_pem().into()), identity: None };
     assert_eq!(client(proxies, tls.into()).send(get(server.url())).await.unwrap().body.expose(), b"value");
     let head = received.try_recv().unwrap();

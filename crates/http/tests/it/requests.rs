@@ -22,10 +22,12 @@ async fn a_body_may_reach_the_limit_but_not_exceed_it() {
 #[tokio::test]
 async fn a_gate_sees_the_announced_size_and_can_reject_the_body() {
     let server = MockServer::http(always(Response::new(200, vec![0; 1_000_000])));
-    for (room, expected) in [(1_000_000, Ok(1_000_000)), (999_999, Err(HttpsError::TooLarge))] {
+    for (limit, expected) in [(1_000_000, Ok(1_000_000)), (999_999, Err(HttpsError::TooLarge))] {
         let (sender, sizes) = std::sync::mpsc::channel();
         let mut request = get(server.url());
-        request.extensions_mut().insert(BodyGate::new(move |size| sender.send(size).is_ok() && size <= room));
+        request
+            .extensions_mut()
+            .insert(BodyGate::new(move |size| sender.send(size).is_ok() && size <= limit));
         assert_eq!(direct().send(request).await.map(|response| response.body.len()), expected);
         assert_eq!(sizes.recv(), Ok(1_000_000));
     }

@@ -1,4 +1,4 @@
-//! The Policy of audit.k8s.io/v1: which requests the audit log is told of, and at which stages.
+//! The Policy of audit.k8s.io/v1: which requests the audit log records, and at which stages.
 
 use coffer_types::meta::Meta as _;
 use coffer_types::validation::field::{FieldError, FieldErrors, Path};
@@ -10,21 +10,21 @@ use crate::strict::{At, Strict};
 const LEVELS: [&str; 4] = ["None", "Metadata", "Request", "RequestResponse"];
 const STAGES: [&str; 4] = ["RequestReceived", "ResponseStarted", "ResponseComplete", "Panic"];
 
-/// How far a request has come.
+/// A point in the handling of a request at which an audit event can be logged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Stage {
-    /// Its user is known.
+    /// The request has been authenticated, and is about to be handled.
     RequestReceived,
-    /// The head of a long answer is sent.
+    /// The headers of a long-running response, such as a watch, have been sent.
     ResponseStarted,
-    /// It is over.
+    /// The response has been sent completely.
     ResponseComplete,
-    /// Its handler has panicked.
+    /// The request's handler has panicked.
     Panic,
 }
 
 impl Stage {
-    /// As policies and events have it.
+    /// Returns the stage's name, as audit policies and events spell it.
     pub fn as_str(self) -> &'static str {
         STAGES[self as usize]
     }
@@ -35,39 +35,39 @@ impl Stage {
 pub struct Stages([bool; STAGES.len()]);
 
 impl Stages {
-    /// Whether `stage` is one of them.
+    /// Whether the request is logged at `stage`.
     pub fn contains(self, stage: Stage) -> bool {
         self.0[stage as usize]
     }
 }
 
-/// What rules look at.
+/// The attributes of a request that audit rules match.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Request<'a> {
     /// Name of the user.
     pub user: &'a str,
     /// Groups of the user.
     pub groups: &'a [String],
-    /// `get`, `list`, …
+    /// The API verb, such as `get` or `list`.
     pub verb: &'a str,
-    /// The path, of a request that is about no resource.
+    /// The URL path of a non-resource request. `None` for a request to a resource.
     pub path: Option<&'a str>,
     /// API group.
     pub group: &'a str,
-    /// Plural.
+    /// The resource's plural name.
     pub resource: &'a str,
-    /// Subresource, or "".
+    /// The subresource, or "" if there is none.
     pub subresource: &'a str,
-    /// Namespace, or "".
+    /// The namespace, or "" if the request has none.
     pub namespace: &'a str,
-    /// Name, or "".
+    /// The object's name, or "" if the request has none.
     pub name: &'a str,
 }
 
-/// A policy that keeps the rules.
+/// A validated audit policy.
 #[derive(Debug, Default)]
 pub struct Policy {
-    omitted: Vec<String>,
+    omitted_stages: Vec<String>,
     rules: Vec<Rule>,
 }
 
@@ -80,7 +80,7 @@ struct Rule {
     resources: Vec<Resources>,
     namespaces: Vec<String>,
     paths: Vec<String>,
-    omitted: Vec<String>,
+    omitted_stages: Vec<String>,
 }
 
 #[derive(Debug, Default)]
@@ -91,11 +91,11 @@ struct Resources {
 }
 
 impl Policy {
-    /// Reads YAML or JSON.
+    /// Parses and validates a policy in YAML or JSON.
     ///
     /// # Errors
-    /// Upstream's texts. An unknown field is one too, where upstream only warns: a rule of level `None` whose
-    /// one condition is misspelt would switch the log off.
+    /// When the policy is invalid, with upstream's messages. An unknown field is an error too, although upstream
+    /// only warns: a rule of level `None` whose only condition is misspelt would switch the log off.
     pub fn parse(text: &[u8]) -> Result<Self, String> {
         Self::decode(text).map_err(|rejected| rejected.to_string())
     }
@@ -106,18 +106,24 @@ impl Policy {
         if (tree.object.api_version(), tree.object.kind()) != ("audit.k8s.io/v1", "Policy") {
             return Err(undecodable("apiVersion must be audit.k8s.io/v1, and kind Policy".to_owned()));
         }
-        let (mut policy, mut strict, root) = (Self::default(), Strict::default(), At::root());
+
+        let mut policy = Self::default();
+        let mut strict = Strict::default();
+        let root = At::root();
         for (name, value) in strict.object(&tree.object, &root, "v1.Policy") {
             let at = root.field("Policy", name);
             match name {
                 "apiVersion" | "kind" | "metadata" | "omitManagedFields" => {}
-                "omitStages" => policy.omitted = each(&mut strict, value, &at, "[]v1.Stage", Strict::text),
-                "rules" => policy.rules = each(&mut strict, value, &at, "[]v1.PolicyRule", Rule::read),
+                "omitStages" => {
+                    policy.omitted_stages = read_list(&mut strict, value, &at, "[]v1.Stage", Strict::text)
+                }
+                "rules" => policy.rules = read_list(&mut strict, value, &at, "[]v1.PolicyRule", Rule::read),
                 _ => strict.unknown(&root, name),
             }
         }
         strict.finish(tree.strict_errors).map_err(undecodable)?;
-        let mut errors = check_stages(&policy.omitted, &Path::new("omitStages"));
+
+        let mut errors = check_stages(&policy.omitted_stages, &Path::new("omitStages"));
         for (index, rule) in policy.rules.iter().enumerate() {
             rule.check(&Path::new("rules").index(index), &mut errors);
         }
@@ -128,10 +134,13 @@ impl Policy {
         Ok(policy)
     }
 
-    /// When a request is logged, if at all. The first rule that matches decides.
+    /// Returns the stages at which `request` is logged, or `None` if it is not logged. The first matching rule
+    /// decides.
     pub fn stages(&self, request: &Request<'_>) -> Option<Stages> {
         let rule = self.rules.iter().find(|rule| rule.matches(request))?;
-        let logged = |stage: &str| self.omitted.iter().chain(&rule.omitted).all(|omitted| omitted != stage);
+        let logged = |stage: &str| {
+            self.omitted_stages.iter().chain(&rule.omitted_stages).all(|omitted| omitted != stage)
+        };
         (rule.level != "None").then(|| Stages(STAGES.map(logged)))
     }
 
@@ -146,17 +155,17 @@ impl Rule {
         let mut rule = Self::default();
         for (name, value) in strict.object(value, at, "v1.PolicyRule") {
             let here = at.field("PolicyRule", name);
-            let mut texts = || each(strict, value, &here, "[]string", Strict::text);
+            let mut strings = || read_list(strict, value, &here, "[]string", Strict::text);
             match name {
-                "users" => rule.users = texts(),
-                "userGroups" => rule.groups = texts(),
-                "verbs" => rule.verbs = texts(),
-                "namespaces" => rule.namespaces = texts(),
-                "nonResourceURLs" => rule.paths = texts(),
-                "omitStages" => rule.omitted = texts(),
+                "users" => rule.users = strings(),
+                "userGroups" => rule.groups = strings(),
+                "verbs" => rule.verbs = strings(),
+                "namespaces" => rule.namespaces = strings(),
+                "nonResourceURLs" => rule.paths = strings(),
+                "omitStages" => rule.omitted_stages = strings(),
                 "level" => rule.level = strict.text(value, &here),
                 "resources" => {
-                    rule.resources = each(strict, value, &here, "[]v1.GroupResources", Resources::read)
+                    rule.resources = read_list(strict, value, &here, "[]v1.GroupResources", Resources::read)
                 }
                 "omitManagedFields" => {}
                 _ => strict.unknown(at, name),
@@ -171,23 +180,25 @@ impl Rule {
             level if LEVELS.contains(&level) => {}
             level => errors.push(FieldError::not_supported(&path.child("level"), level, &LEVELS)),
         }
+
         let urls = path.child("nonResourceURLs");
         for (index, url) in self.paths.iter().enumerate().filter(|(_, url)| *url != "*") {
-            let mut refuse = |detail| errors.push(FieldError::invalid(&urls.index(index), url, detail));
+            let mut reject = |detail| errors.push(FieldError::invalid(&urls.index(index), url, detail));
             if !url.starts_with('/') {
-                refuse("non-resource URL rules must begin with a '/' character");
+                reject("non-resource URL rules must begin with a '/' character");
             }
             if url.strip_suffix('*').unwrap_or(url).contains('*') {
-                refuse("non-resource URL wildcards '*' must be the final character of the rule");
+                reject("non-resource URL wildcards '*' must be the final character of the rule");
             }
         }
+
         for resources in &self.resources {
             resources.check(&path.child("resources"), errors);
         }
-        errors.extend(check_stages(&self.omitted, &path.child("omitStages")));
+        errors.extend(check_stages(&self.omitted_stages, &path.child("omitStages")));
         if !self.paths.is_empty() && self.is_about_resources() {
             let detail = "rules cannot apply to both regular resources and non-resource URLs";
-            errors.push(FieldError::invalid(&urls, &shown(&self.paths), detail));
+            errors.push(FieldError::invalid(&urls, &string_array(&self.paths), detail));
         }
     }
 
@@ -196,7 +207,7 @@ impl Rule {
     }
 
     fn matches(&self, request: &Request<'_>) -> bool {
-        let by_place = match request.path {
+        let target_matches = match request.path {
             Some(path) => {
                 let covers =
                     |url: &String| url.strip_suffix('*').map_or(url == path, |start| path.starts_with(start));
@@ -208,7 +219,7 @@ impl Rule {
                     && allows(&self.resources, |resources| resources.matches(request))
             }
         };
-        by_place
+        target_matches
             && allows(&self.users, |user| user == request.user)
             && allows(&self.groups, |group| request.groups.contains(group))
             && allows(&self.verbs, |verb| verb == request.verb)
@@ -222,8 +233,8 @@ impl Resources {
             let here = at.field("GroupResources", name);
             match name {
                 "group" => read.group = strict.text(value, &here),
-                "resources" => read.resources = each(strict, value, &here, "[]string", Strict::text),
-                "resourceNames" => read.names = each(strict, value, &here, "[]string", Strict::text),
+                "resources" => read.resources = read_list(strict, value, &here, "[]string", Strict::text),
+                "resourceNames" => read.names = read_list(strict, value, &here, "[]string", Strict::text),
                 _ => strict.unknown(at, name),
             }
         }
@@ -231,23 +242,27 @@ impl Resources {
     }
 
     fn check(&self, path: &Path, errors: &mut FieldErrors) {
-        let faults = names::is_dns1123_subdomain(&self.group);
-        if !matches!(self.group.as_str(), "" | "*") && !faults.is_empty() {
-            errors.push(FieldError::invalid(&path.child("group"), &self.group, faults.join(",")));
+        let violations = names::is_dns1123_subdomain(&self.group);
+        if !matches!(self.group.as_str(), "" | "*") && !violations.is_empty() {
+            errors.push(FieldError::invalid(&path.child("group"), &self.group, violations.join(",")));
         }
         if !self.names.is_empty() && self.resources.is_empty() {
             let detail = "using resourceNames requires at least one resource";
-            errors.push(FieldError::invalid(&path.child("resourceNames"), &shown(&self.names), detail));
+            errors.push(FieldError::invalid(
+                &path.child("resourceNames"),
+                &string_array(&self.names),
+                detail,
+            ));
         }
     }
 
     fn matches(&self, request: &Request<'_>) -> bool {
         let Request { resource, subresource, .. } = *request;
-        let covers = |text: &String| match text.split_once('/') {
-            None => text == "*" || (text == resource && subresource.is_empty()),
-            Some((whole, "*")) => whole == resource,
-            Some((whole, part)) => {
-                (whole == "*" || whole == resource) && !part.is_empty() && part == subresource
+        let covers = |pattern: &String| match pattern.split_once('/') {
+            None => pattern == "*" || (pattern == resource && subresource.is_empty()),
+            Some((parent, "*")) => parent == resource,
+            Some((parent, child)) => {
+                (parent == "*" || parent == resource) && !child.is_empty() && child == subresource
             }
         };
         (self.group == "*" || self.group == request.group)
@@ -256,12 +271,12 @@ impl Resources {
     }
 }
 
-/// An empty list stands for everything.
+/// Whether a rule's `list` has an entry that `fits`. An empty list matches everything.
 fn allows<T>(list: &[T], fits: impl FnMut(&T) -> bool) -> bool {
     list.is_empty() || list.iter().any(fits)
 }
 
-fn each<T>(
+fn read_list<T>(
     strict: &mut Strict,
     list: &Value,
     at: &At,
@@ -278,8 +293,8 @@ fn check_stages(stages: &[String], path: &Path) -> FieldErrors {
     wrong.map(|(index, stage)| FieldError::invalid(&path.index(index), stage, &detail)).collect()
 }
 
-fn shown(texts: &[String]) -> Value {
-    Value::Array(texts.iter().map(|text| text.as_str().into()).collect())
+fn string_array(strings: &[String]) -> Value {
+    Value::Array(strings.iter().map(|text| text.as_str().into()).collect())
 }
 
 #[cfg(test)]
@@ -290,20 +305,25 @@ mod tests {
         Policy::parse(format!("apiVersion: audit.k8s.io/v1\nkind: Policy\n{rest}").as_bytes())
     }
 
-    /// After upstream's TestChecker.
+    /// Based on upstream's TestChecker. Each rule is listed with the names of the requests that it matches.
     #[test]
     fn a_rule_matches_as_upstream() {
         let groups = ["humans".to_owned()];
-        let asks = Request { user: "u", groups: &groups, verb: "get", ..Request::default() };
-        let pod = Request { resource: "pods", namespace: "default", name: "a", ..asks };
+        let request = Request { user: "u", groups: &groups, verb: "get", ..Request::default() };
+        let pod = Request { resource: "pods", namespace: "default", name: "a", ..request };
         let requests = [
             ("pod", pod),
             ("log", Request { subresource: "log", ..pod }),
             (
                 "role",
-                Request { group: "rbac.authorization.k8s.io", resource: "clusterroles", name: "b", ..asks },
+                Request {
+                    group: "rbac.authorization.k8s.io",
+                    resource: "clusterroles",
+                    name: "b",
+                    ..request
+                },
             ),
-            ("path", Request { path: Some("/logs/a"), ..asks }),
+            ("path", Request { path: Some("/logs/a"), ..request }),
         ];
         for (rule, expected) in [
             ("users: [u], userGroups: [humans], verbs: [get]", "pod log role path"),
@@ -335,9 +355,9 @@ mod tests {
         assert!(policy.asks_for_bodies());
     }
 
-    /// After upstream's TestValidatePolicy.
+    /// Based on upstream's TestValidatePolicy.
     #[test]
-    fn a_wrong_policy_is_refused_with_its_field() {
+    fn an_invalid_policy_is_rejected_with_its_field() {
         for (rules, expected) in [
             ("", "loaded illegal policy with 0 rules"),
             ("{}", "rules[0].level: Required value"),

@@ -64,7 +64,7 @@ pub(crate) enum Shape {
     /// An embedded document, which has a schema of its own.
     Any,
     List(&'static Shape),
-    /// The Go name appears in type errors.
+    /// A struct, with its fields and the Go name that type errors show.
     Struct(&'static str, Fields),
 }
 
@@ -94,14 +94,17 @@ impl Schema {
                 self.api_versions.join(" or ")
             )));
         }
-        let mut walk = Walk { strict: Strict::default(), package: split_api_version(api_version).1 };
+
+        let mut checker =
+            TypeChecker { strict: Strict::default(), package: split_api_version(api_version).1 };
         for (name, value) in document.object.as_object().into_iter().flatten() {
             if name != "apiVersion" && name != "kind" {
-                walk.field(self.kind, self.fields, name, value, &At::root());
+                checker.field(self.kind, self.fields, name, value, &At::root());
             }
         }
+
         let duplicates = std::mem::take(&mut document.strict_errors);
-        walk.strict.finish(duplicates).map_err(Rejected::Decode)?;
+        checker.strict.finish(duplicates).map_err(Rejected::Decode)?;
         Ok(document.object)
     }
 }
@@ -129,23 +132,24 @@ pub(crate) fn type_meta(tree: &Value) -> Result<(&str, &str), Rejected> {
     }
 }
 
-/// Returns a checked list of strings.
+/// Returns the list of strings `key` from a document that has passed [`Schema::check`].
 pub(crate) fn strings(parent: &Value, key: &str) -> Vec<String> {
     parent.items_at(&[key]).iter().map(|item| item.as_str().unwrap_or_default().to_owned()).collect()
 }
 
-/// Returns a checked duration in nanoseconds, if it is set.
+/// Returns the duration `key` in nanoseconds, if it is set, from a document that has passed [`Schema::check`].
 pub(crate) fn duration(parent: &Value, key: &str) -> Option<i64> {
     duration::parse(parent.get(key)?.as_str()?).ok()
 }
 
-struct Walk<'a> {
+/// Compares a document with the shapes of its schema.
+struct TypeChecker<'a> {
     strict: Strict,
     /// The Go package in type errors, which is the API version.
     package: &'a str,
 }
 
-impl Walk<'_> {
+impl TypeChecker<'_> {
     fn field(&mut self, structure: &'static str, fields: Fields, name: &str, value: &Value, at: &At) {
         match fields.iter().find(|(known, _)| *known == name) {
             Some((_, shape)) => self.value(*shape, value, &at.field(structure, name)),

@@ -46,12 +46,16 @@ pub fn uses_proxy(bytes: &[u8], stat: Stat<'_>) -> Result<bool, Rejected> {
 
 /// Returns each error with the path of its field in the file.
 pub(crate) fn validate(tree: &Value, stat: Stat<'_>) -> Vec<(String, FieldError)> {
-    let (mut errors, mut name_errors, mut seen) = (Vec::new(), Vec::new(), BTreeSet::new());
+    let mut errors = Vec::new();
+    let mut name_errors = Vec::new();
+    let mut seen = BTreeSet::new();
+
     for (index, selection) in tree.items_at(&["egressSelections"]).iter().enumerate() {
         let at = format!("egressSelections[{index}]");
         for error in connection(selection.get("connection").unwrap_or(&Value::Null), stat) {
             errors.push((format!("{at}.connection.{}", source_path(&error.field[ROOT.len() + 1..])), error));
         }
+
         let name = match selection.str_at(&["name"]) {
             "master" => "controlplane".to_owned(),
             name => name.to_lowercase(),
@@ -64,10 +68,13 @@ pub(crate) fn validate(tree: &Value, stat: Stat<'_>) -> Vec<(String, FieldError)
                 .push((format!("{at}.name"), FieldError::not_supported(&Path::new(ROOT), &name, &NAMES)));
         }
     }
+
+    // Upstream validates all connections before any name.
     errors.append(&mut name_errors);
     errors
 }
 
+/// Converts a field's path in upstream's errors, below [`ROOT`], to its path in the file, below `connection`.
 fn source_path(field: &str) -> String {
     match field {
         "protocol" => "proxyProtocol".to_owned(),

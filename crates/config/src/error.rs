@@ -1,38 +1,38 @@
-//! Why a configuration was refused.
+//! The error of loading an encryption configuration.
 
 use std::fmt;
 
 use coffer_types::validation::field::{FieldError, FieldErrors, aggregate};
 
-/// A configuration that was refused.
+/// The reason that an encryption configuration was rejected.
 ///
-/// `Display` is upstream's text, which names the field and the rule, but not always
-/// the file; `file` does.
+/// `Display` is upstream's message. It names the field and the rule, but not always the file.
 #[derive(Clone, PartialEq, Eq)]
 pub struct ConfigError {
     /// The file, as the caller named it.
     pub file: String,
-    /// What is wrong with it.
+    /// What is wrong with the file.
     pub problem: Problem,
 }
 
-/// What is wrong with a configuration. It is shown through [`ConfigError`] alone, which takes keys out.
+/// What is wrong with a configuration. Its strings may contain keys, so only [`ConfigError`], which redacts them,
+/// can be displayed.
 #[derive(Clone, PartialEq, Eq)]
 pub enum Problem {
-    /// There is nothing in it.
+    /// The file is empty.
     Empty,
-    /// It is no configuration of this kind, or holds fields that the kind does not have.
+    /// The file cannot be decoded as this kind, or has unknown fields.
     Decode(String),
-    /// It is a configuration of another kind.
+    /// The file is a configuration of another kind.
     Kind(String),
-    /// It breaks rules.
+    /// Some fields fail validation.
     Invalid(FieldErrors),
-    /// It keeps the rules, but nothing can be built from it.
+    /// The configuration is valid, but its transformers cannot be built.
     Build(String),
 }
 
 impl ConfigError {
-    /// The fields that break rules, if that is what is wrong.
+    /// Returns the fields that fail validation. The list is empty for every other problem.
     pub fn fields(&self) -> &[FieldError] {
         match &self.problem {
             Problem::Invalid(errors) => errors,
@@ -80,22 +80,23 @@ impl fmt::Debug for ConfigError {
     }
 }
 
-/// Digits of base64 from which on a text may be most of a key; the shortest key has 24.
+/// A run of this many base64 digits may be most of a key. The shortest key has 24.
 const KEY_DIGITS: usize = 16;
 
-/// A text without what looks like a key. One typo makes a key the name of a field, of an anchor or of a
-/// provider, and errors quote those.
+/// Replaces everything in `text` that looks like a key. One typo can turn a key into the name of a field, an anchor
+/// or a provider, and errors quote those.
 fn redacted(text: &str) -> String {
     let is_digit = |digit: char| digit.is_ascii_alphanumeric() || "+/=".contains(digit);
-    let pieces = text.split_inclusive(|other| !is_digit(other)).flat_map(|piece| {
-        let (run, rest) = piece.split_at(piece.find(|other| !is_digit(other)).unwrap_or(piece.len()));
-        [if KEY_DIGITS <= run.len() && !is_words(run) { "REDACTED" } else { run }, rest]
+    let chunks = text.split_inclusive(|other| !is_digit(other)).flat_map(|chunk| {
+        let (run, rest) = chunk.split_at(chunk.find(|other| !is_digit(other)).unwrap_or(chunk.len()));
+        [if KEY_DIGITS <= run.len() && !looks_like_words(run) { "REDACTED" } else { run }, rest]
     });
-    pieces.collect()
+    chunks.collect()
 }
 
-/// Whether it reads like `Kind=EncryptionConfiguration` or a path: base64 has a capital every few digits.
-fn is_words(run: &str) -> bool {
+/// Whether a run of base64 digits reads like `Kind=EncryptionConfiguration` or a path. A real key has a capital
+/// letter or a number every few characters.
+fn looks_like_words(run: &str) -> bool {
     let run = run.replace("KMS", "").replace("AES", "");
     let others = run.bytes().filter(|byte| !byte.is_ascii_lowercase() && !b"/=".contains(byte)).count();
     others * 5 <= run.len() && !run.ends_with('=')

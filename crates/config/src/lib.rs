@@ -1,11 +1,10 @@
 //! Strict loading of the apiserver.config.k8s.io kinds and of our own.
 //!
-//! Every rule and every text is upstream's, because runbooks match on them, with one
-//! exception: nothing of a key, and nothing of a file that may hold one, is ever in
-//! an error.
+//! Every rule and every message is upstream's, because runbooks match on them. The one exception is that an error
+//! never quotes a key, or a file that may contain one.
 //!
-//! Absent on purpose: files. Callers bring bytes; when new bytes replace old ones is a table
-//! ([`encryption::reload`]) that callers act on.
+//! The crate does no file I/O. Callers supply the bytes, and the state machine in [`encryption::reload`] decides
+//! when new bytes replace old ones.
 //!
 //! This example loads an EncryptionConfiguration and finds the key that encrypts Secrets.
 //!

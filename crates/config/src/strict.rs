@@ -1,43 +1,42 @@
 //! Reads a tree as Go's strict decoder reads JSON into a struct.
 //!
-//! A value of the wrong type is remembered (the first one is reported) and reading
-//! goes on with the zero value; fields that no struct has are all reported. `null`
-//! is the zero value of everything.
+//! After a value of the wrong type, reading continues with the zero value, and only the first such error is
+//! reported. Unknown fields are all reported. `null` is the zero value of every type.
 
 use std::collections::BTreeMap;
 
 use coffer_types::Value;
 
-/// What was wrong so far.
+/// Reads typed values from a tree, and collects the errors until [`Strict::finish`].
 #[derive(Debug, Default)]
 pub(crate) struct Strict {
     wrong_type: Option<String>,
     unknown: Vec<String>,
 }
 
-/// Where the reader is.
+/// The location of a value in a document, in the forms that Go's errors print.
 #[derive(Debug, Clone)]
 pub(crate) struct At {
     /// Go's name of the struct that the field belongs to.
     structure: &'static str,
     /// The path with indices, as strict errors print it.
     path: String,
-    /// The path without them, as type errors print it.
+    /// The path without indices, as type errors print it.
     fields: String,
 }
 
 impl At {
-    /// Outside of everything.
+    /// Returns the location of the document itself.
     pub(crate) fn root() -> Self {
         Self { structure: "", path: String::new(), fields: String::new() }
     }
 
-    /// The field `name` of what is here, which is a `structure`.
+    /// Returns the location of the field `name` of the value here, whose Go type is `structure`.
     pub(crate) fn field(&self, structure: &'static str, name: &str) -> Self {
         Self { structure, path: joined(&self.path, name), fields: joined(&self.fields, name) }
     }
 
-    /// An item of the list that is here.
+    /// Returns the location of an item of the list here.
     pub(crate) fn item(&self, index: usize) -> Self {
         Self { path: format!("{}[{index}]", self.path), ..self.clone() }
     }
@@ -48,7 +47,8 @@ fn joined(path: &str, name: &str) -> String {
 }
 
 impl Strict {
-    /// Everything that was wrong as one text, `duplicates` being what the parser found.
+    /// Fails with the first type error, or else with all duplicate and unknown fields. `duplicates` are the
+    /// parser's messages about duplicate fields.
     pub(crate) fn finish(self, duplicates: Vec<String>) -> Result<(), String> {
         if let Some(text) = self.wrong_type {
             return Err(text);
@@ -57,17 +57,17 @@ impl Strict {
         if strict.is_empty() { Ok(()) } else { Err(format!("strict decoding error: {}", strict.join(", "))) }
     }
 
-    /// A field that no struct has.
+    /// Records that the struct at `at` has no field `name`.
     pub(crate) fn unknown(&mut self, at: &At, name: &str) {
         self.unknown.push(format!("unknown field \"{}\"", joined(&at.path, name)));
     }
 
-    /// Any other error of reading; the first one counts.
+    /// Records an invalid value. Only the first one is reported.
     pub(crate) fn fail(&mut self, text: String) {
         self.wrong_type.get_or_insert(text);
     }
 
-    /// The members of an object.
+    /// Returns the members of an object. Any other value has none, and is a type error unless it is `null`.
     pub(crate) fn object<'v>(
         &mut self,
         value: &'v Value,
@@ -82,7 +82,7 @@ impl Strict {
         members.into_iter().flatten().map(|(key, value)| (key.as_str(), value))
     }
 
-    /// The items of a list.
+    /// Returns the items of a list. Any other value has none, and is a type error unless it is `null`.
     pub(crate) fn list<'v>(&mut self, value: &'v Value, at: &At, go_type: &str) -> &'v [Value] {
         match value {
             Value::Array(items) => items,
@@ -91,7 +91,7 @@ impl Strict {
         }
     }
 
-    /// Text.
+    /// Returns a string. Any other value reads as "", and is a type error unless it is `null`.
     pub(crate) fn text(&mut self, value: &Value, at: &At) -> String {
         match value {
             Value::String(text) => text.clone(),
@@ -100,7 +100,7 @@ impl Strict {
         }
     }
 
-    /// A whole number of 32 bits.
+    /// Returns a 32-bit integer. Any other value reads as `None`, and is a type error unless it is `null`.
     pub(crate) fn int32(&mut self, value: &Value, at: &At) -> Option<i32> {
         match value {
             Value::Null => None,

@@ -19,7 +19,7 @@ pub(crate) const SCHEMA: Schema = Schema {
     fields: &[("limits", Shape::List(&Shape::Struct("Limit", LIMIT)))],
 };
 
-/// A set of token buckets.
+/// One rate limit on Events, enforced with a token bucket for each value of its scope.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limit {
     /// The Events that share a bucket.
@@ -48,7 +48,7 @@ pub enum Scope {
 impl Scope {
     const ALL: [Self; 4] = [Self::Server, Self::Namespace, Self::User, Self::SourceAndObject];
 
-    /// The name in files and errors.
+    /// Returns the scope's name, as configuration files and error messages spell it.
     pub fn as_str(self) -> &'static str {
         ["Server", "Namespace", "User", "SourceAndObject"][self as usize]
     }
@@ -60,7 +60,10 @@ pub(super) fn read(document: Decoded) -> Result<Vec<Limit>, Rejected> {
         Err(Rejected::Decode(message)) if message.starts_with(STRICT_PREFIX) => document.object,
         checked => checked?,
     };
-    let (path, items, mut errors) = (Path::new("limits"), tree.items_at(&["limits"]), FieldErrors::new());
+
+    let path = Path::new("limits");
+    let items = tree.items_at(&["limits"]);
+    let mut errors = FieldErrors::new();
     if items.is_empty() {
         errors.push(FieldError::invalid(
             &path,
@@ -80,6 +83,7 @@ fn limit(item: &Value, path: &Path, errors: &mut FieldErrors) -> Option<Limit> {
     if scope.is_none() {
         errors.push(FieldError::not_supported(&path.child("type"), name, &Scope::ALL.map(Scope::as_str)));
     }
+
     for name in ["burst", "qps"] {
         if number(name) <= 0 {
             errors.push(FieldError::invalid(&path.child(name), number(name), "must be positive"));
@@ -89,6 +93,7 @@ fn limit(item: &Value, path: &Path, errors: &mut FieldErrors) -> Option<Limit> {
     if cache_size < 0 && scope != Some(Scope::Server) {
         errors.push(FieldError::invalid(&path.child("cacheSize"), cache_size, "must not be negative"));
     }
+
     Some(Limit {
         scope: scope?,
         qps: number("qps").try_into().ok()?,

@@ -69,6 +69,7 @@ impl AdmissionConfiguration {
         let is_read = |name: &str| is_enabled(name) && CONFIGURABLE.iter().any(|(plugin, _)| *plugin == name);
         let ignored = names.filter(|name| !is_read(name)).map(str::to_owned).collect();
         let mut config = Self { ignored, ..Self::default() };
+
         for (_, plugin, source) in entries(file, &tree).filter(|(_, plugin, _)| is_enabled(plugin)) {
             let result = match source {
                 Source::Inline(document) => config.set(plugin, document),
@@ -95,10 +96,10 @@ impl AdmissionConfiguration {
             "EventRateLimit" => self.event_limits = event_rate_limit::read(document)?,
             "PodSecurity" => self.pod_security = pod_security::read(document)?,
             "ResourceQuota" => self.limited_resources = resource_quota::read(document)?,
-            "MutatingAdmissionWebhook" => self.mutating_kubeconfig = webhook(document)?,
-            "ValidatingAdmissionWebhook" => self.validating_kubeconfig = webhook(document)?,
-            "MutatingAdmissionPolicy" => policy("MutatingAdmissionPolicyConfiguration", document)?,
-            "ValidatingAdmissionPolicy" => policy("ValidatingAdmissionPolicyConfiguration", document)?,
+            "MutatingAdmissionWebhook" => self.mutating_kubeconfig = read_webhook(document)?,
+            "ValidatingAdmissionWebhook" => self.validating_kubeconfig = read_webhook(document)?,
+            "MutatingAdmissionPolicy" => check_policy("MutatingAdmissionPolicyConfiguration", document)?,
+            "ValidatingAdmissionPolicy" => check_policy("ValidatingAdmissionPolicyConfiguration", document)?,
             _ => {}
         }
         Ok(())
@@ -133,8 +134,8 @@ pub(crate) fn open(path: &Path, read: Read<'_>) -> Result<Vec<u8>, String> {
         .map_err(|error| format!("Couldn't open admission plugin configuration {}: {error}", path.display()))
 }
 
-/// Returns the path of the kubeconfig.
-fn webhook(document: Decoded) -> Result<Option<PathBuf>, Rejected> {
+/// Validates a `WebhookAdmissionConfiguration`, and returns the path of its kubeconfig.
+fn read_webhook(document: Decoded) -> Result<Option<PathBuf>, Rejected> {
     let fields = &[("kubeConfigFile", Shape::String), ("staticManifestsDir", Shape::String)];
     let tree =
         Schema { kind: "WebhookAdmissionConfiguration", api_versions: &[V1], fields }.check(document)?;
@@ -143,7 +144,7 @@ fn webhook(document: Decoded) -> Result<Option<PathBuf>, Rejected> {
     Ok(kubeconfig)
 }
 
-fn policy(kind: &'static str, document: Decoded) -> Result<(), Rejected> {
+fn check_policy(kind: &'static str, document: Decoded) -> Result<(), Rejected> {
     let schema = Schema { kind, api_versions: &[V1], fields: &[("staticManifestsDir", Shape::String)] };
     absolute_path(&schema.check(document)?, "staticManifestsDir").map(drop)
 }

@@ -48,21 +48,21 @@ pub struct Configuration {
     pub exempt_users: BTreeSet<String>,
 }
 
-/// The standard that applies in each mode.
+/// The Pod Security Standard that applies in each of the three modes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Policy {
-    /// Violations are rejected.
+    /// A pod that violates this standard is rejected.
     pub enforce: Standard,
-    /// Violations are recorded in the audit log.
+    /// Violations of this standard are recorded in the audit log.
     pub audit: Standard,
-    /// Violations are returned as warnings.
+    /// Violations of this standard are returned to the client as warnings.
     pub warn: Standard,
 }
 
 /// A Pod Security Standard, such as `restricted:v1.30`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Standard {
-    /// The level.
+    /// How strict the standard is.
     pub level: Level,
     /// The Kubernetes version that defines the level.
     pub version: Version,
@@ -91,7 +91,7 @@ pub enum Version {
 }
 
 impl Level {
-    /// The name in labels and messages.
+    /// Returns the level's name, as namespace labels and messages spell it.
     pub fn as_str(self) -> &'static str {
         ["privileged", "baseline", "restricted"][self as usize]
     }
@@ -133,10 +133,12 @@ impl fmt::Display for Standard {
 }
 
 pub(super) fn read(document: Decoded) -> Result<Configuration, Rejected> {
-    let (tree, mut errors) = (SCHEMA.check(document)?, FieldErrors::new());
+    let tree = SCHEMA.check(document)?;
+    let mut errors = FieldErrors::new();
+
     let [enforce, warn, audit] = ["enforce", "warn", "audit"].map(|mode| Standard {
-        level: default(&tree, mode, &mut errors),
-        version: default(&tree, &format!("{mode}-version"), &mut errors),
+        level: read_default(&tree, mode, &mut errors),
+        version: read_default(&tree, &format!("{mode}-version"), &mut errors),
     });
     let username =
         |name: &str| Vec::from_iter(name.is_empty().then(|| "username must not be empty".to_owned()));
@@ -149,7 +151,8 @@ pub(super) fn read(document: Decoded) -> Result<Configuration, Rejected> {
     Rejected::unless_empty(errors).map(|()| config)
 }
 
-fn default<T: FromStr<Err = &'static str> + Default>(
+/// Parses the field `defaults.<name>`. If it is unset or invalid, the result is the type's default.
+fn read_default<T: FromStr<Err = &'static str> + Default>(
     tree: &Value,
     name: &str,
     errors: &mut FieldErrors,
@@ -171,7 +174,8 @@ fn exemptions(
 ) -> BTreeSet<String> {
     let mut exempt = BTreeSet::new();
     for (index, name) in strings(tree.get("exemptions").unwrap_or(&Value::Null), list).iter().enumerate() {
-        let (path, problems) = (Path::of(&["exemptions", list]).index(index), validate(name));
+        let path = Path::of(&["exemptions", list]).index(index);
+        let problems = validate(name);
         if !problems.is_empty() {
             errors.push(FieldError::invalid(&path, name, problems.join(", ")));
         } else if !exempt.insert(name.clone()) {

@@ -51,6 +51,7 @@ pub(super) fn read(document: Decoded) -> Result<Vec<LimitedResource>, Rejected> 
         match_contains: strings(item, "matchContains"),
         match_scopes: item.items_at(&["matchScopes"]).to_vec(),
     }));
+
     let path = Path::new("limitedResources");
     let unnamed = limited.iter().enumerate().filter(|(_, item)| item.resource.is_empty());
     let errors = unnamed.map(|(index, _)| FieldError::required(&path.index(index).child("resource"), ""));

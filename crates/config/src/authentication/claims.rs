@@ -20,10 +20,13 @@ const UNVERIFIED_EMAIL: &str = "claims.email_verified must be used in claimMappi
 
 pub(super) fn read(entry: &Value, path: &Path, errors: &mut FieldErrors) -> Option<Claims> {
     let (required, claim_rules) = claim_rules(entry, path, errors);
-    let (mappings, at) = (member(entry, "claimMappings"), path.child("claimMappings"));
+    let mappings = member(entry, "claimMappings");
+    let at = path.child("claimMappings");
     let [username, groups, uid] =
         ["username", "groups", "uid"].map(|key| mapping(mappings, key, &at, errors));
     let extra = extra(mappings, &at, errors);
+
+    // An email address may be the user name only if some expression checks that it is verified.
     if let Some(Mapping::Expression(username)) = &username
         && username.selects_claim("email")
     {
@@ -34,6 +37,7 @@ pub(super) fn read(entry: &Value, path: &Path, errors: &mut FieldErrors) -> Opti
             errors.push(FieldError::invalid(&field, username.source(), UNVERIFIED_EMAIL));
         }
     }
+
     let mut seen = BTreeSet::new();
     let user_rules = items(entry, "userValidationRules", path)
         .filter_map(|(item, path)| rule(item, &path, Purpose::UserRule, &mut seen, errors))
@@ -46,9 +50,13 @@ fn items<'v>(parent: &'v Value, key: &str, path: &Path) -> impl Iterator<Item = 
     parent.items_at(&[key]).iter().enumerate().map(move |(index, item)| (item, path.index(index)))
 }
 
+/// Reads `claimValidationRules`. Returns the required claims with their values, and the rules that are expressions.
 fn claim_rules(entry: &Value, path: &Path, errors: &mut FieldErrors) -> (Vec<(String, String)>, Vec<Rule>) {
-    let (mut required, mut rules) = (Vec::new(), Vec::new());
-    let (mut claims, mut expressions) = (BTreeSet::new(), BTreeSet::new());
+    let mut required = Vec::new();
+    let mut rules = Vec::new();
+    let mut seen_claims = BTreeSet::new();
+    let mut seen_expressions = BTreeSet::new();
+
     for (item, path) in items(entry, "claimValidationRules", path) {
         let forbid = |key: &str, detail: &str| {
             let value = item.str_at(&[key]);
@@ -58,14 +66,14 @@ fn claim_rules(entry: &Value, path: &Path, errors: &mut FieldErrors) -> (Vec<(St
             ("", "") => errors.push(FieldError::required(&path, NEITHER)),
             (claim, "") => {
                 errors.extend(forbid("message", "may not be specified when claim is set"));
-                if !claims.insert(claim) {
+                if !seen_claims.insert(claim) {
                     errors.push(FieldError::duplicate(&path.child("claim"), claim));
                 }
                 required.push((claim.to_owned(), item.str_at(&["requiredValue"]).to_owned()));
             }
             ("", _) => {
                 errors.extend(forbid("requiredValue", NOT_WITH_EXPRESSION));
-                rules.extend(rule(item, &path, Purpose::ClaimRule, &mut expressions, errors));
+                rules.extend(rule(item, &path, Purpose::ClaimRule, &mut seen_expressions, errors));
             }
             (claim, _) => errors.push(FieldError::invalid(&path, claim, BOTH)),
         }
@@ -80,7 +88,8 @@ fn rule<'v>(
     seen: &mut BTreeSet<&'v str>,
     errors: &mut FieldErrors,
 ) -> Option<Rule> {
-    let (source, path) = (item.str_at(&["expression"]), path.child("expression"));
+    let source = item.str_at(&["expression"]);
+    let path = path.child("expression");
     if source.is_empty() {
         errors.push(FieldError::required(&path, ""));
         return None;
@@ -93,17 +102,19 @@ fn rule<'v>(
     Some(Rule { expression, message: item.str_at(&["message"]).to_owned() })
 }
 
-/// Only `username` is required, and only `uid` has no prefix.
+/// Reads the claim mapping `key`. Only `username` is required, and only `uid` takes no prefix.
 fn mapping(mappings: &Value, key: &str, parent: &Path, errors: &mut FieldErrors) -> Option<Mapping> {
-    let (value, path) = (member(mappings, key), parent.child(key));
+    let value = member(mappings, key);
+    let path = parent.child(key);
     let prefix = member(value, "prefix").as_str();
+
     let error = match (value.str_at(&["claim"]), value.str_at(&["expression"])) {
         ("", "") if key == "username" => FieldError::required(&path, NEITHER),
         ("", "") => return None,
         ("", source) => {
-            errors.extend(
-                prefix.map(|prefix| FieldError::invalid(&path.child("prefix"), prefix, NOT_WITH_EXPRESSION)),
-            );
+            if let Some(prefix) = prefix {
+                errors.push(FieldError::invalid(&path.child("prefix"), prefix, NOT_WITH_EXPRESSION));
+            }
             let compiled =
                 Expression::compile(source, Purpose::ClaimMapping, &path.child("expression"), errors);
             return compiled.filter(|_| prefix.is_none()).map(Mapping::Expression);
@@ -124,11 +135,13 @@ fn mapping(mappings: &Value, key: &str, parent: &Path, errors: &mut FieldErrors)
 }
 
 fn extra(mappings: &Value, path: &Path, errors: &mut FieldErrors) -> Vec<(String, Expression)> {
-    let (mut extra, mut seen) = (Vec::new(), BTreeSet::new());
+    let mut extra = Vec::new();
+    let mut seen = BTreeSet::new();
     for (item, path) in items(mappings, "extra", path) {
-        let (key, source) = (item.str_at(&["key"]), item.str_at(&["valueExpression"]));
+        let key = item.str_at(&["key"]);
+        let source = item.str_at(&["valueExpression"]);
         let field = path.child("valueExpression");
-        check_key(key, &path.child("key"), errors);
+        check_extra_key(key, &path.child("key"), errors);
         if !seen.insert(key) {
             errors.push(FieldError::duplicate(&path.child("key"), key));
         } else if source.is_empty() {
@@ -140,10 +153,11 @@ fn extra(mappings: &Value, path: &Path, errors: &mut FieldErrors) -> Vec<(String
     extra
 }
 
-fn check_key(key: &str, path: &Path, errors: &mut FieldErrors) {
+fn check_extra_key(key: &str, path: &Path, errors: &mut FieldErrors) {
     if key.is_empty() {
         return errors.push(FieldError::required(path, ""));
     }
+
     let mut invalid = |value: &str, detail: &str| errors.push(FieldError::invalid(path, value, detail));
     let (domain, rest) = key.split_once('/').unwrap_or_default();
     if domain.is_empty() || rest.is_empty() {
@@ -154,6 +168,7 @@ fn check_key(key: &str, path: &Path, errors: &mut FieldErrors) {
             invalid(rest, r"Invalid path (regex used for validation is '[A-Za-z0-9/\-._~%!$&'()*+,;=:]+')");
         }
     }
+
     if key != key.to_lowercase() {
         invalid(key, "must be lowercase");
     }

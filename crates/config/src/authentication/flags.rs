@@ -10,21 +10,21 @@ use super::{ALGORITHMS, AuthenticationConfiguration};
 /// The `--oidc-*` flags. An empty value means that the flag is not set.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct OidcFlags {
-    /// The issuer.
+    /// The URL of the OpenID Connect issuer.
     pub issuer_url: String,
-    /// The audience.
+    /// The audience that tokens must have.
     pub client_id: String,
     /// The content of `--oidc-ca-file`.
     pub certificate_authority: String,
-    /// Defaults to `sub`.
+    /// The claim with the user name. Defaults to `sub`.
     pub username_claim: String,
-    /// Defaults to `ISSUER#`, except for the claim `email`; `-` means none.
+    /// Prepended to the user name; `-` means no prefix. Defaults to `ISSUER#`, or to none for the claim `email`.
     pub username_prefix: String,
     /// The claim with the user's groups.
     pub groups_claim: String,
     /// Prepended to each group.
     pub groups_prefix: String,
-    /// Defaults to RS256.
+    /// The accepted signature algorithms. Defaults to RS256.
     pub signing_algorithms: Vec<String>,
     /// Claims and the values that they must have.
     pub required_claims: BTreeMap<String, String>,
@@ -48,8 +48,10 @@ impl OidcFlags {
         {
             return Err(format!("oidc: unsupported signing alg: {}", go_quote(other)));
         }
-        let mut config = super::read(&Value::from([("jwt", vec![self.entry()])]), service_account_issuers)
-            .map_err(|error| format!("invalid authentication configuration: {error}"))?;
+
+        let mut config =
+            super::read(&Value::from([("jwt", vec![self.jwt_entry()])]), service_account_issuers)
+                .map_err(|error| format!("invalid authentication configuration: {error}"))?;
         for jwt in &mut config.jwt {
             jwt.issuer.algorithms = match self.signing_algorithms.as_slice() {
                 [] => vec!["RS256".to_owned()],
@@ -59,7 +61,8 @@ impl OidcFlags {
         Ok(config)
     }
 
-    fn entry(&self) -> Value {
+    /// Builds the `jwt` item of an `AuthenticationConfiguration` that is equivalent to the flags.
+    fn jwt_entry(&self) -> Value {
         let claim = if self.username_claim.is_empty() { "sub" } else { &self.username_claim };
         let prefix = match (self.username_prefix.as_str(), claim) {
             ("-", _) | ("", "email") => String::new(),
@@ -70,6 +73,7 @@ impl OidcFlags {
             Value::from([("claim", claim.as_str()), ("requiredValue", value.as_str())])
         });
         let mapping = |claim: &str, prefix: &str| Value::from([("claim", claim), ("prefix", prefix)]);
+
         let mut entry = Value::from([("claimValidationRules", Value::Array(rules.collect()))]);
         entry.set_str(&["issuer", "url"], &self.issuer_url);
         entry.set_str(&["issuer", "certificateAuthority"], &self.certificate_authority);

@@ -10,6 +10,7 @@ use x509_parser::pem::Pem;
 use super::{ALGORITHMS, Issuer};
 use crate::document;
 
+/// Reads an issuer and adds its violations to `errors`. Its URL must not be one of `reserved`.
 pub(super) fn read(value: &Value, path: &Path, reserved: &[String], errors: &mut FieldErrors) -> Issuer {
     let optional = |key| Some(value.str_at(&[key])).filter(|text| !text.is_empty()).map(str::to_owned);
     let issuer = Issuer {
@@ -20,6 +21,7 @@ pub(super) fn read(value: &Value, path: &Path, reserved: &[String], errors: &mut
         algorithms: ALGORITHMS.map(str::to_owned).to_vec(),
         egress_selector: optional("egressSelectorType"),
     };
+
     if issuer.url.is_empty() {
         errors.push(FieldError::required(&path.child("url"), ""));
     } else {
@@ -37,6 +39,7 @@ pub(super) fn read(value: &Value, path: &Path, reserved: &[String], errors: &mut
             errors,
         );
     }
+
     check_audiences(&issuer.audiences, value.str_at(&["audienceMatchPolicy"]), path, errors);
     if let Some(detail) = issuer.certificate_authority.as_deref().and_then(certificate_error) {
         errors.push(FieldError::invalid(&path.child("certificateAuthority"), "<omitted>", detail));
@@ -50,7 +53,8 @@ pub(super) fn read(value: &Value, path: &Path, reserved: &[String], errors: &mut
     issuer
 }
 
-/// `own_rule` is a further rule of this field: whether it is violated, and its message.
+/// Checks that `text` is a plain HTTPS URL. `own_rule` is a rule of this field alone: whether it is violated, and
+/// its message.
 fn check_url(text: &str, path: &Path, own_rule: (bool, &str), errors: &mut FieldErrors) {
     let parsed = Url::parse(text);
     let mut rules = vec![own_rule];
@@ -63,6 +67,7 @@ fn check_url(text: &str, path: &Path, own_rule: (bool, &str), errors: &mut Field
         ]),
         Err(error) => rules.push((true, error)),
     }
+
     let has_password = parsed.as_ref().is_ok_and(|url| matches!(url.user(), Some((_, Some(_)))));
     let shown = if has_password { "<omitted>" } else { text };
     let violated = rules.into_iter().filter(|(violated, _)| *violated);
@@ -70,7 +75,8 @@ fn check_url(text: &str, path: &Path, own_rule: (bool, &str), errors: &mut Field
 }
 
 fn check_audiences(audiences: &[String], policy: &str, issuer: &Path, errors: &mut FieldErrors) {
-    let (path, mut seen) = (issuer.child("audiences"), BTreeSet::new());
+    let path = issuer.child("audiences");
+    let mut seen = BTreeSet::new();
     for (index, audience) in audiences.iter().enumerate() {
         if audience.is_empty() {
             errors.push(FieldError::required(&path.index(index), ""));
@@ -79,6 +85,7 @@ fn check_audiences(audiences: &[String], policy: &str, issuer: &Path, errors: &m
             errors.push(FieldError::duplicate(&path.index(index), audience));
         }
     }
+
     let invalid = |detail| FieldError::invalid(&issuer.child("audienceMatchPolicy"), policy, detail);
     errors.push(match (audiences.len(), policy) {
         (0, _) => FieldError::required(&path, format!("at least one {path} is required")),

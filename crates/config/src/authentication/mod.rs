@@ -15,25 +15,25 @@ use crate::document::Rejected;
 use crate::expression::Expression;
 
 const MAX_ISSUERS: usize = 64;
-/// The signature algorithms that a file accepts.
+/// The signature algorithms that are accepted from an issuer in a configuration file.
 const ALGORITHMS: [&str; 9] =
     ["ES256", "ES384", "ES512", "PS256", "PS384", "PS512", "RS256", "RS384", "RS512"];
 
-/// A valid configuration.
+/// A validated `AuthenticationConfiguration`, with its expressions compiled.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct AuthenticationConfiguration {
     /// One entry per issuer.
     pub jwt: Vec<JwtAuthenticator>,
-    /// `None` leaves the decision to `--anonymous-auth`.
+    /// The treatment of anonymous requests. `None` leaves the decision to `--anonymous-auth`.
     pub anonymous: Option<Anonymous>,
 }
 
 /// The treatment of requests without credentials.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Anonymous {
-    /// Whether they are accepted.
+    /// Whether anonymous requests are accepted.
     pub enabled: bool,
-    /// If not empty, only these exact paths accept them.
+    /// The exact URL paths that accept anonymous requests. If it is empty, all do.
     pub paths: Vec<String>,
 }
 
@@ -53,24 +53,24 @@ pub struct Issuer {
     pub url: String,
     /// Overrides the location of the discovery document.
     pub discovery_url: Option<String>,
-    /// PEM; `None` for the system's roots.
+    /// The PEM bundle that verifies the issuer's server. `None` selects the system's roots.
     pub certificate_authority: Option<String>,
-    /// A token needs one of these.
+    /// The accepted audiences. A token needs at least one of them.
     pub audiences: Vec<String>,
     /// The accepted signature algorithms.
     pub algorithms: Vec<String>,
-    /// `controlplane` or `cluster`.
+    /// The egress selection through which the issuer is reached: `controlplane` or `cluster`.
     pub egress_selector: Option<String>,
 }
 
 /// Claim mappings and validation rules.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Claims {
-    /// The user name.
+    /// The source of the user's name.
     pub username: Mapping,
-    /// The groups.
+    /// The source of the user's groups.
     pub groups: Option<Mapping>,
-    /// The UID.
+    /// The source of the user's UID.
     pub uid: Option<Mapping>,
     /// Extra attributes, by key.
     pub extra: Vec<(String, Expression)>,
@@ -99,9 +99,9 @@ pub enum Mapping {
 /// A condition that a token must meet.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Rule {
-    /// Must be true.
+    /// The expression that must evaluate to true.
     pub expression: Expression,
-    /// Explains a violation.
+    /// The message for a token that violates the rule.
     pub message: String,
 }
 
@@ -127,11 +127,15 @@ impl AuthenticationConfiguration {
 }
 
 fn read(tree: &Value, reserved: &[String]) -> Result<AuthenticationConfiguration, Rejected> {
-    let (entries, root) = (tree.items_at(&["jwt"]), Path::new("jwt"));
+    let entries = tree.items_at(&["jwt"]);
+    let root = Path::new("jwt");
     if MAX_ISSUERS < entries.len() {
         return Err(Rejected::Invalid(vec![FieldError::too_many(&root, entries.len(), MAX_ISSUERS)]));
     }
-    let (mut jwt, mut errors, mut seen) = (Vec::new(), Vec::new(), BTreeSet::new());
+
+    let mut jwt = Vec::new();
+    let mut errors = Vec::new();
+    let mut seen = BTreeSet::new();
     for (index, entry) in entries.iter().enumerate() {
         let path = root.index(index);
         let issuer = issuer::read(member(entry, "issuer"), &path.child("issuer"), reserved, &mut errors);
@@ -143,8 +147,11 @@ fn read(tree: &Value, reserved: &[String]) -> Result<AuthenticationConfiguration
                 errors.push(FieldError::duplicate(&path.child("issuer").child(field), url));
             }
         }
-        jwt.extend(claims.map(|claims| JwtAuthenticator { issuer, claims }));
+        if let Some(claims) = claims {
+            jwt.push(JwtAuthenticator { issuer, claims });
+        }
     }
+
     let anonymous = tree.present("anonymous").map(|value| anonymous(value, &mut errors));
     Rejected::unless_empty(errors)?;
     Ok(AuthenticationConfiguration { jwt, anonymous })
@@ -162,7 +169,7 @@ fn anonymous(value: &Value, errors: &mut FieldErrors) -> Anonymous {
     Anonymous { enabled, paths }
 }
 
-/// An absent struct reads like an empty one, as in Go.
+/// Returns the member `key`, or `null`, so that an absent struct reads like an empty one, as in Go.
 fn member<'v>(parent: &'v Value, key: &str) -> &'v Value {
     static NULL: Value = Value::Null;
     parent.get(key).unwrap_or(&NULL)

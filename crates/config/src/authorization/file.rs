@@ -13,7 +13,7 @@ use super::{AUTHORIZED_TTL, AuthorizationConfiguration, Authorizer, MAX_TIMEOUT,
 use crate::document::{self, Fields, Rejected, Schema, Shape, Stat};
 use crate::expression::{Expression, Purpose};
 
-/// All versions have the same fields.
+/// The API versions of the authentication and authorization files. All have the same fields.
 pub(crate) const API_VERSIONS: &[&str] =
     &["apiserver.config.k8s.io/v1", "apiserver.config.k8s.io/v1beta1", "apiserver.config.k8s.io/v1alpha1"];
 const TYPES: [&str; 6] = ["ABAC", "AlwaysAllow", "AlwaysDeny", "Node", "RBAC", "Webhook"];
@@ -51,8 +51,10 @@ const WEBHOOK: Fields = &[
 /// Parses JSON or YAML and compiles its expressions. `stat` checks the paths of kubeconfig files.
 pub fn parse(bytes: &[u8], stat: Stat<'_>) -> Result<AuthorizationConfiguration, Rejected> {
     let tree = if bytes.is_empty() { Value::Null } else { SCHEMA.decode(bytes)? };
-    let (entries, path) = (tree.items_at(&["authorizers"]), Path::new("authorizers"));
-    let mut reader = Reader { stat, errors: Vec::new(), types: BTreeSet::new(), names: BTreeSet::new() };
+    let entries = tree.items_at(&["authorizers"]);
+    let path = Path::new("authorizers");
+
+    let mut reader = ChainReader { stat, errors: Vec::new(), types: BTreeSet::new(), names: BTreeSet::new() };
     if entries.is_empty() {
         reader.errors.push(FieldError::required(&path, "at least one authorization mode must be defined"));
     }
@@ -62,6 +64,7 @@ pub fn parse(bytes: &[u8], stat: Stat<'_>) -> Result<AuthorizationConfiguration,
         .filter_map(|(index, entry)| reader.authorizer(entry, &path.index(index)))
         .collect();
     Rejected::unless_empty(reader.errors)?;
+
     let errors: Vec<_> = entries.iter().filter_map(unusable).map(|(_, message)| message).collect();
     if errors.is_empty() {
         Ok(AuthorizationConfiguration { authorizers })
@@ -70,9 +73,11 @@ pub fn parse(bytes: &[u8], stat: Stat<'_>) -> Result<AuthorizationConfiguration,
     }
 }
 
-/// Applies the rules that a server adds to those of the file format. Returns the entry's field and the error.
+/// Checks one authorizer against the rules that an API server adds to those of the file format. Returns the
+/// offending field and the error message.
 pub(crate) fn unusable(entry: &Value) -> Option<(&'static str, String)> {
-    let (name, type_name) = (entry.str_at(&["name"]), entry.str_at(&["type"]));
+    let name = entry.str_at(&["name"]);
+    let type_name = entry.str_at(&["type"]);
     if let Some(expected) = Authorizer::built_in(type_name).map(|built_in| built_in.name()) {
         let message = format!("expected name {expected} for authorizer {type_name} instead of {name}");
         return (name != expected).then_some(("name", message));
@@ -84,14 +89,15 @@ pub(crate) fn unusable(entry: &Value) -> Option<(&'static str, String)> {
         .then_some(("webhook.connectionInfo.type", message))
 }
 
-struct Reader<'a> {
+/// Reads the entries of `authorizers`. It collects their errors, and the types and names that are already taken.
+struct ChainReader<'a> {
     stat: Stat<'a>,
     errors: FieldErrors,
     types: BTreeSet<String>,
     names: BTreeSet<String>,
 }
 
-impl Reader<'_> {
+impl ChainReader<'_> {
     fn authorizer(&mut self, entry: &Value, path: &Path) -> Option<Authorizer> {
         let type_name = self.one_of(entry, path, "type", &TYPES)?;
         let built_in = Authorizer::built_in(type_name);
@@ -99,8 +105,10 @@ impl Reader<'_> {
             self.errors.push(FieldError::duplicate(&path.child("type"), type_name));
             return None;
         }
+
         let name = entry.str_at(&["name"]);
         self.name(name, &path.child("name"));
+
         let field = path.child("webhook");
         let error = match (built_in, entry.present("webhook")) {
             (Some(built_in), None) => return Some(built_in),
@@ -136,6 +144,7 @@ impl Reader<'_> {
         let authorized_ttl = self.ttl(webhook, path, "authorizedTTL", "cacheAuthorizedRequests");
         let unauthorized_ttl = self.ttl(webhook, path, "unauthorizedTTL", "cacheUnauthorizedRequests");
         let version = self.one_of(webhook, path, "subjectAccessReviewVersion", &["v1", "v1beta1"]);
+
         let conditions = webhook.items_at(&["matchConditions"]);
         if !webhook.str_at(&[CONDITION_VERSION]).is_empty() {
             self.one_of(webhook, path, CONDITION_VERSION, &["v1"]);
@@ -143,6 +152,7 @@ impl Reader<'_> {
             let detail = "required if match conditions are specified";
             self.errors.push(FieldError::required(&path.child(CONDITION_VERSION), detail));
         }
+
         let policy = self.one_of(webhook, path, "failurePolicy", &["NoOpinion", "Deny"]);
         self.errors.extend(connection_error(webhook, &path.child("connectionInfo"), self.stat));
         Webhook {
@@ -157,6 +167,7 @@ impl Reader<'_> {
         }
     }
 
+    /// Returns the required field `key` if its value is supported, and records an error otherwise.
     fn one_of<'v>(
         &mut self,
         parent: &'v Value,
@@ -187,7 +198,8 @@ impl Reader<'_> {
         timeout
     }
 
-    /// Returns `None` for the default, and zero if the field `switch` disables the cache.
+    /// Reads the cache lifetime `key`. Returns `None` if it is unset, and zero if the field `switch` disables the
+    /// cache.
     fn ttl(&mut self, webhook: &Value, path: &Path, key: &str, switch: &str) -> Option<Duration> {
         let nanoseconds = document::duration(webhook, key).unwrap_or(0);
         if nanoseconds < 0 {
@@ -208,9 +220,12 @@ impl Reader<'_> {
             self.errors.push(FieldError::too_many(path, conditions.len(), MAX_CONDITIONS));
             return Vec::new();
         }
-        let (mut compiled, mut seen) = (Vec::new(), BTreeSet::new());
+
+        let mut compiled = Vec::new();
+        let mut seen = BTreeSet::new();
         for (index, condition) in conditions.iter().enumerate() {
-            let (source, path) = (condition.str_at(&["expression"]), path.index(index).child("expression"));
+            let source = condition.str_at(&["expression"]);
+            let path = path.index(index).child("expression");
             if source.trim().is_empty() {
                 self.errors.push(FieldError::required(&path, ""));
             } else if !seen.insert(source) {
@@ -246,7 +261,8 @@ fn connection_error(webhook: &Value, path: &Path, stat: Stat<'_>) -> Option<Fiel
             Err(error) => FieldError::invalid(&field, file, format!("error loading file: {error}")),
         },
         (other, file) => {
-            let (other, file) = (go_json(&other.into()), go_json(&file.map_or(Value::Null, Value::from)));
+            let other = go_json(&other.into());
+            let file = go_json(&file.map_or(Value::Null, Value::from));
             let shown = Shown::verbatim(format!(r#"{{"Type":{other},"KubeConfigFile":{file}}}"#));
             FieldError::not_supported(&path.child("type"), shown, &["InClusterConfig", "KubeConfigFile"])
         }

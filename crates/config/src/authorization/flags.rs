@@ -11,15 +11,15 @@ use super::{AUTHORIZED_TTL, AuthorizationConfiguration, Authorizer, MAX_TIMEOUT,
 /// `--authorization-mode` and `--authorization-webhook-*`. The default means that none is set.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Flags {
-    /// Defaults to RBAC.
+    /// The types of the authorizers, in order. Defaults to RBAC.
     pub modes: Vec<String>,
     /// The webhook's kubeconfig.
     pub webhook_config_file: Option<PathBuf>,
-    /// Defaults to `v1beta1`.
+    /// The version of SubjectAccessReview that the webhook receives. Defaults to `v1beta1`.
     pub webhook_version: Option<String>,
-    /// Defaults to 5 minutes.
+    /// How long a request that the webhook allowed is cached. Defaults to 5 minutes.
     pub authorized_ttl: Option<Duration>,
-    /// Defaults to 30 seconds.
+    /// How long any other result of the webhook is cached. Defaults to 30 seconds.
     pub unauthorized_ttl: Option<Duration>,
 }
 
@@ -36,6 +36,7 @@ impl Flags {
             let modes = quote_list(&self.modes);
             return Err(format!("authorization-mode {modes} has mode specified more than once"));
         }
+
         if authorizers.is_empty() {
             authorizers.push(Authorizer::Rbac);
         }

@@ -46,9 +46,9 @@ pub enum Authorizer {
 pub struct Webhook {
     /// The name in reasons and metrics.
     pub name: String,
-    /// Contains its address and the credentials for it.
+    /// The kubeconfig with the webhook's address and the credentials for it.
     pub kubeconfig: PathBuf,
-    /// `v1` or `v1beta1`.
+    /// The version of SubjectAccessReview that the webhook receives: `v1` or `v1beta1`.
     pub version: String,
     /// The time limit of one attempt.
     pub timeout: Duration,
@@ -63,7 +63,7 @@ pub struct Webhook {
 }
 
 impl Authorizer {
-    /// The value of `type`.
+    /// Returns the authorizer's `type`, as a configuration file spells it.
     pub fn type_name(&self) -> &'static str {
         match self {
             Self::AlwaysAllow => "AlwaysAllow",
@@ -75,7 +75,7 @@ impl Authorizer {
         }
     }
 
-    /// The value of `name`.
+    /// Returns the authorizer's name: a webhook's configured one, or else the type in lower case.
     pub fn name(&self) -> String {
         match self {
             Self::Webhook(webhook) => webhook.name.clone(),
@@ -92,7 +92,8 @@ impl Authorizer {
 impl AuthorizationConfiguration {
     /// Checks that a running server that started with `initial` may switch to this chain.
     pub fn may_replace(&self, initial: &Self) -> Result<(), String> {
-        let (old, new) = (initial.built_in_types(), self.built_in_types());
+        let old = initial.built_in_types();
+        let new = self.built_in_types();
         let missing: Vec<&str> = old.difference(&new).copied().collect();
         if !missing.is_empty() {
             return Err(format!("missing required types: [{}]", missing.join(" ")));

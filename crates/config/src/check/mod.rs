@@ -33,19 +33,19 @@ const KINDS: [&str; 7] = [
     "Policy",
 ];
 
-/// The environment of a check.
+/// Checks configuration files. Its fields supply everything that a check needs beyond the file's bytes.
 pub struct Checker<'a> {
     /// Reads the files that an AdmissionConfiguration refers to.
     pub read: Read<'a>,
-    /// Finds kubeconfigs and certificates.
+    /// Checks that the kubeconfigs and certificates that a file names exist.
     pub stat: Stat<'a>,
     /// Loads the kubeconfig of an authorization webhook.
     pub authorizer_kubeconfig: &'a dyn Fn(&Path) -> Result<(), String>,
     /// Loads the kubeconfig with the credentials for admission webhooks.
     pub admission_kubeconfig: &'a dyn Fn(&Path) -> Result<(), String>,
-    /// Needed to build encryption providers.
+    /// The source of randomness, which building the encryption providers requires.
     pub random: Arc<dyn Random>,
-    /// The feature gate `KMSv1`.
+    /// Whether the feature gate `KMSv1` is enabled.
     pub kms_v1: bool,
 }
 
@@ -53,13 +53,13 @@ impl Checker<'_> {
     /// Returns the findings about `bytes`, the content of `file`.
     pub fn check(&self, file: &Path, bytes: &[u8]) -> Vec<Finding> {
         let (mut report, tree) = Report::open(file, bytes);
-        if let Err(rejected) = self.by_kind(&mut report, bytes, &tree) {
+        if let Err(rejected) = self.check_by_kind(&mut report, bytes, &tree) {
             report.reject("", &tree, rejected);
         }
         report.findings
     }
 
-    fn by_kind(&self, report: &mut Report<'_>, bytes: &[u8], tree: &Value) -> Result<(), Rejected> {
+    fn check_by_kind(&self, report: &mut Report<'_>, bytes: &[u8], tree: &Value) -> Result<(), Rejected> {
         match kind(bytes, tree)? {
             ENCRYPTION => self.encryption(report, bytes, tree),
             "AdmissionConfiguration" => self.admission(report, &admission::SCHEMA.decode(bytes)?),
@@ -95,6 +95,7 @@ impl Checker<'_> {
             let mut plugins = Unconnected { allow_v1: self.kms_v1 };
             Transformers::build_with(&file, &config, self.random.clone(), &mut plugins)
         });
+
         // ConfigError removes keys from the message.
         let redacted = |problem| ConfigError { file: file.clone(), problem }.to_string();
         match result.map_err(|error| error.problem) {
@@ -111,6 +112,7 @@ impl Checker<'_> {
                 }
             }
             Err(problem) => {
+                // An error about the feature gate is reported at the first KMS v1 provider.
                 let is_gated =
                     matches!(&problem, Problem::Build(message) if message.contains(KMS_V1_DEPRECATED));
                 let provider = warnings.iter().find(|(_, message)| is_gated && *message == warnings::KMS_V1);
@@ -183,10 +185,13 @@ impl Checker<'_> {
         report.warn("", warnings::admission(tree));
     }
 
+    /// Reports the `result` of reading `tree`, a plugin's configuration at the path `base`. If the configuration is
+    /// valid, its kubeconfig is checked and warnings are added.
     fn report_plugin(&self, report: &mut Report<'_>, base: &str, tree: &Value, result: Result<(), Rejected>) {
         if let Err(rejected) = result {
             return report.reject(base, tree, rejected);
         }
+
         let kubeconfig = tree.str_at(&["kubeConfigFile"]);
         if tree.kind() == "WebhookAdmissionConfiguration"
             && !kubeconfig.is_empty()
@@ -195,6 +200,8 @@ impl Checker<'_> {
             report.error(&position::join(base, "kubeConfigFile"), message);
         }
         report.warn(base, warnings::plugin(tree));
+
+        // Upstream ignores unknown fields in the configuration of EventRateLimit, so they are only warnings.
         let lenient = event_rate_limit::SCHEMA;
         if lenient.api_versions.contains(&tree.api_version())
             && let Err(unknown) = lenient.check(Decoded { object: tree.clone(), strict_errors: Vec::new() })
@@ -211,11 +218,12 @@ fn kind<'t>(bytes: &[u8], tree: &'t Value) -> Result<&'t str, Rejected> {
     match tree.kind() {
         _ if tree.get("resources").is_some() => Ok(ENCRYPTION),
         "" if tree.as_object().is_none() => {
+            // The file did not parse as an object, so its kind is guessed from the words in it.
             let source = crate::text::utf8(bytes).unwrap_or_default();
             let source = String::from_utf8_lossy(source.expose());
-            let has = |word: &&str| source.split(|c: char| !c.is_alphanumeric()).any(|it| it == *word);
-            let named = KINDS.into_iter().chain(CONFIGURABLE.map(|(_, kind)| kind)).find(has);
-            let has_keys = ["EncryptionConfig", "providers"].iter().any(has);
+            let has_word = |word: &&str| source.split(|c: char| !c.is_alphanumeric()).any(|it| it == *word);
+            let named = KINDS.into_iter().chain(CONFIGURABLE.map(|(_, kind)| kind)).find(has_word);
+            let has_keys = ["EncryptionConfig", "providers"].iter().any(has_word);
             // The parser's message can quote a file of any kind, such as a key.
             let why = match crate::document::parse(bytes) {
                 Ok(_) if tree.is_null() => "the file is empty",

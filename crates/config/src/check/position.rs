@@ -45,7 +45,10 @@ struct Collection {
 
 impl Index {
     pub(super) fn new(source: &str) -> Self {
-        let (mut index, mut open, mut ended) = (Self::default(), Vec::new(), false);
+        let mut index = Self::default();
+        let mut open = Vec::new();
+        let mut first_document_ended = false;
+
         for next in Parser::new_from_str(source.trim_start_matches('\u{feff}')) {
             let (event, at) = match next {
                 Ok((event, span)) => (event, Position::of(&span.start)),
@@ -54,12 +57,13 @@ impl Index {
                     break;
                 }
             };
+
             match &event {
-                Event::MappingStart(..) if ended => {
+                Event::MappingStart(..) if first_document_ended => {
                     index.second_document = Some(at);
                     break;
                 }
-                _ if ended => {}
+                _ if first_document_ended => {}
                 Event::Scalar(value, ..) => _ = index.enter(open.last_mut(), value, at),
                 Event::Alias(_) => _ = index.enter(open.last_mut(), "*", at),
                 Event::MappingStart(..) | Event::SequenceStart(..) => {
@@ -68,7 +72,7 @@ impl Index {
                     open.push(Collection { path, is_mapping, children: 0, child: String::new() });
                 }
                 Event::MappingEnd | Event::SequenceEnd => _ = open.pop(),
-                Event::DocumentEnd => ended = true,
+                Event::DocumentEnd => first_document_ended = true,
                 _ => {}
             }
         }

@@ -20,6 +20,7 @@ pub(super) fn encryption(config: &EncryptionConfiguration) -> Vec<Warning> {
         let GroupResource { group, resource } = GroupResource::parse(name);
         matches!((resource.as_str(), group.as_str()), ("secrets" | "*", "" | "*"))
     };
+
     let mut warnings = Vec::new();
     match config.resources.iter().enumerate().find(|(_, rule)| rule.resources.iter().any(is_secrets)) {
         None => warnings.push(("resources".to_owned(), UNCOVERED)),
@@ -28,6 +29,7 @@ pub(super) fn encryption(config: &EncryptionConfiguration) -> Vec<Warning> {
         }
         Some(_) => {}
     }
+
     for (index, rule) in config.resources.iter().enumerate() {
         for (position, provider) in rule.providers.iter().enumerate() {
             if provider.kms.as_ref().is_some_and(|kms| kms.api_version == "v1") {
@@ -43,7 +45,7 @@ pub(super) fn authorization(tree: &Value) -> Vec<Warning> {
     let authorizers = tree.items_at(&["authorizers"]);
     let last_allowing =
         authorizers.iter().rposition(|authorizer| authorizer.str_at(&["type"]) != "AlwaysDeny");
-    each(tree, "authorizers", |index, authorizer| {
+    for_each_item(tree, "authorizers", |index, authorizer| {
         let webhook = authorizer.get("webhook").unwrap_or(&Value::Null);
         if authorizer.str_at(&["type"]) == "AlwaysAllow" {
             Some((
@@ -61,13 +63,13 @@ pub(super) fn authentication(tree: &Value) -> Vec<Warning> {
     const UNPREFIXED: &str =
         "without a prefix or userValidationRules, this issuer can grant the group system:masters";
     const EGRESS: &str = "coffer apiserver does not start with egressSelectorType";
-    let mut warnings = each(tree, "jwt", |_, issuer| {
+    let mut warnings = for_each_item(tree, "jwt", |_, issuer| {
         let groups = issuer.at(&["claimMappings", "groups"])?;
         let is_unprefixed = !groups.str_at(&["claim"]).is_empty() && groups.str_at(&["prefix"]).is_empty();
         let is_unchecked = issuer.items_at(&["userValidationRules"]).is_empty();
         (is_unprefixed && is_unchecked).then_some(("claimMappings.groups.prefix", UNPREFIXED))
     });
-    warnings.extend(each(tree, "jwt", |_, issuer| {
+    warnings.extend(for_each_item(tree, "jwt", |_, issuer| {
         let is_set = !issuer.str_at(&["issuer", "egressSelectorType"]).is_empty();
         is_set.then_some(("issuer.egressSelectorType", EGRESS))
     }));
@@ -76,7 +78,7 @@ pub(super) fn authentication(tree: &Value) -> Vec<Warning> {
 
 pub(super) fn egress(tree: &Value) -> Vec<Warning> {
     const PROXY: &str = "coffer apiserver does not start with a proxy; only Direct is supported";
-    each(tree, "egressSelections", |_, selection| {
+    for_each_item(tree, "egressSelections", |_, selection| {
         let is_direct = selection.str_at(&["connection", "proxyProtocol"]) == "Direct";
         (!is_direct).then_some(("connection.proxyProtocol", PROXY))
     })
@@ -84,7 +86,7 @@ pub(super) fn egress(tree: &Value) -> Vec<Warning> {
 
 pub(super) fn admission(tree: &Value) -> Vec<Warning> {
     let mut seen = BTreeSet::new();
-    each(tree, "plugins", |_, entry| match entry.str_at(&["name"]) {
+    for_each_item(tree, "plugins", |_, entry| match entry.str_at(&["name"]) {
         name if !seen.insert(name.to_owned()) => Some(("name", "only the first entry for a plugin is read")),
         "ImagePolicyWebhook" | "PodNodeSelector" | "PodTolerationRestriction" => {
             Some(("name", "Coffer does not have this plugin and has not checked its configuration"))
@@ -105,7 +107,7 @@ pub(super) fn plugin(tree: &Value) -> Vec<Warning> {
 }
 
 /// Collects the field and message that `rule` returns for each item of a list.
-fn each(
+fn for_each_item(
     tree: &Value,
     list: &str,
     mut rule: impl FnMut(usize, &Value) -> Option<(&'static str, &'static str)>,

@@ -1,4 +1,4 @@
-//! From a configuration to the transformers of each resource.
+//! Builds the transformer of each resource from a configuration.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -19,30 +19,30 @@ const NO_MATCH: &str = "no matching prefix found";
 
 /// The transformer of every resource.
 ///
-/// Looked up from the narrow to the wide: the resource itself, `*.<group>`, `*.*`. What
-/// no rule names is stored as plaintext, and refuses to be read when it is not.
+/// A lookup tries the resource itself, then `*.<group>`, then `*.*`. A resource that no rule names is stored as
+/// plaintext, and reading an encrypted value of it fails.
 #[derive(Clone)]
 pub struct Transformers {
     by_resource: HashMap<GroupResource, Arc<PrefixList>>,
-    unnamed: Arc<dyn Transformer>,
+    fallback: Arc<dyn Transformer>,
     key_names: Arc<[String]>,
     observed: Option<(Arc<dyn Clock>, Arc<dyn TransformObserver>)>,
 }
 
 impl Transformers {
-    /// No encryption at all: what a server without a configuration does.
+    /// Returns transformers that encrypt nothing, for a server without an encryption configuration.
     pub fn identity() -> Self {
         Self {
             by_resource: HashMap::new(),
-            unnamed: Arc::new(Identity),
+            fallback: Arc::new(Identity),
             key_names: Arc::new([]),
             observed: None,
         }
     }
 
-    /// Builds the transformers of a configuration that keeps the rules; `file` is named in errors.
+    /// Builds the transformers of a validated configuration. Errors name `file`.
     ///
-    /// No KMS plugin is connected: what one of them wrote is not read.
+    /// No KMS plugin is connected, so values that a plugin encrypted cannot be read.
     pub fn build(
         file: &str,
         config: &EncryptionConfiguration,
@@ -51,25 +51,27 @@ impl Transformers {
         Self::build_with(file, config, random, &mut Unconnected::default())
     }
 
-    /// As [`Transformers::build`], with what connects KMS plugins.
+    /// Like [`Transformers::build`], but connects the KMS providers through `plugins`.
     pub fn build_with(
         file: &str,
         config: &EncryptionConfiguration,
         random: Arc<dyn Random>,
         plugins: &mut dyn KmsPlugins,
     ) -> Result<Self, ConfigError> {
-        let refused = |text| ConfigError { file: file.to_owned(), problem: Problem::Build(text) };
+        let build_error = |message| ConfigError { file: file.to_owned(), problem: Problem::Build(message) };
         let random: Arc<dyn Random> = Arc::new(BatchedRandom::new(random));
+
         let mut entries: HashMap<GroupResource, Vec<Entry>> = HashMap::new();
         for rule in &config.resources {
             let providers = rule.providers.iter().map(|provider| entry(provider, &random, plugins));
-            let providers: Vec<Entry> = providers.collect::<Result<_, _>>().map_err(refused)?;
+            let providers: Vec<Entry> = providers.collect::<Result<_, _>>().map_err(build_error)?;
             for name in &rule.resources {
                 let resource = GroupResource::parse(name);
                 for earlier in [resource.any_in_group(), GroupResource::any()] {
                     if entries.contains_key(&earlier) {
-                        let (resource, earlier) = (resource.to_string(), earlier.to_string());
-                        return Err(refused(format!(
+                        let resource = resource.to_string();
+                        let earlier = earlier.to_string();
+                        return Err(build_error(format!(
                             "resource {resource:?} is masked by earlier rule {earlier:?}"
                         )));
                     }
@@ -77,6 +79,7 @@ impl Transformers {
                 entries.entry(resource).or_default().extend(providers.iter().cloned());
             }
         }
+
         let by_resource = entries.into_iter().filter_map(|(resource, entries)| {
             let mut entries = entries.into_iter();
             let list = PrefixList::new(entries.next()?, entries.collect(), NO_MATCH);
@@ -85,11 +88,11 @@ impl Transformers {
         Ok(Self { by_resource: by_resource.collect(), key_names: key_names(config), ..Self::identity() })
     }
 
-    /// The transformer of one resource; subresources and custom resources included.
+    /// Returns the transformer of a built-in or custom resource.
     pub fn transformer_for(&self, group: &str, resource: &str) -> Arc<dyn Transformer> {
         let exact = GroupResource::new(group, resource);
         match (self.rule_for(&exact), &self.observed) {
-            (None, _) => Arc::clone(&self.unnamed),
+            (None, _) => Arc::clone(&self.fallback),
             (Some(list), None) => list.clone(),
             (Some(list), Some((clock, observer))) => {
                 let resource = exact.to_string();
@@ -99,7 +102,7 @@ impl Transformers {
         }
     }
 
-    /// Whether a rule names the resource, be it to leave it in plaintext.
+    /// Whether any rule covers the resource, even one that leaves it in plaintext.
     pub fn has_rule_for(&self, group: &str, resource: &str) -> bool {
         self.rule_for(&GroupResource::new(group, resource)).is_some()
     }
@@ -111,13 +114,14 @@ impl Transformers {
             .or_else(|| self.by_resource.get(&GroupResource::any()))
     }
 
-    /// Tells `observer` of what the transformers do that are asked for from now on.
+    /// Reports the operations of every transformer that is looked up from now on to `observer`.
     #[must_use]
     pub fn observed(self, clock: Arc<dyn Clock>, observer: Arc<dyn TransformObserver>) -> Self {
         Self { observed: Some((clock, observer)), ..self }
     }
 
-    /// The provider and key that a stored value names, key names with `:` in them included.
+    /// Returns the provider and key in the prefix of a stored value. Unlike the free function, it knows the
+    /// configured key names, and so recognizes those that contain `:`.
     pub fn describe(&self, stored: &[u8]) -> Option<StoredUnder> {
         let names: Vec<&str> = self.key_names.iter().map(String::as_str).collect();
         describe(stored, &names)
@@ -144,19 +148,19 @@ fn entry(
         (Provider::Secretbox, &provider.secretbox),
     ];
     match keys.into_iter().find_map(|(kind, keys)| Some((kind, keys.as_ref()?))) {
-        Some((kind, keys)) => keyed(kind, &named(keys)?, random).map_err(|error| error.to_string()),
+        Some((kind, keys)) => keyed(kind, &decode_keys(keys)?, random).map_err(|error| error.to_string()),
         None if provider.identity => Ok(Entry { prefix: Vec::new(), layer: Arc::new(Identity) }),
         None => Err("provider does not contain any of the expected providers".to_owned()),
     }
 }
 
-/// The name of the plugin is part of the prefix.
+/// Returns the prefix of the values that a KMS provider stores, which includes the provider's name.
 fn kms_prefix(kms: &Kms) -> String {
     let kind = if kms.api_version == "v1" { Provider::KmsV1 } else { Provider::KmsV2 };
     format!("{}{}:", kind.prefix(), kms.name)
 }
 
-fn named(keys: &Keys) -> Result<Vec<NamedKey>, String> {
+fn decode_keys(keys: &Keys) -> Result<Vec<NamedKey>, String> {
     keys.keys
         .iter()
         .map(|key| {

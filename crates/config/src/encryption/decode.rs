@@ -1,4 +1,4 @@
-//! From a tree to the configuration, strictly, with upstream's defaults.
+//! Decodes an `EncryptionConfiguration` strictly from a parsed tree, and applies upstream's defaults.
 
 use coffer_types::go::duration;
 use coffer_types::{SecretBytes, Value};
@@ -9,7 +9,7 @@ use crate::strict::{At, Strict};
 
 const GROUP_VERSION: &str = "apiserver.config.k8s.io/v1";
 
-/// The other kinds of the group, which upstream reads before it refuses them.
+/// The other kinds of the API group. Upstream decodes them before it rejects them, so their error differs.
 const OTHER_KINDS: [&str; 4] = [
     "AdmissionConfiguration",
     "AuthenticationConfiguration",
@@ -17,7 +17,7 @@ const OTHER_KINDS: [&str; 4] = [
     "TracingConfiguration",
 ];
 
-const DEFAULT_TIMEOUT: i64 = 3_000_000_000;
+const DEFAULT_TIMEOUT_NANOS: i64 = 3_000_000_000;
 const DEFAULT_CACHE_SIZE: i32 = 1_000;
 
 pub(super) fn decode(tree: &Value, duplicates: Vec<String>) -> Result<EncryptionConfiguration, Problem> {
@@ -27,13 +27,14 @@ pub(super) fn decode(tree: &Value, duplicates: Vec<String>) -> Result<Encryption
         (GROUP_VERSION, other) if OTHER_KINDS.contains(&other) => {
             return Err(Problem::Kind(format!("{version}, Kind={other}")));
         }
-        // Upstream names the place in its source where the scheme was made.
+        // Upstream's message names the line of its source that creates the scheme.
         _ => {
             return Err(Problem::Decode(format!(
                 "no kind \"{kind}\" is registered for version \"{version}\" in scheme \"pkg/runtime/scheme.go:111\""
             )));
         }
     }
+
     let mut strict = Strict::default();
     let config = configuration(&mut strict, tree);
     strict.finish(duplicates).map_err(Problem::Decode)?;
@@ -41,24 +42,26 @@ pub(super) fn decode(tree: &Value, duplicates: Vec<String>) -> Result<Encryption
 }
 
 fn version_and_kind(tree: &Value) -> Result<(&str, &str), Problem> {
-    let refused =
+    let parse_error =
         |text: String| Problem::Decode(format!("couldn't get version/kind; json parse error: {text}"));
     let text = |name: &str| match tree.get(name) {
         None | Some(Value::Null) => Ok(""),
         Some(Value::String(text)) => Ok(text.as_str()),
-        Some(other) => Err(refused(format!(
+        Some(other) => Err(parse_error(format!(
             "json: cannot unmarshal {} into Go struct field .{name} of type string",
             other.json_kind()
         ))),
     };
     if !matches!(tree, Value::Object(_) | Value::Null) {
-        return Err(refused(format!(
+        return Err(parse_error(format!(
             "json: cannot unmarshal {} into Go value of type struct {{ APIVersion string \
              \"json:\\\"apiVersion,omitempty\\\"\"; Kind string \"json:\\\"kind,omitempty\\\"\" }}",
             tree.json_kind()
         )));
     }
-    let (version, kind) = (text("apiVersion")?, text("kind")?);
+
+    let version = text("apiVersion")?;
+    let kind = text("kind")?;
     if version.matches('/').count() > 1 {
         return Err(Problem::Decode(format!("unexpected GroupVersion string: {version}")));
     }
@@ -169,6 +172,7 @@ fn kms(strict: &mut Strict, value: &Value, at: &At) -> Kms {
         endpoint: String::new(),
         timeout: 0,
     };
+
     let mut timeout = None;
     for (name, value) in strict.object(value, at, "v1.KMSConfiguration") {
         let here = at.field("KMSConfiguration", name);
@@ -188,12 +192,14 @@ fn kms(strict: &mut Strict, value: &Value, at: &At) -> Kms {
             other => strict.unknown(at, other),
         }
     }
+
+    // Apply upstream's defaults.
     if kms.api_version.is_empty() {
         "v1".clone_into(&mut kms.api_version);
     }
     if kms.api_version == "v1" {
         kms.cache_size.get_or_insert(DEFAULT_CACHE_SIZE);
     }
-    kms.timeout = timeout.unwrap_or(DEFAULT_TIMEOUT);
+    kms.timeout = timeout.unwrap_or(DEFAULT_TIMEOUT_NANOS);
     kms
 }

@@ -6,14 +6,14 @@ use coffer_types::SecretBytes;
 use coffer_types::random::{Random, RandomError};
 use zeroize::Zeroizing;
 
-const KEY: usize = 32;
+const KEY_LEN: usize = 32;
 
-/// A configuration (YAML) that encrypts `resources` by AES-GCM under one new key, `key1`.
+/// Generates a YAML configuration that encrypts `resources` with AES-GCM under one new key, `key1`.
 ///
-/// There is no `identity` in it: nothing was ever stored in plaintext, so nothing in
-/// plaintext is to be read. A stock kube-apiserver takes the same file.
+/// It has no `identity` provider, because a new installation has no plaintext to read. kube-apiserver accepts the
+/// same file.
 pub fn generate(resources: &[&str], random: &dyn Random) -> Result<SecretBytes, RandomError> {
-    let mut key = Zeroizing::new([0; KEY]);
+    let mut key = Zeroizing::new([0; KEY_LEN]);
     random.fill(&mut *key)?;
     let secret = Zeroizing::new(STANDARD.encode(*key));
     let listed: String = resources.iter().map(|resource| format!("  - '{resource}'\n")).collect();

@@ -1,4 +1,4 @@
-//! Which keys a configuration holds, in a form that can be shown to everyone.
+//! Describes the keys of a configuration without revealing them.
 
 use coffer_crypto::Provider;
 use coffer_crypto::check_value::{KeyIdentity, key_check_value};
@@ -6,38 +6,41 @@ use coffer_crypto::check_value::{KeyIdentity, key_check_value};
 use super::validate::decoded;
 use super::{EncryptionConfiguration, Keys, ProviderRule};
 
-/// One rule: its resources, and its providers in order.
+/// One rule of an encryption configuration, without its secrets.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ShownRule {
-    /// As they stand in the file.
+    /// The resources that the rule covers, as the file spells them.
     pub resources: Vec<String>,
-    /// The first one writes.
+    /// The providers in order. The first one encrypts new writes.
     pub providers: Vec<ShownProvider>,
 }
 
-/// One provider and its keys in order.
+/// One provider of a rule, without its secrets.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ShownProvider {
-    /// As a person reads it.
+    /// The type of the provider.
     pub provider: Provider,
-    /// The first one writes. A plugin stands here under its name; identity has none.
+    /// The keys in order; the first is the write key. A KMS provider has one entry with its name, and `identity`
+    /// has none.
     pub keys: Vec<ShownKey>,
 }
 
-/// A key without itself.
+/// A key's name and fingerprint, without the key material.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ShownKey {
-    /// What values that are stored under it name it.
+    /// The name that appears in the prefix of values encrypted with this key.
     pub name: String,
-    /// Equal for equal keys, whatever their names; "" for a plugin, which keeps its key to itself.
+    /// A fingerprint that is equal for equal keys, whatever their names. It is "" for a KMS plugin, which does not
+    /// reveal its key.
     pub check_value: String,
 }
 
-/// A key of a file has no lineage: files of other servers and clusters compare by the key alone.
+/// The empty identity. With it, a check value depends on the key alone, so that the files of different servers and
+/// clusters can be compared.
 const NO_IDENTITY: KeyIdentity<'_> = KeyIdentity { group: "", dimension: "", revision: 0 };
 
 impl EncryptionConfiguration {
-    /// Its rules with the check values of its keys.
+    /// Returns the rules in a form that is safe to show: each key is replaced by its check value.
     pub fn shown(&self) -> Vec<ShownRule> {
         let rules = self.resources.iter();
         rules

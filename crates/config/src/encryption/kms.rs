@@ -1,4 +1,4 @@
-//! Where the KMS plugins of a configuration come in.
+//! The interface through which a configuration's KMS providers are connected to their plugins.
 
 use std::sync::Arc;
 
@@ -6,21 +6,22 @@ use coffer_crypto::{Failure, Layer, Plain};
 
 use super::Kms;
 
-/// Why a plugin of version 1 is refused unless its feature gate is on; upstream's words.
+/// Upstream's error for a KMS v1 provider while the feature gate `KMSv1` is off.
 pub const KMS_V1_DEPRECATED: &str = "KMSv1 is deprecated and will only receive security updates going forward. \
                                      Use KMSv2 instead.  Set --feature-gates=KMSv1=true to use the deprecated KMSv1 \
                                      feature.";
 
-/// Connects plugins.
+/// Connects the KMS providers of a configuration to their plugins.
 pub trait KmsPlugins {
-    /// The layer behind the prefix of `kms`. Called once for each `kms` element of a file, in order.
+    /// Returns the layer that encrypts and decrypts through the plugin `kms`. It is called once for each `kms`
+    /// element of a file, in order.
     fn connect(&mut self, kms: &Kms) -> Result<Arc<dyn Layer>, String>;
 }
 
-/// Connects none: enough to check a configuration, and to read what other providers wrote.
+/// Connects no plugin. That is enough to check a configuration, and to read what other providers wrote.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Unconnected {
-    /// Whether plugins of version 1 are taken.
+    /// Whether KMS v1 providers are accepted.
     pub allow_v1: bool,
 }
 
@@ -38,14 +39,14 @@ struct NotConnected {
 }
 
 impl NotConnected {
-    fn refused(&self) -> Failure {
+    fn failure(&self) -> Failure {
         Failure::new(format!("the KMS plugin {:?} is not connected", self.name))
     }
 }
 
 impl Layer for NotConnected {
     fn open(&self, _stored: &[u8], _context: &[u8]) -> Result<Plain, Failure> {
-        Err(self.refused())
+        Err(self.failure())
     }
 
     fn sealed_len(&self, _plain: usize) -> usize {
@@ -53,6 +54,6 @@ impl Layer for NotConnected {
     }
 
     fn seal_into(&self, _plain: &[u8], _context: &[u8], _out: &mut Vec<u8>) -> Result<(), Failure> {
-        Err(self.refused())
+        Err(self.failure())
     }
 }

@@ -1,8 +1,7 @@
-//! `EncryptionConfiguration`: which resources are encrypted at rest, by what.
+//! `EncryptionConfiguration`: which providers encrypt which resources at rest.
 //!
-//! [`parse`] turns bytes into a configuration that keeps every rule;
-//! [`Transformers::build`] turns that into what a store asks for; [`generate`] makes
-//! the first configuration of a new installation.
+//! [`parse`] turns bytes into a validated configuration, and [`Transformers::build`] turns that into the
+//! transformers that a store uses. [`generate`] creates the first configuration of a new installation.
 
 mod build;
 mod decode;
@@ -24,69 +23,69 @@ use coffer_types::codec::{json, yaml};
 
 use crate::{ConfigError, Problem};
 
-/// Which resources are encrypted by which providers; in order, the first rule counts.
+/// Assigns encryption providers to resources.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct EncryptionConfiguration {
-    /// The rules.
+    /// The rules, in the order of the file. An earlier rule takes precedence.
     pub resources: Vec<ResourceRule>,
 }
 
-/// Some resources and their providers: the first one writes, all of them read.
+/// A list of resources and the providers that encrypt them.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ResourceRule {
-    /// `secrets`, `deployments.apps`, `*.apps`, `*.` or `*.*`.
+    /// The names of the resources, such as `secrets`, `deployments.apps`, `*.apps`, `*.` or `*.*`.
     pub resources: Vec<String>,
-    /// The providers.
+    /// The providers. The first one encrypts new writes, and all of them decrypt.
     pub providers: Vec<ProviderRule>,
 }
 
-/// One provider. Exactly one member is set in a configuration that keeps the rules.
+/// One provider. In a validated configuration, exactly one field is set.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ProviderRule {
-    /// AES-GCM.
+    /// The keys of an `aesgcm` provider.
     pub aes_gcm: Option<Keys>,
-    /// AES-CBC.
+    /// The keys of an `aescbc` provider.
     pub aes_cbc: Option<Keys>,
-    /// XSalsa20-Poly1305.
+    /// The keys of a `secretbox` provider, which uses XSalsa20-Poly1305.
     pub secretbox: Option<Keys>,
-    /// Plaintext.
+    /// Whether this is the `identity` provider, which stores plaintext.
     pub identity: bool,
-    /// A KMS plugin.
+    /// The settings of a `kms` provider.
     pub kms: Option<Kms>,
 }
 
-/// The keys of a provider: the first one writes, all of them read.
+/// The keys of a provider that encrypts locally.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Keys {
-    /// The keys.
+    /// The keys. The first is the write key, and all of them decrypt.
     pub keys: Vec<Key>,
 }
 
 /// A named key.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Key {
-    /// What values that are stored under it name it.
+    /// The name that appears in the prefix of values encrypted with this key.
     pub name: String,
     /// The key in base64.
     pub secret: SecretBytes,
 }
 
-/// A KMS plugin.
+/// The settings of a provider that encrypts through a KMS plugin.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Kms {
-    /// `v1` or `v2`.
+    /// The version of the KMS protocol: `v1` or `v2`.
     pub api_version: String,
-    /// What values that are stored under it name it.
+    /// The name that appears in the prefix of values encrypted through this plugin.
     pub name: String,
-    /// How many keys `v1` remembers; negative for none at all.
+    /// How many data encryption keys a `v1` provider caches. A negative size disables the cache.
     pub cache_size: Option<i32>,
-    /// `unix:///…`.
+    /// The plugin's socket, as a `unix://` URL.
     pub endpoint: String,
     /// How long a call may take, in nanoseconds.
     pub timeout: i64,
 }
 
-/// When the rules are checked: some are for configurations that are reloaded while the server runs.
+/// Whether the server reloads the configuration while it runs. Validation is stricter if it does.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Reload {
     /// Read once, at start.
@@ -95,15 +94,16 @@ pub enum Reload {
     Automatic,
 }
 
-/// A configuration from the bytes of a file, which holds JSON or YAML. `file` is what errors call it.
+/// Parses and validates a configuration in JSON or YAML. Errors name `file`.
 ///
-/// Of several YAML documents only the first counts, as upstream reads it.
+/// Like upstream, it reads only the first YAML document.
 pub fn parse(file: &str, bytes: &[u8], reload: Reload) -> Result<EncryptionConfiguration, ConfigError> {
-    let refused = |problem| ConfigError { file: file.to_owned(), problem };
+    let error_in_file = |problem| ConfigError { file: file.to_owned(), problem };
     if bytes.is_empty() {
-        return Err(refused(Problem::Empty));
+        return Err(error_in_file(Problem::Empty));
     }
-    let text = crate::text::utf8(bytes).map_err(|text| refused(Problem::Decode(text)))?;
+
+    let text = crate::text::utf8(bytes).map_err(|text| error_in_file(Problem::Decode(text)))?;
     let bytes = text.expose();
     let decoded = if bytes.trim_ascii_start().starts_with(b"{") {
         json::decode_untyped(bytes)
@@ -111,8 +111,9 @@ pub fn parse(file: &str, bytes: &[u8], reload: Reload) -> Result<EncryptionConfi
     } else {
         yaml::decode_untyped(bytes).map_err(|error| error.to_string())
     };
-    let decoded = decoded.map_err(|text| refused(Problem::Decode(text)))?;
-    let config = decode::decode(&decoded.object, decoded.strict_errors).map_err(refused)?;
+    let decoded = decoded.map_err(|text| error_in_file(Problem::Decode(text)))?;
+
+    let config = decode::decode(&decoded.object, decoded.strict_errors).map_err(error_in_file)?;
     let errors = validate::validate(&config, reload);
-    if errors.is_empty() { Ok(config) } else { Err(refused(Problem::Invalid(errors))) }
+    if errors.is_empty() { Ok(config) } else { Err(error_in_file(Problem::Invalid(errors))) }
 }

@@ -1,7 +1,7 @@
-//! When a file that changed takes the place of the configuration that is in use.
+//! Decides when a changed file replaces the encryption configuration in use.
 //!
-//! The whole decision is the table of [`step`]. Who reads the file, asks plugins and swaps does what it
-//! says; an old configuration is never given up before its successor has been found well.
+//! [`step`] is the whole state machine. The caller reads the file, probes the plugins and swaps the transformers as
+//! `step` directs. The old configuration stays in use until its successor has proved healthy.
 
 use std::time::Duration;
 
@@ -9,70 +9,70 @@ use aws_lc_rs::digest::{SHA256, digest};
 
 use super::Reload;
 
-/// How often the file is looked at when nobody says that it changed; upstream's period.
+/// How often the file is read when no change has been signalled. This is upstream's period.
 pub const POLL: Duration = Duration::from_secs(60);
-/// How often a new configuration's plugins are asked until they are well.
+/// How often the KMS plugins of a new configuration are probed until they are healthy.
 pub const HEALTH_POLL: Duration = Duration::from_millis(100);
-/// How long the plugins of a new configuration have at least until they are well.
+/// The minimum time that the KMS plugins of a new configuration get to become healthy.
 pub const HEALTH_LIMIT: Duration = Duration::from_secs(10);
-/// After the first failure; doubled after each further one, up to [`POLL`].
+/// The delay after the first failed reload. It doubles with each further failure, up to [`POLL`].
 pub const FIRST_RETRY: Duration = Duration::from_millis(5);
 
-/// What identifies the content of a file: `sha256:` and digits.
+/// Returns the hash that identifies a file's content: `sha256:` and hexadecimal digits.
 pub fn content_hash(bytes: &[u8]) -> String {
     let digits: String = digest(&SHA256, bytes).as_ref().iter().map(|byte| format!("{byte:02x}")).collect();
     format!("sha256:{digits}")
 }
 
-/// Where a look at the file stands.
+/// The progress of one attempt to reload the file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Phase {
-    /// Nothing is under way.
+    /// No reload is under way.
     Waiting,
-    /// A new content is parsed and its transformers are built.
+    /// The new content is being parsed, and its transformers built.
     Building,
-    /// The new transformers are tried.
+    /// The health of the new transformers is being checked.
     Checking,
 }
 
 impl Phase {
-    /// All of them.
+    /// Every phase.
     pub const ALL: [Self; 3] = [Self::Waiting, Self::Building, Self::Checking];
 }
 
-/// What happened.
+/// The result of reading the file, or of the latest [`Action`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Event {
     /// The file could not be read.
     Unread,
-    /// The file holds what is in use.
+    /// The file contains the configuration in use.
     SameFile,
-    /// The file holds something else.
+    /// The file differs from the configuration in use.
     OtherFile,
-    /// No transformers can be built from it.
+    /// No transformers could be built from the new content.
     Refused,
-    /// Its transformers have been built.
+    /// The transformers of the new content have been built.
     Built,
-    /// They were not well in time.
+    /// The new transformers did not become healthy in time.
     Unwell,
-    /// They are well.
+    /// The new transformers are healthy.
     Well,
 }
 
 impl Event {
-    /// All of them.
+    /// Every event.
     pub const ALL: [Self; 7] =
         [Self::Unread, Self::SameFile, Self::OtherFile, Self::Refused, Self::Built, Self::Unwell, Self::Well];
 }
 
-/// What is to be done.
+/// An instruction from [`step`] to its caller.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Action {
     /// Parse the new content and build its transformers.
     Build,
-    /// Try the new transformers.
+    /// Check the health of the new transformers.
     Check,
-    /// Put the new transformers in the place of the old, which are closed after their grace.
+    /// Replace the old transformers with the new ones, and close the old ones after their grace period.
     Swap,
     /// Close the new transformers at once: they were never used.
     Close,
@@ -80,15 +80,15 @@ pub enum Action {
     CountSuccess,
     /// Count a reload that failed.
     CountFailure,
-    /// Say that the file is not what is in use.
+    /// Report that the file differs from the configuration in use.
     Differs,
-    /// The file is what is in use.
+    /// Report that the file matches the configuration in use.
     Agrees,
 }
 
-/// The table: what follows from an event, and what is to be done, in order.
+/// Returns the phase that follows `event`, and the actions that the caller must perform, in order.
 ///
-/// An event that cannot come in a phase changes nothing.
+/// An event that cannot occur in `phase` changes nothing.
 pub const fn step(mode: Reload, phase: Phase, event: Event) -> (Phase, &'static [Action]) {
     use Action::{Agrees, Build, Check, Close, CountFailure, CountSuccess, Differs, Swap};
     use Phase::{Building, Checking, Waiting};
@@ -106,7 +106,7 @@ pub const fn step(mode: Reload, phase: Phase, event: Event) -> (Phase, &'static 
     }
 }
 
-/// When the file is looked at again, after so many failures one after the other.
+/// Returns the delay until the file is read again, after `failures` consecutive failed reloads.
 pub fn next_look(failures: u32) -> Duration {
     match failures.checked_sub(1) {
         None => POLL,
@@ -115,7 +115,8 @@ pub fn next_look(failures: u32) -> Duration {
     }
 }
 
-/// How long new transformers have until they must be well; `close_grace` is that of their plugins.
+/// Returns the time that new transformers get to become healthy. `close_grace` is the grace period of their
+/// plugins.
 pub fn health_limit(close_grace: Duration) -> Duration {
     close_grace.max(HEALTH_LIMIT)
 }
@@ -137,8 +138,8 @@ mod tests {
         }
     }
 
-    /// What the phases and actions of one look are, for the events that come in it.
-    fn look(mode: Reload, events: &[Event]) -> Vec<Action> {
+    /// Feeds the events of one reload attempt to [`step`], and returns all resulting actions.
+    fn actions_for(mode: Reload, events: &[Event]) -> Vec<Action> {
         let mut phase = Phase::Waiting;
         let mut done = Vec::new();
         for event in events {
@@ -151,8 +152,8 @@ mod tests {
         done
     }
 
-    /// The cases of upstream's TestController. A configuration whose checks cannot be asked does not exist
-    /// here: it has exactly one.
+    /// The cases of upstream's TestController, except those about the number of health checks: here a configuration
+    /// always has exactly one.
     #[test]
     fn test_controller() {
         use Action::{Agrees, Build, Check, Close, CountFailure, CountSuccess, Differs, Swap};
@@ -185,23 +186,23 @@ mod tests {
             ),
         ];
         for (name, events, expected) in cases {
-            assert_eq!(look(Reload::Automatic, events), expected, "{name}");
+            assert_eq!(actions_for(Reload::Automatic, events), expected, "{name}");
         }
     }
 
     #[test]
-    fn without_reloading_a_changed_file_is_only_told() {
+    fn without_reloading_a_changed_file_is_only_reported() {
         for event in [Event::OtherFile, Event::Unread] {
-            assert_eq!(look(Reload::Never, &[event]), [Action::Differs]);
+            assert_eq!(actions_for(Reload::Never, &[event]), [Action::Differs]);
         }
-        assert_eq!(look(Reload::Never, &[Event::SameFile]), [Action::Agrees]);
+        assert_eq!(actions_for(Reload::Never, &[Event::SameFile]), [Action::Agrees]);
     }
 
-    /// Everything that can be reached, from every phase with every event, keeps the promises.
+    /// Explores every reachable state with every event, and checks the invariants of each transition.
     #[test]
     fn no_way_leads_to_a_swap_but_through_a_build_and_a_check() {
         for mode in [Reload::Never, Reload::Automatic] {
-            // A phase, and whether what it has at hand was built and was checked.
+            // A state is a phase, whether its transformers were built, and whether their check was requested.
             let mut seen = HashSet::new();
             let mut open = vec![(Phase::Waiting, false, false)];
             while let Some(state) = open.pop() {
@@ -220,17 +221,19 @@ mod tests {
                         assert!(has(Action::Swap) != has(Action::Close), "{event:?}");
                     }
                     assert!(!has(Action::Close) || phase == Phase::Checking);
-                    // Each end of a look says how the file and what is in use stand to each other.
+                    // Every attempt ends by reporting whether the file matches the configuration in use.
                     assert_eq!(
                         next == Phase::Waiting && !actions.is_empty(),
                         has(Action::Differs) || has(Action::Agrees),
                         "{phase:?} {event:?}"
                     );
                     assert!(!(has(Action::CountSuccess) && has(Action::CountFailure)));
-                    let built = event == Event::Built && phase == Phase::Building;
-                    open.push((next, built || (state.1 && next == phase), has(Action::Check)));
+
+                    let just_built = event == Event::Built && phase == Phase::Building;
+                    open.push((next, just_built || (built && next == phase), has(Action::Check)));
                 }
             }
+
             let phases: HashSet<Phase> = seen.iter().map(|(phase, ..)| *phase).collect();
             let reached = if mode == Reload::Never { 1 } else { Phase::ALL.len() };
             assert_eq!(phases.len(), reached, "{mode:?}");

@@ -12,30 +12,30 @@ pub struct GroupResource {
 }
 
 impl GroupResource {
-    /// `group` and `resource` as they are.
+    /// Creates the name from its two parts, without validating them.
     pub fn new(group: &str, resource: &str) -> Self {
         Self { group: group.to_owned(), resource: resource.to_owned() }
     }
 
-    /// Split at the first dot: `secrets`, `deployments.apps`, `*.`, `*.apps`, `*.*`.
+    /// Splits a name at its first dot, such as `secrets`, `deployments.apps`, `*.`, `*.apps` or `*.*`.
     pub fn parse(text: &str) -> Self {
         let (resource, group) = text.split_once('.').unwrap_or((text, ""));
         Self::new(group, resource)
     }
 
-    /// Every resource of the same group.
+    /// Returns the wildcard that covers every resource of this one's group.
     pub(super) fn any_in_group(&self) -> Self {
         Self::new(&self.group, "*")
     }
 
-    /// Every resource of every group.
+    /// Returns the wildcard that covers every resource of every group.
     pub(super) fn any() -> Self {
         Self::new("*", "*")
     }
 }
 
 impl fmt::Display for GroupResource {
-    /// As it is written in the configuration.
+    /// Writes the name as a configuration file spells it.
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match (self.group.as_str(), self.resource.as_str()) {
             ("", "*") => formatter.write_str("*."),

@@ -1,4 +1,4 @@
-//! Every rule, in upstream's order and words.
+//! Validates an `EncryptionConfiguration`, with upstream's errors in upstream's order.
 
 use std::collections::BTreeSet;
 
@@ -39,6 +39,7 @@ pub(super) fn validate(config: &EncryptionConfiguration, reload: Reload) -> Fiel
         errors.push(FieldError::required(&root, "at least one resources is required"));
         return errors;
     }
+
     let mut kms_names = BTreeSet::new();
     for (index, rule) in config.resources.iter().enumerate() {
         let resources = root.index(index).child("resources");
@@ -48,6 +49,7 @@ pub(super) fn validate(config: &EncryptionConfiguration, reload: Reload) -> Fiel
         }
         check_overlap(&rule.resources, &resources, &mut errors);
         check_names(&rule.resources, &resources, &mut errors);
+
         if rule.providers.is_empty() {
             errors.push(FieldError::required(&providers, format!("at least one {providers} is required")));
         }
@@ -58,10 +60,12 @@ pub(super) fn validate(config: &EncryptionConfiguration, reload: Reload) -> Fiel
     errors
 }
 
-/// Resources that are there twice, or that a wildcard beside them covers; each told once.
+/// Rejects a list that repeats a resource, or that has both a resource and a wildcard that covers it. Each of the
+/// two errors is reported once.
 fn check_overlap(names: &[String], path: &Path, errors: &mut FieldErrors) {
     let parsed: Vec<_> = names.iter().map(|name| GroupResource::parse(name)).collect();
-    let (mut repeated, mut overlapping) = (false, false);
+    let mut repeated = false;
+    let mut overlapping = false;
     for (index, one) in parsed.iter().enumerate() {
         for (_, other) in parsed.iter().enumerate().filter(|(at, _)| *at != index) {
             repeated |= one == other;
@@ -69,6 +73,7 @@ fn check_overlap(names: &[String], path: &Path, errors: &mut FieldErrors) {
             overlapping |= *one == GroupResource::any() || (one.group == other.group && wildcard);
         }
     }
+
     let shown = Value::Array(names.iter().map(|name| Value::from(name.as_str())).collect());
     if repeated {
         errors.push(FieldError::invalid(path, &shown, REPEATED));
@@ -86,7 +91,7 @@ fn check_names(names: &[String], path: &Path, errors: &mut FieldErrors) {
     }
 }
 
-/// The first rule that a name breaks.
+/// Returns the message of the first rule that a resource name violates.
 fn name_problem(name: &str) -> Option<&'static str> {
     let parsed = GroupResource::parse(name);
     let stored_without_api = ["apiserveripinfo", "serviceipallocations", "servicenodeportallocations"];
@@ -126,6 +131,7 @@ fn check_provider(
         1 => {}
         _ => errors.push(FieldError::invalid(path, shown(provider), SEVERAL_PROVIDERS)),
     }
+
     if let Some(kms) = &provider.kms {
         check_kms(kms, &path.child("kms"), reload, kms_names, errors);
         kms_names.insert(kms.name.clone());
@@ -138,7 +144,7 @@ fn check_provider(
     }
 }
 
-/// The provider as upstream prints it, except that upstream prints the keys.
+/// Formats a provider for an error message as upstream does, but with its keys redacted.
 fn shown(provider: &ProviderRule) -> Shown {
     const NULL: &str = "null";
     let text = |text: &str| go_json(&Value::from(text));
@@ -159,6 +165,7 @@ fn shown(provider: &ProviderRule) -> Shown {
             text(&duration::format(kms.timeout)),
         )
     });
+
     Shown::verbatim(format!(
         r#"{{"AESGCM":{},"AESCBC":{},"Secretbox":{},"Identity":{},"KMS":{kms}}}"#,
         keys(&provider.aes_gcm),
@@ -191,7 +198,8 @@ fn check_key(key: &Key, path: &Path, sizes: &[usize], errors: &mut FieldErrors) 
         Some(secret) if sizes.contains(&secret.len()) => {}
         Some(secret) => {
             let sizes: Vec<_> = sizes.iter().map(usize::to_string).collect();
-            let (length, sizes) = (secret.len(), sizes.join(" "));
+            let sizes = sizes.join(" ");
+            let length = secret.len();
             let detail =
                 format!("secret is not of the expected length, got {length}, expected one of [{sizes}]");
             errors.push(FieldError::invalid(&path, "REDACTED", detail));
@@ -199,7 +207,7 @@ fn check_key(key: &Key, path: &Path, sizes: &[usize], errors: &mut FieldErrors) 
     }
 }
 
-/// Go's standard base64: line breaks are skipped and trailing bits ignored.
+/// Decodes a key like Go's standard base64 decoder, which skips line breaks and ignores trailing bits.
 pub(super) fn decoded(secret: &SecretBytes) -> Option<SecretBytes> {
     const GO: GeneralPurpose = GeneralPurpose::new(
         &alphabet::STANDARD,
@@ -217,6 +225,7 @@ pub(super) fn decoded(secret: &SecretBytes) -> Option<SecretBytes> {
 fn check_kms(kms: &Kms, path: &Path, reload: Reload, names: &BTreeSet<String>, errors: &mut FieldErrors) {
     let Kms { name, api_version, endpoint, .. } = kms;
     let is_v1 = api_version == "v1";
+
     let at = path.child("name");
     if name.is_empty() {
         errors.push(FieldError::required(&at, "name is a mandatory field for a provider"));
@@ -232,6 +241,7 @@ fn check_kms(kms: &Kms, path: &Path, reload: Reload, names: &BTreeSet<String>, e
         let detail = format!("duplicate KMS provider name {name}, names must be unique");
         errors.push(FieldError::invalid(&at, name, detail));
     }
+
     if kms.timeout <= 0 {
         let shown = duration::format(kms.timeout);
         errors.push(FieldError::invalid(
@@ -243,6 +253,7 @@ fn check_kms(kms: &Kms, path: &Path, reload: Reload, names: &BTreeSet<String>, e
     if let Some(detail) = endpoint_problem(endpoint) {
         errors.push(FieldError::invalid(&path.child("endpoint"), endpoint, detail));
     }
+
     let at = path.child("cachesize");
     match kms.cache_size {
         Some(size) if !is_v1 => {
@@ -254,8 +265,9 @@ fn check_kms(kms: &Kms, path: &Path, reload: Reload, names: &BTreeSet<String>, e
         }
         Some(_) | None => {}
     }
+
     if !matches!(api_version.as_str(), "v1" | "v2") {
-        // The second word is meant to be the version; upstream's slip is part of the text.
+        // The doubled `apiVersion` is a mistake in upstream's message, which is kept.
         let detail = "unsupported apiVersion apiVersion for KMS provider, only v1 and v2 are supported";
         errors.push(FieldError::invalid(&path.child("apiVersion"), api_version, detail));
     }

@@ -28,7 +28,7 @@ fn test_wildcard_structure() {
     }
 }
 
-/// One rule for Secrets with these providers.
+/// Builds a configuration with one rule, which gives Secrets these providers.
 fn secrets(providers: &str) -> Transformers {
     let text = format!(
         r#"{{"apiVersion":"v1","kind":"EncryptionConfig","resources":[{{"resources":["secrets"],"providers":[{providers}]}}]}}"#
@@ -43,7 +43,8 @@ fn provider(name: &str) -> String {
     format!(r#"{{"{name}":{{"keys":[{{"name":"key1","secret":"{KEY}"}}]}}}}"#)
 }
 
-/// Every order of the providers reads what every other wrote; stale exactly when the writer is another.
+/// Each rotation of the providers reads what every other wrote. The value is stale exactly when the writer's first
+/// provider differs.
 #[test]
 fn test_encryption_provider_config_correct() {
     let names = ["aesgcm", "aescbc", "secretbox", "identity"];
@@ -54,6 +55,7 @@ fn test_encryption_provider_config_correct() {
             secrets(&order.join(","))
         })
         .collect();
+
     for (writer, write) in orders.iter().enumerate() {
         let stored =
             write.transformer_for("", "secrets").to_storage(b"value", CONTEXT).expect("can be written");
@@ -66,8 +68,8 @@ fn test_encryption_provider_config_correct() {
     }
 }
 
-/// What is shown of a configuration: everything but the keys. The check value is HMAC-SHA-256 over the
-/// context of an empty identity, made with another library.
+/// A configuration is shown in full, except for its keys. The expected check value is HMAC-SHA-256 over the context
+/// of an empty identity, computed with another library.
 #[test]
 fn keys_are_shown_by_check_values() {
     let text = format!(
@@ -80,6 +82,7 @@ fn keys_are_shown_by_check_values() {
     let shown = load(&text).expect("keeps the rules").shown();
     assert_eq!(shown.len(), 1);
     assert_eq!(shown[0].resources, ["secrets", "*.apps"]);
+
     let keys: Vec<(Provider, Vec<(&str, &str)>)> = shown[0]
         .providers
         .iter()
@@ -119,7 +122,7 @@ fn test_cbc_key_rotation_with_overlapping_providers() {
     check(list(&format!("{NEW},{OLD}")));
 }
 
-/// What no rule names is plaintext, and refuses what another configuration encrypted.
+/// A resource that no rule names is written as plaintext, and an encrypted value of it cannot be read.
 #[test]
 fn resources_that_no_rule_names() {
     let named = secrets(&provider("aesgcm")).transformer_for("", "secrets");
@@ -154,7 +157,7 @@ fn a_generated_configuration() {
     );
 }
 
-/// The text is YAML that our own loader takes; tests/peers gives it to the original.
+/// Coffer's loader accepts the generated file. tests/peers gives it to upstream's loader.
 #[test]
 fn a_generated_configuration_loads() {
     let text = generate(&["secrets", "*.example.com"], &Counting(0)).expect("the source works");

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use coffer_config::check::Checker;
 use coffer_sim::SeededRandom;
 
-/// `body` starts on line 3. `expected` has the start of each finding.
+/// Checks a file of `kind` in three encodings. `body` starts on line 3, and `expected` has the start of each
+/// finding.
 #[track_caller]
 fn check(kind: &str, body: &str, expected: &[&str]) {
     let api_version = match kind {
@@ -16,6 +17,7 @@ fn check(kind: &str, body: &str, expected: &[&str]) {
     };
     let source = format!("apiVersion: {api_version}\nkind: {kind}\n{body}\n");
     let windows = format!("\u{feff}{}", source.replace('\n', "\r\n"));
+
     let read = |path: &Path| match path.to_str() {
         Some("events") => Ok(EVENTS.into()),
         _ => Err(std::io::ErrorKind::NotFound.into()),
@@ -28,6 +30,7 @@ fn check(kind: &str, body: &str, expected: &[&str]) {
         random: Arc::new(SeededRandom::new(1)),
         kms_v1: true,
     };
+
     for bytes in [
         source.into_bytes(),
         windows.encode_utf16().flat_map(u16::to_le_bytes).collect(),

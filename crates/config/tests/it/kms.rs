@@ -17,9 +17,9 @@ use crate::support::{Counting, FILE};
 
 const CONTEXT: &[u8] = b"/registry/secrets/default/s1";
 
-struct Start;
+struct FrozenClock;
 
-impl Clock for Start {
+impl Clock for FrozenClock {
     fn now(&self) -> Timestamp {
         Timestamp::UNIX_EPOCH
     }
@@ -33,7 +33,7 @@ impl Clock for Start {
     }
 }
 
-/// Turns bytes around behind its name.
+/// A fake KMS plugin. Its ciphertext is its name followed by the reversed plaintext.
 struct Mirror(String);
 
 impl Mirror {
@@ -84,12 +84,18 @@ impl KmsPlugins for Mirrors {
         let random = Arc::new(Counting(0));
         if kms.api_version == "v1" {
             let size = kms.cache_size.expect("has a default");
-            return Ok(Arc::new(KmsV1::new(service, size, Arc::new(Start), random, Arc::new(Unobserved))));
+            return Ok(Arc::new(KmsV1::new(
+                service,
+                size,
+                Arc::new(FrozenClock),
+                random,
+                Arc::new(Unobserved),
+            )));
         }
         let provider = KmsV2::new(KmsV2Parts {
             name: kms.name.clone(),
             service,
-            clock: Arc::new(Start),
+            clock: Arc::new(FrozenClock),
             random,
             observer: Arc::new(Unobserved),
         });
@@ -116,7 +122,7 @@ fn provider(name: &str) -> String {
     }
 }
 
-/// Upstream's test of that name: six orders of six providers, each read by each.
+/// Upstream's test of the same name: each of six rotations of six providers reads what the others wrote.
 #[test]
 fn test_encryption_provider_config_correct_with_kms() {
     let names = ["aesgcm", "aescbc", "secretbox", "identity", "kms v1", "kms v2"];
@@ -127,6 +133,7 @@ fn test_encryption_provider_config_correct_with_kms() {
             load(&format!(r#"{{"resources":["secrets"],"providers":[{}]}}"#, order.join(","))).0
         })
         .collect();
+
     for (writer, write) in orders.iter().enumerate() {
         let stored =
             write.transformer_for("", "secrets").to_storage(b"value", CONTEXT).expect("can be written");
@@ -171,7 +178,8 @@ fn test_kmsv2_single_service() {
     }
 }
 
-/// Upstream's TestPrefixFromMetrics, TestPrefixToMetrics and TestTotals: which prefix, which status.
+/// Upstream's TestPrefixFromMetrics, TestPrefixToMetrics and TestTotals: the observer gets the prefix and status of
+/// each operation.
 #[test]
 fn test_prefix_from_metrics() {
     type Lines = Arc<std::sync::Mutex<Vec<String>>>;
@@ -180,14 +188,14 @@ fn test_prefix_from_metrics() {
         lines.lock().expect("no panic").push(line);
     }
     #[derive(Default)]
-    struct Told(Lines);
+    struct Recorder(Lines);
     struct Success(Lines, String, Direction, String);
     impl Successes for Success {
         fn count(&self, _: Duration) {
             push(&self.0, &self.1, self.2, &self.3, "OK");
         }
     }
-    impl TransformObserver for Told {
+    impl TransformObserver for Recorder {
         fn successes(&self, resource: &str, direction: Direction, prefix: &str) -> Box<dyn Successes> {
             Box::new(Success(self.0.clone(), resource.to_owned(), direction, prefix.to_owned()))
         }
@@ -196,20 +204,23 @@ fn test_prefix_from_metrics() {
             push(&self.0, resource, direction, prefix, failure.code());
         }
     }
-    let told = Arc::new(Told::default());
-    let take = || std::mem::take(&mut *told.0.lock().expect("no panic"));
+
+    let recorder = Arc::new(Recorder::default());
+    let take = || std::mem::take(&mut *recorder.0.lock().expect("no panic"));
     let order = |names: &[&str]| {
         let providers: Vec<_> = names.iter().map(|name| provider(name)).collect();
         let rule = format!(r#"{{"resources":["*.*"],"providers":[{}]}}"#, providers.join(","));
-        load(&rule).0.observed(Arc::new(Start), told.clone())
+        load(&rule).0.observed(Arc::new(FrozenClock), recorder.clone())
     };
+
     let gcm = order(&["aesgcm", "kms v2", "identity"]).transformer_for("apps", "deployments");
     let stored = gcm.to_storage(b"value", CONTEXT).expect("can be written");
-    // The list of keys is told of too, as upstream.
+    // As upstream, the provider's list of keys reports the operation too.
     assert_eq!(
         take(),
         ["deployments.apps to_storage \"key1:\" OK", "deployments.apps to_storage \"k8s:enc:aesgcm:v1:\" OK"]
     );
+
     gcm.from_storage(&stored, CONTEXT).expect("can be read");
     gcm.from_storage(b"plain", CONTEXT).expect("can be read");
     assert!(gcm.from_storage(&stored, b"elsewhere").is_err());
@@ -225,10 +236,12 @@ fn test_prefix_from_metrics() {
             "deployments.apps from_storage \"unknown\" unknown-non-grpc",
         ]
     );
+
     let plain = order(&["identity", "kms v2"]).transformer_for("", "secrets");
     assert_eq!(plain.to_storage(b"value", CONTEXT).expect("can be written"), b"value");
     assert_eq!(take(), ["secrets to_storage \"\" OK"]);
-    // Of a call that failed the code is found.
+
+    // A failed call is reported with the plugin's gRPC code.
     let kms = order(&["kms v2"]).transformer_for("", "secrets");
     let mut foreign = kms.to_storage(b"value", CONTEXT).expect("can be written");
     take();

@@ -1,4 +1,4 @@
-//! EncryptionConfiguration: every rule and text, and which transformer a resource gets.
+//! The rules and messages of configuration files, and which transformer each resource gets.
 #![allow(missing_docs, reason = "tests")]
 
 mod build;

@@ -1,4 +1,4 @@
-//! Each rule, one case at a time; tests/peers holds the same cases to the original.
+//! Each validation rule, one case at a time. tests/peers runs the same cases against upstream.
 
 use coffer_config::Problem;
 use coffer_config::encryption::{Reload, parse};
@@ -46,12 +46,12 @@ fn an_error_names_file_field_and_rule() {
 fn test_kms_provider_name() {
     let plugin =
         |version| format!(r#"{{"kms":{{"apiVersion":"{version}","name":"a","endpoint":"unix:///a"}}}}"#);
-    let check = |first, second, reload, refused| {
+    let check = |first, second, reload, rejected| {
         let providers = format!("[{},{}]", plugin(first), plugin(second));
         let text = format!(
             r#"{{"apiVersion":"apiserver.config.k8s.io/v1","kind":"EncryptionConfiguration","resources":[{{"resources":["secrets"],"providers":{providers}}}]}}"#
         );
-        assert_eq!(parse(FILE, text.as_bytes(), reload).is_err(), refused, "{first} {second} {reload:?}");
+        assert_eq!(parse(FILE, text.as_bytes(), reload).is_err(), rejected, "{first} {second} {reload:?}");
     };
     check("v1", "v1", Reload::Never, false);
     check("v2", "v1", Reload::Never, false);
@@ -65,7 +65,7 @@ fn test_kms_provider_name() {
 fn no_typo_brings_a_key_into_an_error() {
     const HEAD: &str = "apiVersion: apiserver.config.k8s.io/v1\nkind: EncryptionConfiguration\nresources:\n\
                         - resources: [secrets]\n  providers:\n  - aesgcm:";
-    let mut refused = 0;
+    let mut rejected = 0;
     for key in [KEY, "r5qWx/0b+Lk3mZpa7TuvQw==", "hq3Zt/abLmnoP+qr8Stuv0wxYzabCdef"] {
         for keys in
             [" {keys: [{name: a, secret: %}]}\n", "\n      keys:\n      - name: a\n        secret: %\n"]
@@ -80,11 +80,11 @@ fn no_typo_brings_a_key_into_an_error() {
                             continue;
                         };
                         assert!(!format!("{error} {error:?}").contains(&key[6..14]), "{typo:?}");
-                        refused += 1;
+                        rejected += 1;
                     }
                 }
             }
         }
     }
-    assert!(1000 < refused, "{refused}");
+    assert!(1000 < rejected, "{rejected}");
 }

@@ -1,4 +1,4 @@
-//! Short ways to load.
+//! Helpers that load an encryption configuration from a string.
 
 use std::sync::Arc;
 
@@ -8,6 +8,7 @@ use coffer_types::random::{Random, RandomError};
 
 pub(crate) const FILE: &str = "encryption.yaml";
 
+/// A predictable source of randomness, whose bytes count up from the given one.
 pub(crate) struct Counting(pub(crate) u8);
 
 impl Random for Counting {

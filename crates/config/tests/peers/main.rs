@@ -1,4 +1,4 @@
-//! The texts of the cases, and the routes, are those of kube-apiserver's own loader.
+//! Tests the expected messages and routes against kube-apiserver's own loader.
 #![allow(missing_docs, reason = "tests")]
 
 #[path = "../../../crypto/tests/peers/original.rs"]
@@ -12,11 +12,11 @@ use serde_json::{Value, json};
 use original::Original;
 
 fn load(original: &mut Original, config: &str, resources: &[&str]) -> Result<Vec<String>, String> {
-    let answer = original.ask(&json!({"op": "config", "config": config, "resources": resources}));
-    match answer.get("err").and_then(Value::as_str) {
+    let response = original.ask(&json!({"op": "config", "config": config, "resources": resources}));
+    match response.get("err").and_then(Value::as_str) {
         Some(error) => Err(error.to_owned()),
         None => {
-            let prefixes = answer.get("prefixes").and_then(Value::as_array).cloned().unwrap_or_default();
+            let prefixes = response.get("prefixes").and_then(Value::as_array).cloned().unwrap_or_default();
             Ok(prefixes.iter().map(|prefix| prefix.as_str().unwrap_or_default().to_owned()).collect())
         }
     }
@@ -27,15 +27,15 @@ fn the_original_says_the_same() {
     let mut original = Original::start("transform");
     let mut wrong = Vec::new();
     for case in cases::all() {
-        let said = load(&mut original, &case.config, &[]).err().unwrap_or_default();
+        let message = load(&mut original, &case.config, &[]).err().unwrap_or_default();
         let as_expected = if case.differs {
-            // Never the same: the list of differences must not outlive the differences.
-            said != case.expected && !said.is_empty()
+            // A case that is marked as different must still differ, so that the marks do not go stale.
+            message != case.expected && !message.is_empty()
         } else {
-            said == case.expected
+            message == case.expected
         };
         if !as_expected {
-            wrong.push(format!("{}\n  expected {}\n  original {said}", case.name, case.expected));
+            wrong.push(format!("{}\n  expected {}\n  original {message}", case.name, case.expected));
         }
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
@@ -51,7 +51,7 @@ fn the_original_routes_the_same() {
     }
 }
 
-/// What `generate` makes is what a stock kube-apiserver starts with.
+/// kube-apiserver accepts the configuration that `generate` creates.
 #[test]
 fn the_original_takes_a_generated_configuration() {
     struct Fixed;

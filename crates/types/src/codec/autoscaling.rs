@@ -1,6 +1,7 @@
-//! HorizontalPodAutoscalers between the stored `autoscaling/v2` and `v1`.
+//! Converts HorizontalPodAutoscalers between the stored `autoscaling/v2` and `v1`.
 //!
-//! The older version has one metric, the use of CPU; everything else that the newer one says stands in annotations.
+//! `v1` has fields for only one metric, CPU utilization. Everything else of `v2` is kept there as JSON in
+//! annotations.
 
 use super::{json, normalize};
 use crate::meta::Meta;
@@ -11,20 +12,20 @@ use crate::{Map, Value};
 const GROUP: &str = "autoscaling";
 const KIND: &str = "HorizontalPodAutoscaler";
 const METRICS: &str = "autoscaling.alpha.kubernetes.io/metrics";
-const CURRENT: &str = "autoscaling.alpha.kubernetes.io/current-metrics";
+const CURRENT_METRICS: &str = "autoscaling.alpha.kubernetes.io/current-metrics";
 const CONDITIONS: &str = "autoscaling.alpha.kubernetes.io/conditions";
 const BEHAVIOR: &str = "autoscaling.alpha.kubernetes.io/behavior";
-const OURS: [&str; 6] = [
+const CONVERSION_ANNOTATIONS: [&str; 6] = [
     METRICS,
-    CURRENT,
+    CURRENT_METRICS,
     CONDITIONS,
     BEHAVIOR,
     "autoscaling.alpha.kubernetes.io/scale-down-tolerance",
     "autoscaling.alpha.kubernetes.io/scale-up-tolerance",
 ];
-/// What the CPU is used when nothing else is said.
+/// The target CPU utilization of an autoscaler that has no metric.
 const DEFAULT_PERCENT: i64 = 80;
-/// Kinds of metrics and the fields that they stand in.
+/// Each type of metric, and the field that holds its source.
 const SOURCES: [(&str, &str); 5] = [
     ("Object", "object"),
     ("Pods", "pods"),
@@ -33,7 +34,7 @@ const SOURCES: [(&str, &str); 5] = [
     ("External", "external"),
 ];
 
-/// The `v1` form of a `v2` object.
+/// Converts an autoscaler from `v2` to `v1`.
 pub fn to_v1(stored: &Value) -> Value {
     let mut served = stored.clone();
     drop_annotations(&mut served);
@@ -41,25 +42,36 @@ pub fn to_v1(stored: &Value) -> Value {
     let current = take_list(&mut served, "status", "currentMetrics");
     let conditions = take_list(&mut served, "status", "conditions");
     let behavior = served.remove(&["spec", "behavior"]).filter(|behavior| !behavior.is_null());
+
+    // CPU utilization has fields of its own.
     if let Some(percent) = metrics.iter().find_map(cpu_percent) {
         served.set(&["spec", "targetCPUUtilizationPercentage"], percent);
     }
-    let used = current.iter().rev().filter(|one| is_cpu(one));
-    let used = used.filter_map(|one| one.at(&["resource", "current", "averageUtilization"]).cloned()).next();
+    let mut current_cpu = current.iter().rev().filter(|metric| is_cpu(metric));
+    let used =
+        current_cpu.find_map(|metric| metric.at(&["resource", "current", "averageUtilization"]).cloned());
     if let Some(percent) = used {
         served.set(&["status", "currentCPUUtilizationPercentage"], percent);
     }
-    let others: Vec<String> =
-        metrics.iter().filter(|one| cpu_percent(one).is_none()).map(|one| metric(one, false)).collect();
+
+    // Everything else goes into annotations.
+    let others: Vec<String> = metrics
+        .iter()
+        .filter(|item| cpu_percent(item).is_none())
+        .map(|item| v1_metric_json(item, false))
+        .collect();
     let mut annotate = |name: &str, text: String| served.set(&["metadata", "annotations", name], text);
     if !others.is_empty() {
         annotate(METRICS, array(&others));
     }
     if !current.is_empty() {
-        annotate(CURRENT, array(&current.iter().map(|one| metric(one, true)).collect::<Vec<_>>()));
+        annotate(
+            CURRENT_METRICS,
+            array(&current.iter().map(|item| v1_metric_json(item, true)).collect::<Vec<_>>()),
+        );
     }
     if let Some(behavior) = behavior {
-        annotate(BEHAVIOR, behavior_text(&behavior));
+        annotate(BEHAVIOR, behavior_json(&behavior));
     }
     if !conditions.is_empty() {
         annotate(CONDITIONS, array(&conditions.iter().map(condition).collect::<Vec<_>>()));
@@ -67,42 +79,45 @@ pub fn to_v1(stored: &Value) -> Value {
     in_version("v1", served)
 }
 
-/// The `v2` form of a `v1` object.
+/// Converts an autoscaler from `v1` to `v2`.
 pub fn to_v2(served: &Value) -> Value {
     let mut stored = served.clone();
-    let said = |name: &str| {
+    let parse_annotation = |name: &str| {
         let text = served.at(&["metadata", "annotations", name])?.as_str()?;
         json::decode_untyped(text.as_bytes()).ok().map(|decoded| decoded.object)
     };
-    let listed = |name: &str| {
-        said(name).and_then(|value| match value {
+    let list_annotation = |name: &str| {
+        parse_annotation(name).and_then(|value| match value {
             Value::Array(items) if items.iter().all(|item| matches!(item, Value::Object(_))) => Some(items),
             _ => None,
         })
     };
     drop_annotations(&mut stored);
+
     let mut metrics: Vec<Value> =
-        listed(METRICS).unwrap_or_default().iter().map(|one| newer_metric(one, false)).collect();
-    let percent = stored.remove(&["spec", "targetCPUUtilizationPercentage"]).filter(|one| !one.is_null());
+        list_annotation(METRICS).unwrap_or_default().iter().map(|item| v2_metric(item, false)).collect();
+    let percent = stored.remove(&["spec", "targetCPUUtilizationPercentage"]).filter(|item| !item.is_null());
     let percent = percent.or_else(|| metrics.is_empty().then(|| DEFAULT_PERCENT.into()));
     if let Some(percent) = percent {
         let target = Value::from([("type", Value::from("Utilization")), ("averageUtilization", percent)]);
         metrics.push(cpu("target", target));
     }
     stored.set(&["spec", "metrics"], metrics);
-    let used = stored.remove(&["status", "currentCPUUtilizationPercentage"]).filter(|one| !one.is_null());
-    let current = match (listed(CURRENT), used) {
-        (Some(current), _) => current.iter().map(|one| newer_metric(one, true)).collect(),
+
+    let used = stored.remove(&["status", "currentCPUUtilizationPercentage"]).filter(|item| !item.is_null());
+    let current = match (list_annotation(CURRENT_METRICS), used) {
+        (Some(current), _) => current.iter().map(|item| v2_metric(item, true)).collect(),
         (None, Some(percent)) => vec![cpu("current", Value::from([("averageUtilization", percent)]))],
         (None, None) => Vec::new(),
     };
     if !current.is_empty() {
         stored.set(&["status", "currentMetrics"], current);
     }
-    if let Some(conditions) = listed(CONDITIONS) {
+
+    if let Some(conditions) = list_annotation(CONDITIONS) {
         stored.set(&["status", "conditions"], conditions);
     }
-    if let Some(behavior) = said(BEHAVIOR).map(|behavior| renamed(&behavior))
+    if let Some(behavior) = parse_annotation(BEHAVIOR).map(|behavior| with_json_names(&behavior))
         && behavior.as_object().is_some_and(|members| !members.is_empty())
     {
         stored.set(&["spec", "behavior"], behavior);
@@ -119,7 +134,7 @@ fn in_version(version: &str, mut object: Value) -> Value {
 }
 
 fn drop_annotations(object: &mut Value) {
-    for name in OURS {
+    for name in CONVERSION_ANNOTATIONS {
         object.remove(&["metadata", "annotations", name]);
     }
     if object.at(&["metadata", "annotations"]).and_then(Value::as_object).is_some_and(Map::is_empty) {
@@ -139,7 +154,7 @@ fn is_cpu(metric: &Value) -> bool {
 }
 
 fn cpu_percent(metric: &Value) -> Option<Value> {
-    let percent = metric.at(&["resource", "target", "averageUtilization"]).filter(|one| !one.is_null());
+    let percent = metric.at(&["resource", "target", "averageUtilization"]).filter(|item| !item.is_null());
     percent.filter(|_| is_cpu(metric)).cloned()
 }
 
@@ -152,73 +167,77 @@ fn array(items: &[String]) -> String {
     format!("[{}]", items.join(","))
 }
 
-/// An object of JSON in the order of Go's struct, without what is not there.
+/// Encodes a JSON object from already encoded values, in the given order. A field without a value is omitted.
 fn object(fields: &[(&str, Option<String>)]) -> String {
-    let there = fields.iter().filter_map(|(name, text)| Some(format!("{:?}:{}", name, text.as_ref()?)));
-    format!("{{{}}}", there.collect::<Vec<_>>().join(","))
+    let present = fields.iter().filter_map(|(name, text)| Some(format!("{:?}:{}", name, text.as_ref()?)));
+    format!("{{{}}}", present.collect::<Vec<_>>().join(","))
 }
 
+/// Encodes the field at `path` as JSON, if it is set.
 fn text(object: &Value, path: &[&str]) -> Option<String> {
     object.at(path).filter(|value| !value.is_null()).map(go_json)
 }
 
-/// The text of a field that Go always writes.
-fn always(object: &Value, path: &[&str], absent: &str) -> Option<String> {
+/// Encodes a field that Go always writes. `absent` is the JSON for an unset one.
+fn json_or(object: &Value, path: &[&str], absent: &str) -> Option<String> {
     Some(text(object, path).unwrap_or_else(|| absent.to_owned()))
 }
 
-fn metric(metric: &Value, status: bool) -> String {
-    let mut fields = vec![("type", always(metric, &["type"], "\"\""))];
+/// Encodes a `v2` metric as JSON in the layout of `v1`. It is a current value if `is_status` is set, and else a target.
+fn v1_metric_json(metric: &Value, is_status: bool) -> String {
+    let mut fields = vec![("type", json_or(metric, &["type"], "\"\""))];
     for (_, field) in SOURCES {
         let source = metric.get(field).filter(|source| !source.is_null());
-        fields.push((field, source.map(|source| older_source(field, source, status))));
+        fields.push((field, source.map(|source| v1_source_json(field, source, is_status))));
     }
     object(&fields)
 }
 
-fn older_source(field: &str, source: &Value, status: bool) -> String {
-    let (part, value, average, percent) = if status {
+/// Encodes the source of a metric, which is stored in its member `field`, as JSON in the layout of `v1`.
+fn v1_source_json(field: &str, source: &Value, is_status: bool) -> String {
+    let (part, value, average, percent) = if is_status {
         ("current", "currentValue", "currentAverageValue", "currentAverageUtilization")
     } else {
         ("target", "targetValue", "targetAverageValue", "targetAverageUtilization")
     };
-    const NONE: &str = "\"0\"";
+    const ZERO: &str = "\"0\"";
     let of = |name: &str| text(source, &[part, name]);
-    let with_none = |name: &str| always(source, &[part, name], NONE);
-    let name = always(source, &["metric", "name"], "\"\"");
+    let amount_or_zero = |name: &str| json_or(source, &[part, name], ZERO);
+    let name = json_or(source, &["metric", "name"], "\"\"");
     let selector = text(source, &["metric", "selector"]);
+
     match field {
         "object" => {
             let described = |name: &str| text(source, &["describedObject", name]);
             let target = object(&[
-                ("kind", always(source, &["describedObject", "kind"], "\"\"")),
-                ("name", always(source, &["describedObject", "name"], "\"\"")),
+                ("kind", json_or(source, &["describedObject", "kind"], "\"\"")),
+                ("name", json_or(source, &["describedObject", "name"], "\"\"")),
                 ("apiVersion", described("apiVersion").filter(|version| version != "\"\"")),
             ]);
             object(&[
                 ("target", Some(target)),
                 ("metricName", name),
-                (value, with_none("value")),
+                (value, amount_or_zero("value")),
                 ("selector", selector),
                 ("averageValue", of("averageValue")),
             ])
         }
         "pods" => {
-            object(&[("metricName", name), (average, with_none("averageValue")), ("selector", selector)])
+            object(&[("metricName", name), (average, amount_or_zero("averageValue")), ("selector", selector)])
         }
         "external" => {
-            let own = if status { with_none("value") } else { of("value") };
+            let total = if is_status { amount_or_zero("value") } else { of("value") };
             object(&[
                 ("metricName", name),
                 ("metricSelector", selector),
-                (value, own),
+                (value, total),
                 (average, of("averageValue")),
             ])
         }
         _ => {
-            let amount = if status { with_none("averageValue") } else { of("averageValue") };
+            let amount = if is_status { amount_or_zero("averageValue") } else { of("averageValue") };
             object(&[
-                ("name", always(source, &["name"], "\"\"")),
+                ("name", json_or(source, &["name"], "\"\"")),
                 (percent, of("averageUtilization")),
                 (average, amount),
                 ("container", text(source, &["container"]).filter(|_| field == "containerResource")),
@@ -228,98 +247,106 @@ fn older_source(field: &str, source: &Value, status: bool) -> String {
 }
 
 fn condition(condition: &Value) -> String {
-    let or_none = |name: &str| text(condition, &[name]).filter(|text| text != "\"\"");
+    let non_empty = |name: &str| text(condition, &[name]).filter(|text| text != "\"\"");
     object(&[
-        ("type", always(condition, &["type"], "\"\"")),
-        ("status", always(condition, &["status"], "\"\"")),
-        ("lastTransitionTime", always(condition, &["lastTransitionTime"], "null")),
-        ("reason", or_none("reason")),
-        ("message", or_none("message")),
+        ("type", json_or(condition, &["type"], "\"\"")),
+        ("status", json_or(condition, &["status"], "\"\"")),
+        ("lastTransitionTime", json_or(condition, &["lastTransitionTime"], "null")),
+        ("reason", non_empty("reason")),
+        ("message", non_empty("message")),
     ])
 }
 
-/// Upstream writes the struct of its own version, which has no names of JSON.
-fn behavior_text(behavior: &Value) -> String {
+/// Encodes `spec.behavior` for its annotation. Upstream marshals its internal struct, which has no JSON tags, so
+/// the field names are capitalized.
+fn behavior_json(behavior: &Value) -> String {
     let direction = |field: &str| {
         let rules = behavior.get(field).filter(|rules| !rules.is_null());
         let Some(rules) = rules else { return "null".to_owned() };
         let policies = rules.get("policies").and_then(Value::as_array).map(|policies| {
             let policy = |policy: &Value| {
                 object(&[
-                    ("Type", always(policy, &["type"], "\"\"")),
-                    ("Value", always(policy, &["value"], "0")),
-                    ("PeriodSeconds", always(policy, &["periodSeconds"], "0")),
+                    ("Type", json_or(policy, &["type"], "\"\"")),
+                    ("Value", json_or(policy, &["value"], "0")),
+                    ("PeriodSeconds", json_or(policy, &["periodSeconds"], "0")),
                 ])
             };
             array(&policies.iter().map(policy).collect::<Vec<_>>())
         });
         object(&[
-            ("StabilizationWindowSeconds", always(rules, &["stabilizationWindowSeconds"], "null")),
-            ("SelectPolicy", always(rules, &["selectPolicy"], "null")),
+            ("StabilizationWindowSeconds", json_or(rules, &["stabilizationWindowSeconds"], "null")),
+            ("SelectPolicy", json_or(rules, &["selectPolicy"], "null")),
             ("Policies", Some(policies.unwrap_or_else(|| "null".to_owned()))),
-            ("Tolerance", always(rules, &["tolerance"], "null")),
+            ("Tolerance", json_or(rules, &["tolerance"], "null")),
         ])
     };
     object(&[("ScaleUp", Some(direction("scaleUp"))), ("ScaleDown", Some(direction("scaleDown")))])
 }
 
-/// With the first letter of each field small, without what is null.
-fn renamed(value: &Value) -> Value {
+/// Converts Go's field names to JSON names by lowercasing their first letter, and drops fields that are null.
+fn with_json_names(value: &Value) -> Value {
     match value {
         Value::Object(members) => {
-            let there = members.iter().filter(|(_, value)| !value.is_null());
-            let small = there.map(|(name, value)| {
+            let present = members.iter().filter(|(_, value)| !value.is_null());
+            let lowercased = present.map(|(name, value)| {
                 let mut letters = name.chars();
                 let first = letters.next().map(|letter| letter.to_ascii_lowercase());
-                (first.into_iter().chain(letters).collect(), renamed(value))
+                (first.into_iter().chain(letters).collect(), with_json_names(value))
             });
-            Value::Object(small.collect())
+            Value::Object(lowercased.collect())
         }
-        Value::Array(items) => Value::Array(items.iter().map(renamed).collect()),
+        Value::Array(items) => Value::Array(items.iter().map(with_json_names).collect()),
         other => other.clone(),
     }
 }
 
-fn newer_metric(metric: &Value, status: bool) -> Value {
-    let mut newer = Value::object();
-    newer.set_str(&["type"], metric.str_at(&["type"]));
+fn v2_metric(metric: &Value, is_status: bool) -> Value {
+    let mut converted = Value::object();
+    converted.set_str(&["type"], metric.str_at(&["type"]));
     for (_, field) in SOURCES {
         if let Some(source) = metric.get(field).filter(|source| !source.is_null()) {
-            newer.set(&[field], newer_source(field, source, status));
+            converted.set(&[field], v2_source(field, source, is_status));
         }
     }
-    newer
+    converted
 }
 
-fn newer_source(field: &str, source: &Value, status: bool) -> Value {
-    let prefix = if status { "current" } else { "target" };
+/// Converts the source of a metric, which is stored in its member `field`, from the layout of `v1` to that of `v2`.
+fn v2_source(field: &str, source: &Value, is_status: bool) -> Value {
+    let prefix = if is_status { "current" } else { "target" };
     let get = |name: &str| source.get(name).filter(|value| !value.is_null()).cloned();
     let of = |name: &str| get(&format!("{prefix}{name}"));
-    let (mut value, mut average) = (of("Value"), of("AverageValue"));
+
+    let mut value = of("Value");
+    let mut average = of("AverageValue");
     let percent = of("AverageUtilization");
     if field == "object" {
         average = get("averageValue");
-        if !status && average.is_some() && value.as_ref().and_then(Value::as_str) == Some("0") {
+        if !is_status && average.is_some() && value.as_ref().and_then(Value::as_str) == Some("0") {
             value = None;
         }
     }
-    let mut newer = Value::object();
+
+    let mut converted = Value::object();
+    // Identify the metric.
     if matches!(field, "resource" | "containerResource") {
-        newer.set_str(&["name"], source.str_at(&["name"]));
+        converted.set_str(&["name"], source.str_at(&["name"]));
         if let Some(container) = get("container") {
-            newer.set(&["container"], container);
+            converted.set(&["container"], container);
         }
     } else {
-        newer.set_str(&["metric", "name"], source.str_at(&["metricName"]));
+        converted.set_str(&["metric", "name"], source.str_at(&["metricName"]));
         let selector = get(if field == "external" { "metricSelector" } else { "selector" });
         if let Some(selector) = selector {
-            newer.set(&["metric", "selector"], selector);
+            converted.set(&["metric", "selector"], selector);
         }
     }
     if let Some(target) = get("target").filter(|_| field == "object") {
-        newer.set(&["describedObject"], target);
+        converted.set(&["describedObject"], target);
     }
-    if !status {
+
+    // `v1` has no type of target. It follows from the amounts that are set.
+    if !is_status {
         let kind = match field {
             "pods" => "AverageValue",
             "object" if average.is_some() => "AverageValue",
@@ -329,21 +356,23 @@ fn newer_source(field: &str, source: &Value, status: bool) -> Value {
             _ if percent.is_some() => "Utilization",
             _ => "AverageValue",
         };
-        newer.set(&[prefix, "type"], kind);
+        converted.set(&[prefix, "type"], kind);
     }
+
     for (name, amount) in [("value", value), ("averageValue", average), ("averageUtilization", percent)] {
         if let Some(amount) = amount {
-            newer.set(&[prefix, name], amount);
+            converted.set(&[prefix, name], amount);
         }
     }
-    newer
+    converted
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// A version, an object of it, and what upstream makes of it in the other version (`peers/go/kinds`).
+    /// Each line has a version, an object in it, and upstream's conversion to the other version (from
+    /// `peers/go/kinds`).
     const CONVERSIONS: &str = include_str!("../../tests/golden/kinds/autoscaling.txt");
 
     #[test]

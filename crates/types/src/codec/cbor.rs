@@ -1,14 +1,15 @@
-//! Custom resources that were stored as CBOR. Nothing is written or served in it.
+//! Decodes custom resources that were stored as CBOR. Coffer never writes or serves CBOR.
 
 use ciborium::Value as Item;
 
 use super::text;
 use crate::Value;
 
-/// The tag of self-described CBOR (RFC 8949, 3.4.6), with which upstream begins.
+/// The tag of self-described CBOR (RFC 8949, 3.4.6), with which upstream starts every object.
 pub(super) const MAGIC: &[u8] = b"\xd9\xd9\xf7";
 
-/// `None` when it is malformed, more than 256 levels deep, or holds what JSON cannot.
+/// Decodes an object. Returns `None` if it is malformed, is more than 256 levels deep, or has no equivalent in
+/// JSON.
 pub(super) fn decode(bytes: &[u8]) -> Option<Value> {
     let mut rest = bytes.strip_prefix(MAGIC)?;
     let item = ciborium::from_reader(&mut rest).ok()?;
@@ -30,7 +31,7 @@ fn value(item: Item) -> Option<Value> {
     })
 }
 
-/// Upstream writes text as bytes, because Go's need not be UTF-8.
+/// Reads a string. Upstream writes byte strings, because Go's strings need not be UTF-8.
 fn string(item: Item) -> Option<String> {
     match item {
         Item::Text(text) => Some(text),

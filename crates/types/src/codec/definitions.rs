@@ -1,7 +1,7 @@
-//! CustomResourceDefinitions between the served `v1` and the stored `v1beta1`.
+//! Converts CustomResourceDefinitions between the served `v1` and the stored `v1beta1`.
 //!
-//! In the older version, what all versions of a definition have in common stands once,
-//! outside of them. Both forms are trees in the normal form of their tables.
+//! In `v1beta1`, a setting that all of a CRD's versions share is stored once, in `spec`. Both forms are in the
+//! normal form that [`crate::codec`] describes.
 
 use super::normalize;
 use crate::meta::Meta;
@@ -11,8 +11,7 @@ use crate::{Map, Value};
 const GROUP: &str = "apiextensions.k8s.io";
 const KIND: &str = "CustomResourceDefinition";
 
-/// Members of a version that stand outside of the versions when all have the same, and their
-/// names there.
+/// The fields that move from the versions to `spec` when all versions agree: the name in a version, and in `spec`.
 const COMMON: [(&str, &str); 4] = [
     ("subresources", "subresources"),
     ("schema", "validation"),
@@ -20,11 +19,11 @@ const COMMON: [(&str, &str); 4] = [
     ("selectableFields", "selectableFields"),
 ];
 
-/// The stored form of a served definition.
+/// Converts a CRD from the served `v1` to the stored `v1beta1`.
 pub fn to_stored(served: &Value) -> Value {
     let mut stored = served.clone();
     if let Some(Value::Object(spec)) = stored.get_mut("spec") {
-        gather(spec);
+        hoist_common_fields(spec);
         rename_columns(spec, "jsonPath", "JSONPath");
         flatten_conversion(spec);
         spec.entry("preserveUnknownFields".to_owned()).or_insert(Value::Bool(false));
@@ -32,11 +31,11 @@ pub fn to_stored(served: &Value) -> Value {
     in_version("v1beta1", stored)
 }
 
-/// The served form of a stored definition.
+/// Converts a CRD from the stored `v1beta1` to the served `v1`.
 pub fn to_served(stored: &Value) -> Value {
     let mut served = stored.clone();
     if let Some(Value::Object(spec)) = served.get_mut("spec") {
-        scatter(spec);
+        copy_common_fields_to_versions(spec);
         rename_columns(spec, "JSONPath", "jsonPath");
         nest_conversion(spec);
     }
@@ -52,8 +51,8 @@ fn in_version(version: &str, mut definition: Value) -> Value {
     definition
 }
 
-/// Moves what the versions have in common out of them.
-fn gather(spec: &mut Map) {
+/// Moves the fields on which all versions agree into `spec`.
+fn hoist_common_fields(spec: &mut Map) {
     let Some(Value::Array(mut versions)) = spec.remove("versions") else { return };
     if let Some(first) = versions.first() {
         let name = first.str_at(&["name"]).to_owned();
@@ -78,8 +77,8 @@ fn first_of(versions: &[Value], member: &str) -> Option<Value> {
     versions.first()?.get(member).cloned()
 }
 
-/// Copies what stands outside of the versions into each.
-fn scatter(spec: &mut Map) {
+/// Moves the shared fields of `spec` into each version.
+fn copy_common_fields_to_versions(spec: &mut Map) {
     let version = spec.remove("version").unwrap_or_default();
     let mut versions = match spec.remove("versions") {
         Some(Value::Array(versions)) => versions,
@@ -100,7 +99,7 @@ fn scatter(spec: &mut Map) {
     }
 }
 
-/// The older version writes the path of a column in capitals.
+/// Renames the path field of every printer column. It is `jsonPath` in `v1`, and `JSONPath` in `v1beta1`.
 fn rename_columns(spec: &mut Map, from: &str, to: &str) {
     let in_versions = match spec.get_mut("versions") {
         Some(Value::Array(versions)) => versions.as_mut_slice(),
@@ -138,8 +137,13 @@ fn nest_conversion(spec: &mut Map) {
     if client.is_none() && versions.is_none() {
         return;
     }
+
     let mut webhook = Map::new();
-    webhook.extend(client.map(|client| ("clientConfig".to_owned(), client)));
-    webhook.extend(versions.map(|versions| ("conversionReviewVersions".to_owned(), versions)));
+    if let Some(client) = client {
+        webhook.insert("clientConfig".to_owned(), client);
+    }
+    if let Some(versions) = versions {
+        webhook.insert("conversionReviewVersions".to_owned(), versions);
+    }
     conversion.insert("webhook".to_owned(), Value::Object(webhook));
 }

@@ -1,20 +1,20 @@
-//! Who a stored object says that it is, for kinds with and without a table.
+//! Reads the type and name of a stored object, even if its kind has no schema here.
 
 use super::json::{Node, parse};
 use super::stored::{self, Encoding};
 use super::wire::Reader;
 use super::{DecodeError, proto, text};
 
-/// `apiVersion`, `kind` and the two names; "" where there is none.
+/// The type and name of a stored object. A field that the object lacks is "".
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Identity {
-    /// `apiVersion`.
+    /// The object's `apiVersion`.
     pub api_version: String,
-    /// `kind`.
+    /// The object's `kind`.
     pub kind: String,
-    /// `metadata.namespace`.
+    /// The object's `metadata.namespace`.
     pub namespace: String,
-    /// `metadata.name`.
+    /// The object's `metadata.name`.
     pub name: String,
 }
 
@@ -25,7 +25,7 @@ pub struct Identity {
 pub fn identity(stored: &[u8]) -> Result<Identity, DecodeError> {
     match Encoding::of(stored) {
         Encoding::Protobuf => of_envelope(stored),
-        Encoding::Base64 => identity(stored::unwrapped(stored)?.expose()),
+        Encoding::Base64 => identity(stored::decode_base64(stored)?.expose()),
         Encoding::Json => Ok(of_tree(&parse(stored)?)),
         Encoding::Cbor | Encoding::Yaml => Ok(of_tree(&Node::from_value(&stored::decode_untyped(stored)?))),
     }
@@ -45,15 +45,15 @@ fn of_envelope(stored: &[u8]) -> Result<Identity, DecodeError> {
 }
 
 fn of_tree(node: &Node<'_>) -> Identity {
-    let words = |path: &[&str]| match node.at(path) {
+    let string_at = |path: &[&str]| match node.at(path) {
         Some(Node::String(text)) => text.clone().into_owned(),
         _ => String::new(),
     };
     Identity {
-        api_version: words(&["apiVersion"]),
-        kind: words(&["kind"]),
-        namespace: words(&["metadata", "namespace"]),
-        name: words(&["metadata", "name"]),
+        api_version: string_at(&["apiVersion"]),
+        kind: string_at(&["kind"]),
+        namespace: string_at(&["metadata", "namespace"]),
+        name: string_at(&["metadata", "name"]),
     }
 }
 
@@ -79,7 +79,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stored_object_says_who_it_is() {
+    fn the_identity_is_read_from_protobuf_and_json() {
         // k8s\0, then apiVersion and kind, then metadata with name, generateName and namespace.
         check(
             b"k8s\0\x0a\x0c\x0a\x02v1\x12\x06Secret\x12\x0e\x0a\x0c\x0a\x02s1\x12\0\x1a\x02ns\x3a\0\x1a\0\x22\0",

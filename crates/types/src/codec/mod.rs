@@ -1,4 +1,5 @@
-//! Between bytes and [`crate::Value`]: JSON, YAML and protobuf, driven by the tables.
+//! Converts between bytes and [`crate::Value`] in JSON, YAML and protobuf, driven by the tables of
+//! [`crate::schema`].
 //!
 //! A decoded object of a built-in kind is *normal*: it holds exactly the fields that Go's
 //! JSON encoding of the same object shows. So a field without `omitempty` is present
@@ -6,7 +7,8 @@
 //! zero. One list stays when it is empty: `managedFields`, where that is a request. Patches
 //! and field management can work on the tree as if it were that JSON.
 //!
-//! Absent on purpose: any code for one kind, and bytes of a value in an error's text.
+//! The codecs have no code for individual kinds, apart from the version conversions. Their errors avoid quoting
+//! values, which may be secret.
 
 use std::fmt;
 
@@ -28,7 +30,7 @@ mod zero;
 
 pub use zero::normalize;
 
-/// Why bytes are no object, in Go's words.
+/// The reason that bytes could not be decoded, as Go's error message.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DecodeError(pub String);
 

@@ -1,4 +1,4 @@
-//! `resource.Quantity`: the text that Go prints for a quantity that it has read, and calculating with it.
+//! Kubernetes' `resource.Quantity`: its canonical form, and arithmetic.
 
 mod fixed;
 mod number;
@@ -6,19 +6,19 @@ mod number;
 pub use fixed::Fixed;
 pub use number::Quantity;
 
-/// What Go says to text that is no quantity.
+/// The reason that a string is not a quantity.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum QuantityError {
-    /// The shape is wrong.
+    /// The string is not a number followed by a suffix.
     Format,
-    /// The number is wrong.
+    /// The number cannot be parsed, or has too many digits.
     Number,
-    /// The suffix is wrong.
+    /// The suffix is neither a known unit nor an exponent.
     Suffix,
 }
 
 impl QuantityError {
-    /// Go's words.
+    /// Returns upstream's error message.
     pub fn text(self) -> &'static str {
         match self {
             Self::Format => {
@@ -37,14 +37,14 @@ enum Format {
     BinarySi,
 }
 
-/// Digits beyond this count carry no information (the smallest unit is a billionth, the
-/// largest suffix 10^18) but would make a hostile number expensive.
+/// The maximum number of digits. More would carry no information (the smallest unit is a billionth, the largest
+/// suffix 10^18), but would make a hostile number expensive.
 const MAX_DIGITS: usize = 1_000;
 
-/// Decimal digits that upstream's fast path bears.
+/// The number of decimal digits that upstream's 64-bit fast path can hold.
 const FAST_DIGITS: i32 = 18;
 
-/// The text as Go prints it after reading it: `1000m` becomes `1`, `1024Ki` becomes `1Mi`.
+/// Returns the canonical form of a quantity, as Go prints it: `1000m` becomes `1`, and `1024Ki` becomes `1Mi`.
 pub fn canonical(text: &str) -> Result<String, QuantityError> {
     if text.is_empty() {
         return Err(QuantityError::Format);
@@ -63,7 +63,7 @@ pub fn canonical(text: &str) -> Result<String, QuantityError> {
 
 struct Parts<'a> {
     negative: bool,
-    /// Without leading zeros, but "0" for nothing.
+    /// The digits before the decimal point, without leading zeros; "0" if none remain.
     whole: &'a str,
     fraction: &'a str,
     suffix: &'a str,
@@ -75,6 +75,7 @@ fn split(text: &str) -> Result<Parts<'_>, QuantityError> {
         b'+' => (false, &text[1..]),
         _ => (false, text),
     };
+
     let stripped = unsigned.trim_start_matches('0');
     let digits = stripped.bytes().take_while(u8::is_ascii_digit).count();
     let (mut whole, mut rest) = stripped.split_at(digits);
@@ -86,6 +87,7 @@ fn split(text: &str) -> Result<Parts<'_>, QuantityError> {
         let digits = after.bytes().take_while(u8::is_ascii_digit).count();
         (fraction, rest) = after.split_at(digits);
     }
+
     let suffix = rest;
     let tail = rest.trim_start_matches(|letter| "eEinumkKMGTP".contains(letter));
     let tail = tail.strip_prefix(['-', '+']).unwrap_or(tail);
@@ -99,6 +101,7 @@ const DECIMAL: [(&str, i64); 10] =
     [("n", -9), ("u", -6), ("m", -3), ("", 0), ("k", 3), ("M", 6), ("G", 9), ("T", 12), ("P", 15), ("E", 18)];
 const BINARY: [(&str, i64); 6] = [("Ki", 10), ("Mi", 20), ("Gi", 30), ("Ti", 40), ("Pi", 50), ("Ei", 60)];
 
+/// Returns the exponent and notation of a suffix. The exponent's base is 2 for a binary suffix, and otherwise 10.
 fn interpret(suffix: &str) -> Option<(i64, Format)> {
     if let Some((_, exponent)) = DECIMAL.iter().find(|(name, _)| *name == suffix) {
         return Some((*exponent, Format::DecimalSi));
@@ -110,17 +113,19 @@ fn interpret(suffix: &str) -> Option<(i64, Format)> {
     Some((i64::from(exponent), Format::DecimalExponent))
 }
 
-/// Whether upstream's fast path takes the number and finds its text canonical already.
+/// Whether upstream's fast path accepts the number and regards its spelling as canonical, so that it is kept
+/// verbatim.
 fn is_kept(parts: &Parts<'_>, exponent: i64, format: Format) -> bool {
-    let (whole, fraction) = (parts.whole.len() as i64, parts.fraction.len() as i64);
+    let whole = parts.whole.len() as i64;
+    let fraction = parts.fraction.len() as i64;
     let shifted = || format!("{}{}", parts.whole, parts.fraction);
     let value = || shifted().parse::<i64>().ok();
     match format {
         Format::BinarySi => {
-            // The multiple of a thousand that Go computes in floating point, rounded down.
-            let room = 15 - whole - exponent * 3 / 10 - 1;
+            // As in Go, ten bits of the exponent count as three decimal digits.
+            let spare_digits = 15 - whole - exponent * 3 / 10 - 1;
             fraction == 0
-                && room >= 0
+                && spare_digits >= 0
                 && value().is_some_and(|value| value & 7 != 0 && value.checked_mul(1 << exponent).is_some())
         }
         Format::DecimalSi | Format::DecimalExponent => {
@@ -135,7 +140,7 @@ fn is_kept(parts: &Parts<'_>, exponent: i64, format: Format) -> bool {
     }
 }
 
-/// `digits` × 10^`scale`.
+/// A decimal number of any length, `digits` × 10^`scale`, with the notation in which it is printed.
 struct Amount {
     negative: bool,
     digits: Vec<u8>,
@@ -161,6 +166,7 @@ impl Amount {
         }
         amount.trim();
         amount.round_up(-9);
+
         if format == Format::BinarySi {
             if amount.exceeds_cap() {
                 amount.digits = BINARY_CAP.to_string().bytes().map(|digit| digit - b'0').collect();
@@ -185,7 +191,7 @@ impl Amount {
         }
     }
 
-    /// No zeros at either end; zero has no digits.
+    /// Removes the zeros at both ends of the digits, without changing the value. Zero itself has no digits.
     fn trim(&mut self) {
         let leading = self.digits.iter().take_while(|digit| **digit == 0).count();
         self.digits.drain(..leading);
@@ -205,7 +211,7 @@ impl Amount {
         }
         let cut = usize::try_from(scale - self.scale).unwrap_or(usize::MAX);
         let keep = self.digits.len().saturating_sub(cut);
-        // Trimmed digits end in one that is not zero, so something is always lost.
+        // Trimmed digits never end in zero, so truncating always loses something, and the rest is incremented.
         self.digits.truncate(keep);
         self.scale = scale;
         let mut carry = true;
@@ -227,7 +233,7 @@ impl Amount {
             || self.as_integer().is_some_and(|value| value > i128::from(BINARY_CAP))
     }
 
-    /// The value, if it is whole and not too large.
+    /// Returns the magnitude, if it is an integer of at most 30 digits.
     fn as_integer(&self) -> Option<i128> {
         if self.scale < 0 || self.digits.len() as i64 + self.scale > 30 {
             return None;
@@ -241,6 +247,7 @@ impl Amount {
             return "0".to_owned();
         }
         let sign = if self.negative { "-" } else { "" };
+
         if self.format == Format::BinarySi
             && let Some(mut value) = self.as_integer().filter(|value| *value >= 1024)
         {
@@ -252,6 +259,8 @@ impl Amount {
             let suffix = if power == 0 { "" } else { BINARY.get(power - 1).map_or("", |(name, _)| name) };
             return format!("{sign}{value}{suffix}");
         }
+
+        // Decimal notation needs an exponent that is a multiple of three.
         let padding = self.scale.rem_euclid(3);
         let exponent = self.scale - padding;
         let digits: String = self.digits.iter().map(|digit| char::from(b'0' + digit)).collect();

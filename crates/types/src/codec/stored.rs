@@ -1,7 +1,8 @@
-//! Objects as they lie in a store, after decryption.
+//! Decodes objects as they are stored, after decryption.
 //!
-//! A server writes one encoding (`--storage-media-type`) and one version of each kind, and finds what other
-//! servers wrote before it. As upstream's storage codec, a reader goes by the bytes and not by the flag.
+//! A server writes one encoding (`--storage-media-type`) and one version of each kind, but must read whatever
+//! earlier servers wrote. Like upstream's storage codec, this module detects the encoding from the bytes, and
+//! ignores the flag.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -11,23 +12,23 @@ use crate::meta::{Meta as _, split_api_version};
 use crate::schema::{self, Kind};
 use crate::{SecretBytes, Value};
 
-/// What stored bytes look like.
+/// The encoding of a stored object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Encoding {
-    /// An envelope with a message.
+    /// A protobuf message in Kubernetes' envelope.
     Protobuf,
     /// A JSON object.
     Json,
-    /// A custom resource of a server with the gate `CBORServingAndStorage`.
+    /// CBOR, in which a server with the feature gate `CBORServingAndStorage` stores custom resources.
     Cbor,
-    /// Another encoding as text, as it was kept in etcd 2.
+    /// Another encoding wrapped in base64, as etcd 2 stored it.
     Base64,
-    /// Anything else: YAML has no mark.
+    /// YAML, which has no signature and is assumed when nothing else matches.
     Yaml,
 }
 
 impl Encoding {
-    /// Recognises it; the bytes need not be well formed.
+    /// Detects the encoding of `stored`, which need not be well formed.
     #[inline]
     pub fn of(stored: &[u8]) -> Self {
         if stored.starts_with(proto::MAGIC) {
@@ -45,7 +46,7 @@ impl Encoding {
         }
     }
 
-    /// As people call it.
+    /// Returns the encoding's name for messages.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Protobuf => "protobuf",
@@ -57,21 +58,21 @@ impl Encoding {
     }
 }
 
-/// The object in the version of `kind`.
+/// Decodes a stored object in any encoding, and converts it to the version of `kind`.
 ///
 /// # Errors
-/// When the bytes are no object of that kind, or of a version that cannot be converted.
+/// When the bytes are not an object of that kind, or have a version that cannot be converted.
 pub fn decode(kind: &'static Kind, stored: &[u8]) -> Result<Value, DecodeError> {
     let (tables, mut object) = match Encoding::of(stored) {
         Encoding::Protobuf => {
             let envelope = proto::open(stored)?;
-            let tables = tables(kind, &envelope.api_version, &envelope.kind)?;
+            let tables = schema_for(kind, &envelope.api_version, &envelope.kind)?;
             (tables, proto::decode(tables.message, envelope.raw)?)
         }
-        Encoding::Base64 => return decode(kind, unwrapped(stored)?.expose()),
+        Encoding::Base64 => return decode(kind, decode_base64(stored)?.expose()),
         Encoding::Json | Encoding::Cbor | Encoding::Yaml => {
             let tree = decode_untyped(stored)?;
-            let tables = tables(kind, tree.api_version(), tree.kind())?;
+            let tables = schema_for(kind, tree.api_version(), tree.kind())?;
             (tables, json::retype(tables.message, &tree)?.object)
         }
     };
@@ -79,17 +80,18 @@ pub fn decode(kind: &'static Kind, stored: &[u8]) -> Result<Value, DecodeError> 
     Ok(if tables.version == kind.version { object } else { autoscaling::to_v2(&object) })
 }
 
-/// The object as it is stored, of whatever kind.
+/// Decodes a stored object of any kind, in the version in which it is stored.
 ///
 /// # Errors
-/// When the bytes are no object, or protobuf for which there are no tables.
+/// When the bytes are not an object, or are protobuf of a kind that has no schema here.
 pub fn decode_untyped(stored: &[u8]) -> Result<Value, DecodeError> {
     match Encoding::of(stored) {
         Encoding::Protobuf => proto::decode_enveloped(stored, None),
         Encoding::Json => Ok(json::decode_untyped(stored)?.object),
-        Encoding::Base64 => decode_untyped(unwrapped(stored)?.expose()),
+        Encoding::Base64 => decode_untyped(decode_base64(stored)?.expose()),
         Encoding::Cbor => with_kind(cbor::decode(stored)),
-        // Upstream's YAML 1.1 indents after them as after line feeds; our parser would take that for content.
+        // Upstream's YAML 1.1 writer indents after these two separators as after a line feed. Our parser would read
+        // that indentation as content.
         Encoding::Yaml
             if std::str::from_utf8(stored).is_ok_and(|text| text.contains(['\u{2028}', '\u{2029}'])) =>
         {
@@ -101,26 +103,31 @@ pub fn decode_untyped(stored: &[u8]) -> Result<Value, DecodeError> {
     }
 }
 
-/// The object as YAML; as JSON, which every server reads too, where YAML would not be read back as the same.
+/// Encodes an object as YAML for storage. If the YAML would not decode to the same object, the result is JSON,
+/// which every server reads too.
 pub fn encode_yaml(kind: &'static Kind, object: &Value) -> Vec<u8> {
-    let (mut as_yaml, mut as_json) = (Vec::new(), Vec::new());
+    let mut as_yaml = Vec::new();
+    let mut as_json = Vec::new();
     yaml::encode(kind.message, object, &mut as_yaml);
     json::encode_line(kind.message, object, &mut as_json);
+
     let same = decode(kind, &as_yaml) == decode(kind, &as_json);
     let (kept, other) = if same { (as_yaml, as_json) } else { (as_json, as_yaml) };
+    // The unused encoding may contain a Secret's data, so it is wiped.
     drop(SecretBytes::new(other));
     kept
 }
 
-/// Whether the bytes hold the very message of `kind`, so that they can be read without being decoded.
+/// Whether the bytes are protobuf with the message layout of `kind`, so that they can be transcoded without being
+/// decoded.
 pub fn is_message_of(kind: &'static Kind, stored: &[u8]) -> bool {
     proto::open(stored)
-        .and_then(|envelope| tables(kind, &envelope.api_version, &envelope.kind))
+        .and_then(|envelope| schema_for(kind, &envelope.api_version, &envelope.kind))
         .is_ok_and(|tables| tables.version == kind.version)
 }
 
-/// Older versions that upstream converts field by field, and whose fields have the same numbers: group, version.
-/// `older_versions_are_read_as_upstream_reads_them_or_refused` holds them to its conversions.
+/// The older API versions, as group and version, whose messages have the same field numbers as the current ones.
+/// `older_versions_are_read_as_upstream_reads_them_or_refused` tests them against upstream's conversions.
 const SAME_MESSAGES: &[(&str, &str)] = &[
     ("admissionregistration.k8s.io", "v1beta1"),
     ("apiregistration.k8s.io", "v1beta1"),
@@ -135,11 +142,12 @@ const SAME_MESSAGES: &[(&str, &str)] = &[
     ("storagemigration.k8s.io", "v1beta1"),
 ];
 
-/// The one kind of those versions that has changed.
-const CHANGED: &str = "Ingress";
+/// The only kind in [`SAME_MESSAGES`] whose message has changed.
+const CHANGED_KIND: &str = "Ingress";
 
-/// The tables that read what calls itself so. What it does not say is as expected, as upstream.
-fn tables(expected: &'static Kind, api_version: &str, kind: &str) -> Result<&'static Kind, DecodeError> {
+/// Returns the schema with which to decode an object that declares `api_version` and `kind`. As upstream, an empty
+/// declaration defaults to that of `expected`.
+fn schema_for(expected: &'static Kind, api_version: &str, kind: &str) -> Result<&'static Kind, DecodeError> {
     if !kind.is_empty() && kind != expected.kind {
         return Err(DecodeError::new(format!("it is of another kind than {}", expected.kind)));
     }
@@ -148,7 +156,7 @@ fn tables(expected: &'static Kind, api_version: &str, kind: &str) -> Result<&'st
         (group, _) if group != expected.group => None,
         (_, version) if version == expected.version => Some(expected),
         ("autoscaling", "v1") => schema::lookup("autoscaling", "v1", expected.kind),
-        older => (SAME_MESSAGES.contains(&older) && expected.kind != CHANGED).then_some(expected),
+        older => (SAME_MESSAGES.contains(&older) && expected.kind != CHANGED_KIND).then_some(expected),
     };
     found.ok_or_else(|| {
         DecodeError::new(format!(
@@ -159,18 +167,18 @@ fn tables(expected: &'static Kind, api_version: &str, kind: &str) -> Result<&'st
     })
 }
 
-/// What is inside base64, which is not base64 again.
-pub(super) fn unwrapped(stored: &[u8]) -> Result<SecretBytes, DecodeError> {
+/// Removes one layer of base64. A second layer is an error, which bounds the callers' recursion.
+pub(super) fn decode_base64(stored: &[u8]) -> Result<SecretBytes, DecodeError> {
     let inner = STANDARD.decode(stored).ok().map(SecretBytes::new);
     inner.filter(|inner| Encoding::of(inner.expose()) != Encoding::Base64).ok_or_else(no_object)
 }
 
-/// Nearly any text is YAML; an object says what it is.
+/// Accepts a tree only if it has a `kind`, because nearly any text is valid YAML.
 fn with_kind(tree: Option<Value>) -> Result<Value, DecodeError> {
     tree.filter(|tree| !tree.kind().is_empty()).ok_or_else(no_object)
 }
 
-/// Without a parser's words: they would tell of bytes that may be a damaged Secret.
+/// The error for undecodable bytes. It omits the parser's message, which could quote a damaged Secret.
 fn no_object() -> DecodeError {
     DecodeError::new("it is no object in any known encoding")
 }
@@ -198,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_object_is_refused_without_a_byte_of_it() {
+    fn undecodable_bytes_are_rejected_without_being_quoted() {
         for stored in [&b""[..], b"hunter2", b"*hunter2", b"a: b", b"\xff\0", b"\xd9\xd9\xf7\xa1"] {
             assert_eq!(decode(secret(), stored).err(), Some(no_object()));
         }

@@ -1,6 +1,7 @@
 //! Scalars as Go's `encoding/json` writes them, appended to a buffer.
 
-/// Whether Go's encoder writes the byte as it is. Bytes above 0x7f need a closer look.
+/// For each byte, whether Go's encoder copies it unescaped. Bytes above 0x7f are false, because they depend on
+/// their UTF-8 sequence.
 const PLAIN: [bool; 256] = plain();
 
 const fn plain() -> [bool; 256] {
@@ -15,10 +16,10 @@ const fn plain() -> [bool; 256] {
 
 const HEX: &[u8; 16] = b"0123456789abcdef";
 
-/// A quoted string. Invalid UTF-8 becomes `\ufffd`, as in Go.
+/// Appends a JSON string with its quotes. Invalid UTF-8 becomes `\ufffd`, as in Go.
 pub fn quote(out: &mut Vec<u8>, text: &[u8]) {
     out.push(b'"');
-    // Nearly all texts are names, with nothing to escape.
+    // Nearly all strings are names, with nothing to escape.
     if text.iter().fold(true, |plain, byte| plain & PLAIN[usize::from(*byte)]) {
         out.extend_from_slice(text);
     } else {
@@ -44,6 +45,7 @@ fn escape(out: &mut Vec<u8>, text: &[u8]) {
             start = at;
             continue;
         }
+
         let length = sequence(&text[at..]);
         match length {
             0 => {
@@ -82,7 +84,7 @@ fn escape_ascii(out: &mut Vec<u8>, byte: u8) {
     out.extend_from_slice(&[b'\\', short]);
 }
 
-/// Length of the UTF-8 sequence that `text` begins with, 0 when it is invalid.
+/// Returns the length of the UTF-8 sequence that `text` begins with, or 0 if it is invalid.
 pub(super) fn sequence(text: &[u8]) -> usize {
     let head = &text[..text.len().min(4)];
     let valid = match std::str::from_utf8(head) {
@@ -92,7 +94,7 @@ pub(super) fn sequence(text: &[u8]) -> usize {
     valid.chars().next().map_or(0, char::len_utf8)
 }
 
-/// Text with every invalid byte replaced by U+FFFD, as Go's decoders do.
+/// Converts bytes to a string. As in Go's decoders, every invalid byte becomes one U+FFFD.
 pub fn lossy(bytes: &[u8]) -> String {
     let mut rest = bytes;
     let mut text = String::new();
@@ -113,13 +115,13 @@ pub fn lossy(bytes: &[u8]) -> String {
     }
 }
 
-/// A whole number.
+/// Appends an integer in decimal.
 pub fn int(out: &mut Vec<u8>, number: i64) {
     out.extend_from_slice(itoa::Buffer::new().format(number).as_bytes());
 }
 
-/// A floating point number: shortest digits, an exponent outside 1e-6..1e21.
-/// What is no number (never in a valid object) becomes `null`.
+/// Appends a float with the fewest digits that identify it, and with an exponent if it is outside 1e-6..1e21. NaN
+/// and the infinities, which no valid object has, become `null`.
 pub fn float(out: &mut Vec<u8>, number: f64) {
     if !number.is_finite() {
         out.extend_from_slice(b"null");
@@ -139,27 +141,28 @@ pub fn float(out: &mut Vec<u8>, number: f64) {
     }
 }
 
-/// Base64 with the standard alphabet and padding, quoted.
+/// Appends `bytes` as a JSON string in base64, with the standard alphabet and padding.
 pub fn base64(out: &mut Vec<u8>, bytes: &[u8]) {
     out.push(b'"');
     base64_simd::STANDARD.encode_append(bytes, out);
     out.push(b'"');
 }
 
-/// JSON text in Go's compact form: no white space, HTML characters escaped.
-/// `json` must be well formed.
+/// Appends well-formed JSON in Go's compact form: white space is removed, and HTML characters are escaped.
 pub fn compact(out: &mut Vec<u8>, json: &[u8]) {
-    // What a server has stored is compact already. Without an early end this loop becomes vector code.
+    // Stored JSON is already compact. The check for that has no early exit, so that the compiler vectorizes it.
+    // `byte | 2` matches both `<` and `>`, and 0xe2 starts U+2028 and U+2029.
     let suspect = |byte: u8| (byte <= b' ') | (byte | 2 == b'>') | (byte == b'&') | (byte == 0xe2);
     if !json.iter().fold(false, |found, byte| found | suspect(*byte)) {
         return out.extend_from_slice(json);
     }
+
     let mut start = 0;
     let mut in_string = false;
     let mut at = 0;
     while at < json.len() {
         let byte = json[at];
-        let special = match byte {
+        let needs_rewrite = match byte {
             b'"' => {
                 in_string = !in_string;
                 false
@@ -174,7 +177,7 @@ pub fn compact(out: &mut Vec<u8>, json: &[u8]) {
             0xe2 => json[at..].starts_with(b"\xe2\x80\xa8") || json[at..].starts_with(b"\xe2\x80\xa9"),
             _ => false,
         };
-        if special {
+        if needs_rewrite {
             out.extend_from_slice(&json[start..at]);
             match byte {
                 0xe2 => {
@@ -191,7 +194,7 @@ pub fn compact(out: &mut Vec<u8>, json: &[u8]) {
     out.extend_from_slice(&json[start.min(json.len())..]);
 }
 
-/// Well-formed compact JSON, indented by two spaces as Go's `MarshalIndent` does.
+/// Appends well-formed compact JSON, indented by two spaces like Go's `MarshalIndent`.
 pub fn indent(out: &mut Vec<u8>, json: &[u8]) {
     let mut depth = 0;
     let mut at = 0;
@@ -234,7 +237,7 @@ fn new_line(out: &mut Vec<u8>, depth: usize) {
     out.extend(std::iter::repeat_n(b' ', 2 * depth));
 }
 
-/// The position after the string that begins at `at`.
+/// Returns the offset after the closing quote of the JSON string that begins at `at`.
 pub(super) fn string_end(json: &[u8], at: usize) -> usize {
     let mut end = at + 1;
     while end < json.len() && json[end] != b'"' {

@@ -1,7 +1,7 @@
 //! `metav1.Time` and `metav1.MicroTime` as Go reads and writes them.
 //!
-//! Seconds since 1970 in, text out, and back; years beyond those of a calendar
-//! library occur in stored objects and must come out as they went in.
+//! The calendar arithmetic is implemented here, because stored objects can have years beyond the range of calendar
+//! libraries, and those must survive a round trip.
 
 /// Go's zero time, 0001-01-01T00:00:00Z.
 pub const ZERO_SECONDS: i64 = -62_135_596_800;
@@ -11,7 +11,7 @@ pub const ZERO_SECONDS: i64 = -62_135_596_800;
 pub struct Instant {
     /// Seconds, rounded down.
     pub seconds: i64,
-    /// The rest.
+    /// The nanoseconds within that second.
     pub nanos: u32,
 }
 
@@ -36,7 +36,8 @@ pub fn put_micros(out: &mut Vec<u8>, time: Instant) {
     out.push(b'Z');
 }
 
-/// RFC 3339 in UTC, with whole seconds or with six digits of fraction.
+/// Formats a time as RFC 3339 in UTC, with six digits of fraction if `micros` is set, and otherwise with whole
+/// seconds.
 pub fn format(time: Instant, micros: bool) -> String {
     let mut out = Vec::with_capacity(27);
     if micros {
@@ -51,18 +52,21 @@ fn put_date_time(out: &mut Vec<u8>, seconds: i64) {
     let days = seconds.div_euclid(86_400);
     let second = seconds.rem_euclid(86_400);
     let (year, month, day) = civil(days);
-    let two = |number: i64| [b'0' + number as u8 / 10, b'0' + number as u8 % 10];
+    let two_digits = |number: i64| [b'0' + number as u8 / 10, b'0' + number as u8 % 10];
     if (0..10_000).contains(&year) {
-        out.extend_from_slice([two(year / 100), two(year % 100)].as_flattened());
+        out.extend_from_slice([two_digits(year / 100), two_digits(year % 100)].as_flattened());
     } else {
-        out.extend((year < 0).then_some(b'-'));
+        if year < 0 {
+            out.push(b'-');
+        }
         put_padded(out, year.saturating_abs(), 4);
     }
+
     let mut rest = *b"-00-00T00:00:00";
-    for (place, number) in
+    for (index, number) in
         [month.into(), day.into(), second / 3_600, second / 60 % 60, second % 60].into_iter().enumerate()
     {
-        rest[3 * place + 1..][..2].copy_from_slice(&two(number));
+        rest[3 * index + 1..][..2].copy_from_slice(&two_digits(number));
     }
     out.extend_from_slice(&rest);
 }
@@ -74,7 +78,8 @@ fn put_padded(out: &mut Vec<u8>, number: i64, width: usize) {
     out.extend_from_slice(digits.as_bytes());
 }
 
-/// Days since 1970 to year, month and day of the Gregorian calendar.
+/// Converts days since 1970 to a Gregorian year, month and day, by Howard Hinnant's `civil_from_days`. An era is
+/// 400 years, and years start in March so that a leap day comes last.
 fn civil(days: i64) -> (i64, u32, u32) {
     let shifted = days + 719_468;
     let era = shifted.div_euclid(146_097);
@@ -100,18 +105,18 @@ fn days_from_civil(year: i64, month: i64, day: i64) -> i64 {
 const SECONDS_LAYOUT: &str = "2006-01-02T15:04:05Z07:00";
 const MICROS_LAYOUT: &str = "2006-01-02T15:04:05.000000Z07:00";
 
-/// Reads RFC 3339; any fraction is allowed. The error is Go's text.
+/// Parses RFC 3339 with any or no fraction. The error is Go's message.
 pub fn parse_seconds(text: &str) -> Result<Instant, String> {
     Parser { text, rest: text, layout: SECONDS_LAYOUT }.parse(false)
 }
 
-/// Reads RFC 3339 with exactly six digits of fraction. The error is Go's text.
+/// Parses RFC 3339 with exactly six digits of fraction. The error is Go's message.
 pub fn parse_micros(text: &str) -> Result<Instant, String> {
     Parser { text, rest: text, layout: MICROS_LAYOUT }.parse(true)
 }
 
-/// Reads what [`format`] has written: years of more than four digits and before the first too. Nobody may
-/// send such times, but stored objects hold them, and an update must not lose them.
+/// Parses what [`format`] has written, including negative years and years of more than four digits. Clients may not
+/// send such times, but stored objects can contain them, and an update must not lose them.
 pub fn read_back(text: &str, micros: bool) -> Option<Instant> {
     let parse = if micros { parse_micros } else { parse_seconds };
     if let Ok(time) = parse(text) {
@@ -120,10 +125,10 @@ pub fn read_back(text: &str, micros: bool) -> Option<Instant> {
     let (sign, digits) = text.strip_prefix('-').map_or((1, text), |digits| (-1, digits));
     let (year, rest) = digits.split_once('-')?;
     let year = sign * year.parse::<i64>().ok()?;
-    // The same day of a year that has as many, moved.
-    let like = if days_in(year, 2) == 29 { 2000 } else { 2001 };
-    let time = parse(&format!("{like}-{rest}")).ok()?;
-    let days = i128::from(days_from_civil(year, 1, 1)) - i128::from(days_from_civil(like, 1, 1));
+    // Parse the date in an ordinary year of the same length, and then shift it to the real year.
+    let stand_in = if days_in(year, 2) == 29 { 2000 } else { 2001 };
+    let time = parse(&format!("{stand_in}-{rest}")).ok()?;
+    let days = i128::from(days_from_civil(year, 1, 1)) - i128::from(days_from_civil(stand_in, 1, 1));
     let seconds = i64::try_from(i128::from(time.seconds) + days * 86_400).ok()?;
     Some(Instant { seconds, ..time })
 }
@@ -140,32 +145,35 @@ impl Parser<'_> {
         self.literal("-")?;
         let month = self.digits(2, 2, "01")?;
         if !(1..=12).contains(&month) {
-            return Err(self.range("month"));
+            return Err(self.range_error("month"));
         }
         self.literal("-")?;
         let day = self.digits(2, 2, "02")?;
         self.literal("T")?;
+
         let hour = self.digits(1, 2, "15")?;
         if hour > 23 {
-            return Err(self.range("hour"));
+            return Err(self.range_error("hour"));
         }
         self.literal(":")?;
         let minute = self.digits(2, 2, "04")?;
         if minute > 59 {
-            return Err(self.range("minute"));
+            return Err(self.range_error("minute"));
         }
         self.literal(":")?;
         let second = self.digits(2, 2, "05")?;
         if second > 59 {
-            return Err(self.range("second"));
+            return Err(self.range_error("second"));
         }
+
         let nanos = if micros { self.six_digits()? } else { self.any_fraction() };
         let offset = self.zone()?;
+
         if !self.rest.is_empty() {
             return Err(format!("parsing time {:?}: extra text: {:?}", self.text, self.rest));
         }
         if day < 1 || day > days_in(year, month) {
-            return Err(self.range("day"));
+            return Err(self.range_error("day"));
         }
         let of_day = hour * 3_600 + minute * 60 + second;
         Ok(Instant { seconds: days_from_civil(year, month, day) * 86_400 + of_day - offset, nanos })
@@ -174,15 +182,15 @@ impl Parser<'_> {
     fn digits(&mut self, least: usize, most: usize, element: &str) -> Result<i64, String> {
         let count = self.rest.bytes().take(most).take_while(u8::is_ascii_digit).count();
         if count < least {
-            return Err(self.cannot(element));
+            return Err(self.syntax_error(element));
         }
         let (number, rest) = self.rest.split_at(count);
         self.rest = rest;
-        number.parse().map_err(|_| self.cannot(element))
+        number.parse().map_err(|_| self.syntax_error(element))
     }
 
     fn literal(&mut self, literal: &str) -> Result<(), String> {
-        self.rest = self.rest.strip_prefix(literal).ok_or_else(|| self.cannot(literal))?;
+        self.rest = self.rest.strip_prefix(literal).ok_or_else(|| self.syntax_error(literal))?;
         Ok(())
     }
 
@@ -192,9 +200,9 @@ impl Parser<'_> {
             && matches!(digits[0], b'.' | b',')
             && digits[1..7].iter().all(u8::is_ascii_digit);
         if !fits {
-            return Err(self.cannot(".000000"));
+            return Err(self.syntax_error(".000000"));
         }
-        let micros: u32 = self.rest[1..7].parse().map_err(|_| self.cannot(".000000"))?;
+        let micros: u32 = self.rest[1..7].parse().map_err(|_| self.syntax_error(".000000"))?;
         self.rest = &self.rest[7..];
         Ok(micros * 1_000)
     }
@@ -210,7 +218,7 @@ impl Parser<'_> {
         nine.parse().unwrap_or(0)
     }
 
-    /// Seconds east of Greenwich.
+    /// Parses the time zone, and returns its offset in seconds east of UTC.
     fn zone(&mut self) -> Result<i64, String> {
         if let Some(rest) = self.rest.strip_prefix('Z') {
             self.rest = rest;
@@ -222,15 +230,17 @@ impl Parser<'_> {
             && zone[3] == b':'
             && [1, 2, 4, 5].iter().all(|&at| zone[at].is_ascii_digit());
         if !fits {
-            return Err(self.cannot("Z07:00"));
+            return Err(self.syntax_error("Z07:00"));
         }
+
         let pair = |at: usize| i64::from(zone[at] - b'0') * 10 + i64::from(zone[at + 1] - b'0');
-        let (hours, minutes) = (pair(1), pair(4));
+        let hours = pair(1);
+        let minutes = pair(4);
         if hours > 24 {
-            return Err(self.range("time zone offset hour"));
+            return Err(self.range_error("time zone offset hour"));
         }
         if minutes > 60 {
-            return Err(self.range("time zone offset minute"));
+            return Err(self.range_error("time zone offset minute"));
         }
         let offset = hours * 3_600 + minutes * 60;
         let west = zone[0] == b'-';
@@ -238,14 +248,14 @@ impl Parser<'_> {
         Ok(if west { -offset } else { offset })
     }
 
-    fn cannot(&self, element: &str) -> String {
+    fn syntax_error(&self, element: &str) -> String {
         format!(
             "parsing time {:?} as {:?}: cannot parse {:?} as {:?}",
             self.text, self.layout, self.rest, element
         )
     }
 
-    fn range(&self, what: &str) -> String {
+    fn range_error(&self, what: &str) -> String {
         format!("parsing time {:?}: {what} out of range", self.text)
     }
 }

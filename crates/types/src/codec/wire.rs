@@ -54,7 +54,7 @@ pub(super) struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
-    /// `message` is Go's name, with or without its package, for errors.
+    /// Creates a reader. `message` is the name of the Go type, with or without its package, for errors.
     #[inline]
     pub(super) fn new(bytes: &'a [u8], message: &'static str) -> Self {
         Self { rest: bytes, message }
@@ -65,7 +65,7 @@ impl<'a> Reader<'a> {
         self.rest.len()
     }
 
-    /// The next field; groups are skipped.
+    /// Reads the next field, and skips any groups before it.
     #[inline(always)]
     pub(super) fn next(&mut self) -> Result<Option<Entry<'a>>, DecodeError> {
         // Nearly every field has a tag of one byte, and a length or a number of one or two.
@@ -86,6 +86,7 @@ impl<'a> Reader<'a> {
         Ok(Some(Entry { number: u32::from(tag >> 3), wire_type, payload }))
     }
 
+    /// The general case of [`Reader::next`], for everything that its fast path does not match.
     #[inline(never)]
     fn next_of_any_size(&mut self) -> Result<Option<Entry<'a>>, DecodeError> {
         loop {
@@ -95,6 +96,7 @@ impl<'a> Reader<'a> {
             let tag = varint(&mut self.rest)?;
             let number = (tag >> 3) as i32;
             let wire_type = (tag & 7) as u8;
+            // The wire types 3 and 4 start and end a group.
             if wire_type == 4 {
                 return Err(self.error("wiretype end group for non-group"));
             }

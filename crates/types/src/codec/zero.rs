@@ -13,7 +13,7 @@ pub fn normalize(message: &'static Message, members: &mut Map) {
         match members.get_mut(field.json) {
             None => {}
             Some(value) => {
-                each_message(field.shape, value);
+                normalize_nested(field.shape, value);
                 if leaves_out(field, value) {
                     members.remove(field.json);
                 }
@@ -23,7 +23,7 @@ pub fn normalize(message: &'static Message, members: &mut Map) {
     fill(message, members);
 }
 
-fn each_message(shape: Shape, value: &mut Value) {
+fn normalize_nested(shape: Shape, value: &mut Value) {
     match (shape, value) {
         (Shape::One(Type::Message(message)), Value::Object(members)) => normalize(message, members),
         (Shape::List(Type::Message(message)), Value::Array(items)) => {
@@ -47,12 +47,12 @@ pub(super) fn fill(message: &'static Message, members: &mut Map) {
     }
 }
 
-/// Whether JSON leaves `value` of `field` out.
+/// Whether Go's JSON omits `field` when it has this value.
 pub(super) fn leaves_out(field: &Field, value: &Value) -> bool {
     field.omit_empty && (value.is_null() || (!field.optional && is_zero(value)))
 }
 
-/// Empty bytes count as set: protobuf tells them from absent ones.
+/// Whether a value is Go's zero value. Empty bytes are not, because protobuf distinguishes them from absent ones.
 fn is_zero(value: &Value) -> bool {
     match value {
         Value::Null => true,

@@ -1,4 +1,4 @@
-//! From a [`Value`] to JSON text.
+//! Encodes a [`Value`] as JSON.
 
 use std::cmp::Ordering;
 
@@ -8,7 +8,7 @@ use crate::codec::zero;
 use crate::schema::{Field, Message, Shape, Type, Union};
 use crate::{Map, Value};
 
-/// Appends an object of a built-in kind: fields in Go's order, zero values as Go shows them.
+/// Appends an object of a built-in kind as JSON, with Go's order of fields and Go's treatment of zero values.
 pub fn encode(message: &'static Message, object: &Value, out: &mut Vec<u8>) {
     match object {
         Value::Object(members) => write_message(message, members, out),
@@ -16,20 +16,20 @@ pub fn encode(message: &'static Message, object: &Value, out: &mut Vec<u8>) {
     }
 }
 
-/// As [`encode`], with the new line that ends every document Go's encoder writes.
+/// Like [`encode`], but adds the newline with which Go's encoder ends every document.
 pub fn encode_line(message: &'static Message, object: &Value, out: &mut Vec<u8>) {
     encode(message, object, out);
     out.push(b'\n');
 }
 
-/// As [`encode`], indented by two spaces.
+/// Like [`encode`], but indented by two spaces.
 pub fn encode_pretty(message: &'static Message, object: &Value, out: &mut Vec<u8>) {
     let mut compact = Vec::new();
     encode(message, object, &mut compact);
     text::indent(out, &compact);
 }
 
-/// Appends any JSON, keys sorted.
+/// Appends any value as JSON, with sorted keys.
 pub fn encode_untyped(value: &Value, out: &mut Vec<u8>) {
     match value {
         Value::Null => out.extend_from_slice(b"null"),
@@ -89,6 +89,7 @@ fn write_fields(message: &'static Message, members: &Map, first: &mut bool, out:
         if empty_bytes || zero::leaves_out(field, value) {
             continue;
         }
+
         if !std::mem::take(first) {
             out.push(b',');
         }
@@ -139,7 +140,7 @@ pub fn encode_fields(value: &Value, out: &mut Vec<u8>) {
     write_map(sorted.into_iter().map(|(_, key, value)| (key, value)), out, encode_fields);
 }
 
-/// One key of `fieldsV1`, as far as its order goes.
+/// A key of `fieldsV1`, parsed far enough to sort it.
 enum PathElement<'a> {
     /// `.`
     Itself,

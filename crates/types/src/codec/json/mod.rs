@@ -1,5 +1,5 @@
-//! JSON as Kubernetes reads and writes it: Go's syntax errors and type errors, case-sensitive
-//! names, whole numbers kept apart from others, tolerant base64, fields in Go's order.
+//! JSON as Kubernetes reads and writes it. Errors have Go's messages, names are case-sensitive, integers stay
+//! distinct from floats, base64 is decoded leniently, and fields are written in Go's order.
 
 mod encode;
 mod node;
@@ -14,12 +14,12 @@ use super::DecodeError;
 use crate::schema::Message;
 use crate::{Value, meta};
 
-/// A decoded object and what strict decoding finds wrong with it.
+/// A decoded object, and the unknown and duplicate fields that strict decoding would reject.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Decoded {
     /// The object, in the normal form if it is of a built-in kind.
     pub object: Value,
-    /// `unknown field "spec.x"` and `duplicate field "data.a"`, in order of appearance.
+    /// Messages such as `unknown field "spec.x"` and `duplicate field "data.a"`, in order of appearance.
     pub strict_errors: Vec<String>,
 }
 
@@ -28,22 +28,22 @@ pub fn decode(message: &'static Message, bytes: &[u8]) -> Result<Decoded, Decode
     typed::decode(message, parse(bytes)?)
 }
 
-/// Makes an object of a built-in kind of parsed JSON or YAML.
+/// Decodes already parsed JSON or YAML as an object of a built-in kind.
 pub(crate) fn decode_node(message: &'static Message, node: Node<'_>) -> Result<Decoded, DecodeError> {
     typed::decode(message, node)
 }
 
-/// Decodes any JSON; finds duplicate fields only.
+/// Decodes any JSON without a schema. The only strict errors are therefore duplicate fields.
 pub fn decode_untyped(bytes: &[u8]) -> Result<Decoded, DecodeError> {
     parse(bytes)?.into_untyped()
 }
 
-/// Makes an object of a built-in kind of untyped JSON: a patched object, a YAML document.
+/// Decodes an untyped tree, such as a patched object or a YAML document, as an object of a built-in kind.
 pub fn retype(message: &'static Message, object: &Value) -> Result<Decoded, DecodeError> {
     typed::decode(message, Node::from_value(object))
 }
 
-/// `apiVersion` and `kind` of an object; absent ones are "".
+/// Returns the `apiVersion` and `kind` of a JSON object, with "" for an absent one.
 pub fn peek_type(bytes: &[u8]) -> Result<(String, String), DecodeError> {
     Document::parse(bytes)?.type_meta()
 }
@@ -57,12 +57,12 @@ impl<'a> Document<'a> {
         parse(bytes).map(Self).map_err(|error| no_type(error.0))
     }
 
-    /// `apiVersion` and `kind`; absent ones are "".
+    /// Returns the document's `apiVersion` and `kind`, with "" for an absent one.
     pub fn type_meta(&self) -> Result<(String, String), DecodeError> {
         type_meta(&self.0)
     }
 
-    /// Decodes it as an object of a built-in kind.
+    /// Decodes the document as an object of a built-in kind.
     pub fn decode(self, message: &'static Message) -> Result<Decoded, DecodeError> {
         typed::decode(message, self.0)
     }
@@ -84,7 +84,9 @@ fn type_meta(node: &Node<'_>) -> Result<(String, String), DecodeError> {
             )));
         }
     };
-    let (mut api_version, mut kind) = (String::new(), String::new());
+
+    let mut api_version = String::new();
+    let mut kind = String::new();
     for (key, value) in members {
         let target = match &**key {
             "apiVersion" => &mut api_version,
@@ -102,6 +104,7 @@ fn type_meta(node: &Node<'_>) -> Result<(String, String), DecodeError> {
             }
         }
     }
+
     let slashes = api_version.matches('/').count();
     if slashes > 1 {
         return Err(DecodeError::new(format!("unexpected GroupVersion string: {api_version}")));

@@ -1,4 +1,4 @@
-//! Parsed JSON before it has types: every member kept, duplicates too, numbers as text.
+//! Parsed JSON to which no schema has been applied. Duplicate members are kept, and numbers are still strings.
 
 use std::borrow::Cow;
 use std::collections::HashSet;
@@ -11,7 +11,7 @@ use crate::codec::DecodeError;
 use crate::codec::limits::MAX_STRICT_ERRORS;
 use crate::{Map, Value};
 
-/// One piece of JSON.
+/// A JSON value that borrows from its input where it can.
 #[derive(Clone)]
 pub(crate) enum Node<'a> {
     Null,
@@ -23,7 +23,7 @@ pub(crate) enum Node<'a> {
 }
 
 impl<'a> Node<'a> {
-    /// The name of the kind of JSON in Go's errors.
+    /// Returns the name that Go's errors use for this type of JSON value.
     pub(crate) fn kind(&self) -> &'static str {
         match self {
             Self::Null => "null",
@@ -35,7 +35,7 @@ impl<'a> Node<'a> {
         }
     }
 
-    /// What lies at a path of member names; of a doubled member the last one counts, as in Go.
+    /// Returns the value at a path of member names. As in Go, the last of duplicate members counts.
     pub(crate) fn at(&self, path: &[&str]) -> Option<&Self> {
         path.iter().try_fold(self, |node, key| match node {
             Self::Object(members) => {
@@ -45,7 +45,7 @@ impl<'a> Node<'a> {
         })
     }
 
-    /// Untyped JSON as a node.
+    /// Converts a tree back to a node, so that a schema can be applied to it.
     pub(crate) fn from_value(value: &'a Value) -> Self {
         match value {
             Value::Null => Self::Null,
@@ -65,7 +65,7 @@ impl<'a> Node<'a> {
         }
     }
 
-    /// Untyped JSON; the last of several members of one name wins.
+    /// Converts the node to a tree without a schema. The last of duplicate members wins.
     pub(crate) fn into_untyped(self) -> Result<Decoded, DecodeError> {
         let mut strict = Strict::default();
         let object = self.untyped(&mut strict)?;
@@ -104,7 +104,7 @@ impl<'a> Node<'a> {
     }
 }
 
-/// A whole number where the text is one that fits, else a floating point number.
+/// Parses a JSON number as an integer if it is one that fits 64 bits, and otherwise as a float.
 fn number(text: &str) -> Result<Value, DecodeError> {
     if !text.contains('.')
         && let Ok(int) = text.parse()
@@ -119,17 +119,18 @@ fn number(text: &str) -> Result<Value, DecodeError> {
     }
 }
 
-/// What strict decoding found, and where the decoder is.
+/// Collects unknown and duplicate fields, and tracks the decoder's field path for their messages.
 #[derive(Default)]
 pub(crate) struct Strict {
     path: String,
     seen: HashSet<String>,
     pub(super) errors: Vec<String>,
-    /// Inside what upstream decodes on its own, where nothing is reported.
+    /// The number of enclosing values that upstream decodes separately. No errors are collected inside those.
     pub(super) quiet: usize,
 }
 
 impl Strict {
+    /// Appends `key` to the path. Returns the mark with which [`Strict::leave`] removes it again.
     pub(super) fn enter_key(&mut self, key: &str) -> usize {
         let mark = self.path.len();
         if mark > 0 {

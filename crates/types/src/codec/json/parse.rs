@@ -1,4 +1,4 @@
-//! A JSON parser with Go's grammar and Go's words for what breaks it.
+//! A JSON parser with Go's grammar and Go's error messages.
 
 use std::borrow::Cow;
 
@@ -27,7 +27,7 @@ impl<'a> Parser<'a> {
         self.bytes.get(self.at).copied()
     }
 
-    /// Inside a literal Go takes the end of the input for a space.
+    /// Returns the next byte. Inside a literal, Go treats the end of the input as a space.
     fn peek_or_space(&self) -> u8 {
         self.peek().unwrap_or(b' ')
     }
@@ -38,7 +38,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// The next byte that is no white space.
+    /// Skips white space, and returns the next byte without consuming it.
     fn token(&mut self) -> Result<u8, DecodeError> {
         self.skip_space();
         self.peek().ok_or_else(unexpected_end)
@@ -74,6 +74,7 @@ impl<'a> Parser<'a> {
                 b':' => self.at += 1,
                 byte => return Err(invalid(byte, "after object key")),
             }
+
             let value = self.value(depth)?;
             members.push((key, value));
             match self.token()? {
@@ -129,6 +130,7 @@ impl<'a> Parser<'a> {
             b'1'..=b'9' => self.digits(),
             byte => return Err(invalid(byte, "in numeric literal")),
         }
+
         if self.peek() == Some(b'.') {
             self.at += 1;
             self.some_digits("after decimal point in numeric literal")?;
@@ -140,6 +142,7 @@ impl<'a> Parser<'a> {
             }
             self.some_digits("in exponent of numeric literal")?;
         }
+
         // Only ASCII was accepted.
         let text = std::str::from_utf8(&self.bytes[start..self.at]).unwrap_or_default();
         Ok(Node::Number(Cow::Borrowed(text)))
@@ -161,7 +164,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// A string whose opening quote is next.
+    /// Parses the string whose opening quote is the next byte.
     fn string(&mut self) -> Result<Cow<'a, str>, DecodeError> {
         self.at += 1;
         let start = self.at;
@@ -181,6 +184,7 @@ impl<'a> Parser<'a> {
                 Some(byte) => return Err(invalid(byte, "in string literal")),
             }
         }
+
         let raw = &self.bytes[start..self.at];
         self.at += 1;
         if !escaped && let Ok(text) = std::str::from_utf8(raw) {
@@ -211,7 +215,7 @@ impl<'a> Parser<'a> {
     }
 }
 
-/// The text of a checked string. Invalid UTF-8 and lone surrogates become U+FFFD.
+/// Resolves the escapes of a string that the parser has checked. Invalid UTF-8 and lone surrogates become U+FFFD.
 fn unquote(raw: &[u8]) -> String {
     let mut text = Vec::with_capacity(raw.len());
     let mut at = 0;
@@ -233,6 +237,7 @@ fn unquote(raw: &[u8]) -> String {
                 let unit = hex(raw, at);
                 at += 4;
                 let mut decoded = char::from_u32(unit);
+                // A high surrogate combines with a low one that follows it.
                 if (0xd800..0xdc00).contains(&unit) && raw[at..].starts_with(b"\\u") {
                     let low = hex(raw, at + 2);
                     if (0xdc00..0xe000).contains(&low) {
@@ -276,7 +281,7 @@ fn invalid(byte: u8, context: &str) -> DecodeError {
         b'\t' => r"'\t'".to_owned(),
         0x0b => r"'\v'".to_owned(),
         0..0x20 | 0x7f => format!("'\\x{byte:02x}'"),
-        // Go takes the byte for a code point.
+        // Go treats the byte as a code point.
         0x80..=0xa0 | 0xad => format!("'\\u{byte:04x}'"),
         _ => format!("'{}'", char::from(byte)),
     };

@@ -1,7 +1,10 @@
-//! From parsed JSON to an object of a built-in kind.
+//! Decodes parsed JSON as an object of a built-in kind.
 //!
-//! As Go does: the first value of a wrong type is remembered and the rest is still
-//! read; what a type's own decoder refuses (times, quantities) ends it at once.
+//! As in Go, decoding continues after a value of the wrong type, and the first such error is returned at the end.
+//! An error of a type with its own decoder, such as a time or a quantity, ends decoding at once.
+//!
+//! In the methods of `Decoder`, `go` is the name of the value's Go type, for errors. `earlier` is what a duplicate
+//! of the same field has already decoded, into which Go merges.
 
 use std::borrow::Cow;
 
@@ -18,14 +21,15 @@ use crate::schema::{Field, Message, Shape, Type, Union};
 use crate::{Map, SecretBytes, Value};
 
 pub(super) fn decode(message: &'static Message, node: Node<'_>) -> Result<Decoded> {
-    let mut decoder = Decoder { strict: Strict::default(), saved: None, owner: "", stack: Vec::new() };
+    let mut decoder =
+        Decoder { strict: Strict::default(), first_error: None, owner: "", field_path: Vec::new() };
     let mut members = Map::new();
     match node {
         Node::Object(object) => decoder.message(message, object, &mut members)?,
         Node::Null => {}
         other => decoder.mismatch(other.kind(), &go_type(message)),
     }
-    if let Some(error) = decoder.saved {
+    if let Some(error) = decoder.first_error {
         return Err(DecodeError(error));
     }
     zero::fill(message, &mut members);
@@ -34,12 +38,12 @@ pub(super) fn decode(message: &'static Message, node: Node<'_>) -> Result<Decode
 
 struct Decoder {
     strict: Strict,
-    /// The first value of a wrong type.
-    saved: Option<String>,
+    /// The message about the first invalid value.
+    first_error: Option<String>,
     /// Go's name of the struct that the decoder is in.
     owner: &'static str,
     /// Names of the fields from the root to the decoder.
-    stack: Vec<&'static str>,
+    field_path: Vec<&'static str>,
 }
 
 type Result<T> = std::result::Result<T, DecodeError>;
@@ -53,7 +57,7 @@ impl Decoder {
     ) -> Result<()> {
         let mut seen: Vec<&'static str> = Vec::with_capacity(object.len());
         for (key, node) in object {
-            let depth = self.stack.len();
+            let depth = self.field_path.len();
             let Some(field) = self.find(message, &key) else {
                 self.strict.unknown(&key);
                 continue;
@@ -62,44 +66,45 @@ impl Decoder {
                 self.strict.duplicate(field.json);
             }
             seen.push(field.json);
+
             let owner = std::mem::replace(&mut self.owner, message.go_name());
-            self.stack.push(field.json);
+            self.field_path.push(field.json);
             let mark = self.strict.enter_key(field.json);
             self.field(field, node, members)?;
             self.strict.leave(mark);
-            self.stack.truncate(depth);
+            self.field_path.truncate(depth);
             self.owner = owner;
         }
         Ok(())
     }
 
-    /// Finds a field, and puts the structs that it is inlined from on the stack.
+    /// Finds the field `key`, and pushes the names of the embedded structs that contain it onto the field path.
     fn find(&mut self, message: &'static Message, key: &str) -> Option<&'static Field> {
         for field in message.fields {
             let Some(inlined) = field.inlined() else {
                 if field.json == key {
                     if field.number == 0 && matches!(key, "kind" | "apiVersion") {
-                        self.stack.push("TypeMeta");
+                        self.field_path.push("TypeMeta");
                     }
                     return Some(field);
                 }
                 continue;
             };
-            self.stack.push(inlined.go_name());
+            self.field_path.push(inlined.go_name());
             if let Some(found) = self.find(inlined, key) {
                 return Some(found);
             }
-            self.stack.pop();
+            self.field_path.pop();
         }
         None
     }
 
     fn field(&mut self, field: &'static Field, node: Node<'_>, members: &mut Map) -> Result<()> {
-        let known = members.remove(field.json);
+        let earlier = members.remove(field.json);
         let value = match field.shape {
-            Shape::One(kind) => self.one(kind, field.go, node, known)?,
-            Shape::List(kind) => self.list(kind, field.go, node, known)?,
-            Shape::Map(kind) => self.map(kind, field.go, node, known)?,
+            Shape::One(kind) => self.one(kind, field.go, node, earlier)?,
+            Shape::List(kind) => self.list(kind, field.go, node, earlier)?,
+            Shape::Map(kind) => self.map(kind, field.go, node, earlier)?,
         };
         if let Some(value) = value
             && (!zero::leaves_out(field, &value) || is_reset(field, &value))
@@ -109,13 +114,19 @@ impl Decoder {
         Ok(())
     }
 
-    fn list(&mut self, kind: Type, go: &str, node: Node<'_>, known: Option<Value>) -> Result<Option<Value>> {
+    fn list(
+        &mut self,
+        kind: Type,
+        go: &str,
+        node: Node<'_>,
+        earlier: Option<Value>,
+    ) -> Result<Option<Value>> {
         let items = match node {
             Node::Null => return Ok(None),
             Node::Array(items) => items,
             other => {
                 self.mismatch(other.kind(), go);
-                return Ok(known);
+                return Ok(earlier);
             }
         };
         let element = element(go, "[]", kind);
@@ -129,18 +140,18 @@ impl Decoder {
         Ok(Some(Value::Array(values)))
     }
 
-    fn map(&mut self, kind: Type, go: &str, node: Node<'_>, known: Option<Value>) -> Result<Option<Value>> {
+    fn map(&mut self, kind: Type, go: &str, node: Node<'_>, earlier: Option<Value>) -> Result<Option<Value>> {
         let object = match node {
             Node::Null => return Ok(None),
             Node::Object(object) => object,
             other => {
                 self.mismatch(other.kind(), go);
-                return Ok(known);
+                return Ok(earlier);
             }
         };
         let element = element(go, "map[string]", kind);
         let mut seen = Map::new();
-        let mut entries = match known {
+        let mut entries = match earlier {
             Some(Value::Object(entries)) => entries,
             _ => Map::new(),
         };
@@ -156,12 +167,13 @@ impl Decoder {
         Ok(Some(Value::Object(entries)))
     }
 
-    /// `None` is Go's nil or untouched zero value.
-    fn one(&mut self, kind: Type, go: &str, node: Node<'_>, known: Option<Value>) -> Result<Option<Value>> {
+    /// Decodes a single value. `None` stands for Go's nil, or for a zero value that was left untouched.
+    fn one(&mut self, kind: Type, go: &str, node: Node<'_>, earlier: Option<Value>) -> Result<Option<Value>> {
         if matches!(node, Node::Null) {
-            // Go leaves scalars as they are.
-            let keeps = matches!(kind, Type::String | Type::Int32 | Type::Int64 | Type::Bool | Type::Double);
-            return Ok(known.filter(|_| keeps));
+            // In Go, `null` leaves a scalar unchanged.
+            let is_scalar =
+                matches!(kind, Type::String | Type::Int32 | Type::Int64 | Type::Bool | Type::Double);
+            return Ok(earlier.filter(|_| is_scalar));
         }
         Ok(match (kind, node) {
             (Type::String, Node::String(text)) => Some(Value::String(text.into_owned())),
@@ -180,12 +192,12 @@ impl Decoder {
             }
             (Type::IntOrString, other) => return Err(self.type_error(other.kind(), "int32")),
             (Type::Quantity, node) => Some(quantity(&node)?),
-            (Type::StringList, node) => self.list(Type::String, go, node, known)?,
-            (Type::FieldsV1 | Type::RawJson, node) => Some(self.quietly(node)?),
-            (Type::RawExtension, node) => Some(self.quietly(node)?),
+            (Type::StringList, node) => self.list(Type::String, go, node, earlier)?,
+            (Type::FieldsV1 | Type::RawJson, node) => Some(self.untyped_without_strict_errors(node)?),
+            (Type::RawExtension, node) => Some(self.untyped_without_strict_errors(node)?),
             (Type::Any, node) => Some(node.untyped(&mut self.strict)?),
             (Type::Message(message), Node::Object(object)) => {
-                let mut members = match known {
+                let mut members = match earlier {
                     Some(Value::Object(members)) => members,
                     _ => Map::new(),
                 };
@@ -196,7 +208,7 @@ impl Decoder {
             (Type::Either(union, message), node) => self.either(union, message, node)?,
             (_, other) => {
                 self.mismatch(other.kind(), go);
-                known
+                earlier
             }
         })
     }
@@ -229,7 +241,7 @@ impl Decoder {
         }
     }
 
-    /// Go takes a list of small numbers for bytes too.
+    /// Decodes a list of numbers from 0 to 255, which Go also accepts for `[]byte`.
     fn byte_list(&mut self, items: Vec<Node<'_>>) -> Value {
         let mut bytes = Vec::with_capacity(items.len());
         for item in items {
@@ -262,7 +274,7 @@ impl Decoder {
         Ok(Some(Value::String(times::format(time, micros))))
     }
 
-    fn quietly(&mut self, node: Node<'_>) -> Result<Value> {
+    fn untyped_without_strict_errors(&mut self, node: Node<'_>) -> Result<Value> {
         self.strict.quiet += 1;
         let value = node.untyped(&mut self.strict);
         self.strict.quiet -= 1;
@@ -270,7 +282,7 @@ impl Decoder {
     }
 
     fn either(&mut self, union: Union, message: &'static Message, node: Node<'_>) -> Result<Option<Value>> {
-        // Upstream decodes what is inside on its own.
+        // Upstream decodes the content separately, so it has no strict errors.
         self.strict.quiet += 1;
         let value = match (union, node) {
             (_, node @ Node::Object(_)) => self.one(Type::Message(message), &go_type(message), node, None)?,
@@ -288,22 +300,22 @@ impl Decoder {
     }
 
     fn mismatch(&mut self, what: &str, go: &str) {
-        if self.saved.is_none() {
-            self.saved = Some(self.type_error(what, go).0);
+        if self.first_error.is_none() {
+            self.first_error = Some(self.type_error(what, go).0);
         }
     }
 
     fn save(&mut self, error: String) {
-        self.saved.get_or_insert(error);
+        self.first_error.get_or_insert(error);
     }
 
     fn type_error(&self, what: &str, go: &str) -> DecodeError {
-        let place = if self.stack.is_empty() {
+        let location = if self.field_path.is_empty() {
             "value".to_owned()
         } else {
-            format!("struct field {}.{}", self.owner, self.stack.join("."))
+            format!("struct field {}.{}", self.owner, self.field_path.join("."))
         };
-        DecodeError::new(format!("json: cannot unmarshal {what} into Go {place} of type {go}"))
+        DecodeError::new(format!("json: cannot unmarshal {what} into Go {location} of type {go}"))
     }
 }
 
@@ -320,7 +332,7 @@ fn quantity(node: &Node<'_>) -> Result<Value> {
     Ok(Value::String(canonical))
 }
 
-/// Go's type of the elements of a list or map.
+/// Returns the name of the Go type of a list's or map's elements.
 fn element(go: &str, prefix: &str, kind: Type) -> String {
     go.strip_prefix(prefix).map_or_else(
         || match kind {
@@ -331,12 +343,12 @@ fn element(go: &str, prefix: &str, kind: Type) -> String {
     )
 }
 
-/// `v1.Secret`.
+/// Returns a message's Go type with its package, such as `v1.Secret`.
 fn go_type(message: &Message) -> String {
     message.name.rsplit('/').next().unwrap_or(message.name).to_owned()
 }
 
-/// Go's decoder: line breaks are skipped, stray bits at the end are ignored, padding is needed.
+/// Base64 as Go decodes it: padding is required, and stray bits at the end are ignored.
 const BASE64: GeneralPurpose = GeneralPurpose::new(
     &alphabet::STANDARD,
     GeneralPurposeConfig::new()
@@ -344,7 +356,7 @@ const BASE64: GeneralPurpose = GeneralPurpose::new(
         .with_decode_padding_mode(DecodePaddingMode::RequireCanonical),
 );
 
-/// The bytes, or the position of the first bad byte in Go's counting.
+/// Decodes base64 and skips line breaks, like Go. The error is the offset that Go's message would name.
 fn decode_base64(text: &str) -> std::result::Result<SecretBytes, usize> {
     let bytes = text.as_bytes();
     let joined: Cow<'_, [u8]> = if bytes.iter().any(|byte| matches!(byte, b'\r' | b'\n')) {
@@ -355,9 +367,10 @@ fn decode_base64(text: &str) -> std::result::Result<SecretBytes, usize> {
     BASE64.decode(&*joined).map(SecretBytes::new).map_err(|_| corrupt_position(bytes))
 }
 
-/// Follows Go's decoder to the byte that it names.
+/// Returns the offset at which Go's decoder reports invalid base64. Like that decoder, it reads groups of four
+/// digits.
 fn corrupt_position(text: &[u8]) -> usize {
-    let skip = |mut at: usize| {
+    let skip_line_breaks = |mut at: usize| {
         while matches!(text.get(at), Some(b'\r' | b'\n')) {
             at += 1;
         }
@@ -367,22 +380,24 @@ fn corrupt_position(text: &[u8]) -> usize {
     loop {
         let mut filled = 0;
         while filled < 4 {
-            at = skip(at);
+            at = skip_line_breaks(at);
             let Some(&byte) = text.get(at) else {
                 // The input ends inside a quantum.
                 return at - filled.min(at);
             };
+
             let position = at;
             at += 1;
+            // Padding needs two digits before it, must fill its group, and must end the input.
             if byte == b'=' {
                 if filled < 2 {
                     return position;
                 }
-                at = skip(at);
+                at = skip_line_breaks(at);
                 if filled == 2 {
                     match text.get(at) {
                         None => return text.len(),
-                        Some(b'=') => at = skip(at + 1),
+                        Some(b'=') => at = skip_line_breaks(at + 1),
                         Some(_) => return at - 1,
                     }
                 }
@@ -393,14 +408,14 @@ fn corrupt_position(text: &[u8]) -> usize {
             }
             filled += 1;
         }
-        if skip(at) >= text.len() {
+        if skip_line_breaks(at) >= text.len() {
             return at;
         }
     }
 }
 
-/// An empty list of managed fields asks to forget them: the one list that means something when it is empty.
-/// It is not written.
+/// Whether `value` is an empty `managedFields`, which requests that the managers be reset. It is the only empty
+/// list that decoding keeps despite `omitempty`. It is never encoded.
 fn is_reset(field: &Field, value: &Value) -> bool {
     field.json == "managedFields" && value.as_array().is_some_and(<[Value]>::is_empty)
 }

@@ -1,4 +1,4 @@
-//! From a message to a [`Value`].
+//! Decodes a protobuf message into a [`Value`].
 
 use super::envelope::{MAGIC, open, wrong_wire_type};
 use crate::codec::limits::{MAX_MESSAGE_DEPTH, MAX_MESSAGES};
@@ -29,6 +29,7 @@ pub fn decode_enveloped(data: &[u8], expected: Option<&'static Kind>) -> Result<
             envelope.api_version = expected.api_version();
         }
     }
+
     let shown =
         || format!("runtime.TypeMeta{{APIVersion:{:?}, Kind:{:?}}}", envelope.api_version, envelope.kind);
     if envelope.kind.is_empty() {
@@ -37,6 +38,7 @@ pub fn decode_enveloped(data: &[u8], expected: Option<&'static Kind>) -> Result<
     if envelope.api_version.is_empty() {
         return Err(DecodeError::new(format!("Object 'apiVersion' is missing in '{}'", shown())));
     }
+
     let (group, version) = split_api_version(&envelope.api_version);
     let kind = schema::lookup(group, version, &envelope.kind).ok_or_else(|| {
         DecodeError::new(format!(
@@ -50,8 +52,8 @@ pub fn decode_enveloped(data: &[u8], expected: Option<&'static Kind>) -> Result<
     Ok(object)
 }
 
-/// Decodes of an enveloped object of a built-in kind nothing but its type and its metadata, and of that
-/// all but `managedFields`: they take longer than all the rest.
+/// Decodes only the type and the metadata of an enveloped object of a built-in kind. `managedFields` is skipped,
+/// because it takes longer than all the rest.
 pub fn decode_metadata(data: &[u8], kind: &'static Kind) -> Result<Value, DecodeError> {
     let raw = open(data)?.raw;
     let mut object = Value::object();
@@ -62,6 +64,7 @@ pub fn decode_metadata(data: &[u8], kind: &'static Kind) -> Result<Value, Decode
     else {
         return Ok(object);
     };
+
     let managed = object_meta.field("managedFields").map_or(0, |field| field.number);
     let mut kept = Vec::new();
     let mut reader = Reader::new(raw, kind.message.name);
@@ -69,7 +72,7 @@ pub fn decode_metadata(data: &[u8], kind: &'static Kind) -> Result<Value, Decode
         if entry.number == number {
             let metadata =
                 entry.bytes().ok_or_else(|| wrong_wire_type(entry.wire_type.number(), "metadata"))?;
-            keep_others(object_meta, managed, metadata, &mut kept)?;
+            copy_without_field(object_meta, managed, metadata, &mut kept)?;
         }
     }
     let metadata = decode(object_meta, &kept)?;
@@ -77,8 +80,8 @@ pub fn decode_metadata(data: &[u8], kind: &'static Kind) -> Result<Value, Decode
     Ok(object)
 }
 
-/// Appends a message without the fields of one number.
-fn keep_others(
+/// Appends the message `bytes` to `kept`, without any occurrence of the field `number`.
+fn copy_without_field(
     message: &'static Message,
     number: u32,
     bytes: &[u8],
@@ -99,7 +102,7 @@ struct Decoder {
 }
 
 impl Decoder {
-    /// Merges a message into `members`, as Go does when one comes in parts.
+    /// Decodes a message and merges it into `members`, as Go does when a message's field occurs several times.
     fn message(
         &mut self,
         message: &'static Message,
@@ -111,6 +114,7 @@ impl Decoder {
         if depth > MAX_MESSAGE_DEPTH || self.messages > MAX_MESSAGES {
             return Err(DecodeError::new("proto: message is nested too deeply or has too many parts"));
         }
+
         let mut reader = Reader::new(bytes, message.name);
         while let Some(entry) = reader.next()? {
             let Some(index) = message.numbered(entry.number) else { continue };
@@ -121,8 +125,8 @@ impl Decoder {
             }
             match field.shape {
                 Shape::One(kind) => {
-                    let known = members.remove(field.json);
-                    let value = self.one(kind, &entry, field, known, depth)?;
+                    let earlier = members.remove(field.json);
+                    let value = self.one(kind, &entry, field, earlier, depth)?;
                     if !zero::leaves_out(field, &value) {
                         members.insert(field.json.to_owned(), value);
                     }
@@ -146,6 +150,7 @@ impl Decoder {
         Ok(())
     }
 
+    /// Appends one occurrence of a repeated field to `items`. Packed integers yield several items.
     fn item(
         &mut self,
         kind: Type,
@@ -169,7 +174,7 @@ impl Decoder {
         kind: Type,
         entry: &Entry<'_>,
         field: &Field,
-        known: Option<Value>,
+        earlier: Option<Value>,
         depth: usize,
     ) -> Result<Value, DecodeError> {
         match (kind, entry.payload, entry.wire_type) {
@@ -181,7 +186,7 @@ impl Decoder {
             (Type::Int32 | Type::Int64 | Type::Bool | Type::Double, ..) | (_, Payload::Number(_), _) => {
                 Err(wrong_wire_type(entry.wire_type.number(), field.json))
             }
-            (_, Payload::Bytes(bytes), _) => self.delimited(kind, bytes, known, depth),
+            (_, Payload::Bytes(bytes), _) => self.delimited(kind, bytes, earlier, depth),
         }
     }
 
@@ -189,7 +194,7 @@ impl Decoder {
         &mut self,
         kind: Type,
         bytes: &[u8],
-        known: Option<Value>,
+        earlier: Option<Value>,
         depth: usize,
     ) -> Result<Value, DecodeError> {
         Ok(match kind {
@@ -206,7 +211,7 @@ impl Decoder {
             Type::RawExtension => raw_extension(bytes)?,
             Type::StringList => string_list(bytes)?,
             Type::Message(message) => {
-                let mut members = match known {
+                let mut members = match earlier {
                     Some(Value::Object(members)) => members,
                     _ => Map::new(),
                 };
@@ -219,6 +224,7 @@ impl Decoder {
         })
     }
 
+    /// Decodes a union of a CRD's schema, such as `JSONSchemaPropsOrBool`, into whichever alternative is set.
     fn either(
         &mut self,
         union: Union,
@@ -226,7 +232,9 @@ impl Decoder {
         bytes: &[u8],
         depth: usize,
     ) -> Result<Value, DecodeError> {
-        let (mut schema, mut allows, mut list) = (None, false, Vec::new());
+        let mut schema = None;
+        let mut allows = false;
+        let mut list = Vec::new();
         let schema_number = if union == Union::Bool { 2 } else { 1 };
         let mut reader = Reader::new(bytes, "JSONSchemaProps");
         while let Some(entry) = reader.next()? {
@@ -244,6 +252,7 @@ impl Decoder {
                 _ => {}
             }
         }
+
         Ok(match (union, schema) {
             (Union::List | Union::Strings, _) if !list.is_empty() => Value::Array(list),
             (_, Some(schema)) => schema,
@@ -259,7 +268,8 @@ impl Decoder {
         field: &Field,
         depth: usize,
     ) -> Result<(String, Value), DecodeError> {
-        let (mut key, mut value) = (String::new(), None);
+        let mut key = String::new();
+        let mut value = None;
         let mut reader = Reader::new(bytes, "MapEntry");
         while let Some(entry) = reader.next()? {
             match entry.number {
@@ -290,7 +300,7 @@ fn int(kind: Type, number: u64) -> Value {
     Value::Int(if matches!(kind, Type::Int32) { i64::from(number as i32) } else { number as i64 })
 }
 
-/// The last field 1 of a message that has only that one.
+/// Returns the content of a wrapper message, whose only field has the number 1. The last occurrence counts.
 pub(in crate::codec) fn last_bytes<'a>(
     bytes: &'a [u8],
     message: &'static str,
@@ -305,12 +315,13 @@ pub(in crate::codec) fn last_bytes<'a>(
     Ok(last)
 }
 
-/// Seconds and nanos of a `Timestamp` message; `None` is Go's zero time.
+/// Decodes a `Timestamp` message. An empty message is Go's zero time, and yields `None`.
 pub(in crate::codec) fn timestamp(bytes: &[u8]) -> Result<Option<times::Instant>, DecodeError> {
     if bytes.is_empty() {
         return Ok(None);
     }
-    let (mut seconds, mut nanos) = (0, 0);
+    let mut seconds = 0;
+    let mut nanos = 0;
     let mut reader = Reader::new(bytes, "Timestamp");
     while let Some(entry) = reader.next()? {
         match (entry.number, entry.payload) {
@@ -320,6 +331,8 @@ pub(in crate::codec) fn timestamp(bytes: &[u8]) -> Result<Option<times::Instant>
             _ => {}
         }
     }
+
+    // Carry nanoseconds outside 0..1e9 over into the seconds.
     let total = i128::from(seconds) * 1_000_000_000 + i128::from(nanos);
     let seconds = i64::try_from(total.div_euclid(1_000_000_000)).unwrap_or(seconds);
     let nanos = u32::try_from(total.rem_euclid(1_000_000_000)).unwrap_or(0);
@@ -335,14 +348,16 @@ fn time(bytes: &[u8], micros: bool) -> Result<Value, DecodeError> {
     Ok(Value::String(times::format(time, micros)))
 }
 
-/// A number or text, as `intstr.IntOrString` holds it.
+/// The content of an `intstr.IntOrString`.
 pub(in crate::codec) enum IntOrText<'a> {
     Int(i32),
     Text(&'a [u8]),
 }
 
 pub(in crate::codec) fn int_or_text(bytes: &[u8]) -> Result<IntOrText<'_>, DecodeError> {
-    let (mut kind, mut int, mut text) = (0, 0, &b""[..]);
+    let mut kind = 0;
+    let mut int = 0;
+    let mut text = &b""[..];
     let mut reader = Reader::new(bytes, "IntOrString");
     while let Some(entry) = reader.next()? {
         match (entry.number, entry.payload) {

@@ -1,7 +1,7 @@
-//! From a [`Value`] to a message.
+//! Encodes a [`Value`] as a protobuf message.
 //!
-//! What does not fit the tables (code built it wrong) is written as the zero value:
-//! objects that came in through a decoder always fit.
+//! A value of the wrong type is written as the zero value. That happens only if code has built the object wrongly:
+//! decoded objects always match their schema.
 
 use super::envelope::wrap;
 use crate::codec::wire::{WireType, put_bytes, put_nested, put_number, put_tag};
@@ -55,7 +55,7 @@ fn write_message(message: &Message, members: &Map, out: &mut Vec<u8>) {
     }
 }
 
-/// Scalars and structs that are no pointers are written even when they are zero.
+/// Writes the zero value of an unset field. Go writes scalars and structs even then, unless they are pointers.
 fn write_absent(kind: Type, field: &Field, out: &mut Vec<u8>) {
     let nil_is_left_out = matches!(kind, Type::Bytes | Type::StringList | Type::Any);
     if !field.optional && !nil_is_left_out {

@@ -3,10 +3,10 @@
 use crate::codec::wire::{Reader, WireType, put_bytes, put_nested, put_tag, put_varint};
 use crate::codec::{DecodeError, text};
 
-/// What an enveloped object begins with.
+/// The first bytes of every enveloped object.
 pub const MAGIC: &[u8; 4] = b"k8s\0";
 
-/// An opened envelope.
+/// A parsed envelope: the type of an object, and its still encoded message.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Envelope<'a> {
     /// `apiVersion` of the object; may be "".
@@ -19,7 +19,7 @@ pub struct Envelope<'a> {
     pub content_type: String,
 }
 
-/// Opens an envelope.
+/// Parses the envelope in `data`, without decoding the object in it.
 pub fn open(data: &[u8]) -> Result<Envelope<'_>, DecodeError> {
     if data.is_empty() {
         return Err(DecodeError::new("empty data"));
@@ -32,6 +32,7 @@ pub fn open(data: &[u8]) -> Result<Envelope<'_>, DecodeError> {
     if body.is_empty() {
         return Err(DecodeError::new("empty body"));
     }
+
     let mut envelope =
         Envelope { api_version: String::new(), kind: String::new(), raw: &[], content_type: String::new() };
     let mut reader = Reader::new(body, "Unknown");
@@ -54,7 +55,8 @@ pub fn open(data: &[u8]) -> Result<Envelope<'_>, DecodeError> {
     Ok(envelope)
 }
 
-/// The object's message in an envelope that [`open`] has taken before: nothing else is looked at.
+/// Returns the object's message from an envelope that [`open`] has accepted before. The other fields are not
+/// checked.
 pub(in crate::codec) fn raw(data: &[u8]) -> Result<&[u8], DecodeError> {
     let body = data.strip_prefix(MAGIC).unwrap_or_default();
     let mut raw = &[][..];
@@ -82,7 +84,7 @@ fn open_type_meta(bytes: &[u8], envelope: &mut Envelope<'_>) -> Result<(), Decod
 }
 
 pub(super) fn wrong_wire_type(number: u8, field: &str) -> DecodeError {
-    // As Go names it.
+    // Go's message has the name of the struct field, which is capitalized.
     let mut field = field.to_owned();
     if let Some(first) = field.get_mut(..1) {
         first.make_ascii_uppercase();
@@ -102,7 +104,7 @@ pub fn wrap(out: &mut Vec<u8>, api_version: &str, kind: &str, write: impl FnOnce
     put_bytes(out, 4, b"");
 }
 
-/// What stands before a message whose length is known; [`end_sized`] stands after it.
+/// Appends the start of an envelope for a message of `length` bytes. Append the message, then call [`end_sized`].
 pub(in crate::codec) fn begin_sized(out: &mut Vec<u8>, api_version: &str, kind: &str, length: usize) {
     out.extend_from_slice(MAGIC);
     put_nested(out, 1, |out| {
@@ -113,7 +115,7 @@ pub(in crate::codec) fn begin_sized(out: &mut Vec<u8>, api_version: &str, kind: 
     put_varint(out, length as u64);
 }
 
-/// What stands after the message of [`begin_sized`].
+/// Appends the end of an envelope that [`begin_sized`] started.
 pub(in crate::codec) fn end_sized(out: &mut Vec<u8>) {
     put_bytes(out, 3, b"");
     put_bytes(out, 4, b"");

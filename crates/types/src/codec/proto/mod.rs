@@ -1,8 +1,8 @@
-//! Kubernetes' protobuf: messages by the tables, and the envelope around a top-level object.
+//! Kubernetes' protobuf: messages as the schema tables describe them, and the envelope around a top-level object.
 //!
-//! Encoding is byte-identical with Go's generated code: fields in ascending order of
-//! their numbers, scalars that are no pointers always written, map entries sorted.
-//! Unknown fields are skipped. Text that is no UTF-8 is replaced by U+FFFD.
+//! Encoding is byte-identical with Go's generated code: fields are in ascending order of their numbers, scalars are
+//! always written unless they are pointers, and map entries are sorted. Decoding skips unknown fields, and replaces
+//! invalid UTF-8 with U+FFFD.
 
 mod decode;
 mod encode;

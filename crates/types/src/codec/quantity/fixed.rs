@@ -1,28 +1,28 @@
-//! Quantities in billionths, all of one size: for sums of resources.
+//! Fixed-size quantities, for summing resources without allocations.
 
 use std::cmp::Ordering;
 use std::fmt;
 
 use super::{Amount, Format, MAX_DIGITS, QuantityError, interpret, split};
 
-/// A quantity to count with, in billionths: all that upstream keeps.
+/// A quantity as a number of billionths, which is the precision that upstream keeps.
 #[derive(Debug, Clone, Copy)]
 pub struct Fixed {
     nanos: i128,
     format: Format,
 }
 
-/// Decimal digits of a billionth.
+/// The number of decimal places of a billionth.
 const NANO_DIGITS: i64 = 9;
-/// Decimal digits that can be held.
-const MOST_DIGITS: i64 = 38;
+/// The number of decimal digits that always fit an `i128`.
+const MAX_NANOS_DIGITS: i64 = 38;
 const NANOS: i128 = 1_000_000_000;
 
 impl Fixed {
-    /// Reads one. What is beyond 10^29 is the most that there is.
+    /// Parses a quantity. A magnitude of 10^29 or more saturates at a very large value.
     ///
     /// # Errors
-    /// When the text is no quantity.
+    /// When `text` is not a quantity.
     pub fn parse(text: &str) -> Result<Self, QuantityError> {
         if text.is_empty() {
             return Err(QuantityError::Format);
@@ -32,11 +32,12 @@ impl Fixed {
         if parts.whole.len() + parts.fraction.len() > MAX_DIGITS {
             return Err(QuantityError::Number);
         }
+
         let amount = Amount::new(&parts, exponent, format);
         let places = amount.scale + NANO_DIGITS;
         let nanos = if amount.digits.is_empty() {
             0
-        } else if places < 0 || MOST_DIGITS < amount.digits.len() as i64 + places {
+        } else if places < 0 || MAX_NANOS_DIGITS < amount.digits.len() as i64 + places {
             i128::MAX / 2
         } else {
             let digits = amount.digits.iter().fold(0_i128, |value, digit| value * 10 + i128::from(*digit));
@@ -45,46 +46,46 @@ impl Fixed {
         Ok(Self { nanos: if amount.negative { -nanos } else { nanos }, format })
     }
 
-    /// So many of something.
+    /// Creates a quantity of `count` whole units.
     pub fn of(count: i64) -> Self {
         Self { nanos: i128::from(count) * NANOS, format: Format::DecimalSi }
     }
 
-    /// Whether there is nothing of it.
+    /// Whether the quantity is zero.
     pub fn is_zero(self) -> bool {
         self.nanos == 0
     }
 
-    /// Whether it is less than nothing.
+    /// Whether the quantity is below zero.
     pub fn is_negative(self) -> bool {
         self.nanos < 0
     }
 
-    /// The sum; it is printed as the first is, unless that is zero.
+    /// Returns the saturating sum, in the notation of `self`, or of `other` if `self` is zero.
     #[must_use]
     pub fn plus(self, other: Self) -> Self {
         let format = if self.is_zero() { other.format } else { self.format };
         Self { nanos: self.nanos.saturating_add(other.nanos), format }
     }
 
-    /// The difference; it is printed as the first is, unless that is zero.
+    /// Returns the saturating difference, in the notation of `self`, or of `other` if `self` is zero.
     #[must_use]
     pub fn minus(self, other: Self) -> Self {
         self.plus(Self { nanos: -other.nanos, ..other })
     }
 
-    /// Rounded up to whole ones.
+    /// Returns the quantity rounded up to whole units.
     #[must_use]
     pub fn rounded_up(self) -> Self {
         Self { nanos: self.whole().saturating_mul(NANOS), ..self }
     }
 
-    /// The whole ones, rounded up.
+    /// Returns the number of whole units, rounded up.
     pub fn whole(self) -> i128 {
         rounded_up(self.nanos, NANOS)
     }
 
-    /// The thousandths, rounded up.
+    /// Returns the number of thousandths of a unit, such as millicores, rounded up.
     pub fn thousandths(self) -> i128 {
         rounded_up(self.nanos, NANOS / 1000)
     }

@@ -1,20 +1,21 @@
-//! Quantities to calculate with, as Go's `resource.Quantity` does.
+//! Arbitrary-precision quantities, which calculate like Go's `resource.Quantity`.
 
 use std::cmp::Ordering;
 use std::fmt;
 
 use super::{Amount, FAST_DIGITS, Format, QuantityError, interpret, is_kept, split};
 
-/// A quantity.
+/// A quantity of arbitrary precision, such as `500m` or `1Gi`, with the notation in which it is printed.
 #[derive(Debug, Clone)]
 pub struct Quantity {
     number: Number,
     format: Format,
-    /// The text that it was read from, where that is canonical.
+    /// The string that it was parsed from, if that is already canonical.
     text: Option<String>,
 }
 
-/// Upstream calculates with 64 bits as long as that goes, and asks some questions of such numbers only.
+/// A quantity's value. Like upstream, it stays in 64 bits while it fits. The representation is visible, because
+/// [`Quantity::as_integer`] succeeds only for the 64-bit one.
 #[derive(Debug, Clone)]
 enum Number {
     /// `value` × 10^`exponent`.
@@ -31,16 +32,16 @@ struct Decimal {
     exponent: i64,
 }
 
-/// Most digits of a number that is calculated with.
+/// The maximum number of digits of an operand, counting the zeros that its exponent implies.
 const MAX_LENGTH: i64 = 4_096;
-/// What numbers are rounded to when they are read.
+/// The exponent to which numbers are rounded when they are parsed.
 const NANO: i64 = -9;
 
 impl Quantity {
-    /// Reads a quantity.
+    /// Parses a quantity, such as `500m` or `1Gi`.
     ///
     /// # Errors
-    /// When the text is none, or its number is longer than 4,096 digits.
+    /// When `text` is not a quantity, or its number is longer than 4,096 digits.
     pub fn parse(text: &str) -> Result<Self, QuantityError> {
         if text.is_empty() {
             return Err(QuantityError::Format);
@@ -49,20 +50,24 @@ impl Quantity {
             let number = Number::Fast { value: 0, exponent: 0 };
             return Ok(Self { number, format: Format::DecimalSi, text: Some(text.to_owned()) });
         }
+
         let parts = split(text)?;
         let (exponent, format) = interpret(parts.suffix).ok_or(QuantityError::Suffix)?;
-        let (whole, fraction) = (parts.whole.len() as i64, parts.fraction.len() as i64);
+        let whole = parts.whole.len() as i64;
+        let fraction = parts.fraction.len() as i64;
         if MAX_LENGTH < whole + fraction + exponent.abs() {
             return Err(QuantityError::Number);
         }
-        let (room, scale, factor) = match format {
+
+        // Use 64 bits if the number fits.
+        let (spare_digits, scale, factor) = match format {
             Format::BinarySi if fraction > 0 => (-1, 0, 1),
             // A binary exponent is about three tenths of it in decimal digits.
             Format::BinarySi => (15 - whole - exponent * 3 / 10 - 1, 0, 1_i64 << exponent),
             _ => (i64::from(FAST_DIGITS) - whole - fraction, exponent - fraction, 1),
         };
         let digits = format!("{}{}", parts.whole, parts.fraction);
-        if room >= 0 && scale >= NANO {
+        if spare_digits >= 0 && scale >= NANO {
             let value: i64 = digits.parse().map_err(|_| QuantityError::Number)?;
             if let Some(value) = value.checked_mul(factor) {
                 let value = if parts.negative { -value } else { value };
@@ -71,6 +76,8 @@ impl Quantity {
                 return Ok(Self { number, format, text });
             }
         }
+
+        // Otherwise keep every digit, down to billionths.
         let amount = Amount::new(&parts, exponent, format);
         let mut number = Decimal { negative: amount.negative, digits: amount.digits, exponent: amount.scale };
         if !number.digits.is_empty() && number.exponent != 0 || amount.format != Format::BinarySi {
@@ -79,13 +86,14 @@ impl Quantity {
         Ok(Self { number: Number::Long(number), format: amount.format, text: None })
     }
 
-    /// A whole number.
+    /// Creates a quantity from an integer.
     pub fn from_integer(value: i64) -> Self {
         let number = Number::Fast { value, exponent: 0 };
         Self { number, format: Format::DecimalExponent, text: None }
     }
 
-    /// The sum in this quantity's notation; none where the numbers are too far apart to be written out.
+    /// Returns the sum, in the notation of `self`, or of `other` if `self` is zero. It is `None` if aligning the
+    /// two numbers would take more than 4,096 digits.
     pub fn add(&self, other: &Quantity) -> Option<Self> {
         let format = if self.sign() == 0 { other.format } else { self.format };
         if let (Number::Fast { .. }, Number::Fast { .. }) = (&self.number, &other.number)
@@ -97,7 +105,7 @@ impl Quantity {
         Some(Self { number, format, text: None })
     }
 
-    /// The difference, see [`Quantity::add`].
+    /// Returns the difference, with the same notation and limit as [`Quantity::add`].
     pub fn sub(&self, other: &Quantity) -> Option<Self> {
         let number = match &other.number {
             Number::Fast { value, exponent } => {
@@ -108,7 +116,7 @@ impl Quantity {
         self.add(&Self { number, format: other.format, text: None })
     }
 
-    /// -1, 0 or 1.
+    /// Returns -1, 0 or 1 for a negative, zero or positive quantity.
     pub fn sign(&self) -> i64 {
         match &self.number {
             Number::Fast { value, .. } => value.signum(),
@@ -123,7 +131,8 @@ impl Quantity {
         }
     }
 
-    /// The whole number; none also for a whole number that upstream keeps in another form.
+    /// Returns the quantity as an integer, like Go's `AsInt64`. As there, it is `None` even for an integer if that
+    /// is represented with a fraction or in more than 64 bits.
     pub fn as_integer(&self) -> Option<i64> {
         match &self.number {
             Number::Fast { value, exponent } if *exponent >= 0 => scaled(*value, *exponent),
@@ -131,7 +140,7 @@ impl Quantity {
         }
     }
 
-    /// The number, rounded.
+    /// Returns the quantity as an approximate float.
     pub fn as_float(&self) -> f64 {
         let (base, exponent) = match &self.number {
             Number::Fast { value, exponent } => (*value as f64, i64::from(*exponent)),
@@ -144,7 +153,7 @@ impl Quantity {
     }
 }
 
-/// As `Quantity.Cmp`: by the number alone.
+/// Like Go's `Quantity.Cmp`, this compares values and ignores notation.
 impl Ord for Quantity {
     fn cmp(&self, other: &Self) -> Ordering {
         self.number.decimal().compare(&other.number.decimal())
@@ -165,7 +174,7 @@ impl PartialEq for Quantity {
 
 impl Eq for Quantity {}
 
-/// As `Quantity.String`.
+/// Like Go's `Quantity.String`, this prints the canonical form.
 impl fmt::Display for Quantity {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         if let Some(text) = &self.text {
@@ -227,7 +236,7 @@ impl Decimal {
         self.digits.iter().map(|digit| char::from(b'0' + digit)).collect()
     }
 
-    /// Writes zeros out until the exponent is as low as `exponent`.
+    /// Appends zeros to the digits until the exponent is at most `exponent`. The value stays the same.
     fn extend_to(&mut self, exponent: i64) {
         if !self.digits.is_empty() && exponent < self.exponent {
             let zeros = usize::try_from(self.exponent - exponent).unwrap_or(0);
@@ -245,8 +254,10 @@ impl Decimal {
         }
         self.extend_to(exponent);
         other.extend_to(exponent);
+
         let width = self.digits.len().max(other.digits.len()) + 1;
-        let (one, two) = (padded(&self.digits, width), padded(&other.digits, width));
+        let one = padded(&self.digits, width);
+        let two = padded(&other.digits, width);
         let (negative, digits) = if self.negative == other.negative {
             (self.negative, sum(&one, &two))
         } else if one < two {
@@ -258,7 +269,7 @@ impl Decimal {
         Some(Decimal { negative, digits: digits[zeros..].to_vec(), exponent })
     }
 
-    /// The order by value, without writing zeros out.
+    /// Compares two numbers by value, without expanding their exponents.
     fn compare(&self, other: &Decimal) -> Ordering {
         let sign = |number: &Decimal| match (number.digits.is_empty(), number.negative) {
             (true, _) => 0,
@@ -304,7 +315,7 @@ fn difference(larger: &[u8], smaller: &[u8]) -> Vec<u8> {
     rest
 }
 
-/// `math.Pow10`: products of two rounded powers.
+/// Computes 10^`exponent` with the rounding of Go's `math.Pow10`, which combines two entries of its tables.
 fn power_of_ten(exponent: i64) -> f64 {
     let rounded = |exponent: i64| format!("1e{exponent}").parse::<f64>().unwrap_or(0.0);
     match exponent {
@@ -329,7 +340,7 @@ mod tests {
             let Some((text, expected)) = line.split_once('\t') else { continue };
             match Quantity::parse(text) {
                 Ok(read) => assert_eq!(read.to_string(), expected, "{text}"),
-                // Numbers that would have to be written out with thousands of digits are refused.
+                // Numbers that would expand to thousands of digits are rejected.
                 Err(error) => {
                     let long = text.contains(['e', 'E']) && error == QuantityError::Number;
                     assert!(long || error.text() == expected, "{text}: {}", error.text());

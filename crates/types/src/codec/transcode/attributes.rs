@@ -1,4 +1,4 @@
-//! What selectors look at, read from stored bytes.
+//! Reads the labels and fields that selectors match, directly from stored bytes.
 
 use crate::codec::json::{Node, parse};
 use crate::codec::proto::{self, MAGIC};
@@ -6,16 +6,16 @@ use crate::codec::wire::{Payload, Reader};
 use crate::codec::{DecodeError, text};
 use crate::schema::{Kind, Message, Shape, Type};
 
-/// Labels, and the text of the fields that were asked for, in the order asked.
+/// The attributes of one object that label and field selectors match.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Selectable {
-    /// `metadata.labels`.
+    /// The keys and values of `metadata.labels`.
     pub labels: Vec<(String, String)>,
-    /// One for each path; "" where there is nothing or no scalar.
+    /// The value at each requested path, in order. It is "" if the field is absent or not a scalar.
     pub fields: Vec<String>,
 }
 
-/// Reads labels and fields. `kind` is `None` for a custom resource.
+/// Reads the labels of a stored object, and its fields at `paths`. `kind` is `None` for a custom resource.
 pub fn attributes(
     kind: Option<&'static Kind>,
     stored: &[u8],
@@ -58,7 +58,9 @@ fn labels(message: &'static Message, raw: &[u8]) -> Result<Vec<(String, String)>
     let number = object_meta.field("labels").map_or(0, |field| field.number);
     let mut reader = Reader::new(metadata, "ObjectMeta");
     while let Some(entry) = reader.next()? {
-        if let (true, Payload::Bytes(bytes)) = (entry.number == number, entry.payload) {
+        if entry.number == number
+            && let Payload::Bytes(bytes) = entry.payload
+        {
             labels.push(label(bytes)?);
         }
     }
@@ -66,7 +68,8 @@ fn labels(message: &'static Message, raw: &[u8]) -> Result<Vec<(String, String)>
 }
 
 fn label(bytes: &[u8]) -> Result<(String, String), DecodeError> {
-    let (mut key, mut value) = (String::new(), String::new());
+    let mut key = String::new();
+    let mut value = String::new();
     let mut reader = Reader::new(bytes, "LabelsEntry");
     while let Some(entry) = reader.next()? {
         match (entry.number, entry.payload) {
@@ -89,12 +92,11 @@ fn scalar(message: &'static Message, raw: &[u8], path: &[&str]) -> Result<String
         Some((Type::Bool, Payload::Number(number))) => (number != 0).to_string(),
         Some((Type::Int32, Payload::Number(number))) => (number as i32).to_string(),
         Some((Type::Int64, Payload::Number(number))) => (number as i64).to_string(),
-        // A boolean that is no pointer is false where it is not written.
         _ => String::new(),
     })
 }
 
-/// The last occurrence of a field that holds one value.
+/// Finds the last occurrence of the field `name`, which must be neither a list nor a map, in the message `raw`.
 fn find<'a>(
     message: &'static Message,
     raw: &'a [u8],
@@ -107,6 +109,7 @@ fn find<'a>(
             None => field.json == name,
         };
         let (true, Shape::One(kind)) = (wanted, field.shape) else { continue };
+
         let mut last = None;
         let mut reader = Reader::new(raw, message.name);
         while let Some(entry) = reader.next()? {

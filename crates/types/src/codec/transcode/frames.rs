@@ -1,6 +1,6 @@
-//! What stands around objects: the head of a list, the frame of a watch event.
+//! The framing around objects: the head and tail of a list, and the frame of a watch event.
 
-use super::splice::{Places, Spliced};
+use super::splice::{ChunkOffsets, Spliced};
 use super::{Part, Source, message};
 use crate::codec::proto::MAGIC;
 use crate::codec::wire::{WireType, bytes_length, put_bytes, put_nested, put_number, put_tag, put_varint};
@@ -13,20 +13,20 @@ pub struct ListHead<'a> {
     pub api_version: &'a str,
     /// `kind` of the list.
     pub kind: &'a str,
-    /// `metadata.resourceVersion`.
+    /// The list's `metadata.resourceVersion`.
     pub revision: i64,
-    /// `metadata.continue`, or "".
+    /// The list's `metadata.continue`, or "" on the last page.
     pub continue_token: &'a str,
-    /// `metadata.remainingItemCount`.
+    /// The list's `metadata.remainingItemCount`, if it is known.
     pub remaining: Option<i64>,
-    /// What of each item is wanted.
+    /// Whether the items are whole objects or only their metadata.
     pub part: Part,
     /// Whether the items of built-in kinds carry `kind` and `apiVersion` in JSON.
     pub typed_items: bool,
 }
 
-/// Appends a whole list as JSON with the new line at its end. Custom resources put `kind` and
-/// `apiVersion` first all the same: upstream's lists of them are sorted by key.
+/// Appends a whole list as JSON, with a final newline. `custom` marks a list of custom resources, whose keys
+/// upstream sorts.
 pub fn list_json<'a>(
     head: &ListHead<'_>,
     custom: bool,
@@ -39,7 +39,7 @@ pub fn list_json<'a>(
     Ok(())
 }
 
-/// Appends what stands before the items of a JSON list.
+/// Appends the part of a JSON list that precedes its items. `custom` marks a list of custom resources.
 pub fn begin_json(head: &ListHead<'_>, custom: bool, out: &mut Vec<u8>) {
     if custom && head.part == Part::Whole {
         // An unstructured list: keys sorted.
@@ -66,8 +66,8 @@ pub fn begin_json(head: &ListHead<'_>, custom: bool, out: &mut Vec<u8>) {
     out.extend_from_slice(b"},\"items\":[");
 }
 
-/// Appends items of a JSON list until `out` has `full` bytes, and gives how many; `first` says that
-/// none has been written before.
+/// Appends items of a JSON list until `out` has at least `full` bytes, and returns how many were appended. `first`
+/// means that no item of this list has been written before.
 pub fn items_json<'a>(
     head: &ListHead<'_>,
     first: bool,
@@ -90,7 +90,7 @@ pub fn items_json<'a>(
     Ok(written)
 }
 
-/// Appends what stands after the items of a JSON list.
+/// Appends the part of a JSON list that follows its items. `custom` marks a list of custom resources.
 pub fn end_json(head: &ListHead<'_>, custom: bool, out: &mut Vec<u8>) {
     if custom && head.part == Part::Whole {
         out.extend_from_slice(b"],\"kind\":");
@@ -115,18 +115,18 @@ fn sorted_metadata(head: &ListHead<'_>, out: &mut Vec<u8>) {
     out.extend_from_slice(b"\"}");
 }
 
-/// Number of `metadata` in every list.
+/// The protobuf field number of `metadata` in every list.
 const LIST_METADATA: u32 = 1;
 
-/// Number of `items` in every list.
+/// The protobuf field number of `items` in every list.
 const LIST_ITEMS: u32 = 2;
 
-/// More than what stands around the items takes, names and token aside.
-const AROUND_ITEMS: usize = 128;
+/// An upper bound on the bytes of a list's framing, not counting its type names and its continue token.
+const FRAMING_BYTES: usize = 128;
 
 /// Appends a whole list in a protobuf envelope.
 ///
-/// The length of a message stands before it, so the pieces are found first and copied once.
+/// A message is preceded by its length, so all items are measured first. Their bytes are then copied only once.
 pub fn list_protobuf<'a>(
     head: &ListHead<'_>,
     items: impl IntoIterator<Item = Source<'a>>,
@@ -136,7 +136,7 @@ pub fn list_protobuf<'a>(
         items.into_iter().map(|source| Item::new(&source, head.part)).collect::<Result<Vec<_>, _>>()?;
     let length: usize = items.iter().map(Item::length_in_list).sum();
     let names = head.api_version.len() + head.kind.len() + head.continue_token.len();
-    out.reserve(length + names + AROUND_ITEMS);
+    out.reserve(length + names + FRAMING_BYTES);
     begin_protobuf(head, length, out);
     for item in &items {
         item.append_to_list(out);
@@ -145,35 +145,35 @@ pub fn list_protobuf<'a>(
     Ok(())
 }
 
-/// An item of a protobuf list that has been looked at, and can be written later.
+/// An item of a protobuf list that [`plan_protobuf`] has measured, so that [`item_protobuf`] can write it later.
 #[derive(Debug, Clone, Copy)]
 pub struct Planned {
-    /// How many bytes it takes in the list.
+    /// The item's size in the list, in bytes.
     length: u32,
-    /// `None` when it has to be encoded.
-    places: Option<Places>,
+    /// The locations of the item's chunks in its stored bytes. `None` if the item has to be encoded instead.
+    offsets: Option<ChunkOffsets>,
 }
 
 impl Planned {
-    /// How many bytes it takes in the list.
+    /// Returns the item's size in the list, in bytes, including its tag and length.
     pub fn length(&self) -> usize {
         self.length as usize
     }
 }
 
-/// Looks at an item of a protobuf list.
+/// Measures an item of a protobuf list without writing it, so that the list's length can be sent before its items.
 pub fn plan_protobuf(item: &Source<'_>, part: Part) -> Result<Planned, DecodeError> {
-    let made = Item::new(item, part)?;
-    let length = u32::try_from(made.length_in_list())
+    let prepared = Item::new(item, part)?;
+    let length = u32::try_from(prepared.length_in_list())
         .map_err(|_| DecodeError::new("the object is too large for a list"))?;
-    let places = match &made {
-        Item::Spliced(spliced) => Places::of(spliced, item.bytes),
+    let offsets = match &prepared {
+        Item::Spliced(spliced) => ChunkOffsets::of(spliced, item.bytes),
         Item::Encoded(_) => None,
     };
-    Ok(Planned { length, places })
+    Ok(Planned { length, offsets })
 }
 
-/// Appends what stands before the items of a protobuf list; `items` is how many bytes they take together.
+/// Appends the part of a protobuf list that precedes its items. `items` is their total size in bytes.
 pub fn begin_protobuf(head: &ListHead<'_>, items: usize, out: &mut Vec<u8>) {
     let mut metadata = Vec::new();
     put_bytes(&mut metadata, 1, b"");
@@ -187,23 +187,23 @@ pub fn begin_protobuf(head: &ListHead<'_>, items: usize, out: &mut Vec<u8>) {
     put_bytes(out, LIST_METADATA, &metadata);
 }
 
-/// Appends an item of a protobuf list, which was planned from the same source.
+/// Appends an item of a protobuf list. `planned` must come from [`plan_protobuf`] for the same `item` and `part`.
 pub fn item_protobuf(
     planned: &Planned,
     item: &Source<'_>,
     part: Part,
     out: &mut Vec<u8>,
 ) -> Result<(), DecodeError> {
-    let spliced = planned.places.and_then(|places| places.spliced(item.bytes, item.revision));
-    let made = match spliced {
+    let spliced = planned.offsets.and_then(|offsets| offsets.spliced(item.bytes, item.revision));
+    let prepared = match spliced {
         Some(spliced) => Item::Spliced(spliced),
         None => Item::new(item, part)?,
     };
-    made.append_to_list(out);
+    prepared.append_to_list(out);
     Ok(())
 }
 
-/// Appends what stands after the items of a protobuf list.
+/// Appends the part of a protobuf list that follows its items.
 pub fn end_protobuf(out: &mut Vec<u8>) {
     proto::end_sized(out);
 }
@@ -211,7 +211,7 @@ pub fn end_protobuf(out: &mut Vec<u8>) {
 /// An item of a protobuf list.
 enum Item<'a> {
     Spliced(Spliced<'a>),
-    /// What had to be encoded.
+    /// The message of an object that is not stored as protobuf.
     Encoded(Vec<u8>),
 }
 
@@ -248,7 +248,7 @@ impl<'a> Item<'a> {
     }
 }
 
-/// Appends a watch event in JSON with the new line at its end; `object` is JSON without one.
+/// Appends a watch event as one line of JSON. `object` is JSON without a final newline.
 pub fn watch_json(event_type: &str, object: &[u8], out: &mut Vec<u8>) {
     out.extend_from_slice(b"{\"type\":");
     text::quote(out, event_type.as_bytes());
@@ -257,7 +257,7 @@ pub fn watch_json(event_type: &str, object: &[u8], out: &mut Vec<u8>) {
     out.extend_from_slice(b"}\n");
 }
 
-/// Appends a watch event in protobuf, its length before it in four bytes; `object` is enveloped.
+/// Appends a watch event in protobuf, preceded by its length in four bytes. `object` is in its envelope.
 pub fn watch_protobuf(event_type: &str, object: &[u8], out: &mut Vec<u8>) {
     let start = out.len();
     out.extend_from_slice(&[0; 4]);

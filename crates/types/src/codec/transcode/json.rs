@@ -1,4 +1,4 @@
-//! Custom resources: stored JSON, whose keys are sorted, with a `resourceVersion` put in.
+//! Transcodes custom resources. They are stored as JSON with sorted keys, into which `resourceVersion` is inserted.
 
 use std::cmp::Ordering;
 
@@ -9,7 +9,7 @@ use crate::{Map, Value};
 
 const RESOURCE_VERSION: &[u8] = b"resourceVersion";
 
-/// The whole object.
+/// Appends the whole object, with `revision` as its `resourceVersion`.
 pub(super) fn whole(stored: &[u8], revision: i64, out: &mut Vec<u8>) -> Result<(), DecodeError> {
     let stored = stored.trim_ascii_end();
     let metadata = find_metadata(stored)?;
@@ -60,7 +60,7 @@ pub fn decode_json_metadata(stored: &[u8]) -> Result<Value, DecodeError> {
     Ok(Value::Object(metadata))
 }
 
-/// `PartialObjectMetadata`: the fields in the order of the tables.
+/// Appends the object's `PartialObjectMetadata` as JSON, with Go's order of fields.
 pub(super) fn metadata(
     stored: &[u8],
     revision: i64,
@@ -78,7 +78,7 @@ pub(super) fn metadata(
     Ok(())
 }
 
-/// The same as a protobuf message.
+/// Appends the object's `PartialObjectMetadata` as a protobuf message.
 pub(super) fn metadata_message(stored: &[u8], revision: i64, out: &mut Vec<u8>) -> Result<(), DecodeError> {
     let (message, metadata) = typed_metadata(stored, revision)?;
     let object = Value::Object(Map::from([("metadata".to_owned(), metadata)]));
@@ -102,8 +102,10 @@ fn typed_metadata(stored: &[u8], revision: i64) -> Result<(&'static Message, Val
 /// Appends the metadata object with the revision at its place among the sorted keys.
 fn put_metadata(metadata: &[u8], revision: i64, out: &mut Vec<u8>) -> Result<(), DecodeError> {
     let mut members = Members::new(metadata)?;
+    // The revision replaces `before..after`, which is empty unless the metadata already has one.
     let mut before = 1;
-    let (mut after, mut any_before) = (1, false);
+    let mut after = 1;
+    let mut any_before = false;
     while let Some(member) = members.next()? {
         if member.name < RESOURCE_VERSION {
             before = member.end;
@@ -117,6 +119,7 @@ fn put_metadata(metadata: &[u8], revision: i64, out: &mut Vec<u8>) -> Result<(),
         }
         break;
     }
+
     out.extend_from_slice(&metadata[..before]);
     if any_before {
         out.push(b',');
@@ -124,6 +127,7 @@ fn put_metadata(metadata: &[u8], revision: i64, out: &mut Vec<u8>) -> Result<(),
     out.extend_from_slice(b"\"resourceVersion\":\"");
     text::int(out, revision);
     out.push(b'"');
+
     let rest = metadata[after..].trim_ascii_start();
     let rest = rest.strip_prefix(b",").unwrap_or(rest).trim_ascii_start();
     if rest != b"}" {
@@ -133,7 +137,7 @@ fn put_metadata(metadata: &[u8], revision: i64, out: &mut Vec<u8>) -> Result<(),
     Ok(())
 }
 
-/// Where the value of the top-level member `metadata` stands.
+/// Returns the range of the value of the top-level member `metadata`.
 fn find_metadata(stored: &[u8]) -> Result<std::ops::Range<usize>, DecodeError> {
     let start = metadata_start(stored).ok_or_else(|| broken("no metadata"))?;
     let mut members = Members { json: stored, at: start };
@@ -158,13 +162,13 @@ fn broken(what: &str) -> DecodeError {
 }
 
 struct Member<'a> {
-    /// As written, escapes and all: the names looked for have none.
+    /// The name with its escapes unresolved. The names that are searched for have none.
     name: &'a [u8],
     value_start: usize,
     end: usize,
 }
 
-/// The members of one object, found by their brackets and quotes.
+/// Scans the members of one JSON object by its brackets and quotes, without parsing their values.
 struct Members<'a> {
     json: &'a [u8],
     at: usize,

@@ -1,4 +1,4 @@
-//! From a protobuf message to JSON text, field by field.
+//! Transcodes a protobuf message to JSON field by field, without building a tree.
 
 use crate::codec::limits::MAX_MESSAGE_DEPTH;
 use crate::codec::proto::{self, IntOrText, MAGIC};
@@ -9,18 +9,20 @@ use crate::schema::{Field, Message, Shape, Type, Union};
 
 type Result<T> = std::result::Result<T, DecodeError>;
 
-/// One field on the wire and the field of the tables that it belongs to.
+/// One occurrence of a field on the wire, with the field's index in its message's schema.
 #[derive(Clone, Copy)]
 struct Slot<'a> {
     field: usize,
     payload: Payload<'a>,
 }
 
+/// The settings that apply at one level of nesting.
 #[derive(Clone, Copy)]
 struct Scope<'a> {
     depth: usize,
-    /// Set at the root and in its metadata.
+    /// The `resourceVersion` to insert. It is set only at the root and in the root's metadata.
     revision: Option<i64>,
+    /// The name of the only field to write, if the others are to be skipped.
     only: Option<&'a str>,
 }
 
@@ -30,8 +32,10 @@ impl Scope<'_> {
     }
 }
 
-/// Wire order is by field number and JSON order is Go's, so the fields of a message
-/// are collected first. All messages, and all objects of a list, share one stack of slots.
+/// Writes messages as JSON.
+///
+/// Fields are stored in the order of their numbers, but written in the order of Go's struct, so each message's
+/// fields are collected first. All messages, and all objects of a list, share one stack of slots.
 #[derive(Default)]
 pub(super) struct Writer<'a> {
     slots: Vec<Slot<'a>>,
@@ -82,6 +86,7 @@ impl<'a> Writer<'a> {
         Ok(())
     }
 
+    /// Writes the members of a message without its braces. `first` is true until the JSON object has a member.
     fn fields(
         &mut self,
         message: &'static Message,
@@ -93,6 +98,7 @@ impl<'a> Writer<'a> {
         if scope.depth > MAX_MESSAGE_DEPTH {
             return Err(DecodeError::new("proto: message is nested too deeply or has too many parts"));
         }
+
         let base = self.collect(message, bytes)?;
         let revision = scope.revision.filter(|_| 0 < scope.depth);
         let mut start = base;
@@ -101,8 +107,9 @@ impl<'a> Writer<'a> {
             while self.slots.get(end).is_some_and(|slot| slot.field == index) {
                 end += 1;
             }
+
             let slots = &self.slots[start..end];
-            // Most fields are absent, or one text.
+            // Most fields are absent or a single string. Those are handled here, without a call.
             match (field.shape, slots) {
                 _ if field.number == 0 || scope.only.is_some_and(|only| only != field.json) => {}
                 _ if let Some(revision) = revision
@@ -128,19 +135,22 @@ impl<'a> Writer<'a> {
         Ok(())
     }
 
-    /// Pushes the fields of a message in the order of the tables and gives where they begin.
+    /// Pushes a slot for each known field of a message, in the order of the schema. Returns the index of the first.
     #[inline(never)]
     fn collect(&mut self, message: &'static Message, bytes: &'a [u8]) -> Result<usize> {
         let base = self.slots.len();
         let mut reader = Reader::new(bytes, message.name);
         let mut sorted = true;
-        // Encoders write fields by their numbers, so the next one is looked for from the last one on.
-        let (mut at, mut before, mut last) = (0, 0, 0);
+        // Encoders write fields in ascending order of their numbers, so each search resumes where the last one
+        // ended.
+        let mut at = 0;
+        let mut previous_number = 0;
+        let mut previous_field = 0;
         while let Some(entry) = reader.next()? {
-            if entry.number < before {
+            if entry.number < previous_number {
                 at = 0;
             }
-            before = entry.number;
+            previous_number = entry.number;
             let number =
                 |at: usize| message.wire.get(at).map(|&field| message.fields[usize::from(field)].number);
             while number(at).is_some_and(|number| number < entry.number) {
@@ -149,18 +159,21 @@ impl<'a> Writer<'a> {
             if number(at) != Some(entry.number) {
                 continue;
             }
+
             let field = usize::from(message.wire[at]);
-            check(&message.fields[field], entry.payload)?;
-            sorted &= last <= field;
-            last = field;
+            check_wire_type(&message.fields[field], entry.payload)?;
+            sorted &= previous_field <= field;
+            previous_field = field;
             self.slots.push(Slot { field, payload: entry.payload });
         }
+
         if !sorted {
             self.slots[base..].sort_by_key(|slot| slot.field);
         }
         Ok(base)
     }
 
+    /// Writes one member from its slots in `range`, unless Go's `omitempty` would omit it.
     #[inline(never)]
     fn field(
         &mut self,
@@ -172,9 +185,11 @@ impl<'a> Writer<'a> {
     ) -> Result<()> {
         let last = self.slots[range.clone()].last().map(|slot| slot.payload);
         if let Some(inlined) = field.inlined() {
-            // A message in several parts is rare enough to be refused here; the decoder merges it.
+            // A message that is split over several occurrences is rare. It fails here, and the decoder then merges
+            // it.
             return self.fields(inlined, single(&self.slots[range])?, first, scope.inner(), out);
         }
+
         match field.shape {
             Shape::One(kind @ (Type::Time | Type::MicroTime)) if last.is_some() => {
                 let Some(Payload::Bytes(bytes)) = last else { return Err(mistyped()) };
@@ -266,7 +281,7 @@ impl<'a> Writer<'a> {
         for index in range.clone() {
             let (name, value) = map_entry(self.slots[index].payload)?;
             if previous.is_some_and(|previous| name <= previous) {
-                // Not from an encoder that sorts.
+                // Go's encoder sorts the keys, but this writer did not. Start over, and sort them.
                 out.truncate(start);
                 return self.unsorted_map(kind, range, scope, out);
             }
@@ -382,6 +397,7 @@ impl<'a> Writer<'a> {
         Ok(())
     }
 
+    /// Writes a union of a CRD's schema, such as `JSONSchemaPropsOrBool`, as whichever alternative is set.
     fn either(
         &mut self,
         union: Union,
@@ -391,7 +407,8 @@ impl<'a> Writer<'a> {
         out: &mut Vec<u8>,
     ) -> Result<()> {
         let schema_number = if union == Union::Bool { 2 } else { 1 };
-        let (mut schema, mut allows) = (None, false);
+        let mut schema = None;
+        let mut allows = false;
         let base = self.slots.len();
         let mut reader = Reader::new(bytes, "JSONSchemaProps");
         while let Some(entry) = reader.next()? {
@@ -404,6 +421,7 @@ impl<'a> Writer<'a> {
                 _ => {}
             }
         }
+
         let end = self.slots.len();
         match (union, schema) {
             (Union::List, _) if end > base => {
@@ -425,7 +443,7 @@ fn comma(first: &mut bool, out: &mut Vec<u8>) {
     }
 }
 
-/// Names in the tables need no escapes.
+/// Writes a member's name and colon. Names in the schema need no escaping.
 #[inline(always)]
 fn key(field: &Field, first: &mut bool, out: &mut Vec<u8>) {
     comma(first, out);
@@ -434,7 +452,7 @@ fn key(field: &Field, first: &mut bool, out: &mut Vec<u8>) {
     out.extend_from_slice(b"\":");
 }
 
-/// The bytes of a message that came in one part, or none.
+/// Returns the bytes of a message that occurs at most once. An absent message is empty.
 fn single<'a>(slots: &[Slot<'a>]) -> Result<&'a [u8]> {
     match slots {
         [] => Ok(b""),
@@ -443,8 +461,8 @@ fn single<'a>(slots: &[Slot<'a>]) -> Result<&'a [u8]> {
     }
 }
 
-/// Whether the payload fits the field; numbers stand alone or packed.
-fn check(field: &Field, payload: Payload<'_>) -> Result<()> {
+/// Checks that a payload has a wire type that its field allows. A list of numbers may be packed.
+fn check_wire_type(field: &Field, payload: Payload<'_>) -> Result<()> {
     let number = match field.shape {
         Shape::One(kind) | Shape::List(kind) => {
             matches!(kind, Type::Int32 | Type::Int64 | Type::Bool | Type::Double)
@@ -465,7 +483,8 @@ fn mistyped() -> DecodeError {
 #[inline(always)]
 fn map_entry(payload: Payload<'_>) -> Result<(&[u8], Option<Payload<'_>>)> {
     let Payload::Bytes(bytes) = payload else { return Err(mistyped()) };
-    let (mut name, mut value) = (&b""[..], None);
+    let mut name = &b""[..];
+    let mut value = None;
     let mut reader = Reader::new(bytes, "MapEntry");
     while let Some(entry) = reader.next()? {
         match entry.number {
@@ -477,7 +496,7 @@ fn map_entry(payload: Payload<'_>) -> Result<(&[u8], Option<Payload<'_>>)> {
     Ok((name, value))
 }
 
-/// Whether Go's `omitempty` leaves the value out; times are looked at where they are written.
+/// Whether Go's `omitempty` omits the value. Times are not handled here, but where they are written.
 fn is_zero(kind: Type, payload: Payload<'_>) -> Result<bool> {
     Ok(match (kind, payload) {
         (Type::Double, Payload::Number(bits)) => f64::from_bits(bits) == 0.0,
@@ -487,7 +506,7 @@ fn is_zero(kind: Type, payload: Payload<'_>) -> Result<bool> {
     })
 }
 
-/// What JSON shows for a value that is not there.
+/// Writes the JSON of an absent value: its zero value, or `null` for a pointer.
 fn zero(kind: Type, optional: bool, out: &mut Vec<u8>) {
     let text: &[u8] = match kind {
         _ if optional => b"null",

@@ -1,9 +1,8 @@
-//! The read path: from stored bytes straight to what a client asked for.
+//! The read path: converts stored bytes directly to the encoding that a client requested.
 //!
-//! No object is built. Stored bytes are the protobuf envelope of a built-in kind or the
-//! JSON of a custom resource, and never hold a `resourceVersion`: it is put in here.
-//! Everything appends to the caller's buffer and equals, byte for byte, what Go's
-//! serializers make of the decoded object.
+//! No tree is built in the usual case. Stored bytes are the protobuf envelope of a built-in kind or the JSON of a
+//! custom resource. They never contain a `resourceVersion`, which is inserted here. Every function appends to the
+//! caller's buffer, and its output is byte-identical with that of Go's serializers.
 
 mod attributes;
 mod frames;
@@ -24,10 +23,10 @@ use crate::Value;
 use crate::meta::Meta;
 use crate::schema::{self, Kind, Message};
 
-/// What of a stored object is wanted.
+/// The part of a stored object that a client requested.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Part {
-    /// All of it.
+    /// The whole object.
     Whole,
     /// `PartialObjectMetadata` of this `apiVersion`: [`METADATA_V1`] or [`METADATA_V1BETA1`].
     Metadata(&'static str),
@@ -36,7 +35,7 @@ pub enum Part {
 /// Group and version of `PartialObjectMetadata`.
 pub const METADATA_V1: &str = "meta.k8s.io/v1";
 
-/// The older version of the same kind.
+/// The older API version of `PartialObjectMetadata`.
 pub const METADATA_V1BETA1: &str = "meta.k8s.io/v1beta1";
 
 const METADATA_KIND: &str = "PartialObjectMetadata";
@@ -44,11 +43,11 @@ const METADATA_KIND: &str = "PartialObjectMetadata";
 /// A stored object and the revision that it has.
 #[derive(Clone, Copy)]
 pub struct Source<'a> {
-    /// The tables of the kind; `None` for a custom resource.
+    /// The schema of the object's kind; `None` for a custom resource.
     pub kind: Option<&'static Kind>,
     /// The stored bytes.
     pub bytes: &'a [u8],
-    /// `metadata.resourceVersion`.
+    /// The revision to insert as `metadata.resourceVersion`.
     pub revision: i64,
 }
 
@@ -81,6 +80,7 @@ impl<'a> Source<'a> {
                 }
             };
         };
+
         if self.bytes.starts_with(MAGIC) {
             let raw = proto::raw(self.bytes)?;
             let api_version;
@@ -98,8 +98,8 @@ impl<'a> Source<'a> {
             }
             out.truncate(start);
         }
-        // What our encoder never writes (JSON of a built-in kind, a message in several parts)
-        // is left to the decoder, as are its errors.
+        // The full decoder handles the rare cases, such as a built-in kind stored as JSON or a message in several
+        // parts. It also produces the errors.
         let (message, mut object) = self.decoded(kind, part)?;
         if !with_type {
             object.remove(&["kind"]);
@@ -131,16 +131,16 @@ impl<'a> Source<'a> {
         }
     }
 
-    /// The object's protobuf message in pieces, where it is stored as one.
+    /// Splits an object that is stored as protobuf into the chunks around its `resourceVersion`.
     fn spliced(&self, kind: &'static Kind, part: Part) -> Result<splice::Spliced<'a>, DecodeError> {
         splice::Spliced::new(proto::raw(self.bytes)?, metadata_number(kind.message), self.revision, part)
     }
 
-    /// Appends the object's protobuf message: what a protobuf list has as an item.
+    /// Appends the object's protobuf message without an envelope, as the items of a list have it.
     pub fn to_message(&self, part: Part, out: &mut Vec<u8>) -> Result<(), DecodeError> {
         match (self.kind, part) {
             (None, Part::Whole) => Err(not_protobuf()),
-            // Of a custom resource only the metadata can be had in protobuf; it is made of JSON.
+            // Only the metadata of a custom resource has a protobuf form. It is converted from the stored JSON.
             (None, Part::Metadata(_)) => json::metadata_message(self.bytes, self.revision, out),
             (Some(kind), _) if self.bytes.starts_with(MAGIC) => {
                 self.spliced(kind, part)?.append(out);
@@ -177,7 +177,7 @@ fn metadata_number(message: &Message) -> u32 {
 }
 
 fn not_protobuf() -> DecodeError {
-    // Upstream's words for a custom resource that is asked for in protobuf.
+    // This is upstream's message for a custom resource that is requested as protobuf.
     DecodeError::new(
         "object does not implement the protobuf marshalling interface and cannot be encoded to a protobuf message",
     )

@@ -4,69 +4,70 @@ use super::Part;
 use crate::codec::DecodeError;
 use crate::codec::wire::{Reader, WireType, bytes_length, put_bytes, put_tag, put_varint};
 
-/// Number of `resourceVersion` in `ObjectMeta`.
+/// The protobuf field number of `resourceVersion` in `ObjectMeta`.
 const RESOURCE_VERSION: u32 = 6;
 
-/// Number of `metadata` in `PartialObjectMetadata`.
+/// The protobuf field number of `metadata` in `PartialObjectMetadata`.
 const METADATA: u32 = 1;
 
-/// A stored message and what goes into it: pieces that stand one after the other.
+/// A stored message, split into the chunks between which its revision is inserted.
 pub(super) struct Spliced<'a> {
-    /// What stands around the metadata.
+    /// The message's bytes before and after its metadata field.
     around: (&'a [u8], &'a [u8]),
-    /// Number of the metadata's field.
+    /// The field number of the metadata.
     number: u32,
-    /// The metadata around its `resourceVersion`.
+    /// The metadata's bytes before and after its `resourceVersion`.
     metadata: (&'a [u8], &'a [u8]),
     revision: i64,
 }
 
-/// Where in its stored bytes the pieces of a message are: to make them once and write them later.
+/// The locations of a [`Spliced`] message's chunks in its stored bytes. They borrow nothing, so a message can be
+/// split once and written later.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Places {
-    around: [Place; 2],
-    metadata: [Place; 2],
+pub(super) struct ChunkOffsets {
+    around: [Span; 2],
+    metadata: [Span; 2],
     number: u32,
 }
 
-/// Where a piece begins, and its length.
-type Place = (u32, u32);
+/// The offset and length of a chunk.
+type Span = (u32, u32);
 
-impl Places {
-    /// The places of a message's pieces in `stored`; `None` when they are beyond 4 GiB.
+impl ChunkOffsets {
+    /// Locates the chunks of `spliced` in `stored`. Returns `None` if they are beyond 4 GiB.
     pub(super) fn of(spliced: &Spliced<'_>, stored: &[u8]) -> Option<Self> {
-        let place = |piece: &[u8]| -> Option<Place> {
-            if piece.is_empty() {
+        let span = |chunk: &[u8]| -> Option<Span> {
+            if chunk.is_empty() {
                 return Some((0, 0));
             }
-            let start = piece.as_ptr().addr().checked_sub(stored.as_ptr().addr())?;
-            Some((u32::try_from(start).ok()?, u32::try_from(piece.len()).ok()?))
+            let start = chunk.as_ptr().addr().checked_sub(stored.as_ptr().addr())?;
+            Some((u32::try_from(start).ok()?, u32::try_from(chunk.len()).ok()?))
         };
         Some(Self {
-            around: [place(spliced.around.0)?, place(spliced.around.1)?],
-            metadata: [place(spliced.metadata.0)?, place(spliced.metadata.1)?],
+            around: [span(spliced.around.0)?, span(spliced.around.1)?],
+            metadata: [span(spliced.metadata.0)?, span(spliced.metadata.1)?],
             number: spliced.number,
         })
     }
 
-    /// The message again, from the same bytes.
+    /// Rebuilds the split message. `stored` must be the bytes in which the offsets were found.
     pub(super) fn spliced<'a>(&self, stored: &'a [u8], revision: i64) -> Option<Spliced<'a>> {
-        let piece = |(start, length): Place| {
+        let chunk = |(start, length): Span| {
             let start = usize::try_from(start).ok()?;
             stored.get(start..start.checked_add(usize::try_from(length).ok()?)?)
         };
         Some(Spliced {
-            around: (piece(self.around[0])?, piece(self.around[1])?),
+            around: (chunk(self.around[0])?, chunk(self.around[1])?),
             number: self.number,
-            metadata: (piece(self.metadata[0])?, piece(self.metadata[1])?),
+            metadata: (chunk(self.metadata[0])?, chunk(self.metadata[1])?),
             revision,
         })
     }
 }
 
 impl<'a> Spliced<'a> {
-    /// The message `raw`, or of it only the metadata as a `PartialObjectMetadata`.
-    /// `number` is that of the field `metadata`.
+    /// Splits the message `raw`, whose metadata is the field `number`. For [`Part::Metadata`], the result is a
+    /// `PartialObjectMetadata`.
     pub(super) fn new(raw: &'a [u8], number: u32, revision: i64, part: Part) -> Result<Self, DecodeError> {
         let mut reader = Reader::new(raw, "Object");
         loop {
@@ -91,7 +92,7 @@ impl<'a> Spliced<'a> {
         self.metadata.0.len() + bytes_length(RESOURCE_VERSION, digits(self.revision)) + self.metadata.1.len()
     }
 
-    /// How many bytes it has.
+    /// Returns the message's size in bytes, with the revision inserted.
     pub(super) fn length(&self) -> usize {
         self.around.0.len() + bytes_length(self.number, self.metadata_length()) + self.around.1.len()
     }
@@ -107,12 +108,12 @@ impl<'a> Spliced<'a> {
     }
 }
 
-/// How many characters a revision takes.
+/// Returns the length of a revision in decimal.
 fn digits(revision: i64) -> usize {
     itoa::Buffer::new().format(revision).len()
 }
 
-/// What stands before and after `resourceVersion`.
+/// Returns the bytes of an `ObjectMeta` before and after `resourceVersion`, or around where that field belongs.
 fn split_metadata(metadata: &[u8]) -> Result<(&[u8], &[u8]), DecodeError> {
     let mut reader = Reader::new(metadata, "ObjectMeta");
     loop {

@@ -1,8 +1,8 @@
-//! YAML as Kubernetes reads and writes it: YAML 1.1 scalars, keys made text, what comes of it
-//! handled as JSON.
+//! YAML as Kubernetes reads and writes it. Scalars follow YAML 1.1, keys are converted to strings, and the result
+//! is then treated as JSON.
 //!
-//! A body is its first document. Duplicate keys are strict errors; the last one wins.
-//! Syntax errors name the line as upstream does, in the parser's own words.
+//! Only the first document of a body is decoded. Duplicate keys are strict errors, and the last one wins. Syntax
+//! errors name the line as upstream does, but have this parser's wording.
 
 mod plain;
 mod read;
@@ -16,20 +16,20 @@ use super::json::{Decoded, Node, decode_node};
 use crate::Value;
 use crate::schema::{Message, Shape, Type};
 
-/// Decodes the first document as an object of a built-in kind. Text fields take text only.
+/// Decodes the first document as an object of a built-in kind. String fields accept only strings.
 pub fn decode(message: &'static Message, bytes: &[u8]) -> Result<Decoded, DecodeError> {
     let (node, duplicates) = first(bytes)?;
     with_duplicates(duplicates, decode_node(message, node)?)
 }
 
-/// As [`decode`], but text fields take numbers and booleans too, as configuration files have it.
+/// Like [`decode`], but string fields also accept numbers and booleans, as in upstream's configuration files.
 pub fn decode_coercing(message: &'static Message, bytes: &[u8]) -> Result<Decoded, DecodeError> {
     let (mut node, duplicates) = first(bytes)?;
     coerce(message, &mut node);
     with_duplicates(duplicates, decode_node(message, node)?)
 }
 
-/// Decodes the first document as it is; no document at all is `null`.
+/// Decodes the first document without a schema. Input without a document is `null`.
 pub fn decode_untyped(bytes: &[u8]) -> Result<Decoded, DecodeError> {
     if let Some(node) = plain::read(bytes) {
         return node.into_untyped();
@@ -47,7 +47,7 @@ pub fn decode_string_map(bytes: &[u8]) -> Result<Value, DecodeError> {
     Ok(node.into_untyped()?.object)
 }
 
-/// Decodes all documents as they are, in order; it ends after the first error.
+/// Decodes all documents without a schema, in order. The iterator ends after the first error.
 pub fn documents(bytes: &[u8]) -> impl Iterator<Item = Result<Decoded, DecodeError>> {
     let (stream, broken) = match read::Stream::new(bytes) {
         Ok(stream) => (Some(stream), None),
@@ -60,7 +60,7 @@ pub fn documents(bytes: &[u8]) -> impl Iterator<Item = Result<Decoded, DecodeErr
     broken.into_iter().chain(documents)
 }
 
-/// The text that a text field of a configuration file takes for a number or boolean.
+/// Returns the string to which a number or boolean is coerced in a configuration file, or `None` for another value.
 pub fn text_of(value: &Value) -> Option<String> {
     coerced(&Node::from_value(value))
 }
@@ -71,7 +71,7 @@ fn first(bytes: &[u8]) -> Result<(Node<'_>, Vec<String>), DecodeError> {
 
 fn with_duplicates(duplicates: Vec<String>, mut decoded: Decoded) -> Result<Decoded, DecodeError> {
     if !duplicates.is_empty() {
-        // One error with a line for each, as upstream's YAML library words it.
+        // Upstream's YAML library reports one error, with a line for each duplicate.
         let error = format!("yaml: unmarshal errors:\n  {}", duplicates.join("\n  "));
         decoded.strict_errors.insert(0, error);
     }

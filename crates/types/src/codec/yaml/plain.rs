@@ -1,17 +1,17 @@
-//! JSON that YAML reads as the same: what most clients send as YAML.
+//! A fast path for YAML that is really simple JSON, which is what most clients send.
 
 use crate::codec::json::{Node, parse};
 
-/// YAML ends a key that is longer; far below, both agree.
-const LONGEST_KEY: usize = 512;
-/// Far below the depth that either refuses.
-const DEEPEST: usize = 64;
-/// Objects with more members are left to YAML, which finds doubled ones faster than by pairs.
-const MOST_MEMBERS: usize = 64;
-/// Digits that fit an `i64` whatever they are.
-const MOST_DIGITS: usize = 18;
+/// YAML limits the length of a key. Up to this length, which is far below that limit, both parsers agree.
+const MAX_KEY_LEN: usize = 512;
+/// The deepest nesting of the fast path, far below the limit of either parser.
+const MAX_NESTING: usize = 64;
+/// Larger objects are left to the YAML parser, because the search for duplicate keys here is quadratic.
+const MAX_MEMBERS: usize = 64;
+/// The number of digits that always fit an `i64`.
+const MAX_DIGITS: usize = 18;
 
-/// The document, if it is one line of JSON in which nothing has another meaning in YAML.
+/// Parses the document as JSON, if it is a single line in which nothing has another meaning in YAML.
 pub(super) fn read(bytes: &[u8]) -> Option<Node<'_>> {
     let line = bytes.strip_suffix(b"\n").unwrap_or(bytes);
     if line.first() != Some(&b'{') || !line.iter().all(|byte| is_plain(*byte)) {
@@ -21,7 +21,7 @@ pub(super) fn read(bytes: &[u8]) -> Option<Node<'_>> {
     means_the_same(&node, 0).then_some(node)
 }
 
-/// Printable ASCII without what begins an escape.
+/// Whether a byte is printable ASCII other than the backslash, which starts an escape.
 fn is_plain(byte: u8) -> bool {
     matches!(byte, b' '..=b'~') && byte != b'\\'
 }
@@ -30,12 +30,12 @@ fn means_the_same(node: &Node<'_>, depth: usize) -> bool {
     match node {
         Node::Null | Node::Bool(_) | Node::String(_) => true,
         Node::Number(text) => is_whole(text),
-        Node::Array(items) => depth < DEEPEST && items.iter().all(|item| means_the_same(item, depth + 1)),
+        Node::Array(items) => depth < MAX_NESTING && items.iter().all(|item| means_the_same(item, depth + 1)),
         Node::Object(members) => {
-            depth < DEEPEST
-                && members.len() <= MOST_MEMBERS
+            depth < MAX_NESTING
+                && members.len() <= MAX_MEMBERS
                 && members.iter().enumerate().all(|(index, (name, member))| {
-                    name.len() <= LONGEST_KEY
+                    name.len() <= MAX_KEY_LEN
                         // YAML's merge key.
                         && name != "<<"
                         && members[..index].iter().all(|(earlier, _)| earlier != name)
@@ -47,7 +47,7 @@ fn means_the_same(node: &Node<'_>, depth: usize) -> bool {
 
 fn is_whole(text: &str) -> bool {
     let digits = text.strip_prefix('-').unwrap_or(text);
-    digits.len() <= MOST_DIGITS && text != "-0" && digits.bytes().all(|byte| byte.is_ascii_digit())
+    digits.len() <= MAX_DIGITS && text != "-0" && digits.bytes().all(|byte| byte.is_ascii_digit())
 }
 
 #[cfg(test)]
@@ -69,7 +69,7 @@ mod tests {
 
     #[test]
     fn what_clients_send_is_read_as_json() {
-        let long = format!(r#"{{"{}":1}}"#, "k".repeat(LONGEST_KEY));
+        let long = format!(r#"{{"{}":1}}"#, "k".repeat(MAX_KEY_LEN));
         for text in [
             "{}",
             "{}\n",
@@ -84,9 +84,9 @@ mod tests {
 
     #[test]
     fn what_yaml_may_read_otherwise_is_left_to_it() {
-        let long = format!(r#"{{"{}":1}}"#, "k".repeat(LONGEST_KEY + 1));
-        let deep = format!("{}{}", r#"{"a":"#.repeat(DEEPEST + 1), "}".repeat(DEEPEST + 1));
-        let members: Vec<String> = (0..=MOST_MEMBERS).map(|index| format!(r#""{index}":1"#)).collect();
+        let long = format!(r#"{{"{}":1}}"#, "k".repeat(MAX_KEY_LEN + 1));
+        let deep = format!("{}{}", r#"{"a":"#.repeat(MAX_NESTING + 1), "}".repeat(MAX_NESTING + 1));
+        let members: Vec<String> = (0..=MAX_MEMBERS).map(|index| format!(r#""{index}":1"#)).collect();
         let wide = format!("{{{}}}", members.join(","));
         for text in [
             "",

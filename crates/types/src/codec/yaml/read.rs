@@ -1,4 +1,4 @@
-//! From the parser's events to nodes: anchors, merge keys, tags, limits.
+//! Builds nodes from the YAML parser's events. It resolves anchors, merge keys and tags, and enforces the limits.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, HashMap};
@@ -18,16 +18,17 @@ type Result<T> = std::result::Result<T, DecodeError>;
 /// The documents of a stream, each with its duplicate keys.
 pub(super) struct Stream<'a> {
     parser: Parser<'a, StrInput<'a>>,
-    anchors: HashMap<usize, Finished<'a>>,
-    /// What the anchors of this document hold, which are copies: anchors may lie within anchors.
+    anchors: HashMap<usize, CompleteNode<'a>>,
+    /// The total cost of this document's anchored nodes. Each is a copy, so nested anchors count repeatedly.
     anchor_cost: usize,
     alias_cost: usize,
     failed: bool,
-    /// What is parsed.
+    /// The whole input, from which the message about an unclosed bracket is derived.
     text: &'a str,
 }
 
-/// What Go's library says of a text that ends within brackets: whether an item or its end is missing.
+/// Returns Go's message for input that ends inside brackets. It depends on whether an item or the closing bracket
+/// is missing.
 fn unclosed(text: &str) -> &'static str {
     let open = text.bytes().rfind(|byte| matches!(byte, b'[' | b'{'));
     match (text.trim_end().bytes().last(), open) {
@@ -48,16 +49,18 @@ impl<'a> Stream<'a> {
         if text.starts_with('\t') {
             return Err(DecodeError::new("yaml: found character that cannot start any token"));
         }
+
         let mut options = Options::default();
-        // Ours is the limit that is reported.
+        // The parser's limits are one higher than ours, so that our error is the one reported.
         options.flow_nesting_limit = MAX_DEPTH + 1;
         options.block_nesting_limit = MAX_DEPTH + 1;
-        // As Go's library reads a block scalar that the input ends in.
+        // Go's library adds no line feed to a block scalar that ends with the input.
         options.block_scalar_eof_without_line_feed = true;
         let parser = Parser::new_from_str_with_options(text, options);
         Ok(Self { parser, text, anchors: HashMap::new(), anchor_cost: 0, alias_cost: 0, failed: false })
     }
 
+    /// Reads the next document, and returns its root and the messages about its duplicate keys.
     fn document(&mut self) -> Result<Option<(Node<'a>, Vec<String>)>> {
         let mut builder = Builder { open: Vec::new(), root: None, duplicates: Vec::new() };
         while let Some(next) = self.parser.next() {
@@ -68,12 +71,13 @@ impl<'a> Stream<'a> {
                 };
                 DecodeError::new(format!("yaml: line {}: {what}", error.marker().line()))
             })?;
+
             let line = span.start.line();
             match event {
                 Event::DocumentStart(..) => {
                     self.anchors.clear();
                     self.anchor_cost = 0;
-                    builder.root = Some(Finished::leaf(Node::Null));
+                    builder.root = Some(CompleteNode::leaf(Node::Null));
                 }
                 Event::DocumentEnd => {
                     let root = builder.root.map_or(Node::Null, |root| root.node);
@@ -82,10 +86,10 @@ impl<'a> Stream<'a> {
                 Event::StreamEnd => return Ok(None),
                 Event::Scalar(value, style, anchor, tag) => {
                     let scalar = scalar(value, style, tag.as_deref())?;
-                    let merges = scalar.merges;
-                    let finished = Finished::leaf(scalar.node);
-                    self.remember(anchor, &finished)?;
-                    builder.place(finished, merges, line)?;
+                    let is_merge_key = scalar.is_merge_key;
+                    let finished = CompleteNode::leaf(scalar.node);
+                    self.store_anchor(anchor, &finished)?;
+                    builder.attach(finished, is_merge_key, line)?;
                 }
                 Event::SequenceStart(_, anchor, _) => {
                     builder.open(Collection::Sequence(Vec::new()), anchor, line)?
@@ -96,19 +100,19 @@ impl<'a> Stream<'a> {
                 }
                 Event::SequenceEnd | Event::MappingEnd => {
                     if let Some((finished, anchor, line)) = builder.close() {
-                        self.remember(anchor, &finished)?;
-                        builder.place(finished, false, line)?;
+                        self.store_anchor(anchor, &finished)?;
+                        builder.attach(finished, false, line)?;
                     }
                 }
                 Event::Alias(anchor) => {
-                    let known = self.anchors.get(&anchor).cloned();
-                    let known =
-                        known.ok_or_else(|| DecodeError::new("yaml: anchor value contains itself"))?;
-                    self.alias_cost = self.alias_cost.saturating_add(known.cost);
+                    let anchored = self.anchors.get(&anchor).cloned();
+                    let anchored =
+                        anchored.ok_or_else(|| DecodeError::new("yaml: anchor value contains itself"))?;
+                    self.alias_cost = self.alias_cost.saturating_add(anchored.cost);
                     if self.alias_cost > MAX_ALIAS_COST {
                         return Err(DecodeError::new(EXCESSIVE));
                     }
-                    builder.place(known, false, line)?;
+                    builder.attach(anchored, false, line)?;
                 }
                 _ => {}
             }
@@ -116,7 +120,7 @@ impl<'a> Stream<'a> {
         Ok(None)
     }
 
-    fn remember(&mut self, anchor: usize, finished: &Finished<'a>) -> Result<()> {
+    fn store_anchor(&mut self, anchor: usize, finished: &CompleteNode<'a>) -> Result<()> {
         if anchor > 0 {
             self.anchor_cost = self.anchor_cost.saturating_add(finished.cost);
             if self.anchor_cost > MAX_ALIAS_COST {
@@ -143,7 +147,7 @@ impl<'a> Iterator for Stream<'a> {
 
 const EXCESSIVE: &str = "yaml: document contains excessive aliasing";
 
-/// What Go's library lets through.
+/// Whether Go's library accepts the character in its input.
 fn is_allowed(char: char) -> bool {
     matches!(
         char,
@@ -151,18 +155,18 @@ fn is_allowed(char: char) -> bool {
     )
 }
 
-/// A node with what it costs to copy and how deep it is.
+/// A fully read node, with the cost of copying it and the height of its tree.
 #[derive(Clone)]
-struct Finished<'a> {
+struct CompleteNode<'a> {
     node: Node<'a>,
     cost: usize,
     height: usize,
 }
 
-/// What a node costs besides its text.
+/// The cost of a node towards [`MAX_ALIAS_COST`], in addition to the length of its text.
 const NODE_COST: usize = 64;
 
-impl<'a> Finished<'a> {
+impl<'a> CompleteNode<'a> {
     fn leaf(node: Node<'a>) -> Self {
         let text = match &node {
             Node::Number(text) | Node::String(text) => text.len(),
@@ -186,7 +190,7 @@ enum Key {
     },
 }
 
-struct Open<'a> {
+struct OpenCollection<'a> {
     collection: Collection<'a>,
     anchor: usize,
     line: usize,
@@ -195,8 +199,8 @@ struct Open<'a> {
 }
 
 struct Builder<'a> {
-    open: Vec<Open<'a>>,
-    root: Option<Finished<'a>>,
+    open: Vec<OpenCollection<'a>>,
+    root: Option<CompleteNode<'a>>,
     duplicates: Vec<String>,
 }
 
@@ -205,11 +209,12 @@ impl<'a> Builder<'a> {
         if self.open.len() >= MAX_DEPTH {
             return Err(DecodeError::new("yaml: exceeded max depth"));
         }
-        self.open.push(Open { collection, anchor, line, cost: NODE_COST, height: 1 });
+        self.open.push(OpenCollection { collection, anchor, line, cost: NODE_COST, height: 1 });
         Ok(())
     }
 
-    fn close(&mut self) -> Option<(Finished<'a>, usize, usize)> {
+    /// Ends the innermost collection. Returns it with its anchor and the line on which it starts.
+    fn close(&mut self) -> Option<(CompleteNode<'a>, usize, usize)> {
         let open = self.open.pop()?;
         let node = match open.collection {
             Collection::Sequence(items) => Node::Array(items),
@@ -217,11 +222,11 @@ impl<'a> Builder<'a> {
                 Node::Object(entries.into_iter().map(|(name, node)| (Cow::Owned(name), node)).collect())
             }
         };
-        Some((Finished { node, cost: open.cost, height: open.height }, open.anchor, open.line))
+        Some((CompleteNode { node, cost: open.cost, height: open.height }, open.anchor, open.line))
     }
 
-    /// Puts a finished node where it belongs; `merges` marks the plain scalar `<<`.
-    fn place(&mut self, finished: Finished<'a>, merges: bool, line: usize) -> Result<()> {
+    /// Adds a node to the innermost open collection as its next item, key or value, or makes it the root.
+    fn attach(&mut self, finished: CompleteNode<'a>, is_merge_key: bool, line: usize) -> Result<()> {
         let depth = self.open.len() + finished.height;
         let Some(open) = self.open.last_mut() else {
             self.root = Some(finished);
@@ -232,6 +237,7 @@ impl<'a> Builder<'a> {
         }
         open.cost = open.cost.saturating_add(finished.cost);
         open.height = open.height.max(finished.height + 1);
+
         let (entries, key) = match &mut open.collection {
             Collection::Sequence(items) => {
                 items.push(finished.node);
@@ -240,7 +246,7 @@ impl<'a> Builder<'a> {
             Collection::Mapping { entries, key } => (entries, key),
         };
         match key.take() {
-            None if merges => *key = Some(Key::Merge),
+            None if is_merge_key => *key = Some(Key::Merge),
             None => *key = Some(key_of(finished.node)?),
             Some(Key::Merge) => merge(entries, finished.node)?,
             Some(Key::Name { name, shown }) => {
@@ -271,24 +277,24 @@ fn key_of(node: Node<'_>) -> Result<Key> {
 }
 
 fn merge<'a>(entries: &mut BTreeMap<String, Node<'a>>, node: Node<'a>) -> Result<()> {
-    let wanted = || DecodeError::new("yaml: map merge requires map or sequence of maps as the value");
+    let not_a_map = || DecodeError::new("yaml: map merge requires map or sequence of maps as the value");
     match node {
         Node::Object(members) => {
             entries.extend(members.into_iter().map(|(name, node)| (name.into_owned(), node)));
             Ok(())
         }
-        // Earlier ones win.
+        // The maps are merged in reverse, so that earlier ones win.
         Node::Array(items) => items.into_iter().rev().try_for_each(|item| match item {
             item @ Node::Object(_) => merge(entries, item),
-            _ => Err(wanted()),
+            _ => Err(not_a_map()),
         }),
-        _ => Err(wanted()),
+        _ => Err(not_a_map()),
     }
 }
 
 struct Resolved<'a> {
     node: Node<'a>,
-    merges: bool,
+    is_merge_key: bool,
 }
 
 const CORE: &str = "tag:yaml.org,2002:";
@@ -297,7 +303,7 @@ fn scalar<'a>(value: Cow<'a, str>, style: ScalarStyle, tag: Option<&Tag>) -> Res
     let plain = style == ScalarStyle::Plain;
     let tag = tag.map(|tag| format!("{}{}", tag.handle(), tag.suffix()));
     let short = tag.as_deref().map(|tag| tag.strip_prefix(CORE).unwrap_or(tag));
-    let merges = (plain && tag.is_none() && value == "<<") || short == Some("merge");
+    let is_merge_key = (plain && tag.is_none() && value == "<<") || short == Some("merge");
     let node = match short {
         None if plain => of_scalar(value)?,
         None | Some("!" | "str" | "timestamp") => Node::String(value),
@@ -310,7 +316,7 @@ fn scalar<'a>(value: Cow<'a, str>, style: ScalarStyle, tag: Option<&Tag>) -> Res
         Some(kind @ ("bool" | "int" | "float" | "null")) => tagged(kind, value)?,
         Some(_) => Node::String(value),
     };
-    Ok(Resolved { node, merges })
+    Ok(Resolved { node, is_merge_key })
 }
 
 fn of_scalar(value: Cow<'_, str>) -> Result<Node<'_>> {

@@ -1,4 +1,4 @@
-//! What a plain scalar is in YAML 1.1, by the rules of Go's library.
+//! Determines the type of an unquoted scalar in YAML 1.1, by the rules of Go's library.
 
 use std::borrow::Cow;
 
@@ -15,7 +15,7 @@ pub(super) enum Scalar {
     Text,
 }
 
-/// Resolves a plain scalar.
+/// Determines the type and value of an unquoted scalar.
 pub(super) fn resolve(text: &str) -> Scalar {
     match text {
         "" | "~" | "null" | "Null" | "NULL" => return Scalar::Null,
@@ -44,7 +44,7 @@ fn number(plain: &str) -> Scalar {
     float(plain).map_or(Scalar::Text, Scalar::Float)
 }
 
-/// A whole number with Go's prefixes; a leading zero means octal.
+/// Parses an integer with Go's radix prefixes, and returns it in decimal. A leading zero means octal.
 fn int(plain: &str) -> Option<String> {
     let (sign, unsigned) = match plain.as_bytes().first()? {
         b'-' => ("-", &plain[1..]),
@@ -72,7 +72,7 @@ fn int(plain: &str) -> Option<String> {
     }
 }
 
-/// A floating point number in YAML's notation: `[-+]?(\.[0-9]+|[0-9]+(\.[0-9]*)?)([eE][-+]?[0-9]+)?`.
+/// Parses a float in YAML's notation: `[-+]?(\.[0-9]+|[0-9]+(\.[0-9]*)?)([eE][-+]?[0-9]+)?`.
 fn float(plain: &str) -> Option<f64> {
     let unsigned = plain.strip_prefix(['-', '+']).unwrap_or(plain);
     let (mantissa, exponent) = match unsigned.find(['e', 'E']) {
@@ -94,7 +94,7 @@ fn float(plain: &str) -> Option<f64> {
     plain.parse().ok().filter(|value: &f64| value.is_finite())
 }
 
-/// Whether the text looks like a number in base 60, which other readers take it for.
+/// Whether the text looks like a number in base 60, such as `1:30`. Other YAML parsers would read it as one.
 pub(super) fn is_base_60(text: &str) -> bool {
     let unsigned = text.strip_prefix(['-', '+']).unwrap_or(text);
     let mut parts = unsigned.split(':');
@@ -104,6 +104,7 @@ pub(super) fn is_base_60(text: &str) -> bool {
     {
         return false;
     }
+
     let mut rest: Vec<&str> = parts.collect();
     if let Some(last) = rest.last_mut() {
         let (sexagesimal, fraction) = last.split_once('.').unwrap_or((last, ""));
@@ -119,7 +120,7 @@ pub(super) fn is_base_60(text: &str) -> bool {
     })
 }
 
-/// Whether the text looks like a date or a time. It is text all the same, but is quoted.
+/// Whether the text looks like a date or a timestamp. It is read as a string anyway, but is written with quotes.
 pub(super) fn is_timestamp(text: &str) -> bool {
     let date = text.split(['T', 't', ' ']).next().unwrap_or_default();
     let mut parts = date.split('-');
@@ -129,6 +130,7 @@ pub(super) fn is_timestamp(text: &str) -> bool {
     if !(part(4, 4, 0..=9_999) && part(1, 2, 1..=12) && part(1, 2, 1..=31)) || parts.next().is_some() {
         return false;
     }
+
     let Some(time) = text.get(date.len() + 1..) else { return text.len() == date.len() };
     let time = if text[date.len()..].starts_with(' ') { Some(time) } else { without_zone(time) };
     time.is_some_and(is_time_of_day)
@@ -158,7 +160,7 @@ fn is_number(text: &str, range: std::ops::RangeInclusive<u32>) -> bool {
     digits && text.parse().is_ok_and(|number| range.contains(&number))
 }
 
-/// A node for a number, or Go's error for one that JSON does not have.
+/// Converts a float to a node. NaN and the infinities, which JSON lacks, yield Go's error.
 pub(super) fn float_node(float: f64) -> Result<Node<'static>, String> {
     if float.is_nan() {
         return Err("json: unsupported value: NaN".to_owned());
@@ -172,7 +174,8 @@ pub(super) fn float_node(float: f64) -> Result<Node<'static>, String> {
     Ok(Node::Number(Cow::Owned(String::from_utf8(out).unwrap_or_default())))
 }
 
-/// A number where text is wanted: whole numbers as they are, others in Go's `%g` of 32 bits.
+/// Converts a number to a string, for a key or a string field. An integer is unchanged, and any other number is
+/// formatted like a 32-bit float with Go's `%g`.
 pub(super) fn number_as_text(number: &str) -> String {
     if number.bytes().all(|byte| byte.is_ascii_digit() || byte == b'-') {
         return number.to_owned();
@@ -181,12 +184,12 @@ pub(super) fn number_as_text(number: &str) -> String {
     general(format!("{:e}", float as f32))
 }
 
-/// A 64-bit float in Go's `%g`.
+/// Formats a 64-bit float like Go's `%g`.
 pub(super) fn float_as_text(float: f64) -> String {
     general(format!("{float:e}"))
 }
 
-/// From Rust's shortest scientific notation to Go's `%g`.
+/// Converts Rust's shortest scientific notation to Go's `%g`.
 fn general(scientific: String) -> String {
     let Some((mantissa, exponent)) = scientific.split_once('e') else { return scientific };
     let exponent: i32 = exponent.parse().unwrap_or(0);

@@ -1,7 +1,7 @@
-//! Server-side apply: an object, and what one manager wants of it.
+//! Server-side apply: merges one manager's configuration into an object, and updates who owns its fields.
 //!
-//! What is applied and what comes of it are trees in JSON form, because what a client has written
-//! counts: an empty list is not an absent one. Decoding the result is the caller's.
+//! The configuration and the result are untyped trees in JSON form, because the client's exact input counts: an
+//! empty list differs from an absent one. The caller decodes the result.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -11,58 +11,58 @@ use crate::codec::normalize;
 use crate::fields::compare::same;
 use crate::fields::conflict::Conflicts;
 use crate::fields::last_applied;
-use crate::fields::managers::{Managers, Owned, PATH, never_owned};
-use crate::fields::merge::{holds, merge};
+use crate::fields::managers::{ManagerEntry, Managers, PATH, never_owned};
+use crate::fields::merge::{is_already_merged, merge};
 use crate::fields::remove::{with_named_fields, without};
 use crate::fields::set::Set;
 use crate::fields::shape::Schema;
-use crate::fields::typed::{Duplicates, mentioned, validate};
+use crate::fields::typed::{Duplicates, field_set, validate};
 use crate::fields::update::{Failure, Form, VersionError, Write, about, type_of};
 use crate::meta::Meta as _;
 use crate::patch::to_json_form_without;
 
-/// Who owns the fields of an object that nobody has applied to yet.
+/// The manager that gets all existing fields when an object without managed fields is first applied to.
 const BEFORE_FIRST_APPLY: &str = "before-first-apply";
-/// The manager whose client-side annotation is honoured and kept.
+/// The only manager for which the annotation of client-side apply is honoured and updated.
 pub(crate) const KUBECTL: &str = "kubectl";
 
-/// One apply.
+/// One server-side apply request.
 #[derive(Clone, Copy)]
 pub struct Apply<'a> {
-    /// The write that it is.
+    /// The manager, version and time of the write.
     pub write: Write<'a>,
     /// The kind of the object.
     pub kind: &'a str,
-    /// Take over what others own.
+    /// Whether to take over conflicting fields from other managers, instead of failing.
     pub force: bool,
 }
 
-/// Why nothing was applied.
+/// The reason that an apply failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ApplyError {
-    /// What is applied cannot be.
+    /// The applied configuration has the wrong type, or sets `managedFields`.
     #[error("{0}")]
     BadRequest(String),
-    /// Others own fields that would change.
+    /// Other managers own fields that would change.
     #[error("{0}")]
     Conflicts(Conflicts),
-    /// An object is not what its schema says, or something else went wrong.
+    /// An object does not match its schema, or a conversion failed.
     #[error("{0}")]
     Failed(String),
 }
 
-/// What an apply makes of an object.
+/// The result of a successful apply.
 pub struct Applied {
-    /// The object as a tree in JSON form, without managed fields; none when it stays as it is.
+    /// The new object in JSON form, without managed fields. `None` if the object is unchanged.
     pub object: Option<Value>,
     managers: Managers,
-    /// The client-side annotation to be kept in step, if the object has one.
+    /// The new value of kubectl's last-applied annotation. It is written only if the object already has one.
     last_applied: Option<String>,
 }
 
 impl Applied {
-    /// Gives the finished object (the decoded [`Applied::object`], or the live one) its managed
-    /// fields, and keeps kubectl's annotation in step.
+    /// Writes the managed fields into the final object, which is the decoded [`Applied::object`] or else the live
+    /// one. It also updates kubectl's last-applied annotation.
     pub fn finish(self, object: &mut Value) {
         self.managers.write_to(object);
         if let Some(text) = self.last_applied
@@ -74,7 +74,8 @@ impl Applied {
 }
 
 impl Apply<'_> {
-    /// Applies `applied` to `live`, the decoded object, or none when there is none yet.
+    /// Applies the configuration `applied` to `live`, which is the decoded object, or `None` if it does not exist
+    /// yet.
     pub fn run(&self, live: Option<&Value>, applied: &Value) -> Result<Applied, ApplyError> {
         let stored = match live {
             Some(live) => Managers::of(live)
@@ -83,13 +84,15 @@ impl Apply<'_> {
         };
         self.check_type(applied)?;
         let schema = self.write.schema().map_err(ApplyError::Failed)?;
+
         let empty = self.empty(schema);
         let is_new = live.is_none();
         let live = match live {
             Some(live) => tree(schema, live),
             None => empty.clone(),
         };
-        // Where there is nothing yet, nobody owns anything.
+
+        // An existing object without managed fields gets a manager for all its fields.
         let managers = if stored.0.is_empty() && !is_new {
             let first = Write { manager: BEFORE_FIRST_APPLY, ..self.write };
             first.update(stored, &empty, &live, Form::Tree).map_err(|error| {
@@ -98,10 +101,12 @@ impl Apply<'_> {
         } else {
             stored
         };
+
         let is_kubectl = self.write.manager == KUBECTL;
-        // Only kubectl's conflicts are looked at twice.
-        let kept = is_kubectl.then(|| managers.clone());
-        let outcome = match (self.merged(&live, applied, managers, self.force), kept) {
+        // kubectl may take over the fields that it set with client-side apply, which takes a second, forced
+        // attempt.
+        let managers_for_retry = is_kubectl.then(|| managers.clone());
+        let outcome = match (self.merged(&live, applied, managers, self.force), managers_for_retry) {
             (Err(ApplyError::Conflicts(conflicts)), Some(managers)) => {
                 match last_applied::unchanged(schema, self.write.api_version, &live) {
                     None => Err(ApplyError::Conflicts(conflicts)),
@@ -114,11 +119,12 @@ impl Apply<'_> {
             (outcome, _) => outcome,
         };
         let (object, managers) = outcome?;
+
         let last_applied = is_kubectl.then(|| last_applied::text(applied));
         Ok(Applied { object, managers, last_applied })
     }
 
-    /// The applied object must be of the type of the request.
+    /// Checks that the applied configuration has the `apiVersion` and `kind` of the request.
     fn check_type(&self, applied: &Value) -> Result<(), ApplyError> {
         if applied.api_version() == self.write.api_version && applied.kind() == self.kind {
             return Ok(());
@@ -126,14 +132,15 @@ impl Apply<'_> {
         Err(ApplyError::BadRequest(format!("invalid object type: {}", type_of(applied))))
     }
 
-    /// The object before there is any.
+    /// Returns the empty object that stands in for a live one which does not exist yet.
     fn empty(&self, schema: Schema<'_>) -> Value {
         let mut empty = Value::object();
         empty.set_type(self.write.api_version, self.kind);
         tree(schema, &empty)
     }
 
-    /// The merged object, if it changed, and its managers.
+    /// Merges the configuration into `live`, and updates the managers. The returned object is `None` if it is
+    /// unchanged.
     fn merged(
         &self,
         live: &Value,
@@ -144,6 +151,7 @@ impl Apply<'_> {
         if applied.at(&PATH).is_some_and(|found| found.as_array().is_some()) {
             return Err(ApplyError::BadRequest("metadata.managedFields must be nil".to_owned()));
         }
+
         let write = &self.write;
         let schema = write.schema().map_err(ApplyError::Failed)?;
         let failed = |which: &str, object: &Value, error: &dyn std::fmt::Display| {
@@ -151,37 +159,45 @@ impl Apply<'_> {
         };
         validate(schema, applied, Duplicates::Refused).map_err(|error| failed("patch", applied, &error))?;
         validate(schema, live, Duplicates::Allowed).map_err(|error| failed("live", live, &error))?;
-        let mut managers = write.reconciled(managers, live).map_err(ApplyError::Failed)?;
-        let merged = if holds(schema, live, applied) {
+
+        let mut managers = write.reconcile_with_schemas(managers, live).map_err(ApplyError::Failed)?;
+        let merged = if is_already_merged(schema, live, applied) {
             Cow::Borrowed(live)
         } else {
             let merged = merge(schema, live.clone(), applied)
                 .map_err(|error| ApplyError::Failed(format!("failed to merge config: {error}")))?;
             Cow::Owned(merged)
         };
+
+        // The applier now owns exactly the fields of its configuration.
         let identity = write.identity(true);
         let key = identity.key();
-        let set = write.kept(mentioned(schema, applied));
-        let owned = Owned { identity, set, api_version: write.api_version.to_owned(), time: None };
-        let last = managers.0.insert(key.clone(), owned);
+        let set = write.without_reset_fields(field_set(schema, applied));
+        let owned = ManagerEntry { identity, set, api_version: write.api_version.to_owned(), time: None };
+        let previous = managers.0.insert(key.clone(), owned);
         if let Some(owned) = managers.0.get_mut(&key) {
-            owned.time = last.as_ref().and_then(|last| last.time.clone());
+            owned.time = previous.as_ref().and_then(|previous| previous.time.clone());
         }
-        let object = match &last {
-            Some(last) if self.lets_go(last, &managers, &key) => self
-                .pruned(merged.into_owned(), &managers, last)
+
+        // Remove the fields that it applied before, and has now omitted.
+        let object = match &previous {
+            Some(previous) if self.may_have_dropped_fields(previous, &managers, &key) => self
+                .pruned(merged.into_owned(), &managers, previous)
                 .map(Cow::Owned)
                 .map_err(|error| ApplyError::Failed(format!("failed to prune fields: {error}")))?,
             _ => merged,
         };
-        // Without others there is nobody to take anything from.
+
+        // Take the changed fields from the other managers, or report the conflicts.
         if managers.0.keys().any(|other| *other != key) {
-            let moved = write.moved(managers, Some(&key), [live, &object], Form::Tree, force);
-            (managers, _) = moved.map_err(|failure| match failure {
+            let transferred =
+                write.transfer_ownership(managers, Some(&key), [live, &object], Form::Tree, force);
+            (managers, _) = transferred.map_err(|failure| match failure {
                 Failure::Conflicts(conflicts) => ApplyError::Conflicts(conflicts),
                 Failure::Other(text) => ApplyError::Failed(text),
             })?;
         }
+
         let changed = matches!(object, Cow::Owned(_)) && !same(live, &object);
         if let Some(owned) = managers.0.get_mut(&key) {
             owned.set.remove_all(never_owned());
@@ -193,42 +209,47 @@ impl Apply<'_> {
         Ok((changed.then(|| object.into_owned()), managers))
     }
 
-    /// Whether there may be something that its applier has let go of. In several versions that can only be
-    /// told by looking at the object in each.
-    fn lets_go(&self, last: &Owned, managers: &Managers, key: &str) -> bool {
+    /// Whether the applier may have dropped fields from its configuration. If several API versions are involved,
+    /// the sets cannot be compared directly, so that is assumed.
+    fn may_have_dropped_fields(&self, previous: &ManagerEntry, managers: &Managers, key: &str) -> bool {
         let version = self.write.api_version;
         let in_one_version = managers.0.values().all(|owned| owned.api_version == version);
         match managers.0.get(key) {
-            Some(now) if in_one_version && last.api_version == version => !last.set.is_within(&now.set),
-            _ => !last.set.is_empty(),
+            Some(now) if in_one_version && previous.api_version == version => {
+                !previous.set.is_within(&now.set)
+            }
+            _ => !previous.set.is_empty(),
         }
     }
 
-    /// The merged object without what its applier has let go of, unless somebody else owns it.
-    fn pruned(&self, merged: Value, managers: &Managers, last: &Owned) -> Result<Value, String> {
+    /// Removes the fields that the applier has dropped from its configuration, unless another manager owns them.
+    fn pruned(&self, merged: Value, managers: &Managers, previous: &ManagerEntry) -> Result<Value, String> {
         let last_version = "to last applied version";
-        let Some(merged) = self.seen_in(&last.api_version, &merged, "merged", last_version)? else {
+        let Some(merged) = self.in_version(&previous.api_version, &merged, "merged", last_version)? else {
             return Ok(merged);
         };
-        let schema = self.schema_of(&last.api_version)?;
+
+        let schema = self.schema_of(&previous.api_version)?;
         let named = |set: &Set| with_named_fields(schema, set);
-        let pruned = without(schema, merged.clone(), &named(&last.set));
+        let pruned = without(schema, merged.clone(), &named(&previous.set));
         let pruned = self
-            .with_owned(&merged, pruned, &last.api_version, managers)
+            .restore_owned(&merged, pruned, &previous.api_version, managers)
             .map_err(|error| format!("failed add back owned items: {error}"))?;
         let pruned = self
-            .seen_in(&last.api_version, &pruned, "pruned", last_version)
+            .in_version(&previous.api_version, &pruned, "pruned", last_version)
             .map_err(|error| format!("failed add back dangling items: {error}"))?;
         let Some(pruned) = pruned else { return Ok(merged) };
-        // What nobody owns, or updaters own, was not the applier's to take away.
-        let (all, kept) = (mentioned(schema, &merged), mentioned(schema, &pruned));
-        let gone = named(&all).difference(&named(&kept)).intersection(&named(&last.set));
+
+        // Remove only what the applier owned before. Pruning may have dropped other fields along with those.
+        let all = field_set(schema, &merged);
+        let kept = field_set(schema, &pruned);
+        let gone = named(&all).difference(&named(&kept)).intersection(&named(&previous.set));
         let pruned = without(schema, merged, &gone);
-        self.write.seen_in(self.write.api_version, &pruned).map(Cow::into_owned)
+        self.write.in_version(self.write.api_version, &pruned).map(Cow::into_owned)
     }
 
-    /// Adds back what was pruned and somebody owns.
-    fn with_owned(
+    /// Restores the pruned fields that some manager owns, one API version at a time, starting with `first`.
+    fn restore_owned(
         &self,
         merged: &Value,
         pruned: Value,
@@ -242,32 +263,37 @@ impl Apply<'_> {
         }
         let mut versions: Vec<(&str, Set)> = owned.remove_entry(first).into_iter().collect();
         versions.extend(owned);
-        let (mut merged, mut pruned) = (merged.clone(), pruned);
+
+        let mut merged = merged.clone();
+        let mut pruned = pruned;
         for (version, owned) in versions {
-            let place = format!("at version {version}");
-            let Some(seen) = self.seen_in(version, &merged, "merged", &place)? else { continue };
+            let context = format!("at version {version}");
+            let Some(seen) = self.in_version(version, &merged, "merged", &context)? else { continue };
             merged = seen;
-            let Some(seen) = self.seen_in(version, &pruned, "pruned", &place)? else { continue };
+            let Some(seen) = self.in_version(version, &pruned, "pruned", &context)? else { continue };
             let schema = self.schema_of(version)?;
             let named = |set: &Set| with_named_fields(schema, set);
-            let kept = named(&mentioned(schema, &seen)).union(&named(&owned));
-            let gone = named(&mentioned(schema, &merged)).difference(&kept);
+            let kept = named(&field_set(schema, &seen)).union(&named(&owned));
+            let gone = named(&field_set(schema, &merged)).difference(&kept);
             pruned = without(schema, merged.clone(), &gone);
         }
         Ok(pruned)
     }
 
-    /// The object in a version; none when that is not known.
-    fn seen_in(
+    /// Converts an object to `version`, or returns `None` if that version is unknown. `which` and `context` are for
+    /// the error message.
+    fn in_version(
         &self,
         version: &str,
         object: &Value,
         which: &str,
-        place: &str,
+        context: &str,
     ) -> Result<Option<Value>, String> {
-        let failed = |error: String| format!("failed to convert {which} object {place}: {error}");
+        let failed = |error: String| format!("failed to convert {which} object {context}: {error}");
         match self.write.versions.schema(version) {
-            Ok(_) => self.write.seen_in(version, object).map(|seen| Some(seen.into_owned())).map_err(failed),
+            Ok(_) => {
+                self.write.in_version(version, object).map(|seen| Some(seen.into_owned())).map_err(failed)
+            }
             Err(VersionError::Missing) => Ok(None),
             Err(VersionError::Failed(text)) => Err(failed(text)),
         }
@@ -278,7 +304,7 @@ impl Apply<'_> {
     }
 }
 
-/// A decoded object as Go marshals it, without managed fields.
+/// Converts a decoded object to the JSON form that Go would marshal, without its managed fields.
 fn tree(schema: Schema<'_>, object: &Value) -> Value {
     let mut object = to_json_form_without(object, &PATH);
     if let (Schema::Message(message), Value::Object(members)) = (schema, &mut object) {

@@ -1,14 +1,14 @@
-//! What a write added, changed and removed, field by field.
+//! Finds the fields that a write added, changed and removed.
 //!
-//! Objects are seen as Go's structs marshal them: a struct that is no pointer
-//! is there even when it is empty, a zero value with `omitempty` is not.
+//! Decoded objects are compared as Go marshals them: a struct is present even when empty, unless it is a pointer,
+//! and a zero value with `omitempty` is absent.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::fields::element::PathElement;
 use crate::fields::set::Set;
-use crate::fields::shape::{Handled, Items, ListShape, MapShape, Node, Schema};
+use crate::fields::shape::{AtomKind, Items, ListShape, MapShape, Node, Schema};
 use crate::fields::typed::TypeErrors;
 use crate::schema::{Message, Shape, Type};
 use crate::{Map, Value};
@@ -16,16 +16,16 @@ use crate::{Map, Value};
 /// The paths that differ between two objects.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Comparison {
-    /// Only in the old object.
+    /// The paths that only the old object has.
     pub removed: Set,
-    /// In both, with different values.
+    /// The paths that have different values in the two objects.
     pub modified: Set,
-    /// Only in the new object.
+    /// The paths that only the new object has.
     pub added: Set,
 }
 
 impl Comparison {
-    /// Without the paths of `excluded` and what is below them.
+    /// Removes the paths of `excluded`, and everything below them.
     pub(crate) fn without(mut self, excluded: Option<&Set>) -> Self {
         if let Some(excluded) = excluded.filter(|set| !set.is_empty()) {
             for set in [&mut self.removed, &mut self.modified, &mut self.added] {
@@ -41,18 +41,18 @@ pub fn compare(schema: Schema<'_>, old: &Value, new: &Value) -> Result<Compariso
     run(schema, old, new, matches!(schema, Schema::Message(_)))
 }
 
-/// Compares two trees in JSON form: nothing is there that is not written.
+/// Compares two untyped trees in JSON form. Unlike [`compare`], it assumes no zero values for absent fields.
 pub(crate) fn compare_trees(schema: Schema<'_>, old: &Value, new: &Value) -> Result<Comparison, TypeErrors> {
     run(schema, old, new, false)
 }
 
-fn run(schema: Schema<'_>, old: &Value, new: &Value, structs: bool) -> Result<Comparison, TypeErrors> {
-    let mut walker = Walker { path: Vec::new(), comparison: Comparison::default(), structs };
-    walker.compare(Node::root(schema), Some(old), Some(new))?;
-    Ok(walker.comparison)
+fn run(schema: Schema<'_>, old: &Value, new: &Value, as_go_structs: bool) -> Result<Comparison, TypeErrors> {
+    let mut comparer = Comparer { path: Vec::new(), comparison: Comparison::default(), as_go_structs };
+    comparer.compare(Node::root(schema), Some(old), Some(new))?;
+    Ok(comparer.comparison)
 }
 
-/// Whether two values are the same to structured merge: numbers by what they count.
+/// Whether two values are equal for structured merge, which compares integers and floats by value.
 pub(crate) fn same(left: &Value, right: &Value) -> bool {
     match (left, right) {
         #[allow(clippy::cast_precision_loss, reason = "as structured-merge-diff compares them")]
@@ -73,14 +73,14 @@ pub(crate) fn same(left: &Value, right: &Value) -> bool {
     }
 }
 
-struct Walker {
+struct Comparer {
     path: Vec<PathElement>,
     comparison: Comparison,
-    /// Whether built-in parts are seen as Go's structs.
-    structs: bool,
+    /// Whether messages of built-in kinds are compared as Go's structs, with their implied zero values.
+    as_go_structs: bool,
 }
 
-impl Walker {
+impl Comparer {
     fn compare(
         &mut self,
         node: Node<'_>,
@@ -91,16 +91,18 @@ impl Walker {
             return Ok(());
         }
         let atom = node.atom();
-        let (left, right) = (atom.deduced(old), atom.deduced(new));
+        let left = atom.deduced(old);
+        let right = atom.deduced(new);
         let is_leaf = if new.is_none() {
-            self.walk(left.handled(), old, new)?
+            self.walk(left.kind(), old, new)?
         } else if old.is_none() || left.is_like(&right) {
-            self.walk(right.handled(), old, new)?
+            self.walk(right.kind(), old, new)?
         } else {
-            // Values of two kinds are walked as both, as upstream does.
-            self.walk(left.handled(), old, new)?;
-            self.walk(right.handled(), old, new)?
+            // As upstream, a value that changed its type, such as from a list to a map, is walked as both.
+            self.walk(left.kind(), old, new)?;
+            self.walk(right.kind(), old, new)?
         };
+
         if !is_leaf {
             match (old, new) {
                 (None, _) => self.comparison.added.insert(&self.path),
@@ -111,29 +113,33 @@ impl Walker {
         Ok(())
     }
 
-    /// Whether the value is a leaf.
+    /// Compares two values as the given kind, and records their differences. Returns whether they were compared as
+    /// a leaf, and not by their members or items.
     fn walk(
         &mut self,
-        handled: Handled<'_>,
+        kind: AtomKind<'_>,
         old: Option<&Value>,
         new: Option<&Value>,
     ) -> Result<bool, TypeErrors> {
-        match handled {
-            Handled::Scalar(_) => {}
-            Handled::Map(map) => {
-                let (old, new) = (old.and_then(Value::as_object), new.and_then(Value::as_object));
+        match kind {
+            AtomKind::Scalar(_) => {}
+            AtomKind::Map(map) => {
+                let old = old.and_then(Value::as_object);
+                let new = new.and_then(Value::as_object);
                 let is_empty = |side: Option<&Map>| side.is_none_or(Map::is_empty);
-                let always_there = || self.structs && map.message().is_some_and(shows);
-                if !map.atomic
-                    && (!is_empty(old) || !is_empty(new) || (always_there() && (old.or(new)).is_some()))
-                {
+                let has_implied_members = || {
+                    self.as_go_structs
+                        && map.message().is_some_and(has_always_shown_fields)
+                        && old.or(new).is_some()
+                };
+                if !map.atomic && (!is_empty(old) || !is_empty(new) || has_implied_members()) {
                     self.members(&map, old, new)?;
                     return Ok(false);
                 }
             }
-            Handled::List(list) => {
-                let (old, new) = (old.and_then(Value::as_array), new.and_then(Value::as_array));
-                let (old, new) = (old.unwrap_or_default(), new.unwrap_or_default());
+            AtomKind::List(list) => {
+                let old = old.and_then(Value::as_array).unwrap_or_default();
+                let new = new.and_then(Value::as_array).unwrap_or_default();
                 let is_leaf = matches!(list.items, Items::Atomic) || (old.is_empty() && new.is_empty());
                 if !is_leaf {
                     self.items(&list, old, new)?;
@@ -141,6 +147,7 @@ impl Walker {
                 }
             }
         }
+
         match (old, new) {
             (None, _) => self.comparison.added.insert(&self.path),
             (_, None) => self.comparison.removed.insert(&self.path),
@@ -160,7 +167,7 @@ impl Walker {
         for members in [old, new].into_iter().flatten() {
             names.extend(members.keys().map(String::as_str));
         }
-        let message = map.message().filter(|_| self.structs);
+        let message = map.message().filter(|_| self.as_go_structs);
         if let Some(message) = message {
             always_shown(message, &mut names);
         }
@@ -168,7 +175,8 @@ impl Walker {
         names.dedup();
 
         for name in names {
-            let (old, new) = (view(message, old, name), view(message, new, name));
+            let old = marshalled_member(message, old, name);
+            let new = marshalled_member(message, new, name);
             if is_same_text(old.as_deref(), new.as_deref()) {
                 continue;
             }
@@ -179,8 +187,10 @@ impl Walker {
         Ok(())
     }
 
+    /// Compares two associative lists. Their items are paired by key or value, and one key may have several items.
     fn items(&mut self, list: &ListShape<'_>, old: &[Value], new: &[Value]) -> Result<(), TypeErrors> {
-        let (old, new) = (self.elements(list, old)?, self.elements(list, new)?);
+        let old = self.elements(list, old)?;
+        let new = self.elements(list, new)?;
         let all: BTreeSet<&PathElement> = old.keys().chain(new.keys()).collect();
         let none: &[&Value] = &[];
         for element in all {
@@ -198,7 +208,8 @@ impl Walker {
                         self.comparison.modified.insert(&self.path);
                     }
                 }
-                // What was there more than once had no fields of its own.
+                // Duplicate items are owned as one leaf, so they are not compared with the single item that
+                // replaces them.
                 ([_, _, ..], _) => {
                     self.compare(list.item, None, new.first().copied())?;
                     self.comparison.removed.insert(&self.path);
@@ -213,7 +224,7 @@ impl Walker {
         Ok(())
     }
 
-    /// The items by what tells them apart.
+    /// Groups the items of a list by the path element that identifies them.
     fn elements<'v>(
         &self,
         list: &ListShape<'_>,
@@ -236,13 +247,13 @@ fn is_same_text(old: Option<&Value>, new: Option<&Value>) -> bool {
 }
 
 /// Whether even an empty struct marshals to something.
-fn shows(message: &'static Message) -> bool {
+fn has_always_shown_fields(message: &'static Message) -> bool {
     let mut names = Vec::new();
     always_shown(message, &mut names);
     !names.is_empty()
 }
 
-/// The fields that are always there.
+/// Appends the names of the fields that Go marshals even when they are zero.
 fn always_shown(message: &'static Message, names: &mut Vec<&str>) {
     for field in message.fields {
         match field.inlined() {
@@ -253,8 +264,8 @@ fn always_shown(message: &'static Message, names: &mut Vec<&str>) {
     }
 }
 
-/// A member, of a struct as Go marshals it.
-fn view<'a>(
+/// Returns the member `name` of `parent`. With a `message`, zero values are added or omitted as Go marshals them.
+fn marshalled_member<'a>(
     message: Option<&'static Message>,
     parent: Option<&'a Map>,
     name: &str,

@@ -1,4 +1,4 @@
-//! What stands in the way of an apply, in upstream's words.
+//! The conflicts that make an apply fail, with upstream's messages.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -7,7 +7,7 @@ use crate::fields::element::{PathElement, path_text};
 use crate::fields::managers::Identity;
 use crate::fields::set::Set;
 
-/// A field that somebody else owns and that would change.
+/// A field that an apply would change, but that another manager owns.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Conflict {
     pub(crate) owner: Identity,
@@ -15,23 +15,23 @@ pub struct Conflict {
 }
 
 impl Conflict {
-    /// `conflict with "kubectl" using v1`.
+    /// Returns the message that names the owner, such as `conflict with "kubectl" using v1`.
     pub fn message(&self) -> String {
         format!("conflict with {}", self.owner.shown())
     }
 
-    /// The field's path.
+    /// Returns the field's path, such as `.spec.replicas`.
     pub fn field(&self) -> String {
         path_text(&self.path)
     }
 }
 
-/// All of them, by owner and path.
+/// All conflicts of one apply, ordered by owner and path.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Conflicts(pub Vec<Conflict>);
 
 impl Conflicts {
-    /// The fields.
+    /// Returns the paths of the conflicting fields.
     pub(crate) fn paths(&self) -> Set {
         let mut paths: Vec<_> = self.0.iter().map(|conflict| &conflict.path).collect();
         paths.sort();
@@ -42,7 +42,7 @@ impl Conflicts {
         set
     }
 
-    /// Those whose fields are not in `allowed`.
+    /// Returns the conflicts whose fields are not in `allowed`.
     pub(crate) fn except(self, allowed: &Set) -> Self {
         Self(self.0.into_iter().filter(|conflict| !allowed.contains(&conflict.path)).collect())
     }
@@ -58,6 +58,7 @@ impl fmt::Display for Conflicts {
                 only.field()
             );
         }
+
         let mut by_owner: BTreeMap<String, (String, Vec<String>)> = BTreeMap::new();
         for conflict in &self.0 {
             let owner = by_owner.entry(conflict.owner.key()).or_default();

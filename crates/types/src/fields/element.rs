@@ -1,4 +1,4 @@
-//! One step of a field path, its text in `FieldsV1` and its text for people.
+//! One step of a field path, with its forms in `FieldsV1` and in messages.
 
 use std::cmp::Ordering;
 use std::fmt;
@@ -48,7 +48,8 @@ impl Ord for Scalar {
     }
 }
 
-/// Whole and other numbers compare with each other, and stand before text, booleans and the rest.
+/// Orders values like structured-merge-diff. Integers and floats compare by value, and sort before strings,
+/// booleans, lists, objects and null.
 fn order(left: &Value, right: &Value) -> Ordering {
     let rank = |value: &Value| match value {
         Value::Int(_) | Value::Float(_) => 0,
@@ -91,12 +92,12 @@ fn json_text(value: &Value) -> String {
 }
 
 impl PathElement {
-    /// The field of that name.
+    /// Creates the element for the field `name` of an object.
     pub fn field(name: &str) -> Self {
         Self::Field(name.into())
     }
 
-    /// As a key of a `fieldsV1`.
+    /// Encodes the element as a key of `fieldsV1`, such as `f:name`.
     pub fn serialize(&self) -> String {
         match self {
             Self::Field(name) => ["f:", name.as_str()].concat(),
@@ -114,7 +115,7 @@ impl PathElement {
         }
     }
 
-    /// From a key of a `fieldsV1`; `None` for a kind of element that is not known.
+    /// Parses a key of `fieldsV1`. Returns `None` if its prefix is of an unknown type of element.
     pub fn deserialize(key: &str) -> Result<Option<Self>, SetError> {
         if key.len() < 2 {
             return Err(SetError::new("key must be 2 characters long:"));
@@ -122,10 +123,11 @@ impl PathElement {
         let (Some(rest), b':') = (key.get(2..), key.as_bytes()[1]) else {
             return Err(SetError::new(format!("missing colon: {key}")));
         };
+
         let json = || {
             let decoded = json::decode_untyped(rest.as_bytes());
             let mut value = decoded.map_err(|error| SetError::new(error.to_string()))?.object;
-            // As the original, which has every number as floating point.
+            // Upstream reads every number as a float.
             read_numbers(&mut value);
             Ok(value)
         };
@@ -163,12 +165,12 @@ impl fmt::Display for PathElement {
     }
 }
 
-/// A whole path as upstream prints it.
+/// Formats a whole path as upstream prints it.
 pub(crate) fn path_text(path: &[PathElement]) -> String {
     path.iter().map(ToString::to_string).collect()
 }
 
-/// A value inside a path, for people.
+/// Formats a value inside a path element for a message.
 fn shown(value: &Value) -> String {
     match value {
         Value::Null => "null".to_owned(),

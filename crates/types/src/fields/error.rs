@@ -1,6 +1,6 @@
-//! What is wrong with field sets and those who own them.
+//! The error of decoding managed fields.
 
-/// A `FieldsV1` that cannot be read.
+/// The reason that an entry of `managedFields`, or its `fieldsV1`, cannot be decoded.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct SetError(String);

@@ -1,25 +1,25 @@
-//! kubectl's annotation of client-side apply: what it said last, which a first server-side apply by
-//! kubectl may take over, and which is kept in step from then on.
+//! The annotation in which kubectl's client-side apply records its last configuration. A server-side apply by
+//! kubectl may take over the fields recorded there, and keeps the annotation up to date.
 
 use crate::Value;
 use crate::codec::json;
 use crate::fields::compare::compare_trees;
 use crate::fields::set::Set;
 use crate::fields::shape::Schema;
-use crate::fields::typed::{Duplicates, mentioned, validate};
+use crate::fields::typed::{Duplicates, field_set, validate};
 use crate::meta::Meta as _;
 
-/// The annotation.
 const ANNOTATION: &str = "kubectl.kubernetes.io/last-applied-configuration";
-/// Most bytes of all annotations together; beyond, the annotation is left out.
+/// The size limit of all annotations together. If it would be exceeded, this annotation is dropped.
 const ANNOTATIONS_LIMIT: usize = 256 * 1024;
 
-/// What the annotation of an object says, if it has one.
+/// Returns an object's last-applied annotation, if it has one that is not empty.
 pub(crate) fn of(object: &Value) -> Option<&str> {
     object.annotation(ANNOTATION).filter(|text| !text.is_empty())
 }
 
-/// The fields that were applied by the client and have the same value still; none when that cannot be told.
+/// Returns the fields of the last client-side apply that still have the applied value. Returns `None` if the
+/// annotation is absent or unusable.
 pub(crate) fn unchanged(schema: Schema<'_>, api_version: &str, live: &Value) -> Option<Set> {
     let text = of(live)?;
     validate(schema, live, Duplicates::Refused).ok()?;
@@ -29,11 +29,11 @@ pub(crate) fn unchanged(schema: Schema<'_>, api_version: &str, live: &Value) -> 
     }
     validate(schema, &applied, Duplicates::Refused).ok()?;
     let comparison = compare_trees(schema, &applied, live).ok()?;
-    let set = mentioned(schema, &applied);
+    let set = field_set(schema, &applied);
     Some(set.difference(&comparison.modified).difference(&comparison.added).difference(&comparison.removed))
 }
 
-/// What the annotation is to say after an apply: the applied object without it.
+/// Returns the annotation's value after an apply: the applied configuration, without the annotation itself.
 pub(crate) fn text(applied: &Value) -> String {
     let mut applied = applied.clone();
     if let Some(Value::Object(mut annotations)) = applied.remove(&["metadata", "annotations"]) {

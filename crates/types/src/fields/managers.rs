@@ -1,4 +1,4 @@
-//! Who owns what: the entries of `metadata.managedFields`, decoded.
+//! The decoded entries of `metadata.managedFields`.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -10,24 +10,25 @@ use crate::meta::Meta as _;
 use crate::validation::field::go_quote;
 use crate::{Map, Value};
 
-/// Most entries of operation `Update`; older ones are merged into one.
+/// The maximum number of entries with the operation `Update`. Older ones are merged.
 pub const UPDATE_ENTRIES_LIMIT: usize = 10;
-/// Who owns what was merged.
+/// The manager of the entries that result from merging old ones.
 const ANCIENT: &str = "ancient-changes";
-/// Where the entries are.
+/// The path of the entries in an object.
 pub(crate) const PATH: [&str; 2] = ["metadata", "managedFields"];
 
-/// Who an entry belongs to.
+/// The fields that distinguish one entry of `managedFields` from another.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Identity {
     pub(crate) manager: String,
+    /// Whether the operation is `Apply`, and not `Update`.
     pub(crate) applied: bool,
     pub(crate) api_version: String,
     pub(crate) subresource: String,
 }
 
 impl Identity {
-    /// The text by which upstream tells managers apart, and orders those of one time.
+    /// Returns the string by which upstream identifies a manager.
     pub(crate) fn key(&self) -> String {
         let mut key = Vec::with_capacity(128);
         let mut add = |name: &str, value: &str| {
@@ -47,7 +48,7 @@ impl Identity {
         String::from_utf8(key).unwrap_or_default()
     }
 
-    /// As a conflict names it.
+    /// Formats the manager as the message about a conflict names it.
     pub(crate) fn shown(&self) -> String {
         let mut text = go_quote(&self.manager);
         if !self.subresource.is_empty() {
@@ -60,23 +61,23 @@ impl Identity {
     }
 }
 
-/// What one manager owns.
+/// One entry of `managedFields`: a manager and the fields that it owns.
 #[derive(Debug, Clone)]
-pub(crate) struct Owned {
+pub(crate) struct ManagerEntry {
     pub(crate) identity: Identity,
     pub(crate) set: Set,
-    /// The version in which the set is.
+    /// The API version to which the paths in `set` refer.
     pub(crate) api_version: String,
     pub(crate) time: Option<String>,
 }
 
 /// The managers of one object, by [`Identity::key`].
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Managers(pub(crate) BTreeMap<String, Owned>);
+pub(crate) struct Managers(pub(crate) BTreeMap<String, ManagerEntry>);
 
 impl Managers {
-    /// The entries that a write starts from: the request's own, or the stored ones. Those that cannot
-    /// be read count as none.
+    /// Returns the entries that a write starts from. They are the request's own if it has valid ones, and otherwise
+    /// the stored ones. Stored entries that cannot be decoded count as none.
     pub(crate) fn of_write(old: &Value, new: &Value, subresource: &str) -> Self {
         let stored = || Self::of(old).unwrap_or_default();
         if !subresource.is_empty() {
@@ -84,7 +85,7 @@ impl Managers {
         }
         let requested = new.at(&PATH).and_then(Value::as_array);
         match requested {
-            // An empty list, or one empty entry, means: forget who owns what.
+            // An empty list, or a single empty entry, requests that all ownership be reset.
             Some([]) => return Self::default(),
             Some([only]) if only.as_object().is_some_and(Map::is_empty) => return Self::default(),
             _ => {}
@@ -95,7 +96,7 @@ impl Managers {
         }
     }
 
-    /// The entries of an object.
+    /// Decodes the entries of an object.
     pub(crate) fn of(object: &Value) -> Result<Self, SetError> {
         Self::decode(object.at(&PATH).and_then(Value::as_array).unwrap_or_default())
     }
@@ -103,13 +104,14 @@ impl Managers {
     fn decode(entries: &[Value]) -> Result<Self, SetError> {
         let mut managers = BTreeMap::new();
         for (index, entry) in entries.iter().enumerate() {
-            let owned = Owned::decode(index, entry)?;
+            let owned = ManagerEntry::decode(index, entry)?;
             managers.insert(owned.identity.key(), owned);
         }
         Ok(Self(managers))
     }
 
-    /// Merges the oldest updaters of one version into one, until there are few enough.
+    /// Merges the oldest `Update` entries into one entry per API version, until at most [`UPDATE_ENTRIES_LIMIT`]
+    /// remain.
     pub(crate) fn cap(&mut self) {
         if self.0.len() <= UPDATE_ENTRIES_LIMIT {
             return;
@@ -123,7 +125,8 @@ impl Managers {
             .collect();
         let mut count = updaters.len();
         updaters.sort();
-        let mut first_of: BTreeMap<String, String> = BTreeMap::new();
+
+        let mut oldest_by_version: BTreeMap<String, String> = BTreeMap::new();
         for (time, key) in updaters {
             if count <= UPDATE_ENTRIES_LIMIT {
                 return;
@@ -136,15 +139,17 @@ impl Managers {
                 api_version: version.clone(),
                 subresource: String::new(),
             };
-            let Some(first) = first_of.get(&version) else {
-                first_of.insert(version, key);
+            let Some(first) = oldest_by_version.get(&version) else {
+                oldest_by_version.insert(version, key);
                 continue;
             };
+
+            // The version's oldest entry becomes the bucket, and each further one is merged into it.
             let bucket_key = bucket.key();
             if !self.0.contains_key(&bucket_key)
                 && let Some(first) = self.0.remove(first)
             {
-                self.0.insert(bucket_key.clone(), Owned { identity: bucket, ..first });
+                self.0.insert(bucket_key.clone(), ManagerEntry { identity: bucket, ..first });
             }
             if let Some(merged) = self.0.get_mut(&bucket_key) {
                 merged.set = owned.set.union(&merged.set);
@@ -162,13 +167,13 @@ impl Managers {
             object.remove(&PATH);
             return;
         }
-        let mut all: Vec<Owned> = self.0.into_values().collect();
+        let mut all: Vec<ManagerEntry> = self.0.into_values().collect();
         all.sort_by(|left, right| left.order().cmp(&right.order()));
-        object.set(&PATH, all.into_iter().map(Owned::encode).collect::<Vec<_>>());
+        object.set(&PATH, all.into_iter().map(ManagerEntry::encode).collect::<Vec<_>>());
     }
 }
 
-impl Owned {
+impl ManagerEntry {
     fn decode(index: usize, entry: &Value) -> Result<Self, SetError> {
         let applied = match entry.str_at(&["operation"]) {
             "Apply" => true,
@@ -189,6 +194,7 @@ impl Owned {
                 )));
             }
         }
+
         let set = match entry.get("fieldsV1").filter(|fields| !fields.is_null()) {
             Some(fields) => Set::from_value(fields)?,
             None => Set::default(),
@@ -233,7 +239,7 @@ impl Owned {
     }
 }
 
-/// What nobody owns: the identity of the object and what the server keeps about it.
+/// Returns the paths that no manager owns: the object's identity, and the metadata that the server maintains.
 pub(crate) fn never_owned() -> &'static Set {
     static NEVER_OWNED: LazyLock<Set> = LazyLock::new(|| {
         Set::of_fields(&[
@@ -254,10 +260,10 @@ pub(crate) fn never_owned() -> &'static Set {
     &NEVER_OWNED
 }
 
-/// Takes the entries of `old` when `new` differs from it in their times only,
-/// so that a write that changes nothing is none.
+/// Restores the managed fields of `old` in `new` if the objects differ only in the times of those entries. A write
+/// that changes nothing else is then a no-op.
 pub fn ignore_timestamps(new: &mut Value, old: &Value) {
-    if !are_same_but_for_times(entries_of(new), entries_of(old)) || !is_same_beside_entries(new, old) {
+    if !are_same_but_for_times(entries_of(new), entries_of(old)) || !is_same_except_entries(new, old) {
         return;
     }
     if let Some(entries) = old.at(&PATH) {
@@ -269,42 +275,43 @@ fn entries_of(object: &Value) -> &[Value] {
     object.at(&PATH).and_then(Value::as_array).unwrap_or_default()
 }
 
-/// Without times the order of two entries may differ.
+/// Whether two lists have the same entries apart from their times. Order is ignored, because it depends on the
+/// times.
 fn are_same_but_for_times(new: &[Value], old: &[Value]) -> bool {
     let mut left: Vec<&Value> = old.iter().collect();
     new.len() == old.len()
         && new.iter().all(|entry| {
             let same = |other: &&Value| match (entry, other) {
-                (Value::Object(entry), Value::Object(other)) => are_same_beside(entry, other, &["time"]),
+                (Value::Object(entry), Value::Object(other)) => are_same_except(entry, other, &["time"]),
                 _ => entry == *other,
             };
             left.iter().position(same).map(|index| left.swap_remove(index)).is_some()
         })
 }
 
-fn is_same_beside_entries(new: &Value, old: &Value) -> bool {
+fn is_same_except_entries(new: &Value, old: &Value) -> bool {
     let (Value::Object(new), Value::Object(old)) = (new, old) else { return new == old };
     let same_metadata = match (new.get("metadata"), old.get("metadata")) {
         (Some(Value::Object(new)), Some(Value::Object(old))) => {
-            are_same_beside(new, old, &["managedFields", "resourceVersion"])
+            are_same_except(new, old, &["managedFields", "resourceVersion"])
         }
         (new, old) => new == old,
     };
-    same_metadata && are_same_beside(new, old, &["metadata"])
+    same_metadata && are_same_except(new, old, &["metadata"])
 }
 
-/// Whether two objects have the same members, whatever the ones of these names are.
-fn are_same_beside(left: &Map, right: &Map, names: &[&str]) -> bool {
+/// Whether two objects are equal apart from the members `names`.
+fn are_same_except(left: &Map, right: &Map, names: &[&str]) -> bool {
     let other = |(name, _): &(&String, &Value)| !names.contains(&name.as_str());
     left.iter().filter(other).eq(right.iter().filter(other))
 }
 
-/// Whether the entries of an object can be read, in upstream's words.
+/// Checks that an object's managed fields can be decoded. The error has upstream's message.
 pub fn check(object: &Value) -> Result<(), SetError> {
     Managers::of(object).map(drop)
 }
 
-/// The version of an object, as a manager's entry names it.
+/// Returns an object's `apiVersion`, as a manager's entry records it.
 pub(crate) fn version_of(object: &Value) -> &str {
     object.api_version()
 }

@@ -1,9 +1,9 @@
-//! The object that comes of applying another to it. Nothing is removed by that.
+//! Merges an applied configuration into an object. Merging never removes a field.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::fields::element::PathElement;
-use crate::fields::shape::{Handled, Items, ListShape, MapShape, Node, Schema};
+use crate::fields::shape::{AtomKind, Items, ListShape, MapShape, Node, Schema};
 use crate::fields::typed::TypeErrors;
 use crate::{Map, Value};
 
@@ -13,23 +13,24 @@ pub(crate) fn merge(schema: Schema<'_>, live: Value, applied: &Value) -> Result<
     merger.merge(Node::root(schema), live, applied)
 }
 
-/// Whether merging `applied` into `live` leaves it as it is. Lists with items of their own count as changed.
-pub(crate) fn holds(schema: Schema<'_>, live: &Value, applied: &Value) -> bool {
-    holds_at(Node::root(schema), live, applied)
+/// Whether merging `applied` into `live` is sure to change nothing. A configuration with an associative list always
+/// counts as a change.
+pub(crate) fn is_already_merged(schema: Schema<'_>, live: &Value, applied: &Value) -> bool {
+    is_already_merged_at(Node::root(schema), live, applied)
 }
 
-fn holds_at(node: Node<'_>, live: &Value, applied: &Value) -> bool {
-    match (node.atom().deduced(Some(applied)).handled(), live, applied) {
-        (Handled::Map(map), Value::Object(live), Value::Object(changes))
+fn is_already_merged_at(node: Node<'_>, live: &Value, applied: &Value) -> bool {
+    match (node.atom().deduced(Some(applied)).kind(), live, applied) {
+        (AtomKind::Map(map), Value::Object(live), Value::Object(changes))
             if !map.atomic && !live.is_empty() =>
         {
             changes.iter().all(|(name, change)| {
-                live.get(name).is_some_and(|value| holds_at(map.member(name), value, change))
+                live.get(name).is_some_and(|value| is_already_merged_at(map.member(name), value, change))
             })
         }
-        (Handled::Scalar(_), ..) => live == applied,
-        (Handled::Map(map), ..) if map.atomic => live == applied,
-        (Handled::List(list), ..) if matches!(list.items, Items::Atomic) => live == applied,
+        (AtomKind::Scalar(_), ..) => live == applied,
+        (AtomKind::Map(map), ..) if map.atomic => live == applied,
+        (AtomKind::List(list), ..) if matches!(list.items, Items::Atomic) => live == applied,
         _ => false,
     }
 }
@@ -40,11 +41,11 @@ struct Merger {
 
 impl Merger {
     fn merge(&mut self, node: Node<'_>, live: Value, applied: &Value) -> Result<Value, TypeErrors> {
-        // Values of two kinds do not merge: the applied one stands.
-        match node.atom().deduced(Some(applied)).handled() {
-            Handled::Scalar(_) => Ok(applied.clone()),
-            Handled::Map(map) => self.members(&map, live, applied),
-            Handled::List(list) => self.items(&list, live, applied),
+        // Values of different types do not merge: the applied one wins.
+        match node.atom().deduced(Some(applied)).kind() {
+            AtomKind::Scalar(_) => Ok(applied.clone()),
+            AtomKind::Map(map) => self.members(&map, live, applied),
+            AtomKind::List(list) => self.items(&list, live, applied),
         }
     }
 
@@ -55,9 +56,10 @@ impl Merger {
         };
         let changes = applied.as_object().filter(|members| !members.is_empty());
         if map.atomic || (live.is_empty() && changes.is_none()) {
-            // A leaf, which keeps empty and null apart.
+            // The value is a leaf. Copying it keeps an empty map distinct from null.
             return Ok(applied.clone());
         }
+
         let mut merged = live;
         for (name, change) in changes.into_iter().flatten() {
             let value = match merged.remove(name) {
@@ -83,6 +85,7 @@ impl Merger {
         if matches!(list.items, Items::Atomic) || (live.is_empty() && changes.is_empty()) {
             return Ok(applied.clone());
         }
+
         let right = self.identify(list, changes.iter())?;
         let left = self.identify(list, live.iter())?;
         let by_key: BTreeMap<&PathElement, &Value> = right.iter().zip(changes).collect();
@@ -107,19 +110,22 @@ impl Merger {
     }
 }
 
-/// Puts the items of two lists in order: as in the applied one, and those that only the live one
-/// has where they stood between their neighbours.
+/// Merges two associative lists. Applied items keep the order of the applied list, and an item that only the live
+/// list has stays between its neighbours.
 struct Interleaving<'m, 'a> {
     merger: &'m mut Merger,
     list: &'m ListShape<'a>,
+    /// The keys of the live items, in order.
     left: &'m [PathElement],
+    /// The keys of the applied items, in order.
     right: &'m [PathElement],
+    /// The applied items.
     by_key: BTreeMap<&'m PathElement, &'m Value>,
 }
 
 impl Interleaving<'_, '_> {
     fn run(mut self, live: Vec<Value>) -> Result<Value, TypeErrors> {
-        // An item that is there more than once is not merged with the applied one.
+        // A live item whose key is not unique is replaced by the applied one, and not merged with it.
         let mut count: BTreeMap<&PathElement, usize> = BTreeMap::new();
         for element in self.left {
             *count.entry(element).or_default() += 1;
@@ -127,46 +133,56 @@ impl Interleaving<'_, '_> {
         let mut items: Vec<Option<Value>> = live.into_iter().map(Some).collect();
         let position: BTreeMap<&PathElement, usize> =
             self.left.iter().enumerate().map(|(index, element)| (element, index)).collect();
+
+        // The keys that both lists have, in the applied order.
         let mut shared = self.right.iter().filter(|element| position.contains_key(element));
         let mut next_shared = shared.next();
-        let mut done: std::collections::BTreeSet<&PathElement> = std::collections::BTreeSet::new();
+
+        let mut done: BTreeSet<&PathElement> = BTreeSet::new();
         let mut out = Vec::with_capacity(self.left.len().max(self.right.len()));
-        let (mut l, mut r) = (0, 0);
-        let partner = |items: &mut Vec<Option<Value>>, element: &PathElement| match count.get(element) {
+        let mut live_at = 0;
+        let mut applied_at = 0;
+        let take_live = |items: &mut Vec<Option<Value>>, element: &PathElement| match count.get(element) {
             Some(1) => position.get(element).and_then(|index| items[*index].take()),
             _ => None,
         };
-        while l < self.left.len() || r < self.right.len() {
-            if let (Some(left), Some(right)) = (self.left.get(l), self.right.get(r)) {
+
+        while live_at < self.left.len() || applied_at < self.right.len() {
+            // If both lists are at the same key, merge the two items.
+            if let (Some(left), Some(right)) = (self.left.get(live_at), self.right.get(applied_at)) {
                 if left == right {
                     done.insert(right);
-                    let live = partner(&mut items, right);
-                    out.push(self.one(right, live)?);
-                    l += 1;
-                    r += 1;
+                    let live = take_live(&mut items, right);
+                    out.push(self.merge_item(right, live)?);
+                    live_at += 1;
+                    applied_at += 1;
                     next_shared = shared.next();
                     continue;
                 }
                 if self.by_key.contains_key(left) && next_shared.is_some_and(|next| next != left) {
-                    // Shared, but not the one whose turn it is.
-                    l += 1;
+                    // The applied list has this item at another position, where it is merged.
+                    live_at += 1;
                     continue;
                 }
             }
-            if let Some(left) = self.left.get(l) {
+
+            // Keep an item that only the live list has, and skip one that is already merged.
+            if let Some(left) = self.left.get(live_at) {
                 if !self.by_key.contains_key(left) {
-                    out.extend(items[l].take());
-                    l += 1;
+                    out.extend(items[live_at].take());
+                    live_at += 1;
                     continue;
                 } else if done.contains(left) {
-                    l += 1;
+                    live_at += 1;
                 }
             }
-            if let Some(right) = self.right.get(r) {
+
+            // Otherwise the next applied item follows.
+            if let Some(right) = self.right.get(applied_at) {
                 done.insert(right);
-                let live = partner(&mut items, right);
-                out.push(self.one(right, live)?);
-                r += 1;
+                let live = take_live(&mut items, right);
+                out.push(self.merge_item(right, live)?);
+                applied_at += 1;
                 if next_shared == Some(right) {
                     next_shared = shared.next();
                 }
@@ -175,7 +191,7 @@ impl Interleaving<'_, '_> {
         Ok(Value::Array(out))
     }
 
-    fn one(&mut self, element: &PathElement, live: Option<Value>) -> Result<Value, TypeErrors> {
+    fn merge_item(&mut self, element: &PathElement, live: Option<Value>) -> Result<Value, TypeErrors> {
         let Some(applied) = self.by_key.get(element) else { return Ok(Value::Null) };
         let Some(live) = live else { return Ok((*applied).clone()) };
         self.merger.path.push(element.clone());

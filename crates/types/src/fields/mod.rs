@@ -1,9 +1,9 @@
-//! Who owns which field: `metadata.managedFields` and server-side apply, as upstream's field manager
-//! and structured merge have them.
+//! Field ownership: `metadata.managedFields` and server-side apply, as in upstream's field manager and
+//! structured-merge-diff.
 //!
-//! [`set`] and [`element`] are the paths that an entry holds, [`shape`] is what a schema says of a
-//! place, [`compare`] finds what a write changed, [`update`] moves ownership, [`apply`] merges what a
-//! manager wants. Everything is pure: the time and the schemas come in.
+//! [`set`] and [`element`] represent the paths in an entry, and [`shape`] describes how a schema merges each value.
+//! [`compare`] finds what a write changed, [`update`] transfers ownership, and [`apply`] merges a manager's
+//! configuration. Everything is pure: the caller supplies the time and the schemas.
 
 pub mod apply;
 pub mod compare;

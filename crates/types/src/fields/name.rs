@@ -1,35 +1,35 @@
-//! The name of a field in a path. Most are short, and take no memory of their own.
+//! The name of a field in a path. Most names are short, and are stored without an allocation.
 
 use std::cmp::Ordering;
 use std::fmt;
 
-/// Bytes of a name that is kept in place.
+/// The longest name that is stored inline, in bytes.
 const SHORT: usize = 22;
 
-/// A name, compared as text is.
+/// A field name, which compares like a string and is stored inline if it is short.
 #[derive(Clone)]
-pub struct Name(Kept);
+pub struct Name(Repr);
 
 #[derive(Clone)]
-enum Kept {
+enum Repr {
     Short { length: u8, bytes: [u8; SHORT] },
     Long(Box<str>),
 }
 
 impl Name {
-    /// The text.
+    /// Returns the name as a string.
     pub fn as_str(&self) -> &str {
         match &self.0 {
-            // It was made of text.
-            Kept::Short { .. } => std::str::from_utf8(self.as_bytes()).unwrap_or_default(),
-            Kept::Long(text) => text,
+            // The bytes were copied from a string, so they are valid UTF-8.
+            Repr::Short { .. } => std::str::from_utf8(self.as_bytes()).unwrap_or_default(),
+            Repr::Long(text) => text,
         }
     }
 
     fn as_bytes(&self) -> &[u8] {
         match &self.0 {
-            Kept::Short { length, bytes } => &bytes[..usize::from(*length)],
-            Kept::Long(text) => text.as_bytes(),
+            Repr::Short { length, bytes } => &bytes[..usize::from(*length)],
+            Repr::Long(text) => text.as_bytes(),
         }
     }
 }
@@ -40,9 +40,9 @@ impl From<&str> for Name {
             Ok(length) if text.len() <= SHORT => {
                 let mut bytes = [0; SHORT];
                 bytes[..text.len()].copy_from_slice(text.as_bytes());
-                Kept::Short { length, bytes }
+                Repr::Short { length, bytes }
             }
-            _ => Kept::Long(text.into()),
+            _ => Repr::Long(text.into()),
         })
     }
 }

@@ -1,11 +1,11 @@
-//! Numbers as upstream's field management reads them: every one as floating point.
+//! Numbers as upstream's field management reads them: always as floats.
 
 use crate::Value;
 
-/// Makes the numbers of an applied configuration those that upstream reads: floating point ones, which
-/// are whole again where they can be.
+/// Rounds every number in an applied configuration to a 64-bit float, as upstream's parser does. A result that is
+/// whole and fits is stored as an integer.
 pub fn read_numbers(value: &mut Value) {
-    // Up to here, floating point numbers tell all whole ones apart.
+    // Every integer up to this magnitude is exactly representable as a float.
     const EXACT: u64 = 1 << 53;
     match value {
         Value::Int(number) if number.unsigned_abs() > EXACT => {
@@ -20,9 +20,9 @@ pub fn read_numbers(value: &mut Value) {
     }
 }
 
-/// A floating point number, whole when it is whole.
+/// Converts a float to a value, which is an integer if the float is whole and fits.
 fn number_of(number: f64) -> Value {
-    // 2^63: the first that is no i64.
+    // 2^63 is the first float that does not fit an i64.
     const BEYOND: f64 = 9_223_372_036_854_775_808.0;
     if number.fract() == 0.0 && (-BEYOND..BEYOND).contains(&number) {
         #[allow(clippy::cast_possible_truncation, reason = "whole, and in the range of an i64")]

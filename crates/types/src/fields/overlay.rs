@@ -1,23 +1,23 @@
-//! An apply configuration that nobody owns: what a MutatingAdmissionPolicy merges into an object.
+//! Merges an apply configuration into an object without tracking ownership, as a MutatingAdmissionPolicy does.
 
 use super::merge::merge;
-use super::shape::{Handled, Items, Node, Schema};
+use super::shape::{AtomKind, Items, Node, Schema};
 use super::typed::{Duplicates, TypeErrors, validate};
 use crate::Value;
 
-/// Why a configuration was not merged, in upstream's words.
+/// The reason that a configuration was not merged, with upstream's message.
 #[derive(Debug, thiserror::Error)]
 pub enum OverlayError {
     /// The configuration does not fit the schema.
     #[error("failed to convert patch object to typed object: {0}")]
     Configuration(TypeErrors),
-    /// It has values at these paths, which would replace as a whole what the client wrote there.
+    /// The configuration sets atomic values at these paths, which would replace what the client wrote there.
     #[error("invalid ApplyConfiguration: may not mutate atomic arrays, maps or structs: {}", .0.join(", "))]
     Atomic(Vec<String>),
     /// The object does not fit the schema.
     #[error("failed to convert original object to typed object: {0}")]
     Object(TypeErrors),
-    /// Their lists do not merge.
+    /// A list of the configuration cannot be merged with that of the object.
     #[error("failed to merge patch: {0}")]
     Merge(TypeErrors),
 }
@@ -34,19 +34,24 @@ pub fn overlay(schema: Schema<'_>, object: Value, configuration: &Value) -> Resu
     merge(schema, object, configuration).map_err(OverlayError::Merge)
 }
 
-/// As upstream, only declared fields are entered.
+/// Appends the paths of the atomic lists and maps in `value` to `found`. As upstream, only declared fields are
+/// searched.
 fn find_atomic(node: Node<'_>, value: &Value, path: &str, found: &mut Vec<String>) {
-    match (node.atom().deduced(Some(value)).handled(), value) {
-        (Handled::Map(map), Value::Object(members)) => {
-            found.extend(map.atomic.then(|| path.to_owned()));
+    match (node.atom().deduced(Some(value)).kind(), value) {
+        (AtomKind::Map(map), Value::Object(members)) => {
+            if map.atomic {
+                found.push(path.to_owned());
+            }
             for (name, member) in members {
                 if let Some(field) = map.field(name) {
                     find_atomic(field, member, &format!("{path}.{name}"), found);
                 }
             }
         }
-        (Handled::List(list), Value::Array(items)) => {
-            found.extend(matches!(list.items, Items::Atomic).then(|| path.to_owned()));
+        (AtomKind::List(list), Value::Array(items)) => {
+            if matches!(list.items, Items::Atomic) {
+                found.push(path.to_owned());
+            }
             for (index, item) in items.iter().enumerate() {
                 find_atomic(list.item, item, &format!("{path}[{index}]"), found);
             }

@@ -1,38 +1,39 @@
-//! What an owner has when the schema has since become coarser: the whole instead of its parts.
+//! Adapts a manager's fields to a changed schema. If a list or map has become atomic, the owner of some of its
+//! parts now owns the whole.
 
 use crate::fields::element::PathElement;
 use crate::fields::set::Set;
-use crate::fields::shape::{Handled, Items, Node, Schema};
+use crate::fields::shape::{AtomKind, Items, Node, Schema};
 
-/// The set by today's schema.
+/// Replaces the paths in `set` that are inside a now atomic list or map with the path of that list or map.
 pub(crate) fn reconcile(schema: Schema<'_>, set: Set) -> Set {
-    let mut walker = Walker { path: Vec::new(), whole: Set::default() };
-    walker.walk(Node::root(schema), Some(&set), false);
-    if walker.whole.is_empty() {
+    let mut finder = AtomicFinder { path: Vec::new(), whole: Set::default() };
+    finder.walk(Node::root(schema), Some(&set), false);
+    if finder.whole.is_empty() {
         return set;
     }
-    set.recursive_difference(&walker.whole).union(&walker.whole)
+    set.recursive_difference(&finder.whole).union(&finder.whole)
 }
 
-struct Walker {
+struct AtomicFinder {
     path: Vec<PathElement>,
     /// Paths that are owned as a whole now.
     whole: Set,
 }
 
-impl Walker {
+impl AtomicFinder {
     fn walk(&mut self, node: Node<'_>, set: Option<&Set>, owns_whole: bool) {
-        match node.atom().handled() {
-            Handled::Scalar(_) => {}
-            Handled::List(list) => {
+        match node.atom().kind() {
+            AtomKind::Scalar(_) => {}
+            AtomKind::List(list) => {
                 if !owns_whole && matches!(list.items, Items::Atomic) {
                     self.whole.insert(&self.path);
                     return;
                 }
                 self.below(set, &mut |_| Some(list.item));
             }
-            Handled::Map(map) if map.is_untyped() => {}
-            Handled::Map(map) => {
+            AtomKind::Map(map) if map.is_untyped() => {}
+            AtomKind::Map(map) => {
                 if !owns_whole && map.atomic {
                     if set.is_some_and(|set| !set.is_empty()) {
                         self.whole.insert(&self.path);

@@ -1,12 +1,12 @@
-//! Taking paths out of an object.
+//! Removes a set of paths from an object.
 
 use crate::Value;
 use crate::fields::element::PathElement;
 use crate::fields::set::Set;
-use crate::fields::shape::{Handled, Items, Node, Schema};
+use crate::fields::shape::{AtomKind, Items, Node, Schema};
 
-/// `object`, a valid tree in JSON form, without the items and fields of `paths`. A list or map
-/// that becomes empty becomes null.
+/// Removes the items and fields at `paths` from `object`, a valid tree in JSON form. A list or map that becomes
+/// empty becomes null.
 pub(crate) fn without(schema: Schema<'_>, object: Value, paths: &Set) -> Value {
     if paths.is_empty() {
         return object;
@@ -15,9 +15,9 @@ pub(crate) fn without(schema: Schema<'_>, object: Value, paths: &Set) -> Value {
 }
 
 fn remove(node: Node<'_>, value: Value, paths: &Set) -> Value {
-    match (node.atom().deduced(Some(&value)).handled(), value) {
-        (Handled::Scalar(_), value) => value,
-        (Handled::List(list), Value::Array(items)) if !matches!(list.items, Items::Atomic) => {
+    match (node.atom().deduced(Some(&value)).kind(), value) {
+        (AtomKind::Scalar(_), value) => value,
+        (AtomKind::List(list), Value::Array(items)) if !matches!(list.items, Items::Atomic) => {
             let mut kept = Vec::with_capacity(items.len());
             for item in items {
                 let Ok(element) = list.identity(&item) else {
@@ -34,7 +34,7 @@ fn remove(node: Node<'_>, value: Value, paths: &Set) -> Value {
             }
             if kept.is_empty() { Value::Null } else { Value::Array(kept) }
         }
-        (Handled::Map(map), Value::Object(members)) if !map.atomic => {
+        (AtomKind::Map(map), Value::Object(members)) if !map.atomic => {
             let mut kept = crate::Map::new();
             for (name, member) in members {
                 let element = PathElement::field(&name);
@@ -49,19 +49,20 @@ fn remove(node: Node<'_>, value: Value, paths: &Set) -> Value {
             }
             if kept.is_empty() { Value::Null } else { Value::Object(kept) }
         }
-        // What is owned as a whole goes as a whole.
-        (Handled::List(_) | Handled::Map(_), _) => Value::Null,
+        // An atomic list or map is removed as a whole.
+        (AtomKind::List(_) | AtomKind::Map(_), _) => Value::Null,
     }
 }
 
-/// The set with every declared field on the way to its paths: what is below goes with it.
+/// Returns the set together with every declared field that is an ancestor of one of its paths.
 pub(crate) fn with_named_fields(schema: Schema<'_>, set: &Set) -> Set {
     named(Some(Node::root(schema)), set)
 }
 
 fn named(node: Option<Node<'_>>, set: &Set) -> Set {
     let atom = node.map(Node::atom);
-    let (map, list) = (atom.and_then(|atom| atom.map), atom.and_then(|atom| atom.list));
+    let map = atom.and_then(|atom| atom.map);
+    let list = atom.and_then(|atom| atom.list);
     let mut members = set.members().to_vec();
     let mut children = Vec::with_capacity(set.children().len());
     for (element, below) in set.children() {

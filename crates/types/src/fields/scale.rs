@@ -1,50 +1,54 @@
-//! Managed fields of a `scale` subresource, made of those of its object and brought back into them.
+//! Converts managed fields between an object and its `scale` subresource.
 //!
-//! A Scale knows one field of the object: the wanted number. Upstream compares managers by text, and an
-//! updater's text has the version in it; so an entry that was written as a Scale has no time.
+//! A Scale exposes one field of its object: the desired number of replicas. Upstream matches managers by a key
+//! that, for an update, includes the API version. An entry that was written through a Scale therefore has no time.
 
 use std::collections::BTreeMap;
 
 use crate::Value;
 use crate::fields::element::PathElement;
 use crate::fields::error::SetError;
-use crate::fields::managers::{Managers, Owned};
+use crate::fields::managers::{ManagerEntry, Managers};
 use crate::fields::set::Set;
 
-/// The version of a Scale.
+/// The `apiVersion` of a Scale.
 const SCALE: &str = "autoscaling/v1";
 
-/// Where the wanted number is, in each version of an object; `None` where the version has no scale.
+/// The path of the desired replica count in each API version of a kind; `None` for a version without a scale.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ReplicasPaths(BTreeMap<String, Option<Vec<PathElement>>>);
 
 impl ReplicasPaths {
-    /// Adds a version with the names of the fields on the way.
+    /// Adds an API version. `names` are the fields on the path to its replica count, if it has a scale.
     pub fn insert(&mut self, api_version: String, names: Option<&[String]>) {
         let path = names.map(|names| names.iter().map(|name| PathElement::field(name)).collect());
         self.0.insert(api_version, path);
     }
 
-    /// Gives a Scale the entries of the object that own the wanted number.
+    /// Sets the managed fields of `scale` to the entries of `object` that own the replica count.
     pub fn to_scale(&self, object: &Value, scale: &mut Value) -> Result<(), SetError> {
         let mut owners = Managers::default();
         for (key, owned) in Managers::of(object)?.0 {
             let Some(Some(path)) = self.0.get(&owned.api_version) else { continue };
             if owned.set.contains(path) {
-                owners.0.insert(key, Owned { set: in_scale(), api_version: SCALE.to_owned(), ..owned });
+                owners
+                    .0
+                    .insert(key, ManagerEntry { set: in_scale(), api_version: SCALE.to_owned(), ..owned });
             }
         }
         owners.write_to(scale);
         Ok(())
     }
 
-    /// Brings the entries of a Scale back into the object, which is in `api_version`.
+    /// Transfers ownership of the replica count from `scale` back to `object`, which is in `api_version`.
     pub fn to_object(&self, scale: &Value, object: &mut Value, api_version: &str) -> Result<(), SetError> {
         let stored = Managers::of(object)?;
         let mut owners = Managers::of(scale)?.0;
         let mut all = Managers::default();
+
+        // The object's managers keep the replica count only if they still own it in the Scale.
         for (key, owned) in &stored.0 {
-            // Who wrote in a version that is gone owns nothing.
+            // An entry of an unknown version is dropped.
             let Some(path) = self.0.get(&owned.api_version) else { continue };
             let Some(path) = path.as_ref().filter(|path| owned.set.contains(path)) else {
                 all.0.insert(key.clone(), owned.clone());
@@ -58,17 +62,19 @@ impl ReplicasPaths {
             lost.insert(path);
             let set = owned.set.difference(&lost);
             if !set.is_empty() {
-                all.0.insert(key.clone(), Owned { set, ..owned.clone() });
+                all.0.insert(key.clone(), ManagerEntry { set, ..owned.clone() });
             }
         }
-        let own = self.0.get(api_version).and_then(Option::as_ref);
+
+        // The Scale's remaining managers become owners of the replica count.
+        let replicas_path = self.0.get(api_version).and_then(Option::as_ref);
         let replicas = [PathElement::field("spec"), PathElement::field("replicas")];
         for (key, owned) in owners {
-            let (true, Some(path)) = (owned.set.contains(&replicas), own) else { continue };
+            let Some(path) = replicas_path.filter(|_| owned.set.contains(&replicas)) else { continue };
             let mut set = Set::default();
             set.insert(path);
             let time = stored.0.get(&key).and_then(|stored| stored.time.clone());
-            all.0.insert(key, Owned { set, api_version: api_version.to_owned(), time, ..owned });
+            all.0.insert(key, ManagerEntry { set, api_version: api_version.to_owned(), time, ..owned });
         }
         all.write_to(object);
         Ok(())
@@ -84,14 +90,15 @@ mod tests {
     use super::*;
     use crate::codec::json;
 
-    /// Operation, manager, version, subresource, fields; a time where one is named.
+    /// An entry of `managedFields`: operation, manager, API version, subresource and `fieldsV1`. A manager written
+    /// as `name@time` also sets the time.
     type Entry = (&'static str, &'static str, &'static str, &'static str, &'static str);
 
     const REPLICAS: &str = r#"{"f:spec":{"f:replicas":{}}}"#;
     const BOTH: &str = r#"{"f:spec":{"f:replicas":{},"f:selector":{}}}"#;
     const SELECTOR: &str = r#"{"f:spec":{"f:selector":{}}}"#;
 
-    fn with(entries: &[Entry]) -> Value {
+    fn object_with(entries: &[Entry]) -> Value {
         let entries: Vec<Value> = entries
             .iter()
             .map(|(operation, manager, version, subresource, fields)| {
@@ -131,8 +138,8 @@ mod tests {
         let check = |object: &[Entry], expected: &[Entry]| {
             let mut scale = Value::object();
             let paths = paths(&[("apps/v1", Some("spec.replicas"))]);
-            paths.to_scale(&with(object), &mut scale).expect("readable");
-            assert!(scale == with(expected), "{object:?}");
+            paths.to_scale(&object_with(object), &mut scale).expect("readable");
+            assert!(scale == object_with(expected), "{object:?}");
         };
         check(
             &[
@@ -160,11 +167,11 @@ mod tests {
     #[test]
     fn the_owner_of_a_scale_owns_the_number() {
         let check = |title: &str, object: &[Entry], scale: &[Entry], expected: &[Entry]| {
-            let mut found = with(object);
+            let mut found = object_with(object);
             let paths = paths(&[("apps/v1", Some("spec.replicas"))]);
-            paths.to_object(&with(scale), &mut found, "apps/v1").expect("readable");
+            paths.to_object(&object_with(scale), &mut found, "apps/v1").expect("readable");
             found.object_at_mut(&["metadata"]);
-            let mut expected = with(expected);
+            let mut expected = object_with(expected);
             expected.object_at_mut(&["metadata"]);
             assert!(found == expected, "{title}");
         };
@@ -253,27 +260,30 @@ mod tests {
         let moved = r#"{"f:spec":{"f:the-replicas":{}}}"#;
         let known =
             paths(&[("apps/v1", Some("spec.the-replicas")), ("apps/v2", Some("spec.not-the-replicas"))]);
-        let mut found =
-            with(&[("Apply", "test", "apps/v1", "", first), ("Apply", "test-other", "apps/v2", "", second)]);
-        known.to_object(&with(&scale), &mut found, "apps/v1").expect("readable");
+        let mut found = object_with(&[
+            ("Apply", "test", "apps/v1", "", first),
+            ("Apply", "test-other", "apps/v2", "", second),
+        ]);
+        known.to_object(&object_with(&scale), &mut found, "apps/v1").expect("readable");
         assert!(
             found
-                == with(&[
+                == object_with(&[
                     ("Apply", "test", "apps/v1", "", SELECTOR),
                     ("Apply", "test-other", "apps/v2", "", SELECTOR),
                     ("Update", "scale", "apps/v1", "scale", moved),
                 ])
         );
+
         let other = r#"{"f:spec":{"f:test-other":{}}}"#;
         let known = paths(&[("mygroup/v1", Some("spec.the-replicas")), ("mygroup/v2", None)]);
-        let mut found = with(&[
+        let mut found = object_with(&[
             ("Apply", "test", "mygroup/v1", "", first),
             ("Apply", "test-other", "mygroup/v2", "", other),
         ]);
-        known.to_object(&with(&scale), &mut found, "mygroup/v1").expect("readable");
+        known.to_object(&object_with(&scale), &mut found, "mygroup/v1").expect("readable");
         assert!(
             found
-                == with(&[
+                == object_with(&[
                     ("Apply", "test", "mygroup/v1", "", SELECTOR),
                     ("Apply", "test-other", "mygroup/v2", "", other),
                     ("Update", "scale", "mygroup/v1", "scale", moved),

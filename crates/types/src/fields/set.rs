@@ -6,7 +6,8 @@ use crate::fields::element::PathElement;
 use crate::fields::error::SetError;
 use crate::{Map, Value};
 
-/// A set of paths: which elements are in it here, and what is in it below. Both in order, without doubles.
+/// A set of field paths, stored as a tree. `members` are the paths that end at this level, and `children` hold the
+/// longer ones by their first element. Both are sorted and have no duplicates.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Set {
     members: Vec<PathElement>,
@@ -14,7 +15,7 @@ pub struct Set {
 }
 
 impl Set {
-    /// Of paths of plain fields.
+    /// Creates a set from paths that consist only of field names.
     pub fn of_fields(paths: &[&[&str]]) -> Self {
         let mut set = Self::default();
         for path in paths {
@@ -24,24 +25,25 @@ impl Set {
         set
     }
 
-    /// Adds one path; many are cheap in their order only. The empty path (the whole object) is never a member.
+    /// Adds a path. Insertion is fastest in sorted order. The empty path, which is the whole object, is never a
+    /// member.
     pub fn insert(&mut self, path: &[PathElement]) {
         let Some((last, parents)) = path.split_last() else { return };
         let mut set = self;
         for parent in parents {
             set = set.below_mut(parent);
         }
-        if let Err(index) = place(&set.members, last, |member| member) {
+        if let Err(index) = search(&set.members, last, |member| member) {
             set.members.insert(index, last.clone());
         }
     }
 
-    /// Whether there is no path in it.
+    /// Whether the set has no paths.
     pub fn is_empty(&self) -> bool {
         self.members.is_empty() && self.children.iter().all(|(_, child)| child.is_empty())
     }
 
-    /// Whether the path is in it.
+    /// Whether the set has exactly this path.
     pub fn contains(&self, path: &[PathElement]) -> bool {
         match path {
             [] => false,
@@ -50,7 +52,7 @@ impl Set {
         }
     }
 
-    /// Whether every path of it is in the other.
+    /// Whether this set is a subset of `other`.
     pub fn is_within(&self, other: &Self) -> bool {
         self.members.iter().all(|element| other.has(element))
             && self.children.iter().all(|(element, child)| match other.below(element) {
@@ -59,7 +61,7 @@ impl Set {
             })
     }
 
-    /// The paths in either.
+    /// Returns the paths that are in either set.
     pub fn union(&self, other: &Self) -> Self {
         let members = merged(&self.members, &other.members, |member| member, |member, _| member.clone());
         let children = merged(
@@ -74,7 +76,7 @@ impl Set {
         Self { members, children }
     }
 
-    /// The paths in both.
+    /// Returns the paths that are in both sets.
     pub fn intersection(&self, other: &Self) -> Self {
         let members = self.members.iter().filter(|element| other.has(element)).cloned().collect();
         let children = self
@@ -88,26 +90,26 @@ impl Set {
         Self { members, children }
     }
 
-    /// The paths in this one only. What lies below a path of the other stays.
+    /// Returns the paths that are not in `other`. A path that is only below a path of `other` is kept.
     pub fn difference(&self, other: &Self) -> Self {
         let mut rest = self.clone();
         rest.remove_all(other);
         rest
     }
 
-    /// Takes the paths of the other out of this one. What lies below a path of the other stays.
+    /// Removes the paths of `other`. A path that is only below a path of `other` is kept.
     pub fn remove_all(&mut self, other: &Self) {
         self.take_out(other, false);
     }
 
-    /// The paths in this one only, and nothing that lies below a path of the other.
+    /// Returns the paths that are neither in `other` nor below one of its paths.
     pub fn recursive_difference(&self, other: &Self) -> Self {
         let mut rest = self.clone();
         rest.remove_recursively(other);
         rest
     }
 
-    /// Takes the paths of the other out of this one, with all that lies below them.
+    /// Removes the paths of `other`, and everything below them.
     pub(crate) fn remove_recursively(&mut self, other: &Self) {
         self.take_out(other, true);
     }
@@ -125,12 +127,12 @@ impl Set {
         });
     }
 
-    /// What is in the set below `element`, if anything is.
+    /// Returns the paths that start with `element`, without that element, or `None` if there are none.
     pub fn with_prefix(&self, element: &PathElement) -> Option<&Self> {
         self.below(element).filter(|below| !below.is_empty())
     }
 
-    /// The paths below which there is no other.
+    /// Returns the paths that have no other path of the set below them.
     pub fn leaves(&self) -> Self {
         let is_leaf = |element: &&PathElement| self.below(element).is_none();
         Self {
@@ -166,47 +168,48 @@ impl Set {
         }
     }
 
-    /// The elements that are in the set here.
+    /// Returns the paths that consist of a single element.
     pub(crate) fn members(&self) -> &[PathElement] {
         &self.members
     }
 
-    /// What is below, by element.
+    /// Returns the longer paths, grouped by their first element.
     pub(crate) fn children(&self) -> &[(PathElement, Self)] {
         &self.children
     }
 
-    /// Whether the element is in the set here.
+    /// Whether the set has the path that consists only of `element`.
     pub(crate) fn has(&self, element: &PathElement) -> bool {
-        place(&self.members, element, |member| member).is_ok()
+        search(&self.members, element, |member| member).is_ok()
     }
 
-    /// What is below `element`, even if that is nothing.
+    /// Returns the subset below `element`. Unlike with [`Set::with_prefix`], it may be empty.
     pub(crate) fn below(&self, element: &PathElement) -> Option<&Self> {
-        let index = place(&self.children, element, |(element, _)| element).ok()?;
+        let index = search(&self.children, element, |(element, _)| element).ok()?;
         Some(&self.children[index].1)
     }
 
     fn below_mut(&mut self, element: &PathElement) -> &mut Self {
-        let index = place(&self.children, element, |(element, _)| element).unwrap_or_else(|index| {
+        let index = search(&self.children, element, |(element, _)| element).unwrap_or_else(|index| {
             self.children.insert(index, (element.clone(), Self::default()));
             index
         });
         &mut self.children[index].1
     }
 
-    /// Of elements in any order, of which the last of several alike counts.
+    /// Creates a set from unsorted members and children. Of duplicate children, the last one counts.
     pub(crate) fn from_parts(mut members: Vec<PathElement>, mut children: Vec<(PathElement, Self)>) -> Self {
         members.sort();
         members.dedup();
-        // Stable: the last one stands before those that it replaces.
+        // The sort is stable, so reversing first makes the last duplicate the one that `dedup_by` keeps.
         children.reverse();
         children.sort_by(|(left, _), (right, _)| left.cmp(right));
         children.dedup_by(|(later, _), (earlier, _)| later == earlier);
         Self { members, children }
     }
 
-    /// Everything below the path of plain fields `path`, and whether each is a member: the keys of a map, say.
+    /// Returns the names of the fields directly below `path`, such as the keys of a map. A field that is a member
+    /// and also has children is listed twice.
     pub fn fields_below(&self, path: &[&str]) -> Vec<&str> {
         let mut set = self;
         for name in path {
@@ -225,7 +228,7 @@ impl Set {
             .collect()
     }
 
-    /// As the tree of a `fieldsV1`; the codec prints it in Go's order.
+    /// Encodes the set as a `fieldsV1` tree. The codec writes its keys in Go's order.
     pub fn to_value(&self) -> Value {
         Value::Object(self.contents(false))
     }
@@ -245,15 +248,17 @@ impl Set {
         contents
     }
 
-    /// From the tree of a `fieldsV1`. Elements of unknown kinds are left out, as upstream does.
+    /// Decodes a `fieldsV1` tree. As upstream, elements of unknown types are skipped.
     pub fn from_value(value: &Value) -> Result<Self, SetError> {
         let members = value.as_object().ok_or_else(|| SetError::new("fieldsV1 must be an object"))?;
         Ok(Self::read(members)?.0)
     }
 
-    /// The set, and whether the element above is itself a member.
+    /// Decodes one level of `fieldsV1`. Also returns whether it has the key `.`, which makes its parent element a
+    /// member.
     fn read(contents: &Map) -> Result<(Self, bool), SetError> {
-        let (mut all, mut children) = (Vec::with_capacity(contents.len()), Vec::new());
+        let mut all = Vec::with_capacity(contents.len());
+        let mut children = Vec::new();
         let mut is_member = false;
         for (key, below) in contents {
             if key == "." {
@@ -278,9 +283,9 @@ impl Set {
     }
 }
 
-/// Where `element` is among `items`, which are in order, or belongs. Walks come in that order too, so
-/// the end is looked at first.
-fn place<T>(items: &[T], element: &PathElement, of: impl Fn(&T) -> &PathElement) -> Result<usize, usize> {
+/// Searches the sorted `items` for `element`, like `binary_search`. The last item is tried first, because walks
+/// visit elements in ascending order.
+fn search<T>(items: &[T], element: &PathElement, of: impl Fn(&T) -> &PathElement) -> Result<usize, usize> {
     match items.last() {
         None => Err(0),
         Some(last) => match of(last).cmp(element) {
@@ -291,7 +296,8 @@ fn place<T>(items: &[T], element: &PathElement, of: impl Fn(&T) -> &PathElement)
     }
 }
 
-/// What is in either of two lists in order; `join` makes one of two that are alike.
+/// Merges two sorted lists. `join` builds each result from an item and, if both lists have its element, the one
+/// from `right`.
 fn merged<T>(
     left: &[T],
     right: &[T],
@@ -299,7 +305,8 @@ fn merged<T>(
     join: impl Fn(&T, Option<&T>) -> T,
 ) -> Vec<T> {
     let mut all = Vec::with_capacity(left.len() + right.len());
-    let (mut left, mut right) = (left.iter().peekable(), right.iter().peekable());
+    let mut left = left.iter().peekable();
+    let mut right = right.iter().peekable();
     loop {
         let order = match (left.peek(), right.peek()) {
             (Some(left), Some(right)) => of(left).cmp(of(right)),
@@ -336,6 +343,7 @@ mod tests {
         }
         assert!(set(r#"{"f:a":{".":{}}}"#).to_value() == object(r#"{"f:a":{}}"#));
         assert!(set(r#"{"x:a":{},"f:b":{}}"#).to_value() == object(r#"{"f:b":{}}"#));
+
         for bad in [
             "[]",
             r#"{"a":{}}"#,
@@ -360,6 +368,7 @@ mod tests {
         check(left.difference(&set(r#"{"f:a":{}}"#)), r#"{"f:a":{"f:x":{},"f:y":{}},"f:b":{}}"#);
         check(left.recursive_difference(&set(r#"{"f:a":{}}"#)), r#"{"f:b":{}}"#);
         assert!(left.difference(&left).is_empty());
+
         for (small, large, expected) in [
             ("{}", "{}", true),
             (r#"{"f:a":{"f:x":{}}}"#, r#"{"f:a":{".":{},"f:x":{},"f:y":{}}}"#, true),
@@ -369,6 +378,7 @@ mod tests {
         ] {
             assert_eq!(set(small).is_within(&set(large)), expected, "{small} {large}");
         }
+
         assert!(Set::default().is_empty());
         assert_eq!(left.fields_below(&["a"]), ["x", "y"]);
         check(left.leaves(), r#"{"f:a":{"f:x":{},"f:y":{}},"f:b":{}}"#);

@@ -1,25 +1,25 @@
-//! What a schema says of a value, in the terms of structured merge: each place may hold a
-//! scalar, a list or a map, and lists and maps are owned as a whole or by their parts.
+//! Describes a schema in the terms of structured merge. Each value may be a scalar, a list or a map, and a list or
+//! map is owned either as a whole (atomic) or by its parts (granular).
 //!
-//! Nothing is copied out of a schema: a [`Node`] names a place in the tables of the built-in
-//! kinds or in the OpenAPI schema of a custom resource, and is asked when a walk comes by.
+//! Nothing is copied out of a schema. A [`Node`] refers to a location in the tables of the built-in kinds or in a
+//! custom resource's OpenAPI schema, and is interpreted only when a walk reaches it.
 
 use crate::Value;
 use crate::fields::element::{PathElement, Scalar};
 use crate::schema::{Field, ListType, Message, Shape, Type};
 
-/// What is known of the type of an object.
+/// The schema by which an object's fields are merged and owned.
 #[derive(Debug, Clone, Copy)]
 pub enum Schema<'a> {
-    /// A built-in struct.
+    /// The message of a built-in kind.
     Message(&'static Message),
-    /// A whole custom resource by the schema of its version; its metadata is the built-in one.
+    /// The OpenAPI schema of one version of a custom resource. Its metadata has the built-in schema.
     CustomResource(&'a Value),
-    /// Nothing: objects are granular, lists are atomic.
+    /// No schema: objects are granular, and lists are atomic.
     Untyped,
 }
 
-/// A place in a schema.
+/// A location in a schema, which describes the values there.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Node<'a> {
     Scalar(ScalarType),
@@ -36,21 +36,21 @@ pub(crate) enum Node<'a> {
         kind: ListType,
         keys: &'static [&'static str],
     },
-    /// A part of a custom resource; `preserve` when something above keeps unknown fields.
+    /// A part of a custom resource. `preserve` is set if an ancestor preserves unknown fields.
     OpenApi {
         schema: &'a Value,
         preserve: bool,
     },
     CustomResource(&'a Value),
-    /// An object of which nothing is known.
+    /// An object without a schema.
     Untyped,
-    /// Whatever is there, objects by their parts.
+    /// Any value. An object is owned by its fields.
     Deduced,
-    /// Whatever is there, as a whole.
+    /// Any value, which is owned as a whole.
     Whole,
 }
 
-/// What a scalar may be.
+/// The type that a schema requires of a scalar.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ScalarType {
     Numeric,
@@ -59,7 +59,8 @@ pub(crate) enum ScalarType {
     Any,
 }
 
-/// What may be in a place. The first that there is counts for a value that fits none.
+/// The kinds of value that a schema allows at one location, as in structured-merge-diff. A value that fits none is
+/// treated as the first allowed kind.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Atom<'a> {
     pub(crate) map: Option<MapShape<'a>>,
@@ -67,40 +68,40 @@ pub(crate) struct Atom<'a> {
     pub(crate) list: Option<ListShape<'a>>,
 }
 
-/// One of them.
+/// The one kind of an [`Atom`] as which a value is treated.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Handled<'a> {
+pub(crate) enum AtomKind<'a> {
     Map(MapShape<'a>),
     Scalar(ScalarType),
     List(ListShape<'a>),
 }
 
-/// A struct or a map.
+/// The schema of a struct or a map.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct MapShape<'a> {
     node: Node<'a>,
     pub(crate) atomic: bool,
 }
 
-/// A list.
+/// The schema of a list.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct ListShape<'a> {
     pub(crate) item: Node<'a>,
     pub(crate) items: Items<'a>,
 }
 
-/// What tells the items of a list apart.
+/// How the items of a list are identified.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Items<'a> {
-    /// Nothing: the list is owned as a whole.
+    /// Items have no identity, and the list is owned as a whole.
     Atomic,
-    /// Their value.
+    /// Each item is identified by its value.
     Set,
-    /// The fields of these names.
+    /// Each item is identified by the values of these fields.
     Keys(Keys<'a>),
 }
 
-/// Names of key fields.
+/// The names of a list's key fields, from the built-in tables or from an OpenAPI schema.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Keys<'a> {
     Table(&'static [&'static str]),
@@ -116,6 +117,7 @@ impl<'a> Node<'a> {
         }
     }
 
+    /// Returns the kinds of value that this location allows.
     pub(crate) fn atom(self) -> Atom<'a> {
         let map = |atomic| Some(MapShape { node: self, atomic });
         let none = Atom { map: None, scalar: None, list: None };
@@ -159,7 +161,7 @@ impl<'a> Node<'a> {
         }
     }
 
-    /// Whether unknown fields are kept from here on down.
+    /// Whether unknown fields are preserved at this location and below it.
     fn preserves(self) -> bool {
         match self {
             Self::OpenApi { schema, preserve } => preserve || keeps_unknown(schema),
@@ -179,7 +181,7 @@ impl<'a> Node<'a> {
 }
 
 impl<'a> Atom<'a> {
-    /// Only what `value` is, if it may be that.
+    /// Narrows the atom to the kind of `value`, if that kind is allowed.
     pub(crate) fn deduced(self, value: Option<&Value>) -> Self {
         let none = Self { map: None, scalar: None, list: None };
         match value {
@@ -194,24 +196,24 @@ impl<'a> Atom<'a> {
         }
     }
 
-    /// Whether both allow the same, given that both come from one atom.
+    /// Whether two atoms allow the same kinds. Both must have been narrowed from the same atom.
     pub(crate) fn is_like(&self, other: &Self) -> bool {
         let kinds = |atom: &Self| (atom.map.is_some(), atom.scalar.is_some(), atom.list.is_some());
         kinds(self) == kinds(other)
     }
 
-    /// The one that counts.
-    pub(crate) fn handled(self) -> Handled<'a> {
+    /// Picks the kind as which a value is treated: a map if that is allowed, else a scalar, else a list.
+    pub(crate) fn kind(self) -> AtomKind<'a> {
         match (self.map, self.scalar, self.list) {
-            (Some(map), _, _) => Handled::Map(map),
-            (None, _, Some(list)) if self.scalar.is_none() => Handled::List(list),
-            (None, scalar, _) => Handled::Scalar(scalar.unwrap_or(ScalarType::Any)),
+            (Some(map), _, _) => AtomKind::Map(map),
+            (None, _, Some(list)) if self.scalar.is_none() => AtomKind::List(list),
+            (None, scalar, _) => AtomKind::Scalar(scalar.unwrap_or(ScalarType::Any)),
         }
     }
 }
 
 impl<'a> MapShape<'a> {
-    /// The type of a declared field.
+    /// Returns the schema of the field `name`, if it is declared.
     pub(crate) fn field(&self, name: &str) -> Option<Node<'a>> {
         match self.node {
             Node::Struct { message, .. } => message.field(name).map(of_field),
@@ -233,7 +235,7 @@ impl<'a> MapShape<'a> {
         Some(Node::OpenApi { schema, preserve: self.node.preserves() })
     }
 
-    /// The type of what is not declared, where that is allowed.
+    /// Returns the schema of undeclared fields, or `None` if they are not allowed.
     pub(crate) fn element(&self) -> Option<Node<'a>> {
         match self.node {
             Node::Map { element, .. } => Some(of_type(element)),
@@ -255,7 +257,7 @@ impl<'a> MapShape<'a> {
         }
     }
 
-    /// The type of a member, declared or not.
+    /// Returns the schema of the member `name`, whether or not it is declared.
     pub(crate) fn member(&self, name: &str) -> Node<'a> {
         self.field(name).or_else(|| self.element()).unwrap_or(Node::Deduced)
     }
@@ -274,18 +276,19 @@ impl<'a> MapShape<'a> {
         }
     }
 
-    /// Whether this is a map of whatever: a change between atomic and granular cannot be told there.
+    /// Whether this is a map of arbitrary values. For such a map, a change between atomic and granular cannot be
+    /// detected.
     pub(crate) fn is_untyped(&self) -> bool {
         let element = match self.element() {
             Some(Node::Deduced) => true,
-            // A named type, upstream.
+            // Upstream has named types for these, so they do not count as untyped.
             Some(Node::Scalar(_) | Node::Whole | Node::Struct { .. }) | None => false,
             Some(element) => matches!(element.atom().scalar, Some(ScalarType::Any)),
         };
         element && !self.has_fields()
     }
 
-    /// The struct behind it, if it is a built-in one.
+    /// Returns the message, if this is a built-in struct.
     pub(crate) fn message(&self) -> Option<&'static Message> {
         match self.node {
             Node::Struct { message, .. } => Some(message),
@@ -293,7 +296,7 @@ impl<'a> MapShape<'a> {
         }
     }
 
-    /// What a declared field is when it is absent.
+    /// Returns the default of the declared field `name`, if it has one.
     fn default_of(&self, name: &str) -> Option<Value> {
         match self.node {
             Node::Struct { message, .. } => table_default(message.field(name)?),
@@ -306,7 +309,7 @@ impl<'a> MapShape<'a> {
 }
 
 impl ListShape<'_> {
-    /// What tells `item` from the others. Only of lists that are not atomic.
+    /// Returns the path element that identifies `item` in this list. It fails for an atomic list.
     pub(crate) fn identity(&self, item: &Value) -> Result<PathElement, String> {
         match self.items {
             Items::Atomic => Err("invalid indexing of non-associative list".to_owned()),
@@ -324,12 +327,14 @@ impl ListShape<'_> {
         }
     }
 
+    /// Builds the key of `item` from its key fields. An absent key field takes its default, if it has one.
     fn key_of(&self, keys: Keys<'_>, item: &Value) -> Result<PathElement, String> {
         let members = match item {
             Value::Object(members) => members,
             Value::Null => return Err("associative list with keys may not have a null element".to_owned()),
             _ => return Err("associative list with keys may not have non-map elements".to_owned()),
         };
+
         let mut fields = Vec::with_capacity(keys.len());
         for index in 0..keys.len() {
             let key = keys.name(index);
@@ -346,6 +351,7 @@ impl ListShape<'_> {
                 fields.push((key.to_owned(), Scalar(default)));
             }
         }
+
         if fields.is_empty() && keys.len() > 0 {
             let names: Vec<String> = (0..keys.len()).map(|index| format!("{:?}", keys.name(index))).collect();
             return Err(format!(
@@ -389,7 +395,7 @@ fn open_api_items(schema: &Value) -> Items<'_> {
     }
 }
 
-/// The fields that every whole object has.
+/// Returns the schema of `apiVersion`, `kind` or `metadata`, which every resource has.
 fn of_every_object(name: &str) -> Option<Node<'static>> {
     match name {
         "apiVersion" | "kind" => Some(Node::Scalar(ScalarType::String)),
@@ -431,7 +437,8 @@ fn of_type(element: Type) -> Node<'static> {
     }
 }
 
-/// The default that the published schema gives a field: its marker's, or the zero value of one that is always there.
+/// Returns a field's default in the published schema: that of its marker, or the zero value if Go always marshals
+/// the field.
 fn table_default(field: &Field) -> Option<Value> {
     if !field.patch.default.is_empty() {
         let parsed = crate::codec::json::decode_untyped(field.patch.default.as_bytes());

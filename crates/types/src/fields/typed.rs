@@ -1,14 +1,15 @@
-//! Whether a value is of its type, and the set of paths that it mentions.
+//! Checks a value against its schema, and collects the paths that it sets.
 
 use std::collections::BTreeSet;
 use std::fmt;
 
 use crate::fields::element::{PathElement, path_text};
 use crate::fields::set::Set;
-use crate::fields::shape::{Handled, Items, ListShape, MapShape, Node, ScalarType, Schema};
+use crate::fields::shape::{AtomKind, Items, ListShape, MapShape, Node, ScalarType, Schema};
 use crate::{Map, Value};
 
-/// What is wrong with a value, path by path. No text holds a value of the object.
+/// The ways in which a value violates its schema, as paths and messages. The messages name types, and quote no
+/// value except a list item's key.
 #[derive(Debug, Clone, PartialEq, Eq, Default, thiserror::Error)]
 pub struct TypeErrors(Vec<(String, String)>);
 
@@ -22,7 +23,7 @@ impl TypeErrors {
     }
 }
 
-/// One after the other, as upstream prints them.
+/// Prints a single error alone, and several on separate lines, as upstream does.
 impl fmt::Display for TypeErrors {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let write = |formatter: &mut fmt::Formatter<'_>, (path, text): &(String, String)| {
@@ -43,13 +44,13 @@ impl fmt::Display for TypeErrors {
 /// Whether sets and keyed lists may hold an item twice.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Duplicates {
-    /// In what is stored: they may have come in before the list was keyed.
+    /// Duplicates are accepted. A stored object may have them from before its list was keyed.
     Allowed,
-    /// In what is applied.
+    /// Duplicates are an error, as in an applied configuration.
     Refused,
 }
 
-/// Whether `object`, a tree in JSON form, is what the schema says.
+/// Checks that `object`, a tree in JSON form, matches `schema`.
 pub fn validate(schema: Schema<'_>, object: &Value, duplicates: Duplicates) -> Result<(), TypeErrors> {
     let mut validator = Validator { duplicates, path: Vec::new(), errors: TypeErrors::default() };
     validator.validate(Node::root(schema), object);
@@ -64,14 +65,14 @@ struct Validator {
 
 impl Validator {
     fn validate(&mut self, node: Node<'_>, value: &Value) {
-        match (node.atom().deduced(Some(value)).handled(), value) {
-            (Handled::Scalar(_), Value::Null) => {}
-            (Handled::Scalar(scalar), value) => self.scalar(scalar, value),
-            (Handled::List(_) | Handled::Map(_), Value::Null) => {}
-            (Handled::List(list), Value::Array(items)) => self.items(&list, items),
-            (Handled::Map(map), Value::Object(members)) => self.members(&map, members),
-            (Handled::List(_), other) => self.wrong("list", other),
-            (Handled::Map(_), other) => self.wrong("map", other),
+        match (node.atom().deduced(Some(value)).kind(), value) {
+            (AtomKind::Scalar(_), Value::Null) => {}
+            (AtomKind::Scalar(scalar), value) => self.scalar(scalar, value),
+            (AtomKind::List(_) | AtomKind::Map(_), Value::Null) => {}
+            (AtomKind::List(list), Value::Array(items)) => self.items(&list, items),
+            (AtomKind::Map(map), Value::Object(members)) => self.members(&map, members),
+            (AtomKind::List(_), other) => self.wrong("list", other),
+            (AtomKind::Map(_), other) => self.wrong("map", other),
         }
     }
 
@@ -102,7 +103,7 @@ impl Validator {
                 match list.identity(item) {
                     Ok(element) => element,
                     Err(text) => {
-                        // What has no identity has no path either.
+                        // An item without a key has no path, so the error is reported at its list.
                         self.errors.push(&self.path, format!("element {index}: {text}"));
                         return;
                     }
@@ -133,7 +134,7 @@ impl Validator {
     }
 }
 
-/// Go's type of a decoded value: what the original prints instead of it is the value.
+/// Returns the Go type of a decoded value. Errors show it where upstream shows the value, which may be secret.
 fn go_type(value: &Value) -> &'static str {
     match value {
         Value::Null => "nil",
@@ -145,8 +146,8 @@ fn go_type(value: &Value) -> &'static str {
     }
 }
 
-/// The paths that a valid object, a tree in JSON form, mentions.
-pub(crate) fn mentioned(schema: Schema<'_>, object: &Value) -> Set {
+/// Returns the paths that `object`, a valid tree in JSON form, sets. They are what its applier comes to own.
+pub(crate) fn field_set(schema: Schema<'_>, object: &Value) -> Set {
     let mut collector = Collector { path: Vec::new(), set: Set::default() };
     collector.collect(Node::root(schema), object);
     collector.set
@@ -159,45 +160,47 @@ struct Collector {
 
 impl Collector {
     fn collect(&mut self, node: Node<'_>, value: &Value) {
-        match (node.atom().deduced(Some(value)).handled(), value) {
-            (Handled::Scalar(_), _) => self.set.insert(&self.path),
-            (Handled::List(list), _) if matches!(list.items, Items::Atomic) => self.set.insert(&self.path),
-            (Handled::List(list), Value::Array(items)) => self.items(&list, items),
-            (Handled::Map(map), _) if map.atomic => self.set.insert(&self.path),
-            (Handled::Map(map), Value::Object(members)) => {
+        match (node.atom().deduced(Some(value)).kind(), value) {
+            (AtomKind::Scalar(_), _) => self.set.insert(&self.path),
+            (AtomKind::List(list), _) if matches!(list.items, Items::Atomic) => self.set.insert(&self.path),
+            (AtomKind::List(list), Value::Array(items)) => self.items(&list, items),
+            (AtomKind::Map(map), _) if map.atomic => self.set.insert(&self.path),
+            (AtomKind::Map(map), Value::Object(members)) => {
                 for (name, member) in members {
                     self.path.push(PathElement::field(name));
                     self.collect(map.member(name), member);
-                    let nothing = match member {
+                    let is_empty_value = match member {
                         Value::Null => true,
                         Value::Object(members) => members.is_empty(),
                         _ => false,
                     };
-                    if nothing || map.field(name).is_none() {
+                    if is_empty_value || map.field(name).is_none() {
                         self.set.insert(&self.path);
                     }
                     self.path.pop();
                 }
             }
-            (Handled::List(_) | Handled::Map(_), _) => {}
+            (AtomKind::List(_) | AtomKind::Map(_), _) => {}
         }
     }
 
     fn items(&mut self, list: &ListShape<'_>, items: &[Value]) {
         let identified: Vec<_> =
             items.iter().filter_map(|item| Some((list.identity(item).ok()?, item))).collect();
-        let (mut seen, mut doubled) = (BTreeSet::new(), BTreeSet::new());
+        let mut seen = BTreeSet::new();
+        let mut duplicated = BTreeSet::new();
         for (element, _) in &identified {
             if !seen.insert(element) {
-                doubled.insert(element);
+                duplicated.insert(element);
             }
         }
+
         let mut in_order: Vec<_> = identified.iter().collect();
         in_order.sort_by(|(left, _), (right, _)| left.cmp(right));
         for (element, item) in in_order {
             self.path.push(element.clone());
-            // What is there more than once has no fields of its own.
-            if !doubled.contains(element) {
+            // Duplicate items are owned as one leaf, without their fields.
+            if !duplicated.contains(element) {
                 self.collect(list.item, item);
             }
             self.set.insert(&self.path);

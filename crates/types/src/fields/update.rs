@@ -1,4 +1,4 @@
-//! How ownership moves when an object changes: the part that every write shares.
+//! Transfers the ownership of fields when an object changes. Updates and applies share this part.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use crate::Value;
 use crate::fields::compare::{Comparison, compare, compare_trees};
 use crate::fields::conflict::{Conflict, Conflicts};
-use crate::fields::managers::{Identity, Managers, Owned, PATH, never_owned, version_of};
+use crate::fields::managers::{Identity, ManagerEntry, Managers, PATH, never_owned, version_of};
 use crate::fields::reconcile::reconcile;
 use crate::fields::set::Set;
 use crate::fields::shape::Schema;
@@ -15,21 +15,22 @@ use crate::meta::{Meta as _, split_api_version};
 
 /// The versions of a kind in which managers may have written.
 pub trait Versions {
-    /// The schema of a version.
+    /// Returns the schema of one API version.
     fn schema(&self, api_version: &str) -> Result<Schema<'_>, VersionError>;
-    /// An object in another version that has a schema.
+    /// Converts an object to another API version, for which [`Versions::schema`] has succeeded.
     fn convert(&self, object: &Value, api_version: &str) -> Result<Value, String>;
-    /// What a write in a version cannot change (`status`, say), so that nobody comes to own it.
+    /// Returns the paths that a write in this version cannot change, such as `status`. The writer does not come to
+    /// own them.
     fn reset(&self, api_version: &str) -> Option<&Set>;
 }
 
 /// Why a version cannot be used.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum VersionError {
-    /// It is not known (any more): who wrote in it owns nothing.
+    /// The version is unknown, or no longer exists. Entries that were written in it are dropped.
     #[error("the version is not known")]
     Missing,
-    /// Something is wrong.
+    /// The version's schema could not be obtained, for this reason.
     #[error("{0}")]
     Failed(String),
 }
@@ -37,11 +38,11 @@ pub enum VersionError {
 /// A kind that has one version.
 #[derive(Debug, Clone)]
 pub struct OneVersion<'a> {
-    /// The version.
+    /// The kind's only `apiVersion`.
     pub api_version: &'a str,
-    /// Its schema.
+    /// The schema of that version.
     pub schema: Schema<'a>,
-    /// What the write cannot change.
+    /// The paths that the write cannot change, such as `status`.
     pub reset: Set,
 }
 
@@ -59,28 +60,27 @@ impl Versions for OneVersion<'_> {
     }
 }
 
-/// One write.
+/// The context of one write to an object, from which its entry in `managedFields` is built.
 #[derive(Clone, Copy)]
 pub struct Write<'a> {
-    /// The type of the object.
+    /// The versions and schemas of the object's kind.
     pub versions: &'a dyn Versions,
     /// The version in which the object is written.
     pub api_version: &'a str,
     /// The subresource that is written, or "".
     pub subresource: &'a str,
-    /// Who writes; "" is `unknown`.
+    /// The name of the field manager. "" is recorded as `unknown`.
     pub manager: &'a str,
     /// The time of the write, RFC 3339 with whole seconds.
     pub time: &'a str,
 }
 
-/// Sets `metadata.managedFields` of `new`, which is about to replace `old`
-/// (an empty object at creation). Nothing else of `new` changes. When that fails, the object keeps
-/// the entries that it has.
+/// Sets `metadata.managedFields` of `new`, which is about to replace `old`. At creation, `old` is an empty object.
+/// Nothing else of `new` changes. If the entries cannot be computed, those of `old` are kept.
 pub fn update(old: &Value, new: &mut Value, write: &Write<'_>) {
     let managers = Managers::of_write(old, new, write.subresource);
     new.remove(&PATH);
-    // An object that is not tracked stays so, unless it is new.
+    // An existing object without managed fields stays untracked.
     if managers.0.is_empty() && !old.uid().is_empty() {
         return;
     }
@@ -94,12 +94,12 @@ pub fn update(old: &Value, new: &mut Value, write: &Write<'_>) {
     }
 }
 
-/// In which form objects are.
+/// The form of the objects that are compared.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Form {
-    /// As the codec decodes them.
+    /// Typed objects, as the codec decodes them.
     Decoded,
-    /// Trees in JSON form.
+    /// Untyped trees in JSON form.
     Tree,
 }
 
@@ -117,7 +117,7 @@ impl From<String> for Failure {
 }
 
 impl Write<'_> {
-    /// Who writes.
+    /// Returns the identity of this write's entry. `applied` selects the operation `Apply`.
     pub(crate) fn identity(&self, applied: bool) -> Identity {
         Identity {
             manager: if self.manager.is_empty() { "unknown" } else { self.manager }.to_owned(),
@@ -131,14 +131,15 @@ impl Write<'_> {
         self.versions.schema(self.api_version).map_err(|error| error.to_string())
     }
 
-    pub(crate) fn kept(&self, mut set: Set) -> Set {
+    /// Removes the paths that this write cannot change, such as `status`, from `set`.
+    pub(crate) fn without_reset_fields(&self, mut set: Set) -> Set {
         if let Some(reset) = self.versions.reset(self.api_version).filter(|reset| !reset.is_empty()) {
             set.remove_recursively(reset);
         }
         set
     }
 
-    /// The managers after a write that is no apply.
+    /// Returns the managers after an ordinary write. The writer takes over every field that it added or changed.
     pub(crate) fn update(
         &self,
         managers: Managers,
@@ -147,7 +148,7 @@ impl Write<'_> {
         form: Form,
     ) -> Result<Managers, String> {
         let schema = self.schema()?;
-        // What is decoded by tables is of their types.
+        // A decoded object of a built-in kind always matches its schema.
         if matches!(schema, Schema::CustomResource(_)) || form == Form::Tree {
             for (which, object) in [("new", new), ("live", old)] {
                 validate(schema, object, Duplicates::Allowed).map_err(|error| {
@@ -155,14 +156,16 @@ impl Write<'_> {
                 })?;
             }
         }
-        let managers = self.reconciled(managers, old)?;
-        let moved = self.moved(managers, None, [old, new], form, true);
+
+        let managers = self.reconcile_with_schemas(managers, old)?;
+        let moved = self.transfer_ownership(managers, None, [old, new], form, true);
         let (mut managers, comparison) = match moved {
             Ok(moved) => moved,
             Err(Failure::Conflicts(conflicts)) => return Err(conflicts.to_string()),
             Err(Failure::Other(text)) => return Err(text),
         };
-        let mut gained = self.kept(comparison.modified.union(&comparison.added));
+
+        let mut gained = self.without_reset_fields(comparison.modified.union(&comparison.added));
         gained.remove_all(never_owned());
         if !gained.is_empty() {
             let identity = self.identity(false);
@@ -172,19 +175,26 @@ impl Write<'_> {
                 None => gained,
             };
             let api_version = self.api_version.to_owned();
-            managers.0.insert(key, Owned { identity, set, api_version, time: Some(self.time.to_owned()) });
+            managers
+                .0
+                .insert(key, ManagerEntry { identity, set, api_version, time: Some(self.time.to_owned()) });
         }
         managers.cap();
         Ok(managers)
     }
 
-    /// The sets by today's schemas, of which `live` must be in every version.
-    pub(crate) fn reconciled(&self, managers: Managers, live: &Value) -> Result<Managers, String> {
+    /// Adapts each manager's fields to the current schema of its version, and drops the managers of unknown
+    /// versions. It fails if `live` cannot be converted to one of those versions.
+    pub(crate) fn reconcile_with_schemas(
+        &self,
+        managers: Managers,
+        live: &Value,
+    ) -> Result<Managers, String> {
         let mut reconciled = Managers::default();
         for (key, mut owned) in managers.0 {
             match self.versions.schema(&owned.api_version) {
                 Ok(schema) => {
-                    self.seen_in(&owned.api_version, live)?;
+                    self.in_version(&owned.api_version, live)?;
                     owned.set = reconcile(schema, owned.set);
                 }
                 Err(VersionError::Missing) => continue,
@@ -195,9 +205,9 @@ impl Write<'_> {
         Ok(reconciled)
     }
 
-    /// Takes from everybody but `applier` what has changed or gone. Without `force` nothing is taken
-    /// that somebody owns.
-    pub(crate) fn moved(
+    /// Takes the changed and removed fields from every manager but `applier`. Without `force`, a change of another
+    /// manager's field is a conflict. Also returns what changed, in the version of the write.
+    pub(crate) fn transfer_ownership(
         &self,
         mut managers: Managers,
         applier: Option<&str>,
@@ -205,6 +215,7 @@ impl Write<'_> {
         form: Form,
         force: bool,
     ) -> Result<(Managers, Comparison), Failure> {
+        // Compare the objects once in each version that a manager uses.
         let mut comparisons: BTreeMap<String, Option<Comparison>> = BTreeMap::new();
         let first = self.compare(self.api_version, old, new, form)?;
         comparisons.insert(self.api_version.to_owned(), first);
@@ -214,9 +225,13 @@ impl Write<'_> {
                 comparisons.insert(owned.api_version.clone(), comparison);
             }
         }
-        let changes = |owned: &Owned| comparisons.get(&owned.api_version).and_then(Option::as_ref);
+
+        // Drop the managers of unknown versions.
+        let changes = |owned: &ManagerEntry| comparisons.get(&owned.api_version).and_then(Option::as_ref);
         let is_other = |key: &str| Some(key) != applier;
         managers.0.retain(|key, owned| !is_other(key) || changes(owned).is_some());
+
+        // Find the fields that each other manager loses.
         let mut conflicts = Conflicts::default();
         let mut lost: BTreeMap<String, Set> = BTreeMap::new();
         for (key, owned) in managers.0.iter().filter(|(key, _)| is_other(key)) {
@@ -232,6 +247,7 @@ impl Write<'_> {
         if !conflicts.0.is_empty() {
             return Err(Failure::Conflicts(conflicts));
         }
+
         for (key, lost) in lost {
             if let Some(owned) = managers.0.get_mut(&key) {
                 owned.set.remove_all(&lost);
@@ -242,7 +258,7 @@ impl Write<'_> {
         Ok((managers, comparison))
     }
 
-    /// What changed, seen in one version; nothing when that version is not known.
+    /// Compares the objects in `api_version`. Returns `None` if that version is unknown.
     fn compare(
         &self,
         api_version: &str,
@@ -259,24 +275,29 @@ impl Write<'_> {
             Form::Decoded => compare,
             Form::Tree => compare_trees,
         };
+
         let comparison = if api_version == self.api_version && form == Form::Tree && std::ptr::eq(old, new) {
-            // A valid tree is like itself.
+            // A valid tree does not differ from itself.
             Ok(Comparison::default())
         } else if api_version == self.api_version {
             compare(schema, old, new)
         } else {
             let failed = |which: &str, error: &str| format!("failed to convert {which} object: {error}");
-            let old = self.seen_in(api_version, old).map_err(|error| failed("old", &error))?;
-            let new = self.seen_in(api_version, new).map_err(|error| failed("new", &error))?;
+            let old = self.in_version(api_version, old).map_err(|error| failed("old", &error))?;
+            let new = self.in_version(api_version, new).map_err(|error| failed("new", &error))?;
             compare(schema, &old, &new)
         };
         let comparison = comparison.map_err(|error| format!("failed to compare objects: {error}"))?;
         Ok(Some(comparison.without(self.versions.reset(api_version))))
     }
 
-    /// The object in another version that is known.
-    pub(crate) fn seen_in<'o>(&self, api_version: &str, object: &'o Value) -> Result<Cow<'o, Value>, String> {
-        // At creation there is nothing yet.
+    /// Converts an object to `api_version`, which must be known. An object that is already in it is borrowed.
+    pub(crate) fn in_version<'o>(
+        &self,
+        api_version: &str,
+        object: &'o Value,
+    ) -> Result<Cow<'o, Value>, String> {
+        // At creation, the old object is empty and has no version.
         if version_of(object).is_empty() || version_of(object) == api_version {
             return Ok(Cow::Borrowed(object));
         }
@@ -293,7 +314,7 @@ pub(crate) fn about(object: &Value) -> String {
     format!("{}/{}; {}", object.namespace(), object.name(), type_of(object))
 }
 
-/// The type that an object says it is of, as Go prints it.
+/// Formats an object's `apiVersion` and `kind` as Go prints a `GroupVersionKind`.
 pub(crate) fn type_of(object: &Value) -> String {
     let api_version = object.api_version();
     if api_version.matches('/').count() > 1 {

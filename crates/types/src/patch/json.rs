@@ -1,49 +1,47 @@
-//! JSON patch (RFC 6902) as the API server applies it: with limits, and with the
-//! original library's leniency (`replace` and `test` of a missing member work as on null).
+//! JSON patch (RFC 6902) as the API server applies it. It has limits, and it is as lenient as upstream's library:
+//! `replace` and `test` treat a missing member as null.
 
 use crate::codec::limits::MAX_DEPTH;
 use crate::go::quote::go_quote;
 use crate::{Map, Value};
 
-/// Most operations of one patch.
+/// The maximum number of operations in one patch.
 pub const OPERATIONS_LIMIT: usize = 10_000;
-/// Most bytes, as JSON, that all `copy` operations of one patch may copy together.
+/// The maximum size, in bytes of JSON, of what all `copy` operations of one patch copy.
 pub const COPY_LIMIT: usize = 3 * 1024 * 1024;
-/// Most values (scalars, lists and objects) that all `copy` operations may copy
-/// together. Upstream has no such limit; a list of empty lists, doubled again
-/// and again, takes far more memory than its JSON.
+/// The maximum number of values (scalars, lists and objects) that all `copy` operations of one patch copy. Upstream
+/// has no such limit, but a repeatedly doubled list of empty lists takes far more memory than its JSON.
 pub const COPIED_VALUES_LIMIT: usize = 100_000;
 
-/// Most items that all insertions into and removals from lists may push aside
-/// together. Upstream has no such limit; ten thousand insertions at the front
-/// of one list cost more than all the rest of a request.
+/// The maximum number of list items that all insertions and removals of one patch shift. Upstream has no such
+/// limit, but ten thousand insertions at the front of a list cost more than all the rest of a request.
 pub const MOVED_ITEMS_LIMIT: usize = 10_000_000;
 
-/// Why a JSON patch was not applied. No text holds a value of the document.
+/// The reason that a JSON patch was not applied. No message quotes a value of the document.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum JsonPatchError {
-    /// The patch is not a list of operations: 400 with this text.
+    /// The patch is not a list of operations. The client gets status 400 with this message.
     #[error("{0}")]
     Malformed(String),
-    /// Too many operations: 413.
+    /// The patch has this many operations, which exceeds the limit. The client gets status 413.
     #[error("The allowed maximum operations in a JSON patch is {OPERATIONS_LIMIT}, got {0}")]
     TooManyOperations(usize),
-    /// An operation failed: 422 with a fixed text; this one is for the log.
+    /// An operation failed. The client gets status 422 with a fixed message, and this one is for the log.
     #[error("{0}")]
     Failed(String),
 }
 
 impl JsonPatchError {
-    /// Whether a `test` found another value, and nothing else is wrong.
+    /// Whether the patch failed because a `test` operation found another value.
     pub fn is_failed_test(&self) -> bool {
         matches!(self, Self::Failed(text) if text.starts_with(TESTING))
     }
 }
 
-/// What the text of a failed `test` begins with.
+/// The start of the message of a failed `test` operation.
 const TESTING: &str = "testing value";
 
-/// Applies `patch`, a list of operations, to `document`. On an error `document` is half changed.
+/// Applies `patch`, a list of operations, to `document`. After an error, `document` may be partly changed.
 pub fn apply(document: &mut Value, patch: &Value) -> Result<(), JsonPatchError> {
     let operations = match patch {
         Value::Array(operations) => operations.as_slice(),
@@ -56,9 +54,10 @@ pub fn apply(document: &mut Value, patch: &Value) -> Result<(), JsonPatchError> 
     if operations.len() > OPERATIONS_LIMIT {
         return Err(JsonPatchError::TooManyOperations(operations.len()));
     }
-    let mut spent = Spent::default();
+
+    let mut budget = Budget::default();
     for operation in operations {
-        one(document, operation, &mut spent).map_err(JsonPatchError::Failed)?;
+        apply_operation(document, operation, &mut budget).map_err(JsonPatchError::Failed)?;
     }
     Ok(())
 }
@@ -67,23 +66,26 @@ fn unmarshal(kind: &str, into: &str) -> JsonPatchError {
     JsonPatchError::Malformed(format!("json: cannot unmarshal {kind} into Go value of type jsonpatch.{into}"))
 }
 
-fn one(document: &mut Value, operation: &Value, spent: &mut Spent) -> Result<(), String> {
+fn apply_operation(document: &mut Value, operation: &Value, budget: &mut Budget) -> Result<(), String> {
     match operation.get("op").and_then(Value::as_str).unwrap_or("unknown") {
-        "add" => add(document, operation, spent),
+        "add" => add(document, operation, budget),
         "remove" => {
             let path = text(operation, "path").map_err(|_| failed_to_decode("remove", "path", MISSING))?;
-            let place = find(document, path).ok_or_else(|| absent_quoted("remove", path))?;
-            place.remove(spent).map(drop).map_err(|why| format!("error in remove for path: '{path}': {why}"))
+            let target = find(document, path).ok_or_else(|| absent_quoted("remove", path))?;
+            target
+                .remove(budget)
+                .map(drop)
+                .map_err(|why| format!("error in remove for path: '{path}': {why}"))
         }
-        "replace" => replace(document, operation, spent),
-        "move" => move_on(document, operation, spent),
-        "copy" => copy(document, operation, spent),
+        "replace" => replace(document, operation, budget),
+        "move" => move_value(document, operation, budget),
+        "copy" => copy(document, operation, budget),
         "test" => test(document, operation),
         other => Err(format!("Unexpected kind: {other}")),
     }
 }
 
-/// What the original library says of what is not there.
+/// The suffix of upstream's messages about something that is missing.
 const MISSING: &str = "missing value";
 
 fn failed_to_decode(operation: &str, field: &str, why: &str) -> String {
@@ -110,15 +112,15 @@ fn value_of(operation: &Value) -> Value {
     operation.get("value").cloned().unwrap_or_default()
 }
 
-fn add(document: &mut Value, operation: &Value, spent: &mut Spent) -> Result<(), String> {
+fn add(document: &mut Value, operation: &Value, budget: &mut Budget) -> Result<(), String> {
     let path = text(operation, "path").map_err(|_| failed_to_decode("add", "path", MISSING))?;
-    let place = find(document, path).ok_or_else(|| absent_quoted("add", path))?;
+    let target = find(document, path).ok_or_else(|| absent_quoted("add", path))?;
     let value = value_of(operation);
-    spent.nest(&value, depth(path))?;
-    place.add(value, spent).map_err(|why| format!("error in add for path: '{path}': {why}"))
+    budget.check_depth(&value, depth(path))?;
+    target.add(value, budget).map_err(|why| format!("error in add for path: '{path}': {why}"))
 }
 
-fn replace(document: &mut Value, operation: &Value, spent: &mut Spent) -> Result<(), String> {
+fn replace(document: &mut Value, operation: &Value, budget: &mut Budget) -> Result<(), String> {
     let path = text(operation, "path").map_err(|why| failed_to_decode("replace", "path", &why))?;
     let value = value_of(operation);
     if path.is_empty() {
@@ -128,13 +130,13 @@ fn replace(document: &mut Value, operation: &Value, spent: &mut Spent) -> Result
         *document = value;
         return Ok(());
     }
-    let place = find(document, path).ok_or_else(|| absent("replace", "path", path))?;
-    spent.nest(&value, depth(path))?;
-    match place {
-        Place::Member(members, key) => {
+    let target = find(document, path).ok_or_else(|| absent("replace", "path", path))?;
+    budget.check_depth(&value, depth(path))?;
+    match target {
+        Target::Member(members, key) => {
             members.insert(key, value);
         }
-        Place::Item(items, key) => {
+        Target::Item(items, key) => {
             let index = index(&key, items.len()).map_err(|_| absent("replace", "key", path))?;
             items[index] = value;
         }
@@ -142,34 +144,34 @@ fn replace(document: &mut Value, operation: &Value, spent: &mut Spent) -> Result
     Ok(())
 }
 
-fn move_on(document: &mut Value, operation: &Value, spent: &mut Spent) -> Result<(), String> {
+fn move_value(document: &mut Value, operation: &Value, budget: &mut Budget) -> Result<(), String> {
     let from = text(operation, "from").map_err(|why| failed_to_decode("move", "from", &why))?;
-    let place = find(document, from).ok_or_else(|| absent("move", "from path", from))?;
-    let key = place.key().to_owned();
-    let moved = place.remove(spent).map_err(|why| format!("error in move for path: '{key}': {why}"))?;
+    let target = find(document, from).ok_or_else(|| absent("move", "from path", from))?;
+    let key = target.key().to_owned();
+    let moved = target.remove(budget).map_err(|why| format!("error in move for path: '{key}': {why}"))?;
     let path = text(operation, "path").map_err(|why| failed_to_decode("move", "path", &why))?;
-    let place = find(document, path).ok_or_else(|| absent("move", "destination path", path))?;
+    let target = find(document, path).ok_or_else(|| absent("move", "destination path", path))?;
     if depth(from) < depth(path) {
-        spent.nest(&moved, depth(path))?;
+        budget.check_depth(&moved, depth(path))?;
     }
-    place.add(moved, spent).map_err(|why| format!("error in move for path: '{path}': {why}"))
+    target.add(moved, budget).map_err(|why| format!("error in move for path: '{path}': {why}"))
 }
 
-fn copy(document: &mut Value, operation: &Value, spent: &mut Spent) -> Result<(), String> {
+fn copy(document: &mut Value, operation: &Value, budget: &mut Budget) -> Result<(), String> {
     let from = text(operation, "from").map_err(|why| failed_to_decode("copy", "from", &why))?;
-    let place = find(document, from).ok_or_else(|| absent("copy", "from path", from))?;
-    let source = place.get().map_err(|why| format!("error in copy for from: '{from}': {why}"))?;
+    let target = find(document, from).ok_or_else(|| absent("copy", "from path", from))?;
+    let source = target.get().map_err(|why| format!("error in copy for from: '{from}': {why}"))?;
     let source = match source {
         Some(source) => {
-            spent.copy(source)?;
+            budget.copy(source)?;
             source.clone()
         }
         None => Value::Null,
     };
     let path = text(operation, "path").map_err(|_| failed_to_decode("copy", "path", MISSING))?;
-    let place = find(document, path).ok_or_else(|| absent("copy", "destination path", path))?;
-    spent.nest(&source, depth(path))?;
-    place.add(source, spent).map_err(|why| format!("error while adding value during copy: {why}"))
+    let target = find(document, path).ok_or_else(|| absent("copy", "destination path", path))?;
+    budget.check_depth(&source, depth(path))?;
+    target.add(source, budget).map_err(|why| format!("error while adding value during copy: {why}"))
 }
 
 fn test(document: &mut Value, operation: &Value) -> Result<(), String> {
@@ -178,21 +180,22 @@ fn test(document: &mut Value, operation: &Value) -> Result<(), String> {
     let equal = if path.is_empty() {
         *document == value
     } else {
-        let place = find(document, path)
+        let target = find(document, path)
             .ok_or_else(|| format!("test operation does not apply: is missing path: {path}: {MISSING}"))?;
-        let found = place.get().map_err(|why| format!("error in test for path: '{path}': {why}"))?;
+        let found = target.get().map_err(|why| format!("error in test for path: '{path}': {why}"))?;
         *found.unwrap_or(&Value::Null) == value
     };
     if equal { Ok(()) } else { Err(format!("{TESTING} {path} failed: test failed")) }
 }
 
-/// Where a pointer leads: a member that may not be there, or an item by its number's text.
-enum Place<'a> {
+/// The location that a JSON pointer names: a member of an object, which may be absent, or a list item by its
+/// unparsed index.
+enum Target<'a> {
     Member(&'a mut Map, String),
     Item(&'a mut Vec<Value>, String),
 }
 
-impl<'a> Place<'a> {
+impl<'a> Target<'a> {
     fn key(&self) -> &str {
         match self {
             Self::Member(_, key) | Self::Item(_, key) => key,
@@ -209,7 +212,7 @@ impl<'a> Place<'a> {
         }
     }
 
-    fn add(self, value: Value, spent: &mut Spent) -> Result<(), String> {
+    fn add(self, value: Value, budget: &mut Budget) -> Result<(), String> {
         match self {
             Self::Member(members, key) => {
                 members.insert(key, value);
@@ -220,30 +223,31 @@ impl<'a> Place<'a> {
                     return Err(format!("value was not a proper array index: '{key}': {why}"));
                 }
                 let index = index(&key, items.len() + 1)?;
-                spent.shift(items.len() - index)?;
+                budget.shift(items.len() - index)?;
                 items.insert(index, value);
             }
         }
         Ok(())
     }
 
-    fn remove(self, spent: &mut Spent) -> Result<Value, String> {
+    fn remove(self, budget: &mut Budget) -> Result<Value, String> {
         match self {
             Self::Member(members, key) => members
                 .remove(&key)
                 .ok_or_else(|| format!("Unable to remove nonexistent key: {key}: {MISSING}")),
             Self::Item(items, key) => {
                 let index = index(&key, items.len())?;
-                spent.shift(items.len() - index)?;
+                budget.shift(items.len() - index)?;
                 Ok(items.remove(index))
             }
         }
     }
 }
 
-/// `None` where a part before the last is not there.
-fn find<'a>(document: &'a mut Value, path: &str) -> Option<Place<'a>> {
-    // What stands before the first slash does not count.
+/// Resolves a JSON pointer. Returns `None` if the parent of its target is missing, or is neither an object nor a
+/// list.
+fn find<'a>(document: &'a mut Value, path: &str) -> Option<Target<'a>> {
+    // As upstream, anything before the first slash is ignored.
     let (_, path) = path.split_once('/')?;
     let (parents, last) = path.rsplit_once('/').map_or((None, path), |(parents, last)| (Some(parents), last));
     let mut current = document;
@@ -259,13 +263,13 @@ fn find<'a>(document: &'a mut Value, path: &str) -> Option<Place<'a>> {
         };
     }
     match current {
-        Value::Object(members) => Some(Place::Member(members, unescape(last))),
-        Value::Array(items) => Some(Place::Item(items, unescape(last))),
+        Value::Object(members) => Some(Target::Member(members, unescape(last))),
+        Value::Array(items) => Some(Target::Item(items, unescape(last))),
         _ => None,
     }
 }
 
-/// How many lists and objects are around what a pointer leads to.
+/// Returns the number of lists and objects that enclose a pointer's target.
 fn depth(path: &str) -> usize {
     path.matches('/').count()
 }
@@ -274,7 +278,7 @@ fn unescape(part: &str) -> String {
     part.replace("~1", "/").replace("~0", "~")
 }
 
-/// An index below `length`; a negative one counts from the end, as the original library has it.
+/// Parses an index that must be below `length`. As upstream, a negative one counts from the end.
 fn index(key: &str, length: usize) -> Result<usize, String> {
     let number = number(key)?;
     let from_start = if number < 0 { number + i64::try_from(length).unwrap_or(i64::MAX) } else { number };
@@ -289,35 +293,35 @@ fn number(key: &str) -> Result<i64, String> {
     key.parse().map_err(|_| format!("strconv.Atoi: parsing {}: invalid syntax", go_quote(key)))
 }
 
-/// What the operations have cost so far.
+/// What the operations of one patch have used of its limits so far.
 #[derive(Default)]
-struct Spent {
+struct Budget {
     bytes: usize,
     values: usize,
     moved: usize,
 }
 
-impl Spent {
-    /// Refuses a value that would nest deeper than a body may when it is put `depth` levels down: a few copies of
-    /// a tree into itself are deeper than any stack. What is looked at counts as moved.
-    fn nest(&mut self, value: &Value, depth: usize) -> Result<(), String> {
+impl Budget {
+    /// Rejects a value that would exceed [`MAX_DEPTH`] when it is inserted `depth` levels down. A few copies of a
+    /// tree into itself would otherwise overflow the stack. The inspected items count as moved.
+    fn check_depth(&mut self, value: &Value, depth: usize) -> Result<(), String> {
         match value {
             Value::Array(_) | Value::Object(_) if MAX_DEPTH <= depth => {
                 Err(format!("the result is nested deeper than {MAX_DEPTH} levels"))
             }
             Value::Array(items) => {
                 self.shift(items.len())?;
-                items.iter().try_for_each(|item| self.nest(item, depth + 1))
+                items.iter().try_for_each(|item| self.check_depth(item, depth + 1))
             }
             Value::Object(members) => {
                 self.shift(members.len())?;
-                members.values().try_for_each(|member| self.nest(member, depth + 1))
+                members.values().try_for_each(|member| self.check_depth(member, depth + 1))
             }
             _ => Ok(()),
         }
     }
 
-    /// Counts the items that an insertion or removal pushes aside.
+    /// Counts the items that an insertion or removal shifts, and fails at the limit.
     fn shift(&mut self, items: usize) -> Result<(), String> {
         self.moved += items;
         if self.moved <= MOVED_ITEMS_LIMIT {
@@ -326,7 +330,7 @@ impl Spent {
         Err(format!("the accumulated number of moved list items exceeds {MOVED_ITEMS_LIMIT}"))
     }
 
-    /// Counts `value`, its bytes as JSON near enough for a limit, and stops at a limit.
+    /// Counts the values in `value` and their approximate size as JSON, and fails as soon as a limit is exceeded.
     fn copy(&mut self, value: &Value) -> Result<(), String> {
         self.values += 1;
         self.bytes += match value {
@@ -356,7 +360,7 @@ mod tests {
     use super::*;
     use crate::validation::testing::object;
 
-    /// `Ok` with the result, or the class of failure.
+    /// Applies a patch. `expected` is the resulting document, or the class of the failure.
     #[track_caller]
     fn check(document: &str, patch: &str, expected: Result<&str, &str>) {
         let mut value = object(document);
@@ -416,7 +420,7 @@ mod tests {
         one("{}", r#"{"path":"/a"}"#, Err("failed"));
     }
 
-    /// The words of the original library, which a client reads when a webhook patches badly.
+    /// The messages are those of upstream's library, because a client sees them when a webhook returns a bad patch.
     #[test]
     fn failures_are_worded_as_by_the_original_library() {
         for (operation, expected) in [
@@ -492,7 +496,7 @@ mod tests {
 
     /// CVE-2019-1002100: a hostile patch costs little.
     #[test]
-    fn s5_twenty_hostile_patches_are_cheap() {
+    fn hostile_patches_are_cheap() {
         let repeat = |operation: &str, count: usize| format!("[{}]", vec![operation; count].join(","));
         let test = r#"{"op":"test","path":"/a","value":1}"#;
         check(r#"{"a":1}"#, &repeat(test, OPERATIONS_LIMIT), Ok(r#"{"a":1}"#));

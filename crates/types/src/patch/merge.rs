@@ -1,8 +1,8 @@
-//! Merge patch (RFC 7396), with the original library's treatment of nulls inside lists.
+//! Merge patch (RFC 7396), which treats nulls inside lists as upstream's library does.
 
 use crate::Value;
 
-/// `document` with `patch` merged into it: null removes, objects merge, anything else replaces.
+/// Merges `patch` into `document`. A null removes a member, objects are merged, and any other value replaces.
 pub fn apply(document: Value, patch: Value) -> Value {
     match (document, patch) {
         (Value::Object(mut members), Value::Object(changes)) => {
@@ -23,7 +23,7 @@ pub fn apply(document: Value, patch: Value) -> Value {
     }
 }
 
-/// Null members go, in objects inside lists too; null items stay.
+/// Removes the null members of all objects, including objects inside lists. Null items of a list are kept.
 fn without_nulls(value: Value) -> Value {
     match value {
         Value::Object(members) => Value::Object(
@@ -61,7 +61,7 @@ mod tests {
             (r#"{"e":null}"#, r#"{"a":1}"#, r#"{"e":null,"a":1}"#),
             ("[1,2]", r#"{"a":"b","c":null}"#, r#"{"a":"b"}"#),
             ("{}", r#"{"a":{"bb":{"ccc":null}}}"#, r#"{"a":{"bb":{}}}"#),
-            // Beyond the RFC: as the original library prunes.
+            // The next cases are not in the RFC, and follow upstream's library.
             ("{}", r#"{"a":[{"b":null,"c":1},null]}"#, r#"{"a":[{"c":1},null]}"#),
             (r#"{"a":null}"#, r#"{"a":{"b":1}}"#, r#"{"a":{"b":1}}"#),
         ] {

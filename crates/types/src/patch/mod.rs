@@ -1,8 +1,7 @@
 //! The three patches: JSON patch (RFC 6902), merge patch (RFC 7396) and strategic merge patch.
 //!
-//! They work on the JSON form of an object, in which binary data is base64
-//! text; [`to_json_form`] makes it. The result is decoded like any request
-//! body, by the codec. Nothing here knows HTTP: the caller words its answers.
+//! They work on the JSON form of an object, in which binary data is a base64 string; [`to_json_form`] converts to
+//! it. The codec then decodes the result like any request body. The caller turns errors into HTTP responses.
 
 pub mod json;
 pub mod merge;
@@ -12,7 +11,7 @@ use base64_simd::STANDARD;
 
 use crate::Value;
 
-/// The object with every [`Value::Bytes`] as base64 text.
+/// Returns a copy of `value` in which every [`Value::Bytes`] is a base64 string.
 pub fn to_json_form(value: &Value) -> Value {
     match value {
         Value::Bytes(bytes) => Value::String(STANDARD.encode_to_string(bytes.expose())),
@@ -24,7 +23,7 @@ pub fn to_json_form(value: &Value) -> Value {
     }
 }
 
-/// The same without what is at `path`, which is not copied first.
+/// Like [`to_json_form`], but omits the member at `path` without copying it first.
 pub(crate) fn to_json_form_without(value: &Value, path: &[&str]) -> Value {
     let (Value::Object(members), Some((first, rest))) = (value, path.split_first()) else {
         return to_json_form(value);

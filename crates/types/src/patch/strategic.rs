@@ -1,6 +1,5 @@
-//! Strategic merge patch: lists are merged by key where the tables say so, and
-//! directives (`$patch`, `$retainKeys`, `$setElementOrder/…`,
-//! `$deleteFromPrimitiveList/…`) say what plain merging cannot.
+//! Strategic merge patch. Lists are merged by key where the schema says so, and the directives `$patch`,
+//! `$retainKeys`, `$setElementOrder/…` and `$deleteFromPrimitiveList/…` express what plain merging cannot.
 
 use crate::schema::{Field, Message, Shape, Type};
 use crate::{Map, Value};
@@ -10,21 +9,21 @@ const RETAIN_KEYS: &str = "$retainKeys";
 const ELEMENT_ORDER: &str = "$setElementOrder";
 const DELETE_PRIMITIVES: &str = "$deleteFromPrimitiveList";
 
-/// Why a strategic merge patch was not applied. No text holds a value.
+/// The reason that a strategic merge patch was not applied. No message quotes a value.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum StrategicError {
-    /// The patch's form is wrong: 400.
+    /// The patch is malformed. The client gets status 400.
     #[error("{0}")]
     BadRequest(&'static str),
-    /// The patch cannot be processed: 422.
+    /// The patch cannot be processed. The client gets status 422.
     #[error("{0}")]
     Unprocessable(&'static str),
-    /// What upstream does not sort out: 500.
+    /// An error that upstream does not classify. The client gets status 500.
     #[error("{0}")]
     Internal(String),
 }
 
-/// `document` with `patch` merged into it, both in JSON form, by the tables of the kind.
+/// Merges `patch` into `document`. Both are in JSON form, and `message` is the schema of their kind.
 pub fn apply(document: Value, patch: Value, message: &'static Message) -> Result<Value, StrategicError> {
     match (document, patch) {
         (Value::Object(original), Value::Object(patch)) => {
@@ -36,7 +35,7 @@ pub fn apply(document: Value, patch: Value, message: &'static Message) -> Result
 
 type Result<T, E = StrategicError> = std::result::Result<T, E>;
 
-/// Where the tables end (maps, embedded objects), `message` is `None`.
+/// Merges a patch into an object. `message` is `None` where there is no schema, as in maps and embedded objects.
 fn merge_map(mut original: Map, mut patch: Map, message: Option<&'static Message>) -> Result<Map> {
     match patch.get(DIRECTIVE) {
         None => {}
@@ -47,8 +46,10 @@ fn merge_map(mut original: Map, mut patch: Map, message: Option<&'static Message
         Some(Value::String(directive)) if directive == "delete" => return Ok(Map::new()),
         Some(_) => return Err(StrategicError::Internal("unknown patch type in map".to_owned())),
     }
+
     retain_keys(&mut original, &mut patch)?;
     set_element_order(&mut original, &mut patch, message)?;
+
     for (key, value) in patch {
         if let Some(rest) = key.strip_prefix(DELETE_PRIMITIVES) {
             delete_primitives(&mut original, rest, value)?;
@@ -77,24 +78,25 @@ fn merge_map(mut original: Map, mut patch: Map, message: Option<&'static Message
     Ok(original)
 }
 
-/// Keeps only the members that the patch names, once it has been checked against itself.
+/// Applies `$retainKeys`, which removes every member that it does not list. The patch itself may set only listed
+/// members.
 fn retain_keys(original: &mut Map, patch: &mut Map) -> Result<()> {
     const BAD: StrategicError = StrategicError::BadRequest("invalid patch format of retainKeys");
     let Some(retained) = patch.remove(RETAIN_KEYS) else { return Ok(()) };
     let retained = retained.as_array().ok_or(BAD)?;
     let keeps = |key: &String| retained.iter().any(|one| one.as_str() == Some(key));
-    let foreign = patch.iter().any(|(key, value)| {
+    let sets_unlisted_key = patch.iter().any(|(key, value)| {
         let exempt = value.is_null() || key.starts_with(DELETE_PRIMITIVES) || key.starts_with(ELEMENT_ORDER);
         !exempt && !keeps(key)
     });
-    if foreign {
+    if sets_unlisted_key {
         return Err(BAD);
     }
     original.retain(|key, _| keeps(key));
     Ok(())
 }
 
-/// Merges each list that comes with an order, and puts it into that order.
+/// Applies `$setElementOrder`: merges each list that has this directive, and sorts it accordingly.
 fn set_element_order(original: &mut Map, patch: &mut Map, message: Option<&'static Message>) -> Result<()> {
     const BAD: StrategicError = StrategicError::BadRequest("invalid patch format of setElementOrder list");
     let orders: Vec<String> = patch.keys().filter(|key| key.starts_with(ELEMENT_ORDER)).cloned().collect();
@@ -102,15 +104,17 @@ fn set_element_order(original: &mut Map, patch: &mut Map, message: Option<&'stat
         let order = patch.remove(&order_key).unwrap_or_default();
         let Value::Array(order) = order else { return Err(bad_type("[]interface {}", &order)) };
         let key = order_key.strip_prefix("$setElementOrder/").ok_or(BAD)?;
-        let list = |members: &mut Map| match members.remove(key) {
+        let take_list = |members: &mut Map| match members.remove(key) {
             None => Ok(None),
             Some(Value::Array(items)) => Ok(Some(items)),
             Some(other) => Err(bad_type("[]interface {}", &other)),
         };
         let field = lookup(message, key)?;
         let merge_key = field.map_or("", |field| field.patch.merge_key);
-        let (old, new) = (list(original)?, list(patch)?);
+        let old = take_list(original)?;
+        let new = take_list(patch)?;
         check_order(new.as_deref().unwrap_or_default(), &order, merge_key)?;
+
         let server_order = old.clone().unwrap_or_default();
         let merged = match (old, new) {
             (Some(old), None) => old,
@@ -124,7 +128,7 @@ fn set_element_order(original: &mut Map, patch: &mut Map, message: Option<&'stat
     Ok(())
 }
 
-/// The items of the patch must stand in the order list, in its order.
+/// Checks that the patch's items all occur in `order`, and in the same order.
 fn check_order(patch: &[Value], order: &[Value], merge_key: &str) -> Result<()> {
     if patch.is_empty() || order.is_empty() {
         return Ok(());
@@ -155,8 +159,8 @@ fn delete_primitives(original: &mut Map, rest: &str, value: Value) -> Result<()>
         original.remove(key);
         return Ok(());
     }
-    if let (Some(Value::Array(items)), Value::Array(doomed)) = (original.get_mut(key), &value) {
-        items.retain(|item| !doomed.contains(item));
+    if let (Some(Value::Array(items)), Value::Array(to_delete)) = (original.get_mut(key), &value) {
+        items.retain(|item| !to_delete.contains(item));
     }
     Ok(())
 }
@@ -176,6 +180,8 @@ fn merge_list(old: Vec<Value>, new: Vec<Value>, field: &'static Field) -> Result
     if all().any(|item| matches!(item, Value::Array(_))) {
         return Err(StrategicError::Unprocessable("lists of lists are not supported"));
     }
+
+    // A list of scalars is merged as a set.
     let objects = all().filter(|item| item.as_object().is_some()).count();
     if objects == 0 {
         let mut merged: Vec<Value> = Vec::with_capacity(old.len() + new.len());
@@ -186,6 +192,8 @@ fn merge_list(old: Vec<Value>, new: Vec<Value>, field: &'static Field) -> Result
         }
         return in_order(merged, &new, &old, "");
     }
+
+    // A list of objects is merged by its merge key.
     if objects != old.len() + new.len() {
         return Err(StrategicError::Internal("list element types are not identical".to_owned()));
     }
@@ -196,16 +204,17 @@ fn merge_list(old: Vec<Value>, new: Vec<Value>, field: &'static Field) -> Result
             field.json
         )));
     }
-    let (old, new) = special_items(old, new, merge_key)?;
+
+    let (old, new) = apply_item_directives(old, new, merge_key)?;
     let mut merged = old.clone();
     for item in &new {
         let id = identity(item, merge_key)?.clone();
-        let position = merged.iter().position(|known| known.get(merge_key) == Some(&id));
+        let position = merged.iter().position(|existing| existing.get(merge_key) == Some(&id));
         match position {
             None => merged.push(item.clone()),
             Some(position) => {
-                if let (Value::Object(known), Value::Object(item)) = (&merged[position], item) {
-                    let both = merge_map(known.clone(), item.clone(), item_of(field))?;
+                if let (Value::Object(existing), Value::Object(item)) = (&merged[position], item) {
+                    let both = merge_map(existing.clone(), item.clone(), item_of(field))?;
                     merged[position] = Value::Object(both);
                 }
             }
@@ -214,8 +223,12 @@ fn merge_list(old: Vec<Value>, new: Vec<Value>, field: &'static Field) -> Result
     in_order(merged, &new, &old, merge_key)
 }
 
-/// Applies the items that carry `$patch`; what is left of both lists.
-fn special_items(mut old: Vec<Value>, new: Vec<Value>, merge_key: &str) -> Result<(Vec<Value>, Vec<Value>)> {
+/// Applies the items of `new` that have a `$patch` directive. Returns what remains of both lists to be merged.
+fn apply_item_directives(
+    mut old: Vec<Value>,
+    new: Vec<Value>,
+    merge_key: &str,
+) -> Result<(Vec<Value>, Vec<Value>)> {
     let mut rest = Vec::with_capacity(new.len());
     let mut replace = false;
     for item in new {
@@ -223,7 +236,7 @@ fn special_items(mut old: Vec<Value>, new: Vec<Value>, merge_key: &str) -> Resul
             None => rest.push(item),
             Some(Value::String(directive)) if directive == "delete" => {
                 let id = identity(&item, merge_key)?;
-                old.retain(|known| known.get(merge_key) != Some(id));
+                old.retain(|existing| existing.get(merge_key) != Some(id));
             }
             Some(Value::String(directive)) if directive == "replace" => replace = true,
             Some(Value::String(directive)) if directive == "merge" => {
@@ -236,26 +249,27 @@ fn special_items(mut old: Vec<Value>, new: Vec<Value>, merge_key: &str) -> Resul
     if replace { Ok((rest, Vec::new())) } else { Ok((old, rest)) }
 }
 
-/// Orders `merged`: items of the patch as the patch has them, those that only
-/// the server has as the server has them, and the two interleaved by the
-/// server's order as far as it knows both.
+/// Sorts a merged list. Items of the patch follow the patch's order, and the others follow the server's. The two
+/// groups are interleaved by the server's order wherever it has both items.
 fn in_order(merged: Vec<Value>, patch: &[Value], server: &[Value], merge_key: &str) -> Result<Vec<Value>> {
     for item in merged.iter().chain(patch) {
         identity(item, merge_key)?;
     }
-    let place = |list: &[Value], item: &Value| {
+    let position_in = |list: &[Value], item: &Value| {
         let id = identity(item, merge_key).ok()?;
-        list.iter().position(|known| identity(known, merge_key).ok() == Some(id))
+        list.iter().position(|existing| identity(existing, merge_key).ok() == Some(id))
     };
     let (mut patched, mut kept): (Vec<_>, Vec<_>) =
-        merged.into_iter().partition(|item| place(patch, item).is_some());
-    patched.sort_by_key(|item| place(patch, item));
-    kept.sort_by_key(|item| place(server, item).unwrap_or(usize::MAX));
-    let (mut patched, mut kept) = (patched.into_iter().peekable(), kept.into_iter().peekable());
+        merged.into_iter().partition(|item| position_in(patch, item).is_some());
+    patched.sort_by_key(|item| position_in(patch, item));
+    kept.sort_by_key(|item| position_in(server, item).unwrap_or(usize::MAX));
+
+    let mut patched = patched.into_iter().peekable();
+    let mut kept = kept.into_iter().peekable();
     let mut ordered = Vec::new();
     loop {
         let kept_first = match (kept.peek(), patched.peek()) {
-            (Some(left), Some(right)) => match (place(server, left), place(server, right)) {
+            (Some(left), Some(right)) => match (position_in(server, left), position_in(server, right)) {
                 (Some(left), Some(right)) => left < right,
                 _ => false,
             },
@@ -267,7 +281,7 @@ fn in_order(merged: Vec<Value>, patch: &[Value], server: &[Value], merge_key: &s
     }
 }
 
-/// What an item is known by: its merge key's value, or itself.
+/// Returns what identifies an item: the value of its merge key, or the item itself if there is no merge key.
 fn identity<'a>(item: &'a Value, merge_key: &str) -> Result<&'a Value> {
     if merge_key.is_empty() {
         return Ok(item);
@@ -315,7 +329,7 @@ fn same_scalar_type(old: &Value, new: &Value) -> bool {
     scalar(old) && scalar(new)
 }
 
-/// What is new to the document loses its nulls, in objects inside lists too.
+/// Removes the null members from a value that is new to the document, including those of objects inside lists.
 fn without_nulls(value: Value) -> Value {
     match value {
         Value::Object(members) => Value::Object(
@@ -330,7 +344,8 @@ fn without_nulls(value: Value) -> Value {
     }
 }
 
-/// An object that carries `$patch` has nothing to act on where there was nothing: it goes.
+/// Drops every object with a `$patch` directive from a value that is new to the document, where it has nothing to
+/// act on.
 fn without_directives(value: Value) -> Option<Value> {
     match value {
         Value::Object(members) if members.contains_key(DIRECTIVE) => None,

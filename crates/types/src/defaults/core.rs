@@ -1,13 +1,14 @@
-//! The core group.
+//! The defaults of the core API group.
 
 use super::{is_empty, is_set, items_mut, object_in, set_absent, set_default, text};
 use crate::{Map, Value};
 
-/// Mode of the files of a volume that names none: 0644.
+/// The default mode of a volume's files: 0644.
 const DEFAULT_MODE: i64 = 420;
-/// Seconds that a client keeps its endpoint: three hours.
+/// The default time for which session affinity binds a client to one endpoint: three hours.
 const AFFINITY_SECONDS: i64 = 10_800;
 
+/// Applies the defaults of the message `kind`, but not those of the messages nested in it.
 pub(super) fn rule(kind: &str, members: &mut Map) {
     match kind {
         "Pod" => pod(members),
@@ -81,6 +82,7 @@ fn pod(members: &mut Map) {
     if spec.get(grace).and_then(Value::as_i64).is_some_and(|seconds| seconds < 0) {
         spec.insert(grace.to_owned(), 1.into());
     }
+
     let host_network = spec.get("hostNetwork").and_then(Value::as_bool) == Some(true);
     for list in ["containers", "initContainers"] {
         for container in items_mut(spec, list) {
@@ -97,7 +99,7 @@ fn pod(members: &mut Map) {
     set_absent(spec, "enableServiceLinks", true);
 }
 
-/// A container that limits a resource requests as much.
+/// Defaults each of a container's resource requests to its limit.
 fn request_limits(container: &mut Map) {
     let Some(resources) = container.get_mut("resources").and_then(Value::as_object_mut) else { return };
     let Some(limits) = resources.get("limits").and_then(Value::as_object).cloned() else { return };
@@ -119,6 +121,7 @@ fn pod_spec(spec: &mut Map) {
             spec.insert(field.to_owned(), account.as_str().into());
         }
     }
+
     set_default(spec, "dnsPolicy", "ClusterFirst");
     set_default(spec, "restartPolicy", "Always");
     set_absent(spec, "securityContext", Value::object());
@@ -126,7 +129,7 @@ fn pod_spec(spec: &mut Map) {
     set_default(spec, "schedulerName", "default-scheduler");
 }
 
-/// Keeps `podIP` and `podIPs` in step; the single one counts.
+/// Keeps `podIP` and `podIPs` consistent. If they differ, `podIP` wins.
 fn pod_status(status: &mut Map) {
     let listed = status.get("podIPs").and_then(Value::as_array).and_then(|ips| ips.first());
     let first = listed.map(|ip| ip.str_at(&["ip"]).to_owned());
@@ -144,7 +147,7 @@ fn container(container: &mut Map, image: &str) {
     set_default(container, "imagePullPolicy", pull_policy(text(container, image)));
     set_default(container, "terminationMessagePath", "/dev/termination-log");
     set_default(container, "terminationMessagePolicy", "File");
-    // No pointer in Go, so it is always there.
+    // `resources` is not a pointer in Go, so it is always present.
     set_absent(container, "resources", Value::object());
 }
 
@@ -161,7 +164,8 @@ fn pull_policy(image: &str) -> &'static str {
     if image_tag(image) == Some("latest") { "Always" } else { "IfNotPresent" }
 }
 
-/// The tag of an image: `latest` without tag and digest, `None` with a digest alone or a malformed name.
+/// Returns an image's tag, which is `latest` if it has neither tag nor digest. Returns `None` if it has only a
+/// digest, or a malformed name.
 fn image_tag(image: &str) -> Option<&str> {
     let (name, digest) = image.split_once('@').map_or((image, None), |(name, digest)| (name, Some(digest)));
     let start = name.rfind('/').map_or(0, |slash| slash + 1);
@@ -189,21 +193,24 @@ fn service(service: &mut Map) {
             spec.insert("sessionAffinityConfig".to_owned(), Value::from([("clientIP", client)]));
         }
     }
+
     set_default(spec, "type", "ClusterIP");
     for port in items_mut(spec, "ports") {
         set_default(port, "protocol", "TCP");
         let number = port.get("port").cloned().unwrap_or(Value::Int(0));
         set_default(port, "targetPort", number);
     }
+
     let kind = text(spec, "type").to_owned();
-    let external = matches!(kind.as_str(), "LoadBalancer" | "NodePort")
+    let is_externally_accessible = matches!(kind.as_str(), "LoadBalancer" | "NodePort")
         || (kind == "ClusterIP" && !is_empty(spec, "externalIPs"));
-    if external {
+    if is_externally_accessible {
         set_default(spec, "externalTrafficPolicy", "Cluster");
     }
     if matches!(kind.as_str(), "NodePort" | "LoadBalancer" | "ClusterIP") {
         set_absent(spec, "internalTrafficPolicy", "Cluster");
     }
+
     if kind != "LoadBalancer" {
         return;
     }
@@ -243,7 +250,7 @@ fn replication_controller(controller: &mut Map) {
     {
         spec.insert("selector".to_owned(), labels.clone());
     }
-    super::others::take_labels(controller, labels);
+    super::others::inherit_template_labels(controller, labels);
 }
 
 #[cfg(test)]

@@ -1,9 +1,8 @@
-//! What upstream sets where a client leaves it out, by the message that holds the field.
+//! Upstream's defaults for the fields that a client omits.
 //!
-//! One walk over an object by its tables: what a container gets, it gets wherever a
-//! container stands, in a Pod as in the template of a Deployment. A message's own rule
-//! runs before those of what it holds, as upstream's does. Held to the Go code by
-//! `tests/golden/kinds`.
+//! Defaults belong to messages, and one walk over an object's schema applies them. A container therefore gets the
+//! same defaults in a Pod as in a Deployment's template. As upstream, a message's rule runs before the rules of the
+//! messages nested in it. `tests/golden/kinds` tests the result against the Go code.
 
 mod core;
 mod others;
@@ -11,7 +10,7 @@ mod others;
 use crate::schema::{Field, Message, Shape, Type};
 use crate::{Map, Value};
 
-/// Sets everything that is left out of an object of this message.
+/// Applies upstream's defaults to `object`, whose schema is `message`, and to everything nested in it.
 pub fn apply(message: &'static Message, object: &mut Value) {
     let Some(members) = object.as_object_mut() else { return };
     rule(message.name, members);
@@ -21,7 +20,7 @@ pub fn apply(message: &'static Message, object: &mut Value) {
             continue;
         }
         let Some(members) = object.as_object_mut() else { return };
-        preset(field, members);
+        apply_marker_default(field, members);
         let Some(value) = members.get_mut(field.json) else { continue };
         match field.shape {
             Shape::One(Type::Message(inner)) => apply(inner, value),
@@ -40,11 +39,11 @@ pub fn apply(message: &'static Message, object: &mut Value) {
     }
 }
 
-/// The default of a field's own marker.
-fn preset(field: &Field, members: &mut Map) {
+/// Applies the default from a field's `+default` marker, if it has one.
+fn apply_marker_default(field: &Field, members: &mut Map) {
     let value = match field.patch.default {
         "" => return,
-        // Zero values need no default where Go has no pointer.
+        // A zero default changes nothing, unless the field is a pointer in Go.
         "\"\"" | "0" | "false" if !field.optional => return,
         text if text.starts_with('"') => Value::from(text.trim_matches('"')),
         "false" => Value::Bool(false),
@@ -61,7 +60,7 @@ fn preset(field: &Field, members: &mut Map) {
     }
 }
 
-/// A message's own rule.
+/// Applies the defaults that upstream's code, and not a marker, defines for the message `name`.
 fn rule(name: &str, members: &mut Map) {
     if name == "k8s.io/kube-aggregator/pkg/apis/apiregistration/v1.ServiceReference" {
         return set_absent(members, "port", 443);
@@ -74,7 +73,7 @@ fn rule(name: &str, members: &mut Map) {
     }
 }
 
-/// Sets a field that Go has no pointer for where it is absent or zero.
+/// Sets a field if it is absent or zero. This suits fields that are not pointers in Go.
 pub(crate) fn set_default(object: &mut Map, field: &str, value: impl Into<Value>) {
     let absent = match object.get(field) {
         None | Some(Value::Null | Value::Int(0)) => true,
@@ -86,20 +85,20 @@ pub(crate) fn set_default(object: &mut Map, field: &str, value: impl Into<Value>
     }
 }
 
-/// Sets a field that is a pointer in Go where it is absent: zero is a choice.
+/// Sets a field only if it is absent. This suits pointers in Go, for which zero is an explicit value.
 pub(crate) fn set_absent(object: &mut Map, field: &str, value: impl Into<Value>) {
     if object.get(field).is_none_or(Value::is_null) {
         object.insert(field.to_owned(), value.into());
     }
 }
 
-/// The object in a field, made where there is none.
+/// Returns the object in a field, and creates it if the field is absent.
 fn object_in<'a>(object: &'a mut Map, field: &str) -> Option<&'a mut Map> {
     set_absent(object, field, Value::object());
     object.get_mut(field).and_then(Value::as_object_mut)
 }
 
-/// The text in a field, or "".
+/// Returns the string in a field, or "".
 fn text<'a>(object: &'a Map, field: &str) -> &'a str {
     object.get(field).and_then(Value::as_str).unwrap_or_default()
 }

@@ -1,31 +1,32 @@
-//! The other groups.
+//! The defaults of all API groups but the core group.
 
 use super::{is_empty, is_set, object_in, set_absent, set_default, text};
 use crate::{Map, Value};
 
-/// Retries of a Job that counts them for each index.
+/// The default `backoffLimit` of a Job that limits its retries per index.
 const UNLIMITED: i64 = i32::MAX as i64;
 
+/// Applies the defaults of the message `name`, but not those of the messages nested in it.
 pub(super) fn rule(name: &str, members: &mut Map) {
     match name {
-        "apps/v1.Deployment" => within(members, deployment),
-        "apps/v1.DaemonSet" => within(members, daemon_set),
-        "apps/v1.StatefulSet" => within(members, stateful_set),
-        "apps/v1.ReplicaSet" => within(members, |spec| set_absent(spec, "replicas", 1)),
+        "apps/v1.Deployment" => in_spec(members, deployment),
+        "apps/v1.DaemonSet" => in_spec(members, daemon_set),
+        "apps/v1.StatefulSet" => in_spec(members, stateful_set),
+        "apps/v1.ReplicaSet" => in_spec(members, |spec| set_absent(spec, "replicas", 1)),
         "batch/v1.Job" => job(members),
-        "batch/v1.CronJob" => within(members, |spec| {
+        "batch/v1.CronJob" => in_spec(members, |spec| {
             set_default(spec, "concurrencyPolicy", "Allow");
             set_absent(spec, "suspend", false);
             set_absent(spec, "successfulJobsHistoryLimit", 3);
             set_absent(spec, "failedJobsHistoryLimit", 1);
         }),
         "batch/v1.PodFailurePolicyOnPodConditionsPattern" => set_default(members, "status", "True"),
-        "autoscaling/v2.HorizontalPodAutoscaler" => within(members, autoscaler),
+        "autoscaling/v2.HorizontalPodAutoscaler" => in_spec(members, autoscaler),
         "autoscaling/v1.HorizontalPodAutoscaler" => {
-            within(members, |spec| set_absent(spec, "minReplicas", 1))
+            in_spec(members, |spec| set_absent(spec, "minReplicas", 1))
         }
         "networking/v1.NetworkPolicyPort" => set_absent(members, "protocol", "TCP"),
-        "networking/v1.NetworkPolicy" => within(members, network_policy),
+        "networking/v1.NetworkPolicy" => in_spec(members, network_policy),
         "networking/v1.IngressClassParametersReference" => set_absent(members, "scope", "Cluster"),
         "discovery/v1.EndpointPort" => {
             set_absent(members, "name", "");
@@ -35,7 +36,7 @@ pub(super) fn rule(name: &str, members: &mut Map) {
             set_absent(members, "reclaimPolicy", "Delete");
             set_absent(members, "volumeBindingMode", "Immediate");
         }
-        "storage/v1.CSIDriver" => within(members, csi_driver),
+        "storage/v1.CSIDriver" => in_spec(members, csi_driver),
         "scheduling/v1.PriorityClass" => set_absent(members, "preemptionPolicy", "PreemptLowerPriority"),
         "admissionregistration/v1.ValidatingWebhook" => webhook(members),
         "admissionregistration/v1.MutatingWebhook" => {
@@ -48,7 +49,7 @@ pub(super) fn rule(name: &str, members: &mut Map) {
         | "admissionregistration/v1.MutatingAdmissionPolicySpec" => {
             set_absent(members, "failurePolicy", "Fail");
         }
-        "admissionregistration/v1.MatchResources" => matches(members),
+        "admissionregistration/v1.MatchResources" => match_resources(members),
         "flowcontrol/v1.FlowSchemaSpec" => set_default(members, "matchingPrecedence", 1000),
         "flowcontrol/v1.ExemptPriorityLevelConfiguration" => {
             set_absent(members, "nominalConcurrencyShares", 0);
@@ -73,14 +74,14 @@ pub(super) fn rule(name: &str, members: &mut Map) {
     }
 }
 
-fn within(members: &mut Map, rule: impl FnOnce(&mut Map)) {
+fn in_spec(members: &mut Map, rule: impl FnOnce(&mut Map)) {
     if let Some(spec) = object_in(members, "spec") {
         rule(spec);
     }
 }
 
-/// An object without labels takes those of its template.
-pub(super) fn take_labels(members: &mut Map, labels: Value) {
+/// Gives an object without labels the `labels` of its pod template.
+pub(super) fn inherit_template_labels(members: &mut Map, labels: Value) {
     if let Some(metadata) = object_in(members, "metadata")
         && is_empty(metadata, "labels")
         && labels.as_object().is_some_and(|labels| !labels.is_empty())
@@ -131,6 +132,7 @@ fn stateful_set(spec: &mut Map) {
             set_absent(rolling, "maxUnavailable", 1);
         }
     }
+
     if let Some(retention) = object_in(spec, "persistentVolumeClaimRetentionPolicy") {
         set_default(retention, "whenDeleted", "Retain");
         set_default(retention, "whenScaled", "Retain");
@@ -156,9 +158,10 @@ fn job(members: &mut Map) {
     let replacement = if is_set(spec, "podFailurePolicy") { "Failed" } else { "TerminatingOrFailed" };
     set_absent(spec, "podReplacementPolicy", replacement);
     set_absent(spec, "manualSelector", false);
+
     let labels = members.get("spec").and_then(|spec| spec.at(&["template", "metadata", "labels"])).cloned();
     if let Some(labels) = labels {
-        take_labels(members, labels);
+        inherit_template_labels(members, labels);
     }
 }
 
@@ -170,6 +173,7 @@ fn autoscaler(spec: &mut Map) {
         let metric = Value::from([("type", Value::from("Resource")), ("resource", resource)]);
         spec.insert("metrics".to_owned(), vec![metric].into());
     }
+
     let Some(behavior) = spec.get_mut("behavior").and_then(Value::as_object_mut) else { return };
     let policy = |kind: &str, value: i64| {
         Value::from([("type", Value::from(kind)), ("value", value.into()), ("periodSeconds", 15.into())])
@@ -217,10 +221,10 @@ fn csi_driver(spec: &mut Map) {
 fn webhook(members: &mut Map) {
     set_absent(members, "failurePolicy", "Fail");
     set_absent(members, "timeoutSeconds", 10);
-    matches(members);
+    match_resources(members);
 }
 
-fn matches(members: &mut Map) {
+fn match_resources(members: &mut Map) {
     set_absent(members, "matchPolicy", "Equivalent");
     set_absent(members, "namespaceSelector", Value::object());
     set_absent(members, "objectSelector", Value::object());

@@ -1,7 +1,7 @@
 //! Errors about one field of an object, worded exactly as upstream words them.
 //!
-//! Clients and runbooks match on these texts. A value that may be secret must
-//! never become a [`Shown`]; [`Shown::redacted`] stands for one that is.
+//! Clients and runbooks match on these messages. A value that may be secret must never become a [`Shown`]; use
+//! [`Shown::redacted`] in its place.
 
 use std::collections::BTreeSet;
 use std::fmt::{self, Write as _};
@@ -10,42 +10,43 @@ pub use crate::go::quote::{go_quote, is_print};
 use crate::status::{Cause, Details, Status};
 use crate::{Map, Value};
 
-/// Where in an object something is, such as `spec.containers[0].name`.
+/// The path of a field in an object, such as `spec.containers[0].name`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Path(String);
 
 impl Path {
-    /// The first element. An empty name is the whole object and prints as `[]`.
+    /// Creates a path of one element. An empty name stands for the whole object, and prints as `[]`.
     pub fn new(name: &str) -> Self {
         Self(if name.is_empty() { "[]".to_owned() } else { name.to_owned() })
     }
 
-    /// The elements `names`, one below the other; at least one.
+    /// Creates a path of nested fields. `names` must not be empty.
     pub fn of(names: &[&str]) -> Self {
         Self(names.join("."))
     }
 
-    /// A field of what this path leads to.
+    /// Returns this path extended by the field `name`.
     pub fn child(&self, name: &str) -> Self {
         self.followed_by([".", name, ""])
     }
 
-    /// An item of the list that this path leads to.
+    /// Returns this path extended by a list index, as in `containers[0]`.
     pub fn index(&self, index: usize) -> Self {
         self.key(itoa::Buffer::new().format(index))
     }
 
-    /// An entry of the map that this path leads to.
+    /// Returns this path extended by a map key, as in `data[password]`.
     pub fn key(&self, key: &str) -> Self {
         self.followed_by(["[", key, "]"])
     }
 
-    /// Validation builds a path for every field, also where it finds no error, and `format!` would allocate twice.
+    /// Appends one step. It avoids `format!`, which would allocate twice, because validation builds a path for
+    /// every field even if it finds no error.
     fn followed_by(&self, [open, name, close]: [&str; 3]) -> Self {
         Self([&self.0, open, name, close].concat())
     }
 
-    /// As upstream prints it.
+    /// Returns the path as upstream prints it.
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -57,10 +58,10 @@ impl fmt::Display for Path {
     }
 }
 
-/// What is wrong with a field.
+/// The class of a [`FieldError`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ErrorKind {
-    /// A reference leads nowhere.
+    /// A value refers to something that does not exist.
     NotFound,
     /// A value is missing.
     Required,
@@ -80,14 +81,14 @@ pub enum ErrorKind {
     TooMany,
     /// A list has too few items.
     TooFew,
-    /// Not the client's fault.
+    /// Validation itself failed, through no fault of the client.
     Internal,
     /// A value has the wrong JSON type.
     TypeInvalid,
 }
 
 impl ErrorKind {
-    /// The reason of the cause in a Status.
+    /// Returns the machine-readable `reason` of the corresponding cause in a Status.
     pub fn reason(self) -> &'static str {
         match self {
             Self::NotFound => "FieldValueNotFound",
@@ -121,28 +122,28 @@ impl ErrorKind {
         }
     }
 
-    /// Kinds whose text never carries the value.
+    /// Whether messages of this kind never show the value.
     fn hides_value(self) -> bool {
         matches!(self, Self::Required | Self::Forbidden | Self::TooLong | Self::TooShort | Self::Internal)
     }
 }
 
-/// A bad value as it is shown to the client. `None` inside shows nothing at all.
+/// An invalid value, formatted for an error message. It can also be omitted or redacted.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Shown(Option<String>);
 
 impl Shown {
-    /// Stands for a value that is secret.
+    /// Returns the placeholder that is shown instead of a secret value.
     pub fn redacted() -> Self {
         Self::from("<secret contents redacted>")
     }
 
-    /// The value is left out.
+    /// Returns the marker that omits the value from the message.
     pub fn omitted() -> Self {
         Self(None)
     }
 
-    /// Text that the caller has made, such as JSON in the order of a Go struct.
+    /// Wraps a value that the caller has already formatted, such as JSON in the order of a Go struct.
     pub fn verbatim(text: impl Into<String>) -> Self {
         Self(Some(text.into()))
     }
@@ -182,23 +183,23 @@ impl From<&Value> for Shown {
     }
 }
 
-/// One thing that is wrong with one field.
+/// One violation of a validation rule by one field.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FieldError {
-    /// What is wrong.
+    /// The class of the violation.
     pub kind: ErrorKind,
-    /// Where.
+    /// The path of the field.
     pub field: String,
-    /// The value, as it is shown.
+    /// The field's value, as the message shows it.
     pub shown: Shown,
-    /// Why; may be empty.
+    /// The explanation of the rule, which may be empty.
     pub detail: String,
 }
 
 /// Everything that is wrong with an object.
 pub type FieldErrors = Vec<FieldError>;
 
-/// Each error once, as upstream tells them of kinds that it validates by declaration too.
+/// Removes duplicate errors, as upstream does for the kinds that it also validates declaratively.
 pub fn without_repetitions(errors: FieldErrors) -> FieldErrors {
     let mut once = FieldErrors::new();
     for error in errors {
@@ -214,22 +215,22 @@ impl FieldError {
         Self { kind, field: path.as_str().to_owned(), shown, detail: detail.into() }
     }
 
-    /// A value is missing.
+    /// Creates the error for a required value that is missing.
     pub fn required(path: &Path, detail: impl Into<String>) -> Self {
         Self::new(ErrorKind::Required, path, Shown::omitted(), detail)
     }
 
-    /// A value is malformed.
+    /// Creates the error for a malformed value.
     pub fn invalid(path: &Path, shown: impl Into<Shown>, detail: impl Into<String>) -> Self {
         Self::new(ErrorKind::Invalid, path, shown.into(), detail)
     }
 
-    /// A value has the wrong JSON type.
+    /// Creates the error for a value of the wrong JSON type.
     pub fn type_invalid(path: &Path, shown: impl Into<Shown>, detail: impl Into<String>) -> Self {
         Self::new(ErrorKind::TypeInvalid, path, shown.into(), detail)
     }
 
-    /// A value is not one of `supported`.
+    /// Creates the error for a value that is not one of `supported`.
     pub fn not_supported<S: AsRef<str>>(path: &Path, shown: impl Into<Shown>, supported: &[S]) -> Self {
         let quoted: Vec<_> = supported.iter().map(|value| go_quote(value.as_ref())).collect();
         let detail = match quoted.is_empty() {
@@ -239,44 +240,46 @@ impl FieldError {
         Self::new(ErrorKind::NotSupported, path, shown.into(), detail)
     }
 
-    /// A value is not allowed.
+    /// Creates the error for a field that may not be set or changed in this situation.
     pub fn forbidden(path: &Path, detail: impl Into<String>) -> Self {
         Self::new(ErrorKind::Forbidden, path, Shown::omitted(), detail)
     }
 
-    /// A value must be unique.
+    /// Creates the error for a repeated value that must be unique.
     pub fn duplicate(path: &Path, shown: impl Into<Shown>) -> Self {
         Self::new(ErrorKind::Duplicate, path, shown.into(), "")
     }
 
-    /// A reference leads nowhere.
+    /// Creates the error for a value that refers to something that does not exist.
     pub fn not_found(path: &Path, shown: impl Into<Shown>) -> Self {
         Self::new(ErrorKind::NotFound, path, shown.into(), "")
     }
 
-    /// More than `limit` bytes.
+    /// Creates the error for a value of more than `limit` bytes.
     pub fn too_long(path: &Path, limit: usize) -> Self {
         let unit = if limit == 1 { "byte" } else { "bytes" };
         let detail = format!("may not be more than {limit} {unit}");
         Self::new(ErrorKind::TooLong, path, Shown::omitted(), detail)
     }
 
-    /// More than `limit` items.
+    /// Creates the error for a list of `actual` items, where at most `limit` are allowed.
     pub fn too_many(path: &Path, actual: usize, limit: usize) -> Self {
         let unit = if limit == 1 { "item" } else { "items" };
         let shown = Shown(Some(actual.to_string()));
         Self::new(ErrorKind::TooMany, path, shown, format!("must have at most {limit} {unit}"))
     }
 
-    /// Not the client's fault.
+    /// Creates the error for a failure of validation itself, which is not the client's fault.
     pub fn internal(path: &Path, detail: impl Into<String>) -> Self {
         Self::new(ErrorKind::Internal, path, Shown::omitted(), detail)
     }
 
-    /// The text without the field.
+    /// Returns the message without the field's path.
     pub fn body(&self) -> String {
         let mut text = self.kind.text().to_owned();
-        if let (false, Some(shown)) = (self.kind.hides_value(), &self.shown.0) {
+        if !self.kind.hides_value()
+            && let Some(shown) = &self.shown.0
+        {
             text.push_str(": ");
             text.push_str(shown);
         }
@@ -294,7 +297,7 @@ impl fmt::Display for FieldError {
     }
 }
 
-/// Several errors as one text: equal texts once, in brackets when there is more than one.
+/// Joins errors into one message. Duplicates are dropped, and several errors are listed in brackets.
 pub fn aggregate(errors: &[FieldError]) -> String {
     let mut seen = BTreeSet::new();
     let texts: Vec<_> =
@@ -305,7 +308,7 @@ pub fn aggregate(errors: &[FieldError]) -> String {
     }
 }
 
-/// The 422 that tells a client what is wrong with its object.
+/// Builds the 422 `Invalid` status that reports an object's validation errors to the client.
 pub fn to_status(group: &str, kind: &str, name: &str, errors: &[FieldError]) -> Status {
     let qualified = if group.is_empty() { kind.to_owned() } else { format!("{kind}.{group}") };
     let mut message = format!("{qualified} {} is invalid", go_quote(name));
@@ -313,6 +316,7 @@ pub fn to_status(group: &str, kind: &str, name: &str, errors: &[FieldError]) -> 
         message.push_str(": ");
         message.push_str(&aggregate(errors));
     }
+
     let mut status = Status::new(422, "Invalid", message);
     status.details = Some(Box::new(Details {
         name: name.to_owned(),
@@ -331,7 +335,7 @@ pub fn to_status(group: &str, kind: &str, name: &str, errors: &[FieldError]) -> 
     status
 }
 
-/// `value` as Go's JSON encoder prints it, secret bytes redacted.
+/// Formats `value` as Go's JSON encoder does, but with binary data redacted.
 pub fn go_json(value: &Value) -> String {
     let mut text = String::new();
     push_json(&mut text, value);
@@ -362,7 +366,7 @@ fn push_json(text: &mut String, value: &Value) {
     }
 }
 
-/// The members of `object` in the order of a Go struct's fields; others are left out.
+/// Formats the members `fields` of `object` as JSON, in that order, like a Go struct. Other members are omitted.
 pub fn go_struct_json(object: &Map, fields: &[&str]) -> String {
     let mut text = String::new();
     push_members(&mut text, fields.iter().filter_map(|field| Some((*field, object.get(*field)?))));
@@ -404,14 +408,14 @@ fn push_json_string(text: &mut String, string: &str) {
 }
 
 impl Shown {
-    /// A list of structs, each with its members in the order of `fields`.
+    /// Formats a list of objects, each with only the members `fields`, in that order.
     pub fn structs(items: &[Value], fields: &[&str]) -> Self {
         let items: Vec<_> =
             items.iter().filter_map(Value::as_object).map(|item| go_struct_json(item, fields)).collect();
         Self(Some(format!("[{}]", items.join(","))))
     }
 
-    /// A struct with its members in the order of `fields`.
+    /// Formats an object with only the members `fields`, in that order.
     pub fn one_struct(item: &Value, fields: &[&str]) -> Self {
         Self(item.as_object().map(|item| go_struct_json(item, fields)))
     }

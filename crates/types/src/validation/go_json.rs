@@ -1,12 +1,13 @@
-//! Whether bytes are a JSON object, with the texts of Go's `encoding/json`.
+//! Checks that bytes are a JSON object, with the messages of Go's `encoding/json`.
 //!
-//! The bytes are secret: of them, a text names at most the one character at
-//! which they stop being JSON, as Go does. Nothing is decoded or kept.
+//! The bytes are secret. As in Go, a message quotes at most the one character at which they stop being JSON.
+//! Nothing is decoded or kept.
 
 /// Deepest nesting that Go's scanner accepts.
 const DEPTH_LIMIT: usize = 10_000;
 
-/// What Go's `json.Unmarshal` into `map[string]interface{}` says. `null` is fine there.
+/// Returns the error that Go's `json.Unmarshal` into `map[string]interface{}` would return. Like Go, it accepts
+/// `null`.
 pub fn check_object(bytes: &[u8]) -> Result<(), String> {
     let mut scanner = Scanner { bytes, position: 0 };
     scanner.document()?;
@@ -28,7 +29,7 @@ struct Scanner<'a> {
 
 impl Scanner<'_> {
     fn document(&mut self) -> Result<(), String> {
-        // The open brackets; a loop, not recursion, so that depth costs no stack.
+        // The open brackets are kept on the heap, so that deep nesting cannot overflow the stack.
         let mut open: Vec<u8> = Vec::new();
         loop {
             self.skip_space();
@@ -60,13 +61,15 @@ impl Scanner<'_> {
                 b'n' => self.literal("null")?,
                 other => return Err(invalid(other, "looking for beginning of value")),
             }
+
             if !self.after_value(&mut open)? {
                 return Ok(());
             }
         }
     }
 
-    /// Closes brackets and reads a comma. False at the end of the document.
+    /// Reads the closing brackets after a value, up to a comma and, in an object, the next key. Returns false at
+    /// the end of the document.
     fn after_value(&mut self, open: &mut Vec<u8>) -> Result<bool, String> {
         loop {
             self.skip_space();
@@ -165,7 +168,7 @@ impl Scanner<'_> {
         Ok(())
     }
 
-    /// Go refuses numbers that no float holds; ours does not repeat the digits.
+    /// Rejects numbers that overflow a float, as Go does. Unlike Go's message, this one does not quote the digits.
     fn numbers_fit(&self) -> Result<(), String> {
         let mut rest = Scanner { bytes: self.bytes, position: 0 };
         while let Some(byte) = rest.peek() {
@@ -204,7 +207,7 @@ impl Scanner<'_> {
         self.bytes.get(self.position).copied()
     }
 
-    /// Inside a number, an escape or a word, Go takes the end of the input for a space.
+    /// Consumes the next byte. Inside a number, an escape or a literal, Go treats the end of the input as a space.
     fn next_or_space(&mut self) -> u8 {
         let byte = self.peek().unwrap_or(b' ');
         self.position += 1;
@@ -226,7 +229,7 @@ fn invalid(byte: u8, context: &str) -> String {
     format!("invalid character {} {context}", quote(byte))
 }
 
-/// One byte as Go quotes it: as the character of that number, in single quotes.
+/// Quotes a byte as Go does: as the character with that code, in single quotes.
 fn quote(byte: u8) -> String {
     match byte {
         b'\'' => "'\\''".to_owned(),

@@ -7,7 +7,7 @@ use crate::names::{self, NameRule};
 use crate::validation::field::{FieldError, FieldErrors, Path, Shown, go_quote, is_print};
 use crate::{Map, Value};
 
-/// Most bytes of all annotation keys and values together.
+/// The maximum size of all annotation keys and values together, in bytes.
 pub const ANNOTATIONS_LIMIT: usize = 256 * 1024;
 /// Longest `manager` of a managed-fields entry, and longest `fieldManager` of a request, in bytes.
 pub const FIELD_MANAGER_LIMIT: usize = 128;
@@ -24,24 +24,26 @@ pub(crate) const FIELD_IMMUTABLE: &str = "field is immutable";
 pub struct MetaRules {
     /// Whether objects live in a namespace.
     pub namespaced: bool,
-    /// What may be a name.
+    /// The rule that the object's name must follow.
     pub name: NameRule,
     /// Whether finalizers must be standard ones or carry a domain (the core kinds).
     pub qualified_finalizers: bool,
 }
 
 impl MetaRules {
-    /// What every kind passes besides its own rules: a name must be a path segment.
+    /// Returns the rules that every kind must pass in addition to its own: its name only has to be a path segment.
     pub fn generic(self) -> Self {
         Self { name: names::path_segment_or_prefix, qualified_finalizers: false, ..self }
     }
 }
 
-/// The check at creation, also run at every update.
+/// Validates an object's `metadata`. It runs at creation and at every update.
 pub fn validate(object: &Value, rules: MetaRules) -> FieldErrors {
     let path = Path::new("metadata");
     let mut errors = FieldErrors::new();
-    let (generate_name, name) = (object.meta_str("generateName"), object.name());
+
+    let generate_name = object.meta_str("generateName");
+    let name = object.name();
     if !generate_name.is_empty() {
         let path = path.child("generateName");
         errors.extend(invalid_each((rules.name)(generate_name, true), &path, generate_name));
@@ -51,6 +53,7 @@ pub fn validate(object: &Value, rules: MetaRules) -> FieldErrors {
     } else {
         errors.extend(invalid_each((rules.name)(name, false), &path.child("name"), name));
     }
+
     let namespace = object.namespace();
     let namespace_path = path.child("namespace");
     match (rules.namespaced, namespace.is_empty()) {
@@ -61,6 +64,7 @@ pub fn validate(object: &Value, rules: MetaRules) -> FieldErrors {
         (false, false) => errors.push(FieldError::forbidden(&namespace_path, "not allowed on this type")),
         (false, true) => {}
     }
+
     errors.extend(generation(object, &path));
     errors.extend(labels(object.labels(), &path.child("labels")));
     errors.extend(annotations(object.annotations(), &path.child("annotations")));
@@ -73,7 +77,7 @@ pub fn validate(object: &Value, rules: MetaRules) -> FieldErrors {
     errors
 }
 
-/// The check at update only: what may not change.
+/// Validates the changes of `metadata` in an update, such as those of immutable fields.
 pub fn validate_update(new: &Value, old: &Value, rules: MetaRules) -> FieldErrors {
     let path = Path::new("metadata");
     let mut errors = FieldErrors::new();
@@ -89,16 +93,20 @@ pub fn validate_update(new: &Value, old: &Value, rules: MetaRules) -> FieldError
         let shown = number(new, "generation");
         errors.push(FieldError::invalid(&path.child("generation"), shown, "must not be decremented"));
     }
+
     for field in ["name", "namespace", "uid"] {
-        let (new, old) = (new.meta_str(field), old.meta_str(field));
+        let new = new.meta_str(field);
+        let old = old.meta_str(field);
         errors.extend(immutable(new == old, &path.child(field), new));
     }
     for field in ["creationTimestamp", "deletionTimestamp", "deletionGracePeriodSeconds"] {
         let of = |object: &'_ Value| object.at(&["metadata", field]).cloned().unwrap_or_default();
-        let (new, old) = (of(new), of(old));
-        // Upstream prints times as JSON, quotes included, which is how text is shown anyway.
+        let new = of(new);
+        let old = of(old);
+        // Upstream shows times as JSON with quotes, which is how strings are shown here anyway.
         errors.extend(immutable(new == old, &path.child(field), &new));
     }
+
     errors.extend(labels(new.labels(), &path.child("labels")));
     errors.extend(annotations(new.annotations(), &path.child("annotations")));
     errors.extend(owner_references(new.owner_references(), &path.child("ownerReferences")));
@@ -109,7 +117,7 @@ pub fn validate_update(new: &Value, old: &Value, rules: MetaRules) -> FieldError
     errors
 }
 
-/// What every update takes over from the stored object before it is validated.
+/// Copies the metadata that the server maintains from the stored object into its update, before that is validated.
 pub fn take_over(new: &mut Value, old: &Value) {
     let generation = old.at(&["metadata", "generation"]).cloned();
     match generation {
@@ -132,14 +140,15 @@ pub fn take_over(new: &mut Value, old: &Value) {
     }
 }
 
-/// What a client may not choose is removed from an object that it creates.
+/// Removes the metadata that only the server may set from an object that a client creates.
 pub fn wipe_system_fields(object: &mut Value) {
     for field in ["uid", "creationTimestamp", "deletionTimestamp", "deletionGracePeriodSeconds", "selfLink"] {
         object.remove(&["metadata", field]);
     }
 }
 
-/// Removes owner references that are there twice, exactly equal; the warning that upstream then gives.
+/// Removes exact duplicates from an object's owner references. If there were any, returns upstream's warning, whose
+/// wording depends on `after_admission`.
 pub fn deduplicate_owner_references(object: &mut Value, after_admission: bool) -> Option<String> {
     let references = object.get_mut("metadata")?.get_mut("ownerReferences")?.as_array_mut()?;
     let mut kept: Vec<Value> = Vec::with_capacity(references.len());
@@ -155,6 +164,7 @@ pub fn deduplicate_owner_references(object: &mut Value, after_admission: bool) -
         }
     }
     *references = kept;
+
     let uids = duplicates.join(", ");
     match (duplicates.is_empty(), after_admission) {
         (true, _) => None,
@@ -171,7 +181,7 @@ pub fn deduplicate_owner_references(object: &mut Value, after_admission: bool) -
     }
 }
 
-/// A label map.
+/// Validates the keys and values of a map of labels.
 pub fn labels(labels: &Map, path: &Path) -> FieldErrors {
     let mut errors = FieldErrors::new();
     for (key, value) in labels {
@@ -182,12 +192,12 @@ pub fn labels(labels: &Map, path: &Path) -> FieldErrors {
     errors
 }
 
-/// A label key.
+/// Validates the key of a label.
 pub fn label_name(key: &str, path: &Path) -> FieldErrors {
     invalid_each(names::is_qualified_name(key), path, key)
 }
 
-/// An annotation map. Keys are checked without regard to case; values may be anything.
+/// Validates the keys and the total size of a map of annotations. Keys are checked in lower case.
 pub fn annotations(annotations: &Map, path: &Path) -> FieldErrors {
     let mut errors = FieldErrors::new();
     let mut size = 0_usize;
@@ -201,7 +211,7 @@ pub fn annotations(annotations: &Map, path: &Path) -> FieldErrors {
     errors
 }
 
-/// The name of a field manager.
+/// Validates the name of a field manager, which must be short and printable.
 pub fn field_manager(manager: &str, path: &Path) -> FieldErrors {
     let mut errors = FieldErrors::new();
     if manager.len() > FIELD_MANAGER_LIMIT {
@@ -215,7 +225,7 @@ pub fn field_manager(manager: &str, path: &Path) -> FieldErrors {
     errors
 }
 
-/// A selector over labels, as a field of an object.
+/// Validates a `metav1.LabelSelector`.
 pub fn label_selector(selector: &Value, path: &Path) -> FieldErrors {
     let mut errors = FieldErrors::new();
     if let Some(match_labels) = selector.get("matchLabels").and_then(Value::as_object) {
@@ -241,6 +251,7 @@ pub fn label_selector(selector: &Value, path: &Path) -> FieldErrors {
                 "not a valid selector operator",
             )),
         }
+
         errors.extend(label_name(expression.str_at(&["key"]), &path.child("key")));
         for (index, value) in values.iter().enumerate() {
             let value = value.as_str().unwrap_or_default();
@@ -254,14 +265,14 @@ pub fn label_selector(selector: &Value, path: &Path) -> FieldErrors {
     errors
 }
 
-/// A finalizer's name: qualified, and standard or with a domain.
+/// Validates a finalizer, which must be a qualified name, and either a standard one or have a domain.
 pub fn finalizer_name(finalizer: &str, path: &Path) -> FieldErrors {
     let mut errors = invalid_each(names::is_qualified_name(finalizer), path, finalizer);
     errors.extend(standard_finalizer(finalizer, path));
     errors
 }
 
-/// Upstream's warning about a custom resource's finalizer without a domain or a path.
+/// Returns upstream's warnings about the newly added finalizers of a custom resource that have no domain prefix.
 pub fn finalizer_warnings(new: &Value, old: Option<&Value>) -> Vec<String> {
     let known = old.map(Meta::finalizers).unwrap_or_default();
     new.finalizers()
@@ -280,8 +291,9 @@ pub fn finalizer_warnings(new: &Value, old: Option<&Value>) -> Vec<String> {
         .collect()
 }
 
-pub(crate) fn invalid_each(faults: Vec<String>, path: &Path, value: &str) -> FieldErrors {
-    faults.into_iter().map(|fault| FieldError::invalid(path, value, fault)).collect()
+/// Turns each message from a rule of [`names`] into an error about `value` at `path`.
+pub(crate) fn invalid_each(violations: Vec<String>, path: &Path, value: &str) -> FieldErrors {
+    violations.into_iter().map(|violation| FieldError::invalid(path, value, violation)).collect()
 }
 
 pub(crate) fn immutable(equal: bool, path: &Path, shown: impl Into<Shown>) -> Option<FieldError> {

@@ -13,7 +13,7 @@ fn check(metadata: &str, expected: &[&str]) {
     assert_eq!(texts(&validate(&object(&format!(r#"{{"metadata":{metadata}}}"#)), RULES)), expected);
 }
 
-/// `metadata` with a name, a namespace and `more`.
+/// Validates metadata that has a name, a namespace and the JSON members `more`.
 #[track_caller]
 fn check_more(more: &str, expected: &[&str]) {
     check(&format!(r#"{{"name":"a","namespace":"b",{more}}}"#), expected);

@@ -1,7 +1,7 @@
-//! Defaulting and validation of the kinds that are spoken, with upstream's exact texts.
+//! Defaulting and validation of the built-in kinds, with upstream's exact messages.
 //!
-//! [`rules`] finds what applies to a kind. Absent on purpose: admission,
-//! authorization, and anything that looks at other objects.
+//! [`rules`] finds the rules of a kind. Admission, authorization and any check that needs other objects belong
+//! elsewhere.
 
 pub mod field;
 pub mod go_json;
@@ -22,29 +22,29 @@ use crate::names;
 use field::FieldErrors;
 use meta::MetaRules;
 
-/// What a write of one kind passes.
+/// The defaulting, preparation and validation of writes to one kind.
 #[derive(Clone, Copy)]
 pub struct Rules {
     /// How `metadata` is checked.
     pub meta: MetaRules,
-    /// Sets what is left out; runs on every decoded object, request or stored.
+    /// Applies the kind's defaults. It runs on every decoded object, whether from a request or from storage.
     pub default: fn(&mut Value),
-    /// Sets what a new object gets, before it is checked.
+    /// Sets the fields that the server chooses for a new object, before validation.
     pub prepare_create: fn(&mut Value),
-    /// Restores what an update may not touch, before it is checked.
+    /// Restores from the old object the fields that an update may not change, before validation.
     pub prepare_update: fn(&mut Value, &Value),
     validate: fn(&Value, MetaRules) -> FieldErrors,
     validate_update: fn(&Value, &Value, MetaRules) -> FieldErrors,
 }
 
 impl Rules {
-    /// What is wrong with a new object.
+    /// Returns the validation errors of a new object.
     pub fn validate(&self, object: &Value) -> FieldErrors {
         let errors = (self.validate)(object, self.meta);
         if errors.is_empty() { meta::validate(object, self.meta.generic()) } else { errors }
     }
 
-    /// What is wrong with an object that replaces `old`.
+    /// Returns the validation errors of an update that replaces `old` with `new`.
     pub fn validate_update(&self, new: &Value, old: &Value) -> FieldErrors {
         let mut errors = meta::validate(new, self.meta.generic());
         errors.extend((self.validate_update)(new, old, self.meta));
@@ -67,7 +67,8 @@ const CORE: Rules = Rules {
 const CORE_CLUSTER: MetaRules = MetaRules { namespaced: false, ..CORE.meta };
 const PLAIN: MetaRules = MetaRules { qualified_finalizers: false, ..CORE.meta };
 
-/// The rules of a kind. A kind that has none of its own gets the generic ones, by its scope.
+/// Returns the rules of a kind. One without rules of its own gets generic ones, for the scope that `namespaced`
+/// selects.
 pub fn rules(group: &str, kind: &str, namespaced: bool) -> Rules {
     let rbac = |namespaced: bool| MetaRules { namespaced, name: names::path_segment, ..CORE.meta };
     match (group, kind) {
@@ -156,6 +157,7 @@ mod tests {
                 assert_eq!(texts(&update), expected, "{kind}");
             }
         };
+
         let named = r#"{"metadata":{"name":"x","namespace":"n"}}"#;
         let cluster = r#"{"metadata":{"name":"x"}}"#;
         for kind in ["Secret", "ConfigMap", "ServiceAccount", "Other"] {

@@ -1,4 +1,4 @@
-//! Nodes.
+//! Defaulting and validation of Nodes.
 
 use std::collections::BTreeSet;
 
@@ -7,13 +7,14 @@ use crate::names::is_label_value;
 use crate::validation::field::{FieldError, FieldErrors, Path, Shown};
 use crate::validation::meta::{self, MetaRules};
 
-/// What a Node has when it is left out: its one pod network in the list of them, and everything allocatable.
+/// Applies a Node's defaults: `podCIDR` and `podCIDRs` are made consistent, and `allocatable` defaults to
+/// `capacity`.
 pub fn default(node: &mut Value) {
     let network = node.str_at(&["spec", "podCIDR"]).to_owned();
     let networks = list(node, &["spec", "podCIDRs"]);
     let first = networks.first().and_then(Value::as_str).unwrap_or_default().to_owned();
     if !network.is_empty() && network != first {
-        // The older field counts.
+        // If the two differ, the older field `podCIDR` wins.
         node.set(&["spec", "podCIDRs"], vec![Value::from(network)]);
     } else if network.is_empty() && !first.is_empty() {
         node.set(&["spec", "podCIDR"], first);
@@ -26,14 +27,14 @@ pub fn default(node: &mut Value) {
     }
 }
 
-/// The check of a Node at creation.
+/// Validates a new Node: its metadata and taints.
 pub fn validate(node: &Value, rules: MetaRules) -> FieldErrors {
     let mut errors = meta::validate(node, rules);
     errors.extend(taints(node));
     errors
 }
 
-/// The check of a Node at update.
+/// Validates the update of a Node. Its pod CIDRs and provider ID may not change once they are set.
 pub fn validate_update(new: &Value, old: &Value, rules: MetaRules) -> FieldErrors {
     let mut errors = meta::validate_update(new, old, rules);
     let spec = Path::new("spec");
@@ -42,12 +43,15 @@ pub fn validate_update(new: &Value, old: &Value, rules: MetaRules) -> FieldError
         let detail = "node updates may not change podCIDR except from \"\" to valid";
         errors.push(FieldError::forbidden(&spec.child("podCIDRs"), detail));
     }
-    let (new_id, old_id) = (new.str_at(&["spec", "providerID"]), old.str_at(&["spec", "providerID"]));
+
+    let new_id = new.str_at(&["spec", "providerID"]);
+    let old_id = old.str_at(&["spec", "providerID"]);
     if !old_id.is_empty() && old_id != new_id {
         let verb = if new_id.is_empty() { "cleared" } else { "modified" };
         let detail = format!("field cannot be {verb} once set");
         errors.push(FieldError::invalid(&spec.child("providerID"), &Value::Null, detail));
     }
+
     let addresses = list(new, &["status", "addresses"]);
     for (index, address) in addresses.iter().enumerate() {
         if addresses[..index].contains(address) {
@@ -60,13 +64,14 @@ pub fn validate_update(new: &Value, old: &Value, rules: MetaRules) -> FieldError
 }
 
 fn taints(node: &Value) -> FieldErrors {
-    // Upstream names the wrong parent.
+    // Upstream's errors name `metadata`, although the taints are in `spec`.
     let path = Path::of(&["metadata", "taints"]);
     let mut errors = FieldErrors::new();
     let mut seen = BTreeSet::new();
     for (index, taint) in list(node, &["spec", "taints"]).iter().enumerate() {
         let path = path.index(index);
-        let (key, effect) = (taint.str_at(&["key"]), taint.str_at(&["effect"]));
+        let key = taint.str_at(&["key"]);
+        let effect = taint.str_at(&["effect"]);
         errors.extend(meta::label_name(key, &path.child("key")));
         let value = taint.str_at(&["value"]);
         let faults = is_label_value(value);
@@ -87,7 +92,7 @@ fn taints(node: &Value) -> FieldErrors {
     errors
 }
 
-/// An update of a Node keeps its status.
+/// Restores the old status, which an update of the Node itself may not change.
 pub fn prepare_update(new: &mut Value, old: &Value) {
     match old.get("status") {
         Some(status) => new.set(&["status"], status.clone()),
@@ -97,7 +102,7 @@ pub fn prepare_update(new: &mut Value, old: &Value) {
     }
 }
 
-/// An update of a Node's status keeps its spec.
+/// Restores the old spec, which an update of a Node's status may not change.
 pub fn prepare_status_update(new: &mut Value, old: &Value) {
     match old.get("spec") {
         Some(spec) => new.set(&["spec"], spec.clone()),

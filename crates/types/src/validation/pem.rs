@@ -6,9 +6,9 @@ use zeroize::Zeroizing;
 
 use crate::SecretBytes;
 
-/// One block.
+/// One decoded PEM block.
 pub struct Block {
-    /// What stands after `BEGIN`.
+    /// The block's type, such as `CERTIFICATE`, from its `BEGIN` line.
     pub label: String,
     /// The decoded content, which may be a private key.
     pub der: SecretBytes,

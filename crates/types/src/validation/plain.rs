@@ -1,4 +1,4 @@
-//! The kinds whose rules are few: ConfigMap, ServiceAccount, Namespace, Lease, Event.
+//! Defaulting and validation of the kinds with few rules: ConfigMap, Namespace, Lease and Event.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +14,7 @@ pub const EVENT_WORD_LIMIT: usize = 128;
 /// Longest `message` of an Event, in bytes.
 pub const EVENT_MESSAGE_LIMIT: usize = 1024;
 
-/// What a ConfigMap has when it is left out: a null binary value becomes an empty one.
+/// Applies a ConfigMap's defaults: a null in `binaryData` becomes an empty value.
 pub fn default_config_map(object: &mut Value) {
     if let Some(data) = object.get_mut("binaryData").and_then(Value::as_object_mut) {
         for value in data.values_mut().filter(|value| value.is_null()) {
@@ -23,10 +23,11 @@ pub fn default_config_map(object: &mut Value) {
     }
 }
 
-/// ConfigMap.
+/// Validates a ConfigMap: its metadata, its keys and its total size.
 pub fn validate_config_map(object: &Value, rules: MetaRules) -> FieldErrors {
     let mut errors = meta::validate(object, rules);
-    let (data, binary) = (map(object, "data"), map(object, "binaryData"));
+    let data = map(object, "data");
+    let binary = map(object, "binaryData");
     let mut size = 0_usize;
     for (key, value) in data {
         let path = Path::new("data").key(key);
@@ -46,7 +47,7 @@ pub fn validate_config_map(object: &Value, rules: MetaRules) -> FieldErrors {
     errors
 }
 
-/// ConfigMap, at update.
+/// Validates the update of a ConfigMap, whose data may not change once it is `immutable`.
 pub fn validate_config_map_update(new: &Value, old: &Value, rules: MetaRules) -> FieldErrors {
     let mut errors = meta::validate_update(new, old, rules);
     errors.extend(immutable_data(new, old, &["data", "binaryData"]));
@@ -54,7 +55,7 @@ pub fn validate_config_map_update(new: &Value, old: &Value, rules: MetaRules) ->
     errors
 }
 
-/// Namespace, also its finalizers in `spec`.
+/// Validates a new Namespace: its metadata and `spec.finalizers`.
 pub fn validate_namespace(object: &Value, rules: MetaRules) -> FieldErrors {
     let mut errors = meta::validate(object, rules);
     for finalizer in namespace_finalizers(object) {
@@ -63,12 +64,13 @@ pub fn validate_namespace(object: &Value, rules: MetaRules) -> FieldErrors {
     errors
 }
 
-/// Namespace, at update.
+/// Validates the update of a Namespace, which can change only its metadata.
 pub fn validate_namespace_update(new: &Value, old: &Value, rules: MetaRules) -> FieldErrors {
     meta::validate_update(new, old, rules)
 }
 
-/// Namespace, at an update of `/status`.
+/// Validates an update of a Namespace's `/status`. The phase must be `Terminating` if it is being deleted, and
+/// otherwise `Active`.
 pub fn validate_namespace_status(new: &Value, old: &Value, rules: MetaRules) -> FieldErrors {
     let mut errors = meta::validate_update(new, old, rules);
     let phase = new.str_at(&["status", "phase"]);
@@ -83,7 +85,7 @@ pub fn validate_namespace_status(new: &Value, old: &Value, rules: MetaRules) -> 
     errors
 }
 
-/// Namespace, at an update of `/finalize`.
+/// Validates an update of a Namespace's `/finalize`, which writes `spec.finalizers`.
 pub fn validate_namespace_finalize(new: &Value, old: &Value, rules: MetaRules) -> FieldErrors {
     let mut errors = meta::validate_update(new, old, rules);
     for (index, finalizer) in namespace_finalizers(new).into_iter().enumerate() {
@@ -93,13 +95,12 @@ pub fn validate_namespace_finalize(new: &Value, old: &Value, rules: MetaRules) -
     errors
 }
 
-/// What a new Namespace gets: its phase and the finalizer of the namespace controller.
+/// Gives a new Namespace the phase `Active` and the finalizer of the namespace controller.
 pub fn prepare_namespace_create(object: &mut Value) {
-    // Its name may have been generated just now.
+    // The name may have been generated after defaulting, so its label is set again.
     default_namespace(object);
     object.set(&["status"], Value::from([("phase", "Active")]));
-    let has = namespace_finalizers(object).contains(&"kubernetes");
-    if !has {
+    if !namespace_finalizers(object).contains(&"kubernetes") {
         let spec = object.object_at_mut(&["spec"]);
         let finalizers = spec.entry("finalizers".to_owned()).or_insert_with(|| Value::Array(Vec::new()));
         if let Some(finalizers) = finalizers.as_array_mut() {
@@ -110,7 +111,7 @@ pub fn prepare_namespace_create(object: &mut Value) {
     }
 }
 
-/// What a Namespace always carries: the label with its name.
+/// Applies a Namespace's defaults: the label with its name, and the phase `Active`.
 pub fn default_namespace(object: &mut Value) {
     let name = object.name().to_owned();
     if !name.is_empty() {
@@ -121,7 +122,7 @@ pub fn default_namespace(object: &mut Value) {
     }
 }
 
-/// An update of a Namespace changes neither `spec.finalizers` nor `status`.
+/// Restores `spec.finalizers` and `status`, which an ordinary update of a Namespace may not change.
 pub fn prepare_namespace_update(new: &mut Value, old: &Value) {
     for path in [&["spec", "finalizers"][..], &["status"]] {
         match old.at(path) {
@@ -138,7 +139,8 @@ fn namespace_finalizers(object: &Value) -> BTreeSet<&str> {
     finalizers.iter().filter_map(Value::as_str).collect()
 }
 
-/// What is behind a gate that upstream leaves closed: dropped, unless the stored Lease has it already.
+/// Drops a Lease's fields for coordinated leader election, whose feature gate is off upstream. They are kept if the
+/// stored Lease already uses them.
 pub fn drop_lease_election(new: &mut Value, old: Option<&Value>) {
     let has =
         |field: &str| old.and_then(|old| old.at(&["spec", field])).is_some_and(|value| !value.is_null());
@@ -150,14 +152,14 @@ pub fn drop_lease_election(new: &mut Value, old: Option<&Value>) {
     }
 }
 
-/// Lease.
+/// Validates a new Lease: its metadata and spec.
 pub fn validate_lease(object: &Value, rules: MetaRules) -> FieldErrors {
     let mut errors = meta::validate(object, rules);
     errors.extend(lease_spec(object));
     errors
 }
 
-/// Lease, at update.
+/// Validates the update of a Lease: the changes of its metadata, and its spec.
 pub fn validate_lease_update(new: &Value, old: &Value, rules: MetaRules) -> FieldErrors {
     let mut errors = meta::validate_update(new, old, rules);
     errors.extend(lease_spec(new));
@@ -176,9 +178,10 @@ fn lease_spec(object: &Value) -> FieldErrors {
         let path = path.child("leaseTransitions");
         errors.push(FieldError::invalid(&path, count, "must be greater than or equal to 0"));
     }
+
     let strategy = object.at(&["spec", "strategy"]).and_then(Value::as_str);
     if let Some(strategy) = strategy {
-        // Upstream names the field twice.
+        // Upstream's path repeats the field's name.
         let path = path.child("strategy").child("strategy");
         if strategy.contains('/') {
             errors.extend(invalid_each(is_qualified_name(strategy), &path, strategy));
@@ -193,13 +196,14 @@ fn lease_spec(object: &Value) -> FieldErrors {
     errors
 }
 
-/// Event as the core group has it. What came by the core group is checked as ever, what came by
-/// `events.k8s.io` strictly.
+/// Validates a new Event, which is in the form of the core group. `core` is whether it was sent to that group; one
+/// sent to `events.k8s.io` must pass stricter rules.
 pub fn validate_event(event: &Value, core: bool, rules: MetaRules) -> FieldErrors {
-    let mut errors = old_event_rules(event, core);
+    let mut errors = legacy_event_rules(event, core);
     if core {
         return errors;
     }
+
     errors.extend(meta::validate(event, rules));
     errors.extend(event_series(event));
     if event.str_at(&["eventTime"]).is_empty() {
@@ -209,6 +213,7 @@ pub fn validate_event(event: &Value, core: bool, rules: MetaRules) -> FieldError
     if !matches!(kind, "Normal" | "Warning") {
         errors.push(FieldError::invalid(&Path::new("type"), "", format!("has invalid value: {kind}")));
     }
+
     let text = |field: &[&str]| !event.str_at(field).is_empty();
     for (field, set) in [
         ("firstTimestamp", text(&["firstTimestamp"])),
@@ -223,9 +228,10 @@ pub fn validate_event(event: &Value, core: bool, rules: MetaRules) -> FieldError
     errors
 }
 
-/// Event as the core group has it, at update.
+/// Validates the update of an Event, like [`validate_event`]. Through `events.k8s.io`, only its metadata and series
+/// may change.
 pub fn validate_event_update(new: &Value, old: &Value, core: bool, rules: MetaRules) -> FieldErrors {
-    let mut errors = old_event_rules(new, core);
+    let mut errors = legacy_event_rules(new, core);
     if core {
         return errors;
     }
@@ -233,6 +239,7 @@ pub fn validate_event_update(new: &Value, old: &Value, core: bool, rules: MetaRu
     if new.get("series") != old.get("series") {
         errors.extend(event_series(new));
     }
+
     for (field, shown) in [
         ("involvedObject", "involvedObject"),
         ("reason", "reason"),
@@ -249,7 +256,8 @@ pub fn validate_event_update(new: &Value, old: &Value, core: bool, rules: MetaRu
         ("reportingInstance", "reportingInstance"),
     ] {
         let of = |object: &Value| object.get(field).cloned().unwrap_or_default();
-        let (new, old) = (of(new), of(old));
+        let new = of(new);
+        let old = of(old);
         errors.extend(meta::immutable(new == old, &Path::new(shown), &new));
     }
     errors
@@ -267,7 +275,8 @@ fn event_series(event: &Value) -> FieldErrors {
     errors
 }
 
-fn old_event_rules(event: &Value, core: bool) -> FieldErrors {
+/// Applies the rules that Events of both API groups must pass. An Event with an `eventTime` needs more fields.
+fn legacy_event_rules(event: &Value, core: bool) -> FieldErrors {
     let mut errors = FieldErrors::new();
     let namespace = event.namespace();
     let involved = event.str_at(&["involvedObject", "namespace"]);
@@ -283,9 +292,11 @@ fn old_event_rules(event: &Value, core: bool) -> FieldErrors {
         }
         return errors;
     }
+
     if involved.is_empty() && !matches!(namespace, "default" | "kube-system") {
         errors.push(mismatch());
     }
+
     let controller_path = Path::new(if core { "reportingComponent" } else { "reportingController" });
     let controller = event.str_at(&["reportingComponent"]);
     if controller.is_empty() {
@@ -409,7 +420,7 @@ mod tests {
     }
 
     #[test]
-    fn leases_lose_what_is_behind_a_gate() {
+    fn leases_lose_the_fields_behind_a_feature_gate() {
         let lease = |spec: &str| object(&format!(r#"{{"spec":{spec}}}"#));
         let given = r#"{"holderIdentity":"h","strategy":"OldestEmulationVersion","preferredHolder":"p"}"#;
         let mut new = lease(given);

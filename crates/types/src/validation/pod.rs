@@ -1,7 +1,7 @@
 //! Pods: the defaults that clients expect to see, and the rules that protect what is stored.
 //!
-//! Thin: what concerns scheduling, probes, resources and security contexts is
-//! stored as it comes, since no part of coffer acts on it.
+//! Validation is minimal. Scheduling, probes, resources and security contexts are stored unchecked, because Coffer
+//! does not act on them.
 
 use std::collections::BTreeSet;
 
@@ -54,21 +54,21 @@ const UPDATABLE: &str = "`spec.containers[*].image`,`spec.initContainers[*].imag
                          `spec.tolerations` (only additions to existing tolerations),\
                          `spec.terminationGracePeriodSeconds` (allow it to be set to 1 if it was previously negative)";
 
-/// Sets what is left out.
+/// Applies upstream's defaults to a Pod.
 pub fn default(pod: &mut Value) {
     if let Some(kind) = schema::lookup("", "v1", "Pod") {
         defaults::apply(kind.message, pod);
     }
 }
 
-/// What a new Pod gets: its phase, and the class of quality by its resources.
+/// Gives a new Pod the phase `Pending`, its quality-of-service class and the generation 1.
 pub fn prepare_create(pod: &mut Value) {
     let class = quality_of_service(pod);
     pod.set(&["status"], Value::from([("phase", "Pending"), ("qosClass", class)]));
     pod.set(&["metadata", "generation"], 1);
 }
 
-/// An update of a Pod keeps its status; the generation counts changes of the spec.
+/// Restores the old status in an updated Pod, and increments its generation if the spec has changed.
 pub fn prepare_update(new: &mut Value, old: &Value) {
     match old.get("status") {
         Some(status) => new.set(&["status"], status.clone()),
@@ -79,7 +79,8 @@ pub fn prepare_update(new: &mut Value, old: &Value) {
     count_generation(new, old);
 }
 
-/// An update of a Pod's status keeps everything else.
+/// Restores what an update of a Pod's status may not change: the spec, the owners and the deletion timestamp. An
+/// omitted QoS class is kept too.
 pub fn prepare_status_update(new: &mut Value, old: &Value) {
     if let Some(spec) = old.get("spec") {
         new.set(&["spec"], spec.clone());
@@ -110,7 +111,7 @@ pub(crate) fn count_generation(new: &mut Value, old: &Value) {
     }
 }
 
-/// The check at creation.
+/// Validates a new Pod.
 pub fn validate(pod: &Value, rules: MetaRules) -> FieldErrors {
     let mut errors = validate_any(pod, rules);
     let spec = Path::new("spec");
@@ -135,47 +136,50 @@ fn padded_images(containers: &[Value], path: &Path) -> impl Iterator<Item = Fiel
     })
 }
 
-/// The check at update: of the spec, little may change.
+/// Validates the update of a Pod. Only a few fields of its spec may change, such as images and tolerations.
 pub fn validate_update(new: &Value, old: &Value, rules: MetaRules) -> FieldErrors {
     let mut errors = meta::validate_update(new, old, rules);
     errors.extend(validate_any(new, rules));
+
     let path = Path::new("spec");
     for field in ["containers", "initContainers"] {
         let path = path.child(field);
-        let (new_list, old_list) = (list(new, &["spec", field]), list(old, &["spec", field]));
+        let new_list = list(new, &["spec", field]);
+        let old_list = list(old, &["spec", field]);
         if new_list.len() != old_list.len() {
             errors.push(FieldError::forbidden(&path, "pod updates may not add or remove containers"));
             return errors;
         }
         errors.extend(padded_images(new_list, &path));
     }
-    match active_deadline(new, old) {
-        Ok(()) => {}
-        Err((error, last)) => {
-            errors.push(error);
-            if last {
-                return errors;
-            }
+
+    if let Err((error, ends_validation)) = active_deadline(new, old) {
+        errors.push(error);
+        if ends_validation {
+            return errors;
         }
     }
+
     let old_tolerations = list(old, &["spec", "tolerations"]);
-    let kept = list(new, &["spec", "tolerations"]);
-    if old_tolerations.iter().any(|toleration| !kept.contains(toleration)) {
+    let new_tolerations = list(new, &["spec", "tolerations"]);
+    if old_tolerations.iter().any(|toleration| !new_tolerations.contains(toleration)) {
         let detail = "existing toleration can not be modified except its tolerationSeconds";
         errors.push(FieldError::forbidden(&path.child("tolerations"), detail));
     }
-    if comparable(new, old) != comparable(old, old) {
-        // The original appends a diff, which prints values of environment variables; ours leaves it out.
+
+    if immutable_spec(new, old) != immutable_spec(old, old) {
+        // Upstream appends a diff, which is omitted because it shows the values of environment variables.
         let detail = format!("pod updates may not change fields other than {UPDATABLE}\n");
         errors.push(FieldError::forbidden(&path, detail));
     }
     errors
 }
 
-/// The check at an update of `/status`.
+/// Validates an update of a Pod's `/status`.
 pub fn validate_status_update(new: &Value, old: &Value, rules: MetaRules) -> FieldErrors {
     let mut errors = meta::validate_update(new, old, rules);
-    let (new_node, old_node) = (new.str_at(&["spec", "nodeName"]), old.str_at(&["spec", "nodeName"]));
+    let new_node = new.str_at(&["spec", "nodeName"]);
+    let old_node = old.str_at(&["spec", "nodeName"]);
     if new_node != old_node {
         let detail = "may not be changed directly";
         errors.push(FieldError::forbidden(&Path::of(&["status", "nodeName"]), detail));
@@ -194,8 +198,8 @@ pub fn validate_status_update(new: &Value, old: &Value, rules: MetaRules) -> Fie
     errors
 }
 
-/// The spec without what an update may change.
-fn comparable(pod: &Value, old: &Value) -> Value {
+/// Returns the spec of `pod` without the fields that an update of `old` may change.
+fn immutable_spec(pod: &Value, old: &Value) -> Value {
     let mut spec = pod.get("spec").cloned().unwrap_or_default();
     for list in ["containers", "initContainers"] {
         for container in spec.get_mut(list).and_then(Value::as_array_mut).into_iter().flatten() {
@@ -212,7 +216,8 @@ fn comparable(pod: &Value, old: &Value) -> Value {
     spec
 }
 
-/// The flag says that the remaining checks are left out.
+/// Checks that `activeDeadlineSeconds` is only set or lowered. The error's flag means that upstream skips all
+/// further checks.
 fn active_deadline(new: &Value, old: &Value) -> Result<(), (FieldError, bool)> {
     let of = |pod: &Value| pod.at(&["spec", "activeDeadlineSeconds"]).and_then(Value::as_i64);
     let path = Path::of(&["spec", "activeDeadlineSeconds"]);
@@ -239,13 +244,14 @@ fn validate_any(pod: &Value, rules: MetaRules) -> FieldErrors {
     errors
 }
 
-/// The check of the spec of a Pod, or of a template of Pods, which stands at `path`.
+/// Validates the spec of a Pod or of a pod template. `path` is that of the spec, for the errors.
 pub(crate) fn validate_spec(pod: &Value, path: &Path) -> FieldErrors {
     let (volumes, mut errors) = validate_volumes(list(pod, &["spec", "volumes"]), &path.child("volumes"));
     let containers = list(pod, &["spec", "containers"]);
     if containers.is_empty() {
         errors.push(FieldError::required(&path.child("containers"), ""));
     }
+
     let mut names = BTreeSet::new();
     for field in CONTAINER_LISTS {
         for (index, container) in list(pod, &["spec", field]).iter().enumerate() {
@@ -257,6 +263,7 @@ pub(crate) fn validate_spec(pod: &Value, path: &Path) -> FieldErrors {
             }
         }
     }
+
     errors.extend(one_of(pod, path, "restartPolicy", &["Always", "OnFailure", "Never"]));
     let policies = ["ClusterFirstWithHostNet", "ClusterFirst", "Default", "None"];
     errors.extend(one_of(pod, path, "dnsPolicy", &policies));
@@ -269,6 +276,7 @@ pub(crate) fn validate_spec(pod: &Value, path: &Path) -> FieldErrors {
             errors.extend(invalid_each(dns_subdomain(name, false), &path.child(field), name));
         }
     }
+
     let deadline = pod.at(&["spec", "activeDeadlineSeconds"]).and_then(Value::as_i64);
     if let Some(seconds) = deadline.filter(|seconds| !(1..=i64::from(i32::MAX)).contains(seconds)) {
         let detail = range_error(1, i64::from(i32::MAX));
@@ -311,12 +319,15 @@ fn tokens_need_an_account(pod: &Value, path: &Path) -> FieldErrors {
     errors
 }
 
+/// Validates a Pod's volumes. Also returns the names of the valid ones, to which mounts may refer.
 fn validate_volumes<'a>(volumes: &'a [Value], path: &Path) -> (BTreeSet<&'a str>, FieldErrors) {
-    let (mut names, mut all) = (BTreeSet::new(), FieldErrors::new());
+    let mut names = BTreeSet::new();
+    let mut all = FieldErrors::new();
     for (index, volume) in volumes.iter().enumerate() {
         let path = path.index(index);
         let mut errors = validate_volume(volume, &path);
-        let (name, name_path) = (volume.str_at(&["name"]), path.child("name"));
+        let name = volume.str_at(&["name"]);
+        let name_path = path.child("name");
         if name.is_empty() {
             errors.push(FieldError::required(&name_path, ""));
         } else {
@@ -423,7 +434,8 @@ fn token_projection(token: &Value, path: &Path, projected: &Path) -> FieldErrors
         )),
         Some(_) => {}
     }
-    let (file, file_path) = (token.str_at(&["path"]), projected.child("path"));
+    let file = token.str_at(&["path"]);
+    let file_path = projected.child("path");
     if file.is_empty() {
         errors.push(FieldError::required(&file_path, ""));
     } else {
@@ -441,7 +453,8 @@ fn key_to_path(item: &Value, path: &Path) -> FieldErrors {
     errors
 }
 
-/// A path inside a volume: relative and without steps back; perhaps also not one of the volume's own names.
+/// Checks that `file` stays inside its volume: it must be relative, and have no `..` element. With `reserved`, it
+/// must not start with `..` either, because the kubelet's own entries in the volume do.
 fn local_path(file: &str, path: &Path, reserved: bool) -> FieldErrors {
     let mut errors = FieldErrors::new();
     if file.starts_with('/') {
@@ -467,7 +480,8 @@ fn required(object: &Value, field: &str, path: &Path) -> Option<FieldError> {
 
 fn validate_container(container: &Value, volumes: &BTreeSet<&str>, path: &Path) -> FieldErrors {
     let mut errors = FieldErrors::new();
-    let (name, name_path) = (container.str_at(&["name"]), path.child("name"));
+    let name = container.str_at(&["name"]);
+    let name_path = path.child("name");
     if name.is_empty() {
         errors.push(FieldError::required(&name_path, ""));
     } else {
@@ -485,6 +499,7 @@ fn validate_container(container: &Value, volumes: &BTreeSet<&str>, path: &Path) 
             errors.push(FieldError::not_supported(&path.child(field), value, allowed));
         }
     }
+
     errors.extend(validate_ports(list(container, &["ports"]), &path.child("ports")));
     for (index, variable) in list(container, &["env"]).iter().enumerate() {
         errors.extend(validate_variable(variable, &path.child("env").index(index)));
@@ -493,12 +508,14 @@ fn validate_container(container: &Value, volumes: &BTreeSet<&str>, path: &Path) 
     for (index, source) in list(container, &["envFrom"]).iter().enumerate() {
         errors.extend(validate_source(source, &from.index(index), &from));
     }
+
     let mounts = path.child("volumeMounts");
     let mut mounted = BTreeSet::new();
     for (index, mount) in list(container, &["volumeMounts"]).iter().enumerate() {
         let path = mounts.index(index);
         errors.extend(required(mount, "name", &path));
-        let (volume, point) = (mount.str_at(&["name"]), mount.str_at(&["mountPath"]));
+        let volume = mount.str_at(&["name"]);
+        let point = mount.str_at(&["mountPath"]);
         if !volumes.contains(volume) {
             errors.push(FieldError::not_found(&path.child("name"), volume));
         }
@@ -513,8 +530,9 @@ fn validate_container(container: &Value, volumes: &BTreeSet<&str>, path: &Path) 
 
 fn sub_paths(mount: &Value, path: &Path, mounts: &Path) -> FieldErrors {
     let mut errors = FieldErrors::new();
-    let (sub_path, expression) = (mount.str_at(&["subPath"]), mount.str_at(&["subPathExpr"]));
-    // Upstream leaves the index out of these two paths.
+    let sub_path = mount.str_at(&["subPath"]);
+    let expression = mount.str_at(&["subPathExpr"]);
+    // Upstream's paths for `subPath` and `subPathExpr` omit the index of the mount.
     errors.extend(local_path(sub_path, &mounts.child("subPath"), false));
     if !expression.is_empty() && !sub_path.is_empty() {
         let detail = "subPathExpr and subPath are mutually exclusive";
@@ -531,12 +549,13 @@ fn validate_ports(ports: &[Value], path: &Path) -> FieldErrors {
         let path = path.index(index);
         let name = port.str_at(&["name"]);
         if !name.is_empty() {
-            let faults = is_port_name(name);
-            if faults.is_empty() && !names.insert(name) {
+            let violations = is_port_name(name);
+            if violations.is_empty() && !names.insert(name) {
                 errors.push(FieldError::duplicate(&path.child("name"), name));
             }
-            errors.extend(invalid_each(faults, &path.child("name"), name));
+            errors.extend(invalid_each(violations, &path.child("name"), name));
         }
+
         let number = |field: &str| port.get(field).and_then(Value::as_i64).unwrap_or_default();
         if number("containerPort") == 0 {
             errors.push(FieldError::required(&path.child("containerPort"), ""));
@@ -544,8 +563,10 @@ fn validate_ports(ports: &[Value], path: &Path) -> FieldErrors {
         for field in ["containerPort", "hostPort"] {
             let number = number(field);
             if number != 0 {
-                let faults = is_port_number(number).into_iter();
-                errors.extend(faults.map(|fault| FieldError::invalid(&path.child(field), number, fault)));
+                let violations = is_port_number(number).into_iter();
+                errors.extend(
+                    violations.map(|violation| FieldError::invalid(&path.child(field), number, violation)),
+                );
             }
         }
         match port.str_at(&["protocol"]) {
@@ -562,7 +583,8 @@ fn validate_ports(ports: &[Value], path: &Path) -> FieldErrors {
 
 fn validate_variable(variable: &Value, path: &Path) -> FieldErrors {
     let mut errors = FieldErrors::new();
-    let (name, name_path) = (variable.str_at(&["name"]), path.child("name"));
+    let name = variable.str_at(&["name"]);
+    let name_path = path.child("name");
     if name.is_empty() {
         errors.push(FieldError::required(&name_path, ""));
     } else {
@@ -577,6 +599,7 @@ fn validate_variable(variable: &Value, path: &Path) -> FieldErrors {
             errors.extend(key_reference(reference, &path.child(field)));
         }
     }
+
     let sources = ["fieldRef", "resourceFieldRef", "configMapKeyRef", "secretKeyRef", "fileKeyRef"];
     let count = sources.iter().filter(|source| is_set(from, source)).count();
     let detail = match (count, variable.str_at(&["value"]).is_empty()) {
@@ -592,7 +615,8 @@ fn validate_variable(variable: &Value, path: &Path) -> FieldErrors {
 }
 
 fn key_reference(reference: &Value, path: &Path) -> FieldErrors {
-    let (name, key) = (reference.str_at(&["name"]), reference.str_at(&["key"]));
+    let name = reference.str_at(&["name"]);
+    let key = reference.str_at(&["key"]);
     let mut errors = invalid_each(dns_subdomain(name, false), &path.child("name"), name);
     if key.is_empty() {
         errors.push(FieldError::required(&path.child("key"), ""));
@@ -611,7 +635,8 @@ fn validate_source(source: &Value, path: &Path, list: &Path) -> FieldErrors {
     let kinds = ["configMapRef", "secretRef"];
     for kind in kinds {
         if let Some(reference) = source.get(kind).filter(|reference| !reference.is_null()) {
-            let (name, path) = (reference.str_at(&["name"]), path.child(kind).child("name"));
+            let name = reference.str_at(&["name"]);
+            let path = path.child(kind).child("name");
             if name.is_empty() {
                 errors.push(FieldError::required(&path, ""));
             } else {
@@ -630,9 +655,11 @@ fn validate_source(source: &Value, path: &Path, list: &Path) -> FieldErrors {
     errors
 }
 
-/// `Guaranteed` when every container limits CPU and memory and requests as much, `BestEffort` when none says anything.
+/// Returns a Pod's QoS class. It is `Guaranteed` if every container's CPU and memory requests equal its limits,
+/// `BestEffort` if none has any, and otherwise `Burstable`.
 fn quality_of_service(pod: &Value) -> &'static str {
-    let (mut any, mut guaranteed) = (false, true);
+    let mut any = false;
+    let mut guaranteed = true;
     for container in ["containers", "initContainers"].iter().flat_map(|field| list(pod, &["spec", field])) {
         for resource in ["cpu", "memory"] {
             let limit = container.at(&["resources", "limits", resource]);

@@ -5,7 +5,7 @@ use crate::validation::testing::{object, texts};
 const RULES: MetaRules =
     MetaRules { namespaced: true, name: names::dns_subdomain, qualified_finalizers: true };
 
-/// A pod with `spec`, defaulted.
+/// Builds a Pod with the JSON `spec`, and applies its defaults.
 fn pod(spec: &str) -> Value {
     let mut pod = object(&format!(
         r#"{{"metadata":{{"name":"p","namespace":"n","resourceVersion":"1"}},"spec":{spec}}}"#
@@ -14,8 +14,8 @@ fn pod(spec: &str) -> Value {
     pod
 }
 
-/// A pod with one good container and `more`.
-fn with(more: &str) -> Value {
+/// Builds a Pod with one valid container. `more` is JSON that continues its spec, starting with a comma.
+fn pod_with(more: &str) -> Value {
     pod(&format!(r#"{{"containers":[{{"name":"c","image":"i"}}]{more}}}"#))
 }
 
@@ -77,7 +77,7 @@ fn new_pods_are_pending_and_have_a_class() {
 
 #[test]
 fn containers_are_complete() {
-    check(&with(""), &[]);
+    check(&pod_with(""), &[]);
     check(&pod("{}"), &["spec.containers: Required value"]);
     check(
         &pod(r#"{"containers":[{"imagePullPolicy":"X"},{"name":"a","image":"i"},{"name":"a","image":"i"}]}"#),
@@ -90,7 +90,7 @@ fn containers_are_complete() {
         ],
     );
     check(
-        &with(r#","restartPolicy":"X","dnsPolicy":"Y","hostname":"a.b","activeDeadlineSeconds":0"#),
+        &pod_with(r#","restartPolicy":"X","dnsPolicy":"Y","hostname":"a.b","activeDeadlineSeconds":0"#),
         &[
             "spec.restartPolicy: Unsupported value: \"X\": supported values: \"Always\", \"OnFailure\", \"Never\"",
             "spec.dnsPolicy: Unsupported value: \"Y\": supported values: \"ClusterFirstWithHostNet\", \
@@ -100,7 +100,7 @@ fn containers_are_complete() {
         ],
     );
     check(
-        &with(r#","ephemeralContainers":[{"name":"e","image":"i"}]"#),
+        &pod_with(r#","ephemeralContainers":[{"name":"e","image":"i"}]"#),
         &["spec.ephemeralContainers: Forbidden: cannot be set on create"],
     );
     check(
@@ -119,7 +119,7 @@ fn containers_are_complete() {
 #[test]
 fn volumes_and_mounts() {
     check(
-        &with(
+        &pod_with(
             r#","volumes":[{"name":"a","secret":{}},{"name":"b","secret":{"secretName":"s"},"configMap":{"name":"c"}}]"#,
         ),
         &[
@@ -128,7 +128,7 @@ fn volumes_and_mounts() {
         ],
     );
     check(
-        &with(
+        &pod_with(
             r#","volumes":[{"name":"a","secret":{"secretName":"s","defaultMode":512,"items":[
                {"key":"k","path":"/a","mode":-1},{"key":"k","path":"../a"},{"path":"..a"}]}},{"name":"A"},{"name":"x"},
                {"name":"x"}]"#,
@@ -158,7 +158,7 @@ fn volumes_and_mounts() {
         ],
     );
     let token = |seconds: i64| {
-        with(&format!(
+        pod_with(&format!(
             r#","serviceAccountName":"s","volumes":[{{"name":"a","projected":{{"sources":[{{"serviceAccountToken":
                {{"path":"t","expirationSeconds":{seconds}}}}}]}}}}]"#
         ))
@@ -180,12 +180,14 @@ fn volumes_and_mounts() {
         ],
     );
     check(
-        &with(r#","volumes":[{"name":"a","projected":{"sources":[{"serviceAccountToken":{"path":"t"}}]}}]"#),
+        &pod_with(
+            r#","volumes":[{"name":"a","projected":{"sources":[{"serviceAccountToken":{"path":"t"}}]}}]"#,
+        ),
         &["spec.volumes[0].projected.sources[0].serviceAccountToken: Forbidden: must not be specified when \
            serviceAccountName is not set"],
     );
     check(
-        &with(
+        &pod_with(
             r#","volumes":[{"name":"a","projected":{"sources":[{"secret":{"name":"s","items":[{"key":"k","path":"p"}]}},
                {"configMap":{"name":"c","items":[{"key":"k","path":"p"}]},"secret":{}}]}}]"#,
         ),
@@ -247,19 +249,19 @@ fn updates_change_little() {
     let check = |old: &Value, new: &Value, expected: &[&str]| {
         assert_eq!(texts(&validate_update(new, old, RULES)), expected);
     };
-    let old = with("");
+    let old = pod_with("");
     check(&old, &old, &[]);
     check(&old, &pod(r#"{"containers":[{"name":"c","image":"j"}]}"#), &[]);
-    check(&old, &with(r#","tolerations":[{"key":"a"}],"activeDeadlineSeconds":5"#), &[]);
+    check(&old, &pod_with(r#","tolerations":[{"key":"a"}],"activeDeadlineSeconds":5"#), &[]);
     check(
         &old,
         &pod(r#"{"containers":[{"name":"c","image":"i"},{"name":"d","image":"i"}]}"#),
         &["spec.containers: Forbidden: pod updates may not add or remove containers"],
     );
-    let timed = with(r#","activeDeadlineSeconds":5"#);
+    let timed = pod_with(r#","activeDeadlineSeconds":5"#);
     check(
         &timed,
-        &with(r#","activeDeadlineSeconds":6"#),
+        &pod_with(r#","activeDeadlineSeconds":6"#),
         &["spec.activeDeadlineSeconds: Invalid value: 6: must be less than or equal to previous value"],
     );
     check(
@@ -271,7 +273,7 @@ fn updates_change_little() {
     );
     check(
         &old,
-        &with(r#","nodeName":"other""#),
+        &pod_with(r#","nodeName":"other""#),
         &[&format!("spec: Forbidden: pod updates may not change fields other than {UPDATABLE}\n")],
     );
     let status = {
@@ -284,7 +286,7 @@ fn updates_change_little() {
 
 #[test]
 fn updates_keep_the_status_and_count_changes() {
-    let mut old = with("");
+    let mut old = pod_with("");
     old.set(&["metadata", "generation"], 1);
     old.set(&["status", "phase"], "Running");
     let mut new = pod(r#"{"containers":[{"name":"c","image":"j"}]}"#);

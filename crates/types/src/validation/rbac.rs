@@ -1,4 +1,4 @@
-//! Roles and bindings.
+//! Defaulting and validation of RBAC roles and bindings.
 
 use crate::Value;
 use crate::names::{dns_subdomain, is_path_segment};
@@ -7,7 +7,7 @@ use crate::validation::meta::{self, MetaRules, immutable, invalid_each};
 
 const GROUP: &str = "rbac.authorization.k8s.io";
 
-/// Role and ClusterRole.
+/// Validates a Role or ClusterRole: its metadata, its rules and any aggregation rule.
 pub fn validate_role(role: &Value, rules: MetaRules) -> FieldErrors {
     let mut errors = meta::validate(role, rules);
     for (index, rule) in list(role, "rules").iter().enumerate() {
@@ -16,6 +16,7 @@ pub fn validate_role(role: &Value, rules: MetaRules) -> FieldErrors {
     if rules.namespaced {
         return errors;
     }
+
     let Some(aggregation) = role.get("aggregationRule").filter(|rule| !rule.is_null()) else {
         return errors;
     };
@@ -36,14 +37,14 @@ pub fn validate_role(role: &Value, rules: MetaRules) -> FieldErrors {
     errors
 }
 
-/// Role and ClusterRole, at update.
+/// Validates the update of a Role or ClusterRole.
 pub fn validate_role_update(new: &Value, old: &Value, rules: MetaRules) -> FieldErrors {
     let mut errors = validate_role(new, rules);
     errors.extend(meta::validate_update(new, old, rules));
     errors
 }
 
-/// RoleBinding and ClusterRoleBinding.
+/// Validates a RoleBinding or ClusterRoleBinding: its metadata, `roleRef` and subjects.
 pub fn validate_binding(binding: &Value, rules: MetaRules) -> FieldErrors {
     let mut errors = meta::validate(binding, rules);
     let path = Path::new("roleRef");
@@ -68,13 +69,13 @@ pub fn validate_binding(binding: &Value, rules: MetaRules) -> FieldErrors {
     errors
 }
 
-/// RoleBinding and ClusterRoleBinding, at update: the role stays.
+/// Validates the update of a RoleBinding or ClusterRoleBinding, whose `roleRef` is immutable.
 pub fn validate_binding_update(new: &Value, old: &Value, rules: MetaRules) -> FieldErrors {
     let mut errors = validate_binding(new, rules);
     errors.extend(meta::validate_update(new, old, rules));
     let field = |object: &Value, field: &str| object.str_at(&["roleRef", field]).to_owned();
     let equal = ["apiGroup", "kind", "name"].iter().all(|name| field(new, name) == field(old, name));
-    // The original prints its internal struct, whose fields carry Go's names.
+    // Upstream shows its internal struct, whose fields have Go's names.
     let shown = Value::from([
         ("APIGroup", field(new, "apiGroup")),
         ("Kind", field(new, "kind")),
@@ -84,7 +85,7 @@ pub fn validate_binding_update(new: &Value, old: &Value, rules: MetaRules) -> Fi
     errors
 }
 
-/// The defaults of a role reference and of subjects: their API group.
+/// Defaults the API group of a binding's `roleRef`, and of its users and groups.
 pub fn default_binding(binding: &mut Value) {
     if binding.str_at(&["roleRef", "apiGroup"]).is_empty() && binding.get("roleRef").is_some() {
         binding.set(&["roleRef", "apiGroup"], GROUP);
@@ -100,7 +101,7 @@ pub fn default_binding(binding: &mut Value) {
 fn policy_rule(rule: &Value, namespaced: bool, path: &Path) -> FieldErrors {
     let empty = |field: &str| list(rule, field).is_empty();
     let mut errors = FieldErrors::new();
-    // Upstream's declarative validation, which knows of the verbs, comes last and says no more.
+    // Upstream checks the verbs declaratively, so that error comes last and has no detail.
     let verbs = empty("verbs").then(|| FieldError::required(&path.child("verbs"), ""));
     if !empty("nonResourceURLs") {
         let path = path.child("nonResourceURLs");
@@ -130,7 +131,8 @@ fn policy_rule(rule: &Value, namespaced: bool, path: &Path) -> FieldErrors {
 
 fn validate_subject(subject: &Value, namespaced: bool, path: &Path) -> FieldErrors {
     let mut errors = FieldErrors::new();
-    let (name, group) = (subject.str_at(&["name"]), subject.str_at(&["apiGroup"]));
+    let name = subject.str_at(&["name"]);
+    let group = subject.str_at(&["apiGroup"]);
     if name.is_empty() {
         errors.push(FieldError::required(&path.child("name"), ""));
     }

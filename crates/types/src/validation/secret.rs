@@ -7,7 +7,7 @@ use crate::validation::meta::{self, MetaRules, immutable, invalid_each};
 use crate::validation::{go_json, pem};
 use crate::{Map, SecretBytes, Value};
 
-/// Most bytes of all values of one Secret together, and of one ConfigMap.
+/// The maximum total size of the values of one Secret or ConfigMap, in bytes.
 pub const DATA_LIMIT: usize = 1024 * 1024;
 
 /// The type of a Secret that names none.
@@ -15,8 +15,7 @@ pub const OPAQUE: &str = "Opaque";
 const SERVICE_ACCOUNT_NAME: &str = "kubernetes.io/service-account.name";
 const IMMUTABLE: &str = "field is immutable when `immutable` is set";
 
-/// What [`Value`]s of a Secret pass before anything else looks at them: an
-/// empty type becomes `Opaque`, and `stringData` moves into `data`.
+/// Applies a Secret's defaults: an empty type becomes `Opaque`, and `stringData` moves into `data`.
 pub fn default(secret: &mut Value) {
     if secret.str_at(&["type"]).is_empty() {
         secret.set(&["type"], OPAQUE);
@@ -24,7 +23,7 @@ pub fn default(secret: &mut Value) {
     convert(secret);
 }
 
-/// Moves `stringData` into `data`, over equal keys; a null value becomes an empty one.
+/// Moves `stringData` into `data`, where it overwrites equal keys. A null value becomes an empty one.
 pub fn convert(secret: &mut Value) {
     if let Some(data) = secret.get_mut("data").and_then(Value::as_object_mut) {
         for value in data.values_mut().filter(|value| value.is_null()) {
@@ -47,14 +46,14 @@ pub fn convert(secret: &mut Value) {
     }
 }
 
-/// What an update does first: a missing type is the old one.
+/// Gives an updated Secret without a type the type of the old one.
 pub fn prepare_update(new: &mut Value, old: &Value) {
     if new.str_at(&["type"]).is_empty() {
         new.set_str(&["type"], old.str_at(&["type"]));
     }
 }
 
-/// The check at creation, also run at every update.
+/// Validates a Secret: its metadata, keys and size, and the keys that its type requires.
 pub fn validate(secret: &Value, rules: MetaRules) -> FieldErrors {
     let mut errors = meta::validate(secret, rules);
     let data = map(secret, "data");
@@ -71,17 +70,19 @@ pub fn validate(secret: &Value, rules: MetaRules) -> FieldErrors {
     errors
 }
 
-/// The check at update: the type stays, and an immutable Secret stays as it is.
+/// Validates the update of a Secret. Its type may never change, and its data not once it is `immutable`.
 pub fn validate_update(new: &Value, old: &Value, rules: MetaRules) -> FieldErrors {
     let mut errors = meta::validate_update(new, old, rules);
-    let (new_type, old_type) = (new.str_at(&["type"]), old.str_at(&["type"]));
+    let new_type = new.str_at(&["type"]);
+    let old_type = old.str_at(&["type"]);
     errors.extend(immutable(new_type == old_type, &Path::new("type"), new_type));
     errors.extend(immutable_data(new, old, &["data"]));
     errors.extend(validate(new, rules));
     errors
 }
 
-/// What a Secret or ConfigMap may not change once `immutable` is set. An absent map equals an empty one.
+/// Checks that an update of an `immutable` Secret or ConfigMap keeps that flag and the maps `fields`. An absent map
+/// equals an empty one.
 pub(crate) fn immutable_data(new: &Value, old: &Value, fields: &[&str]) -> FieldErrors {
     let is_set = |object: &Value| object.get("immutable").and_then(Value::as_bool) == Some(true);
     let mut errors = FieldErrors::new();
@@ -142,14 +143,15 @@ fn docker_config(data: &Map, key: &str, path: &Path) -> FieldErrors {
     }
 }
 
-/// Tells whether a certificate and a private key belong together. Implemented where cryptography is.
+/// Checks that a certificate and a private key belong together. A crate with cryptography implements it.
 pub trait PairCheck {
-    /// `chain` is the certificates in DER, the leaf first; `key` is a private key in DER.
-    /// The error is Go's text, such as `tls: private key does not match public key`.
+    /// Checks that `key` belongs to the first certificate of `chain`. Both are in DER. The error is Go's message,
+    /// such as `tls: private key does not match public key`.
     fn check(&self, chain: &[Vec<u8>], key: &SecretBytes) -> Result<(), String>;
 }
 
-/// The warnings that come with a stored Secret: whether a TLS pair is one.
+/// Returns the warnings for a write of a Secret. There is one only for a TLS Secret whose certificate and key are
+/// not a valid pair.
 pub fn warnings(secret: &Value, pair: &dyn PairCheck) -> Vec<String> {
     if secret.str_at(&["type"]) != "kubernetes.io/tls" {
         return Vec::new();
@@ -159,7 +161,7 @@ pub fn warnings(secret: &Value, pair: &dyn PairCheck) -> Vec<String> {
     tls_warning(bytes("tls.crt"), bytes("tls.key"), pair).into_iter().collect()
 }
 
-/// What Go's `tls.X509KeyPair` says of a certificate and key in PEM.
+/// Returns the error of Go's `tls.X509KeyPair` for a certificate and a key in PEM, if it would fail.
 pub fn tls_warning(certificate: &[u8], key: &[u8], pair: &dyn PairCheck) -> Option<String> {
     let mut chain = Vec::new();
     let mut skipped = Vec::new();
@@ -185,6 +187,7 @@ pub fn tls_warning(certificate: &[u8], key: &[u8], pair: &dyn PairCheck) -> Opti
             ),
         });
     }
+
     let mut skipped = Vec::new();
     let mut private = None;
     for block in pem::blocks(key) {
@@ -207,6 +210,7 @@ pub fn tls_warning(certificate: &[u8], key: &[u8], pair: &dyn PairCheck) -> Opti
             ),
         });
     };
+
     pair.check(&chain, &private).err()
 }
 

@@ -87,6 +87,7 @@ fn every_type_has_its_keys() {
             )],
         );
     }
+
     let basic = "kubernetes.io/basic-auth";
     check(basic, &[("username", b"")], &[]);
     check(basic, &[("password", b"")], &[]);
@@ -94,6 +95,7 @@ fn every_type_has_its_keys() {
     check("kubernetes.io/ssh-auth", &[("ssh-privatekey", b"k")], &[]);
     check("kubernetes.io/ssh-auth", &[("ssh-privatekey", b"")], &["data[ssh-privatekey]: Required value"]);
     check("kubernetes.io/ssh-auth", &[], &["data[ssh-privatekey]: Required value"]);
+
     let tls = "kubernetes.io/tls";
     check(tls, &[("tls.crt", b""), ("tls.key", b"")], &[]);
     check(tls, &[("tls.crt", b"")], &["data[tls.key]: Required value"]);
@@ -152,9 +154,9 @@ fn a_missing_type_is_the_old_one() {
     assert_eq!(new.str_at(&["type"]), "kubernetes.io/tls");
 }
 
-/// CVE-2020-8564: what stands in a malformed pull credential is never shown.
+/// CVE-2020-8564: the content of a malformed pull credential is never shown.
 #[test]
-fn s11_a_hundred_malformed_pull_credentials_stay_hidden() {
+fn malformed_pull_credentials_are_never_shown() {
     let mark = "hunter2-s3cr3t";
     let whole = format!(r#"{{"auths":{{"r":{{"auth":"{mark}","password":"{mark}"}}}}}}"#);
     let mut malformed: Vec<String> =
@@ -172,7 +174,8 @@ fn s11_a_hundred_malformed_pull_credentials_stay_hidden() {
         format!("{{\"{mark}\"}}"),
         "{\"a\":123456789e999}".to_owned(),
     ]);
-    let mut refused = 0;
+
+    let mut rejected = 0;
     for text in &malformed {
         let value = secret("kubernetes.io/dockerconfigjson", &[(".dockerconfigjson", text.as_bytes())]);
         let errors = validate(&value, RULES);
@@ -185,9 +188,9 @@ fn s11_a_hundred_malformed_pull_credentials_stay_hidden() {
                 assert!(!shown.contains(part), "{shown}");
             }
         }
-        refused += usize::from(!errors.is_empty());
+        rejected += usize::from(!errors.is_empty());
     }
-    assert!(refused >= 100, "{refused}");
+    assert!(rejected >= 100, "{rejected}");
 }
 
 struct Always(Result<(), &'static str>);
@@ -206,7 +209,8 @@ fn tls_warnings_are_go_s() {
         let actual = tls_warning(certificate.as_bytes(), key.as_bytes(), &Always(Ok(())));
         assert_eq!(actual.as_deref(), expected);
     };
-    let (certificate, key) = (block("CERTIFICATE"), block("RSA PRIVATE KEY"));
+    let certificate = block("CERTIFICATE");
+    let key = block("RSA PRIVATE KEY");
     check(&certificate, &key, None);
     check("", &key, Some("tls: failed to find any PEM data in certificate input"));
     check(
@@ -239,9 +243,11 @@ fn tls_warnings_are_go_s() {
              of the following types: [XPRIVATE KEY]",
         ),
     );
+
     let mismatch = "tls: private key does not match public key";
     let actual = tls_warning(certificate.as_bytes(), key.as_bytes(), &Always(Err(mismatch)));
     assert_eq!(actual.as_deref(), Some(mismatch));
+
     let opaque = secret("Opaque", &[]);
     assert!(warnings(&opaque, &Always(Ok(()))).is_empty());
     let tls = secret("kubernetes.io/tls", &[]);

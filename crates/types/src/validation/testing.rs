@@ -1,15 +1,15 @@
-//! Helpers of the tests of this folder.
+//! Helpers for this crate's unit tests.
 
 use crate::validation::field::FieldError;
 use crate::{Map, Value};
 
-/// An object from JSON text, untyped.
+/// Parses JSON into an untyped tree.
 #[track_caller]
 pub(crate) fn object(json: &str) -> Value {
     from_json(&serde_json::from_str(json).unwrap_or_else(|error| panic!("{error} in {json}")))
 }
 
-/// Each error as text.
+/// Returns the message of each error.
 pub(crate) fn texts(errors: &[FieldError]) -> Vec<String> {
     errors.iter().map(ToString::to_string).collect()
 }

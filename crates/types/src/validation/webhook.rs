@@ -1,27 +1,27 @@
-//! Where a webhook is: the `url` or `service` of a `clientConfig`, for admission and for conversion.
+//! Validation of the `url` or `service` in the `clientConfig` of an admission or conversion webhook.
 
 use super::field::{FieldError, FieldErrors, Path};
 use crate::Value;
 use crate::go::url::Url;
 use crate::names::is_dns1123_subdomain;
 
-/// The parts of an address.
+/// The parts of a webhook's URL, as slices of the original string.
 #[derive(Default, PartialEq, Eq)]
 pub struct Parts<'a> {
-    /// Without its colon.
+    /// The scheme, without its colon.
     pub scheme: &'a str,
     user: &'a str,
     has_user: bool,
-    /// With its port.
+    /// The host, including any port.
     pub host: &'a str,
-    /// From its slash on.
+    /// The path, including its leading slash.
     pub path: &'a str,
     query: &'a str,
     fragment: &'a str,
 }
 
 impl<'a> Parts<'a> {
-    /// Splits an address; the error is that of Go's `url.Parse`.
+    /// Splits a URL into its parts. The error is that of Go's `url.Parse`.
     pub fn of(url: &'a str) -> Result<Self, String> {
         let scheme_length = Url::parse(url)?.scheme.len();
         let (rest, fragment) = url.split_once('#').unwrap_or((url, ""));
@@ -43,7 +43,7 @@ impl<'a> Parts<'a> {
     }
 }
 
-/// What is wrong with the `url` of a webhook.
+/// Validates a webhook's `url`, which must be HTTPS with a host, and have no user, query or fragment.
 pub fn check_url(path: &Path, url: &str) -> FieldErrors {
     const FORM: &str = "; desired format: https://host[/path]";
     let parts = match Parts::of(url) {
@@ -79,7 +79,7 @@ pub fn bundle_bytes(bundle: &Value) -> Option<Vec<u8>> {
     }
 }
 
-/// What is wrong with the `service` of a webhook.
+/// Validates a webhook's `service`: its name, namespace, port and path.
 pub fn check_service(path: &Path, service: &Value) -> FieldErrors {
     let mut errors = FieldErrors::new();
     for name in ["name", "namespace"] {
@@ -92,29 +92,32 @@ pub fn check_service(path: &Path, service: &Value) -> FieldErrors {
         let detail = "port is not valid: must be between 1 and 65535, inclusive";
         errors.push(FieldError::invalid(&path.child("port"), port, detail));
     }
-    let own = service.str_at(&["path"]);
-    if own.is_empty() || own == "/" {
+
+    let url_path = service.str_at(&["path"]);
+    if url_path.is_empty() || url_path == "/" {
         return errors;
     }
     let at = path.child("path");
-    if own == "//" {
-        errors.push(FieldError::invalid(&at, own, "segment[0] may not be empty"));
+    if url_path == "//" {
+        errors.push(FieldError::invalid(&at, url_path, "segment[0] may not be empty"));
         return errors;
     }
-    if !own.starts_with('/') {
-        errors.push(FieldError::invalid(&at, own, "must start with a '/'"));
+    if !url_path.starts_with('/') {
+        errors.push(FieldError::invalid(&at, url_path, "must start with a '/'"));
     }
-    let mut characters = own.chars();
+
+    // Upstream drops the first character, even if it is not a slash.
+    let mut characters = url_path.chars();
     characters.next();
-    let steps = characters.as_str();
-    let steps = steps.strip_suffix('/').unwrap_or(steps);
-    for (index, step) in steps.split('/').enumerate() {
-        if step.is_empty() {
-            errors.push(FieldError::invalid(&at, own, format!("segment[{index}] may not be empty")));
+    let segments = characters.as_str();
+    let segments = segments.strip_suffix('/').unwrap_or(segments);
+    for (index, segment) in segments.split('/').enumerate() {
+        if segment.is_empty() {
+            errors.push(FieldError::invalid(&at, url_path, format!("segment[{index}] may not be empty")));
             continue;
         }
-        for fault in is_dns1123_subdomain(step) {
-            errors.push(FieldError::invalid(&at, own, format!("segment[{index}]: {fault}")));
+        for fault in is_dns1123_subdomain(segment) {
+            errors.push(FieldError::invalid(&at, url_path, format!("segment[{index}]: {fault}")));
         }
     }
     errors

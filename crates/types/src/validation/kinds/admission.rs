@@ -1,8 +1,8 @@
-//! Who is asked about a write: webhooks, policies and their bindings, as they are stored.
+//! Validation of admission webhook configurations, admission policies and their bindings.
 
 use std::collections::BTreeSet;
 
-use super::admission_rules::{self, match_resources, selectors, word};
+use super::admission_rules::{self, match_resources, optional_enum, selectors};
 use super::check::{list, number, one_of, required, selector, subdomain};
 use super::{CLUSTER, Generation, KindRules, SPEC, Status};
 use crate::Value;
@@ -17,28 +17,28 @@ const WEBHOOKS: Generation = Generation::Of(&[&["webhooks"]]);
 const REVIEW_VERSIONS: [&str; 2] = ["v1", "v1beta1"];
 
 const FAILURE_POLICIES: [&str; 2] = ["Fail", "Ignore"];
-/// How names end that upstream keeps for what it reads from files.
-const STATIC: &str = ".static.k8s.io";
+/// The suffix of the names that upstream reserves for configurations which it reads from files.
+const STATIC_SUFFIX: &str = ".static.k8s.io";
 
 pub(super) const KINDS: &[KindRules] = &[
     KindRules {
         kind: "ValidatingWebhookConfiguration",
         generation: WEBHOOKS,
-        validate: |new, errors| created(webhooks, new, errors),
+        validate: |new, errors| validate_create(webhooks, new, errors),
         validate_update: |new, _, errors| webhooks(new, errors),
         ..ADMISSION
     },
     KindRules {
         kind: "MutatingWebhookConfiguration",
         generation: WEBHOOKS,
-        validate: |new, errors| created(webhooks, new, errors),
+        validate: |new, errors| validate_create(webhooks, new, errors),
         validate_update: |new, _, errors| webhooks(new, errors),
         ..ADMISSION
     },
     KindRules {
         kind: "ValidatingAdmissionPolicy",
         generation: SPEC,
-        validate: |new, errors| created(policy, new, errors),
+        validate: |new, errors| validate_create(policy, new, errors),
         validate_update: |new, _, errors| policy(new, errors),
         status: Status::Apart,
         validate_status: |new, _, errors| type_checking(new, errors),
@@ -47,31 +47,32 @@ pub(super) const KINDS: &[KindRules] = &[
     KindRules {
         kind: "ValidatingAdmissionPolicyBinding",
         generation: SPEC,
-        validate: |new, errors| created(binding, new, errors),
+        validate: |new, errors| validate_create(binding, new, errors),
         validate_update: |new, _, errors| binding(new, errors),
         ..ADMISSION
     },
     KindRules {
         kind: "MutatingAdmissionPolicy",
         generation: SPEC,
-        validate: |new, errors| created(policy, new, errors),
+        validate: |new, errors| validate_create(policy, new, errors),
         validate_update: |new, _, errors| policy(new, errors),
         ..ADMISSION
     },
     KindRules {
         kind: "MutatingAdmissionPolicyBinding",
         generation: SPEC,
-        validate: |new, errors| created(binding, new, errors),
+        validate: |new, errors| validate_create(binding, new, errors),
         validate_update: |new, _, errors| binding(new, errors),
         ..ADMISSION
     },
 ];
 
-fn created(check: fn(&Value, &mut FieldErrors), object: &Value, errors: &mut FieldErrors) {
+/// Validates a new object with `check`, and also rejects a reserved name.
+fn validate_create(check: fn(&Value, &mut FieldErrors), object: &Value, errors: &mut FieldErrors) {
     check(object, errors);
-    if object.name().ends_with(STATIC) {
+    if object.name().ends_with(STATIC_SUFFIX) {
         let detail = format!(
-            "names ending with \"{STATIC}\" are reserved for static manifest-based configurations and cannot be managed via the API"
+            "names ending with \"{STATIC_SUFFIX}\" are reserved for static manifest-based configurations and cannot be managed via the API"
         );
         errors.push(FieldError::invalid(&Path::of(&["metadata", "name"]), object.name(), detail));
     }
@@ -86,8 +87,9 @@ fn webhooks(object: &Value, errors: &mut FieldErrors) {
         for (index, rule) in list(hook, &["rules"]).iter().enumerate() {
             admission_rules::rule(rule, &path.child("rules").index(index), errors);
         }
-        word(hook, &path, "failurePolicy", &FAILURE_POLICIES, errors);
-        word(hook, &path, "matchPolicy", &admission_rules::MATCH_POLICIES, errors);
+        optional_enum(hook, &path, "failurePolicy", &FAILURE_POLICIES, errors);
+        optional_enum(hook, &path, "matchPolicy", &admission_rules::MATCH_POLICIES, errors);
+
         let effects = ["None", "NoneOnDryRun"];
         match hook.get("sideEffects").and_then(Value::as_str) {
             None => {
@@ -99,16 +101,19 @@ fn webhooks(object: &Value, errors: &mut FieldErrors) {
             }
             Some(_) => {}
         }
+
         if let Some(seconds) = number(hook, &["timeoutSeconds"])
             && !(1..=30).contains(&seconds)
         {
             let detail = "the timeout value must be between 1 and 30 seconds";
             errors.push(FieldError::invalid(&path.child("timeoutSeconds"), seconds, detail));
         }
+
         selectors(hook, &path, errors);
-        word(hook, &path, "reinvocationPolicy", &["IfNeeded", "Never"], errors);
-        client(hook, &path.child("clientConfig"), errors);
+        optional_enum(hook, &path, "reinvocationPolicy", &["IfNeeded", "Never"], errors);
+        client_config(hook, &path.child("clientConfig"), errors);
         review_versions(hook, &path.child("admissionReviewVersions"), errors);
+
         if !name.is_empty() && !seen.insert(name) {
             errors.push(FieldError::duplicate(&path.child("name"), name));
         }
@@ -119,9 +124,9 @@ fn webhook_name(name: &str, path: &Path, errors: &mut FieldErrors) {
     if name.is_empty() {
         return errors.push(FieldError::required(path, ""));
     }
-    let faults = names::is_dns1123_subdomain(name);
-    if !faults.is_empty() {
-        return errors.extend(invalid_each(faults, path, name));
+    let violations = names::is_dns1123_subdomain(name);
+    if !violations.is_empty() {
+        return errors.extend(invalid_each(violations, path, name));
     }
     if name.split('.').count() < 3 {
         let detail = "should be a domain with at least three segments separated by dots";
@@ -129,7 +134,7 @@ fn webhook_name(name: &str, path: &Path, errors: &mut FieldErrors) {
     }
 }
 
-fn client(hook: &Value, path: &Path, errors: &mut FieldErrors) {
+fn client_config(hook: &Value, path: &Path, errors: &mut FieldErrors) {
     let part = |name: &str| hook.get("clientConfig").and_then(|config| config.present(name));
     match (part("url").and_then(Value::as_str), part("service")) {
         (Some(url), None) => errors.extend(check_url(&path.child("url"), url)),
@@ -172,7 +177,7 @@ fn mutates(object: &Value) -> bool {
     object.kind().starts_with("Mutating")
 }
 
-/// All of a policy that stands before its expressions.
+/// Validates a policy's `failurePolicy`, `paramKind` and `matchConstraints`. Its expressions are not checked here.
 fn policy(object: &Value, errors: &mut FieldErrors) {
     one_of(object, &["spec", "failurePolicy"], &FAILURE_POLICIES, errors);
     if let (Some(kind), path) = in_spec(object, "paramKind") {
@@ -187,10 +192,12 @@ fn policy(object: &Value, errors: &mut FieldErrors) {
 }
 
 fn param_kind(param: &Value, path: &Path, errors: &mut FieldErrors) {
-    let joined = |at: &Path, value: &str, before: &str, faults: Vec<String>| {
-        (!faults.is_empty()).then(|| FieldError::invalid(at, value, format!("{before}{}", faults.join(","))))
+    let joined = |at: &Path, value: &str, prefix: &str, violations: Vec<String>| {
+        (!violations.is_empty())
+            .then(|| FieldError::invalid(at, value, format!("{prefix}{}", violations.join(","))))
     };
-    let (api_version, at) = (param.str_at(&["apiVersion"]), path.child("apiVersion"));
+    let api_version = param.str_at(&["apiVersion"]);
+    let at = path.child("apiVersion");
     if api_version.is_empty() {
         errors.push(FieldError::required(&at, ""));
     } else if 1 < api_version.matches('/').count() {
@@ -206,10 +213,12 @@ fn param_kind(param: &Value, path: &Path, errors: &mut FieldErrors) {
             _ => errors.extend(joined(&at, version, "", names::is_dns1035_label(version))),
         }
     }
-    let (at, before) = (path.child("kind"), "may have mixed case, but should otherwise match: ");
+
+    let at = path.child("kind");
+    let prefix = "may have mixed case, but should otherwise match: ";
     match param.str_at(&["kind"]) {
         "" => errors.push(FieldError::required(&at, "")),
-        kind => errors.extend(joined(&at, kind, before, names::is_dns1035_label(&kind.to_lowercase()))),
+        kind => errors.extend(joined(&at, kind, prefix, names::is_dns1035_label(&kind.to_lowercase()))),
     }
 }
 
@@ -241,16 +250,22 @@ fn param_ref(binding: &Value, errors: &mut FieldErrors) {
     const EXCLUSIVE: &str = "name and selector are mutually exclusive";
     const NOT_FOUND: [&str; 3] = ["spec", "paramRef", "parameterNotFoundAction"];
     let (Some(reference), path) = in_spec(binding, "paramRef") else { return };
-    let (name, selects) = (reference.str_at(&["name"]), reference.present("selector").is_some());
-    let both =
-        |field| (selects && !name.is_empty()).then(|| FieldError::forbidden(&path.child(field), EXCLUSIVE));
+    let name = reference.str_at(&["name"]);
+    let has_selector = reference.present("selector").is_some();
+    let has_both = has_selector && !name.is_empty();
+
     errors.extend(invalid_each(names::is_path_segment(name), &path.child("name"), name));
-    errors.extend(both("name"));
+    if has_both {
+        errors.push(FieldError::forbidden(&path.child("name"), EXCLUSIVE));
+    }
     selector(binding, &["spec", "paramRef", "selector"], errors);
-    errors.extend(both("selector"));
-    if name.is_empty() && !selects {
+    if has_both {
+        errors.push(FieldError::forbidden(&path.child("selector"), EXCLUSIVE));
+    }
+    if name.is_empty() && !has_selector {
         errors.push(FieldError::required(&path, "one of name or selector must be specified"));
     }
+
     match binding.str_at(&NOT_FOUND) {
         "" => required(binding, &NOT_FOUND, errors),
         _ => one_of(binding, &NOT_FOUND, &["Deny", "Allow"], errors),

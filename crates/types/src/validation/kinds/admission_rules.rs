@@ -1,6 +1,7 @@
-//! The rules by which webhooks, policies and bindings say which requests they are about.
+//! Validation of the rules by which webhooks, policies and bindings select requests.
 //!
-//! A rule with a slip in it matches nothing, and what it was to keep out gets in: so each is refused.
+//! A mistyped rule matches nothing, and so lets through what it was meant to stop. Every invalid rule is therefore
+//! rejected.
 
 use std::collections::BTreeSet;
 
@@ -10,27 +11,27 @@ use crate::{Value, names};
 
 pub(super) const MATCH_POLICIES: [&str; 2] = ["Equivalent", "Exact"];
 const OPERATIONS: [&str; 5] = ["*", "CONNECT", "CREATE", "DELETE", "UPDATE"];
-/// A deletion has no object to change.
+/// The operations that a mutating policy may match. A deletion has no object to mutate.
 const MUTATED_OPERATIONS: [&str; 4] = ["*", "CONNECT", "CREATE", "UPDATE"];
 
-/// `matchConstraints` of a policy or `matchResources` of a binding.
-pub(super) fn match_resources(of: &Value, mutates: bool, path: &Path, errors: &mut FieldErrors) {
-    word(of, path, "matchPolicy", &MATCH_POLICIES, errors);
-    selectors(of, path, errors);
+/// Validates a policy's `matchConstraints` or a binding's `matchResources`.
+pub(super) fn match_resources(parent: &Value, mutates: bool, path: &Path, errors: &mut FieldErrors) {
+    optional_enum(parent, path, "matchPolicy", &MATCH_POLICIES, errors);
+    selectors(parent, path, errors);
     for field in ["resourceRules", "excludeResourceRules"] {
-        for (index, one) in of.items_at(&[field]).iter().enumerate() {
+        for (index, one) in parent.items_at(&[field]).iter().enumerate() {
             rule(one, &path.child(field).index(index), errors);
         }
     }
     if mutates {
         let at = path.child("resourceRules").child("operations");
-        let operations = of.items_at(&["resourceRules"]).iter().flat_map(|one| texts(one, "operations"));
+        let operations = parent.items_at(&["resourceRules"]).iter().flat_map(|one| texts(one, "operations"));
         let wrong = operations.filter(|operation| !MUTATED_OPERATIONS.contains(operation));
         errors.extend(wrong.map(|operation| FieldError::not_supported(&at, operation, &MUTATED_OPERATIONS)));
     }
 }
 
-/// One rule.
+/// Validates one rule: its names, operations, groups, versions, resources and scope.
 pub(super) fn rule(rule: &Value, path: &Path, errors: &mut FieldErrors) {
     let mut seen = BTreeSet::new();
     for (index, name) in texts(rule, "resourceNames").enumerate() {
@@ -40,40 +41,53 @@ pub(super) fn rule(rule: &Value, path: &Path, errors: &mut FieldErrors) {
             errors.push(FieldError::duplicate(&at, name));
         }
     }
-    some_or_all(rule, path, "operations", "operations", errors);
+
+    wildcard_list(rule, path, "operations", "operations", errors);
     for (index, wrong) in texts(rule, "operations").enumerate().filter(|(_, one)| !OPERATIONS.contains(one)) {
         errors.push(FieldError::not_supported(&path.child("operations").index(index), wrong, &OPERATIONS));
     }
-    some_or_all(rule, path, "apiGroups", "API groups", errors);
-    some_or_all(rule, path, "apiVersions", "API versions", errors);
+
+    wildcard_list(rule, path, "apiGroups", "API groups", errors);
+    wildcard_list(rule, path, "apiVersions", "API versions", errors);
     for (index, _) in texts(rule, "apiVersions").enumerate().filter(|(_, version)| version.is_empty()) {
         errors.push(FieldError::required(&path.child("apiVersions").index(index), ""));
     }
+
     resources(rule, &path.child("resources"), errors);
-    word(rule, path, "scope", &["*", "Cluster", "Namespaced"], errors);
+    optional_enum(rule, path, "scope", &["*", "Cluster", "Namespaced"], errors);
 }
 
-/// The selectors of namespaces and objects.
-pub(super) fn selectors(of: &Value, path: &Path, errors: &mut FieldErrors) {
+/// Validates the `namespaceSelector` and `objectSelector` of `parent`.
+pub(super) fn selectors(parent: &Value, path: &Path, errors: &mut FieldErrors) {
     for field in ["namespaceSelector", "objectSelector"] {
-        if let Some(selector) = of.present(field) {
+        if let Some(selector) = parent.present(field) {
             errors.extend(label_selector(selector, &path.child(field)));
         }
     }
 }
 
-/// A field that is set is one of some words.
-pub(super) fn word(of: &Value, path: &Path, field: &str, allowed: &[&str], errors: &mut FieldErrors) {
-    let wrong = of.get(field).and_then(Value::as_str).filter(|word| !allowed.contains(word));
-    errors.extend(wrong.map(|word| FieldError::not_supported(&path.child(field), word, allowed)));
+/// Checks that `field`, if it is set, has one of the `allowed` values.
+pub(super) fn optional_enum(
+    parent: &Value,
+    path: &Path,
+    field: &str,
+    allowed: &[&str],
+    errors: &mut FieldErrors,
+) {
+    if let Some(value) = parent.get(field).and_then(Value::as_str)
+        && !allowed.contains(&value)
+    {
+        errors.push(FieldError::not_supported(&path.child(field), value, allowed));
+    }
 }
 
-fn texts<'v>(of: &'v Value, field: &str) -> impl DoubleEndedIterator<Item = &'v str> + use<'v> {
-    of.items_at(&[field]).iter().filter_map(Value::as_str)
+fn texts<'v>(parent: &'v Value, field: &str) -> impl DoubleEndedIterator<Item = &'v str> + use<'v> {
+    parent.items_at(&[field]).iter().filter_map(Value::as_str)
 }
 
-/// A list is not empty, and `*` stands alone in it.
-fn some_or_all(rule: &Value, path: &Path, field: &str, called: &str, errors: &mut FieldErrors) {
+/// Checks that the list `field` is not empty, and has no other item if it has `*`. `called` names its items in the
+/// message.
+fn wildcard_list(rule: &Value, path: &Path, field: &str, called: &str, errors: &mut FieldErrors) {
     match (rule.get(field), texts(rule, field).count()) {
         (_, 0) => errors.push(FieldError::required(&path.child(field), "")),
         (Some(all), 2..) if texts(rule, field).any(|text| text == "*") => {
@@ -101,10 +115,11 @@ fn resources(rule: &Value, path: &Path, errors: &mut FieldErrors) {
         }
         seen.insert(text);
     }
+
     if 1 < count && seen.contains("*/*") {
         errors.push(FieldError::invalid(path, all, "if '*/*' is present, must not specify other resources"));
     }
-    // Upstream looks at the last one only, and so `[pods, *]` is found in clusters.
+    // Upstream checks only the last resource without a subresource, so existing clusters may have `[pods, *]`.
     let last = texts(rule, "resources").rfind(|text| !text.is_empty() && !text.contains('/'));
     if seen.contains("*") && last != Some("*") {
         let detail = "if '*' is present, must not specify other resources without subresources";

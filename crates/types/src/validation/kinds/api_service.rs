@@ -1,4 +1,4 @@
-//! Who serves a version of a group: stored, and never asked.
+//! Validation of APIServices. Coffer stores them, but never forwards requests to their services.
 
 use super::check::{list, number, required};
 use super::{CLUSTER, KindRules, Status};
@@ -14,7 +14,8 @@ pub(super) const KINDS: &[KindRules] = &[KindRules {
     name: names::path_segment,
     status: Status::Apart,
     prepare_create: |service| {
-        // Whatever the server serves itself is there at once; the time is set with the object's.
+        // An API that this server serves itself is available at once. The condition's time is set with the
+        // object's.
         if !is_set(service.at(&["spec", "service"])) {
             let condition = Value::from([
                 ("type", "Available"),
@@ -45,7 +46,8 @@ fn is_set(value: Option<&Value>) -> bool {
 
 fn api_service(object: &Value, errors: &mut FieldErrors) {
     let spec = Path::new("spec");
-    let (group, version) = (object.str_at(&["spec", "group"]), object.str_at(&["spec", "version"]));
+    let group = object.str_at(&["spec", "group"]);
+    let version = object.str_at(&["spec", "version"]);
     let name = format!("{version}.{group}");
     if object.name() != name && names::path_segment(object.name(), false).is_empty() {
         let detail =
@@ -60,6 +62,7 @@ fn api_service(object: &Value, errors: &mut FieldErrors) {
         errors.extend(invalid_each(names::is_dns1123_subdomain(group), &spec.child("group"), group));
     }
     errors.extend(invalid_each(names::is_dns1035_label(version), &spec.child("version"), version));
+
     for (field, most) in [("groupPriorityMinimum", 20_000), ("versionPriority", 1000)] {
         let priority = number(object, &["spec", field]).unwrap_or_default();
         if !(1..=most).contains(&priority) {
@@ -67,9 +70,11 @@ fn api_service(object: &Value, errors: &mut FieldErrors) {
             errors.push(FieldError::invalid(&spec.child(field), priority, detail));
         }
     }
+
     let bundle =
         object.at(&["spec", "caBundle"]).and_then(Value::as_bytes).map_or(0, |bytes| bytes.expose().len());
-    let skips = object.at(&["spec", "insecureSkipTLSVerify"]).and_then(Value::as_bool) == Some(true);
+    let skips_verification =
+        object.at(&["spec", "insecureSkipTLSVerify"]).and_then(Value::as_bool) == Some(true);
     let skip_path = spec.child("insecureSkipTLSVerify");
     if !is_set(object.at(&["spec", "service"])) {
         if 0 < bundle {
@@ -77,12 +82,13 @@ fn api_service(object: &Value, errors: &mut FieldErrors) {
             let detail = "local APIServices may not have a caBundle";
             errors.push(FieldError::invalid(&spec.child("caBundle"), &shown, detail));
         }
-        if skips {
+        if skips_verification {
             let detail = "local APIServices may not have insecureSkipTLSVerify";
             errors.push(FieldError::invalid(&skip_path, true, detail));
         }
         return;
     }
+
     required(object, &["spec", "service", "namespace"], errors);
     required(object, &["spec", "service", "name"], errors);
     let port = number(object, &["spec", "service", "port"]).unwrap_or_default();
@@ -91,7 +97,7 @@ fn api_service(object: &Value, errors: &mut FieldErrors) {
         let detail = format!("port is not valid: {}", faults.join(", "));
         errors.push(FieldError::invalid(&spec.child("service").child("port"), port, detail));
     }
-    if skips && 0 < bundle {
+    if skips_verification && 0 < bundle {
         errors.push(FieldError::invalid(&skip_path, true, "may not be true if caBundle is present"));
     }
 }

@@ -7,7 +7,7 @@ use crate::{Map, Value};
 
 pub(super) const NOT_NEGATIVE: &str = "must be greater than or equal to 0";
 
-/// The items of a list.
+/// Returns the items of the list at `path`, or none if there is no list.
 pub(super) fn list<'a>(object: &'a Value, path: &[&str]) -> &'a [Value] {
     object.at(path).and_then(Value::as_array).unwrap_or_default()
 }
@@ -20,21 +20,21 @@ pub(super) fn number(object: &Value, path: &[&str]) -> Option<i64> {
     object.at(path).and_then(Value::as_i64)
 }
 
-/// A number that is set is not below zero.
+/// Checks that the number at `path`, if it is set, is not negative.
 pub(super) fn not_negative(object: &Value, path: &[&str], errors: &mut FieldErrors) {
     if let Some(number) = number(object, path).filter(|number| *number < 0) {
         errors.push(FieldError::invalid(&Path::of(path), number, NOT_NEGATIVE));
     }
 }
 
-/// A text is not empty.
+/// Checks that the string at `path` is set and not empty.
 pub(super) fn required(object: &Value, path: &[&str], errors: &mut FieldErrors) {
     if object.str_at(path).is_empty() {
         errors.push(FieldError::required(&Path::of(path), ""));
     }
 }
 
-/// A text that is set is one of those.
+/// Checks that the string at `path`, if it is set, is one of `allowed`.
 pub(super) fn one_of(object: &Value, path: &[&str], allowed: &[&str], errors: &mut FieldErrors) {
     if let Some(text) = object.at(path).and_then(Value::as_str)
         && !allowed.contains(&text)
@@ -43,7 +43,7 @@ pub(super) fn one_of(object: &Value, path: &[&str], allowed: &[&str], errors: &m
     }
 }
 
-/// A field is what it was; the new value is shown.
+/// Checks that an update leaves the field at `path` unchanged. The error shows the new value.
 pub(super) fn unchanged(new: &Value, old: &Value, path: &[&str], errors: &mut FieldErrors) {
     if !super::same(new.at(path), old.at(path)) {
         let shown = new.at(path).unwrap_or(&Value::Null);
@@ -51,27 +51,27 @@ pub(super) fn unchanged(new: &Value, old: &Value, path: &[&str], errors: &mut Fi
     }
 }
 
-/// A field is what it was. Upstream shows `null` in its place, and so do we.
+/// Like [`unchanged`], for the fields whose error shows `null` upstream.
 pub(super) fn unchanged_null(new: &Value, old: &Value, path: &[&str], errors: &mut FieldErrors) {
     if !super::same(new.at(path), old.at(path)) {
         errors.push(FieldError::invalid(&Path::of(path), &Value::Null, FIELD_IMMUTABLE));
     }
 }
 
-/// A field is what it was; its value may hold secrets and is not shown, where upstream shows it.
+/// Like [`unchanged`], for fields that may contain secrets. Unlike upstream's, the error omits the value.
 pub(super) fn unchanged_hidden(new: &Value, old: &Value, path: &[&str], errors: &mut FieldErrors) {
     if !super::same(new.at(path), old.at(path)) {
         errors.push(FieldError::invalid(&Path::of(path), Shown::omitted(), FIELD_IMMUTABLE));
     }
 }
 
-/// A name at `path` is a DNS subdomain.
+/// Checks that the name at `path` is a DNS subdomain.
 pub(super) fn subdomain(object: &Value, path: &[&str], errors: &mut FieldErrors) {
     let name = object.str_at(path);
     errors.extend(invalid_each(names::dns_subdomain(name, false), &Path::of(path), name));
 }
 
-/// A template's labels must be those that the selector selects.
+/// Whether a label selector matches a pod template's `labels`.
 pub(super) fn selects_template(selector: &Value, labels: &Map) -> bool {
     let own = |key: &str| labels.get(key).and_then(Value::as_str);
     let equal = selector.get("matchLabels").and_then(Value::as_object).into_iter().flatten();
@@ -93,7 +93,7 @@ pub(super) fn selects_template(selector: &Value, labels: &Map) -> bool {
     equal.all(|holds| holds) && holds.all(|holds| holds)
 }
 
-/// A label selector in JSON as Go prints it.
+/// Formats a label selector for an error, as Go marshals it.
 pub(super) fn shown_selector(selector: &Value) -> Shown {
     let mut text = String::from("{");
     if let Some(labels) =
@@ -117,7 +117,7 @@ pub(super) fn shown_selector(selector: &Value) -> Shown {
     Shown::verbatim(text)
 }
 
-/// A label selector is well formed.
+/// Checks that the label selector at `path`, if it is set, is well formed.
 pub(super) fn selector(object: &Value, path: &[&str], errors: &mut FieldErrors) {
     if let Some(selector) = object.at(path).filter(|selector| !selector.is_null()) {
         errors.extend(label_selector(selector, &Path::of(path)));

@@ -1,4 +1,5 @@
-//! Quotas, budgets, classes of priority and runtime, certificates, and the rest of a cluster.
+//! Validation of quotas, disruption budgets, autoscalers, priority and runtime classes, certificate signing
+//! requests and devices.
 
 use super::check::{
     is_set, list, not_negative, number, one_of, required, selector, unchanged, unchanged_null,
@@ -13,10 +14,10 @@ use crate::validation::pem;
 
 /// Highest priority that a user may define.
 const HIGHEST_PRIORITY: i64 = 1_000_000_000;
-/// Shortest time that a certificate may be asked for, in seconds.
+/// The shortest lifetime that may be requested for a certificate, in seconds.
 const SHORTEST_CERTIFICATE: i64 = 600;
 const SYSTEM_PREFIX: &str = "system-";
-/// Classes of priority that every cluster has: name, value.
+/// The names and values of the PriorityClasses that every cluster has.
 const SYSTEM_CLASSES: [(&str, i64); 2] =
     [("system-node-critical", 2_000_001_000), ("system-cluster-critical", 2_000_000_000)];
 const USAGES: [&str; 23] = [
@@ -198,6 +199,7 @@ fn limits(object: &Value, errors: &mut FieldErrors) {
             errors.push(FieldError::duplicate(&path.child("type"), kind));
         }
         seen.push(kind);
+
         if kind == "Pod" {
             for field in ["default", "defaultRequest"] {
                 if !same(limit.get(field), None) {
@@ -206,12 +208,12 @@ fn limits(object: &Value, errors: &mut FieldErrors) {
                 }
             }
         }
+
         for (name, low) in members(limit, &["min"]) {
             let Some(high) = limit.at(&["max", name]).and_then(Value::as_str) else { continue };
             let low = low.as_str().unwrap_or_default();
-            if let (Some(least), Some(most)) =
-                (super::storage::magnitude(low), super::storage::magnitude(high))
-                && most < least
+            if let (Some(min), Some(max)) = (super::storage::magnitude(low), super::storage::magnitude(high))
+                && max < min
             {
                 let detail = format!("min value {low} is greater than max value {high}");
                 errors.push(FieldError::invalid(&path.child("min").key(name), low, detail));
@@ -221,41 +223,44 @@ fn limits(object: &Value, errors: &mut FieldErrors) {
 }
 
 fn budget(object: &Value, errors: &mut FieldErrors) {
-    let (least, most) = (["spec", "minAvailable"], ["spec", "maxUnavailable"]);
-    if is_set(object, &least) && is_set(object, &most) {
+    let min = ["spec", "minAvailable"];
+    let max = ["spec", "maxUnavailable"];
+    if is_set(object, &min) && is_set(object, &max) {
         let detail = "minAvailable and maxUnavailable cannot be both set";
         let value =
             |path: &[&str]| crate::validation::field::go_json(object.at(path).unwrap_or(&Value::Null));
         let shown = format!(
             "{{\"MinAvailable\":{},\"Selector\":{},\"MaxUnavailable\":{},\"UnhealthyPodEvictionPolicy\":{}}}",
-            value(&least),
+            value(&min),
             value(&["spec", "selector"]),
-            value(&most),
+            value(&max),
             value(&["spec", "unhealthyPodEvictionPolicy"])
         );
         errors.push(FieldError::invalid(&Path::new("spec"), Shown::verbatim(shown), detail));
     }
-    not_negative(object, &least, errors);
-    not_negative(object, &most, errors);
+
+    not_negative(object, &min, errors);
+    not_negative(object, &max, errors);
     selector(object, &["spec", "selector"], errors);
     let policies = ["AlwaysAllow", "IfHealthyBudget"];
     one_of(object, &["spec", "unhealthyPodEvictionPolicy"], &policies, errors);
 }
 
 fn autoscaler(object: &Value, errors: &mut FieldErrors) {
-    let least = number(object, &["spec", "minReplicas"]).unwrap_or(1);
-    let most = number(object, &["spec", "maxReplicas"]).unwrap_or_default();
-    if least < 1 {
+    let min = number(object, &["spec", "minReplicas"]).unwrap_or(1);
+    let max = number(object, &["spec", "maxReplicas"]).unwrap_or_default();
+    if min < 1 {
         let path = Path::of(&["spec", "minReplicas"]);
-        errors.push(FieldError::invalid(&path, least, "must be greater than or equal to 1"));
+        errors.push(FieldError::invalid(&path, min, "must be greater than or equal to 1"));
     }
     let path = Path::of(&["spec", "maxReplicas"]);
-    if most < 1 {
+    if max < 1 {
         errors.push(FieldError::required(&path, ""));
     }
-    if most < least {
-        errors.push(FieldError::invalid(&path, most, "must be greater than or equal to `minReplicas`"));
+    if max < min {
+        errors.push(FieldError::invalid(&path, max, "must be greater than or equal to `minReplicas`"));
     }
+
     required(object, &["spec", "scaleTargetRef", "kind"], errors);
     required(object, &["spec", "scaleTargetRef", "name"], errors);
     let version = object.str_at(&["spec", "scaleTargetRef", "apiVersion"]);
@@ -266,7 +271,8 @@ fn autoscaler(object: &Value, errors: &mut FieldErrors) {
 }
 
 fn priority_class(object: &Value, errors: &mut FieldErrors) {
-    let (name, value) = (object.name(), number(object, &["value"]).unwrap_or_default());
+    let name = object.name();
+    let value = number(object, &["value"]).unwrap_or_default();
     if name.starts_with(SYSTEM_PREFIX) {
         let global = object.get("globalDefault").and_then(Value::as_bool) == Some(true);
         let fault = match SYSTEM_CLASSES.iter().find(|(known, _)| *known == name) {
@@ -298,6 +304,7 @@ fn signing_request(object: &Value, errors: &mut FieldErrors) {
         let detail = "PEM block type must be CERTIFICATE REQUEST";
         errors.push(FieldError::invalid(&spec.child("request"), Shown::redacted(), detail));
     }
+
     let usages = list(object, &["spec", "usages"]);
     if usages.is_empty() {
         errors.push(FieldError::required(&spec.child("usages"), ""));
@@ -312,6 +319,7 @@ fn signing_request(object: &Value, errors: &mut FieldErrors) {
             errors.push(FieldError::duplicate(&path, text));
         }
     }
+
     signer_name(object.str_at(&["spec", "signerName"]), &spec.child("signerName"), errors);
     if let Some(seconds) = number(object, &["spec", "expirationSeconds"])
         && seconds < SHORTEST_CERTIFICATE
@@ -346,10 +354,12 @@ fn conditions(object: &Value, errors: &mut FieldErrors) {
     let all = list(object, &["status", "conditions"]);
     for (index, condition) in all.iter().enumerate() {
         let path = base.index(index);
-        let (kind, status) = (condition.str_at(&["type"]), condition.str_at(&["status"]));
+        let kind = condition.str_at(&["type"]);
+        let status = condition.str_at(&["status"]);
         if kind.is_empty() {
             errors.push(FieldError::required(&path.child("type"), ""));
         }
+
         let only_true = matches!(kind, "Approved" | "Denied" | "Failed");
         let allowed: &[&str] = if only_true { &["True"] } else { &["False", "True", "Unknown"] };
         if status.is_empty() {
@@ -357,6 +367,7 @@ fn conditions(object: &Value, errors: &mut FieldErrors) {
         } else if !allowed.contains(&status) {
             errors.push(FieldError::not_supported(&path.child("status"), status, allowed));
         }
+
         let other = match kind {
             "Approved" => "Denied",
             "Denied" => "Approved",
@@ -372,7 +383,8 @@ fn conditions(object: &Value, errors: &mut FieldErrors) {
     }
 }
 
-/// What each kind of update keeps: nobody but an approver writes the approval, and nobody the request.
+/// Restores what an update of a CertificateSigningRequest may not change. The spec never changes. `approval` may
+/// write only the conditions, and `status` may not edit the approval or denial.
 pub(super) fn prepare_signing_request(subresource: &str, new: &mut Value, old: &Value) {
     keep(new, old, &["spec"]);
     match subresource {
@@ -385,13 +397,14 @@ pub(super) fn prepare_signing_request(subresource: &str, new: &mut Value, old: &
             }
         }
         "status" => {
-            let of = |request: &Value, kind: &str| -> Vec<Value> {
+            let conditions_of_type = |request: &Value, kind: &str| -> Vec<Value> {
                 let all = list(request, &["status", "conditions"]).iter();
                 all.filter(|one| one.str_at(&["type"]) == kind).cloned().collect()
             };
             for kind in ["Approved", "Denied"] {
-                let before = of(old, kind);
-                if before.len() != of(new, kind).len() {
+                let before = conditions_of_type(old, kind);
+                // An added or removed condition is left for validation to reject.
+                if before.len() != conditions_of_type(new, kind).len() {
                     continue;
                 }
                 let all = new.get_mut("status").and_then(|status| status.get_mut("conditions"));
@@ -405,16 +418,19 @@ pub(super) fn prepare_signing_request(subresource: &str, new: &mut Value, old: &
     }
 }
 
-/// An update of a CertificateSigningRequest: who approves writes `approval`, who signs writes `status`.
+/// Validates an update of a CertificateSigningRequest. Only the subresource `approval` may approve or deny it, and
+/// only `status` may set its certificate, once.
 pub(super) fn signing_request_update(subresource: &str, new: &Value, old: &Value, errors: &mut FieldErrors) {
     signing_request(new, errors);
     let path = Path::of(&["status", "conditions"]);
-    let of = |request: &Value, kind: &str| -> Vec<Value> {
+    let conditions_of_type = |request: &Value, kind: &str| -> Vec<Value> {
         let all = list(request, &["status", "conditions"]).iter();
         all.filter(|condition| condition.str_at(&["type"]) == kind).cloned().collect()
     };
+
     for kind in ["Approved", "Denied", "Failed"] {
-        let (now, before) = (of(new, kind), of(old, kind));
+        let now = conditions_of_type(new, kind);
+        let before = conditions_of_type(old, kind);
         let why = match now.len().cmp(&before.len()) {
             std::cmp::Ordering::Less => "remove",
             _ if subresource == "approval" || kind == "Failed" => continue,
@@ -425,6 +441,7 @@ pub(super) fn signing_request_update(subresource: &str, new: &Value, old: &Value
         let detail = format!("updates may not {why} a condition of type {kind:?}");
         errors.push(FieldError::forbidden(&path, detail));
     }
+
     let certificate = ["status", "certificate"];
     if !same(new.at(&certificate), old.at(&certificate)) {
         let detail = match (subresource, old.at(&certificate)) {
@@ -436,7 +453,7 @@ pub(super) fn signing_request_update(subresource: &str, new: &Value, old: &Value
     }
 }
 
-/// Classes of priority that every cluster has.
+/// Returns the built-in PriorityClasses that every cluster has.
 pub fn system_priority_classes() -> Vec<Value> {
     let class = |(name, value): (&str, i64)| {
         let mut class = Value::object();

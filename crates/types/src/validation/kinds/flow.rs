@@ -1,4 +1,4 @@
-//! Priority and fairness of requests, migrations of stored versions, and taints of devices.
+//! Validation of API Priority and Fairness, StorageVersionMigrations and DeviceTaintRules.
 
 use super::check::{list, number};
 use super::{CLUSTER, KindRules, SPEC, Status, same};
@@ -10,27 +10,27 @@ use crate::validation::meta::{FIELD_IMMUTABLE, invalid_each};
 const FLOW: KindRules =
     KindRules { group: "flowcontrol.apiserver.k8s.io", status: Status::Apart, generation: SPEC, ..CLUSTER };
 
-/// Name of the schema and of the level that nothing limits.
+/// The name of the FlowSchema and of the priority level whose requests are never limited.
 const EXEMPT: &str = "exempt";
-/// The last place in which a schema is looked at.
-const LAST_PRECEDENCE: i64 = 10_000;
-/// Most queues of a level.
-const MOST_QUEUES: i64 = 10_000_000;
-/// Bits that the choice of queues may need.
-const MOST_ENTROPY: i64 = 60;
+/// The largest `matchingPrecedence` of a FlowSchema.
+const MAX_PRECEDENCE: i64 = 10_000;
+/// The maximum number of queues of a priority level.
+const MAX_QUEUES: i64 = 10_000_000;
+/// The maximum number of hash bits that shuffle sharding may need to choose a flow's queues.
+const MAX_ENTROPY_BITS: i64 = 60;
 const VERBS: [&str; 9] =
     ["create", "delete", "deletecollection", "get", "list", "patch", "proxy", "update", "watch"];
 const SUBJECTS: [&str; 3] = ["Group", "ServiceAccount", "User"];
-/// Most conditions of a rule about taints of devices.
-const MOST_CONDITIONS: usize = 8;
-const LONGEST_REASON: usize = 1024;
-const LONGEST_MESSAGE: usize = 32 * 1024;
+/// The maximum number of conditions of a DeviceTaintRule.
+const MAX_CONDITIONS: usize = 8;
+const MAX_REASON_LEN: usize = 1024;
+const MAX_MESSAGE_LEN: usize = 32 * 1024;
 
 pub(super) const KINDS: &[KindRules] = &[
     KindRules {
         kind: "FlowSchema",
-        validate: schema,
-        validate_update: |new, _, errors| schema(new, errors),
+        validate: flow_schema,
+        validate_update: |new, _, errors| flow_schema(new, errors),
         validate_status: |new, _, errors| flow_conditions(new, errors),
         ..FLOW
     },
@@ -49,7 +49,7 @@ pub(super) const KINDS: &[KindRules] = &[
         validate_update: |new, old, errors| {
             migration(new, errors);
             if !same(new.at(&["spec"]), old.at(&["spec"])) {
-                let shown = migrated(new);
+                let shown = shown_migration_spec(new);
                 errors.push(FieldError::invalid(&Path::new("spec"), shown, FIELD_IMMUTABLE));
             }
         },
@@ -66,9 +66,9 @@ pub(super) const KINDS: &[KindRules] = &[
         validate_status: |new, _, errors| {
             conditions(new, errors);
             let count = list(new, &["status", "conditions"]).len();
-            if MOST_CONDITIONS < count {
+            if MAX_CONDITIONS < count {
                 let path = Path::of(&["status", "conditions"]);
-                errors.push(FieldError::too_many(&path, count, MOST_CONDITIONS));
+                errors.push(FieldError::too_many(&path, count, MAX_CONDITIONS));
             }
         },
         ..CLUSTER
@@ -79,31 +79,33 @@ fn is_set(value: Option<&Value>) -> bool {
     value.is_some_and(|value| !value.is_null())
 }
 
-fn schema(object: &Value, errors: &mut FieldErrors) {
+fn flow_schema(object: &Value, errors: &mut FieldErrors) {
     let spec = Path::new("spec");
-    let place = number(object, &["spec", "matchingPrecedence"]).unwrap_or_default();
+    let precedence = number(object, &["spec", "matchingPrecedence"]).unwrap_or_default();
     let path = spec.child("matchingPrecedence");
-    if place <= 0 {
-        errors.push(FieldError::invalid(&path, place, "must be a positive value"));
+    if precedence <= 0 {
+        errors.push(FieldError::invalid(&path, precedence, "must be a positive value"));
     }
-    if LAST_PRECEDENCE < place {
-        let detail = format!("must not be greater than {LAST_PRECEDENCE}");
-        errors.push(FieldError::invalid(&path, place, detail));
+    if MAX_PRECEDENCE < precedence {
+        let detail = format!("must not be greater than {MAX_PRECEDENCE}");
+        errors.push(FieldError::invalid(&path, precedence, detail));
     }
-    if place == 1 && object.str_at(&["metadata", "name"]) != EXEMPT {
+    if precedence == 1 && object.str_at(&["metadata", "name"]) != EXEMPT {
         let detail = "only the schema named 'exempt' may have matchingPrecedence 1";
-        errors.push(FieldError::invalid(&path, place, detail));
+        errors.push(FieldError::invalid(&path, precedence, detail));
     }
+
     if let Some(method) = object.at(&["spec", "distinguisherMethod"]).filter(|method| !method.is_null()) {
         let kind = method.str_at(&["type"]);
         if !matches!(kind, "ByNamespace" | "ByUser") {
-            // Upstream prints the struct of its own version.
+            // Upstream shows its internal struct, whose field names are capitalized.
             let shown =
                 Shown::verbatim(format!("{{\"Type\":{}}}", crate::validation::field::go_json(&kind.into())));
             let path = spec.child("distinguisherMethod").child("type");
             errors.push(FieldError::not_supported(&path, shown, &["ByNamespace", "ByUser"]));
         }
     }
+
     let path = spec.child("priorityLevelConfiguration").child("name");
     let name = object.str_at(&["spec", "priorityLevelConfiguration", "name"]);
     if name.is_empty() {
@@ -111,6 +113,7 @@ fn schema(object: &Value, errors: &mut FieldErrors) {
     } else {
         errors.extend(invalid_each(names::dns_subdomain(name, false), &path, name));
     }
+
     for (index, rule) in list(object, &["spec", "rules"]).iter().enumerate() {
         rule_of_schema(rule, &spec.child("rules").index(index), errors);
     }
@@ -126,16 +129,17 @@ fn rule_of_schema(rule: &Value, path: &Path, errors: &mut FieldErrors) {
     for (index, one) in subjects.iter().enumerate() {
         subject(one, &path.child("subjects").index(index), errors);
     }
-    let (resources, others) = (list(rule, &["resourceRules"]), list(rule, &["nonResourceRules"]));
-    if resources.is_empty() && others.is_empty() {
+    let resources = list(rule, &["resourceRules"]);
+    let non_resources = list(rule, &["nonResourceRules"]);
+    if resources.is_empty() && non_resources.is_empty() {
         let detail = "at least one of resourceRules and nonResourceRules has to be non-empty";
         errors.push(FieldError::required(path, detail));
     }
     for (index, one) in resources.iter().enumerate() {
         resource_rule(one, &path.child("resourceRules").index(index), errors);
     }
-    for (index, one) in others.iter().enumerate() {
-        other_rule(one, &path.child("nonResourceRules").index(index), errors);
+    for (index, one) in non_resources.iter().enumerate() {
+        non_resource_rule(one, &path.child("nonResourceRules").index(index), errors);
     }
 }
 
@@ -147,6 +151,7 @@ fn subject(subject: &Value, path: &Path, errors: &mut FieldErrors) {
         "Group" => "group",
         _ => return errors.push(FieldError::not_supported(&path.child("kind"), kind, &SUBJECTS)),
     };
+
     let own = path.child(field);
     match subject.get(field).filter(|one| !one.is_null()) {
         None => {
@@ -163,7 +168,8 @@ fn subject(subject: &Value, path: &Path, errors: &mut FieldErrors) {
                 errors.extend(invalid_each(names::dns_subdomain(name, false), &own.child("name"), name));
             }
             if field == "serviceAccount" {
-                let (namespace, path) = (one.str_at(&["namespace"]), own.child("namespace"));
+                let namespace = one.str_at(&["namespace"]);
+                let path = own.child("namespace");
                 if namespace.is_empty() {
                     let detail = "must specify namespace for service account";
                     errors.push(FieldError::required(&path, detail));
@@ -173,6 +179,7 @@ fn subject(subject: &Value, path: &Path, errors: &mut FieldErrors) {
             }
         }
     }
+
     let all = [("serviceAccount", "ServiceAccount"), ("user", "User"), ("group", "Group")];
     for (other, its_kind) in all.into_iter().filter(|(other, _)| *other != field) {
         if is_set(subject.get(other)) {
@@ -182,14 +189,15 @@ fn subject(subject: &Value, path: &Path, errors: &mut FieldErrors) {
     }
 }
 
-/// Texts of a list, and whether one of them stands for all.
+/// Returns the strings of the list `field`, and whether one of them is the wildcard `*`.
 fn texts<'a>(rule: &'a Value, field: &str) -> (Vec<&'a str>, bool) {
     let texts: Vec<&str> = list(rule, &[field]).iter().filter_map(Value::as_str).collect();
     let all = texts.contains(&"*");
     (texts, all)
 }
 
-fn alone(rule: &Value, path: &Path, field: &str, what: &str, errors: &mut FieldErrors) {
+/// Checks that the list `field` has no other item if it has `*`. `what` names its items in the message.
+fn wildcard_alone(rule: &Value, path: &Path, field: &str, what: &str, errors: &mut FieldErrors) {
     let (texts, all) = texts(rule, field);
     if all && 1 < texts.len() {
         let shown = Value::Array(texts.into_iter().map(Value::from).collect());
@@ -204,7 +212,7 @@ fn verbs(rule: &Value, path: &Path, errors: &mut FieldErrors) {
         let detail = "verbs must contain at least one value";
         errors.push(FieldError::required(&path.child("verbs"), detail));
     } else if all {
-        alone(rule, path, "verbs", "verbs", errors);
+        wildcard_alone(rule, path, "verbs", "verbs", errors);
     } else if texts.iter().any(|verb| !VERBS.contains(verb)) {
         let shown = Value::Array(texts.into_iter().map(Value::from).collect());
         errors.push(FieldError::not_supported(&path.child("verbs"), &shown, &VERBS));
@@ -220,16 +228,17 @@ fn resource_rule(rule: &Value, path: &Path, errors: &mut FieldErrors) {
         if texts(rule, field).0.is_empty() {
             errors.push(FieldError::required(&path.child(field), detail));
         } else {
-            alone(rule, path, field, what, errors);
+            wildcard_alone(rule, path, field, what, errors);
         }
     }
+
     let (namespaces, all) = texts(rule, "namespaces");
     let cluster = rule.get("clusterScope").and_then(Value::as_bool) == Some(true);
     if namespaces.is_empty() && !cluster {
         let detail = "resource rules that are not cluster scoped must supply at least one namespace";
         errors.push(FieldError::required(&path.child("namespaces"), detail));
     } else if all {
-        alone(rule, path, "namespaces", "namespaces", errors);
+        wildcard_alone(rule, path, "namespaces", "namespaces", errors);
     } else {
         for (index, namespace) in namespaces.into_iter().enumerate() {
             for fault in names::dns_label(namespace, false) {
@@ -241,14 +250,14 @@ fn resource_rule(rule: &Value, path: &Path, errors: &mut FieldErrors) {
     }
 }
 
-fn other_rule(rule: &Value, path: &Path, errors: &mut FieldErrors) {
+fn non_resource_rule(rule: &Value, path: &Path, errors: &mut FieldErrors) {
     verbs(rule, path, errors);
     let (urls, all) = texts(rule, "nonResourceURLs");
     let field = path.child("nonResourceURLs");
     if urls.is_empty() {
         errors.push(FieldError::required(&field, "nonResourceURLs must contain at least one value"));
     } else if all {
-        alone(rule, path, "nonResourceURLs", "non-resource URLs", errors);
+        wildcard_alone(rule, path, "nonResourceURLs", "non-resource URLs", errors);
     } else {
         for (index, url) in urls.into_iter().enumerate() {
             let stars = url.matches('*').count();
@@ -271,11 +280,13 @@ fn other_rule(rule: &Value, path: &Path, errors: &mut FieldErrors) {
 fn level(object: &Value, errors: &mut FieldErrors) {
     let spec = Path::new("spec");
     let kind = object.str_at(&["spec", "type"]);
-    let (limited, exempt) = (object.at(&["spec", "limited"]), object.at(&["spec", "exempt"]));
+    let limited = object.at(&["spec", "limited"]);
+    let exempt = object.at(&["spec", "exempt"]);
     if (object.str_at(&["metadata", "name"]) == EXEMPT) != (kind == "Exempt") {
         let detail = "must be 'Exempt' if and only if `name` is 'exempt'";
         errors.push(FieldError::invalid(&spec.child("type"), kind, detail));
     }
+
     match kind {
         "Exempt" => {
             if let Some(limited) = limited.filter(|one| !one.is_null()) {
@@ -346,35 +357,37 @@ fn limits(limited: &Value, path: &Path, errors: &mut FieldErrors) {
 
 fn queues(queuing: &Value, path: &Path, errors: &mut FieldErrors) {
     let of = |field: &str| number(queuing, &[field]).unwrap_or_default();
-    let (length, queues, hand) = (of("queueLengthLimit"), of("queues"), of("handSize"));
+    let length = of("queueLengthLimit");
+    let queues = of("queues");
+    let hand = of("handSize");
     if length <= 0 {
         errors.push(FieldError::invalid(&path.child("queueLengthLimit"), length, "must be positive"));
     }
     if queues <= 0 {
         errors.push(FieldError::invalid(&path.child("queues"), queues, "must be positive"));
-    } else if MOST_QUEUES < queues {
-        let detail = format!("must not be greater than {MOST_QUEUES}");
+    } else if MAX_QUEUES < queues {
+        let detail = format!("must not be greater than {MAX_QUEUES}");
         errors.push(FieldError::invalid(&path.child("queues"), queues, detail));
     }
     let entropy = entropy(queues, hand);
     let detail = match () {
         () if hand <= 0 => "must be positive".to_owned(),
         () if queues < hand => format!("should not be greater than queues ({queues})"),
-        () if MOST_ENTROPY < entropy => format!(
-            "required entropy bits of deckSize {queues} and handSize {hand} should not be greater than {MOST_ENTROPY}"
+        () if MAX_ENTROPY_BITS < entropy => format!(
+            "required entropy bits of deckSize {queues} and handSize {hand} should not be greater than {MAX_ENTROPY_BITS}"
         ),
         () => return,
     };
     errors.push(FieldError::invalid(&path.child("handSize"), hand, detail));
 }
 
-/// Bits that the choice of `hand` of `queues` needs.
+/// Returns the number of hash bits needed to choose `hand` out of `queues` queues.
 #[allow(clippy::cast_precision_loss, clippy::cast_possible_truncation)]
 fn entropy(queues: i64, hand: i64) -> i64 {
     ((queues as f64).log2() * hand as f64).ceil() as i64
 }
 
-/// Conditions of flow control: each has a type of its own.
+/// Checks that each condition of a flow control object has a type, and that no type is repeated.
 fn flow_conditions(object: &Value, errors: &mut FieldErrors) {
     let all = list(object, &["status", "conditions"]);
     for (index, condition) in all.iter().enumerate() {
@@ -395,20 +408,20 @@ fn migration(object: &Value, errors: &mut FieldErrors) {
     if resource.is_empty() {
         errors.push(FieldError::required(&path.child("resource"), "resource is required to be set"));
     } else {
-        let faults = names::is_dns1035_label(resource);
-        if !faults.is_empty() {
-            errors.push(FieldError::invalid(&path.child("resource"), resource, faults.join(",")));
+        let violations = names::is_dns1035_label(resource);
+        if !violations.is_empty() {
+            errors.push(FieldError::invalid(&path.child("resource"), resource, violations.join(",")));
         }
     }
     let group = object.str_at(&["spec", "resource", "group"]);
-    let faults = if group.is_empty() { Vec::new() } else { names::is_dns1123_subdomain(group) };
-    if !faults.is_empty() {
-        errors.push(FieldError::invalid(&path.child("group"), group, faults.join(",")));
+    let violations = if group.is_empty() { Vec::new() } else { names::is_dns1123_subdomain(group) };
+    if !violations.is_empty() {
+        errors.push(FieldError::invalid(&path.child("group"), group, violations.join(",")));
     }
 }
 
-/// What is migrated, as upstream prints the struct of its own version.
-fn migrated(object: &Value) -> Shown {
+/// Formats a migration's spec for an error, as upstream prints its internal struct.
+fn shown_migration_spec(object: &Value) -> Shown {
     let text = |field: &str| {
         let text = object.at(&["spec", "resource", field]).cloned().unwrap_or_else(|| "".into());
         crate::validation::field::go_json(&text)
@@ -423,7 +436,8 @@ fn migrated(object: &Value) -> Shown {
 fn migration_status(new: &Value, old: &Value, errors: &mut FieldErrors) {
     let path = Path::of(&["status", "resourceVersion"]);
     let of = |object: &Value| object.str_at(&["status", "resourceVersion"]).to_owned();
-    let (version, before) = (of(new), of(old));
+    let version = of(new);
+    let before = of(old);
     let digits = version.bytes().all(|byte| byte.is_ascii_digit()) && !version.starts_with('0');
     if !version.is_empty() && !digits {
         let detail = format!("resource version is not well formed: {version}");
@@ -433,12 +447,14 @@ fn migration_status(new: &Value, old: &Value, errors: &mut FieldErrors) {
     if !before.is_empty() && before != version {
         errors.push(FieldError::invalid(&path, &version, "field is immutable"));
     }
+
     let is = |object: &Value, kind: &str| {
         let mut all = list(object, &["status", "conditions"]).iter();
         all.any(|one| one.str_at(&["type"]) == kind && one.str_at(&["status"]) == "True")
     };
-    let (succeeded, failed) = (is(new, "Succeeded"), is(new, "Failed"));
-    let mut refuse = |detail: &str| {
+    let succeeded = is(new, "Succeeded");
+    let failed = is(new, "Failed");
+    let mut reject = |detail: &str| {
         let path = Path::of(&["status", "conditions"]);
         let fields = &["type", "status", "observedGeneration", "lastTransitionTime", "reason", "message"];
         let all = list(new, &["status", "conditions"]);
@@ -446,17 +462,17 @@ fn migration_status(new: &Value, old: &Value, errors: &mut FieldErrors) {
         errors.push(FieldError::invalid(&path, shown, detail));
     };
     if succeeded && failed {
-        refuse("Both success and failed conditions cannot be true at the same time");
+        reject("Both success and failed conditions cannot be true at the same time");
     }
     if is(old, "Succeeded") && !succeeded {
-        refuse("Success condition cannot be set to false once it is true");
+        reject("Success condition cannot be set to false once it is true");
     }
     if is(old, "Failed") && !failed {
-        refuse("Failed condition cannot be set to false once it is true");
+        reject("Failed condition cannot be set to false once it is true");
     }
 }
 
-/// `metav1.Condition`s.
+/// Validates `status.conditions` by the rules of `metav1.Condition`.
 fn conditions(object: &Value, errors: &mut FieldErrors) {
     let all = list(object, &["status", "conditions"]);
     for (index, condition) in all.iter().enumerate() {
@@ -468,9 +484,10 @@ fn conditions(object: &Value, errors: &mut FieldErrors) {
         if text("type").is_empty() {
             errors.push(FieldError::required(&path.child("type"), "is required"));
         } else {
-            let faults = names::is_qualified_name(text("type"));
-            errors.extend(invalid_each(faults, &path.child("type"), text("type")));
+            let violations = names::is_qualified_name(text("type"));
+            errors.extend(invalid_each(violations, &path.child("type"), text("type")));
         }
+
         if text("status").is_empty() {
             errors.push(FieldError::required(&path.child("status"), ""));
         } else if !matches!(text("status"), "True" | "False" | "Unknown") {
@@ -484,6 +501,7 @@ fn conditions(object: &Value, errors: &mut FieldErrors) {
         if text("lastTransitionTime").is_empty() {
             errors.push(FieldError::required(&path.child("lastTransitionTime"), ""));
         }
+
         let reason = text("reason");
         if reason.is_empty() {
             errors.push(FieldError::required(&path.child("reason"), ""));
@@ -491,11 +509,11 @@ fn conditions(object: &Value, errors: &mut FieldErrors) {
             let detail = names::regex_error(REASON_FAULT, REASON_PATTERN, REASON_EXAMPLES);
             errors.push(FieldError::invalid(&path.child("reason"), reason, detail));
         }
-        if LONGEST_REASON < reason.len() {
-            errors.push(FieldError::too_long(&path.child("reason"), LONGEST_REASON));
+        if MAX_REASON_LEN < reason.len() {
+            errors.push(FieldError::too_long(&path.child("reason"), MAX_REASON_LEN));
         }
-        if LONGEST_MESSAGE < text("message").len() {
-            errors.push(FieldError::too_long(&path.child("message"), LONGEST_MESSAGE));
+        if MAX_MESSAGE_LEN < text("message").len() {
+            errors.push(FieldError::too_long(&path.child("message"), MAX_MESSAGE_LEN));
         }
     }
 }
@@ -511,6 +529,7 @@ fn is_reason(text: &str) -> bool {
         && !text.ends_with([',', ':'])
 }
 
+/// Validates a DeviceTaintRule. An effect that is unchanged from `old` is not checked.
 fn taint(object: &Value, old: Option<&Value>, errors: &mut FieldErrors) {
     let selector = ["spec", "deviceSelector"];
     let field = |name: &str| object.at(&[selector[0], selector[1], name]).and_then(Value::as_str);
@@ -534,11 +553,13 @@ fn taint(object: &Value, old: Option<&Value>, errors: &mut FieldErrors) {
         }
         None => {}
     }
+
     let path = Path::of(&["spec", "taint"]);
     let key = object.str_at(&["spec", "taint", "key"]);
     errors.extend(invalid_each(names::is_qualified_name(key), &path.child("key"), key));
     let value = object.str_at(&["spec", "taint", "value"]);
     errors.extend(invalid_each(names::is_label_value(value), &path.child("value"), value));
+
     let effect = object.str_at(&["spec", "taint", "effect"]);
     if old.is_none_or(|old| old.str_at(&["spec", "taint", "effect"]) != effect) {
         match effect {

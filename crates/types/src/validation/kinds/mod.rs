@@ -1,9 +1,8 @@
-//! The kinds that are stored for others: what a write sets, keeps and refuses.
+//! Write rules for the built-in kinds that Coffer only stores, for other controllers to act on.
 //!
-//! Each kind is a row: its scope and names, which parts a client may not choose, what
-//! counts a generation, and the checks that protect what is stored. Thin where no part
-//! of coffer acts on a field; `COMPATIBILITY.md` says what is checked. All rows are held
-//! to upstream's strategies by `tests/golden/kinds`.
+//! Each kind has one [`KindRules`] entry: its scope and names, the fields that a client may not set, what
+//! increments its generation, and its validation. Validation is minimal where Coffer does not act on a field;
+//! `COMPATIBILITY.md` lists what is checked. `tests/golden/kinds` tests every entry against upstream's strategies.
 
 mod admission;
 mod admission_rules;
@@ -26,13 +25,13 @@ use crate::validation::field::FieldErrors;
 use crate::validation::meta::{self, MetaRules};
 use crate::{Value, defaults};
 
-/// What a write of one kind passes.
+/// The defaulting, preparation and validation of writes to one kind, like upstream's strategy.
 pub struct KindRules {
-    /// API group.
+    /// The kind's API group; "" is the core group.
     pub group: &'static str,
-    /// Version.
+    /// The version to which the rules apply, such as `v1`.
     pub version: &'static str,
-    /// Kind.
+    /// The kind, such as `Deployment`.
     pub kind: &'static str,
     namespaced: bool,
     name: NameRule,
@@ -45,25 +44,26 @@ pub struct KindRules {
     validate_status: fn(&Value, &Value, &mut FieldErrors),
 }
 
-/// Who may write the status.
+/// How a kind's status is written.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Status {
-    /// There is none, or anybody may.
+    /// The kind has no status, or any update may write it.
     Open,
-    /// Its subresource alone, which keeps the spec.
+    /// Only the status subresource writes it. That may also change metadata, but not the spec.
     Own,
-    /// Its subresource alone, which keeps all metadata, too.
+    /// Only the status subresource writes it. That changes neither the spec nor metadata, except for managed
+    /// fields.
     Apart,
 }
 
-/// What counts as a new generation.
+/// What increments a kind's `metadata.generation`.
 #[derive(Clone, Copy)]
 enum Generation {
-    /// Nothing.
+    /// The generation is never incremented.
     Never,
-    /// A change of one of these fields; the first is 1.
+    /// A change of one of these fields increments it, and a new object starts at 1.
     Of(&'static [&'static [&'static str]]),
-    /// As before, and the first is none.
+    /// A change of one of these fields increments it, but a new object has no generation.
     Later(&'static [&'static [&'static str]]),
 }
 
@@ -87,7 +87,7 @@ const PLAIN: KindRules = KindRules {
 
 const CLUSTER: KindRules = KindRules { namespaced: false, ..PLAIN };
 
-/// The rules of a kind, if it is one of these.
+/// Returns the rules of a kind, or `None` if this module does not cover it.
 pub fn of(group: &str, kind: &str) -> Option<&'static KindRules> {
     [
         workloads::KINDS,
@@ -104,14 +104,14 @@ pub fn of(group: &str, kind: &str) -> Option<&'static KindRules> {
 }
 
 impl KindRules {
-    /// Sets what is left out.
+    /// Applies the kind's defaults to the fields that `object` omits.
     pub fn default(&self, object: &mut Value) {
         if let Some(kind) = schema::lookup(self.group, self.version, self.kind) {
             defaults::apply(kind.message, object);
         }
     }
 
-    /// Sets what a client may not choose in a new object.
+    /// Resets the fields of a new object that a client may not choose, such as its status and generation.
     pub fn prepare_create(&self, object: &mut Value) {
         if self.status != Status::Open {
             object.remove(&["status"]);
@@ -122,7 +122,8 @@ impl KindRules {
         (self.prepare_create)(object);
     }
 
-    /// Restores what an update may not change.
+    /// Restores from `old` the fields that an update of `subresource` may not change, and increments the generation
+    /// if needed.
     pub fn prepare_update(&self, subresource: &str, new: &mut Value, old: &Value) {
         if self.kind == SIGNING_REQUEST {
             return cluster::prepare_signing_request(subresource, new, old);
@@ -130,6 +131,7 @@ impl KindRules {
         if subresource == "status" && self.status != Status::Open {
             return self.prepare_status(new, old);
         }
+
         if self.status != Status::Open {
             keep(new, old, &["status"]);
         }
@@ -159,6 +161,8 @@ impl KindRules {
             }
             return;
         }
+
+        // Everything but the status and the managed fields is restored.
         let status = new.remove(&["status"]);
         let managed = new.remove(&["metadata", "managedFields"]);
         *new = old.clone();
@@ -170,14 +174,14 @@ impl KindRules {
         }
     }
 
-    /// What is wrong with a new object.
+    /// Returns the validation errors of a new object.
     pub fn validate(&self, object: &Value) -> FieldErrors {
         let mut errors = meta::validate(object, self.meta());
         (self.validate)(object, &mut errors);
         errors
     }
 
-    /// What is wrong with an object that replaces `old`.
+    /// Returns the validation errors of an update of `subresource` that replaces `old` with `new`.
     pub fn validate_update(&self, subresource: &str, new: &Value, old: &Value) -> FieldErrors {
         let mut errors = meta::validate_update(new, old, self.meta());
         if self.kind == SIGNING_REQUEST {
@@ -192,7 +196,8 @@ impl KindRules {
         errors
     }
 
-    /// Fields that this kind of write ignores.
+    /// Returns the paths that a write to `subresource` cannot change, so that its manager does not come to own
+    /// them.
     pub fn reset_fields(&self, subresource: &str) -> &'static [&'static [&'static str]] {
         match (self.status, subresource, self.kind) {
             (_, "", SIGNING_REQUEST) => &[&["spec"], &["status"]],
@@ -216,7 +221,7 @@ impl KindRules {
     }
 }
 
-/// `new[path]` becomes what it was.
+/// Restores the field at `path` in `new` to its value in `old`, or removes it if `old` lacks it.
 fn keep(new: &mut Value, old: &Value, path: &[&str]) {
     match old.at(path) {
         Some(value) => new.set(path, value.clone()),
@@ -224,14 +229,14 @@ fn keep(new: &mut Value, old: &Value, path: &[&str]) {
     }
 }
 
-/// Whether two values are one and the same to Go: nothing is as good as empty.
+/// Whether two values are equal, where an absent value equals null and an empty string, list or object.
 fn same(new: Option<&Value>, old: Option<&Value>) -> bool {
-    let some = |value: Option<&Value>| match value {
+    let non_empty = |value: Option<&Value>| match value {
         None | Some(Value::Null) => None,
         Some(Value::Object(members)) if members.is_empty() => None,
         Some(Value::Array(items)) if items.is_empty() => None,
         Some(Value::String(text)) if text.is_empty() => None,
         Some(value) => Some(value.clone()),
     };
-    some(new) == some(old)
+    non_empty(new) == non_empty(old)
 }

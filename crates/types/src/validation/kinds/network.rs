@@ -1,4 +1,4 @@
-//! Services, their endpoints, and what lets traffic through.
+//! Validation of the networking kinds: Services, endpoints, Ingresses, NetworkPolicies and address ranges.
 
 use core::net::IpAddr;
 use std::collections::BTreeSet;
@@ -36,9 +36,9 @@ pub(super) const KINDS: &[KindRules] = &[
         group: "discovery.k8s.io",
         kind: "EndpointSlice",
         generation: Generation::Of(&[&["endpoints"], &["ports"], &["addressType"], &["metadata", "labels"]]),
-        validate: slice,
+        validate: endpoint_slice,
         validate_update: |new, old, errors| {
-            slice(new, errors);
+            endpoint_slice(new, errors);
             unchanged_null(new, old, &["addressType"], errors);
         },
         ..PLAIN
@@ -98,7 +98,7 @@ pub(super) const KINDS: &[KindRules] = &[
             }
             for (index, range) in ranges.iter().enumerate() {
                 let text = range.as_str().unwrap_or_default();
-                if !is_range(text) {
+                if !is_cidr(text) {
                     let detail = "must be a valid CIDR value, (e.g. 10.9.8.0/24 or 2001:db8::/64)";
                     let path = Path::of(&["spec", "cidrs"]).index(index);
                     errors.push(FieldError::invalid(&path, text, detail));
@@ -106,7 +106,8 @@ pub(super) const KINDS: &[KindRules] = &[
             }
         },
         validate_update: |new, old, errors| {
-            let (now, before) = (list(new, &["spec", "cidrs"]), list(old, &["spec", "cidrs"]));
+            let now = list(new, &["spec", "cidrs"]);
+            let before = list(old, &["spec", "cidrs"]);
             for (index, range) in now.iter().enumerate() {
                 if before.get(index).is_some_and(|before| before != range) {
                     let path = Path::of(&["spec", "cidrs"]).index(index);
@@ -133,7 +134,7 @@ fn address_name(name: &str, _prefix: bool) -> Vec<String> {
     }
 }
 
-fn is_range(text: &str) -> bool {
+fn is_cidr(text: &str) -> bool {
     let Some((address, bits)) = text.split_once('/') else { return false };
     match (address.parse::<IpAddr>(), bits.parse::<u8>()) {
         (Ok(IpAddr::V4(_)), Ok(bits)) => bits <= 32,
@@ -145,7 +146,8 @@ fn is_range(text: &str) -> bool {
 fn endpoints(object: &Value, errors: &mut FieldErrors) {
     for (index, subset) in list(object, &["subsets"]).iter().enumerate() {
         let path = Path::new("subsets").index(index);
-        let (ready, waiting) = (list(subset, &["addresses"]), list(subset, &["notReadyAddresses"]));
+        let ready = list(subset, &["addresses"]);
+        let waiting = list(subset, &["notReadyAddresses"]);
         if ready.is_empty() && waiting.is_empty() {
             let detail = "must specify `addresses` or `notReadyAddresses`";
             errors.push(FieldError::required(&path, detail));
@@ -156,6 +158,7 @@ fn endpoints(object: &Value, errors: &mut FieldErrors) {
                 endpoint_address(address.str_at(&["ip"]), &path, errors);
             }
         }
+
         let ports = list(subset, &["ports"]);
         for (index, port) in ports.iter().enumerate() {
             endpoint_port(port, ports.len() > 1, &path.child("ports").index(index), errors);
@@ -173,33 +176,34 @@ fn endpoint_address(text: &str, path: &Path, errors: &mut FieldErrors) {
     }
 }
 
+/// Rejects unspecified, loopback and link-local addresses, which cannot be endpoints.
 fn special_address(address: IpAddr, text: &str, path: &Path, errors: &mut FieldErrors) {
-    let mut refuse = |detail: String| errors.push(FieldError::invalid(path, text, detail));
+    let mut reject = |detail: String| errors.push(FieldError::invalid(path, text, detail));
     if address.is_unspecified() {
-        refuse(format!("may not be unspecified ({text})"));
+        reject(format!("may not be unspecified ({text})"));
     }
     if address.is_loopback() {
-        refuse(LOOPBACK.to_owned());
+        reject(LOOPBACK.to_owned());
     }
     let local = match address {
         IpAddr::V4(address) => address.is_link_local(),
         IpAddr::V6(address) => address.is_unicast_link_local(),
     };
     if local {
-        refuse("may not be in the link-local range (169.254.0.0/16, fe80::/10)".to_owned());
+        reject("may not be in the link-local range (169.254.0.0/16, fe80::/10)".to_owned());
     }
 }
 
-fn endpoint_port(port: &Value, named: bool, path: &Path, errors: &mut FieldErrors) {
+fn endpoint_port(port: &Value, needs_name: bool, path: &Path, errors: &mut FieldErrors) {
     let name = port.str_at(&["name"]);
     if !name.is_empty() {
         errors.extend(invalid_each(names::is_dns1123_label(name), &path.child("name"), name));
-    } else if named {
+    } else if needs_name {
         errors.push(FieldError::required(&path.child("name"), ""));
     }
-    let count = number(port, &["port"]).unwrap_or_default();
-    for fault in names::is_port_number(count) {
-        errors.push(FieldError::invalid(&path.child("port"), count, fault));
+    let port_number = number(port, &["port"]).unwrap_or_default();
+    for fault in names::is_port_number(port_number) {
+        errors.push(FieldError::invalid(&path.child("port"), port_number, fault));
     }
     let protocol = port.str_at(&["protocol"]);
     if !PROTOCOLS.contains(&protocol) {
@@ -207,7 +211,7 @@ fn endpoint_port(port: &Value, named: bool, path: &Path, errors: &mut FieldError
     }
 }
 
-fn slice(object: &Value, errors: &mut FieldErrors) {
+fn endpoint_slice(object: &Value, errors: &mut FieldErrors) {
     let kind = object.str_at(&["addressType"]);
     let kinds = ["FQDN", "IPv4", "IPv6"];
     if kind.is_empty() {
@@ -216,6 +220,7 @@ fn slice(object: &Value, errors: &mut FieldErrors) {
     if !kinds.contains(&kind) {
         return errors.push(FieldError::not_supported(&Path::new("addressType"), kind, &kinds));
     }
+
     for (index, endpoint) in list(object, &["endpoints"]).iter().enumerate() {
         let path = Path::new("endpoints").index(index).child("addresses");
         let addresses = list(endpoint, &["addresses"]);
@@ -227,6 +232,7 @@ fn slice(object: &Value, errors: &mut FieldErrors) {
             slice_address(kind, text, &path, index, errors);
         }
     }
+
     let mut seen = BTreeSet::new();
     for (index, port) in list(object, &["ports"]).iter().enumerate() {
         let path = Path::new("ports").index(index);

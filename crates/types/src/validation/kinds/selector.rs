@@ -1,9 +1,9 @@
-//! Label selectors as text.
+//! Formats label selectors for tables.
 
 use crate::Value;
 use crate::validation::kinds::check::list;
 
-/// A selector as text, its parts ordered by key.
+/// Formats a label selector, or a plain map of labels, as in `a=b,c in (d,e)`. Requirements are sorted by key.
 pub fn selector_text(selector: &Value) -> String {
     let mut parts: Vec<(String, String)> = Vec::new();
     let is_label_selector =

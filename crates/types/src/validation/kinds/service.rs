@@ -1,4 +1,5 @@
-//! Services. Addresses are given out by the server; here is what is right by itself.
+//! Validation of Services. The server allocates their addresses and ports; this module checks only the object
+//! itself.
 
 use core::net::IpAddr;
 use std::collections::BTreeSet;
@@ -13,7 +14,7 @@ use crate::{Map, Value};
 
 const PROTOCOLS: [&str; 3] = ["SCTP", "TCP", "UDP"];
 
-/// Whether a Service has no address of its own: the client chooses one of its endpoints.
+/// Whether a Service has no cluster IP, so that clients connect to its endpoints directly.
 fn is_headless(service: &Value) -> bool {
     service.str_at(&["spec", "clusterIP"]) == "None"
 }
@@ -24,6 +25,7 @@ pub(super) fn validate(service: &Value, errors: &mut FieldErrors) {
     let ports = list(service, &["spec", "ports"]);
     let addresses = list(service, &["spec", "clusterIPs"]);
     let headless = addresses.len() == 1 && addresses[0].as_str() == Some("None");
+
     if ports.is_empty() && !headless && kind != "ExternalName" {
         errors.push(FieldError::required(&spec.child("ports"), ""));
     }
@@ -37,6 +39,7 @@ pub(super) fn validate(service: &Value, errors: &mut FieldErrors) {
     } else if !service.str_at(&["spec", "clusterIP"]).is_empty() && addresses.is_empty() {
         errors.push(FieldError::required(&spec.child("clusterIPs"), ""));
     }
+
     if kind == "ExternalName" {
         for field in ["clusterIPs", "ipFamilies", "ipFamilyPolicy"] {
             if !same(service.at(&["spec", field]), None) {
@@ -52,6 +55,7 @@ pub(super) fn validate(service: &Value, errors: &mut FieldErrors) {
             errors.extend(invalid_each(names::is_dns1123_subdomain(host), &spec.child("externalName"), name));
         }
     }
+
     validate_ports(ports, kind, errors);
     if let Some(labels) = service.at(&["spec", "selector"]).and_then(Value::as_object) {
         errors.extend(crate::validation::meta::labels(labels, &spec.child("selector")));
@@ -59,6 +63,7 @@ pub(super) fn validate(service: &Value, errors: &mut FieldErrors) {
     one_of(service, &["spec", "sessionAffinity"], &["ClientIP", "None"], errors);
     let kinds = ["ClusterIP", "ExternalName", "LoadBalancer", "NodePort"];
     one_of(service, &["spec", "type"], &kinds, errors);
+
     for field in ["clusterIPs", "externalIPs"] {
         for (index, address) in list(service, &["spec", field]).iter().enumerate() {
             let text = address.as_str().unwrap_or_default();
@@ -67,6 +72,7 @@ pub(super) fn validate(service: &Value, errors: &mut FieldErrors) {
             }
         }
     }
+
     if kind != "LoadBalancer" {
         for field in ["allocateLoadBalancerNodePorts", "loadBalancerClass"] {
             if is_set(service, &["spec", field]) {
@@ -79,7 +85,10 @@ pub(super) fn validate(service: &Value, errors: &mut FieldErrors) {
 
 fn validate_ports(ports: &[Value], kind: &str, errors: &mut FieldErrors) {
     let base = Path::of(&["spec", "ports"]);
-    let (mut names_seen, mut seen, mut node_ports) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
+    let mut names_seen = BTreeSet::new();
+    let mut seen_ports = BTreeSet::new();
+    let mut node_ports = BTreeSet::new();
+
     for (index, port) in ports.iter().enumerate() {
         let path = base.index(index);
         let name = port.str_at(&["name"]);
@@ -93,9 +102,10 @@ fn validate_ports(ports: &[Value], kind: &str, errors: &mut FieldErrors) {
                 errors.push(FieldError::duplicate(&path.child("name"), name));
             }
         }
-        let count = number(port, &["port"]).unwrap_or_default();
-        for fault in names::is_port_number(count) {
-            errors.push(FieldError::invalid(&path.child("port"), count, fault));
+
+        let port_number = number(port, &["port"]).unwrap_or_default();
+        for fault in names::is_port_number(port_number) {
+            errors.push(FieldError::invalid(&path.child("port"), port_number, fault));
         }
         let protocol = port.str_at(&["protocol"]);
         if protocol.is_empty() {
@@ -104,6 +114,7 @@ fn validate_ports(ports: &[Value], kind: &str, errors: &mut FieldErrors) {
             errors.push(FieldError::not_supported(&path.child("protocol"), protocol, &PROTOCOLS));
         }
         validate_target(port, &path.child("targetPort"), errors);
+
         if kind == "ClusterIP" || kind == "ExternalName" {
             if number(port, &["nodePort"]).unwrap_or_default() != 0 {
                 let detail = format!("may not be used when `type` is '{kind}'");
@@ -117,9 +128,10 @@ fn validate_ports(ports: &[Value], kind: &str, errors: &mut FieldErrors) {
                 crate::validation::field::Shown::from(node_port),
             ));
         }
-        if !seen.insert((protocol, count)) {
+
+        if !seen_ports.insert((protocol, port_number)) {
             let shown = format!(
-                "{{\"Name\":\"\",\"Protocol\":{},\"AppProtocol\":null,\"Port\":{count},\"TargetPort\":0,\"NodePort\":0}}",
+                "{{\"Name\":\"\",\"Protocol\":{},\"AppProtocol\":null,\"Port\":{port_number},\"TargetPort\":0,\"NodePort\":0}}",
                 go_json(&Value::from(protocol))
             );
             errors.push(FieldError::duplicate(&path, crate::validation::field::Shown::verbatim(shown)));
@@ -139,7 +151,7 @@ fn validate_target(port: &Value, path: &Path, errors: &mut FieldErrors) {
     }
 }
 
-/// What an update may not change: an address that was given out.
+/// Validates an updated Service. Its primary cluster IP may not change once it is allocated.
 pub(super) fn validate_update(new: &Value, old: &Value, errors: &mut FieldErrors) {
     validate(new, errors);
     let has_address = |service: &Value| service.str_at(&["spec", "type"]) != "ExternalName";
@@ -147,7 +159,8 @@ pub(super) fn validate_update(new: &Value, old: &Value, errors: &mut FieldErrors
         return;
     }
     let path = Path::of(&["spec", "clusterIPs"]).index(0);
-    let (now, before) = (list(new, &["spec", "clusterIPs"]), list(old, &["spec", "clusterIPs"]));
+    let now = list(new, &["spec", "clusterIPs"]);
+    let before = list(old, &["spec", "clusterIPs"]);
     if let Some(first) = before.first().filter(|first| first.as_str().is_some_and(|text| !text.is_empty()))
         && now.first() != Some(first)
     {
@@ -173,15 +186,18 @@ pub(super) fn validate_status(new: &Value, old: &Value, errors: &mut FieldErrors
     }
 }
 
-/// Lets go of what a Service of another type has no use for, unless it was asked for anew.
+/// When a Service changes its type, drops the fields that the new type cannot have. A field that the update itself
+/// changed is kept, for validation to reject.
 pub(super) fn prepare_update(new: &mut Value, old: &Value) {
     let kind = |service: &Value| service.str_at(&["spec", "type"]).to_owned();
-    let (now, before) = (kind(new), kind(old));
-    let drop_same = |new: &mut Value, field: &str| {
+    let now = kind(new);
+    let before = kind(old);
+    let drop_if_unchanged = |new: &mut Value, field: &str| {
         if same(new.at(&["spec", field]), old.at(&["spec", field])) {
             new.remove(&["spec", field]);
         }
     };
+
     if before != "ExternalName" && now == "ExternalName" {
         if same(new.at(&["spec", "clusterIP"]), old.at(&["spec", "clusterIP"]))
             && same(new.at(&["spec", "clusterIPs"]), old.at(&["spec", "clusterIPs"]))
@@ -189,9 +205,10 @@ pub(super) fn prepare_update(new: &mut Value, old: &Value) {
             new.remove(&["spec", "clusterIP"]);
             new.remove(&["spec", "clusterIPs"]);
         }
-        drop_same(new, "ipFamilies");
-        drop_same(new, "ipFamilyPolicy");
+        drop_if_unchanged(new, "ipFamilies");
+        drop_if_unchanged(new, "ipFamilyPolicy");
     }
+
     let has_node_ports = |kind: &str| matches!(kind, "NodePort" | "LoadBalancer");
     if has_node_ports(&before) && !has_node_ports(&now) {
         let of = |service: &Value| -> BTreeSet<i64> {
@@ -204,13 +221,14 @@ pub(super) fn prepare_update(new: &mut Value, old: &Value) {
             }
         }
     }
+
     if before == "LoadBalancer" && now != "LoadBalancer" {
-        drop_same(new, "healthCheckNodePort");
-        drop_same(new, "allocateLoadBalancerNodePorts");
-        drop_same(new, "loadBalancerClass");
+        drop_if_unchanged(new, "healthCheckNodePort");
+        drop_if_unchanged(new, "allocateLoadBalancerNodePorts");
+        drop_if_unchanged(new, "loadBalancerClass");
     }
     if has_node_ports(&before) && !has_node_ports(&now) {
-        drop_same(new, "externalTrafficPolicy");
+        drop_if_unchanged(new, "externalTrafficPolicy");
     }
     if now != "LoadBalancer" {
         new.remove(&["status", "loadBalancer"]);

@@ -1,4 +1,4 @@
-//! Volumes, claims, and what serves them.
+//! Validation of PersistentVolumes, their claims, and the kinds of storage.k8s.io.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +10,7 @@ use crate::validation::meta::invalid_each;
 use crate::{Map, Value};
 
 const ACCESS_MODES: [&str; 4] = ["ReadOnlyMany", "ReadWriteMany", "ReadWriteOnce", "ReadWriteOncePod"];
-/// Kinds of volume that a PersistentVolume can be.
+/// The fields of a PersistentVolume's spec that each select a type of volume.
 const SOURCES: [&str; 22] = [
     "gcePersistentDisk",
     "awsElasticBlockStore",
@@ -46,7 +46,7 @@ pub(super) const KINDS: &[KindRules] = &[
         validate_update: |new, old, errors| {
             volume(new, errors);
             if SOURCES.iter().any(|source| !same(new.at(&["spec", source]), old.at(&["spec", source]))) {
-                // Upstream adds a difference, which can hold what a driver was told.
+                // Upstream appends a diff, which is omitted because it can contain a driver's secret attributes.
                 let detail = "spec.persistentvolumesource is immutable after creation";
                 errors.push(FieldError::forbidden(&Path::of(&["spec", "persistentvolumesource"]), detail));
             }
@@ -59,7 +59,8 @@ pub(super) const KINDS: &[KindRules] = &[
         status: Status::Own,
         prepare_create: |object| {
             copy_data_source(object);
-            // Upstream sets it when it reads the object again. Reads here do not decode objects, so it is stored.
+            // Upstream defaults the phase when it reads the object. Reads here do not decode objects, so the phase
+            // is stored.
             object.set(&["status", "phase"], "Pending");
         },
         prepare_update: |new, _| copy_data_source(new),
@@ -87,7 +88,7 @@ pub(super) const KINDS: &[KindRules] = &[
         validate: driver,
         validate_update: |new, old, errors| {
             driver(new, errors);
-            // Upstream misspells the first.
+            // The misspelt path `attachedRequired` is upstream's.
             if !same(new.at(&["spec", "attachRequired"]), old.at(&["spec", "attachRequired"])) {
                 let shown = new.at(&["spec", "attachRequired"]).unwrap_or(&Value::Null);
                 let path = Path::of(&["spec", "attachedRequired"]);
@@ -159,7 +160,7 @@ fn access_modes(object: &Value, missing: &str, errors: &mut FieldErrors) {
     }
 }
 
-/// A quantity that is above zero.
+/// Checks that a quantity is greater than zero.
 fn positive(quantity: &Value, path: &Path, errors: &mut FieldErrors) {
     let text = quantity.as_str().unwrap_or_default();
     let digits = text.trim_start_matches('-');
@@ -184,9 +185,11 @@ fn volume(object: &Value, errors: &mut FieldErrors) {
     for (name, quantity) in &capacity {
         positive(quantity, &path.key(name), errors);
     }
+
     let policies = ["Delete", "Recycle", "Retain"];
     one_of(object, &["spec", "persistentVolumeReclaimPolicy"], &policies, errors);
     one_of(object, &["spec", "volumeMode"], &["Block", "Filesystem"], errors);
+
     let mut sources = SOURCES.iter().filter(|source| is_set(object, &["spec", source]));
     if sources.next().is_none() {
         errors.push(FieldError::required(&Path::new("spec"), "must specify a volume type"));
@@ -211,15 +214,16 @@ fn claim(object: &Value, errors: &mut FieldErrors) {
     one_of(object, &["spec", "volumeMode"], &["Block", "Filesystem"], errors);
 }
 
-/// Of a claim's spec, its size and class of attributes may change once it is bound.
+/// Validates the update of a claim. Its spec is immutable, except for the size and the attributes class of a bound
+/// claim.
 fn claim_update(new: &Value, old: &Value, errors: &mut FieldErrors) {
-    let rest = |claim: &Value| {
+    let immutable_part = |claim: &Value| {
         let mut spec = claim.get("spec").cloned().unwrap_or_default();
         if old.str_at(&["status", "phase"]) == "Bound" {
             spec.remove(&["resources", "requests"]);
             spec.remove(&["volumeAttributesClassName"]);
         }
-        // A claim gets its volume once, and its class where it had none.
+        // The volume and the class may each be set once.
         for field in ["volumeName", "storageClassName"] {
             if old.str_at(&["spec", field]).is_empty() {
                 spec.remove(&[field]);
@@ -227,26 +231,29 @@ fn claim_update(new: &Value, old: &Value, errors: &mut FieldErrors) {
         }
         spec
     };
-    if !same(Some(&rest(new)), Some(&rest(old))) {
+    if !same(Some(&immutable_part(new)), Some(&immutable_part(old))) {
         let detail = "spec is immutable after creation except resources.requests and \
                       volumeAttributesClassName for bound claims";
         errors.push(FieldError::forbidden(&Path::new("spec"), detail));
     }
     unchanged(new, old, &["spec", "volumeMode"], errors);
+
+    // The requested size may shrink only if it stays above the volume's capacity.
     let at = |claim: &Value, path: &[&str]| claim.at(path).and_then(Value::as_str).and_then(magnitude);
     let requested = ["spec", "resources", "requests", "storage"];
-    let (now, before) = (at(new, &requested), at(old, &requested));
-    let given = at(old, &["status", "capacity", "storage"]);
-    if let (Some(now), Some(before), Some(given)) = (now, before, given)
+    let now = at(new, &requested);
+    let before = at(old, &requested);
+    let capacity = at(old, &["status", "capacity", "storage"]);
+    if let (Some(now), Some(before), Some(capacity)) = (now, before, capacity)
         && now < before
-        && now <= given
+        && now <= capacity
     {
         let path = Path::of(&["spec", "resources", "requests", "storage"]);
         errors.push(FieldError::forbidden(&path, "field can not be less than status.capacity"));
     }
 }
 
-/// What a quantity amounts to, near enough to compare sizes.
+/// Returns a quantity as a float, which is precise enough to compare sizes.
 pub(super) fn magnitude(text: &str) -> Option<f64> {
     let end = text.find(|one: char| !(one.is_ascii_digit() || "+-.".contains(one))).unwrap_or(text.len());
     let number: f64 = text[..end].parse().ok()?;
@@ -269,9 +276,11 @@ pub(super) fn magnitude(text: &str) -> Option<f64> {
     Some(number * unit)
 }
 
-/// `dataSource` and `dataSourceRef` say the same, unless the latter names a namespace.
+/// Fills in whichever of `dataSource` and `dataSourceRef` is absent from the other, unless the reference names a
+/// namespace.
 fn copy_data_source(object: &mut Value) {
-    let (source, reference) = (["spec", "dataSource"], ["spec", "dataSourceRef"]);
+    let source = ["spec", "dataSource"];
+    let reference = ["spec", "dataSourceRef"];
     match (object.at(&source).cloned(), object.at(&reference).cloned()) {
         (Some(from), None) if !from.is_null() => object.set(&reference, from),
         (None, Some(mut from)) if !from.is_null() && from.str_at(&["namespace"]).is_empty() => {

@@ -1,4 +1,4 @@
-//! Pod templates and what makes Pods of them.
+//! Validation of pod templates, and of the workload kinds that create Pods from them.
 
 use std::collections::BTreeSet;
 
@@ -15,7 +15,7 @@ use crate::validation::pod;
 use crate::{Map, Value};
 
 const MISMATCH: &str = "`selector` does not match template `labels`";
-/// Where a DaemonSet's count of templates is kept.
+/// The annotation that counts the changes of a DaemonSet's template.
 pub(super) const TEMPLATE_GENERATION: [&str; 3] =
     ["metadata", "annotations", "deprecated.daemonset.template.generation"];
 
@@ -146,7 +146,7 @@ pub(super) const KINDS: &[KindRules] = &[
 const APPS: KindRules = KindRules { group: "apps", status: Status::Own, generation: SPEC, ..PLAIN };
 const BATCH: KindRules = KindRules { group: "batch", ..APPS };
 
-/// The Pods of a template that stands at `path`.
+/// Validates the pod template at `path`.
 fn template(object: &Value, path: &[&str], errors: &mut FieldErrors) {
     let nothing = Value::object();
     let template = object.at(path).unwrap_or(&nothing);
@@ -157,8 +157,9 @@ fn template(object: &Value, path: &[&str], errors: &mut FieldErrors) {
     errors.extend(pod::validate_spec(template, &path.child("spec")));
 }
 
-/// The template of a kind that keeps Pods running.
-fn lasting_template(object: &Value, matches: bool, errors: &mut FieldErrors) {
+/// Validates the template of a kind that keeps its Pods running, and so must always restart them. `matches` is
+/// whether the selector matches the template's labels.
+fn long_running_template(object: &Value, matches: bool, errors: &mut FieldErrors) {
     if !matches {
         mismatch(object, errors);
     }
@@ -185,21 +186,23 @@ fn template_labels(object: &Value) -> Map {
     found.cloned().unwrap_or_default()
 }
 
-/// The selector and the template of a kind; `what` names it in the text about an empty selector.
+/// Validates a workload's selector and template. `what` names the kind in the message about an empty selector.
 fn selected_template(object: &Value, what: &str, errors: &mut FieldErrors) {
     let path = Path::of(&["spec", "selector"]);
     let found = object.at(&["spec", "selector"]).filter(|selector| !selector.is_null());
     let Some(found) = found else {
         errors.push(FieldError::required(&path, ""));
-        return lasting_template(object, false, errors);
+        return long_running_template(object, false, errors);
     };
+
     let before = errors.len();
     selector(object, &["spec", "selector"], errors);
     if same(Some(found), None) || is_empty_selector(found) {
         let detail = format!("empty selector is invalid for {what}");
         errors.push(FieldError::invalid(&path, shown_selector(found), detail));
-        return lasting_template(object, true, errors);
+        return long_running_template(object, true, errors);
     }
+
     let malformed = list(found, &["matchExpressions"])
         .iter()
         .any(|one| !matches!(one.str_at(&["operator"]), "In" | "NotIn" | "Exists" | "DoesNotExist"));
@@ -207,7 +210,7 @@ fn selected_template(object: &Value, what: &str, errors: &mut FieldErrors) {
         errors.push(FieldError::invalid(&path, shown_selector(found), "invalid label selector"));
         return;
     }
-    lasting_template(object, selects_template(found, &template_labels(object)), errors);
+    long_running_template(object, selects_template(found, &template_labels(object)), errors);
 }
 
 fn is_empty_selector(selector: &Value) -> bool {
@@ -225,16 +228,17 @@ fn unchanged_selector(new: &Value, old: &Value, errors: &mut FieldErrors) {
 fn replication_controller(object: &Value, errors: &mut FieldErrors) {
     not_negative(object, &["spec", "minReadySeconds"], errors);
     not_negative(object, &["spec", "replicas"], errors);
-    let chosen = object.at(&["spec", "selector"]).and_then(Value::as_object).cloned().unwrap_or_default();
-    if chosen.is_empty() {
+    let selector_labels =
+        object.at(&["spec", "selector"]).and_then(Value::as_object).cloned().unwrap_or_default();
+    if selector_labels.is_empty() {
         errors.push(FieldError::required(&Path::of(&["spec", "selector"]), ""));
     }
     if !is_set(object, &["spec", "template"]) {
         return errors.push(FieldError::required(&Path::of(&["spec", "template"]), ""));
     }
     let own = template_labels(object);
-    let matches = chosen.iter().all(|(key, value)| own.get(key) == Some(value));
-    lasting_template(object, matches, errors);
+    let matches = selector_labels.iter().all(|(key, value)| own.get(key) == Some(value));
+    long_running_template(object, matches, errors);
 }
 
 fn deployment(object: &Value, errors: &mut FieldErrors) {
@@ -326,7 +330,7 @@ fn daemon_set(object: &Value, errors: &mut FieldErrors) {
     strategy(object, "updateStrategy", &["RollingUpdate", "OnDelete"], errors);
 }
 
-/// A DaemonSet counts its templates in an annotation.
+/// Increments the annotation [`TEMPLATE_GENERATION`] if an update changes a DaemonSet's template.
 fn count_templates(new: &mut Value, old: &Value) {
     keep(new, old, &TEMPLATE_GENERATION);
     let template = ["spec", "template"];
@@ -373,14 +377,17 @@ fn at_most(object: &Value, field: &str, limit: &str, detail: &str, errors: &mut 
     }
 }
 
-/// A Job selects its Pods by its own UID, unless it says that it selects them by hand.
+/// Labels a Job's template with the Job's name and UID, and selects its Pods by that UID, unless `manualSelector`
+/// is set.
 fn select_own_pods(job: &mut Value) {
     if job.at(&["spec", "manualSelector"]).and_then(Value::as_bool) == Some(true) {
         return;
     }
-    let (name, uid) = (job.name().to_owned(), job.uid().to_owned());
+    let name = job.name().to_owned();
+    let uid = job.uid().to_owned();
     let template = template_labels(job);
-    let shared = job.labels() == &template;
+    let shares_template_labels = job.labels() == &template;
+
     for (key, value) in [
         ("controller-uid", &uid),
         ("job-name", &name),
@@ -388,21 +395,23 @@ fn select_own_pods(job: &mut Value) {
         ("batch.kubernetes.io/job-name", &name),
     ] {
         if template.contains_key(key) {
-            // A wrong one is for validation to find.
+            // An existing label is kept, even if it is wrong; validation reports that.
             continue;
         }
         job.set(&["spec", "template", "metadata", "labels", key], value.as_str());
-        if shared {
+        if shares_template_labels {
             job.set(&["metadata", "labels", key], value.as_str());
         }
     }
+
     let own = ["spec", "selector", "matchLabels", "batch.kubernetes.io/controller-uid"];
     if job.at(&own).is_none() {
         job.set(&own, uid);
     }
 }
 
-/// Whether a template changed only in what a Job that is suspended may still change.
+/// Whether a Job's template changed only in its scheduling constraints and resources, which a suspended Job may
+/// still change.
 fn same_but_placement(new: &Value, old: &Value) -> bool {
     let rest = |job: &Value| {
         let mut spec = job.at(&["spec", "template", "spec"]).cloned().unwrap_or_default();
@@ -419,7 +428,8 @@ fn same_but_placement(new: &Value, old: &Value) -> bool {
     rest(new) == rest(old)
 }
 
-/// A Job, or the Jobs that a CronJob makes, whose selector comes later.
+/// Validates the Job spec at `path`. `selects` is false for a CronJob's template, whose Jobs get their selectors
+/// later.
 fn job(object: &Value, path: &[&str], selects: bool, errors: &mut FieldErrors) {
     let at = |field: &'static str| -> Vec<&str> { path.iter().copied().chain([field]).collect() };
     let fields =
@@ -427,6 +437,7 @@ fn job(object: &Value, path: &[&str], selects: bool, errors: &mut FieldErrors) {
     for field in fields {
         not_negative(object, &at(field), errors);
     }
+
     if selects {
         if is_set(object, &at("selector")) {
             selector(object, &at("selector"), errors);
@@ -438,11 +449,13 @@ fn job(object: &Value, path: &[&str], selects: bool, errors: &mut FieldErrors) {
             errors.push(FieldError::required(&Path::of(&at("selector")), ""));
         }
     }
+
     one_of(object, &at("completionMode"), &["NonIndexed", "Indexed"], errors);
     if object.str_at(&at("completionMode")) == "Indexed" && !is_set(object, &at("completions")) {
         let detail = "when completion mode is Indexed";
         errors.push(FieldError::required(&Path::of(&at("completions")), detail));
     }
+
     template(object, &at("template"), errors);
     let mut policy = at("template");
     policy.extend(["spec", "restartPolicy"]);

@@ -1,8 +1,7 @@
-//! Kubernetes objects and config kinds spoken here: their codecs, defaulting and validation.
+//! The Kubernetes objects that Coffer handles: their codecs, defaults and validation.
 //!
-//! Absent on purpose: an async runtime, a clock, files, the network, and logging.
-//! One dynamic tree ([`Value`]) and one set of tables ([`schema`]) serve all
-//! built-in kinds; there is no struct and no code per kind for encoding.
+//! The crate has no async runtime, clock, files, network or logging. One dynamic tree ([`Value`]) and one set of
+//! tables ([`schema`]) serve all built-in kinds, so no kind needs a struct or encoding code of its own.
 //!
 //! This example decodes a Secret from JSON and round-trips it through the protobuf form that etcd holds.
 //!

@@ -14,18 +14,18 @@ pub struct GroupVersionKind {
 }
 
 impl GroupVersionKind {
-    /// From its three parts.
+    /// Creates the triple from its parts. The core group is "".
     pub fn new(group: &str, version: &str, kind: &str) -> Self {
         Self { group: group.to_owned(), version: version.to_owned(), kind: kind.to_owned() }
     }
 
-    /// `v1` for the core group, else `group/version`.
+    /// Returns the `apiVersion`: `group/version`, or only the version for the core group.
     pub fn api_version(&self) -> String {
         api_version(&self.group, &self.version)
     }
 }
 
-/// `v1` for the core group, else `group/version`.
+/// Joins a group and a version to an `apiVersion`: `group/version`, or only the version for the core group.
 pub fn api_version(group: &str, version: &str) -> String {
     if group.is_empty() { version.to_owned() } else { [group, "/", version].concat() }
 }
@@ -35,17 +35,17 @@ pub fn split_api_version(api_version: &str) -> (&str, &str) {
     api_version.split_once('/').unwrap_or(("", api_version))
 }
 
-/// What is read from and written to `metadata`; absent strings read as "".
+/// Accessors for an object's type and `metadata`. An absent string reads as "".
 pub trait Meta {
-    /// `apiVersion`.
+    /// Returns the object's `apiVersion`.
     fn api_version(&self) -> &str;
-    /// `kind`.
+    /// Returns the object's `kind`.
     fn kind(&self) -> &str;
     /// Sets `apiVersion` and `kind`.
     fn set_type(&mut self, api_version: &str, kind: &str);
-    /// One text field of `metadata`.
+    /// Returns a string field of `metadata`.
     fn meta_str(&self, field: &str) -> &str;
-    /// Sets or, when empty, removes one text field of `metadata`.
+    /// Sets a string field of `metadata`, or removes it if `text` is empty.
     fn set_meta_str(&mut self, field: &str, text: &str);
     /// `metadata.name`.
     fn name(&self) -> &str {
@@ -69,9 +69,9 @@ pub trait Meta {
     fn labels(&self) -> &Map;
     /// `metadata.annotations` or an empty map.
     fn annotations(&self) -> &Map;
-    /// The text of one label.
+    /// Returns the value of the label `key`.
     fn label(&self, key: &str) -> Option<&str>;
-    /// The text of one annotation.
+    /// Returns the value of the annotation `key`.
     fn annotation(&self, key: &str) -> Option<&str>;
     /// `metadata.finalizers`.
     fn finalizers(&self) -> Vec<&str>;

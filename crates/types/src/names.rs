@@ -1,11 +1,11 @@
-//! What may be a name, a label, a key: upstream's rules with upstream's texts.
+//! Validation of names, labels and keys, with upstream's rules and messages.
 //!
-//! Each rule returns what is wrong, nothing when all is well. A [`PathSegment`]
-//! is a name that has been found safe as one element of a path or storage key.
+//! Each rule returns one message per violation, so an empty list means that the value is valid. A [`PathSegment`]
+//! is a name that is known to be safe as one element of a path or storage key.
 
 use std::fmt;
 
-/// What is said of a text that is no IP address.
+/// The message for a string that is not an IP address.
 pub(crate) const BAD_ADDRESS: &str = "must be a valid IP address, (e.g. 10.9.8.7 or 2001:db8::ffff)";
 
 /// Longest DNS label, in bytes.
@@ -15,7 +15,8 @@ pub const DNS_SUBDOMAIN_LIMIT: usize = 253;
 /// Longest name part of a label key, and longest label value, in bytes.
 pub const LABEL_LIMIT: usize = 63;
 
-/// A rule for names. The flag says that something will be appended (`generateName`).
+/// A function that returns the violations of an object's name. The flag marks a `generateName` prefix, to which a
+/// suffix will be appended.
 pub type NameRule = fn(&str, bool) -> Vec<String>;
 
 /// A name that is safe as one element of a path: not empty, not `.` or `..`, no `/`, `%` or NUL.
@@ -23,19 +24,19 @@ pub type NameRule = fn(&str, bool) -> Vec<String>;
 pub struct PathSegment(String);
 
 impl PathSegment {
-    /// Checks `name`.
+    /// Accepts `name` if it is safe as a path segment, and otherwise returns its violations.
     pub fn parse(name: &str) -> Result<Self, Vec<String>> {
-        let mut faults = is_path_segment(name);
+        let mut violations = is_path_segment(name);
         if name.is_empty() {
-            faults.push("must be non-empty".to_owned());
+            violations.push("must be non-empty".to_owned());
         }
         if name.contains('\0') {
-            faults.push("may not contain '\\x00'".to_owned());
+            violations.push("may not contain '\\x00'".to_owned());
         }
-        if faults.is_empty() { Ok(Self(name.to_owned())) } else { Err(faults) }
+        if violations.is_empty() { Ok(Self(name.to_owned())) } else { Err(violations) }
     }
 
-    /// The name.
+    /// Returns the segment as a string.
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -72,7 +73,8 @@ pub fn path_segment_or_prefix(name: &str, prefix: bool) -> Vec<String> {
     if prefix { path_segment_characters(name) } else { is_path_segment(name) }
 }
 
-/// Upstream replaces the last two characters of a prefix that ends in a dash.
+/// Returns the name to validate. A prefix may end in a dash, so upstream replaces its last two characters with a
+/// letter.
 fn masked(name: &str, prefix: bool) -> String {
     match name.strip_suffix('-') {
         Some(rest) if prefix && !rest.is_empty() => {
@@ -87,14 +89,14 @@ fn masked(name: &str, prefix: bool) -> String {
 const DNS_LABEL_FORMAT: &str = "[a-z0-9]([-a-z0-9]*[a-z0-9])?";
 const DNS_SUBDOMAIN_FORMAT: &str = "[a-z0-9]([-a-z0-9]*[a-z0-9])?(\\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*";
 
-/// A lower case DNS label (RFC 1123).
+/// Returns the reasons that `value` is not a lower-case DNS label (RFC 1123).
 pub fn is_dns1123_label(value: &str) -> Vec<String> {
-    let mut faults = Vec::new();
+    let mut violations = Vec::new();
     if value.len() > DNS_LABEL_LIMIT {
-        faults.push(max_characters(DNS_LABEL_LIMIT));
+        violations.push(max_characters(DNS_LABEL_LIMIT));
     }
     if !matches_dns_label(value) {
-        faults.push(if matches_dns_subdomain(value) {
+        violations.push(if matches_dns_subdomain(value) {
             "must not contain dots".to_owned()
         } else {
             regex_error(
@@ -105,54 +107,55 @@ pub fn is_dns1123_label(value: &str) -> Vec<String> {
             )
         });
     }
-    faults
+    violations
 }
 
-/// Lower case DNS labels joined by dots (RFC 1123).
+/// Returns the reasons that `value` is not a DNS subdomain: lower-case labels joined by dots (RFC 1123).
 pub fn is_dns1123_subdomain(value: &str) -> Vec<String> {
-    let mut faults = Vec::new();
+    let mut violations = Vec::new();
     if value.len() > DNS_SUBDOMAIN_LIMIT {
-        faults.push(max_characters(DNS_SUBDOMAIN_LIMIT));
+        violations.push(max_characters(DNS_SUBDOMAIN_LIMIT));
     }
-    faults.extend(subdomain_form(value));
-    faults
+    violations.extend(subdomain_form(value));
+    violations
 }
 
-/// A label that begins with a letter (RFC 1035).
+/// Returns the reasons that `value` is not a DNS label that begins with a letter (RFC 1035).
 pub fn is_dns1035_label(value: &str) -> Vec<String> {
-    let mut faults = Vec::new();
+    let mut violations = Vec::new();
     if value.len() > DNS_LABEL_LIMIT {
-        faults.push(max_characters(DNS_LABEL_LIMIT));
+        violations.push(max_characters(DNS_LABEL_LIMIT));
     }
     if !(matches_dns_label(value) && value.starts_with(|first: char| first.is_ascii_lowercase())) {
-        faults.push(regex_error(
+        violations.push(regex_error(
             "a DNS-1035 label must consist of lower case alphanumeric characters or '-', \
              start with an alphabetic character, and end with an alphanumeric character",
             "[a-z]([-a-z0-9]*[a-z0-9])?",
             &["my-name", "abc-123"],
         ));
     }
-    faults
+    violations
 }
 
 const LABEL_KEY_FORMAT: &str = "([A-Za-z0-9][-A-Za-z0-9_.]*)?[A-Za-z0-9]";
 const LABEL_KEY_TEXT: &str = "must consist of alphanumeric characters, '-', '_' or '.', and must start and end \
                               with an alphanumeric character";
 
-/// A label key, annotation key (lower-cased), finalizer or condition type: `[prefix/]name`.
+/// Returns the reasons that `value` is not of the form `[prefix/]name`, which label keys, lower-cased annotation
+/// keys, finalizers and condition types must have.
 pub fn is_qualified_name(value: &str) -> Vec<String> {
-    let mut faults = Vec::new();
+    let mut violations = Vec::new();
     let examples = ["MyName", "my.name", "123-abc"];
     let name = match value.split('/').collect::<Vec<_>>().as_slice() {
         [name] => *name,
         [prefix, name] => {
             if prefix.is_empty() {
-                faults.push("prefix part must be non-empty".to_owned());
+                violations.push("prefix part must be non-empty".to_owned());
             } else {
                 if prefix.len() > DNS_SUBDOMAIN_LIMIT {
-                    faults.push(format!("prefix part {}", max_bytes(DNS_SUBDOMAIN_LIMIT)));
+                    violations.push(format!("prefix part {}", max_bytes(DNS_SUBDOMAIN_LIMIT)));
                 }
-                faults.extend(subdomain_form(prefix).map(|fault| format!("prefix part {fault}")));
+                violations.extend(subdomain_form(prefix).map(|violation| format!("prefix part {violation}")));
             }
             *name
         }
@@ -163,90 +166,91 @@ pub fn is_qualified_name(value: &str) -> Vec<String> {
             )];
         }
     };
+
     if name.is_empty() {
-        faults.push("name part must be non-empty".to_owned());
+        violations.push("name part must be non-empty".to_owned());
     } else if name.len() > LABEL_LIMIT {
-        faults.push(format!("name part {}", max_bytes(LABEL_LIMIT)));
+        violations.push(format!("name part {}", max_bytes(LABEL_LIMIT)));
     }
     if !matches_label(name) {
-        faults.push(format!("name part {}", regex_error(LABEL_KEY_TEXT, LABEL_KEY_FORMAT, &examples)));
+        violations.push(format!("name part {}", regex_error(LABEL_KEY_TEXT, LABEL_KEY_FORMAT, &examples)));
     }
-    faults
+    violations
 }
 
-/// A label value; empty is fine.
+/// Returns the reasons that `value` is not a valid label value. The empty string is valid.
 pub fn is_label_value(value: &str) -> Vec<String> {
-    let mut faults = Vec::new();
+    let mut violations = Vec::new();
     if value.len() > LABEL_LIMIT {
-        faults.push(max_bytes(LABEL_LIMIT));
+        violations.push(max_bytes(LABEL_LIMIT));
     }
     if !(value.is_empty() || matches_label(value)) {
-        faults.push(regex_error(
+        violations.push(regex_error(
             "a valid label must be an empty string or consist of alphanumeric characters, '-', '_' or '.', \
              and must start and end with an alphanumeric character",
             "(([A-Za-z0-9][-A-Za-z0-9_.]*)?[A-Za-z0-9])?",
             &["MyValue", "my_value", "12345"],
         ));
     }
-    faults
+    violations
 }
 
-/// A key of a Secret or ConfigMap, which may become a file name.
+/// Returns the reasons that `value` is not a valid key of a Secret or ConfigMap, which may become a file name.
 pub fn is_config_map_key(value: &str) -> Vec<String> {
-    let mut faults = Vec::new();
+    let mut violations = Vec::new();
     if value.len() > DNS_SUBDOMAIN_LIMIT {
-        faults.push(max_characters(DNS_SUBDOMAIN_LIMIT));
+        violations.push(max_characters(DNS_SUBDOMAIN_LIMIT));
     }
     if value.is_empty() || !value.bytes().all(is_label_byte) {
-        faults.push(regex_error(
+        violations.push(regex_error(
             "a valid config key must consist of alphanumeric characters, '-', '_' or '.'",
             "[-._a-zA-Z0-9]+",
             &["key.name", "KEY_NAME", "key-name"],
         ));
     }
-    faults.extend(directory_change(value));
-    faults
+    violations.extend(directory_change(value));
+    violations
 }
 
-/// A name of an environment variable: printable ASCII without `=`.
+/// Returns the reasons that `value` is not a valid name of an environment variable: printable ASCII without `=`.
 pub fn is_environment_name(value: &str) -> Vec<String> {
-    let mut faults = Vec::new();
+    let mut violations = Vec::new();
     if value.is_empty() {
-        faults.push("environment variable name must be non-empty".to_owned());
+        violations.push("environment variable name must be non-empty".to_owned());
     }
     if !value.bytes().all(|byte| (b' '..=b'~').contains(&byte) && byte != b'=') {
-        faults.push(
+        violations.push(
             "a valid environment variable name must consist only of printable ASCII characters other than '='"
                 .to_owned(),
         );
     }
-    faults
+    violations
 }
 
-/// A name of a port.
+/// Returns the reasons that `value` is not a valid name of a port, such as `http`.
 pub fn is_port_name(value: &str) -> Vec<String> {
     const PORT_NAME_LIMIT: usize = 15;
-    let mut faults = Vec::new();
+    let mut violations = Vec::new();
     if value.len() > PORT_NAME_LIMIT {
-        faults.push(max_characters(PORT_NAME_LIMIT));
+        violations.push(max_characters(PORT_NAME_LIMIT));
     }
     let allowed = |byte: u8| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-');
     if value.is_empty() || !value.bytes().all(allowed) {
-        faults.push("must contain only alpha-numeric characters (a-z, 0-9), and hyphens (-)".to_owned());
+        violations.push("must contain only alpha-numeric characters (a-z, 0-9), and hyphens (-)".to_owned());
     }
     if !value.bytes().any(|byte| byte.is_ascii_lowercase()) {
-        faults.push("must contain at least one letter (a-z)".to_owned());
+        violations.push("must contain at least one letter (a-z)".to_owned());
     }
     if value.contains("--") {
-        faults.push("must not contain consecutive hyphens".to_owned());
+        violations.push("must not contain consecutive hyphens".to_owned());
     }
     if value.starts_with('-') || value.ends_with('-') {
-        faults.push("must not begin or end with a hyphen".to_owned());
+        violations.push("must not begin or end with a hyphen".to_owned());
     }
-    faults
+    violations
 }
 
-/// A name that may stand between two slashes of a URL.
+/// Returns the reasons that `name` cannot be one segment of a URL's path.
 pub fn is_path_segment(name: &str) -> Vec<String> {
     match name {
         "." | ".." => vec![format!("may not be '{name}'")],
@@ -262,12 +266,12 @@ fn path_segment_characters(name: &str) -> Vec<String> {
         .collect()
 }
 
-/// A number must lie between two limits.
+/// Returns upstream's message for a number outside the range from `low` to `high`.
 pub fn range_error(low: i64, high: i64) -> String {
     format!("must be between {low} and {high}, inclusive")
 }
 
-/// A number of a port.
+/// Returns a violation if `port` is not between 1 and 65535.
 pub fn is_port_number(port: i64) -> Vec<String> {
     if (1..=65_535).contains(&port) { Vec::new() } else { vec![range_error(1, 65_535)] }
 }
@@ -280,7 +284,7 @@ fn max_bytes(limit: usize) -> String {
     format!("must be no more than {limit} bytes")
 }
 
-/// Upstream's text for a value that does not match a pattern.
+/// Builds upstream's message for a value that does not match `pattern`.
 pub fn regex_error(text: &str, pattern: &str, examples: &[&str]) -> String {
     if examples.is_empty() {
         return format!("{text} (regex used for validation is '{pattern}')");
@@ -348,8 +352,8 @@ mod tests {
         is '([A-Za-z0-9][-A-Za-z0-9_.]*)?[A-Za-z0-9]')";
 
     #[track_caller]
-    fn check(faults: Vec<String>, expected: &[&str]) {
-        assert_eq!(faults, expected);
+    fn check(violations: Vec<String>, expected: &[&str]) {
+        assert_eq!(violations, expected);
     }
 
     #[test]
@@ -465,7 +469,7 @@ mod tests {
 
     /// CVE-2015-5305: a name with path parts must never reach the storage.
     #[test]
-    fn s3_two_hundred_hostile_names_are_refused() {
+    fn names_with_path_parts_are_rejected() {
         let parts = ["..", ".", "/", "%", "\0"];
         let words = ["", "a", "kube-system", "registry", "secrets", "%2f", "%2e%2e", "../..", "x\0y", "//"];
         let mut hostile = std::collections::BTreeSet::new();
@@ -485,6 +489,7 @@ mod tests {
         }
         hostile.extend(["", ".", "..", "\0", "%", "/"].map(str::to_owned));
         assert!(hostile.len() >= 200, "{}", hostile.len());
+
         for name in &hostile {
             assert!(PathSegment::parse(name).is_err(), "{name:?} passed as a path segment");
             assert!(!dns_subdomain(name, false).is_empty(), "{name:?} passed as a subdomain");

@@ -1,8 +1,8 @@
-//! Randomness as a port: the operating system's in production, a seed's in tests.
+//! The interface to randomness, which comes from the operating system in production and from a seed in tests.
 
 /// A source of random bytes.
 pub trait Random: Send + Sync {
-    /// Fills `buffer`. An error means that nothing may be made from it.
+    /// Fills `buffer` with random bytes. After an error, its content must not be used.
     fn fill(&self, buffer: &mut [u8]) -> Result<(), RandomError>;
 }
 

@@ -1,4 +1,4 @@
-//! The shape of the tables that describe every built-in kind, and how a kind is found.
+//! The types of the tables that describe every built-in kind, and the lookup of a kind.
 //!
 //! The tables themselves are data, generated from what k8s.io/api publishes
 //! (`peers/go/schema`).
@@ -9,7 +9,7 @@ use std::fmt;
 #[rustfmt::skip]
 mod generated;
 
-/// The tables of a kind, or `None` for a kind that is not built in.
+/// Returns the schema of a built-in kind, or `None` for any other kind.
 pub fn lookup(group: &str, version: &str, kind: &str) -> Option<&'static Kind> {
     let key = (group, version, kind);
     let kinds = generated::KINDS;
@@ -22,7 +22,7 @@ pub fn kinds() -> &'static [Kind] {
     generated::KINDS
 }
 
-/// One kind that is spoken: its name, its message, and how it is stored.
+/// A built-in kind: its name, and the schema of its objects.
 #[derive(Debug)]
 pub struct Kind {
     /// API group; "" is the core group.
@@ -31,12 +31,12 @@ pub struct Kind {
     pub version: &'static str,
     /// Kind, such as `Secret`.
     pub kind: &'static str,
-    /// The message that the object's fields are in.
+    /// The schema of the kind's objects.
     pub message: &'static Message,
 }
 
 impl Kind {
-    /// The message of the items, if this is a kind of list.
+    /// Returns the schema of the items, if this is a list kind such as `SecretList`.
     pub fn item(&self) -> Option<&'static Message> {
         match self.message.field("items")?.shape {
             Shape::List(Type::Message(item)) => Some(item),
@@ -44,17 +44,17 @@ impl Kind {
         }
     }
 
-    /// `v1` for the core group, else `group/version`.
+    /// Returns the `apiVersion`: `group/version`, or only the version for the core group.
     pub fn api_version(&self) -> String {
         crate::meta::api_version(self.group, self.version)
     }
 }
 
-/// One struct: its fields in Go's declaration order, which is JSON's order.
+/// The schema of one Go struct, which is also a protobuf message.
 pub struct Message {
     /// Go's name, such as `k8s.io/api/core/v1.Secret`.
     pub name: &'static str,
-    /// `structType=atomic` on the type: field management owns the whole wherever it is used.
+    /// Whether the type is marked `structType=atomic`, so that field management always owns it as a whole.
     pub atomic: bool,
     /// The fields, in the order in which JSON prints them.
     pub fields: &'static [Field],
@@ -63,7 +63,7 @@ pub struct Message {
 }
 
 impl Message {
-    /// The field of that name in JSON, those of inlined structs included.
+    /// Finds a field by its JSON name, including the fields of inlined structs.
     pub fn field(&self, json: &str) -> Option<&'static Field> {
         self.fields.iter().find_map(|field| match field.inlined() {
             Some(message) => message.field(json),
@@ -71,13 +71,13 @@ impl Message {
         })
     }
 
-    /// The position in `fields` of the field with that number.
+    /// Returns the index in `fields` of the field with this protobuf number.
     pub fn numbered(&self, number: u32) -> Option<usize> {
         let found = self.wire.binary_search_by_key(&number, |&index| self.fields[usize::from(index)].number);
         found.ok().map(|position| usize::from(self.wire[position]))
     }
 
-    /// Go's name without the package: `Secret`.
+    /// Returns the Go name without its package, such as `Secret`.
     pub fn go_name(&self) -> &'static str {
         self.name.rsplit('.').next().unwrap_or(self.name)
     }
@@ -99,22 +99,22 @@ pub struct Field {
     pub number: u32,
     /// What the field holds.
     pub shape: Shape,
-    /// Go's type, pointers left out, as Go's JSON errors print it.
+    /// The field's Go type without pointers, as Go's JSON errors print it.
     pub go: &'static str,
     /// Whether absence and the zero value differ (a Go pointer).
     pub optional: bool,
     /// Whether JSON leaves the zero value out (`omitempty` where Go heeds it, or `omitzero`).
     pub omit_empty: bool,
-    /// Whether OpenAPI documents call it required.
+    /// Whether the OpenAPI schema lists the field as required.
     pub required: bool,
-    /// The values that it or its items can have, if those are named.
+    /// The allowed values of the field or its items, if it is an enum.
     pub values: &'static [&'static str],
     /// How patches and field management treat the field.
     pub patch: Patch,
 }
 
 impl Field {
-    /// The struct whose fields JSON shows in place of this one, if it is inlined.
+    /// Returns the field's struct if it is inlined, so that its members appear directly in the parent's JSON.
     pub fn inlined(&self) -> Option<&'static Message> {
         match self.shape {
             Shape::One(Type::Message(message)) if self.json.is_empty() => Some(message),
@@ -123,64 +123,64 @@ impl Field {
     }
 }
 
-/// What a field holds.
+/// Whether a field holds one value, a list or a map, and of which type.
 #[derive(Debug, Clone, Copy)]
 pub enum Shape {
-    /// One value.
+    /// A single value.
     One(Type),
-    /// A list.
+    /// A list of values.
     List(Type),
-    /// A map from text.
+    /// A map from strings to values.
     Map(Type),
 }
 
 /// The type of one value.
 #[derive(Debug, Clone, Copy)]
 pub enum Type {
-    /// Text.
+    /// A UTF-8 string.
     String,
     /// Binary data, base64 in JSON.
     Bytes,
-    /// 32-bit whole number.
+    /// A 32-bit signed integer.
     Int32,
-    /// 64-bit whole number.
+    /// A 64-bit signed integer.
     Int64,
-    /// Floating point number.
+    /// A 64-bit float.
     Double,
     /// Boolean.
     Bool,
     /// `metav1.Time`: seconds and nanos in protobuf, RFC 3339 in JSON.
     Time,
-    /// `metav1.MicroTime`.
+    /// `metav1.MicroTime`: like [`Type::Time`], with a precision of microseconds.
     MicroTime,
-    /// `intstr.IntOrString`.
+    /// `intstr.IntOrString`: a 32-bit integer or a string.
     IntOrString,
-    /// `resource.Quantity`: a message with one text in protobuf, text in JSON.
+    /// `resource.Quantity`: a string in JSON, and a message that wraps the string in protobuf.
     Quantity,
-    /// `metav1.FieldsV1`: JSON inside, whose keys are ordered as field management orders them.
+    /// `metav1.FieldsV1`: embedded JSON, whose keys are ordered as field management orders them.
     FieldsV1,
-    /// apiextensions' `JSON`: any JSON inside.
+    /// The type `JSON` of apiextensions: any embedded JSON.
     RawJson,
     /// `runtime.RawExtension`: an embedded object.
     RawExtension,
-    /// A list of text inside a message (`ExtraValue` and the like): `items` is field 1.
+    /// A list of strings, such as `ExtraValue`, that protobuf wraps in a message as its field 1.
     StringList,
     /// Any JSON, in fields that protobuf does not have.
     Any,
-    /// A message or something simpler (apiextensions' `JSONSchemaPropsOr…`).
+    /// A union of a message and one alternative, such as apiextensions' `JSONSchemaPropsOrBool`.
     Either(Union, &'static Message),
     /// Another message.
     Message(&'static Message),
 }
 
-/// What may stand in place of a message.
+/// The alternative that a [`Type::Either`] allows instead of its message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Union {
     /// A boolean.
     Bool,
     /// A list of the messages.
     List,
-    /// A list of text.
+    /// A list of strings.
     Strings,
 }
 
@@ -193,20 +193,20 @@ pub struct Patch {
     pub retain_keys: bool,
     /// The key by which strategic merge patch pairs the items; "" for primitives.
     pub merge_key: &'static str,
-    /// `listType`, as field management sees it.
+    /// The `listType` marker, by which field management identifies the list's items.
     pub list: ListType,
-    /// Whether a `listType` is marked; lists without a mark are atomic, too.
+    /// Whether the field has an explicit `listType` marker. A list without one is atomic.
     pub listed: bool,
-    /// Keys of a list of type map.
+    /// The key fields of a list whose `listType` is `map`.
     pub list_keys: &'static [&'static str],
-    /// `mapType`/`structType` atomic: field management owns the whole.
+    /// Whether the field is marked `mapType=atomic` or `structType=atomic`, so that it is owned as a whole.
     pub atomic: bool,
-    /// The default of the field's marker as JSON, or "": what a key field is when it is absent.
+    /// The JSON of the field's `+default` marker, or "" if it has none.
     pub default: &'static str,
 }
 
 impl Patch {
-    /// No mark at all.
+    /// The settings of a field without markers.
     pub const NONE: Self = Self {
         merge: false,
         retain_keys: false,
@@ -219,10 +219,10 @@ impl Patch {
     };
 }
 
-/// `x-kubernetes-list-type`.
+/// How field management identifies a list's items: `x-kubernetes-list-type`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum ListType {
-    /// Owned as a whole; also what an unmarked list is.
+    /// The list is owned as a whole. This is the default.
     #[default]
     Atomic,
     /// A set of scalars.

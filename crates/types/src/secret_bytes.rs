@@ -17,21 +17,21 @@ impl Drop for SecretBytes {
     }
 }
 
-/// Overwrites all that the vector has room for, as one block: `zeroize` does it byte by byte.
+/// Zeroes the vector's whole capacity as one block, which is faster than the byte-wise writes of `zeroize`.
 fn wipe(bytes: &mut Vec<u8>) {
     bytes.clear();
     bytes.resize(bytes.capacity(), 0);
-    // Without it the compiler may see that nobody reads the zeros.
+    // Without the barrier, the compiler could remove writes that are never read.
     zeroize::optimization_barrier(bytes.as_slice());
 }
 
 impl SecretBytes {
-    /// Takes ownership, so that no second copy stays behind.
+    /// Wraps `bytes`. It takes ownership, so that no copy is left unwiped.
     pub fn new(bytes: Vec<u8>) -> Self {
         Self(bytes)
     }
 
-    /// The bytes themselves. Whoever calls this must not log or format them.
+    /// Returns the secret bytes. The caller must not log or format them.
     pub fn expose(&self) -> &[u8] {
         &self.0
     }
@@ -101,7 +101,7 @@ mod tests {
         assert_eq!(format!("{secret:?}"), "[REDACTED]");
     }
 
-    /// Bytes beyond the length were part of something, too.
+    /// Capacity beyond the length may still hold earlier content.
     #[test]
     fn wiping_reaches_all_that_is_allocated() {
         let mut bytes = b"hunter2 and more".to_vec();

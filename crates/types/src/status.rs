@@ -1,4 +1,4 @@
-//! `metav1.Status`: the one error that leaves the API server.
+//! `metav1.Status`, the form in which every error leaves the API server.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -6,7 +6,7 @@ use std::fmt;
 use crate::Value;
 use crate::go::quote::go_quote;
 
-/// A failure (or a success) as a client reads it.
+/// The outcome of a request as the client receives it, usually a failure.
 ///
 /// `message` and `details` go to the client and never hold secret bytes;
 /// `internal` goes to the log only and never holds them either.
@@ -16,17 +16,17 @@ pub struct Status {
     pub code: u16,
     /// Machine-readable reason such as `NotFound`; "" where upstream sends none.
     pub reason: Cow<'static, str>,
-    /// What a person reads.
+    /// The human-readable description.
     pub message: String,
-    /// What the failure is about.
+    /// The object that the failure concerns, and its causes.
     pub details: Option<Box<Details>>,
     /// `metadata.continue` of an expired list (410), else "".
     pub continue_token: String,
-    /// For the log, not for the client.
+    /// A further message for the server's log, which is not sent to the client.
     pub internal: Option<String>,
 }
 
-/// `metav1.StatusDetails`.
+/// The object that a [`Status`] concerns, and the causes of its failure: `metav1.StatusDetails`.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Details {
     /// Name of the object.
@@ -37,40 +37,40 @@ pub struct Details {
     pub kind: String,
     /// UID of the object.
     pub uid: String,
-    /// One entry for each cause.
+    /// The individual causes, such as one per invalid field.
     pub causes: Vec<Cause>,
     /// Seconds after which a retry makes sense; 0 means unset.
     pub retry_after_seconds: i32,
 }
 
-/// `metav1.StatusCause`.
+/// One cause of a failure, such as an invalid field: `metav1.StatusCause`.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Cause {
     /// Machine-readable reason.
     pub reason: String,
-    /// What a person reads.
+    /// The human-readable description of this cause.
     pub message: String,
-    /// Field path.
+    /// The path of the field that caused the failure, or "".
     pub field: String,
 }
 
 impl Status {
-    /// A failure without details.
+    /// Creates a status without details.
     pub fn new(code: u16, reason: &'static str, message: impl Into<String>) -> Self {
         Self { code, reason: Cow::Borrowed(reason), message: message.into(), ..Self::default() }
     }
 
-    /// 400.
+    /// Creates a 400 `BadRequest`.
     pub fn bad_request(message: impl Into<String>) -> Self {
         Self::new(400, "BadRequest", message)
     }
 
-    /// 401.
+    /// Creates a 401 `Unauthorized`.
     pub fn unauthorized() -> Self {
         Self::new(401, "Unauthorized", "Unauthorized")
     }
 
-    /// 403 `<resource> "<name>" is forbidden: <why>`; `resource` is `secrets` or `deployments.apps`.
+    /// Creates a 403 with the message `<resource>.<group> "<name>" is forbidden: <why>`. Empty parts are omitted.
     pub fn forbidden(group: &str, resource: &str, name: &str, why: impl fmt::Display) -> Self {
         let qualified = qualified(group, resource);
         let message = match (qualified.is_empty(), name.is_empty()) {
@@ -81,20 +81,20 @@ impl Status {
         Self::new(403, "Forbidden", message).about(group, resource, name)
     }
 
-    /// 404 `<resource> "<name>" not found`.
+    /// Creates a 404 with the message `<resource> "<name>" not found`.
     pub fn not_found(group: &str, resource: &str, name: &str) -> Self {
         Self::new(404, "NotFound", format!("{} {} not found", qualified(group, resource), go_quote(name)))
             .about(group, resource, name)
     }
 
-    /// 405.
+    /// Creates a 405 for a verb that a resource does not support.
     pub fn method_not_allowed(group: &str, resource: &str, verb: &str) -> Self {
         let what = qualified(group, resource);
         Self::new(405, "MethodNotAllowed", format!("{verb} is not supported on resources of kind \"{what}\""))
             .about(group, resource, "")
     }
 
-    /// 409 `<resource> "<name>" already exists`.
+    /// Creates a 409 with the message `<resource> "<name>" already exists`.
     pub fn already_exists(group: &str, resource: &str, name: &str) -> Self {
         Self::new(
             409,
@@ -104,7 +104,7 @@ impl Status {
         .about(group, resource, name)
     }
 
-    /// 409 `Operation cannot be fulfilled on <resource> "<name>": <why>`.
+    /// Creates a 409 with the message `Operation cannot be fulfilled on <resource> "<name>": <why>`.
     pub fn conflict(group: &str, resource: &str, name: &str, why: impl fmt::Display) -> Self {
         let what = qualified(group, resource);
         Self::new(
@@ -115,12 +115,12 @@ impl Status {
         .about(group, resource, name)
     }
 
-    /// 410.
+    /// Creates a 410 `Expired`, for a resource version or continue token that is too old.
     pub fn expired(message: impl Into<String>) -> Self {
         Self::new(410, "Expired", message)
     }
 
-    /// 500 `Internal error occurred: <why>`.
+    /// Creates a 500 with the message `Internal error occurred: <why>`.
     pub fn internal(why: impl fmt::Display) -> Self {
         let why = why.to_string();
         let mut status = Self::new(500, "InternalError", format!("Internal error occurred: {why}"));
@@ -131,12 +131,12 @@ impl Status {
         status
     }
 
-    /// 500 with an empty reason: what upstream makes of an error that is no API error.
+    /// Creates a 500 with an empty reason, as upstream reports an error that is not an API error.
     pub fn plain(message: impl Into<String>) -> Self {
         Self::new(500, "", message)
     }
 
-    /// Sets what the failure is about.
+    /// Sets the group, kind and name of the object that the failure concerns.
     pub fn about(mut self, group: &str, kind: &str, name: &str) -> Self {
         let details = self.details.get_or_insert_default();
         details.group = group.to_owned();
@@ -145,7 +145,7 @@ impl Status {
         self
     }
 
-    /// Adds a cause.
+    /// Adds a cause to the details. `field` is the path of the field at fault, or "".
     pub fn with_cause(mut self, reason: &str, message: impl Into<String>, field: &str) -> Self {
         self.details.get_or_insert_default().causes.push(Cause {
             reason: reason.to_owned(),
@@ -161,13 +161,13 @@ impl Status {
         self
     }
 
-    /// Adds what only the log may show.
+    /// Sets the message that is only logged, and not sent to the client.
     pub fn with_internal(mut self, text: impl Into<String>) -> Self {
         self.internal = Some(text.into());
         self
     }
 
-    /// The object, with `apiVersion` and `kind`, as any codec encodes it.
+    /// Converts the status to an object with `apiVersion` and `kind`, which any codec can encode.
     pub fn to_value(&self) -> Value {
         let mut value = Value::from([("kind", "Status"), ("apiVersion", "v1")]);
         value.set(&["metadata"], Value::object());
@@ -215,7 +215,7 @@ impl fmt::Display for Status {
 
 impl std::error::Error for Status {}
 
-/// `secrets` in the core group, else `deployments.apps`.
+/// Joins a resource and its group, as in `deployments.apps`. A core resource has no suffix.
 pub fn qualified(group: &str, resource: &str) -> String {
     if group.is_empty() { resource.to_owned() } else { format!("{resource}.{group}") }
 }

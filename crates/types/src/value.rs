@@ -22,11 +22,11 @@ pub enum Value {
     Null,
     /// A boolean.
     Bool(bool),
-    /// A whole number.
+    /// An integer that fits 64 bits.
     Int(i64),
     /// Any other number.
     Float(f64),
-    /// Text.
+    /// A string.
     String(String),
     /// Binary data; base64 (standard alphabet, padded) in JSON.
     Bytes(SecretBytes),
@@ -131,17 +131,17 @@ impl Value {
         self.as_object_mut()?.get_mut(key)
     }
 
-    /// Follows `path` through objects.
+    /// Returns the value at `path`, a sequence of member names, if there is one.
     pub fn at(&self, path: &[&str]) -> Option<&Value> {
         path.iter().try_fold(self, |value, key| value.get(key))
     }
 
-    /// The text at `path`, or "" where there is none, as Go reads an absent string.
+    /// Returns the string at `path`, or "" if there is none, as Go reads an absent string.
     pub fn str_at(&self, path: &[&str]) -> &str {
         self.at(path).and_then(Value::as_str).unwrap_or_default()
     }
 
-    /// The object at `path`, made (over anything that is not an object) where it is absent.
+    /// Returns the object at `path`. Missing objects on the way are created, and replace any other value there.
     pub fn object_at_mut(&mut self, path: &[&str]) -> &mut Map {
         let mut value = self;
         for key in path {
@@ -150,7 +150,7 @@ impl Value {
         value.members_mut()
     }
 
-    /// Sets `path` to `new`, making objects on the way.
+    /// Sets the value at `path`, and creates the missing objects on the way.
     ///
     /// # Panics
     /// When `path` is empty.
@@ -178,7 +178,7 @@ impl Value {
         }
     }
 
-    /// JSON's name of the kind of value, as Go's decoder prints it.
+    /// Returns the name of the value's JSON type, as Go's errors print it.
     pub fn json_kind(&self) -> &'static str {
         match self {
             Self::Null => "null",

@@ -18,7 +18,7 @@ const UNITS: [(&str, u64); 8] = [
 /// The greatest magnitude, which only a negative duration can have.
 const LIMIT: u64 = 1 << 63;
 
-/// Nanoseconds, or Go's error.
+/// Parses a duration such as `1h30m` into nanoseconds, like Go's `time.ParseDuration` and with its messages.
 pub fn parse(text: &str) -> Result<i64, String> {
     let invalid = || format!("time: invalid duration {}", go_quote(text));
     let (negative, mut rest) = match text.as_bytes().first() {
@@ -32,6 +32,8 @@ pub fn parse(text: &str) -> Result<i64, String> {
     if rest.is_empty() {
         return Err(invalid());
     }
+
+    // Each round adds one term, such as `1.5h`.
     let mut total: u64 = 0;
     while !rest.is_empty() {
         let (whole, after) = digits(rest);
@@ -42,6 +44,7 @@ pub fn parse(text: &str) -> Result<i64, String> {
         if whole.is_empty() && fraction.is_empty() {
             return Err(invalid());
         }
+
         let end = after.find(|c: char| c == '.' || c.is_ascii_digit()).unwrap_or(after.len());
         let (unit, after) = after.split_at(end);
         if unit.is_empty() {
@@ -50,6 +53,7 @@ pub fn parse(text: &str) -> Result<i64, String> {
         let Some((_, scale)) = UNITS.iter().find(|(name, _)| *name == unit) else {
             return Err(format!("time: unknown unit {} in duration {}", go_quote(unit), go_quote(text)));
         };
+
         let whole: u64 = if whole.is_empty() { 0 } else { whole.parse().map_err(|_| invalid())? };
         total = whole
             .checked_mul(*scale)
@@ -59,6 +63,7 @@ pub fn parse(text: &str) -> Result<i64, String> {
             .ok_or_else(invalid)?;
         rest = after;
     }
+
     match (negative, total) {
         (true, LIMIT) => Ok(i64::MIN),
         (true, total) => i64::try_from(total).map(|total| -total).map_err(|_| invalid()),
@@ -75,19 +80,22 @@ fn digits(text: &str) -> (&str, &str) {
     text.split_at(text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len()))
 }
 
-/// What the digits after the point are worth in nanoseconds, cut off like Go does.
+/// Converts the digits after a decimal point to nanoseconds, truncated as in Go. `scale` is the unit in
+/// nanoseconds.
 fn fraction_of(digits: &str, scale: u64) -> u64 {
     // Go keeps the digits that fit an integer, then multiplies in floating point.
-    let (mut number, mut divisor) = (0_u64, 1.0_f64);
+    let mut number = 0_u64;
+    let mut divisor = 1.0_f64;
     for digit in digits.bytes() {
         let next = number.checked_mul(10).and_then(|tens| tens.checked_add(u64::from(digit - b'0')));
         let Some(next) = next.filter(|next| *next <= LIMIT) else { break };
-        (number, divisor) = (next, divisor * 10.0);
+        number = next;
+        divisor *= 10.0;
     }
     (number as f64 * (scale as f64 / divisor)) as u64
 }
 
-/// As Go prints it: `1m0s`, `1.5s`, `100ms`, `0s`.
+/// Formats a duration as Go prints it, such as `1m0s`, `1.5s`, `100ms` or `0s`.
 pub fn format(nanoseconds: i64) -> String {
     let sign = if nanoseconds < 0 { "-" } else { "" };
     let total = nanoseconds.unsigned_abs();
@@ -102,6 +110,7 @@ pub fn format(nanoseconds: i64) -> String {
         };
         return format!("{sign}{}{unit}", decimal(total, scale));
     }
+
     let seconds = total / 1_000_000_000;
     let last = format!("{}s", decimal(total % 60_000_000_000, 1_000_000_000));
     match (seconds / 3_600, seconds / 60 % 60) {
@@ -113,7 +122,8 @@ pub fn format(nanoseconds: i64) -> String {
 
 /// `number / scale` without trailing zeros; `scale` is a power of ten.
 fn decimal(number: u64, scale: u64) -> String {
-    let (whole, fraction) = (number / scale, number % scale);
+    let whole = number / scale;
+    let fraction = number % scale;
     if fraction == 0 {
         return whole.to_string();
     }

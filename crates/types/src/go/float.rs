@@ -1,6 +1,6 @@
 //! Floats as Go's `%v` prints them. The JSON form is [`crate::codec::text::float`].
 
-/// A float as Go's `%g` with the shortest digits prints it.
+/// Formats a float like Go's `%g`, with the fewest digits that identify it.
 pub fn go_float(number: f64) -> String {
     if number.is_nan() {
         return "NaN".to_owned();

@@ -4,7 +4,7 @@ use core::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use super::quote::go_quote;
 
-/// An address and whether a zone follows it.
+/// A parsed IP address, and whether an IPv6 zone such as `%eth0` followed it.
 pub struct Address {
     /// The address without its zone.
     pub address: IpAddr,
@@ -12,11 +12,11 @@ pub struct Address {
     pub zone: bool,
 }
 
-/// `netip.ParseAddr`.
+/// Parses an IPv4 or IPv6 address like Go's `netip.ParseAddr`, and with its messages.
 pub fn read_address(text: &str) -> Result<Address, String> {
-    let failed = |(why, place): (&str, Option<&str>)| {
-        let place = place.map(|place| format!(" (at {})", go_quote(place))).unwrap_or_default();
-        format!("ParseAddr({}): {why}{place}", go_quote(text))
+    let failed = |(why, at): (&str, Option<&str>)| {
+        let at = at.map(|at| format!(" (at {})", go_quote(at))).unwrap_or_default();
+        format!("ParseAddr({}): {why}{at}", go_quote(text))
     };
     match text.bytes().find(|byte| matches!(byte, b'.' | b':' | b'%')) {
         Some(b'.') => {
@@ -36,13 +36,16 @@ pub fn read_address(text: &str) -> Result<Address, String> {
     }
 }
 
-/// Why text is no address, and from where on.
-type Fault<'t> = (&'static str, Option<&'t str>);
+/// The reason that a string is not an address and, for some reasons, the rest of it from the error on.
+type ParseFailure<'t> = (&'static str, Option<&'t str>);
 
-fn read_v4(text: &str) -> Result<Ipv4Addr, Fault<'_>> {
+fn read_v4(text: &str) -> Result<Ipv4Addr, ParseFailure<'_>> {
     let bytes = text.as_bytes();
     let mut octets = [0; 4];
-    let (mut position, mut value, mut digits) = (0, 0u32, 0);
+    let mut position = 0;
+    let mut value = 0u32;
+    let mut digits = 0;
+
     for (index, byte) in bytes.iter().enumerate() {
         match byte {
             b'0'..=b'9' => {
@@ -69,6 +72,7 @@ fn read_v4(text: &str) -> Result<Ipv4Addr, Fault<'_>> {
             _ => return Err(("unexpected character", Some(&text[index..]))),
         }
     }
+
     if position < 3 {
         return Err(("IPv4 address too short", None));
     }
@@ -76,8 +80,9 @@ fn read_v4(text: &str) -> Result<Ipv4Addr, Fault<'_>> {
     Ok(Ipv4Addr::from(octets))
 }
 
-fn read_v6(text: &str) -> Result<Ipv6Addr, Fault<'_>> {
+fn read_v6(text: &str) -> Result<Ipv6Addr, ParseFailure<'_>> {
     let mut groups: Vec<u16> = Vec::with_capacity(8);
+    // The number of groups before the `::`, if there is one.
     let mut ellipsis = None;
     let mut rest = text;
     if let Some(after) = rest.strip_prefix("::") {
@@ -87,7 +92,9 @@ fn read_v6(text: &str) -> Result<Ipv6Addr, Fault<'_>> {
             return Ok(Ipv6Addr::UNSPECIFIED);
         }
     }
+
     while groups.len() < 8 {
+        // Read one group of hexadecimal digits.
         let mut group = 0u32;
         let digits = rest.bytes().take_while(u8::is_ascii_hexdigit).count();
         for digit in rest.bytes().take(digits.min(4)) {
@@ -99,6 +106,8 @@ fn read_v6(text: &str) -> Result<Ipv6Addr, Fault<'_>> {
         if digits == 0 {
             return Err(("each colon-separated field must have at least one digit", Some(rest)));
         }
+
+        // A dot means that the digits start an embedded IPv4 address, which ends the input.
         let after = &rest[digits..];
         if after.starts_with('.') {
             if ellipsis.is_none() && groups.len() != 6 {
@@ -119,6 +128,8 @@ fn read_v6(text: &str) -> Result<Ipv6Addr, Fault<'_>> {
         if rest.is_empty() {
             break;
         }
+
+        // Read the `:` or `::` after the group.
         let Some(after) = rest.strip_prefix(':') else {
             return Err(("unexpected character, want colon", Some(rest)));
         };
@@ -140,14 +151,16 @@ fn read_v6(text: &str) -> Result<Ipv6Addr, Fault<'_>> {
     if !rest.is_empty() {
         return Err(("trailing garbage after address", Some(rest)));
     }
+
+    // Expand the `::` to the missing groups.
     match ellipsis {
         None if groups.len() < 8 => return Err(("address string too short", None)),
         Some(_) if groups.len() == 8 => {
             return Err(("the :: must expand to at least one field of zeros", None));
         }
-        Some(place) => {
+        Some(at) => {
             let missing = 8 - groups.len();
-            groups.splice(place..place, std::iter::repeat_n(0, missing));
+            groups.splice(at..at, std::iter::repeat_n(0, missing));
         }
         None => {}
     }

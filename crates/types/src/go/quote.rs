@@ -1,8 +1,8 @@
-//! Texts between quotation marks, as Go prints them.
+//! Quoted strings and lists of errors, as Go prints them.
 
 use std::fmt::Write as _;
 
-/// Go's `%q` of a string.
+/// Quotes and escapes a string like Go's `%q`.
 pub fn go_quote(text: &str) -> String {
     let mut quoted = String::with_capacity(text.len() + 2);
     quoted.push('"');
@@ -33,12 +33,12 @@ pub fn go_quote(text: &str) -> String {
     quoted
 }
 
-/// Go's `unicode.IsPrint`: what has a shape of its own, and the ASCII space.
+/// Whether a character is printable by Go's `unicode.IsPrint`: a visible character, or the ASCII space.
 pub fn is_print(character: char) -> bool {
     if character.is_ascii() {
         return (' '..='~').contains(&character);
     }
-    // A string's escaping keeps marks, which a character's would not, unless they come first.
+    // Rust escapes a combining mark only at the start of a string, so the character is tested after an `a`.
     let mut pair = String::with_capacity(5);
     pair.push('a');
     pair.push(character);
@@ -51,7 +51,7 @@ pub fn quote_list<S: AsRef<str>>(items: &[S]) -> String {
     format!("[{}]", quoted.join(" "))
 }
 
-/// Several errors as upstream aggregates them: one alone bare, more in brackets, each text once.
+/// Joins messages as upstream aggregates errors: duplicates are dropped, and several are listed in brackets.
 pub fn aggregate(errors: &[String]) -> String {
     let mut distinct: Vec<&str> = Vec::new();
     for error in errors {

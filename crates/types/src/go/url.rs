@@ -3,13 +3,13 @@
 use super::netip::read_address;
 use super::quote::go_quote;
 
-/// Most parameters of a query; of a longer one nothing is read.
+/// The maximum number of query parameters. A query with more reads as empty.
 const MAXIMUM_PARAMETERS: usize = 10_000;
 
-/// A URL.
+/// A URL, split into the same parts as Go's `url.URL`.
 #[derive(Clone, Default)]
 pub struct Url {
-    /// In lower case; empty if there is none.
+    /// The scheme in lower case, or "" if there is none.
     pub scheme: String,
     /// Host and port, unescaped.
     pub host: String,
@@ -24,7 +24,7 @@ pub struct Url {
     raw_fragment: String,
 }
 
-/// What is escaped depends on the part.
+/// A part of a URL. Each has its own set of characters that must be escaped.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Part {
     Path,
@@ -35,12 +35,13 @@ enum Part {
     Fragment,
 }
 
-/// Whether this is an absolute URL or an absolute path: `url.ParseRequestURI`.
+/// Checks that `text` is an absolute URL or an absolute path, like Go's `url.ParseRequestURI`.
 pub fn is_request_uri(text: &str) -> Result<(), String> {
     read(text, true).map(drop).map_err(|why| format!("parse {}: {why}", go_quote(text)))
 }
 
-/// `url.PathUnescape`; `None` for a malformed escape. Invalid UTF-8 is replaced.
+/// Decodes percent escapes like Go's `url.PathUnescape`. Returns `None` for a malformed escape. Invalid UTF-8 is
+/// replaced.
 pub fn path_unescape(escaped: &str) -> Option<String> {
     let is_escape = |rest: &str| rest.bytes().take(2).filter(u8::is_ascii_hexdigit).count() == 2;
     let well_formed = escaped.split('%').skip(1).all(is_escape);
@@ -48,7 +49,7 @@ pub fn path_unescape(escaped: &str) -> Option<String> {
 }
 
 impl Url {
-    /// Reads any URL: `url.Parse`.
+    /// Parses an absolute or relative URL like Go's `url.Parse`, and with its messages.
     pub fn parse(text: &str) -> Result<Self, String> {
         let (before, fragment) = text.split_once('#').unwrap_or((text, ""));
         let mut url = read(before, false).map_err(|why| format!("parse {}: {why}", go_quote(before)))?;
@@ -62,9 +63,10 @@ impl Url {
         Ok(url)
     }
 
-    /// The host without brackets, and the port or nothing.
+    /// Returns the host without brackets, and the port, which is "" if there is none.
     pub fn host_and_port(&self) -> (&str, &str) {
-        let (mut host, mut port) = (&*self.host, "");
+        let mut host = &*self.host;
+        let mut port = "";
         if let Some(colon) = host.rfind(':')
             && is_optional_port(&host[colon..])
         {
@@ -123,7 +125,7 @@ impl Url {
         if MAXIMUM_PARAMETERS < self.query.matches('&').count() + 1 {
             return found;
         }
-        let mut places = std::collections::HashMap::new();
+        let mut index_by_key = std::collections::HashMap::new();
         for parameter in self.query.split('&') {
             if parameter.is_empty() || parameter.contains(';') {
                 continue;
@@ -132,18 +134,19 @@ impl Url {
             let (Ok(key), Ok(value)) = (unescape(key, Part::Query), unescape(value, Part::Query)) else {
                 continue;
             };
-            let (key, value) = (text(&key), text(&value));
-            let place = *places.entry(key.clone()).or_insert_with(|| {
+            let key = text(&key);
+            let value = text(&value);
+            let index = *index_by_key.entry(key.clone()).or_insert_with(|| {
                 found.push((key, Vec::new()));
                 found.len() - 1
             });
-            found[place].1.push(value);
+            found[index].1.push(value);
         }
         found
     }
 }
 
-/// The whole, as `url.String`.
+/// Formats the whole URL like Go's `URL.String`.
 impl std::fmt::Display for Url {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let mut written = String::new();
@@ -151,6 +154,7 @@ impl std::fmt::Display for Url {
             written.push_str(&self.scheme);
             written.push(':');
         }
+
         if self.opaque.is_empty() {
             let hidden = self.omit_host && self.host.is_empty() && self.user.is_none();
             let authority = !self.scheme.is_empty() || !self.host.is_empty() || self.user.is_some();
@@ -164,10 +168,12 @@ impl std::fmt::Display for Url {
                 }
                 written.push_str(&escape(self.host.as_bytes(), Part::Host));
             }
+
             let path = self.escaped_path();
             if !path.is_empty() && !path.starts_with('/') && !self.host.is_empty() {
                 written.push('/');
             }
+            // A colon in the first segment of a relative path would be read as the end of a scheme.
             if written.is_empty() && path.split('/').next().is_some_and(|first| first.contains(':')) {
                 written.push_str("./");
             }
@@ -175,6 +181,7 @@ impl std::fmt::Display for Url {
         } else {
             written.push_str(&self.opaque);
         }
+
         if self.force_query || !self.query.is_empty() {
             written.push('?');
             written.push_str(&self.query);
@@ -187,11 +194,12 @@ impl std::fmt::Display for Url {
     }
 }
 
-/// Bytes as text; Go's texts can hold any.
+/// Converts bytes to a string, lossily. Go's strings can hold any bytes.
 fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
+/// Parses a URL without its fragment. With `request`, only an absolute URL or an absolute path is accepted.
 fn read(whole: &str, request: bool) -> Result<Url, String> {
     if whole.bytes().any(|byte| byte < b' ' || byte == 0x7f) {
         return Err("net/url: invalid control character in URL".to_owned());
@@ -204,6 +212,7 @@ fn read(whole: &str, request: bool) -> Result<Url, String> {
         url.path = b"*".to_vec();
         return Ok(url);
     }
+
     let (scheme, mut rest) = split_scheme(whole)?;
     url.scheme = scheme.to_ascii_lowercase();
     if rest.ends_with('?') && rest.matches('?').count() == 1 {
@@ -213,6 +222,8 @@ fn read(whole: &str, request: bool) -> Result<Url, String> {
         url.query = query.to_owned();
         rest = before;
     }
+
+    // Without a leading slash, the rest is opaque after a scheme, and otherwise a relative path.
     if !rest.starts_with('/') {
         if !url.scheme.is_empty() {
             url.opaque = rest.to_owned();
@@ -225,6 +236,7 @@ fn read(whole: &str, request: bool) -> Result<Url, String> {
             return Err("first path segment in URL cannot contain colon".to_owned());
         }
     }
+
     let has_authority = !url.scheme.is_empty() || !request && !rest.starts_with("///");
     if let Some(authority) = rest.strip_prefix("//").filter(|_| has_authority) {
         let end = authority.find('/').unwrap_or(authority.len());
@@ -233,6 +245,7 @@ fn read(whole: &str, request: bool) -> Result<Url, String> {
     } else if !url.scheme.is_empty() && rest.starts_with('/') {
         url.omit_host = true;
     }
+
     url.path = unescape(rest, Part::Path)?;
     if escape(&url.path, Part::Path) != rest {
         url.raw_path = rest.to_owned();
@@ -259,6 +272,7 @@ fn read_authority(url: &mut Url, authority: &str) -> Result<(), String> {
         None => (None, authority),
     };
     url.host = read_host(&url.scheme, host)?;
+
     let Some(user) = user else { return Ok(()) };
     let allowed =
         |character: char| character.is_ascii_alphanumeric() || "-._:~!$&'()*+,;=%@".contains(character);
@@ -278,12 +292,14 @@ fn read_authority(url: &mut Url, authority: &str) -> Result<(), String> {
 fn read_host(scheme: &str, host: &str) -> Result<String, String> {
     let bad_port = |port: &str| format!("invalid port {} after host", go_quote(port));
     match host.rfind('[') {
+        // An IPv6 address in brackets, with an optional zone.
         Some(0) => {
             let end = host.rfind(']').ok_or("missing ']' in host")?;
             let port = &host[end + 1..];
             if !is_optional_port(port) {
                 return Err(bad_port(port));
             }
+
             let name = &host[1..end];
             let unescaped = match name.find("%25") {
                 Some(zone) => {
@@ -344,7 +360,7 @@ fn escape(bytes: &[u8], part: Part) -> String {
     escaped
 }
 
-/// The raw form where it says the same and needs no escapes, else an escaped one.
+/// Returns `raw` if it is a valid encoding of `bytes`, and otherwise the default encoding.
 fn escaped(raw: &str, bytes: &[u8], part: Part) -> String {
     let valid = |byte: u8| b"!$&'()*+,;=:@[]%".contains(&byte) || !is_escaped(byte, part);
     if !raw.is_empty() && raw.bytes().all(valid) && unescape(raw, part).as_deref() == Ok(bytes) {
@@ -358,7 +374,7 @@ fn escaped(raw: &str, bytes: &[u8], part: Part) -> String {
 
 fn unescape(escaped: &str, part: Part) -> Result<Vec<u8>, String> {
     let bytes = escaped.as_bytes();
-    let refused = |bytes: &[u8]| format!("invalid URL escape {}", go_quote(&text(bytes)));
+    let invalid_escape = |bytes: &[u8]| format!("invalid URL escape {}", go_quote(&text(bytes)));
     let mut unescaped = Vec::with_capacity(bytes.len());
     let mut index = 0;
     while index < bytes.len() {
@@ -369,13 +385,16 @@ fn unescape(escaped: &str, part: Part) -> Result<Vec<u8>, String> {
                     [_, high, low] => digit(*high).zip(digit(*low)).map(|(high, low)| high << 4 | low),
                     _ => None,
                 };
-                let value = value.ok_or_else(|| refused(escape))?;
+                let value = value.ok_or_else(|| invalid_escape(escape))?;
+
+                // A host may escape only `%` and non-ASCII bytes, and a zone only `%`, a space and what a host may
+                // contain.
                 let percent = escape == b"%25";
                 if part == Part::Host && value < 0x80 && !percent {
-                    return Err(refused(escape));
+                    return Err(invalid_escape(escape));
                 }
                 if part == Part::Zone && !percent && value != b' ' && is_escaped(value, Part::Host) {
-                    return Err(refused(escape));
+                    return Err(invalid_escape(escape));
                 }
                 unescaped.push(value);
                 index += 3;

@@ -1,15 +1,16 @@
-//! How long ago something was.
+//! Formats the time that has passed since a timestamp.
 
 use super::human_duration;
 use crate::Value;
 use crate::time::Timestamp;
 
-/// Time since creation; `<unknown>` for an object without that time.
+/// Formats an object's age, such as `5m`, or `<unknown>` if it has no creation timestamp.
 pub fn age(object: &Value, now: Timestamp) -> String {
     since(object.str_at(&["metadata", "creationTimestamp"]), now)
 }
 
-/// Time since `time` (RFC 3339); `<unknown>` where there is none, `<invalid>` where it is no time.
+/// Formats the time since `time`, which is RFC 3339. The result is `<unknown>` for "", and `<invalid>` for a
+/// malformed time.
 pub fn event_time(time: &str, now: Timestamp) -> String {
     since(time, now)
 }
@@ -17,7 +18,7 @@ pub fn event_time(time: &str, now: Timestamp) -> String {
 pub(super) fn since(time: &str, now: Timestamp) -> String {
     match (time, time.parse::<Timestamp>()) {
         ("", _) => "<unknown>".to_owned(),
-        // Whole seconds, toward zero, of the exact difference.
+        // The exact difference is truncated to whole seconds.
         (_, Ok(time)) => human_duration(now.duration_since(time).as_secs()),
         (_, Err(_)) => "<invalid>".to_owned(),
     }

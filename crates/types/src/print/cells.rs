@@ -5,7 +5,7 @@ use crate::meta::Meta;
 use crate::print::ages::{age, since};
 use crate::time::Timestamp;
 
-/// The cells of one object, those shown only with `-o wide` included.
+/// Returns the cells of an object's table row, including those that only `-o wide` shows.
 pub fn table_row(group: &str, kind: &str, object: &Value, now: Timestamp) -> Vec<Value> {
     let name = || Value::from(object.name());
     let age = || Value::from(age(object, now));
@@ -112,8 +112,9 @@ fn binding(object: &Value, now: Timestamp) -> Vec<Value> {
 }
 
 fn event(object: &Value, now: Timestamp) -> Vec<Value> {
-    // Events of events.k8s.io name some fields otherwise.
+    // `either` reads a field by its name in the core group, or else by its name in events.k8s.io.
     let either = |old: &[&str], new: &[&str]| or(object.str_at(old), object.str_at(new)).to_owned();
+
     let event_time = object.str_at(&["eventTime"]);
     let first = since(or(&either(&["firstTimestamp"], &["deprecatedFirstTimestamp"]), event_time), now);
     let last = either(&["lastTimestamp"], &["deprecatedLastTimestamp"]);
@@ -125,15 +126,18 @@ fn event(object: &Value, now: Timestamp) -> Vec<Value> {
     } else if count == 0 {
         count = 1;
     }
+
     let kind = either(&["involvedObject", "kind"], &["regarding", "kind"]).to_lowercase();
     let name = either(&["involvedObject", "name"], &["regarding", "name"]);
     let target = if name.is_empty() { kind } else { format!("{kind}/{name}") };
+
     let component = either(&["source", "component"], &["deprecatedSource", "component"]);
     let controller = either(&["reportingComponent"], &["reportingController"]);
     let host = either(&["source", "host"], &["deprecatedSource", "host"]);
-    let (component, instance) =
-        (or(&component, &controller).to_owned(), or(&host, object.str_at(&["reportingInstance"])).to_owned());
+    let component = or(&component, &controller).to_owned();
+    let instance = or(&host, object.str_at(&["reportingInstance"])).to_owned();
     let source = if instance.is_empty() { component } else { format!("{component}, {instance}") };
+
     vec![
         last.into(),
         object.str_at(&["type"]).into(),
@@ -162,6 +166,7 @@ fn node(object: &Value, now: Timestamp) -> Vec<Value> {
     if flag(object, &["spec", "unschedulable"]) {
         status.push_str(",SchedulingDisabled");
     }
+
     let mut roles: Vec<&str> = object
         .labels()
         .iter()
@@ -174,6 +179,7 @@ fn node(object: &Value, now: Timestamp) -> Vec<Value> {
         .collect();
     roles.sort_unstable();
     roles.dedup();
+
     let info = |field: &str| object.str_at(&["status", "nodeInfo", field]);
     let address = |kind: &str| {
         let addresses = list(object, &["status", "addresses"]);
@@ -233,7 +239,7 @@ fn condition<'a>(object: &'a Value, kind: &str) -> &'a str {
     conditions.iter().find(|one| one.str_at(&["type"]) == kind).map_or("", |one| one.str_at(&["status"]))
 }
 
-/// What the containers of a pod add up to.
+/// The columns Status, Ready and Restarts of a pod, summarized from its containers as kubectl shows them.
 struct PodState {
     reason: String,
     ready: usize,
@@ -258,16 +264,18 @@ impl PodState {
         if gated {
             state.reason = "SchedulingGated".to_owned();
         }
+
         let sidecars: Vec<&str> = list(pod, &["spec", "initContainers"])
             .iter()
             .filter(|container| container.str_at(&["restartPolicy"]) == "Always")
             .map(|container| container.str_at(&["name"]))
             .collect();
         state.total += sidecars.len();
-        let initializing = state.initialize(pod, &sidecars);
+        let initializing = state.add_init_containers(pod, &sidecars);
         if !initializing || condition(pod, "Initialized") == "True" {
-            state.run(pod, &sidecars);
+            state.add_containers(pod, &sidecars);
         }
+
         if pod.deletion_timestamp().is_some() {
             if pod.str_at(&["status", "reason"]) == "NodeLost" {
                 state.reason = "Unknown".to_owned();
@@ -278,8 +286,8 @@ impl PodState {
         state
     }
 
-    /// Whether an init container is not done.
-    fn initialize(&mut self, pod: &Value, sidecars: &[&str]) -> bool {
+    /// Summarizes the init containers, up to the first unfinished one. Returns whether there is such a container.
+    fn add_init_containers(&mut self, pod: &Value, sidecars: &[&str]) -> bool {
         let count = list(pod, &["spec", "initContainers"]).len();
         for (index, status) in list(pod, &["status", "initContainerStatuses"]).iter().enumerate() {
             self.count_restarts(status);
@@ -303,15 +311,18 @@ impl PodState {
         false
     }
 
-    fn run(&mut self, pod: &Value, sidecars: &[&str]) {
-        // Of init containers, only those that keep running count from here on.
+    /// Summarizes the regular containers of a pod that has been initialized.
+    fn add_containers(&mut self, pod: &Value, sidecars: &[&str]) {
+        // Among init containers, only the restarts of sidecars count from here on.
         (self.restarts, self.last_restart) = (0, String::new());
         for status in list(pod, &["status", "initContainerStatuses"]) {
             if sidecars.contains(&status.str_at(&["name"])) {
                 self.count_restarts(status);
             }
         }
-        let (mut running, mut error) = (false, String::new());
+
+        let mut running = false;
+        let mut error = String::new();
         for status in list(pod, &["status", "containerStatuses"]).iter().rev() {
             self.count_restarts(status);
             let waiting = status.str_at(&["state", "waiting", "reason"]);
@@ -327,6 +338,8 @@ impl PodState {
                 self.ready += 1;
             }
         }
+
+        // One completed container does not complete a pod in which another is running or has failed.
         if self.reason == "Completed" {
             if running && condition(pod, "Ready") == "True" {
                 self.reason = "Running".to_owned();
@@ -341,7 +354,7 @@ impl PodState {
     fn count_restarts(&mut self, status: &Value) {
         self.restarts += number(status, &["restartCount"]);
         let finished = status.str_at(&["lastState", "terminated", "finishedAt"]);
-        // Times of one form compare as texts.
+        // Timestamps in the same format sort like strings.
         if finished > self.last_restart.as_str() {
             self.last_restart = finished.to_owned();
         }

@@ -1,11 +1,11 @@
-//! What a column of a table is.
+//! The definition of a table's column.
 
 use crate::Value;
 
-/// One column.
+/// The definition of one column of a table, as `kubectl get` receives it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Column {
-    /// Heading.
+    /// The column's heading.
     pub name: String,
     /// OpenAPI type of the cells.
     pub kind: String,
@@ -13,12 +13,12 @@ pub struct Column {
     pub format: String,
     /// What the column shows.
     pub description: String,
-    /// 0 is always shown, 1 with `-o wide`.
+    /// A column of priority 0 is always shown, and one of priority 1 only with `-o wide`.
     pub priority: i64,
 }
 
 impl Column {
-    /// As `metav1.TableColumnDefinition`, all five keys.
+    /// Encodes the column as a `metav1.TableColumnDefinition`, with all five fields.
     pub fn to_value(&self) -> Value {
         let mut value = Value::from([
             ("name", self.name.as_str()),
@@ -31,9 +31,9 @@ impl Column {
     }
 }
 
-/// Name, type, description, priority.
-pub(super) type Text = (&'static str, &'static str, &'static str, i64);
+/// A column's name, OpenAPI type, description and priority.
+pub(super) type ColumnSpec = (&'static str, &'static str, &'static str, i64);
 
-pub(super) const NAME: Text =
+pub(super) const NAME: ColumnSpec =
     ("Name", "string", "Name of the object, unique among its kind in its namespace", 0);
-pub(super) const AGE: Text = ("Age", "string", "Time since the object was created", 0);
+pub(super) const AGE: ColumnSpec = ("Age", "string", "Time since the object was created", 0);

@@ -1,15 +1,15 @@
 //! The columns of each kind's table.
 
-use super::column::{AGE, Column, NAME, Text};
+use super::column::{AGE, Column, ColumnSpec, NAME};
 
-const SECRET: &[Text] =
+const SECRET: &[ColumnSpec] =
     &[NAME, ("Type", "string", "What the Secret is for", 0), ("Data", "string", "Number of keys", 0), AGE];
-const CONFIG_MAP: &[Text] = &[NAME, ("Data", "string", "Number of keys, binary ones included", 0), AGE];
-const SERVICE_ACCOUNT: &[Text] = &[NAME, AGE];
-const NAMESPACE: &[Text] =
+const CONFIG_MAP: &[ColumnSpec] = &[NAME, ("Data", "string", "Number of keys, binary ones included", 0), AGE];
+const SERVICE_ACCOUNT: &[ColumnSpec] = &[NAME, AGE];
+const NAMESPACE: &[ColumnSpec] =
     &[NAME, ("Status", "string", "Active, or Terminating while it is being deleted", 0), AGE];
-const LEASE: &[Text] = &[NAME, ("Holder", "string", "Who holds the lease", 0), AGE];
-const POD: &[Text] = &[
+const LEASE: &[ColumnSpec] = &[NAME, ("Holder", "string", "Who holds the lease", 0), AGE];
+const POD: &[ColumnSpec] = &[
     NAME,
     ("Ready", "string", "How many containers accept traffic, of how many", 0),
     ("Status", "string", "The state of the containers taken together", 0),
@@ -20,7 +20,7 @@ const POD: &[Text] = &[
     ("Nominated Node", "string", "Node on which room is being made for the pod", 1),
     ("Readiness Gates", "string", "How many readiness gates are met, of how many", 1),
 ];
-const NODE: &[Text] = &[
+const NODE: &[ColumnSpec] = &[
     NAME,
     ("Status", "string", "Whether the kubelet reports in, and pods may come", 0),
     ("Roles", "string", "What the node is for, by its labels", 0),
@@ -32,7 +32,7 @@ const NODE: &[Text] = &[
     ("Kernel-Version", "string", "Kernel and architecture", 1),
     ("Container-Runtime", "string", "Container runtime and its version", 1),
 ];
-const EVENT: &[Text] = &[
+const EVENT: &[ColumnSpec] = &[
     ("Last Seen", "string", "When this last happened", 0),
     ("Type", "string", "Normal or Warning", 0),
     ("Reason", "string", "What happened, in one word", 0),
@@ -44,7 +44,7 @@ const EVENT: &[Text] = &[
     ("Count", "string", "How often this happened", 1),
     ("Name", "string", "Name of the event", 1),
 ];
-const BINDING: &[Text] = &[
+const BINDING: &[ColumnSpec] = &[
     NAME,
     ("Role", "string", "Role that is granted", 0),
     AGE,
@@ -52,7 +52,7 @@ const BINDING: &[Text] = &[
     ("Groups", "string", "Groups that have the role", 1),
     ("ServiceAccounts", "string", "Service accounts that have the role", 1),
 ];
-const DEFINITION: &[Text] = &[
+const DEFINITION: &[ColumnSpec] = &[
     NAME,
     ("Scope", "string", "Namespaced or Cluster", 0),
     ("Versions", "string", "Versions that are served, by name", 0),
@@ -62,10 +62,10 @@ const DEFINITION: &[Text] = &[
     ("ShortNames", "string", "Short names of the resource", 1),
     ("Established", "boolean", "Whether the resource is served", 1),
 ];
-/// Kinds without columns of their own: roles and all others.
-const OTHER: &[Text] = &[NAME, ("Created At", "date", "When the object was created", 0)];
+/// The columns of the kinds that have none of their own, such as Roles.
+const OTHER: &[ColumnSpec] = &[NAME, ("Created At", "date", "When the object was created", 0)];
 
-fn texts(group: &str, kind: &str) -> &'static [Text] {
+fn column_specs(group: &str, kind: &str) -> &'static [ColumnSpec] {
     match (group, kind) {
         ("", "Secret") => SECRET,
         ("", "ConfigMap") => CONFIG_MAP,
@@ -78,20 +78,20 @@ fn texts(group: &str, kind: &str) -> &'static [Text] {
         ("rbac.authorization.k8s.io", "RoleBinding" | "ClusterRoleBinding") => BINDING,
         ("apiextensions.k8s.io", "CustomResourceDefinition") => DEFINITION,
         ("", "LimitRange") => OTHER,
-        (_, kind) => super::kind_columns::texts(kind).unwrap_or(OTHER),
+        (_, kind) => super::kind_columns::column_specs(kind).unwrap_or(OTHER),
     }
 }
 
 /// The columns of a built-in kind.
 pub fn columns(group: &str, kind: &str) -> Vec<Column> {
-    // Upstream marks no column of this one.
-    let marks = kind != "StorageVersionMigration";
-    texts(group, kind)
+    // Upstream gives no column of this kind the format `name`.
+    let has_name_format = kind != "StorageVersionMigration";
+    column_specs(group, kind)
         .iter()
         .map(|(name, kind, description, priority)| Column {
             name: (*name).to_owned(),
             kind: (*kind).to_owned(),
-            format: if marks && matches!(*name, "Name" | "Attacher") {
+            format: if has_name_format && matches!(*name, "Name" | "Attacher") {
                 "name".to_owned()
             } else {
                 String::new()

@@ -1,4 +1,4 @@
-//! Cells of the kinds that are stored for others.
+//! The table cells of the built-in kinds that Coffer only stores, for other controllers to act on.
 
 use super::{ages, human_duration};
 use crate::Value;
@@ -6,16 +6,21 @@ use crate::meta::Meta as _;
 use crate::time::Timestamp;
 use crate::validation::kinds::selector_text;
 
-/// How many items of a list are shown.
+/// The number of a list's items that a cell shows before `+ N more...`.
 const SHOWN: usize = 3;
 
-/// The cells of an object, if its kind is one of these.
+/// Returns the cells of an object's row, or `None` if this module does not cover its kind.
 pub(super) fn row(kind: &str, object: &Value, now: Timestamp) -> Option<Vec<Value>> {
-    let view = View { object, now };
+    let builder = RowBuilder { object, now };
     Some(match kind {
         "PodTemplate" => {
             let labels = object.at(&["template", "metadata", "labels"]);
-            vec![view.name(), view.containers(&["template"]), view.images(&["template"]), labels_text(labels)]
+            vec![
+                builder.name(),
+                builder.containers(&["template"]),
+                builder.images(&["template"]),
+                labels_text(labels),
+            ]
         }
         "ReplicationController"
         | "ReplicaSet"
@@ -23,9 +28,9 @@ pub(super) fn row(kind: &str, object: &Value, now: Timestamp) -> Option<Vec<Valu
         | "StatefulSet"
         | "DaemonSet"
         | "Job"
-        | "CronJob" => view.workload(kind),
+        | "CronJob" => builder.workload(kind),
         "Service" | "Endpoints" | "EndpointSlice" | "Ingress" | "IngressClass" | "NetworkPolicy"
-        | "IPAddress" | "ServiceCIDR" => view.network(kind),
+        | "IPAddress" | "ServiceCIDR" => builder.network(kind),
         "PersistentVolume"
         | "PersistentVolumeClaim"
         | "StorageClass"
@@ -33,17 +38,18 @@ pub(super) fn row(kind: &str, object: &Value, now: Timestamp) -> Option<Vec<Valu
         | "CSINode"
         | "VolumeAttachment"
         | "CSIStorageCapacity"
-        | "VolumeAttributesClass" => view.storage(kind),
-        _ => view.other(kind)?,
+        | "VolumeAttributesClass" => builder.storage(kind),
+        _ => builder.other(kind)?,
     })
 }
 
-struct View<'a> {
+/// Reads an object's fields as table cells.
+struct RowBuilder<'a> {
     object: &'a Value,
     now: Timestamp,
 }
 
-impl View<'_> {
+impl RowBuilder<'_> {
     fn name(&self) -> Value {
         self.object.name().into()
     }
@@ -96,17 +102,18 @@ impl View<'_> {
         } else {
             &["spec", "template"]
         };
-        let (names, images) = (self.containers(template), self.images(template));
+        let names = self.containers(template);
+        let images = self.images(template);
         let status = |field: &str| self.number(&["status", field]);
-        let of_desired =
+        let ready_of_desired =
             || Value::from(format!("{}/{}", status("readyReplicas"), self.number(&["spec", "replicas"])));
-        let nothing = Value::Null;
-        let selector = selector_text(self.object.at(&["spec", "selector"]).unwrap_or(&nothing));
-        let or_none = Value::from(or(&selector, "<none>"));
+        let selector = selector_text(self.object.at(&["spec", "selector"]).unwrap_or(&Value::Null));
+        let selector_or_none = Value::from(or(&selector, "<none>"));
+
         match kind {
             "Deployment" => vec![
                 self.name(),
-                of_desired(),
+                ready_of_desired(),
                 status("updatedReplicas").into(),
                 status("availableReplicas").into(),
                 self.age(),
@@ -114,7 +121,7 @@ impl View<'_> {
                 images,
                 selector.into(),
             ],
-            "StatefulSet" => vec![self.name(), of_desired(), self.age(), names, images],
+            "StatefulSet" => vec![self.name(), ready_of_desired(), self.age(), names, images],
             "DaemonSet" => vec![
                 self.name(),
                 status("desiredNumberScheduled").into(),
@@ -126,7 +133,7 @@ impl View<'_> {
                 self.age(),
                 names,
                 images,
-                or_none,
+                selector_or_none,
             ],
             "Job" => vec![
                 self.name(),
@@ -136,12 +143,11 @@ impl View<'_> {
                 self.age(),
                 names,
                 images,
-                or_none,
+                selector_or_none,
             ],
             "CronJob" => {
-                let nothing = Value::Null;
                 let selector =
-                    self.object.at(&["spec", "jobTemplate", "spec", "selector"]).unwrap_or(&nothing);
+                    self.object.at(&["spec", "jobTemplate", "spec", "selector"]).unwrap_or(&Value::Null);
                 let selector = selector_text(selector);
                 let last = self.object.str_at(&["status", "lastScheduleTime"]);
                 let last =
@@ -164,6 +170,7 @@ impl View<'_> {
                     or(&selector, "<none>").into(),
                 ]
             }
+            // ReplicaSet and ReplicationController.
             _ => vec![
                 self.name(),
                 self.number(&["spec", "replicas"]).into(),
@@ -172,7 +179,7 @@ impl View<'_> {
                 self.age(),
                 names,
                 images,
-                or_none,
+                selector_or_none,
             ],
         }
     }
@@ -206,8 +213,8 @@ impl View<'_> {
     }
 
     fn job_duration(&self) -> String {
-        let (start, end) =
-            (self.object.str_at(&["status", "startTime"]), self.object.str_at(&["status", "completionTime"]));
+        let start = self.object.str_at(&["status", "startTime"]);
+        let end = self.object.str_at(&["status", "completionTime"]);
         match (start.parse::<Timestamp>(), end.parse::<Timestamp>()) {
             (Ok(start), Ok(end)) => human_duration(end.duration_since(start).as_secs()),
             (Ok(_), Err(_)) => ages::event_time(start, self.now),
@@ -264,7 +271,7 @@ impl View<'_> {
                     self.name(),
                     self.or(&["spec", "ingressClassName"], "<none>"),
                     shown.into(),
-                    self.balancer().into(),
+                    self.load_balancer_addresses().into(),
                     ports.into(),
                     self.age(),
                 ]
@@ -281,8 +288,8 @@ impl View<'_> {
                 vec![self.name(), self.text(&["spec", "controller"]), shown.into(), self.age()]
             }
             "NetworkPolicy" => {
-                let nothing = Value::Null;
-                let selector = selector_text(self.object.at(&["spec", "podSelector"]).unwrap_or(&nothing));
+                let selector =
+                    selector_text(self.object.at(&["spec", "podSelector"]).unwrap_or(&Value::Null));
                 vec![self.name(), or(&selector, "<none>").into(), self.age()]
             }
             "IPAddress" => {
@@ -296,9 +303,10 @@ impl View<'_> {
                     };
                     format!("{}{namespace}/{}", resource.to_lowercase(), parent.str_at(&["name"]))
                 });
-                // Upstream has a cell more than columns.
+                // As upstream, the row has an age although the table has no column for it.
                 vec![self.name(), shown.into(), self.age()]
             }
+            // ServiceCIDR.
             _ => {
                 let ranges = joined(self.list(&["spec", "cidrs"]).iter().filter_map(Value::as_str));
                 vec![self.name(), ranges.into(), self.age()]
@@ -311,11 +319,11 @@ impl View<'_> {
         match self.object.str_at(&["spec", "type"]) {
             "ClusterIP" | "NodePort" => or(&own, "<none>").to_owned(),
             "LoadBalancer" => {
-                let given = self.balancer();
-                match (given.is_empty(), own.is_empty()) {
-                    (false, false) => format!("{given},{own}"),
+                let assigned = self.load_balancer_addresses();
+                match (assigned.is_empty(), own.is_empty()) {
+                    (false, false) => format!("{assigned},{own}"),
                     (true, false) => own,
-                    (false, true) => given,
+                    (false, true) => assigned,
                     (true, true) => "<pending>".to_owned(),
                 }
             }
@@ -324,7 +332,7 @@ impl View<'_> {
         }
     }
 
-    fn balancer(&self) -> String {
+    fn load_balancer_addresses(&self) -> String {
         let ingress = self.list(&["status", "loadBalancer", "ingress"]).iter();
         let mut addresses: Vec<&str> =
             ingress.map(|one| or(one.str_at(&["ip"]), one.str_at(&["hostname"]))).collect();
@@ -444,6 +452,7 @@ impl View<'_> {
             "CSIStorageCapacity" => {
                 vec![self.name(), self.text(&["storageClassName"]), self.or(&["capacity"], "<unset>")]
             }
+            // VolumeAttributesClass.
             _ => vec![self.name(), self.text(&["driverName"]), self.age()],
         }
     }
@@ -512,7 +521,7 @@ impl View<'_> {
                     self.or(&["spec", "signerName"], "<none>"),
                     self.text(&["spec", "username"]),
                     seconds.map_or("<none>".to_owned(), human_duration).into(),
-                    self.request_status().into(),
+                    self.signing_request_status().into(),
                 ]
             }
             "ValidatingWebhookConfiguration" | "MutatingWebhookConfiguration" => {
@@ -613,6 +622,7 @@ impl View<'_> {
                     state.into_iter().next().unwrap_or("Unknown").into(),
                 ]
             }
+            // DeviceTaintRule.
             _ => {
                 let added = self.object.str_at(&["spec", "taint", "timeAdded"]);
                 let added = match added {
@@ -625,7 +635,8 @@ impl View<'_> {
         }
     }
 
-    /// Of each metric what it is and what it should be; those of pods' resources in full.
+    /// Formats the current and target values of an autoscaler's first two metrics. Only resource metrics are
+    /// spelled out.
     fn targets(&self) -> String {
         let current = self.list(&["status", "currentMetrics"]);
         let metrics = self.list(&["spec", "metrics"]);
@@ -652,6 +663,7 @@ impl View<'_> {
                 }
             }
         });
+
         let all: Vec<String> = shown.take(2).collect();
         match (all.is_empty(), metrics.len()) {
             (true, _) => "<none>".to_owned(),
@@ -673,8 +685,10 @@ impl View<'_> {
         })
     }
 
+    /// Formats a quota's usage as `name: used/hard`. Returns the requests and the limits separately.
     fn quota(&self) -> (String, String) {
-        let (mut requests, mut limits) = (Vec::new(), Vec::new());
+        let mut requests = Vec::new();
+        let mut limits = Vec::new();
         for (name, hard) in
             self.object.at(&["status", "hard"]).and_then(Value::as_object).into_iter().flatten()
         {
@@ -685,7 +699,7 @@ impl View<'_> {
         (requests.join(", "), limits.join(", "))
     }
 
-    fn request_status(&self) -> String {
+    fn signing_request_status(&self) -> String {
         let has =
             |kind: &str| self.list(&["status", "conditions"]).iter().any(|one| one.str_at(&["type"]) == kind);
         let mut status = match () {

@@ -1,13 +1,13 @@
-//! Columns of the kinds that are stored for others.
+//! The table columns of the built-in kinds that Coffer only stores, for other controllers to act on.
 
-use super::column::{AGE, NAME, Text};
+use super::column::{AGE, ColumnSpec, NAME};
 
-const CONTAINERS: Text = ("Containers", "string", "Names of the containers", 1);
-const IMAGES: Text = ("Images", "string", "Images of the containers", 1);
-const SELECTOR: Text = ("Selector", "string", "Which pods belong to it", 1);
+const CONTAINERS: ColumnSpec = ("Containers", "string", "Names of the containers", 1);
+const IMAGES: ColumnSpec = ("Images", "string", "Images of the containers", 1);
+const SELECTOR: ColumnSpec = ("Selector", "string", "Which pods belong to it", 1);
 
-/// The columns of a kind, if it is one of these.
-pub(super) fn texts(kind: &str) -> Option<&'static [Text]> {
+/// Returns the columns of `kind`, or `None` if this module does not cover it.
+pub(super) fn column_specs(kind: &str) -> Option<&'static [ColumnSpec]> {
     Some(match kind {
         "PodTemplate" => &[
             NAME,

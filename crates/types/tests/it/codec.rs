@@ -6,6 +6,7 @@ use coffer_types::codec::{definitions, json, proto};
 use coffer_types::meta::Meta;
 use coffer_types::schema::{self, Kind};
 
+/// One object as Go encodes it, in protobuf and in JSON.
 pub(crate) struct Golden {
     pub(crate) kind: &'static Kind,
     pub(crate) envelope: Vec<u8>,
@@ -24,7 +25,11 @@ pub(crate) fn goldens() -> &'static [Golden] {
 fn golden(line: &'static str) -> Golden {
     let mut columns = line.splitn(5, '\t');
     let mut next = || columns.next().expect("five columns");
-    let (group, version, kind, hex, json) = (next(), next(), next(), next(), next());
+    let group = next();
+    let version = next();
+    let kind = next();
+    let hex = next();
+    let json = next();
     let digit = |at: usize| u8::from_str_radix(&hex[at..at + 2], 16).expect("hexadecimal");
     Golden {
         kind: schema::lookup(group, version, kind).expect("a built-in kind"),
@@ -39,6 +44,7 @@ pub(crate) fn text(write: impl FnOnce(&mut Vec<u8>)) -> String {
     String::from_utf8(out).expect("JSON is UTF-8")
 }
 
+/// Asserts that two long strings are equal, and shows the area of their first difference if not.
 #[track_caller]
 pub(crate) fn same(actual: &str, expected: &str, what: &str) {
     if actual != expected {
@@ -91,7 +97,7 @@ fn every_truncation_is_an_error() {
         let start = end - raw.len();
         for length in 0..end {
             let result = proto::decode_enveloped(&golden.envelope[..length], None);
-            // Right before the message's tag the envelope of an empty object ends, as upstream has it.
+            // A cut right before the message's tag leaves the valid envelope of an empty object, as upstream.
             let before_message = start.checked_sub(length).is_some_and(|missing| (2..=4).contains(&missing));
             assert!(result.is_err() || before_message, "{} cut at {length}", golden.kind.kind);
         }
@@ -156,7 +162,7 @@ fn envelope_errors_read_as_upstream() {
     }
 }
 
-/// The worked vectors of the reference: kubectl's own body, and a stored Secret.
+/// Two Secrets whose bytes are known: the body that kubectl sends, and a stored one.
 #[test]
 fn known_bytes_of_secrets() {
     for (json, hex) in [
@@ -200,7 +206,8 @@ fn null_in_data_is_a_key_without_value() {
     assert_eq!(back, r#"{"kind":"Secret","apiVersion":"v1","metadata":{},"data":{"a":"","b":""}}"#);
 }
 
-/// One form of one value: keys in order, of doubled ones the last, in JSON and through protobuf.
+/// Embedded JSON is normalized: keys are sorted and the last duplicate wins, also after a round trip through
+/// protobuf.
 #[test]
 fn json_inside_an_object_has_one_form() {
     let secret = schema::lookup("", "v1", "Secret").expect("built in");
@@ -251,8 +258,9 @@ fn nesting_is_limited() {
             Err("exceeded max depth".to_owned())
         );
     }
-    // The definition, its specification, a version, its schema, the outermost schema: 5 of 257 messages, of which
-    // 256 are nested.
+
+    // The CRD, its spec, a version, its validation and the root schema take 5 of the 257 allowed levels of
+    // messages.
     for (schemas, fits) in [(252, true), (253, false)] {
         let schema = format!("{}{{}}{}", r#"{"not":"#.repeat(schemas), "}".repeat(schemas));
         let body = format!(r#"{{"spec":{{"versions":[{{"schema":{{"openAPIV3Schema":{schema}}}}}]}}}}"#);
@@ -264,11 +272,13 @@ fn nesting_is_limited() {
             if fits { Ok(()) } else { Err(too_deep.to_owned()) }
         );
     }
+
     let schema = format!("{}{{}}{}", r#"{"properties":{"a":"#.repeat(250), "}}".repeat(250));
     let body = format!(r#"{{"spec":{{"versions":[{{"schema":{{"openAPIV3Schema":{schema}}}}}]}}}}"#);
     let object = json::decode(kind.message, body.as_bytes()).expect("deep, but not too deep").object;
     let encoded = proto::encode_enveloped(kind, &object);
     assert!(proto::decode_enveloped(&encoded, None).is_ok());
+
     // A message inside itself, deeper than any stack.
     let mut nested = Vec::new();
     for _ in 0..200_000 {
@@ -351,7 +361,8 @@ fn definitions_are_stored_as_upstream_stores_them() {
     let table = |version| {
         schema::lookup("apiextensions.k8s.io", version, "CustomResourceDefinition").expect("built in")
     };
-    let (v1, v1beta1) = (table("v1"), table("v1beta1"));
+    let v1 = table("v1");
+    let v1beta1 = table("v1beta1");
     for line in lines {
         let columns: Vec<_> = line.split('\t').collect();
         let [served, stored, again] = columns[..] else { panic!("three columns") };

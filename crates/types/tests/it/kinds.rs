@@ -1,4 +1,4 @@
-//! The kinds that are stored for others, held to upstream's strategies, printers and protobuf.
+//! Tests the kinds that Coffer only stores against upstream's strategies, printers and protobuf.
 
 use coffer_types::codec::{json, proto};
 use coffer_types::meta::Meta as _;
@@ -51,10 +51,10 @@ impl Write<'_> {
         object
     }
 
-    /// As it would be stored, and what is wrong with it.
+    /// Prepares and validates the write. Returns the object as it would be stored, and its validation errors.
     fn run(&self) -> (Value, Vec<String>) {
         let mut object = self.decode(self.sent);
-        // What a store gives every object; the golden file does without.
+        // A store gives every object a UID, which the golden file omits.
         object.set_meta_str("uid", "u");
         let rules = kinds::of(self.group, self.kind);
         let subresource = if self.operation == "update" { "" } else { self.operation };
@@ -85,7 +85,7 @@ impl Write<'_> {
     }
 }
 
-/// Upstream prints a difference or a whole value there, which may hold what is secret.
+/// Removes the diffs and values that upstream's messages show and ours omit, because they may be secret.
 fn without_values(text: &str) -> String {
     let text = text.split("\n@@").next().unwrap_or_default();
     for field in ["spec.template.spec", "spec.volumeClaimTemplates", "data"] {
@@ -104,8 +104,8 @@ fn sorted(mut texts: Vec<String>) -> Vec<String> {
 }
 
 #[test]
-fn what_is_wrong_is_told_in_upstreams_words() {
-    let mut faults = Vec::new();
+fn validation_errors_are_upstreams() {
+    let mut differences = Vec::new();
     for write in writes().iter().filter(|write| write.kind != "Pod") {
         let expected: Vec<String> = if write.errors.is_empty() {
             Vec::new()
@@ -116,18 +116,18 @@ fn what_is_wrong_is_told_in_upstreams_words() {
         let (_, found) = write.run();
         let found = sorted(found.iter().map(|text| without_values(text)).collect());
         if found != expected {
-            faults.push(format!(
+            differences.push(format!(
                 "{} {} {}\n   found {found:#?}\n   expected {expected:#?}",
                 write.kind, write.operation, write.sent
             ));
         }
     }
-    assert!(faults.is_empty(), "{} differ:\n{}", faults.len(), faults.join("\n"));
+    assert!(differences.is_empty(), "{} differ:\n{}", differences.len(), differences.join("\n"));
 }
 
 #[test]
 fn what_is_stored_is_what_upstream_stores() {
-    let mut faults = Vec::new();
+    let mut differences = Vec::new();
     for write in writes().iter().filter(|write| !write.stored.is_empty()) {
         if write.kind == "Pod" && write.operation != "create" {
             continue;
@@ -138,28 +138,30 @@ fn what_is_stored_is_what_upstream_stores() {
             json::encode(write.schema().message, object, &mut out);
             String::from_utf8(out).expect("text")
         };
+
         let mut expected =
             json::decode(write.schema().message, write.stored.as_bytes()).expect("an object").object;
         expected.set_type(&write.schema().api_version(), write.kind);
-        // Given by the server's clock.
+        // This time comes from the server's clock.
         expected.remove(&["status", "lastPhaseTransitionTime"]);
         found.remove(&["status", "lastPhaseTransitionTime"]);
         if write.kind == "PersistentVolumeClaim" {
-            // Upstream leaves the first phase to whoever reads the claim.
+            // Upstream defaults the first phase only when the claim is read.
             expected.set(
                 &["status", "phase"],
                 expected.at(&["status", "phase"]).cloned().unwrap_or("Pending".into()),
             );
         }
-        let (found, expected) = (encode(&found), encode(&expected));
+        let found = encode(&found);
+        let expected = encode(&expected);
         if found != expected {
-            faults.push(format!(
+            differences.push(format!(
                 "{} {} {}\n   found    {found}\n   expected {expected}",
                 write.kind, write.operation, write.sent
             ));
         }
     }
-    assert!(faults.is_empty(), "{} differ:\n{}", faults.len(), faults.join("\n"));
+    assert!(differences.is_empty(), "{} differ:\n{}", differences.len(), differences.join("\n"));
 }
 
 #[test]
@@ -174,7 +176,7 @@ fn stored_bytes_are_upstreams() {
 
 #[test]
 fn rows_and_columns_are_upstreams() {
-    let mut faults = Vec::new();
+    let mut differences = Vec::new();
     let now: Timestamp = "2024-01-01T00:00:00Z".parse().expect("a time");
     for write in writes().iter().filter(|write| !write.cells.is_empty()) {
         let object =
@@ -184,13 +186,15 @@ fn rows_and_columns_are_upstreams() {
         let expected: serde_json::Value = serde_json::from_str(write.cells).expect("cells");
         let found: serde_json::Value = serde_json::from_str(&found).expect("cells");
         if found != expected {
-            faults
+            differences
                 .push(format!("{} {}\n   found    {found}\n   expected {expected}", write.kind, write.sent));
         }
     }
+
     for line in COLUMNS.lines().filter(|line| !line.starts_with('#')) {
         let mut parts = line.split('\t');
-        let (group, kind) = (parts.next().expect("a group"), parts.next().expect("a kind"));
+        let group = parts.next().expect("a group");
+        let kind = parts.next().expect("a kind");
         let expected: Vec<&str> = parts.collect();
         let columns = print::columns(group, kind);
         let found: Vec<String> = columns
@@ -198,10 +202,10 @@ fn rows_and_columns_are_upstreams() {
             .map(|one| format!("{}|{}|{}|{}", one.name, one.kind, one.format, one.priority))
             .collect();
         if found != expected {
-            faults.push(format!("columns of {kind}\n   found    {found:?}\n   expected {expected:?}"));
+            differences.push(format!("columns of {kind}\n   found    {found:?}\n   expected {expected:?}"));
         }
     }
-    assert!(faults.is_empty(), "{} differ:\n{}", faults.len(), faults.join("\n"));
+    assert!(differences.is_empty(), "{} differ:\n{}", differences.len(), differences.join("\n"));
 }
 
 fn hex(text: &str) -> Vec<u8> {

@@ -1,4 +1,4 @@
-//! The codecs held to what Go's serializers write (`peers/go/codec`), and the rules to theirs.
+//! Tests the codecs against the output of Go's serializers (`peers/go/codec`), and the rules against upstream's.
 
 mod codec;
 mod kinds;

@@ -1,4 +1,4 @@
-//! Field management, patches and JSON errors held to the originals (`peers/go/rules`).
+//! Tests field management, patches and JSON errors against upstream's libraries (`peers/go/rules`).
 
 use coffer_types::codec::json;
 use coffer_types::fields::{OneVersion, PathElement, Schema, Set, Write, compare, ignore_timestamps, update};
@@ -27,7 +27,7 @@ fn list<'a>(value: &'a Value, field: &str) -> &'a [Value] {
     value.get(field).and_then(Value::as_array).unwrap_or_default()
 }
 
-/// What a write of a kind cannot change.
+/// Returns the paths that a write to this kind and subresource cannot change.
 fn reset(kind: &str, subresource: &str) -> Set {
     match (kind, subresource) {
         ("Pod", "") => Set::of_fields(&[&["status"]]),
@@ -64,6 +64,7 @@ fn every_update_gives_the_entries_of_the_original() {
             };
             update(&live, &mut new, &write);
             new.set_meta_str("uid", "stored");
+
             let entries = Value::Array(
                 new.at(&["metadata", "managedFields"]).and_then(Value::as_array).unwrap_or_default().to_vec(),
             );
@@ -166,7 +167,7 @@ fn strategic_merge_patches_give_what_the_original_gives() {
             (Ok(result), "") => assert_eq!(shown(&result), shown(&part("result")), "{patch}"),
             (Err(error), expected) if !expected.is_empty() => {
                 let error = error.to_string();
-                // The original's text goes on with values.
+                // Upstream's message continues with values, which ours omits.
                 let class = error.split(':').next().unwrap_or_default();
                 let expected = expected.split(['\n', ':']).next().unwrap_or_default();
                 assert!(

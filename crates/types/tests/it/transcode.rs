@@ -1,4 +1,4 @@
-//! The read path gives what decoding, setting the revision and encoding gives.
+//! Transcoding must give the same bytes as decoding, setting the revision and encoding.
 
 use coffer_types::codec::transcode::{
     ListHead, METADATA_V1, Part, Source, attributes, begin_json, begin_protobuf, end_json, end_protobuf,
@@ -58,7 +58,8 @@ fn protobuf_equals_decode_and_encode() {
         let mut actual = Vec::new();
         source(golden).to_envelope(Part::Whole, &mut actual).expect("valid");
         assert!(actual == proto::encode_enveloped(golden.kind, &object), "{}", golden.kind.kind);
-        let (mut expected, mut actual) = (Vec::new(), Vec::new());
+        let mut expected = Vec::new();
+        let mut actual = Vec::new();
         proto::encode(golden.kind.message, &object, &mut expected);
         source(golden).to_message(Part::Whole, &mut actual).expect("valid");
         assert!(actual == expected, "{}", golden.kind.kind);
@@ -82,7 +83,7 @@ fn metadata_equals_decode_and_encode() {
     }
 }
 
-/// What the server's own parts follow when they need no more.
+/// The server's own components watch only the metadata when they need no more.
 #[test]
 fn metadata_alone_equals_that_of_the_whole_object() {
     for golden in stored() {
@@ -96,7 +97,7 @@ fn metadata_alone_equals_that_of_the_whole_object() {
     }
 }
 
-/// A server told to store JSON leaves built-in kinds in JSON behind.
+/// A server that was configured to store JSON leaves built-in kinds in JSON behind.
 #[test]
 fn built_in_kinds_stored_as_json_are_read_too() {
     for golden in stored() {
@@ -106,7 +107,8 @@ fn built_in_kinds_stored_as_json_are_read_too() {
             let actual = text(|out| as_json.to_json(part, true, out).expect("valid"));
             let expected = text(|out| source(golden).to_json(part, true, out).expect("valid"));
             same(&actual, &expected, golden.kind.kind);
-            let (mut actual, mut expected) = (Vec::new(), Vec::new());
+            let mut actual = Vec::new();
+            let mut expected = Vec::new();
             as_json.to_envelope(part, &mut actual).expect("valid");
             source(golden).to_envelope(part, &mut expected).expect("valid");
             assert!(actual == expected, "{}", golden.kind.kind);
@@ -198,7 +200,7 @@ fn selectors_read_labels_and_fields() {
     }
 }
 
-/// Lengths stand before what they measure: lists whose lengths take one byte, two, three and four.
+/// A message's length precedes it, so lists are tested whose lengths take from one to four bytes.
 #[test]
 fn protobuf_lists_equal_encode() {
     for golden in stored() {
@@ -245,9 +247,11 @@ fn lists_and_events_are_framed_as_upstream() {
     let kind = schema::lookup("", "v1", "SecretList").expect("built in");
     let object = json::decode(kind.message, list.as_bytes()).expect("valid").object;
     same(&text(|out| json::encode_line(kind.message, &object, out)), &list, "list");
+
     let mut encoded = Vec::new();
     list_protobuf(&head, [source(golden), source(golden)], &mut encoded).expect("valid");
     assert!(encoded == proto::encode_enveloped(kind, &object));
+
     let custom = Source { kind: None, bytes: b"{\"metadata\":{}}\n", revision: 2 };
     let head = ListHead {
         api_version: "a/v1",
@@ -261,15 +265,16 @@ fn lists_and_events_are_framed_as_upstream() {
         text(|out| list_json(&head, true, [custom], out).expect("valid")),
         "{\"apiVersion\":\"a/v1\",\"items\":[{\"metadata\":{\"resourceVersion\":\"2\"}}],\"kind\":\"XList\",\"metadata\":{\"continue\":\"\",\"resourceVersion\":\"12\"}}\n"
     );
+
     assert_eq!(text(|out| watch_json("ADDED", b"{}", out)), "{\"type\":\"ADDED\",\"object\":{}}\n");
     let mut frame = Vec::new();
     watch_protobuf("ADDED", b"k8s\0x", &mut frame);
     assert_eq!(frame, b"\0\0\0\x10\x0a\x05ADDED\x12\x07\x0a\x05k8s\0x");
 }
 
-/// What a list is written in when it is too large for one piece.
+/// A list that is too large for one buffer is written in chunks.
 #[test]
-fn a_list_in_pieces_equals_the_whole_list() {
+fn a_list_in_chunks_equals_the_whole_list() {
     let items: Vec<_> = stored().into_iter().map(source).collect();
     let custom = Source { kind: None, bytes: b"{\"metadata\":{\"name\":\"c\"}}\n", revision: 2 };
     for (part, items, is_custom) in [
@@ -289,33 +294,36 @@ fn a_list_in_pieces_equals_the_whole_list() {
             typed_items: is_custom,
         };
         let whole = text(|out| list_json(&head, is_custom, items.clone(), out).expect("valid"));
+
         for full in [1, 3000, usize::MAX] {
-            let mut pieces = Vec::new();
-            begin_json(&head, is_custom, &mut pieces);
+            let mut chunks = Vec::new();
+            begin_json(&head, is_custom, &mut chunks);
             let mut next = 0;
             while next < items.len() {
-                let mut piece = Vec::new();
+                let mut chunk = Vec::new();
                 let rest = items[next..].iter().copied();
-                let written = items_json(&head, next == 0, rest, full, &mut piece).expect("valid");
+                let written = items_json(&head, next == 0, rest, full, &mut chunk).expect("valid");
                 assert!(0 < written && (full != 1 || written == 1), "{written}");
                 next += written;
-                pieces.extend(piece);
+                chunks.extend(chunk);
             }
-            end_json(&head, is_custom, &mut pieces);
-            same(&String::from_utf8(pieces).expect("text"), &whole, "a list");
+            end_json(&head, is_custom, &mut chunks);
+            same(&String::from_utf8(chunks).expect("text"), &whole, "a list");
         }
+
         if is_custom && part == Part::Whole {
             continue;
         }
-        let (mut whole, mut pieces) = (Vec::new(), Vec::new());
+        let mut whole = Vec::new();
+        let mut chunks = Vec::new();
         list_protobuf(&head, items.clone(), &mut whole).expect("valid");
         let plans: Vec<_> = items.iter().map(|item| plan_protobuf(item, part).expect("valid")).collect();
-        begin_protobuf(&head, plans.iter().map(|planned| planned.length()).sum(), &mut pieces);
+        begin_protobuf(&head, plans.iter().map(|planned| planned.length()).sum(), &mut chunks);
         for (planned, item) in plans.iter().zip(&items) {
-            item_protobuf(planned, item, part, &mut pieces).expect("valid");
+            item_protobuf(planned, item, part, &mut chunks).expect("valid");
         }
-        end_protobuf(&mut pieces);
-        assert!(pieces == whole);
+        end_protobuf(&mut chunks);
+        assert!(chunks == whole);
     }
 }
 

@@ -1,4 +1,4 @@
-//! YAML held to sigs.k8s.io/yaml.
+//! Tests YAML against the output of sigs.k8s.io/yaml.
 
 use coffer_types::codec::{json, yaml};
 use coffer_types::{Value, schema};
@@ -24,27 +24,28 @@ fn cases() -> Vec<Case> {
         .collect()
 }
 
-/// As the API machinery reads JSON: a whole number beyond 64 bits is a floating point number.
+/// Decodes and encodes JSON again. As in the API machinery, an integer beyond 64 bits becomes a float.
 fn reread(json: &str) -> String {
     let object = json::decode_untyped(json.as_bytes()).expect("Go's JSON").object;
     text(|out| json::encode_untyped(&object, out))
 }
 
 #[track_caller]
-fn none_of(failures: &[String]) {
+fn assert_no_failures(failures: &[String]) {
     assert!(failures.is_empty(), "{} differ:\n{}", failures.len(), failures.join("\n"));
 }
 
 #[test]
 fn reading_gives_go_s_json() {
     let mut failures = Vec::new();
-    // The parser takes a tab before the first key of a document, which upstream refuses.
+    // Our parser accepts a tab before a document's first key, which upstream rejects.
     for case in cases().into_iter().filter(|case| !case.input.starts_with('\t')) {
         let result = yaml::decode_untyped(case.input.as_bytes());
         let error = case.problem.strip_prefix("error: ");
         match (result, error) {
             (Err(actual), Some(expected)) => {
-                // The parser's own words for bad syntax; ours leave out the offending key.
+                // Syntax errors have our parser's wording, and ours omit the offending key, so only some are
+                // compared.
                 let exact = expected.starts_with("json:") || expected.contains("aliasing");
                 if exact && actual.0 != expected {
                     failures.push(format!("{:?}\n  got  {actual}\n  want {expected}", case.input));
@@ -69,7 +70,7 @@ fn reading_gives_go_s_json() {
             }
         }
     }
-    none_of(&failures);
+    assert_no_failures(&failures);
 }
 
 #[test]
@@ -86,7 +87,7 @@ fn writing_gives_go_s_yaml() {
             failures.push(format!("{} comes back as {back}", case.json));
         }
     }
-    none_of(&failures);
+    assert_no_failures(&failures);
 }
 
 #[test]
@@ -102,7 +103,7 @@ fn text_fields_of_files_take_numbers_and_booleans() {
             failures.push(format!("{:?}\n  got  {actual}\n  want {}", case.input, case.coerced));
         }
     }
-    none_of(&failures);
+    assert_no_failures(&failures);
     assert_eq!(yaml::text_of(&Value::Bool(true)).as_deref(), Some("true"));
     assert_eq!(yaml::text_of(&Value::from("x")), None);
 }
@@ -121,7 +122,7 @@ fn golden_objects_come_back_from_yaml() {
     }
 }
 
-/// Upstream's texts print the value, and a file that does not decode may hold Secrets.
+/// Upstream's messages show the value, but a file that does not decode may contain Secrets.
 #[test]
 fn errors_about_numbers_and_keys_hold_no_value() {
     let cases = [
@@ -162,9 +163,11 @@ fn hostile_documents_cost_little() {
     }
     let error = yaml::decode_untyped(bomb.as_bytes()).expect_err("too much");
     assert_eq!(error.0, "yaml: document contains excessive aliasing");
+
     for deep in ["[".repeat(100_000), "{a: ".repeat(10_000), "- ".repeat(100_000), "? ".repeat(10_000)] {
         assert!(yaml::decode_untyped(deep.as_bytes()).is_err());
     }
+
     // Anchors within anchors, each of which is a copy.
     let anchored = |items: usize| {
         let document = format!("{}{}{}", "&a [".repeat(500), "b,".repeat(items), "]".repeat(500));
@@ -172,6 +175,7 @@ fn hostile_documents_cost_little() {
     };
     assert_eq!(anchored(30_000).expect_err("too much").0, "yaml: document contains excessive aliasing");
     assert_eq!(anchored(10), Ok(()));
+
     for (levels, fits) in [(512, true), (513, false)] {
         let flow = format!("{}1{}", "[".repeat(levels), "]".repeat(levels));
         let block = format!("{}1", "- ".repeat(levels));
@@ -187,8 +191,8 @@ fn hostile_documents_cost_little() {
     );
 }
 
-/// Far below the first level a long list would be all indentation: it is written as JSON is. What is
-/// written stays in proportion to what it says, and is read as what it was.
+/// A long list at a great depth would be nearly all indentation, so it is written in flow style. The output stays
+/// proportional to the input, and reads back unchanged.
 #[test]
 fn deep_and_wide_trees_are_written_in_proportion() {
     for (depth, open, close, item) in [
@@ -210,7 +214,8 @@ fn deep_and_wide_trees_are_written_in_proportion() {
         yaml::encode_untyped(&object, &mut written);
         assert_eq!(yaml::decode_untyped(&written).expect("read again").object, object);
     }
-    // As ever: lists that are long and not deep, and trees that are deep and not wide.
+
+    // Block style is kept for lists that are long but shallow, and for trees that are deep but narrow.
     for (document, expected) in [
         (
             format!("{{\"a\":{{\"a\":{{\"a\":[{}]}}}}}}", vec!["1"; 200_000].join(",")),

@@ -1,10 +1,10 @@
-//! The kinds of the test: what their objects look like, and the definition of the custom one.
+//! The kinds that the random sequences use: the shapes of their objects, and the CRD of the custom kind Widget.
 
 use serde_json::{Value, json};
 
 use crate::generate::Shape;
 
-/// A kind, and how its objects are made.
+/// A kind, and the shapes from which its objects are generated.
 pub(crate) struct Kind {
     pub(crate) api_version: &'static str,
     pub(crate) kind: &'static str,
@@ -230,7 +230,7 @@ fn widget() -> Kind {
     }
 }
 
-/// The schema of a Widget. What turns was granular once and is not any more.
+/// Returns the schema of a Widget. If `turned`, the fields `turn` and `turns` have changed from granular to atomic.
 fn schema(turned: bool) -> Value {
     let text = json!({"type": "string"});
     let map_type = if turned { "atomic" } else { "granular" };
@@ -278,7 +278,7 @@ fn schema(turned: bool) -> Value {
                     "type": text, "status": text}}}}}}})
 }
 
-/// The definition of Widgets in two versions; the schemas may have turned.
+/// Returns the CRD of Widgets. `turned` selects the schema of v1, and v2 has the other one.
 pub(crate) fn definition(turned: bool) -> Value {
     let version = |name: &str, storage: bool, turned: bool| {
         json!({"name": name, "served": true, "storage": storage, "subresources": {"status": {}},

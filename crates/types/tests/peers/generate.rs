@@ -1,4 +1,4 @@
-//! Random objects: small pools of names and values, so that writers meet.
+//! Generates random objects from small pools of names and values, so that writers often touch the same fields.
 
 use serde_json::{Map, Value, json};
 
@@ -18,7 +18,7 @@ impl Random {
         usize::try_from(self.next() % bound as u64).expect("below a usize")
     }
 
-    /// True in so many of a hundred cases.
+    /// Returns true with a probability of `chance` percent.
     pub(crate) fn percent(&mut self, chance: u64) -> bool {
         self.next() % 100 < chance
     }
@@ -28,20 +28,20 @@ impl Random {
     }
 }
 
-/// What is to be generated.
+/// The shape of a random value.
 pub(crate) enum Shape {
-    /// One of these.
+    /// One of these values.
     One(Vec<Value>),
-    /// These fields, each there in half of the cases.
+    /// An object that has each of these fields in half of the cases.
     Struct(Vec<(&'static str, Shape)>),
-    /// Some of these keys.
+    /// A map with some of these keys.
     Map(&'static [&'static str], Box<Shape>),
     /// A list, maybe with repetitions.
     List(Box<Shape>),
     /// A list of different values.
     Set(&'static [&'static str]),
-    /// A list of objects that have these key fields, each with its values; null is a field that is
-    /// left out, which means the first value.
+    /// A list of objects with distinct values of these key fields. A null among a field's values omits the field,
+    /// which then defaults to its first value.
     Keyed(Vec<(&'static str, Vec<Value>)>, Box<Shape>),
 }
 
@@ -108,7 +108,7 @@ fn shuffle(items: &mut [Value], random: &mut Random) {
     }
 }
 
-/// Something between two objects: parts of one, parts of the other, neither.
+/// Mixes two objects: each member comes from one of them, or is dropped.
 pub(crate) fn mixed(left: &Value, right: &Value, random: &mut Random) -> Value {
     let (Value::Object(left), Value::Object(right)) = (left, right) else {
         return if random.percent(50) { left.clone() } else { right.clone() };
@@ -132,47 +132,74 @@ pub(crate) fn mixed(left: &Value, right: &Value, random: &mut Random) -> Value {
     Value::Object(object)
 }
 
-/// Spoils one place of an object, or makes it null.
+/// Corrupts one random value in an object.
 pub(crate) fn spoil(object: &mut Value, random: &mut Random) {
-    let kind = random.below(6);
-    spoil_by(kind, object, random);
+    let damage = *random.pick(&Damage::ALL);
+    spoil_by(damage, object, random);
 }
 
-/// Doubles the first item of a list.
+/// Duplicates the first item of a random list in an object.
 pub(crate) fn double(object: &mut Value, random: &mut Random) {
-    spoil_by(3, object, random);
+    spoil_by(Damage::DuplicateItem, object, random);
 }
 
-fn spoil_by(kind: usize, object: &mut Value, random: &mut Random) {
+/// A way to corrupt one value.
+#[derive(Clone, Copy)]
+enum Damage {
+    ScalarToObject,
+    ScalarToOtherType,
+    UnknownField,
+    DuplicateItem,
+    InvalidItem,
+    Null,
+}
+
+impl Damage {
+    const ALL: [Self; 6] = [
+        Self::ScalarToObject,
+        Self::ScalarToOtherType,
+        Self::UnknownField,
+        Self::DuplicateItem,
+        Self::InvalidItem,
+        Self::Null,
+    ];
+}
+
+fn spoil_by(damage: Damage, object: &mut Value, random: &mut Random) {
     let mut places = Vec::new();
     collect(object, String::new(), &mut places);
     places.retain(|place| {
         let part = object.pointer(place).expect("was collected");
-        match kind {
-            0 | 1 => !part.is_object() && !part.is_array(),
-            2 => part.is_object(),
-            3 | 4 => part.as_array().is_some_and(|items| !items.is_empty()),
-            _ => !place.is_empty(),
+        match damage {
+            Damage::ScalarToObject | Damage::ScalarToOtherType => !part.is_object() && !part.is_array(),
+            Damage::UnknownField => part.is_object(),
+            Damage::DuplicateItem | Damage::InvalidItem => {
+                part.as_array().is_some_and(|items| !items.is_empty())
+            }
+            Damage::Null => !place.is_empty(),
         }
     });
     if places.is_empty() {
         return;
     }
+
     let place = random.pick(&places).clone();
     let part = object.pointer_mut(&place).expect("was collected");
-    match kind {
-        0 => *part = json!({"x": 1}),
-        1 => *part = random.pick(&[json!(7), json!("text"), json!(true), json!([1])]).clone(),
-        2 => part["bogus"] = json!(1),
-        3 => {
+    match damage {
+        Damage::ScalarToObject => *part = json!({"x": 1}),
+        Damage::ScalarToOtherType => {
+            *part = random.pick(&[json!(7), json!("text"), json!(true), json!([1])]).clone()
+        }
+        Damage::UnknownField => part["bogus"] = json!(1),
+        Damage::DuplicateItem => {
             let items = part.as_array_mut().expect("is one");
             items.push(items[0].clone());
         }
-        4 => {
+        Damage::InvalidItem => {
             let items = part.as_array_mut().expect("is one");
             items[0] = random.pick(&[json!({"other": "x"}), json!([]), json!(null), json!(1)]).clone();
         }
-        _ => *part = Value::Null,
+        Damage::Null => *part = Value::Null,
     }
 }
 

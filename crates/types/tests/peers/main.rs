@@ -1,4 +1,4 @@
-//! Field management beside upstream's own (`peers/go/apply`).
+//! Compares field management with upstream's implementation (`peers/go/apply`).
 
 mod definition;
 mod generate;

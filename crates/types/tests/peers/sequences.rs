@@ -1,7 +1,7 @@
-//! Random lives of objects, applied to and updated by several managers, beside the original.
+//! Runs random sequences of applies and updates by several managers, here and in upstream's implementation.
 //!
-//! After each write the object with its managed fields, or the error, must be the same. The fixed seeds
-//! run every time; `COFFER_SEED` names another first one, `COFFER_SEQUENCES` how many.
+//! After each write, both must give the same object and managed fields, or the same error. The fixed seeds run by
+//! default. `COFFER_SEED` selects another first seed, and `COFFER_SEQUENCES` how many follow.
 
 use std::collections::BTreeMap;
 
@@ -17,9 +17,9 @@ use crate::definition::{Kind, definition, kinds, metadata};
 use crate::generate::{Random, Shape, double, mixed, spoil};
 use crate::original::Original;
 
-/// How many sequences are the same in every run.
+/// The number of fixed seeds.
 const FIXED: u64 = 500;
-/// Seeds that once showed a difference: a null annotation in the last applied configuration.
+/// Further fixed seeds. This one puts a null annotation into the last applied configuration.
 const REGRESSIONS: [u64; 1] = [799_267_373];
 
 #[test]
@@ -35,7 +35,7 @@ fn structured_merge_diff_random_sequences_are_as_by_the_original() {
         for seed in (0..FIXED).chain(REGRESSIONS) {
             play(seed, &mut original, &mut counts);
         }
-        // Sequences that never conflict or fail would show nothing.
+        // The comparison proves little unless many writes conflict or fail.
         assert!(counts.conflicts > 200 && counts.failures > 100 && counts.applied > 800, "{counts:?}");
     }
 }
@@ -68,41 +68,45 @@ fn play(seed: u64, original: &mut Original, counts: &mut Counts) {
     if is_custom {
         original.ask(&json!({"definition": definition(turned)}));
     }
+
     let mut live: Option<Value> = None;
-    let many = random.percent(15);
-    let steps = if many { 18 } else { 4 + random.below(7) };
+    let many_managers = random.percent(15);
+    let steps = if many_managers { 18 } else { 4 + random.below(7) };
     for number in 0..steps {
         if is_custom && random.percent(8) {
             turned = !turned;
             original.ask(&json!({"definition": definition(turned)}));
         }
-        let step = step(kind, live.as_ref(), number, many, &mut random);
+        let step = step(kind, live.as_ref(), number, many_managers, &mut random);
         if let Some(live) = &mut live {
             live.set_type(step.api_version, kind.kind);
             if random.percent(4) {
                 live.remove(&["metadata", "managedFields"]);
             }
         }
+
         let definition = is_custom.then(|| Definition::new(turned, &step));
         let before = live.as_ref().map_or(Json::Null, |live| to_json(kind, live));
         let request = json!({"apiVersion": step.api_version, "kind": kind.kind, "subresource": step.subresource,
             "manager": step.manager, "apply": step.apply, "force": step.force, "time": step.time,
             "live": before, "object": step.object});
         let expected = original.ask(&request);
+
         let outcome = write(kind, definition.as_ref(), live.as_ref(), &step);
-        let answer = match &outcome {
+        let actual = match &outcome {
             Ok(object) => json!({"object": to_json(kind, object)}),
-            Err(error) => refusal(error),
+            Err(error) => error_json(error),
         };
         let expected = without_values(expected);
-        let answer = without_values(answer);
+        let actual = without_values(actual);
         assert!(
-            answer == expected,
+            actual == expected,
             "step {number} of COFFER_SEED={seed}: {}\nthe original: {}\nhere: {}",
             pretty(&request),
             pretty(&expected),
-            pretty(&answer)
+            pretty(&actual)
         );
+
         match (outcome, step.apply) {
             (Ok(mut object), apply) => {
                 object.set_meta_str("uid", "stored");
@@ -116,15 +120,16 @@ fn play(seed: u64, original: &mut Original, counts: &mut Counts) {
     }
 }
 
-fn step(kind: &Kind, live: Option<&Value>, number: usize, many: bool, random: &mut Random) -> Step {
+fn step(kind: &Kind, live: Option<&Value>, number: usize, many_managers: bool, random: &mut Random) -> Step {
     let status = kind.status.is_some() && live.is_some() && random.percent(20);
-    let apply = random.percent(if many { 25 } else { 60 });
+    let apply = random.percent(if many_managers { 25 } else { 60 });
     let custom_version = if random.percent(15) { "example.com/v2" } else { kind.api_version };
     let api_version = if kind.kind == "Widget" { custom_version } else { kind.api_version };
-    let manager = match (many, apply) {
+    let manager = match (many_managers, apply) {
         (true, false) => format!("u{}", random.below(16)),
         _ => (*random.pick(&["a", "b", "kubectl"])).to_owned(),
     };
+
     let mut object = match (&kind.status, status) {
         (Some(shape), true) => json!({"status": shape.generate(random)}),
         _ => kind.body.generate(random),
@@ -134,6 +139,7 @@ fn step(kind: &Kind, live: Option<&Value>, number: usize, many: bool, random: &m
     object["metadata"] = meta;
     object["apiVersion"] = json!(api_version);
     object["kind"] = json!(kind.kind);
+
     let object = if apply {
         applied(kind, object, live, random)
     } else {
@@ -150,20 +156,20 @@ fn step(kind: &Kind, live: Option<&Value>, number: usize, many: bool, random: &m
     }
 }
 
-/// What a manager applies, as text.
+/// Generates an applied configuration, as a JSON string. Some are based on the live object, and some are corrupted.
 fn applied(kind: &Kind, mut object: Json, live: Option<&Value>, random: &mut Random) -> Json {
     if let Some(live) = live
         && random.percent(20)
     {
-        // What kubectl has said before, in part still true.
-        let mut said = mixed(&object, &to_json(kind, live), random);
-        for gone in ["managedFields", "uid", "annotations"] {
-            said["metadata"].as_object_mut().expect("one").remove(gone);
+        // A configuration that kubectl might have applied before, and that still partly matches.
+        let mut last_applied = mixed(&object, &to_json(kind, live), random);
+        for removed in ["managedFields", "uid", "annotations"] {
+            last_applied["metadata"].as_object_mut().expect("one").remove(removed);
         }
-        said["apiVersion"] = object["apiVersion"].clone();
-        object = said.clone();
+        last_applied["apiVersion"] = object["apiVersion"].clone();
+        object = last_applied.clone();
         if random.percent(30) {
-            object["metadata"]["annotations"] = json!({ANNOTATION: format!("{said}\n")});
+            object["metadata"]["annotations"] = json!({ANNOTATION: format!("{last_applied}\n")});
         }
     }
     if random.percent(14) {
@@ -178,7 +184,7 @@ fn applied(kind: &Kind, mut object: Json, live: Option<&Value>, random: &mut Ran
 
 const ANNOTATION: &str = "kubectl.kubernetes.io/last-applied-configuration";
 
-/// What a manager puts in the place of the live object.
+/// Generates the object with which an update replaces `live`. Some have corrupted values or managed fields.
 fn updated(kind: &Kind, object: Json, live: Option<&Value>, api_version: &str, random: &mut Random) -> Json {
     let Some(live) = live else { return object };
     let live = to_json(kind, live);
@@ -186,7 +192,7 @@ fn updated(kind: &Kind, object: Json, live: Option<&Value>, api_version: &str, r
     for (name, value) in [("apiVersion", json!(api_version)), ("kind", json!(kind.kind))] {
         new[name] = value;
     }
-    // What is stored may have come in before a list was keyed, or by another schema.
+    // A stored object may predate the keys of a list, or follow another schema.
     match random.below(16) {
         0 => double(&mut new, random),
         1 if kind.kind == "Widget" => spoil(&mut new["spec"], random),
@@ -197,16 +203,18 @@ fn updated(kind: &Kind, object: Json, live: Option<&Value>, api_version: &str, r
     }
     new["metadata"]["uid"] = json!("stored");
     new["metadata"]["name"] = json!("o");
+
     if random.percent(15) {
-        let mut said = new.clone();
-        for gone in ["managedFields", "uid", "annotations"] {
-            said["metadata"].as_object_mut().expect("one").remove(gone);
+        let mut last_applied = new.clone();
+        for removed in ["managedFields", "uid", "annotations"] {
+            last_applied["metadata"].as_object_mut().expect("one").remove(removed);
         }
         if !new["metadata"]["annotations"].is_object() {
             new["metadata"]["annotations"] = json!({});
         }
-        new["metadata"]["annotations"][ANNOTATION] = json!(said.to_string());
+        new["metadata"]["annotations"][ANNOTATION] = json!(last_applied.to_string());
     }
+
     let fields = live["metadata"]["managedFields"].clone();
     let fields = match random.below(40) {
         0 => json!([]),
@@ -299,11 +307,13 @@ fn write(
         manager: &step.manager,
         time: &step.time,
     };
+
     if !step.apply {
         let mut object = decoded(kind, &step.object);
         update(live.unwrap_or(&Value::object()), &mut object, &write);
         return Ok(object);
     }
+
     let text = step.object.as_str().expect("text");
     let mut applied = coffer_types::codec::yaml::decode_untyped(text.as_bytes()).expect("YAML").object;
     numbers::read_numbers(&mut applied);
@@ -341,7 +351,7 @@ fn to_json(kind: &Kind, object: &Value) -> Json {
     serde_json::from_slice(&bytes).expect("JSON")
 }
 
-fn refusal(error: &ApplyError) -> Json {
+fn error_json(error: &ApplyError) -> Json {
     match error {
         ApplyError::BadRequest(text) => json!({"error": text, "code": 400}),
         ApplyError::Failed(text) => json!({"error": text}),
@@ -358,21 +368,21 @@ fn refusal(error: &ApplyError) -> Json {
     }
 }
 
-/// An answer without the values that the original puts into its errors, and its lines in order.
-fn without_values(mut answer: Json) -> Json {
-    let Some(text) = answer["error"].as_str() else { return answer };
-    // What does not decode is told in the decoder's words, which are the codec's business.
+/// Normalizes a result for comparison: removes the values that upstream's errors show, and sorts their lines.
+fn without_values(mut actual: Json) -> Json {
+    let Some(text) = actual["error"].as_str() else { return actual };
+    // A decoding error has the codec's wording, which the codec's own tests cover.
     if text.contains("failed to convert new object (") && !text.contains("to smd typed") {
         return json!({"error": "failed to convert new object"});
     }
     let cut = |line: &str| line.split(", got ").next().unwrap_or_default().to_owned();
     let mut known: Vec<String> = text.lines().map(cut).collect();
     if known.first().is_some_and(|first| first.ends_with("errors:")) {
-        // Upstream walks maps.
+        // Upstream iterates over Go maps, so its order is random.
         known[1..].sort();
     }
-    answer["error"] = json!(known.join("\n"));
-    answer
+    actual["error"] = json!(known.join("\n"));
+    actual
 }
 
 fn pretty(value: &Json) -> String {

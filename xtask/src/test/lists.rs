@@ -21,7 +21,7 @@ pub(super) const WITH_PEERS: Selection = &[
 /// Tests that mostly wait for a peer's timer.
 pub(super) const WAITING: Selection = &[
     // kube-apiserver reads its encryption configuration once a minute.
-    ("coffer/peers", "reload::k7_"),
+    ("coffer/peers", "reload::coffer_and_kube_apiserver_share_"),
     // Servers cache the status of a KMS plugin for 20 seconds.
     ("coffer/peers", "kms::a_stock_apiserver_uses_our_plugin"),
     ("coffer/peers", "kms::coffer_uses_an_independent_plugin"),
@@ -30,8 +30,8 @@ pub(super) const WAITING: Selection = &[
     ("coffer/peers", "access::reload::issuers_change_"),
     // Clients retry until their deadline while etcd or the plugin's backend is down.
     ("coffer/peers", "canary::faults::a_lost_etcd_"),
-    ("coffer/peers", "kms::field_case_k43_"),
-    ("coffer/peers", "canary::s17_files_"),
+    ("coffer/peers", "kms::the_transit_engine_takes_a_new_token_"),
+    ("coffer/peers", "canary::files_with_marked_values_"),
     // The page polls, and waits for outages to end.
     ("coffer/peers", "console::"),
     // A crashing pod has 30 seconds to recover.
@@ -58,7 +58,7 @@ pub(super) const LONG: Selection = &[
     // CI has this scenario on Coffer, and migrates through kube-apiserver in reload::k7.
     ("coffer/peers", "migrate::through_a_stock_server"),
     // CI audits another snapshot of kube-apiserver's data.
-    ("coffer/peers", "audit::k41_"),
+    ("coffer/peers", "audit::a_snapshot_names_the_key_"),
     // CI runs the same code with 10 swaps.
     ("coffer/peers", "access::reload::fifty_swaps_"),
     // operator/controllers checks what the operator requests and keeps of other Secrets.

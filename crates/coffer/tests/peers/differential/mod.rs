@@ -59,7 +59,7 @@ struct Upstream {
 }
 
 #[test]
-fn fifteen_hundred_requests_get_the_answers_of_kube_apiserver() {
+fn thousands_of_requests_get_the_answers_of_kube_apiserver() {
     let themes = themes::all();
     let count: usize = themes.iter().map(|theme| theme.requests.len()).sum();
     assert!(count >= AT_LEAST, "only {count} requests");

@@ -478,3 +478,18 @@ async fn an_autoscaler_is_served_in_two_versions() {
     let wrong = json!({"metadata": {"name": "w"}, "spec": {"scaleTargetRef": {"kind": "D", "name": "d"}, "maxReplicas": 0}});
     assert_eq!(client.post(&of("v1"), &wrong.to_string()).await.code, 422);
 }
+
+#[tokio::test]
+async fn only_a_replication_controller_is_scaled_without_a_group() {
+    let api = server().await;
+    let client = Client::new(&api);
+    for (kind, expected) in [("ReplicationController", 201), ("Deployment", 422)] {
+        let autoscaler = json!({
+            "metadata": {"name": kind.to_lowercase()},
+            "spec": {"maxReplicas": 2, "scaleTargetRef": {"apiVersion": "v1", "kind": kind, "name": "web"}},
+        });
+        let url = "/apis/autoscaling/v2/namespaces/default/horizontalpodautoscalers";
+        let created = client.post(url, &autoscaler.to_string()).await;
+        assert_eq!(created.code, expected, "{kind}: {}", created.text);
+    }
+}

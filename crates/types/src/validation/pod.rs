@@ -162,7 +162,8 @@ pub fn validate_update(new: &Value, old: &Value, rules: MetaRules) -> FieldError
 
     let old_tolerations = list(old, &["spec", "tolerations"]);
     let new_tolerations = list(new, &["spec", "tolerations"]);
-    if old_tolerations.iter().any(|toleration| !new_tolerations.contains(toleration)) {
+    let kept: Vec<Value> = new_tolerations.iter().map(without_toleration_seconds).collect();
+    if old_tolerations.iter().any(|toleration| !kept.contains(&without_toleration_seconds(toleration))) {
         let detail = "existing toleration can not be modified except its tolerationSeconds";
         errors.push(FieldError::forbidden(&path.child("tolerations"), detail));
     }
@@ -173,6 +174,13 @@ pub fn validate_update(new: &Value, old: &Value, rules: MetaRules) -> FieldError
         errors.push(FieldError::forbidden(&path, detail));
     }
     errors
+}
+
+/// Returns the fields of a toleration that an update must keep.
+fn without_toleration_seconds(toleration: &Value) -> Value {
+    let mut toleration = toleration.clone();
+    toleration.remove(&["tolerationSeconds"]);
+    toleration
 }
 
 /// Validates an update of a Pod's `/status`.

@@ -258,6 +258,21 @@ fn updates_change_little() {
         &pod(r#"{"containers":[{"name":"c","image":"i"},{"name":"d","image":"i"}]}"#),
         &["spec.containers: Forbidden: pod updates may not add or remove containers"],
     );
+
+    let tolerant = pod_with(r#","tolerations":[{"key":"a","effect":"NoExecute","tolerationSeconds":300}]"#);
+    check(
+        &tolerant,
+        &pod_with(r#","tolerations":[{"key":"a","effect":"NoExecute","tolerationSeconds":5}]"#),
+        &[],
+    );
+    check(
+        &tolerant,
+        &pod_with(r#","tolerations":[{"key":"b","effect":"NoExecute","tolerationSeconds":300}]"#),
+        &[
+            "spec.tolerations: Forbidden: existing toleration can not be modified except its tolerationSeconds",
+        ],
+    );
+
     let timed = pod_with(r#","activeDeadlineSeconds":5"#);
     check(
         &timed,

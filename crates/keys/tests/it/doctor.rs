@@ -149,6 +149,7 @@ async fn each_fault_of_one_cluster_fails_its_own_check() {
             ),
             "",
         ),
+        ((PODS, COMMAND, json!(["sh", "-c", format!("exec kube-apiserver {FILE} {RELOAD}='true'")])), ""),
         ((PODS, MOUNT, json!("/etc/enc/file.yaml")), "Mount Failed"),
         ((PODS, MOUNT, json!("/etc/en")), "Mount Failed"),
         ((ROOT, "", Json::Null), "Root Failed"),

@@ -141,16 +141,17 @@ pub(super) fn mount(site: &Site) -> Finding {
     ))
 }
 
-/// The value of a flag of the API server in `pod`; empty for a switch. The last occurrence counts.
+/// The value of a flag of the API server in `pod`, without quotes; empty for a switch. The last occurrence counts.
 pub(super) fn flag<'a>(pod: &'a Json, name: &str) -> Option<&'a str> {
     let lists = ["command", "args"].into_iter().filter_map(|field| container(pod)[field].as_array());
     // The command may be a shell script in one string, so each element is split into words.
     let words: Vec<&str> = lists.flatten().filter_map(Json::as_str).flat_map(str::split_whitespace).collect();
-    (0..words.len()).rev().find_map(|index| match words[index].strip_prefix(name)? {
+    let value = (0..words.len()).rev().find_map(|index| match words[index].strip_prefix(name)? {
         "" if name == CONFIG_FLAG => words.get(index + 1).copied(),
         "" => Some(""),
         rest => rest.strip_prefix('='),
-    })
+    })?;
+    Some(value.trim_matches(['"', '\'']))
 }
 
 /// The API server's container in a static Pod.
@@ -163,7 +164,7 @@ fn container(pod: &Json) -> &Json {
 
 /// The path of the encryption file, and the container's mount points. Returns `None` without an absolute path.
 fn mounts(pod: &Json) -> Option<(&Path, Vec<&Path>)> {
-    let file = Path::new(flag(pod, CONFIG_FLAG)?.trim_matches(['"', '\'']));
+    let file = Path::new(flag(pod, CONFIG_FLAG)?);
     let mounts = container(pod)["volumeMounts"].as_array().into_iter().flatten();
     file.is_absolute().then(|| (file, mounts.map(|mount| Path::new(text(mount, "/mountPath"))).collect()))
 }

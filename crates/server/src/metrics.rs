@@ -11,8 +11,13 @@ use coffer_store::statistics::REQUEST_SECONDS;
 use coffer_types::time::Clock;
 
 use self::storage::StorageMetrics;
+use crate::resources::Resources;
 use crate::resources::info::ResourceInfo;
 use crate::route::RequestInfo;
+
+/// The subresources that keep their label in the count of a failed request.
+const SUBRESOURCES: [&str; 8] =
+    ["approval", "binding", "eviction", "finalize", "log", "scale", "status", "token"];
 
 /// The server's metrics.
 pub(crate) struct Metrics {
@@ -59,16 +64,24 @@ impl Metrics {
     }
 
     /// Counts a finished request and, unless it is a watch, records its duration.
-    pub(crate) fn request(&self, info: &RequestInfo, code: u16, elapsed: Duration) {
+    ///
+    /// The path of a failed request can have any names, even without a login. Only those that the server knows become
+    /// labels, so that clients cannot add series without limit.
+    pub(crate) fn request(&self, info: &RequestInfo, code: u16, elapsed: Duration, resources: &Resources) {
         let verb = verb(info);
-
-        // A 404 for a collection means that the resource is unknown, so its name is left out of the labels.
-        let resource = if code == 404 && info.name.is_empty() { "" } else { info.resource.as_str() };
         let scope = scope(info);
         let code_text = code.to_string();
-        let (group, version) =
-            if resource.is_empty() { ("", "") } else { (info.group.as_str(), info.version.as_str()) };
-        let subresource = if code == 404 { "" } else { info.subresource.as_str() };
+
+        let has_succeeded = code < 400;
+        let is_served = !info.resource.is_empty()
+            && (has_succeeded || resources.load().find(&info.group, &info.version, &info.resource).is_some());
+        let [group, version, resource] = if is_served {
+            [&info.group, &info.version, &info.resource].map(String::as_str)
+        } else {
+            [""; 3]
+        };
+        let is_known_subresource = has_succeeded || SUBRESOURCES.contains(&info.subresource.as_str());
+        let subresource = if is_known_subresource { info.subresource.as_str() } else { "" };
 
         self.requests.increment(&[verb, group, version, resource, subresource, scope, &code_text]);
         if verb != "WATCH" {

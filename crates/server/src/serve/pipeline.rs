@@ -191,7 +191,7 @@ impl Pipeline {
 
         if let Some(info) = &info {
             let elapsed = self.server.clock.monotonic().saturating_sub(started);
-            self.server.metrics.request(info, response.status().as_u16(), elapsed);
+            self.server.metrics.request(info, response.status().as_u16(), elapsed, &self.server.resources);
         }
         tracing::debug!(
             audit_id, method = %parts.method, path = parts.uri.path(), code = response.status().as_u16(),

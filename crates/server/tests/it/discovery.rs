@@ -243,3 +243,27 @@ async fn openapi_has_what_kubectl_looks_for() {
     assert_eq!(client.get("/openapi/v3/api/v1?hash=x").await.code, 301);
     assert_eq!(client.get("/openapi/v3/nope").await.code, 404);
 }
+
+#[tokio::test]
+async fn invented_names_add_no_series_to_the_metrics() {
+    let api = secured().await;
+    let administrator = Client::in_groups(&api, "admin", &["system:masters"]);
+    let stranger = Client::named(&api, "stranger");
+    for client in [&administrator, &stranger] {
+        for url in [
+            "/apis/invented/v1/things/a",
+            "/api/v1/namespaces/default/invented/a",
+            "/api/v1/namespaces/default/secrets/a/invented",
+        ] {
+            let code = client.get(url).await.code;
+            assert!([403, 404].contains(&code), "{url}: {code}");
+        }
+    }
+
+    let metrics = administrator.get("/metrics").await.text;
+
+    assert!(!metrics.contains("invented"), "{metrics}");
+    let is_denied_secret =
+        |line: &str| line.contains("code=\"403\"") && line.contains("resource=\"secrets\"");
+    assert!(metrics.lines().any(is_denied_secret), "{metrics}");
+}

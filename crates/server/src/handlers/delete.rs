@@ -169,6 +169,7 @@ async fn attempt(scope: &mut Scope<'_>, options: &DeleteOptions) -> Result<Delet
 
     let plan = plan(resource, options, &object, scope.server.clock.now());
     let mut version = options.resource_version.as_deref();
+    let mut marked = None;
     match plan {
         Plan::Pending => {
             // A graceful deletion that is already under way does not pass admission again.
@@ -197,7 +198,10 @@ async fn attempt(scope: &mut Scope<'_>, options: &DeleteOptions) -> Result<Delet
             match (result, marker.outcome) {
                 (Ok(output), MarkOutcome::Marked) => return Ok(still_present(output)),
                 // The required `resourceVersion` was checked when the mark was written, and the mark has changed it.
-                (Ok(_), MarkOutcome::DeleteNow) => version = None,
+                (Ok(output), MarkOutcome::DeleteNow) => {
+                    version = None;
+                    marked = Some(output);
+                }
                 (Err(status), MarkOutcome::Pending(existing)) if status.code == INTERRUPTED => {
                     return Ok(still_present(Output::Value(*existing)));
                 }
@@ -217,11 +221,17 @@ async fn attempt(scope: &mut Scope<'_>, options: &DeleteOptions) -> Result<Delet
     let namespace = scope.namespace.clone();
     let key = scope.name.clone();
     let mut check = FinalCheck { scope, options, version };
-    let stored = registry.delete(&namespace, &key, &preconditions(options), &mut check).await?;
+    let output = match (registry.delete(&namespace, &key, &preconditions(options), &mut check).await, marked)
+    {
+        (Ok(stored), _) => Output::Stored(stored),
+        // A kubelet can react to this request's mark, and remove the pod first. The request has still succeeded.
+        (Err(status), Some(marked)) if status.code == 404 => marked,
+        (Err(status), _) => return Err(status),
+    };
     if service_addresses::is_service(scope) {
         service_addresses::release(scope.server, &object, None).await;
     }
-    Ok(Deleted { output: Output::Stored(stored), gone: true, name, uid })
+    Ok(Deleted { output, gone: true, name, uid })
 }
 
 fn preconditions(options: &DeleteOptions) -> Preconditions {

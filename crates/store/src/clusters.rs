@@ -77,7 +77,7 @@ impl Clusters {
 
     /// Returns the cluster that holds a built-in resource.
     pub fn of(&self, resource: StoredResource<'_>) -> &Arc<dyn Kv> {
-        &self.all[self.place(resource, Origin::BuiltIn)]
+        &self.all[self.index_of(resource, Origin::BuiltIn)]
     }
 
     /// Returns the cluster that holds `key`. `prefix` is the value of `--etcd-prefix`.
@@ -95,7 +95,7 @@ impl Clusters {
     /// Returns the index in [`Clusters::all`] of a resource's cluster. As upstream, overrides apply only to
     /// built-in resources, an exact name takes precedence over `*`, and the later of two equal overrides
     /// wins.
-    pub(crate) fn place(&self, resource: StoredResource<'_>, origin: Origin) -> usize {
+    pub(crate) fn index_of(&self, resource: StoredResource<'_>, origin: Origin) -> usize {
         let named = |name: &str| {
             self.overrides.iter().rfind(|(known, _)| known.group == resource.group && known.resource == name)
         };
@@ -132,7 +132,7 @@ mod tests {
             ("", "secrets", Origin::BuiltIn, 0),
             ("example.com", "widgets", Origin::Extension, 0),
         ] {
-            assert_eq!(clusters.place(StoredResource::of(group, resource), origin), index, "{resource}");
+            assert_eq!(clusters.index_of(StoredResource::of(group, resource), origin), index, "{resource}");
         }
     }
 }

@@ -12,7 +12,9 @@ use bytes::Bytes;
 use coffer_types::time::Clock;
 use tokio_util::sync::CancellationToken;
 
-use crate::kv::{Compare, Kv, KvError, Op, OpResponse, RangeRequest, Revision, SharedValue, Txn, contained};
+use crate::kv::{
+    Compare, Kv, KvError, Op, OpResponse, RangeRequest, Revision, SharedValue, Txn, catch_panic,
+};
 
 /// The key through which the servers coordinate. `--etcd-prefix` does not apply to it.
 pub const COMPACT_KEY: &[u8] = b"compact_rev_key";
@@ -61,7 +63,7 @@ impl Compactor {
                 () = self.clock.sleep(self.interval) => {}
                 () = stop.cancelled() => return,
             }
-            if let Err(error) = contained(self.round()).await {
+            if let Err(error) = catch_panic(self.round()).await {
                 tracing::warn!(%error, "compaction failed and will be retried at the next interval");
             }
         }

@@ -292,7 +292,7 @@ pub trait Kv: Send + Sync + 'static {
 
 /// Awaits a call to an engine, and turns a panic into an error. A background task thus survives the panic,
 /// and can reply to those who wait for it.
-pub(crate) async fn contained<T>(call: impl Future<Output = Result<T, KvError>>) -> Result<T, KvError> {
+pub(crate) async fn catch_panic<T>(call: impl Future<Output = Result<T, KvError>>) -> Result<T, KvError> {
     AssertUnwindSafe(call).catch_unwind().await.unwrap_or_else(|_| {
         tracing::error!("the engine of the store has panicked");
         Err(KvError::Unavailable("the engine has panicked".to_owned()))

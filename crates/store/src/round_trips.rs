@@ -12,7 +12,7 @@ use futures::future::join_all;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
-use crate::kv::{Kv, KvError, Op, OpResponse, RangeRequest, RangeResponse, Revision, Txn, contained};
+use crate::kv::{Kv, KvError, Op, OpResponse, RangeRequest, RangeResponse, Revision, Txn, catch_panic};
 use crate::limits::MAX_TXN_OPS;
 
 /// The round trips that all readers of a store share.
@@ -106,7 +106,7 @@ async fn serve_queries(inner: Arc<Inner>) {
         let mut keys: Vec<Bytes> = queries.iter().map(|query| query.key.clone()).collect();
         keys.sort_unstable();
         keys.dedup();
-        let trips = keys.chunks(MAX_TXN_OPS).map(|keys| contained(fetch_revisions(&*inner.kv, keys)));
+        let trips = keys.chunks(MAX_TXN_OPS).map(|keys| catch_panic(fetch_revisions(&*inner.kv, keys)));
         inner.made.fetch_add(trips.len() as u64, Ordering::Relaxed);
         let results = join_all(trips).await;
 

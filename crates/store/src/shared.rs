@@ -11,7 +11,7 @@ use coffer_types::time::Clock;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use crate::kv::{Kv, Revision, contained};
+use crate::kv::{Kv, Revision, catch_panic};
 use crate::round_trips::RoundTrips;
 
 /// The interval between progress requests while a read waits for its cache to catch up.
@@ -126,7 +126,7 @@ async fn request_while_wanted(progress: Arc<ProgressInner>) {
             waiting.by_start.keys().cloned().collect()
         };
         for start in starts {
-            if let Err(error) = contained(progress.kv.request_progress(&start)).await {
+            if let Err(error) = catch_panic(progress.kv.request_progress(&start)).await {
                 tracing::debug!(%error, "the watch progress request failed");
             }
         }

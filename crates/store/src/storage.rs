@@ -87,7 +87,8 @@ impl Storage {
             return Ok(store.clone());
         }
 
-        let cluster = self.clusters.place(StoredResource::of(&config.group, &config.resource), config.origin);
+        let cluster =
+            self.clusters.index_of(StoredResource::of(&config.group, &config.resource), config.origin);
         let shared = self.shared[cluster].clone();
         let store = Store::open(config, &self.prefix, self.in_use.clone(), shared, self.reuse.clone())?;
         stores.insert(id, store.clone());
@@ -122,7 +123,7 @@ impl Storage {
         self.in_use.replace(transformers);
         // An idle resource would otherwise keep the old keys in memory.
         for store in self.stores.lock().values() {
-            store.look_at_transformers();
+            store.refresh_transformer();
         }
     }
 

@@ -22,6 +22,7 @@ impl Agent {
         }
     }
 
+    /// Recomputes the gauges from the state that each pod's last round has left.
     fn count_once(&self) {
         let now = self.config.clock.now().as_second();
         let mut stale = Counted::default();

@@ -2,6 +2,11 @@
 //!
 //! Each pod has its own task, so that a slow request or image pull delays no other pod. A watch event carries a change
 //! of a Secret to its files, and a periodic pass repairs lost events and modified files.
+//!
+//! The task has two loops. The *delivery loop* writes the pod's volumes and status, one *round* at a time. On a node
+//! with a container runtime, the *supervisor* runs the pod's containers. A *written volume* is one whose files the
+//! node writes: a Secret, ConfigMap, downward API or projected volume. The pod's *report* is an annotation with one
+//! entry, or *consumer*, for each use of a Secret, which says what version that use holds.
 
 mod checkpoint;
 mod gauges;

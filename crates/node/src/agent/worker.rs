@@ -172,6 +172,7 @@ impl Agent {
         }
     }
 
+    /// Removes a pod's directory, and its logs on a node with a runtime. Without a runtime, it wipes the files first.
     async fn remove_directories(&self, uid: &str) -> Result<(), String> {
         if self.settings.runtime.is_none() {
             // A node with a runtime may have been started on the same directory since this one was.

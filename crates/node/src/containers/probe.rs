@@ -24,7 +24,9 @@ const SERVING: i32 = 1;
 
 /// The results of a running container's probes.
 pub(super) struct Health {
+    /// Whether the startup probe has passed, or the container has none.
     pub(super) started: AtomicBool,
+    /// Whether the readiness probe passes, or the container has none.
     pub(super) ready: AtomicBool,
 }
 

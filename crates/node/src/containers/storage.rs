@@ -21,7 +21,7 @@ use crate::machine;
 use crate::volume::source::{fs_group, mounted};
 use crate::volume::tmpfs::POD_TMPFS_SIZE;
 
-/// The directory of the files that containers mount by subPath.
+/// The name of the directory on a pod's tmpfs for the copies of files that containers mount by subPath.
 pub(super) const COPIES: &str = "subpath-copies";
 
 /// Mounts a tmpfs that only serves the checks at the node's start. Returns its path for [`remove_probe`].

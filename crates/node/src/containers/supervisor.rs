@@ -377,6 +377,7 @@ impl Supervisor<'_> {
         }
     }
 
+    /// Spawns the task that probes a running container, unless the container has no probes.
     fn start_probes(&self, run: &ContainerRun) -> Probes {
         let container = self.container(run);
         // After a restart of the node, the last reported results hold until the probes have run.

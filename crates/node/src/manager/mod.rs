@@ -114,7 +114,9 @@ struct State {
 
 /// The cached value of one object, and the state of the requests for it.
 struct Entry {
+    /// The state of the object's state machine in [`table`].
     object: Object,
+    /// The last known value. It is `None` if the object does not exist, or if the server has not responded yet.
     value: Option<Arc<DataObject>>,
     /// The `type` of a Secret, or "" for a ConfigMap.
     secret_type: String,

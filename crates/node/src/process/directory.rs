@@ -60,8 +60,8 @@ impl Directory {
         &self.path
     }
 
-    /// Updates each volume atomically. A replaced version stays on disk for its readers until the second call after
-    /// this one.
+    /// Updates each volume atomically. The files of a replaced version stay for their readers until the second call
+    /// after this one.
     pub fn write(&mut self, values: &Values, now: Timestamp) -> Result<(), String> {
         self.writes = self.writes.wrapping_add(1);
         for (name, payload) in &values.volumes {

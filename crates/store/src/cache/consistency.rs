@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use super::Cache;
-use crate::kv::{KvError, RangeRequest, Revision, contained, key_after};
+use crate::kv::{KvError, RangeRequest, Revision, catch_panic, key_after};
 use crate::statistics::Consistency;
 
 /// How often each cache is checked, as upstream.
@@ -73,7 +73,7 @@ impl Cache {
         let mut request = RangeRequest { revision, keys_only: true, limit: PAGE, ..self.all_keys() };
         let mut cursor = objects.seek(b"");
         loop {
-            let page = match contained(self.shared.kv.range(request.clone())).await {
+            let page = match catch_panic(self.shared.kv.range(request.clone())).await {
                 Err(KvError::FutureRevision) => return Ok(false),
                 page => page?,
             };

@@ -1,8 +1,8 @@
 //! The watch cache of one resource. It holds one copy of every object, sorted by key, and a history of recent
 //! changes. Objects are keyed by their *tail*: `<namespace>/<name>`, or `<name>` without a namespace.
 //!
-//! One task (`fill.rs`) fills the cache, and requests read it. A read takes a lock only to copy a pointer,
-//! and no lock is held across an `await`.
+//! One task (`fill.rs`) fills the cache, and requests read it. A read takes a lock only to copy a pointer
+//! or a part of the history, and no lock is held across an `await`.
 //!
 //! Upstream, one unreadable object makes the whole resource unavailable. Here it stays in the cache, marked
 //! as corrupt. Reads that would include it fail and name it, and all others are served.
@@ -52,7 +52,7 @@ const TOO_LARGE_RETRY_AFTER: i32 = 1;
 pub(crate) struct Cache {
     pub(crate) objects: Arc<Objects>,
     pub(crate) shared: Arc<Shared>,
-    /// Locked only briefly, to copy a pointer or to apply changes.
+    /// Locked only briefly: to copy a pointer, to read a part of the history, or to apply changes.
     pub(crate) state: RwLock<State>,
     /// Locked while changes are dispatched. When both locks are needed, this one is taken before `state`.
     pub(crate) watchers: Mutex<Watchers>,

@@ -139,6 +139,8 @@ impl std::fmt::Debug for Changes {
     }
 }
 
+/// The size of an [`Overlay`]'s pages. It must equal [`HEAD`], which serves as the same size where a `usize` is
+/// needed.
 const PAGE: u64 = 4096;
 
 /// The part of a read or write that falls within one page.

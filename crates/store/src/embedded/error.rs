@@ -3,7 +3,7 @@
 use std::io;
 use std::path::PathBuf;
 
-/// Why the data directory could not be opened. Nothing of it was changed.
+/// Why a data directory could not be opened, or a snapshot could not be restored into it.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum OpenError {

@@ -75,7 +75,7 @@ impl Leases {
     }
 }
 
-/// Tells the writer whenever a lease has expired, until the store is closed.
+/// Has the writer revoke each lease that expires, until the store is closed.
 pub(crate) async fn expire(shared: Arc<Shared>, queue: tokio::sync::mpsc::WeakSender<Command>) {
     loop {
         let added = shared.leases.added.notified();

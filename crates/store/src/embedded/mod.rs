@@ -120,7 +120,8 @@ pub(crate) struct State {
 
 /// The state that the writer, readers and watches share.
 ///
-/// Locks are taken in the order of these fields.
+/// Locks are taken in the order of these fields. The exception is `directory`, which a defragmentation holds while it
+/// replaces `database`. That cannot deadlock, because only the writer thread locks `directory` while the engine runs.
 pub(crate) struct Shared {
     /// Write-locked only to close, replace or shrink the database. It is `None` while the database is closed.
     database: RwLock<Option<Database>>,

@@ -60,7 +60,8 @@ pub(crate) struct Start {
 /// The writer's record of disk failures.
 pub(crate) struct Health {
     pub(crate) disk: DiskState,
-    /// The number of failed batches since the last successful one.
+    /// The number of failed batches since the last successful one, except those after which the reserve has released
+    /// space.
     pub(crate) failures: u32,
     /// The time on the monotonic clock before which the disk is not tried again.
     pub(crate) retry_at: Duration,
@@ -308,6 +309,8 @@ impl Writer {
         result
     }
 
+    /// Runs the commands in one database transaction, deletes some obsolete rows, and commits. After a disk fault,
+    /// `commands` keeps those that were not started.
     fn try_commit(
         &mut self,
         commands: &mut impl Iterator<Item = Command>,
@@ -354,6 +357,7 @@ impl Writer {
         Ok(write)
     }
 
+    /// Runs one command, and adds its reply to the batch. A rejected command is no error here; only a disk fault is.
     fn run_one(
         &mut self,
         write: &WriteTransaction,
@@ -444,6 +448,7 @@ impl Writer {
         }
     }
 
+    /// Runs one operation of a transaction, and adds its events to `change`.
     fn step(&mut self, rows: &mut Rows<'_>, step: Op, change: &mut Change) -> Result<OpResponse, Fault> {
         match step {
             Op::Put { key, value, lease } => {
@@ -608,6 +613,8 @@ impl Writer {
         Ok(())
     }
 
+    /// Records in the batch that it compacts to `revision`. The index is compacted only when the batch is
+    /// acknowledged.
     fn compact(&self, revision: Revision, batch: &mut Batch) -> Result<(), Fault> {
         let compacted = batch.compacted.unwrap_or_else(|| self.shared.state.read().compacted);
         if revision <= compacted {

@@ -68,7 +68,7 @@ impl Objects {
     }
 
     /// Switches to the current transformer now, which releases the keys of a replaced one.
-    pub(crate) fn look_at_transformers(&self) {
+    pub(crate) fn refresh_transformer(&self) {
         drop(self.encryption.current());
     }
 

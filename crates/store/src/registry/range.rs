@@ -129,12 +129,14 @@ async fn read_pages(
 
         // Decrypt the page's objects, and keep those that match.
         listed.fetched += page.items.len();
+        // Only a list without selectors reports this number. Such a list reaches its limit on the first page.
         let remaining = page.count - i64::try_from(request.limit).unwrap_or(i64::MAX);
         for kv in &page.items {
             if is_full(&items) {
                 stopped_at = Some(start);
                 break 'pages remaining;
             }
+            // Within a page, `start` tracks the last key that was examined.
             start = kv.key.clone();
             match objects.open(kv) {
                 Ok(Opened { stored, .. }) => {

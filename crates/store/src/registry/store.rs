@@ -85,8 +85,8 @@ impl Store {
     }
 
     /// Switches to the current transformer now, which releases the keys of a replaced one.
-    pub(crate) fn look_at_transformers(&self) {
-        self.objects.look_at_transformers();
+    pub(crate) fn refresh_transformer(&self) {
+        self.objects.refresh_transformer();
     }
 
     /// Stops the cache and ends all watches.

@@ -137,6 +137,8 @@ impl Store {
         }
     }
 
+    /// Deletes an object if the preconditions and `check` accept its stored state. After a conflict, it checks the
+    /// newer state.
     pub(super) async fn delete_object(
         &self,
         namespace: &str,
@@ -182,6 +184,7 @@ impl Store {
         }
     }
 
+    /// Deletes an object only if its stored value cannot be decrypted or decoded.
     pub(super) async fn delete_unreadable_object(
         &self,
         namespace: &str,
@@ -247,6 +250,7 @@ impl Store {
         Ok((fresh.revision() != cached.revision()).then_some(fresh))
     }
 
+    /// Decrypts a key's value that was read from the store. `None` stands for a key that does not exist.
     fn state_of(&self, kv: Option<KeyValue>) -> Result<Expected, Status> {
         let Some(kv) = kv else { return Ok(Expected { stored: None, stale: false, confirmed: true }) };
         let Opened { stored, stale } = self.objects.open(&kv).map_err(|error| error.on_write())?;
@@ -320,6 +324,7 @@ impl Store {
         result.map_err(from_kv)
     }
 
+    /// Builds the result of a write from the plaintext that was committed at `revision`.
     fn written(
         &self,
         key: &ObjectKey,

@@ -54,7 +54,7 @@ pub(crate) struct ListCounts {
 pub(crate) struct Listed {
     /// The objects that were read.
     pub(crate) fetched: usize,
-    /// The objects that were evaluated against the selector.
+    /// The objects that were evaluated against the selector. A list that the cache serves counts none.
     pub(crate) evaluated: usize,
     /// The objects that were returned.
     pub(crate) returned: usize,

@@ -108,6 +108,7 @@ impl Declared {
 }
 
 impl Checks<'_> {
+    /// Checks the rules of the node's children, and then its own. `tree` is the JSON that `schema` was parsed from.
     fn walk(&mut self, tree: &Value, schema: &Schema, path: &Path, mut position: Position) {
         if !rule::has_rules(schema) {
             return;
@@ -186,6 +187,7 @@ impl Checks<'_> {
         }
     }
 
+    /// Reports the errors of one compiled rule, and counts its cost for the `occurrences` of its node in one object.
     fn check_rule(
         &mut self,
         text: &RuleText<'_>,

@@ -71,9 +71,11 @@ pub(super) fn check_defaults(
     }
 }
 
+/// What the walk knows about a schema node from its ancestors.
 #[derive(Debug, Clone)]
 struct Position {
     is_root: bool,
+    /// Whether the node is at or below the `metadata`, `kind` or `apiVersion` of a resource.
     in_metadata: bool,
     /// Why a default is forbidden at this node, if it is.
     no_defaults: Option<String>,
@@ -227,6 +229,8 @@ fn check_not_nullable(items: &Schema, list_type: &str, path: &Path, errors: &mut
     }
 }
 
+/// Checks that a list of type `map` has objects as its items, and that its keys are scalar fields which every item
+/// has.
 fn check_map_list(schema: &Schema, path: &Path, errors: &mut FieldErrors) {
     let at = path.child("x-kubernetes-list-map-keys");
     let keys = &schema.list_map_keys;

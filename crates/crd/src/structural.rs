@@ -20,6 +20,7 @@ enum Level {
     Field,
 }
 
+/// Checks that `schema` and each of its children specify a type, and use no keywords that conflict with it.
 fn check_invariants(schema: &Schema, level: Level, path: &Path, errors: &mut FieldErrors) {
     if schema.kind == "array" && schema.items.is_none() {
         errors.push(FieldError::required(&path.child("items"), "must be specified"));
@@ -239,7 +240,8 @@ fn is_only(schema: &Schema, kind: &str) -> bool {
         && !schema.described
 }
 
-/// Checks that every field that a schema nested in `rules` constrains is also specified in `schema`.
+/// Checks that every field that a schema under `allOf`, `anyOf`, `oneOf` or `not` of `rules` constrains is also
+/// specified in `schema`.
 fn check_completeness(
     rules: &Schema,
     schema: &Schema,

@@ -1,7 +1,8 @@
 //! Compiles the CEL rules of a schema once, and evaluates them against objects.
 //!
-//! Rules see only objects that pass the schema. Each evaluation has a cost budget, and so do all evaluations
-//! for one object together. Exceeding either budget ends the validation with an error.
+//! The caller skips the rules after certain violations of the schema, such as a wrong type; see [`blocked`]. Each
+//! evaluation has a cost budget, and so do all evaluations for one object together. Exceeding either budget ends the
+//! validation with an error.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -336,6 +337,7 @@ impl Validator {
                 continue;
             }
             let Some(program) = &rule.compiled.program else { continue };
+            // A rule that compares with `oldSelf` applies only if there is an old value, unless that is optional.
             if rule.compiled.uses_old_self && old.is_none() && !rule.optional_old_self {
                 continue;
             }

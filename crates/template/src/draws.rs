@@ -1,4 +1,4 @@
-//! The results of random calls, so that a later render can repeat them.
+//! Records the results of random calls, called *draws*, so that a later render can repeat them.
 //!
 //! Storing a random seed would not be enough, because RSA and ECDSA keys use their libraries' own randomness.
 

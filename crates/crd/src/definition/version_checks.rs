@@ -324,6 +324,7 @@ fn check_column(column: &Value, path: &Path, errors: &mut FieldErrors) {
     }
 }
 
+/// Checks that the `selectableFields` are few and distinct, and name scalar fields of `schema` outside `metadata`.
 fn check_selectable(fields: &Value, schema: &Schema, path: &Path, errors: &mut FieldErrors) {
     let fields = fields.as_array().unwrap_or_default();
     let mut seen = BTreeSet::new();

@@ -158,7 +158,7 @@ impl Environment {
     }
 
     /// Whether expressions can construct an object of the type called `name`.
-    pub(crate) fn can_make(&self, name: &str) -> bool {
+    pub(crate) fn can_construct(&self, name: &str) -> bool {
         self.is_patch_type(name) || self.objects.get(name).is_some_and(|object| object.constructible)
     }
 

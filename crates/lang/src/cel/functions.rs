@@ -1,6 +1,6 @@
 //! How a library declares its functions.
 //!
-//! A library is one file in `libraries/` with one public function that returns
+//! A library is one file in `libraries/` with one function, `library`, that returns
 //! a [`Library`]. A function has overloads; the checker picks those whose
 //! parameters fit, and where one is left the call goes straight to it. Where
 //! several are left (an argument is `dyn`), the evaluator picks the first whose

@@ -256,10 +256,11 @@ impl<'v> Value<'v> {
         }
     }
 
-    /// Whether the values are equal; values of types that cannot be compared are not.
+    /// Whether the values are equal, as `==` decides it. Values of different types are usually just unequal.
     ///
     /// # Errors
-    /// When a part of an object does not fit its schema.
+    /// When a part of an object does not fit its schema, the comparison exceeds the limit on visits, or `self` is a
+    /// library's value or a list with a schema and `other` has another type.
     pub fn equals(&self, other: &Value<'_>) -> Result<bool, Error> {
         super::equality::equal(&mut super::visits::Visits::default(), self, other)
     }

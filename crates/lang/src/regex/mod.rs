@@ -136,6 +136,7 @@ impl<'p> Translator<'p> {
         self.repeated = None;
     }
 
+    /// Copies the repetition operator at `start..end`, with the `?` that makes it lazy if one follows.
     fn repetition(&mut self, start: usize, mut end: usize) -> Result<(), String> {
         if self.characters.next_if(|(_, character)| *character == '?').is_some() {
             end += 1;
@@ -235,6 +236,7 @@ impl<'p> Translator<'p> {
         Ok(())
     }
 
+    /// Translates an escape outside a character class. `start` is the position of its backslash.
     fn escape(&mut self, start: usize) -> Result<(), String> {
         let Some((position, escaped)) = self.characters.next() else {
             return Err("trailing backslash at end of expression: ``".to_owned());
@@ -272,7 +274,8 @@ impl<'p> Translator<'p> {
         }
     }
 
-    /// Translates an escape that has the same meaning inside and outside a character class.
+    /// Translates an escape that has the same meaning inside and outside a character class. `start` is the position
+    /// of the backslash, and `position` that of the `escaped` character after it.
     fn class_escape(&mut self, start: usize, position: usize, escaped: char) -> Result<Item, String> {
         let perl = match escaped {
             'd' | 'D' => Some("0-9"),
@@ -324,6 +327,7 @@ impl<'p> Translator<'p> {
                 self.skip(length);
                 format!("\\x{{{:x}}}", u32::from(character))
             }
+            // A single digit would be a backreference, which Go does not support.
             '1'..='7' if !self.pattern[after..].starts_with(['0', '1', '2', '3', '4', '5', '6', '7']) => {
                 return Err(invalid(after));
             }
@@ -338,6 +342,8 @@ impl<'p> Translator<'p> {
         }))
     }
 
+    /// Translates the character class whose `[` is at `start`: its named classes such as `[:alpha:]`, its ranges and
+    /// its single items.
     fn class(&mut self, start: usize) -> Result<(), String> {
         let missing = |pattern: &str| format!("missing closing ]: `{}`", &pattern[start..]);
         self.out.push('[');
@@ -351,6 +357,7 @@ impl<'p> Translator<'p> {
                 return Err(missing(self.pattern));
             };
             match character {
+                // A `]` at the very start of a class is a literal.
                 ']' if !first => break,
                 '[' if self.pattern[position..].starts_with("[:") => {
                     let rest = &self.pattern[position..];
@@ -433,6 +440,7 @@ fn in_order(low: &str, high: &str) -> bool {
 
 /// A translated part of a character class.
 enum Item {
+    /// One character, as the `regex` crate spells it.
     One(String),
     /// The contents of a class, and whether it is negated.
     Set(String, bool),

@@ -92,7 +92,9 @@ impl<'a> Scanner<'_, 'a> {
         }
     }
 
+    /// Parses the width, the precision and any `[n]` between a directive's flags and its verb.
     fn width_and_precision(&mut self, spec: &mut Spec) -> Fallible {
+        // This says whether the last thing that was read is an `[n]`, which only `*` or the verb may follow.
         let mut indexed = self.index()?;
         if self.accept(b'*') {
             indexed = false;

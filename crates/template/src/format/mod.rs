@@ -72,6 +72,7 @@ impl<'a> Printer<'_, 'a> {
         self.out.extend_from_slice(text.as_bytes());
     }
 
+    /// Prints a value as `spec` says. If the verb does not apply to its type, it prints Go's `%!verb(type=value)`.
     fn value(&mut self, value: Value<'a>, spec: Spec, depth: usize) -> Fallible {
         self.context.visit(depth)?;
         // Quoting and hexadecimal output grow a string at most fivefold.

@@ -1,7 +1,7 @@
 //! The functions of Go, sprig and External Secrets, one table per topic.
 //!
 //! In a table, `c` is the context and `a` holds the arguments, already checked against the parameters.
-//! The receiver of a method is `a[0]`.
+//! The receiver of a method is `a[0]`. A name with spaces, such as `"list tuple"`, declares a function with aliases.
 
 mod builtin;
 mod case;

@@ -152,6 +152,8 @@ fn indent<'a>(context: &'a Context<'a>, arguments: &[Value<'a>]) -> Outcome<'a> 
     join(context, &line_start, &mut std::iter::once(&[][..]).chain(split(b"\n", -1, arguments[1].bytes())))
 }
 
+/// Shortens `text` to `width` bytes around `offset`, and marks each cut with `...`. A width that is too small for the
+/// marks leaves the text unchanged.
 fn abbreviate<'a>(context: &'a Context<'a>, offset: i64, width: i64, text: &'a [u8]) -> Outcome<'a> {
     if width < 4 || (0 < offset && width < 7) || text.len() as i64 <= width {
         return Ok(Value::Str(text));

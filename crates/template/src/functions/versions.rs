@@ -125,6 +125,8 @@ fn conjunction(mut rest: &str) -> Option<Vec<Constraint>> {
 }
 
 impl Constraint {
+    /// Whether `version` satisfies the constraint. A bound with fewer than three numbers stands for all versions that
+    /// begin with them.
     fn allows(&self, version: &Version) -> bool {
         let numbers = |version: &Version| [version.major, version.minor, version.patch];
         let own = numbers(version);
@@ -141,10 +143,12 @@ impl Constraint {
             "<=" | "=<" | "- " => if self.given == 0 { prefix(2) } else { as_given }.is_le(),
             "!=" => as_given.is_ne() || (self.given == 2 && version.pre != self.bound.pre),
             "" | "=" if self.given == 3 => full.is_eq(),
+            // The numbers up to the first one that is not zero must be equal.
             "^" => {
                 let fixed = (1..3).find(|length| bound[length - 1] != 0 || self.given == *length);
                 full.is_ge() && prefix(fixed.unwrap_or(3)).is_eq()
             }
+            // This is `~`, or equality with a partial bound: the given major and minor numbers must be equal.
             _ => full.is_ge() && ((bound == [0; 3] && !is_partial) || prefix(self.given.min(2)).is_eq()),
         }
     }

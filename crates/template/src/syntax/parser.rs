@@ -75,6 +75,7 @@ impl<'a> Parser<'a> {
         self.lexer.error(self.token.start, message)
     }
 
+    /// The error for the current token. `within` names the construct that is being parsed, such as `if`.
     pub(super) fn unexpected(&self, within: &str) -> Error {
         let text = self.token.text;
         let shown = if is_keyword(text) || matches!(text, b"." | b"nil") {

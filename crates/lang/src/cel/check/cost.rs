@@ -70,6 +70,7 @@ const ONE: Range = Range::fixed(1);
 const ZERO: Range = Range::fixed(0);
 
 impl<'c> Estimator<'c> {
+    /// Estimates the cost of `expr`, and records the paths and sizes that enclosing expressions need.
     fn cost(&mut self, expr: &'c Expr) -> Range {
         match &expr.kind {
             Kind::Unspecified | Kind::Literal(_) => ZERO,
@@ -143,6 +144,7 @@ impl<'c> Estimator<'c> {
         Arc::new(path)
     }
 
+    /// Describes an operand whose cost has been estimated, in the form that a library's estimate receives.
     fn node(&mut self, expr: &'c Expr) -> CostNode<'c> {
         let path = self.path(expr).filter(|path| !path.first().is_some_and(|first| is_accumulator(first)));
         let literal = match &expr.kind {
@@ -157,6 +159,7 @@ impl<'c> Estimator<'c> {
         }
     }
 
+    /// Estimates a call including its receiver and arguments, and records the size of its result.
     fn call(
         &mut self,
         expr: &'c Expr,
@@ -224,8 +227,10 @@ impl<'c> Estimator<'c> {
         sum.plus(cost)
     }
 
-    /// Estimates a call of one overload, including its arguments. The overload's own estimate takes
-    /// precedence over the environment's table, and that over the rules for the standard library.
+    /// Estimates a call of one overload, including its arguments. The overload's own estimate takes precedence over
+    /// the environment's table, and that over the rules for the standard library.
+    ///
+    /// `nodes`, `arguments` and `costs` each have one entry for every argument, without the receiver.
     #[expect(clippy::too_many_arguments, reason = "these are the parts of one call")]
     fn overload(
         &mut self,

@@ -145,6 +145,8 @@ impl<'e> Checker<'e> {
         if *test { Type::Bool } else { self.mapping.substitute(&declared, false) }
     }
 
+    /// Checks `operand`, and returns the type of its `field`. That type is optional if the operand is, or if
+    /// `optional` says that the selection is `.?`.
     fn field_of(&mut self, id: Id, operand: &mut Expr, field: &str, optional: bool) -> Type {
         let operand = self.check(operand);
         let operand = self.mapping.substitute(&operand, false);
@@ -384,6 +386,7 @@ impl<'e> Checker<'e> {
         Type::Dyn
     }
 
+    /// Checks an object literal such as `Object{spec: …}`: its type must be known, and each value must fit its field.
     fn object(&mut self, id: Id, name: &str, fields: &mut [FieldSetting]) -> Type {
         let name = name.strip_prefix('.').unwrap_or(name);
         let declared = match self.environment.objects.get(name) {
@@ -431,6 +434,8 @@ impl<'e> Checker<'e> {
         declared
     }
 
+    /// Checks a loop. Its variables are in scope in the condition and the step, and only the accumulator in the
+    /// result.
     fn comprehension(&mut self, inner: &mut Comprehension) -> Type {
         let range = self.check(&mut inner.range);
         let accumulator = self.check(&mut inner.initial);

@@ -81,6 +81,8 @@ impl Mapping {
         fits
     }
 
+    /// Whether `one` can be used as `other`, binding type variables as needed. The caller undoes them after a
+    /// failure.
     fn fits(&mut self, one: &Type, other: &Type, depth: usize) -> bool {
         if !self.visit(depth) {
             return false;

@@ -23,6 +23,7 @@ const MAX_FORMAT_REGEX_LEN: f64 = 128.0;
 /// The length that the estimate assumes for the name of a format.
 const MAX_FORMAT_NAME_LEN: u64 = 64;
 
+/// Looks up the compile-time estimate for calls of `function`, if Kubernetes defines one.
 fn estimate(function: &str) -> Option<Estimate> {
     Some(match function {
         "check" => |_| Some(CallEstimate::of(Range::fixed(AUTHORIZATION_CHECK_COST))),
@@ -112,6 +113,7 @@ fn estimate(function: &str) -> Option<Estimate> {
 /// The size of an IP address in bytes, from IPv4 to IPv6.
 const ADDRESS_BYTES: Range = Range::new(4, 16);
 
+/// The cost of parsing a label or field selector of this `length`.
 fn selector_range(length: Range) -> Range {
     // Each requirement takes at least two characters, and parsing it creates an object and a list.
     let requirements = length.times_factor(0.5).times_factor((LIST_CREATE + STRUCT_CREATE) as f64);
@@ -123,6 +125,8 @@ fn estimate_argument(site: &CallSite<'_>, factor: f64) -> Option<CallEstimate> {
     Some(CallEstimate::of(size.times_factor(factor)))
 }
 
+/// Estimates a function that visits each element of its receiver. A receiver that is not a list is charged as a
+/// string, or by its whole size with `counts_anything`.
 fn estimate_elements(site: &CallSite<'_>, counts_anything: bool) -> Option<CallEstimate> {
     let target = site.target?;
     let size = site.size(target);
@@ -208,6 +212,8 @@ fn estimate_find(site: &CallSite<'_>) -> Option<CallEstimate> {
     Some(CallEstimate::sized(text.times(regex), Range::new(0, size.max)))
 }
 
+/// Estimates `containsIP` or `containsCIDR`: a comparison of two addresses, plus `extra`, plus parsing the argument
+/// if the call uses `string_overload`.
 fn estimate_contains(site: &CallSite<'_>, string_overload: &str, extra: Range) -> Option<CallEstimate> {
     let argument = site.arguments.first()?;
     let mut cost = ADDRESS_BYTES.plus(ADDRESS_BYTES).times_factor(STRING_TRAVERSAL).plus(extra);
@@ -239,6 +245,8 @@ fn estimate_equality(site: &CallSite<'_>) -> Option<CallEstimate> {
     Some(CallEstimate::of(cost))
 }
 
+/// Looks up the run-time cost of calls of `function`, if Kubernetes defines one. Each entry receives the overload's
+/// ID, the arguments starting with the receiver, and the result.
 fn cost(function: &str) -> Option<NamedCost> {
     Some(match function {
         "check" => |_, _, _| Some(AUTHORIZATION_CHECK_COST),
@@ -360,6 +368,7 @@ fn parse_cost(overload: Option<&str>, argument: &Value<'_>) -> u64 {
     if text { multiply_by(argument.cost_size(), STRING_TRAVERSAL) } else { 0 }
 }
 
+/// Whether the value has one of the library types for which `==` costs 1.
 fn has_unit_equality(value: &Value<'_>) -> bool {
     value.downcast::<Quantity>().is_some()
         || value.downcast::<Ip>().is_some()

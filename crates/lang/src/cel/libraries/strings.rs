@@ -10,7 +10,7 @@ pub(super) fn library() -> Library {
     let one = |name: &'static str, id: &'static str, evaluate: Evaluate| {
         Function::new(name, vec![Overload::member(id, [Type::String], Type::String, evaluate)])
     };
-    let texts = || Type::list(Type::String);
+
     Library {
         name: "cel.lib.ext.strings",
         functions: vec![
@@ -32,63 +32,9 @@ pub(super) fn library() -> Library {
                 charged_string(context, arguments[0].as_text()?.to_ascii_uppercase())
             }),
             one("trim", "string_trim", trim),
-            Function::new(
-                "replace",
-                vec![
-                    Overload::member(
-                        "string_replace_string_string",
-                        [Type::String, Type::String, Type::String],
-                        Type::String,
-                        |context, arguments| replace(context, arguments, -1),
-                    ),
-                    Overload::member(
-                        "string_replace_string_string_int",
-                        [Type::String, Type::String, Type::String, Type::Int],
-                        Type::String,
-                        |context, arguments| {
-                            let limit = arguments[3].as_int()?;
-                            replace(context, arguments, limit)
-                        },
-                    ),
-                ],
-            ),
-            Function::new(
-                "split",
-                vec![
-                    Overload::member(
-                        "string_split_string",
-                        [Type::String, Type::String],
-                        texts(),
-                        |context, arguments| split(context, arguments, -1),
-                    ),
-                    Overload::member(
-                        "string_split_string_int",
-                        [Type::String, Type::String, Type::Int],
-                        texts(),
-                        |context, arguments| {
-                            let limit = arguments[2].as_int()?;
-                            split(context, arguments, limit)
-                        },
-                    ),
-                ],
-            ),
-            Function::new(
-                "substring",
-                vec![
-                    Overload::member(
-                        "string_substring_int",
-                        [Type::String, Type::Int],
-                        Type::String,
-                        substring_from,
-                    ),
-                    Overload::member(
-                        "string_substring_int_int",
-                        [Type::String, Type::Int, Type::Int],
-                        Type::String,
-                        substring,
-                    ),
-                ],
-            ),
+            replace_function(),
+            split_function(),
+            substring_function(),
             Function::new(
                 "format",
                 vec![Overload::member(
@@ -111,26 +57,92 @@ pub(super) fn library() -> Library {
                     |context, arguments| charged_string(context, quoted(arguments[0].as_text()?)),
                 )],
             ),
-            Function::new(
-                "join",
-                vec![
-                    Overload::member("list_join", [texts()], Type::String, |context, arguments| {
-                        join(context, arguments, "")
-                    }),
-                    Overload::member(
-                        "list_join_string",
-                        [texts(), Type::String],
-                        Type::String,
-                        |context, arguments| join(context, arguments, arguments[1].as_text()?),
-                    ),
-                ],
-            ),
+            join_function(),
         ],
         validators: vec![CallValidator { function: "format", check: format_string::check }],
         ..Library::default()
     }
 }
 
+fn replace_function() -> Function {
+    Function::new(
+        "replace",
+        vec![
+            Overload::member(
+                "string_replace_string_string",
+                [Type::String, Type::String, Type::String],
+                Type::String,
+                |context, arguments| replace(context, arguments, -1),
+            ),
+            Overload::member(
+                "string_replace_string_string_int",
+                [Type::String, Type::String, Type::String, Type::Int],
+                Type::String,
+                |context, arguments| {
+                    let limit = arguments[3].as_int()?;
+                    replace(context, arguments, limit)
+                },
+            ),
+        ],
+    )
+}
+
+fn split_function() -> Function {
+    Function::new(
+        "split",
+        vec![
+            Overload::member(
+                "string_split_string",
+                [Type::String, Type::String],
+                Type::list(Type::String),
+                |context, arguments| split(context, arguments, -1),
+            ),
+            Overload::member(
+                "string_split_string_int",
+                [Type::String, Type::String, Type::Int],
+                Type::list(Type::String),
+                |context, arguments| {
+                    let limit = arguments[2].as_int()?;
+                    split(context, arguments, limit)
+                },
+            ),
+        ],
+    )
+}
+
+fn substring_function() -> Function {
+    Function::new(
+        "substring",
+        vec![
+            Overload::member("string_substring_int", [Type::String, Type::Int], Type::String, substring_from),
+            Overload::member(
+                "string_substring_int_int",
+                [Type::String, Type::Int, Type::Int],
+                Type::String,
+                substring,
+            ),
+        ],
+    )
+}
+
+fn join_function() -> Function {
+    Function::new(
+        "join",
+        vec![
+            Overload::member("list_join", [Type::list(Type::String)], Type::String, |context, arguments| {
+                join(context, arguments, "")
+            }),
+            Overload::member(
+                "list_join_string",
+                [Type::list(Type::String), Type::String],
+                Type::String,
+                |context, arguments| join(context, arguments, arguments[1].as_text()?),
+            ),
+        ],
+    )
+}
+
+/// Declares a search with two overloads: one for the `whole` string, and one that starts `from` an index.
 fn searching(name: &'static str, id: &'static str, whole: Evaluate, from: Evaluate) -> Function {
     Function::new(
         name,

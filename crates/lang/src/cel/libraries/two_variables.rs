@@ -1,4 +1,7 @@
 //! The function `cel.@mapInsert`, with which the macros `transformMap` and `transformMapEntry` build maps.
+//!
+//! The implementations here do not run. The standard library declares the same overloads first, and the planner
+//! compiles these macros to loops that insert the entries themselves.
 
 use crate::cel::error::Error;
 use crate::cel::functions::{Context, Function, Library, Overload};

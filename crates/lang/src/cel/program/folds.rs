@@ -1,4 +1,7 @@
 //! Evaluates comprehensions, which are the loops that macros such as `all` and `map` expand to.
+//!
+//! The loops do not evaluate the macros' expansions node by node. They charge the cost of the omitted nodes as fixed
+//! amounts, so that the total equals upstream's.
 
 use super::evaluate::{Evaluator, Slot, VALUE_SIZE, absorb};
 use super::node::{Fold, FoldKind, Node};
@@ -104,6 +107,7 @@ impl<'v> Evaluator<'v, '_, '_> {
         decisive: bool,
     ) -> Result<Value<'v>, Error> {
         let mut accumulated: Result<bool, Error> = Ok(!decisive);
+        // The loop's condition reads the accumulator and calls `@not_strictly_false`. `exists` also negates it.
         let condition_cost = if decisive { 3 } else { 2 };
         self.each(fold, |evaluator| {
             evaluator.spend_steps(condition_cost)?;
@@ -159,6 +163,7 @@ impl<'v> Evaluator<'v, '_, '_> {
         Ok(false)
     }
 
+    /// Evaluates a macro that builds a list, such as `map` or `filter`.
     fn append(
         &mut self,
         fold: &'v Fold,
@@ -191,6 +196,8 @@ impl<'v> Evaluator<'v, '_, '_> {
         accumulated.map(Value::list)
     }
 
+    /// Evaluates a macro that builds a map. `arguments` is a key and a value for `transformMap`, or a map of new
+    /// entries for `transformMapEntry`.
     fn insert(
         &mut self,
         fold: &'v Fold,

@@ -1,4 +1,4 @@
-//! Compiles a checked syntax tree into a program: folds constants, and resolves names to slots.
+//! The *planner*, which compiles a checked syntax tree into a program: folds constants, and resolves names to slots.
 
 use std::sync::Arc;
 
@@ -84,7 +84,7 @@ impl Planner<'_> {
             }
             Kind::Struct { type_name, fields } => {
                 let name: Arc<str> = type_name.strip_prefix('.').unwrap_or(type_name).into();
-                if !self.environment.can_make(&name) {
+                if !self.environment.can_construct(&name) {
                     return Err(Error::new(format!("unknown type: {name}")));
                 }
                 let fields = fields
@@ -216,6 +216,8 @@ impl Planner<'_> {
         Ok(node)
     }
 
+    /// Plans an ordinary call: compiles a literal pattern among its arguments, and looks up its costs. `overload` is
+    /// set if the checker has narrowed the call to one.
     fn plan_call(
         &mut self,
         function: &Arc<Function>,

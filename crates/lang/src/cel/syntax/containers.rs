@@ -113,6 +113,7 @@ impl Parser<'_, '_> {
         Ok(Node { expr: Expr { id, kind: Kind::Map(entries) }, depth })
     }
 
+    /// Parses an object literal such as `a.B{field: value}`. With `dotted`, the caller has consumed a leading dot.
     pub(super) fn object(&mut self, dotted: bool) -> Parsed<Node> {
         let mut name = if dotted { ".".to_owned() } else { std::string::String::new() };
         self.state = 167;
@@ -174,6 +175,7 @@ impl Parser<'_, '_> {
         Ok(Node { expr: Expr { id, kind: Kind::Struct { type_name: name.into(), fields } }, depth })
     }
 
+    /// Parses a field's name in an object literal, and returns whether a `?` precedes it.
     fn opt_field(&mut self) -> (bool, Option<(Lexeme, Arc<str>)>) {
         self.rule(
             Rule::OptField,
@@ -193,6 +195,7 @@ impl Parser<'_, '_> {
         )
     }
 
+    /// Parses a list's element or a map's key, and returns whether a `?` precedes it.
     fn opt_expr(&mut self, follow: Set) -> (bool, Node) {
         self.rule(
             Rule::OptExpr,
@@ -212,6 +215,7 @@ impl Parser<'_, '_> {
         )
     }
 
+    /// Parses a field's name, which may be in backquotes. Returns `None` after a syntax error.
     pub(super) fn escape_ident(&mut self, follow: Set) -> Option<(Lexeme, Arc<str>)> {
         self.rule(
             Rule::EscapeIdent,

@@ -44,6 +44,7 @@ pub(crate) fn unquote(literal: &str, bytes: bool) -> Result<Vec<u8>, &'static st
             continue;
         }
 
+        // The other escapes are numbers. The first digit of an octal one is `escape` itself.
         let (digits, radix, unicode) = match escape {
             b'x' | b'X' => (2, 16, false),
             b'u' => (4, 16, true),

@@ -1,4 +1,7 @@
 //! A recursive-descent parser with one function for each rule of upstream's grammar.
+//!
+//! Each assignment to `state` and each set of tokens that is passed to a rule or to `expect` serves only error
+//! recovery. To follow the grammar, read the calls of rules and the expected tokens.
 
 use std::sync::Arc;
 
@@ -284,6 +287,7 @@ impl Parser<'_, '_> {
         Ok(Node { expr: balanced(&function.into(), &mut terms, &operators), depth })
     }
 
+    /// Parses comparisons and `in`. With a `precedence` above 1, it parses only one operand.
     fn relation(&mut self, precedence: u8, follow: Set) -> Node {
         self.left_recursive(
             Rule::Relation,
@@ -317,6 +321,8 @@ impl Parser<'_, '_> {
         )
     }
 
+    /// Parses arithmetic with the operators that bind at least as tightly as `precedence`: 1 for `+` and `-`, and 2
+    /// for `*`, `/` and `%`.
     fn calc(&mut self, precedence: u8, follow: Set) -> Node {
         self.left_recursive(
             Rule::Calc,
@@ -444,6 +450,7 @@ impl Parser<'_, '_> {
         Ok(self.call(first, function, vec![expr], depth))
     }
 
+    /// Parses a primary expression and the field selections, method calls and indexes after it.
     fn member(&mut self, follow: Set) -> Node {
         self.left_recursive(
             Rule::Member,

@@ -109,7 +109,7 @@ const HABITS: &[(&str, &[&str], &str)] = &[
     ("aws_lc_rs::rand", &["crypto", "auth", "providers"], "randomness comes in through Random"),
     ("rand::rng", &[], "randomness comes in through Random"),
     ("thread_rng", &[], "randomness comes in through Random"),
-    // Field case S19: a controller of one namespace must not list all of them.
+    // A controller of one namespace must not list all of them.
     (
         "Api::all_with",
         &["runtime", "coffer", "keys", "trace"],

@@ -1,4 +1,4 @@
-//! The table cells of the built-in kinds that Coffer only stores, for other controllers to act on.
+//! The table cells of workloads, Services, volumes and most other kinds of [`crate::validation::kinds`].
 
 use super::{ages, human_duration};
 use crate::Value;
@@ -62,6 +62,7 @@ impl RowBuilder<'_> {
         self.object.str_at(path).into()
     }
 
+    /// Returns the string at `path`, or `other` if it is absent or empty.
     fn or(&self, path: &[&str], other: &str) -> Value {
         or(self.object.str_at(path), other).into()
     }
@@ -70,6 +71,7 @@ impl RowBuilder<'_> {
         self.object.at(path).and_then(Value::as_i64).unwrap_or_default()
     }
 
+    /// Returns the boolean at `path`, or `absent` if there is none.
     fn flag(&self, path: &[&str], absent: bool) -> Value {
         self.object.at(path).and_then(Value::as_bool).unwrap_or(absent).into()
     }
@@ -82,6 +84,7 @@ impl RowBuilder<'_> {
         count(self.list(path))
     }
 
+    /// Joins the values of `field` in the containers of the pod template at the path `template`.
     fn of_containers(&self, template: &[&str], field: &str) -> Value {
         let mut path = template.to_vec();
         path.extend(["spec", "containers"]);
@@ -227,11 +230,7 @@ impl RowBuilder<'_> {
             "Service" => vec![
                 self.name(),
                 self.text(&["spec", "type"]),
-                self.list(&["spec", "clusterIPs"])
-                    .first()
-                    .and_then(Value::as_str)
-                    .map_or("<none>", |address| address)
-                    .into(),
+                self.list(&["spec", "clusterIPs"]).first().and_then(Value::as_str).unwrap_or("<none>").into(),
                 self.external_address().into(),
                 self.service_ports().into(),
                 self.age(),
@@ -471,6 +470,7 @@ impl RowBuilder<'_> {
         }
     }
 
+    /// Builds the row of a kind that is no workload, network or storage kind. `None` if the kind is not covered.
     fn other(&self, kind: &str) -> Option<Vec<Value>> {
         let text_of = |path: &[&str], absent: &str| match self.object.at(path) {
             None | Some(Value::Null) => Value::from(absent),
@@ -578,6 +578,7 @@ impl RowBuilder<'_> {
         })
     }
 
+    /// Builds the row of a FlowSchema, PriorityLevelConfiguration, StorageVersionMigration or DeviceTaintRule.
     fn flow(&self, kind: &str) -> Vec<Value> {
         match kind {
             "FlowSchema" => {

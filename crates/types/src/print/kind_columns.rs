@@ -1,4 +1,4 @@
-//! The table columns of the built-in kinds that Coffer only stores, for other controllers to act on.
+//! The table columns of workloads, Services, volumes and most other kinds of [`crate::validation::kinds`].
 
 use super::column::{AGE, ColumnSpec, NAME};
 

@@ -27,7 +27,7 @@ use meta::MetaRules;
 pub struct Rules {
     /// How `metadata` is checked.
     pub meta: MetaRules,
-    /// Applies the kind's defaults. It runs on every decoded object, whether from a request or from storage.
+    /// Applies the kind's defaults. Call it on every decoded object, whether from a request or from storage.
     pub default: fn(&mut Value),
     /// Sets the fields that the server chooses for a new object, before validation.
     pub prepare_create: fn(&mut Value),

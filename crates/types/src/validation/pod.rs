@@ -1,7 +1,7 @@
 //! Pods: the defaults that clients expect to see, and the rules that protect what is stored.
 //!
-//! Validation is minimal. Scheduling, probes, resources and security contexts are stored unchecked, because Coffer
-//! does not act on them.
+//! Validation is minimal. Scheduling, probes, resources and security contexts are not checked here, although
+//! admission and the node read some of them.
 
 use std::collections::BTreeSet;
 
@@ -91,7 +91,7 @@ pub fn prepare_status_update(new: &mut Value, old: &Value) {
             new.set(&["status", "qosClass"], class);
         }
     }
-    new.remove(&["metadata", "deletionTimestamp"]);
+
     for field in ["ownerReferences", "deletionTimestamp"] {
         match old.at(&["metadata", field]) {
             Some(value) => new.set(&["metadata", field], value.clone()),
@@ -102,7 +102,7 @@ pub fn prepare_status_update(new: &mut Value, old: &Value) {
     }
 }
 
-/// `generation` grows by one when `spec` changes.
+/// Increments `metadata.generation` if the update changes `spec`.
 pub(crate) fn count_generation(new: &mut Value, old: &Value) {
     let generation = old.at(&["metadata", "generation"]).and_then(Value::as_i64).unwrap_or_default();
     let changed = new.get("spec") != old.get("spec");

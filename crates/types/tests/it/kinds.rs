@@ -1,4 +1,4 @@
-//! Tests the kinds that Coffer only stores against upstream's strategies, printers and protobuf.
+//! Tests the kinds of `validation::kinds` against upstream's strategies, printers and protobuf.
 
 use coffer_types::codec::{json, proto};
 use coffer_types::meta::Meta as _;

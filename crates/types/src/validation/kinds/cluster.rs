@@ -265,8 +265,8 @@ fn autoscaler(object: &Value, errors: &mut FieldErrors) {
     required(object, &["spec", "scaleTargetRef", "name"], errors);
     let version = object.str_at(&["spec", "scaleTargetRef", "apiVersion"]);
     // The core group has no name, and ReplicationController is its only kind that can be scaled.
-    let is_core_kind = object.str_at(&["spec", "scaleTargetRef", "kind"]) == "ReplicationController";
-    if !version.contains('/') && !is_core_kind {
+    let needs_group = object.str_at(&["spec", "scaleTargetRef", "kind"]) != "ReplicationController";
+    if needs_group && !version.contains('/') {
         let path = Path::of(&["spec", "scaleTargetRef", "apiVersion"]);
         errors.push(FieldError::invalid(&path, version, "apiVersion must specify API group"));
     }

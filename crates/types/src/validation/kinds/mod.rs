@@ -1,4 +1,4 @@
-//! Write rules for the built-in kinds that Coffer only stores, for other controllers to act on.
+//! Write rules for the built-in kinds without a module of their own, such as workloads, Services and volumes.
 //!
 //! Each kind has one [`KindRules`] entry: its scope and names, the fields that a client may not set, what
 //! increments its generation, and its validation. Validation is minimal where Coffer does not act on a field;

@@ -395,7 +395,7 @@ fn select_own_pods(job: &mut Value) {
         ("batch.kubernetes.io/job-name", &name),
     ] {
         if template.contains_key(key) {
-            // An existing label is kept, even if it is wrong; validation reports that.
+            // An existing label is kept, even if it is wrong. Validation notices that only if the selector uses it.
             continue;
         }
         job.set(&["spec", "template", "metadata", "labels", key], value.as_str());

@@ -283,6 +283,7 @@ impl Budget {
     ) -> Result<T, Limit> {
         let Seat { pool, namespace, inline, .. } = &*self.0.seat;
         let work = Arc::new(move |meter: &Meter| METER.sync_scope(meter.clone(), || work(meter)));
+        // Each stage has a thread (`None` for the caller's), an allowance of steps, and one of memory.
         let stages = [
             (None, INLINE_STEPS, INLINE_MEMORY),
             (Some(&pool.short), SHORT_STEPS, SHORT_MEMORY),
@@ -291,6 +292,7 @@ impl Budget {
 
         let mut stage = 0;
         loop {
+            // Many small inline runs add up, so other tasks get a turn after each allowance.
             if INLINE_STEPS <= inline.load(Relaxed) {
                 inline.store(0, Relaxed);
                 tokio::task::yield_now().await;
@@ -318,6 +320,7 @@ impl Budget {
                 }
             };
 
+            // Accept the result, or repeat the work in the next stage or after an admission, or fail.
             let kept = data - meter.data_left();
             let data_limit =
                 || (!admitted && !self.0.cover(self.0.data.load(Relaxed) + kept)).then_some(Limit::Data);

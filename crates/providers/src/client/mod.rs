@@ -144,7 +144,8 @@ impl HttpClient {
         let last_start = self.context.clock.monotonic().saturating_add(retry::START_WINDOW);
         let budget = Budget::current();
         let is_idempotent = matches!(request.repeat, Repeat::Always);
-        // The response to such a request cannot be requested again, so memory has to be reserved before it is sent.
+        // A request that is not idempotent cannot be repeated if its response finds no memory, so that is reserved
+        // before it is sent.
         if !is_idempotent && budget.hold(request.body.len() + ECHO_MARGIN).is_err() {
             Box::pin(budget.wait_for_room()).await?;
         }
@@ -159,6 +160,7 @@ impl HttpClient {
                 turn.map_err(|why| ProviderError::Retryable(format!("{}: {why}", request.describe())))?;
             let result = self.round_trip(&request, built, last_start).await;
 
+            // Reserve memory for the response. If there is none yet, an idempotent request waits and starts over.
             let room = match &result {
                 Ok(answer) => budget.receive(answer.body.expose()),
                 Err(error) if error.kind() == ErrorKind::TooLarge && budget.lacks_room() => Err(Limit::Wait),
@@ -176,6 +178,8 @@ impl HttpClient {
 
             self.record_result(call, &result);
 
+            // Classify the result. `unexecuted` means that the server certainly did not act on the request, and
+            // `transient` that another attempt may succeed.
             let throttled =
                 result.as_ref().is_ok_and(|answer| answer.status == 429 || (self.is_throttled)(answer));
             let (unexecuted, transient) = match &result {
@@ -187,7 +191,8 @@ impl HttpClient {
                 Err(error) => (error.is_unsent(), retry::is_transient(error.kind())),
             };
 
-            // GitHub sends `Retry-After` with 403, so every failure counts.
+            // Adjust the pace of all requests to this server. GitHub sends `Retry-After` with 403, so the header
+            // counts on every failure.
             let failed =
                 result.as_ref().ok().filter(|answer| unexecuted || transient || 400 <= answer.status);
             let requested = failed.and_then(|answer| retry::retry_after(answer, self.context.clock.now()));

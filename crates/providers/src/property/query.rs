@@ -80,7 +80,8 @@ impl<'p> Query<'p> {
     }
 }
 
-/// Whether `text` matches `pattern`, in which `*` matches any text, `?` any character, and `\` escapes either.
+/// Whether `text` matches `pattern`, in which `*` matches any text, `?` any character, and `\` escapes the
+/// next character.
 pub(super) fn is_like(budget: Budget<'_>, text: &str, pattern: &str) -> Limited<bool> {
     let mut text = text.chars();
     let mut pattern = pattern.chars();

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::core::Urgency;
 
-/// A ready key, after the time at which it became ready and the sequence number of its request.
+/// The time at which a key became ready, the sequence number of its request, and the key.
 type Waiting<K> = (Duration, u64, K);
 
 /// The order of a lane's tenants, lowest first: by how many keys the tenant runs in the lane, and then by when it

@@ -66,7 +66,7 @@ impl TlsPolicy {
         let mut provider = rustls::crypto::aws_lc_rs::default_provider();
         for name in &self.ciphers {
             if !provider.cipher_suites.iter().any(|suite| iana_name(suite) == *name) {
-                // CBC suites are the only ones that Go offers and rustls lacks.
+                // Go accepts CBC suites, which rustls lacks, so naming one causes only a warning.
                 if !(name.starts_with("TLS_") && name.ends_with("_CBC_SHA")) {
                     return Err(format!("cipher {name} was not found"));
                 }

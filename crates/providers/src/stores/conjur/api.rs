@@ -15,7 +15,7 @@ use crate::credentials::{TokenCache, Trust};
 use crate::https::segment;
 use crate::stores::support::send_with_token;
 
-/// How long a token is used. Conjur's last eight minutes by default.
+/// How long a token is used. By default, Conjur's tokens expire after eight minutes.
 const TOKEN_LIFETIME: Duration = Duration::from_secs(6 * 60);
 const JWT_SECONDS: i64 = 600;
 

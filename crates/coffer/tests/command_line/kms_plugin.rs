@@ -39,6 +39,7 @@ fn what_keeps_it_from_starting() {
         assert!(!text.contains("QUFB"), "{text}");
     };
 
+    // The key file is missing, readable by others, or malformed.
     let missing = "coffer: cannot read missing: No such file or directory (os error 2)\n  specify a readable file with ";
     check(&["--key-file=missing", &listen], 3, &format!("{missing}--key-file\n"));
     check(
@@ -52,6 +53,7 @@ fn what_keeps_it_from_starting() {
         "coffer: broken: line 1: the key must be 32 bytes, got 3\n  its lines are NAME: BASE64, the first is the write key; generate a key with: openssl rand -base64 32\n",
     );
 
+    // The address to listen on is invalid.
     check(
         &["--key-file=keys", "--listen=tcp://localhost:1"],
         2,
@@ -64,6 +66,7 @@ fn what_keeps_it_from_starting() {
         "coffer: --listen \"unix:///@\" has no path\n  write it as: --listen unix:///run/coffer/kms.sock\n",
     );
 
+    // The flags of the transit engine are invalid.
     check(
         &["--transit-address=localhost", "--transit-key=k", "--transit-token-file=token", &listen],
         2,
@@ -85,6 +88,7 @@ fn what_keeps_it_from_starting() {
         "coffer: cannot read missing: No such file or directory (os error 2)\n  set --transit-token-file to a readable file\n",
     );
 
+    // The secret ID is empty or too large. The role ID has the largest allowed size.
     write(&at.join("empty"), "\n", 0o600);
     write(&at.join("largest"), &"a".repeat(16_384), 0o600);
     write(&at.join("large"), &"a".repeat(16_385), 0o600);
@@ -107,6 +111,7 @@ fn what_keeps_it_from_starting() {
         );
     }
 
+    // The socket's path is taken by a listener or by a regular file.
     let in_use =
         "coffer: another plugin serves DIR/kms.sock\n  stop it, or specify another path with --listen\n";
     let other = UnixListener::bind(&socket).expect("can be bound");

@@ -14,8 +14,7 @@ impl Cluster<'_> {
     }
 
     /// Creates a workload with Reloader's annotation, and a ready pod that imports `source` as variables. It then waits
-    /// a
-    /// second, so that any later change has a later timestamp than the pod's start.
+    /// a second, so that any later change has a later timestamp than the pod's start.
     pub(crate) fn workload(&self, kind: &str, name: &str, source: &Value) {
         let probe = json!({"exec": {"command": ["true"]}});
         let spec = json!({"nodeName": "n", "containers": [{"name": "c", "image": "app", "envFrom": [source], "readinessProbe": probe}]});

@@ -86,14 +86,17 @@ fn an_expiry_is_recorded_causes_a_refresh_and_is_a_failure_once_it_has_passed() 
         kubectl.ok(&["get", "es", name, "-o", &format!("jsonpath={{.status.{field}}}")])
     };
 
+    // The certificate's expiry is recorded. It lasts two hours.
     let left = until("the certificate", || expiry("certificate")).as_second() - Timestamp::now().as_second();
     assert!((6600..=7200).contains(&left), "{left}");
 
+    // The lease lasts six seconds, so it is replaced long before the refresh interval of an hour.
     let first = until("the lease", || expiry("leased"));
     until("an early refresh", || expiry("leased").filter(|next| first < *next));
     let leased = coffer.ask(&["trace", "secret/leased"]).stdout;
     assert!(leased.contains("each read issues a new credential"), "{leased}");
 
+    // An expired token is a failure of its ExternalSecret and of a trace.
     until("the token to expire", || {
         (status("token", "conditions[0].reason") == "CredentialExpired").then_some(())
     });
@@ -103,6 +106,7 @@ fn an_expiry_is_recorded_causes_a_refresh_and_is_a_failure_once_it_has_passed() 
     }
     assert_eq!(kubectl.ok(&["get", "generatorstates", "-o", "name"]), "");
 
+    // A `ttl` in an ordinary KV secret is no expiry.
     assert_eq!((expiry("plain"), status("plain", "conditions[0].status").as_str()), (None, "True"));
     write(&bao, "plain/db", json!({"password": "newer-password"}));
     assert_eq!(coffer.ask(&["refresh", "es/plain"]).code, 0);
@@ -110,6 +114,7 @@ fn an_expiry_is_recorded_causes_a_refresh_and_is_a_failure_once_it_has_passed() 
         kubectl.ok(&["get", "secret", "plain", "-o", "go-template={{.data.password | base64decode}}"]);
     assert_eq!(value, "newer-password");
 
+    // A refresh fails if it cannot write anything, as when the target of a merge does not exist.
     let mut merging =
         json!({"secretStoreRef": {"name": "bao"}, "dataFrom": [{"extract": {"key": "plain/db"}}]});
     merging["target"] = json!({"name": "absent", "creationPolicy": "Merge"});

@@ -1,6 +1,5 @@
 //! The intended differences from kube-apiserver. Each has a row in docs/reference/api-server.md, and regular
-//! expressions
-//! that match it.
+//! expressions that match it.
 
 /// The limit on the number of known differences.
 pub(super) const AT_MOST: usize = 20;

@@ -3,8 +3,7 @@
 //!
 //! The requests are in [`themes`]. The intended differences are in [`known`], and each has a row in
 //! docs/reference/api-server.md. The test fails if one of them no longer occurs. It also fails if a differing request
-//! is
-//! not listed with the same codes and fields in `differences/differential.txt`, which `COFFER_UPDATE=1` rewrites.
+//! is not listed with the same codes and fields in `differences/differential.txt`, which `COFFER_UPDATE=1` rewrites.
 //! Both transcripts are left in `tmp/differential` below the target directory.
 
 mod answer;
@@ -120,8 +119,7 @@ async fn start_coffer(etcd: &Etcd, pki: &Pki, themes: &[Theme]) -> (Coffer, Clie
 
 async fn run_themes(clients: &Clients, themes: &[Theme]) -> Responses {
     // Themes with nodes run first, before a controller of Coffer misses their heartbeats. Themes that list all API
-    // groups
-    // run before others add CRDs.
+    // groups run before others add CRDs.
     let (early, late): (Vec<&Theme>, Vec<&Theme>) = themes.iter().partition(|theme| {
         matches!(theme.name.as_str(), "nodes" | "subresources" | "transport" | "discovery")
     });

@@ -132,8 +132,7 @@ impl Runbook {
     }
 
     /// Runs a line as a shell would, and returns its exit code and output. Variables that it sets persist, and a line
-    /// that
-    /// ends with `&` keeps running in the background.
+    /// that ends with `&` keeps running in the background.
     pub(super) fn run(&mut self, line: &str) -> (i32, String) {
         if line == "kill $SYNC_PID && wait $SYNC_PID" {
             let mut replicator = self.replicator.take().expect("a replicator");

@@ -61,8 +61,7 @@ async fn send_all(kubeconfig: &Path, situations: &Map<String, Value>, requests: 
     let client = client(kubeconfig).await;
     prepare(&client, situations.keys().map(String::as_str)).await;
     // A last policy that always fails shows when the server has loaded all of them. kube-apiserver also needs a while
-    // to
-    // learn the schemas of custom resources.
+    // to learn the schemas of custom resources.
     let marker =
         json!({"of": ["policy.example.com", "*", "stages"], "mutations": ["Object{stage: object.nothing}"]});
     for (name, situation) in situations.iter().chain([(&"marked".to_owned(), &marker)]) {

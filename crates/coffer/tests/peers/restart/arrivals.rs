@@ -27,8 +27,7 @@ fn report_ready(ns: &Namespace<'_>, workload: &str, seconds: i64) {
 }
 
 /// Changes the Secret so that the workload `a` fails, and waits until that halts the workload `other`. The key `a`
-/// stands
-/// for a correct password whose database is down.
+/// stands for a correct password whose database is down.
 fn halt_before(ns: &Namespace<'_>, other: &str) {
     ns.change("secrets/db", &[("a", BAD), ("b", NEW)]);
     halt(ns);

@@ -1,6 +1,6 @@
 //! How well references are found among the typical objects of widely used operators.
 //!
-//! Each Secret in `projects/` lists its users in an annotation. A language model wrote those lists from the projects'
+//! Each Secret in `projects/` lists its users in an annotation. Those lists are model-labelled, from the projects'
 //! documentation. The CRDs are generated without schemas, unless `COFFER_PROJECT_CRDS` names a directory with the
 //! projects' own.
 

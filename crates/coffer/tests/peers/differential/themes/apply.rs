@@ -40,6 +40,7 @@ fn config_maps() -> Theme {
         theme.patch(&format!("{one}{query}"), APPLY, object(json!({})));
     }
 
+    // A manager's name may have at most 128 bytes.
     let long = "m".repeat(129);
     theme.patch(&by(&long), APPLY, object(json!({})));
     for kind in [
@@ -51,6 +52,7 @@ fn config_maps() -> Theme {
         theme.patch(&format!("{}&dryRun=All", by("m")), kind, object(json!({})));
     }
 
+    // Bodies with a wrong identity, wrong types or unusual metadata.
     for body in [
         json!({}),
         json!(null),
@@ -86,6 +88,7 @@ fn config_maps() -> Theme {
         theme.patch(&format!("{}&dryRun=All", by("m")), APPLY, body);
     }
 
+    // Empty, malformed and ambiguous YAML.
     for text in [
         "",
         "{",
@@ -100,6 +103,7 @@ fn config_maps() -> Theme {
         theme.patch(&format!("{}&dryRun=All", by("m")), APPLY, text);
     }
 
+    // Unknown and duplicate fields under each level of validation.
     for validation in ["Strict", "Warn", "Ignore"] {
         let path = format!("{}&dryRun=All&fieldValidation={validation}", by("m"));
         theme.patch(&path, APPLY, object(json!({ "odd": 1 })));
@@ -251,6 +255,7 @@ fn lists() -> Theme {
         object
     };
 
+    // `secrets` merges by name, whereas `imagePullSecrets` is atomic.
     for (manager, content) in [
         ("one", json!({ "secrets": [{ "name": "x" }, { "name": "y" }] })),
         ("two", json!({ "secrets": [{ "name": "y" }, { "name": "z" }] })),
@@ -269,6 +274,7 @@ fn lists() -> Theme {
         theme.patch(&account(manager), APPLY, with(content));
     }
 
+    // A Role's `rules` are atomic, so two managers can share them only while they agree.
     let rules = "/apis/rbac.authorization.k8s.io/v1/namespaces/$NS/roles/r";
     let role = |verbs: Value| {
         json!({
@@ -282,6 +288,7 @@ fn lists() -> Theme {
     theme.patch(&format!("{rules}?fieldManager=two&force=true"), APPLY, role(json!(["list"])));
     theme.patch(&format!("{rules}?fieldManager=two"), APPLY, role(json!([])));
 
+    // A pod's containers and their variables merge by name.
     let pods = "/api/v1/namespaces/$NS/pods/p";
     let pod =
         |spec: Value| json!({ "apiVersion": "v1", "kind": "Pod", "metadata": { "name": "p" }, "spec": spec });
@@ -315,6 +322,7 @@ fn lists() -> Theme {
         pod(json!({ "tolerations": [{ "key": "k", "operator": "Exists" }] })),
     );
 
+    // The conditions in the status merge by type.
     theme.patch(
         &format!("{pods}/status?fieldManager=kubelet"),
         APPLY,
@@ -332,6 +340,7 @@ fn lists() -> Theme {
     }));
     theme.delete(&format!("{pods}?gracePeriodSeconds=0"));
 
+    // A second manager conflicts on a scalar field unless it applies the same value.
     let lease = "/apis/coordination.k8s.io/v1/namespaces/$NS/leases/l";
     for (manager, holder) in [("one", "a"), ("two", "b"), ("two", "a")] {
         theme.patch(

@@ -114,6 +114,7 @@ fn selectors(theme: &mut Theme, all: &str) {
     theme.get(&format!("{all}?fieldSelector=type%3DOpaque&labelSelector=tier%3Dback"));
     theme.get(&format!("{all}?labelSelector=tier&labelSelector=color"));
 
+    // Each kind supports its own set of fields in a selector.
     let root = "/api/v1/namespaces/$NS";
     for (plural, selector) in [
         ("configmaps", "type%3DOpaque"),

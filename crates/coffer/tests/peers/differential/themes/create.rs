@@ -266,6 +266,7 @@ fn kinds() -> Theme {
     events(&mut theme);
     protobuf(&mut theme);
 
+    // YAML syntax: implicit types, block scalars, anchors, several documents and duplicate keys.
     theme.post(&maps, "metadata: {name: n}\ndata: {a: yes}\n").sent_as(YAML);
     theme.post(&maps, "metadata: {name: n}\ndata: {a: \"yes\", b: 'no', c: |\n  x\n  y\n}\n").sent_as(YAML);
     theme
@@ -284,6 +285,7 @@ fn kinds() -> Theme {
         .post(&format!("{maps}&fieldValidation=Strict"), "metadata: {name: n, odd: 1}\nodd: 2\n")
         .sent_as(YAML);
 
+    // Variants of the content type.
     theme.post(&maps, "metadata: {name: n}").sent_as("application/yaml; charset=utf-8");
     theme.post(&maps, r#"{"metadata":{"name":"n"}}"#).sent_as("application/json; charset=utf-8");
     theme.post(&maps, r#"{"metadata":{"name":"n"}}"#).sent_as("");
@@ -292,6 +294,7 @@ fn kinds() -> Theme {
     theme.post(&maps, r#"{"metadata":{"name":"n"}}"#).sent_as("*/*");
     theme.post(&maps, r#"{"metadata":{"name":"n"}}"#).sent_as("application");
 
+    // Unusual and malformed JSON.
     for text in [
         r#"{"metadata":{"name":"n"},"data":{"a":"\ud800"}}"#,
         r#"{"metadata":{"name":"n"},"data":{"a":"\u00e9\/\b\t"}}"#,
@@ -311,6 +314,7 @@ fn kinds() -> Theme {
         theme.post(&maps, text);
     }
 
+    // A JSON string that is not valid UTF-8.
     let mut broken = br#"{"metadata":{"name":"n"},"data":{"a":""#.to_vec();
     broken.extend([0xff, 0xfe]);
     broken.extend(br#""}}"#);

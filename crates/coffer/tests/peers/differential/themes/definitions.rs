@@ -226,6 +226,7 @@ fn objects(theme: &mut Theme) {
         theme.post(&create, with(spec));
     }
 
+    // Objects without a spec, or with a missing or wrong kind or version.
     theme.post(
         &create,
         json!({ "apiVersion": "schemas.example.com/v1", "kind": "Widget", "metadata": { "name": "w" } }),
@@ -238,6 +239,7 @@ fn objects(theme: &mut Theme) {
     theme.post(&create, json!({ "apiVersion": "schemas.example.com/v2", "kind": "Widget", "metadata": { "name": "w" }, "spec": {} }));
     theme.post(&create, json!({ "apiVersion": "schemas.example.com/v1", "kind": "Gadget", "metadata": { "name": "w" }, "spec": {} }));
 
+    // Strict field validation, and YAML bodies.
     theme.post(&format!("{create}&fieldValidation=Strict"), with(json!({ "unknown": 1 })));
     theme.post(&format!("{create}&fieldValidation=Strict"), r#"{"apiVersion":"schemas.example.com/v1","kind":"Widget","metadata":{"name":"w"},"spec":{"size":1,"size":2}}"#);
     theme.post(&create, "apiVersion: schemas.example.com/v1\nkind: Widget\nmetadata: {name: w}\nspec: {size: 1, size: 2, port: 0x10}\n").sent_as(YAML);
@@ -248,6 +250,7 @@ fn objects(theme: &mut Theme) {
         )
         .sent_as(YAML);
 
+    // The remaining requests read and change one stored widget.
     let mut full = with(
         json!({ "size": 5, "when": "2001-02-03T04:05:06Z", "parts": [{ "name": "p" }, { "name": "q" }] }),
     );
@@ -271,6 +274,7 @@ fn objects(theme: &mut Theme) {
     theme.patch(&one, MERGE, r#"{"spec":null}"#);
     theme.patch(&one, MERGE, r#"{"apiVersion":"schemas.example.com/v2"}"#);
 
+    // A custom resource can be replaced only with its current resource version.
     theme.put(&one, with(json!({ "size": 7 })));
     theme.get(&one).keep("w");
     let mut replaced = with(json!({ "size": 7 }));

@@ -44,6 +44,7 @@ fn options(theme: &mut Theme, all: &str) {
         theme.delete(&format!("{one}?{query}"));
     }
 
+    // The options can also be sent as the body.
     for body in [
         json!({ "apiVersion": "v1", "kind": "DeleteOptions", "dryRun": ["All"] }),
         json!({ "apiVersion": "meta.k8s.io/v1", "kind": "DeleteOptions", "dryRun": ["All"] }),
@@ -94,6 +95,7 @@ fn options(theme: &mut Theme, all: &str) {
     theme.delete_with(&one, envelope("meta.k8s.io/v1", "DeleteOptions", dry)).sent_as(PROTOBUF);
     theme.delete_with(&one, "k8s").sent_as(PROTOBUF);
 
+    // Real deletions, each of a newly created object.
     for accept in [YAML, PROTOBUF, TABLE, PARTIAL, "text/html"] {
         create(theme);
         theme.delete(&one).accept(accept);
@@ -104,12 +106,14 @@ fn options(theme: &mut Theme, all: &str) {
     theme.delete(&format!("{one}?propagationPolicy=Background&gracePeriodSeconds=0"));
     theme.delete(&one);
 
+    // Paths that name no object that could be deleted.
     theme.delete("/api/v1/configmaps/d");
     theme.delete("/api/v1/namespaces/nowhere/configmaps/d");
     theme.delete("/api/v1/namespaces/nowhere/configmaps");
     theme.delete(&format!("{all}/UPPER"));
     theme.delete(&format!("{all}/d/status"));
 
+    // Deletions of namespaces, some of which are protected.
     for name in ["default", "kube-system", "kube-public", "kube-node-lease"] {
         theme.delete(&format!("/api/v1/namespaces/{name}?dryRun=All"));
     }

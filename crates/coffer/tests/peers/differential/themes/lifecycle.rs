@@ -31,8 +31,7 @@ fn theme(kind: &Kind) -> Theme {
 
     if !theme.steady {
         // Controllers write to CRDs too. So the order of managers in YAML and protobuf depends on timing, and so does
-        // the
-        // number of events in a watch.
+        // the number of events in a watch.
         for request in &mut theme.requests {
             let is_unsorted = |value: &String| value.starts_with(YAML) || value.starts_with(PROTOBUF);
             let accepts_unsorted =

@@ -90,6 +90,7 @@ pub(super) fn theme() -> Theme {
         theme.get(&format!("{all}?labelSelector=l")).accept(accept);
     }
 
+    // `includeObject` selects how much of each object a table's rows contain.
     for query in [
         "includeObject=None",
         "includeObject=Metadata",
@@ -102,6 +103,7 @@ pub(super) fn theme() -> Theme {
         theme.get(&format!("{all}?labelSelector=l&{query}")).accept(TABLE);
     }
 
+    // The user agent decides whether kube-apiserver indents its JSON by default.
     for agent in
         ["curl/8.0", "Wget/1", "Mozilla/5.0 (X11)", "mozilla/5.0", "kubectl/v1.37", "Go-http-client/1.1"]
     {
@@ -115,6 +117,7 @@ pub(super) fn theme() -> Theme {
     theme.get(&one).header("if-none-match", "\"x\"");
     theme.get(&one).header("range", "bytes=0-5");
 
+    // Reads of what does not exist, with the error in several media types.
     theme.get(&format!("{all}/missing")).accept(TABLE);
     theme.get(&format!("{all}/missing")).accept("application/vnd.kubernetes.protobuf");
     theme.get(&format!("{all}/missing")).accept("application/yaml");

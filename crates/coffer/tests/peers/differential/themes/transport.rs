@@ -9,6 +9,7 @@ pub(super) fn theme() -> Theme {
     let all = "/api/v1/namespaces/$NS/configmaps";
     theme.post(all, json!({ "metadata": { "name": "c" } }));
 
+    // Methods that clients do not normally send.
     for method in ["HEAD", "OPTIONS", "TRACE", "LINK", "get", "PROPFIND"] {
         for path in
             ["/api/v1/namespaces/$NS/configmaps/c", all, "/api", "/apis", "/version", "/healthz", "/nothing"]
@@ -17,6 +18,7 @@ pub(super) fn theme() -> Theme {
         }
     }
 
+    // Writes to paths that only serve reads, or that do not exist.
     for path in [
         "/api",
         "/apis",
@@ -39,6 +41,7 @@ pub(super) fn theme() -> Theme {
         theme.other("POST", path).head_only();
     }
 
+    // Unusual paths: extra slashes, escapes, dot segments, and unknown groups, versions and resources.
     for path in [
         "/api/",
         "/apis/",
@@ -118,6 +121,7 @@ pub(super) fn theme() -> Theme {
         theme.get(path);
     }
 
+    // Methods that do not fit their resource, and writes to unknown resources.
     for (method, path) in [
         ("POST", "/api/v1/namespaces/$NS/configmaps/c"),
         ("PUT", "/api/v1/namespaces/$NS/configmaps"),

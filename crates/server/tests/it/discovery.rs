@@ -246,7 +246,7 @@ async fn openapi_has_what_kubectl_looks_for() {
 
 #[tokio::test]
 async fn invented_names_add_no_series_to_the_metrics() {
-    let api = secured().await;
+    let api = crate::support::secured().await;
     let administrator = Client::in_groups(&api, "admin", &["system:masters"]);
     let stranger = Client::named(&api, "stranger");
     for client in [&administrator, &stranger] {

@@ -20,7 +20,7 @@ use crate::{BuildError, Failure, Layer, Plain};
 
 const BLOCK: usize = 16;
 
-/// `aescbc`: confidentiality only.
+/// The `aescbc` provider's cipher for one key. It hides a value, but does not detect changes to it.
 pub struct AesCbc {
     /// The key schedules for both directions, which are computed once.
     encrypting: EncryptingKey,

@@ -12,7 +12,8 @@ use crate::{BuildError, Failure, Layer, Plain};
 const NONCE: usize = 12;
 const TAG: usize = 16;
 
-/// `aesgcm`: authenticated, and the context is part of what is authenticated.
+/// The `aesgcm` provider's cipher for one key. It also authenticates the value's etcd key, so a moved value does not
+/// decrypt.
 pub struct AesGcm {
     /// The key schedule. It is computed once, because that costs more than encrypting a small value.
     key: LessSafeKey,

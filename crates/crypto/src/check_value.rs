@@ -7,22 +7,23 @@ use aws_lc_rs::hmac;
 
 use crate::context::{self, LengthOrder};
 
-/// How many bytes of the HMAC form a check value. Two different keys collide with probability 2⁻⁶⁴.
+/// How many bytes of the HMAC form a check value, the public digest by which two keys are compared. Two different keys
+/// collide with probability 2⁻⁶⁴.
 const CHECK_VALUE_LEN: usize = 8;
 
-/// What identifies a key besides its bytes.
+/// The public name of a derived encryption key, which is an input of both its derivation and its check value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct KeyIdentity<'a> {
-    /// Replication group.
+    /// The replication group: the name shared by the clusters that derive the same keys.
     pub group: &'a str,
-    /// Dimension: the lineage of keys inside the group.
+    /// The name of one series of keys within the group.
     pub dimension: &'a str,
-    /// Revision.
+    /// The key's number in its series, such as 3 for `key_3`.
     pub revision: u64,
 }
 
-/// The check value of one derived key, or `None` when a part of its identity is longer
-/// than 65,535 bytes.
+/// Returns a short digest by which two sites compare a derived key without revealing it. Returns `None` if a part of
+/// `identity` is longer than 65,535 bytes.
 pub fn key_check_value(key: &[u8], identity: KeyIdentity<'_>) -> Option<String> {
     let revision = identity.revision.to_be_bytes();
     let fields: [&[u8]; 4] =
@@ -30,8 +31,8 @@ pub fn key_check_value(key: &[u8], identity: KeyIdentity<'_>) -> Option<String> 
     check_value(key, &fields)
 }
 
-/// The check value of a group's root secret, or `None` when the group's name is longer
-/// than 65,535 bytes.
+/// Returns a short digest by which two sites compare the root secret of their key derivation without revealing it.
+/// Returns `None` if `group` is longer than 65,535 bytes.
 pub fn root_check_value(root: &[u8], group: &str) -> Option<String> {
     check_value(root, &[b"coffer-root-check/v1", group.as_bytes()])
 }

@@ -1,9 +1,9 @@
 //! An unambiguous encoding of a list of fields, used as the input of key derivation and check values.
 
-/// The maximum length of a field, which its two-byte length prefix must be able to hold.
+/// The maximum length of one input of a key derivation, which its two-byte length prefix must be able to hold.
 pub(crate) const LONGEST_FIELD: usize = u16::MAX as usize;
 
-/// The byte order of the length prefix of a field.
+/// The byte order of the length that precedes each input of a key derivation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum LengthOrder {
     /// Most significant byte first.

@@ -46,10 +46,10 @@ pub enum DeriveError {
     /// The profile's name is unknown.
     #[error("unknown encoding profile {0:?}, such as {DEFAULT_PROFILE:?}")]
     Profile(String),
-    /// The group or the dimension is too long for its two-byte length prefix.
+    /// The name of the replication group or of the dimension is too long for its two-byte length prefix.
     #[error("{field} is {length} bytes, which exceeds the max size of {LONGEST_FIELD}")]
     TooLong {
-        /// Which of the two is too long.
+        /// Whether the replication group or the dimension is too long.
         field: &'static str,
         /// The field's length in bytes.
         length: usize,
@@ -70,7 +70,7 @@ fn root_hint(length: usize) -> &'static str {
     }
 }
 
-/// The hash of a derivation.
+/// The hash function with which HKDF derives a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub enum Algorithm {
     /// `hkdf-sha512-v1`.
@@ -84,7 +84,7 @@ impl Algorithm {
     /// All algorithms.
     pub const ALL: [Self; 2] = [Self::Sha512, Self::Sha256];
 
-    /// Returns the name that a seed bundle uses for this algorithm.
+    /// Returns the name that an EtcdKeySeedBundle uses for this algorithm.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Sha512 => "hkdf-sha512-v1",
@@ -103,7 +103,7 @@ impl FromStr for Algorithm {
     }
 }
 
-/// How a revision becomes bytes.
+/// How a key's revision number is encoded as an input of its derivation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum RevisionForm {
     /// Eight bytes, most significant first.
@@ -116,16 +116,17 @@ pub enum RevisionForm {
     Varint,
 }
 
-/// How a seed becomes bytes.
+/// How a seed is encoded as an input of a key derivation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum SeedForm {
     /// The bytes themselves, so that the case of the digits does not matter.
     Raw,
-    /// The hexadecimal digits exactly as the bundle spells them.
+    /// The hexadecimal digits exactly as the EtcdKeySeedBundle spells them.
     HexText,
 }
 
-/// One way to write the inputs of a derivation as bytes.
+/// One way to encode the inputs of a key derivation as bytes. No specification fixes that, so matching another
+/// implementation can take another profile.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Profile {
     /// The byte order of each field's length prefix.
@@ -146,7 +147,7 @@ impl Default for Profile {
 }
 
 impl Profile {
-    /// All profiles that are plausible.
+    /// Returns every combination of encodings, so that each can be tried against a known key.
     pub fn all() -> impl Iterator<Item = Self> {
         [LengthOrder::BigEndian, LengthOrder::LittleEndian].into_iter().flat_map(|length| {
             [RevisionForm::U64Be, RevisionForm::U64Le, RevisionForm::Decimal, RevisionForm::Varint]
@@ -192,7 +193,7 @@ impl FromStr for Profile {
 pub struct Bundle<'a> {
     /// The group, dimension and revision, which are neither trimmed nor normalised.
     pub identity: KeyIdentity<'a>,
-    /// 64 hexadecimal digits.
+    /// The key's public random seed, as 64 hexadecimal digits.
     pub seed: &'a str,
     /// The hash function for the salt and for HKDF.
     pub algorithm: Algorithm,

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use crate::TransformError;
 
-/// Why a layer did not transform a value: one message, or the messages of all layers that were tried.
+/// Why a value could not be encrypted or decrypted: one message, or one for each provider and key that was tried.
 ///
 /// The messages are stored separately, so that the failures of nested lists print as one flat list.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -4,7 +4,7 @@ use coffer_types::SecretBytes;
 
 use crate::{ENCRYPTED_PREFIX, Failure, Layer, Plain};
 
-/// Stores values as they are. Refuses to read what any provider encrypted.
+/// The `identity` provider, which stores values in plaintext and rejects encrypted ones.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Identity;
 

@@ -4,11 +4,10 @@ use std::sync::Arc;
 
 use crate::{Failure, Plain, PrefixList, TransformError, Transformer};
 
-/// A transformer that writes into the caller's buffer.
+/// One step of encrypting or decrypting a stored value, which writes into the caller's buffer.
 ///
-/// Layers nest (provider prefix, key prefix, cipher); the outermost one reserves
-/// the buffer once for all of them, so that no stored value is ever copied or
-/// grown on its way out.
+/// Layers nest (provider prefix, key prefix, cipher); the outermost one reserves the buffer once for all of them, so
+/// that no stored value is ever copied or grown on its way out.
 pub trait Layer: Send + Sync + 'static {
     /// Decrypts `stored`, from which the outer layers have already removed their prefixes.
     fn open(&self, stored: &[u8], context: &[u8]) -> Result<Plain, Failure>;
@@ -21,7 +20,7 @@ pub trait Layer: Send + Sync + 'static {
     /// but never plaintext that the result would not have held.
     fn seal_into(&self, plain: &[u8], context: &[u8], out: &mut Vec<u8>) -> Result<(), Failure>;
 
-    /// Returns this layer as a [`PrefixList`] if it is one, so that nested lists can be observed.
+    /// Returns this layer as a [`PrefixList`] if it is one, so that metrics can count each of its keys.
     fn list(&self) -> Option<&PrefixList> {
         None
     }

@@ -42,7 +42,8 @@ pub enum BuildError {
     NotKeyed(Provider),
 }
 
-/// Builds the entry of a provider with named keys. The first key encrypts, and all keys decrypt.
+/// Builds an `aescbc`, `aesgcm` or `secretbox` provider from its keys in an EncryptionConfiguration. The first key
+/// encrypts, and all keys decrypt.
 pub fn keyed(provider: Provider, keys: &[NamedKey], random: &Arc<dyn Random>) -> Result<Entry, BuildError> {
     let (family, no_match) = match provider {
         Provider::AesCbc | Provider::AesGcm => {

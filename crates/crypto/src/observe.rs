@@ -9,7 +9,7 @@ use crate::kms::Direction;
 use crate::prefix::{IDENTITY, UNKNOWN};
 use crate::{Failure, Layer as _, Plain, PrefixList, TransformError, Transformer};
 
-/// Receives the results of transformations. No method receives a value or a key.
+/// Receives the result of each encryption and decryption, for metrics. No method receives a value or a key.
 pub trait TransformObserver: Send + Sync + 'static {
     /// Returns the counter of successful transformations of `resource` by the layer with `prefix`.
     /// Each counter is requested once in advance, so that no labels are looked up for each value.
@@ -19,13 +19,13 @@ pub trait TransformObserver: Send + Sync + 'static {
     fn failed(&self, resource: &str, direction: Direction, prefix: &str, failure: &Failure);
 }
 
-/// Counts the successful transformations of one resource by one layer in one direction.
+/// Counts the successful encryptions, or decryptions, of one resource with one provider or key.
 pub trait Successes: Send + Sync {
     /// Records one transformation and its duration.
     fn count(&self, took: Duration);
 }
 
-/// The resource whose transformations are observed, with the clock and observer to use.
+/// The resource whose encryptions and decryptions are measured, with the clock and observer to use.
 #[derive(Clone)]
 pub struct Watched {
     /// The resource as an EncryptionConfiguration names it, such as `secrets` or `deployments.apps`.
@@ -65,7 +65,7 @@ impl Transformer for WatchedList {
     }
 }
 
-/// A list of layers with the success counters of its entries.
+/// A list of providers or keys, with the counters of each one's successful encryptions and decryptions.
 struct CountedList {
     list: PrefixList,
     /// Counts writes, which always use the first entry.
@@ -76,7 +76,7 @@ struct CountedList {
 
 struct CountedEntry {
     opened: Box<dyn Successes>,
-    /// The entry's layer, when it is a list itself.
+    /// The counters for the entry's keys, if it is a provider with a list of them.
     inner: Option<CountedList>,
 }
 
@@ -167,7 +167,7 @@ impl<'w> Stopwatch<'w> {
         Self { watched, started: watched.clock.monotonic(), took: None }
     }
 
-    /// Discards the last reading, because another entry is about to be tried.
+    /// Discards the measured duration, because another provider or key is about to be tried on the value.
     fn resume(&mut self) {
         self.took = None;
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use crate::{Failure, Layer, Plain};
 
-/// A layer and the prefix of the values that it stores.
+/// One provider or key of a [`PrefixList`], with the prefix that marks the values it has encrypted.
 #[derive(Clone)]
 pub struct Entry {
     /// Such as `k8s:enc:aesgcm:v1:` or `key1:`; empty for identity.
@@ -20,11 +20,10 @@ impl fmt::Debug for Entry {
     }
 }
 
-/// Writes with the first entry and reads with whichever entry can.
+/// A list of providers or keys, which encrypts with the first entry and decrypts with whichever entry can.
 ///
-/// Prefixes may repeat and may be prefixes of one another: every entry whose prefix
-/// fits is tried in order. A value that was read by any but the first entry is
-/// stale, and so is one that the entry itself calls stale.
+/// Prefixes may repeat and may be prefixes of one another: every entry whose prefix fits is tried in order. A value
+/// that was read by any but the first entry is stale, and so is one that the entry itself calls stale.
 #[derive(Debug, Clone)]
 pub struct PrefixList {
     first: Entry,
@@ -38,12 +37,12 @@ impl PrefixList {
         Self { first, others, no_match }
     }
 
-    /// The entry that writes.
+    /// Returns the provider or key that encrypts new values.
     pub(crate) fn first(&self) -> &Entry {
         &self.first
     }
 
-    /// All entries, the one that writes first.
+    /// Returns all providers or keys, beginning with the one that encrypts.
     pub(crate) fn entries(&self) -> impl Iterator<Item = &Entry> {
         std::iter::once(&self.first).chain(&self.others)
     }

@@ -14,7 +14,7 @@ const KEY: usize = 32;
 const NONCE: usize = 24;
 const TAG: usize = 16;
 
-/// `secretbox`: authenticated, but not bound to the etcd key.
+/// The `secretbox` provider's cipher for one key. It detects changes to a value, but not a move to another etcd key.
 pub struct Secretbox {
     key: Zeroizing<[u8; KEY]>,
     random: Arc<dyn Random>,

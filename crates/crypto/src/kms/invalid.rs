@@ -14,7 +14,7 @@ pub enum InvalidObject {
     /// A string field is not UTF-8.
     #[error("string field contains invalid UTF-8")]
     Text,
-    /// The type of the data key's source is unknown.
+    /// The object says neither that it has a seed nor that it has a data key.
     #[error("unknown encryptedDEKSourceType: {0}")]
     SourceType(i32),
     /// The encrypted value is empty.

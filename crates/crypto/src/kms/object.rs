@@ -54,7 +54,7 @@ pub struct Source {
 pub struct EncryptedObject<'a> {
     /// The value, encrypted with its data key.
     pub data: &'a [u8],
-    /// Where the data key comes from.
+    /// The encrypted seed or data key from which the value's key comes.
     pub source: Source,
 }
 
@@ -131,7 +131,8 @@ fn domain_problems(name: &str) -> Vec<String> {
 }
 
 impl Source {
-    /// Encodes the fields that follow the value in a stored object. All values of a source share them.
+    /// Encodes this key material as the protobuf fields that follow the ciphertext in a stored KMS v2 object. They are
+    /// the same for all values under it.
     pub(super) fn tail(&self) -> Vec<u8> {
         wire::EncryptedObject {
             encrypted_data: Vec::new(),
@@ -143,7 +144,7 @@ impl Source {
         .encode_to_vec()
     }
 
-    /// Returns a hash of all length-prefixed fields, which identifies this source in the cache.
+    /// Returns a hash of all fields, under which the decrypted form of this key material is cached.
     pub(super) fn cache_key(&self) -> [u8; 32] {
         let mut hash = Context::new(&SHA256);
         hash.update(&self.source_type.number().to_be_bytes());

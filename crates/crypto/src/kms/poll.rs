@@ -16,7 +16,7 @@ pub const fn next(well: bool) -> Duration {
     if well { HEALTHY_INTERVAL } else { UNHEALTHY_INTERVAL }
 }
 
-/// The latest result of a probe and its time, which health checks and polling share.
+/// The latest result of a KMS plugin's health check and its time, cached so that not every check calls the plugin.
 #[derive(Debug, Default)]
 pub struct LastAnswer(Option<(Duration, Result<(), String>)>);
 

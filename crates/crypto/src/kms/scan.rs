@@ -6,7 +6,7 @@
 use super::Annotations;
 use super::invalid::InvalidObject;
 
-/// The largest number that a field may have.
+/// The largest field number that protobuf allows.
 const LAST_FIELD: u64 = (1 << 29) - 1;
 /// The maximum nesting of protobuf groups, which are skipped. No known writer produces groups.
 const DEEPEST_GROUP: usize = 64;
@@ -18,7 +18,7 @@ const START_GROUP: u64 = 3;
 const END_GROUP: u64 = 4;
 const FIXED32: u64 = 5;
 
-/// The fields of a stored object before validation.
+/// The fields of a stored KMS v2 object before validation.
 #[derive(Default)]
 pub(super) struct Fields<'a> {
     pub(super) data: &'a [u8],

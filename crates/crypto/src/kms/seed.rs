@@ -22,11 +22,11 @@ const INFO: usize = 32;
 /// The counter of HKDF-Expand's first output block, which is the whole key.
 const FIRST_BLOCK: &[u8] = &[1];
 
-/// The decrypted key material of one source, which encrypts and decrypts that source's values.
+/// What a KMS v2 plugin has decrypted: one data key, or a seed from which each value's key is derived.
 pub(super) enum DataKey {
-    /// The plugin's plaintext is the key of all values.
+    /// One AES-GCM key for all values, as Kubernetes wrote before 1.29.
     Fixed(AesGcm),
-    /// The plugin's plaintext is the seed.
+    /// A seed, from which each value gets its own key.
     Seed(Seed),
 }
 

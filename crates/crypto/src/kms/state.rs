@@ -45,7 +45,7 @@ pub enum Held {
     Other,
 }
 
-/// What a probe does with the write key.
+/// What a KMS v2 provider does with its write key after it has polled the plugin's status.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Action {
     /// Leave the write key and its expiry unchanged.
@@ -56,7 +56,8 @@ pub enum Action {
     Generate,
 }
 
-/// The action for every combination of health, key ID and write key.
+/// What a KMS v2 provider does with its write key, for each combination of the plugin's health, its key ID and the
+/// current write key.
 pub const TABLE: [(Health, Named, Held, Action); 12] = [
     (Health::Well, Named::Usable, Held::Nothing, Action::Generate),
     (Health::Well, Named::Usable, Held::Same, Action::Extend),
@@ -78,8 +79,8 @@ pub fn action(health: Health, named: Named, held: Held) -> Action {
     row.map_or(Action::Keep, |row| row.3)
 }
 
-/// Whether a new seed becomes the write key, which requires that the plugin encrypted it under the key ID
-/// of its status. The two can differ during a rotation, and the next probe then tries again.
+/// Whether a new seed becomes the write key, which requires that the plugin encrypted it under the key ID of its
+/// status. The two can differ during a rotation, and the next status poll then tries again.
 pub fn installs(named_in_status: &str, encrypted_under: &str) -> bool {
     named_in_status == encrypted_under
 }

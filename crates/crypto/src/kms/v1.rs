@@ -18,7 +18,7 @@ use crate::{AesCbc, AesGcm, BuildError, Failure, Layer, Plain};
 
 const DATA_KEY: usize = 32;
 
-/// A provider of version 1.
+/// The KMS v1 provider, which encrypts each value with a new data key and has the plugin encrypt that key.
 pub struct KmsV1 {
     service: Arc<dyn KmsV1Service>,
     clock: Arc<dyn Clock>,

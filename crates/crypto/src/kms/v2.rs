@@ -44,7 +44,8 @@ pub struct KmsV2Parts {
 pub struct ProbeError {
     /// The message for the health check that called the plugin.
     pub text: String,
-    /// The message for later checks that reuse the result. As upstream, a failed call's error is not wrapped.
+    /// The message for later health checks, which reuse the cached result. As upstream, it has a failed call's error
+    /// without the usual introduction.
     pub remembered: String,
 }
 
@@ -56,9 +57,11 @@ pub struct KmsV2 {
     parts: KmsV2Parts,
     /// The current write key, which every read and write consults and which probes replace.
     write_key: RwLock<Option<Arc<WriteKey>>>,
-    /// The decrypted sources by their cache key, including the write key once it has been used.
+    /// The decrypted seeds and data keys by the hash of their encrypted form, including the write key once it has been
+    /// used.
     cache: Mutex<Bounded<Arc<DecryptedSource>>>,
-    /// The first supported API version that the plugin reported. The lock also serializes probes' changes.
+    /// The first supported API version that the plugin reported, which must not change. The lock also keeps two status
+    /// polls from changing the write key at once.
     version: Mutex<Option<String>>,
 }
 
@@ -67,7 +70,7 @@ struct WriteKey {
     decrypted: Arc<DecryptedSource>,
     source: Source,
     cache_key: Key,
-    /// The encoded source, which follows the value in every stored object.
+    /// The encrypted seed and its key ID, encoded as they follow the ciphertext in every stored object.
     tail: Vec<u8>,
     /// The UID of the request that encrypted the seed.
     uid: String,
@@ -235,7 +238,7 @@ impl KmsV2 {
         *self.write_key.write().unwrap_or_else(PoisonError::into_inner) = Some(Arc::new(write_key));
     }
 
-    /// Returns the decrypted key material of a source, from the cache or else from the plugin.
+    /// Returns the decrypted seed or data key of a stored value, from the cache or else from the plugin.
     fn decrypt_source(&self, source: &Source) -> Result<Arc<DecryptedSource>, Failure> {
         let cache_key = source.cache_key();
         if let Some(decrypted) = lock(&self.cache).get(&cache_key) {

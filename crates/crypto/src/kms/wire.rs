@@ -19,7 +19,7 @@ pub mod v1 {
     /// The path of the method that decrypts a data key.
     pub const DECRYPT_METHOD: &str = "/v1beta1.KeyManagementService/Decrypt";
 
-    /// `VersionRequest`.
+    /// Requests a KMS v1 plugin's version.
     #[derive(Clone, PartialEq, Eq, prost::Message)]
     pub struct VersionRequest {
         /// The client's API version.
@@ -27,7 +27,7 @@ pub mod v1 {
         pub version: String,
     }
 
-    /// `VersionResponse`.
+    /// A KMS v1 plugin's API version, name and release.
     #[derive(Clone, PartialEq, Eq, prost::Message)]
     pub struct VersionResponse {
         /// The plugin's API version.
@@ -41,7 +41,7 @@ pub mod v1 {
         pub runtime_version: String,
     }
 
-    /// `EncryptRequest`.
+    /// Requests that a KMS v1 plugin encrypt a data key.
     #[derive(Clone, PartialEq, Eq, prost::Message)]
     #[prost(skip_debug)]
     pub struct EncryptRequest {
@@ -53,7 +53,7 @@ pub mod v1 {
         pub plain: Vec<u8>,
     }
 
-    /// `EncryptResponse`.
+    /// A data key that a KMS v1 plugin has encrypted.
     #[derive(Clone, PartialEq, Eq, prost::Message)]
     pub struct EncryptResponse {
         /// The encrypted data key.
@@ -61,7 +61,7 @@ pub mod v1 {
         pub cipher: Vec<u8>,
     }
 
-    /// `DecryptRequest`.
+    /// Requests that a KMS v1 plugin decrypt a data key.
     #[derive(Clone, PartialEq, Eq, prost::Message)]
     pub struct DecryptRequest {
         /// The client's API version.
@@ -72,7 +72,7 @@ pub mod v1 {
         pub cipher: Vec<u8>,
     }
 
-    /// `DecryptResponse`.
+    /// A data key that a KMS v1 plugin has decrypted.
     #[derive(Clone, PartialEq, Eq, prost::Message)]
     #[prost(skip_debug)]
     pub struct DecryptResponse {
@@ -95,11 +95,11 @@ pub mod v2 {
     /// The path of the method that decrypts a seed.
     pub const DECRYPT_METHOD: &str = "/v2.KeyManagementService/Decrypt";
 
-    /// `StatusRequest`.
+    /// Requests a KMS v2 plugin's version, health and current key ID.
     #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
     pub struct StatusRequest {}
 
-    /// `StatusResponse`.
+    /// A KMS v2 plugin's version, health and current key ID.
     #[derive(Clone, PartialEq, Eq, prost::Message)]
     pub struct StatusResponse {
         /// `v2` or `v2beta1`.
@@ -113,7 +113,7 @@ pub mod v2 {
         pub key_id: String,
     }
 
-    /// `EncryptRequest`.
+    /// Requests that a KMS v2 plugin encrypt a seed or data key.
     #[derive(Clone, PartialEq, Eq, prost::Message)]
     #[prost(skip_debug)]
     pub struct EncryptRequest {
@@ -125,7 +125,7 @@ pub mod v2 {
         pub uid: String,
     }
 
-    /// `EncryptResponse`.
+    /// A seed that a KMS v2 plugin has encrypted, with what is needed to decrypt it.
     #[derive(Clone, PartialEq, Eq, prost::Message)]
     pub struct EncryptResponse {
         /// The encrypted seed.
@@ -139,7 +139,7 @@ pub mod v2 {
         pub annotations: Annotations,
     }
 
-    /// `DecryptRequest`.
+    /// Requests that a KMS v2 plugin decrypt a seed or data key.
     #[derive(Clone, PartialEq, Eq, prost::Message)]
     pub struct DecryptRequest {
         /// The encrypted seed.
@@ -156,7 +156,7 @@ pub mod v2 {
         pub annotations: Annotations,
     }
 
-    /// `DecryptResponse`.
+    /// A seed or data key that a KMS v2 plugin has decrypted.
     #[derive(Clone, PartialEq, Eq, prost::Message)]
     #[prost(skip_debug)]
     pub struct DecryptResponse {
@@ -172,16 +172,16 @@ pub struct EncryptedObject {
     /// The value, encrypted with a data key.
     #[prost(bytes = "vec", tag = "1")]
     pub encrypted_data: Vec<u8>,
-    /// The ID of the plugin's key that encrypted the source.
+    /// The ID of the plugin's key that encrypted the seed or data key.
     #[prost(string, tag = "2")]
     pub key_id: String,
     /// The encrypted seed or data key.
     #[prost(bytes = "vec", tag = "3")]
     pub encrypted_dek_source: Vec<u8>,
-    /// The metadata that the plugin returned with the encrypted source.
+    /// The metadata that the plugin returned with the encrypted seed or data key.
     #[prost(btree_map = "string, bytes", tag = "4")]
     pub annotations: Annotations,
-    /// 1 if the source is a seed. For a data key it is 0, which protobuf omits.
+    /// 1 if `encrypted_dek_source` is a seed. For a data key it is 0, which protobuf omits.
     #[prost(int32, tag = "5")]
     pub encrypted_dek_source_type: i32,
 }

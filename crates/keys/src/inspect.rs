@@ -110,13 +110,13 @@ pub enum Opened {
 pub struct Object {
     /// `protobuf`, `JSON`, `YAML`, `CBOR` or `base64`.
     pub encoding: Cow<'static, str>,
-    /// `apiVersion`.
+    /// The object's `apiVersion`.
     pub api_version: String,
-    /// `kind`.
+    /// The object's `kind`.
     pub kind: String,
-    /// `metadata.namespace`.
+    /// The object's namespace; empty if it has none.
     pub namespace: String,
-    /// `metadata.name`.
+    /// The object's name.
     pub name: String,
     /// Whether the key in etcd is that of another object.
     pub misplaced: bool,

@@ -72,7 +72,8 @@ impl Drift {
         self.in_use.keys(resource).iter().any(|id| (id.0, id.1) == (provider, key) && !kept.contains(id))
     }
 
-    /// Names the keys that a restart would lose, among the write keys and those in `used`.
+    /// Names the keys that the server has loaded but its file lacks, so that a restart would lose them. It considers
+    /// the write keys and those in `used`.
     ///
     /// Each entry of `used` is a resource, a provider and the name of a key.
     pub fn only_in_memory(&self, used: &[(&str, &str, &str)]) -> BTreeSet<String> {

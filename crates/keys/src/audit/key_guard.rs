@@ -15,10 +15,11 @@ use crate::at_rest::AtRestError;
 use crate::inspect::{identify, stored_under};
 use crate::pages::Pages;
 
-/// A check stops after this many Secrets that the write key should decrypt but does not.
+/// How many Secrets must fail to decrypt under the write key that they name before [`KeyGuard::check`] stops reading.
 const MAX_FAILURES: usize = 100;
 
-/// The transformer of Secrets. It also observes reads, so it notices what other servers write later.
+/// Encrypts and decrypts Secrets, but rejects writes if the stored Secrets that name the write key were encrypted with
+/// other bytes. It also observes reads, so it notices what other servers write later.
 pub struct KeyGuard {
     inner: Arc<dyn Transformer>,
     /// The prefix of values under the write key.
@@ -30,14 +31,15 @@ pub struct KeyGuard {
 }
 
 impl KeyGuard {
-    /// Allows writes until a read or [`Self::check`] finds a conflict.
+    /// Creates a guard that allows writes until a read or [`Self::check`] shows that the write key does not decrypt the
+    /// Secrets stored under its name.
     pub fn new(inner: Arc<dyn Transformer>) -> Self {
         let prefix = inner.writes_under();
         let exempt = prefix.is_empty() || prefix.starts_with("k8s:enc:kms:");
         Self { inner, prefix, confirmed: exempt.into(), suspect: false.into() }
     }
 
-    /// Rejects writes until [`Self::check`] has found no conflict.
+    /// Creates a guard that rejects writes until [`Self::check`] has compared the write key with the stored Secrets.
     pub fn unchecked(inner: Arc<dyn Transformer>) -> Self {
         Self { suspect: true.into(), ..Self::new(inner) }
     }
@@ -53,7 +55,8 @@ impl KeyGuard {
         })
     }
 
-    /// Reads stored Secrets until the key is confirmed or in conflict, and returns [`Self::conflict`].
+    /// Tests whether the write key decrypts the Secrets that are stored under its name. If it does not, returns the
+    /// reason why writes are rejected.
     ///
     /// # Errors
     /// The prefix is invalid, or a request to the store failed.
@@ -72,7 +75,8 @@ impl KeyGuard {
         Ok(self.conflict())
     }
 
-    /// Whether the write key is still unconfirmed, and this value carries exactly its name.
+    /// Whether decrypting this value would test the write key: it names exactly that key, which has not decrypted a
+    /// Secret yet.
     fn is_evidence(&self, stored: &[u8]) -> bool {
         // Another key's name may start with this one's and continue after a colon.
         let has_exact_name = || {

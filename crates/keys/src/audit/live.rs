@@ -35,6 +35,7 @@ pub async fn audit(
                 let key = &*String::from_utf8_lossy(&item.key);
                 let info = auditor.describe(key, &item.value);
                 let verdict = auditor.classify(&info, key, &item.value);
+                // An undecryptable value is kept as a suspect, because it may have been moved from another etcd key.
                 suspects.note(&info, &verdict, key, &item.value);
                 let group = tally.group(&info);
                 tally.count_live(group, key, info.name, item.value.len(), verdict);
@@ -50,6 +51,7 @@ pub async fn audit(
                 .await
                 .is_ok();
 
+        // A second pass over the keys finds the one under which each suspect decrypts.
         if !suspects.is_empty() {
             let mut pages = Pages::new(auditor.root(), true);
             while let Some((items, _)) = pages.next(kv).await? {
@@ -77,6 +79,7 @@ async fn count_old_revisions(
     tally: &mut Tally,
     heartbeat: &mut (dyn FnMut() + Send),
 ) -> Result<(), KvError> {
+    // `seen` is the last revision that has been counted. The watch starts at the beginning of the history.
     let mut seen = EMPTY;
     while seen < until {
         let all = Bytes::from_static(&[0]);
@@ -103,6 +106,7 @@ async fn count_old_revisions(
                     }
                     heartbeat();
                 }
+                // That part of the history is gone, so a new watch starts after it.
                 Err(KvError::Compacted(compacted)) if seen < compacted => {
                     seen = compacted;
                     break;

@@ -9,15 +9,16 @@ use coffer_store::stored_resource::stored_resource;
 use super::report::Tally;
 use super::verdict::{Auditor, ValueInfo, Verdict};
 
-/// How many undecryptable values are kept for further attempts.
+/// How many undecryptable values an audit keeps, to test whether they were moved from another etcd key.
 const MAX_SUSPECTS: usize = 1_000;
-/// The limit on the total size of those values.
+/// The limit on the total size of the undecryptable values that an audit keeps, to try them under other etcd keys.
 const MAX_SUSPECT_BYTES: usize = 16 << 20;
 
 /// How many pairs of value and key are tried, so that the audit of a badly damaged store still ends soon.
 const MAX_TRIES: u64 = 5_000_000;
 
-/// How many of the tries may call a plugin, which takes some thousand times as long.
+/// How many attempts to decrypt a value under another etcd key may call a KMS plugin, which is thousands of times
+/// slower than a local key.
 const MAX_PLUGIN_TRIES: u64 = 10_000;
 
 /// A part of the error for a value that was encrypted with another key, or under another etcd key.
@@ -29,7 +30,7 @@ pub(super) struct Suspects {
     copies: Vec<Suspect>,
     bytes: usize,
     tries: u64,
-    /// The number of tries that may have called a plugin.
+    /// The number of attempts to decrypt under another etcd key that may have called a KMS plugin.
     plugin_tries: u64,
 }
 
@@ -61,12 +62,13 @@ impl Suspects {
         }
     }
 
-    /// Whether there is nothing to try.
+    /// Whether the audit has found no undecryptable value that may have been moved.
     pub(super) fn is_empty(&self) -> bool {
         self.copies.is_empty()
     }
 
-    /// Tries to decrypt each suspect of the same resource under the etcd key `candidate`, and records the matches.
+    /// Tries to decrypt each kept value of the same resource under the etcd key `candidate`. A success shows that the
+    /// value was moved from there, and is recorded in `tally`.
     pub(super) fn try_key(&mut self, auditor: &Auditor, candidate: &str, tally: &mut Tally) {
         let Some((resource, _)) = stored_resource(auditor.root(), candidate) else { return };
         for suspect in &mut self.copies {

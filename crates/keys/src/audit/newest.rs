@@ -12,13 +12,13 @@ use super::verdict::Verdict;
 pub(super) struct Newest {
     /// The record's revision, and its position in the transaction.
     pub(super) at: (Revision, i64),
-    /// The group of the value; `None` if the record is a deletion.
+    /// The row of the report that counts the value, by resource, provider and key; `None` if the record is a deletion.
     pub(super) group: Option<GroupId>,
     /// The page of the file that contains the record.
     pub(super) page: u64,
     /// The size of the value. It is set only by an audit without keys, which classifies values in its first pass.
     pub(super) bytes: u32,
-    /// The verdict of such an audit; `None` for a good value.
+    /// What an audit without keys has found wrong with the value; `None` for a good value.
     pub(super) verdict: Option<Box<Verdict>>,
 }
 
@@ -39,7 +39,7 @@ impl Index {
         }
     }
 
-    /// Returns the group of the record at `at`, if that is the key's newest and no deletion.
+    /// Returns the report's row for the record at `at`, if that record is the key's newest and is not a deletion.
     pub(super) fn live(&self, key: &[u8], at: (Revision, i64)) -> Option<GroupId> {
         self.0.get(key).filter(|newest| newest.at == at)?.group
     }

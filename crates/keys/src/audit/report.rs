@@ -78,15 +78,15 @@ pub struct Finding {
     pub etcd_key: String,
     /// What is wrong.
     pub problem: Problem,
-    /// The resource, as in [`Copies::resource`].
+    /// The resource, such as `secrets` or `deployments.apps`.
     pub resource: String,
     /// `<namespace>/<name>` or `<name>`.
     pub name: String,
-    /// As in [`Copies::provider`].
+    /// The provider that stored the value, such as `identity` or `aesgcm`; `unknown` for an unrecognized prefix.
     pub provider: String,
-    /// As in [`Copies::key`].
+    /// The name of the encryption key or KMS plugin; empty for identity.
     pub key: String,
-    /// As in [`Copies::key_id`].
+    /// The key ID of a KMS v2 plugin; empty for other providers.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub key_id: String,
     /// The details of the problem; may be empty.
@@ -144,13 +144,14 @@ pub(super) struct Tally {
     ids: HashMap<String, GroupId>,
     /// The key into `ids` for the current value. It is a field so that its buffer is reused.
     lookup_key: String,
-    /// The group of the previous value. It is tried first, because the values of one resource are adjacent.
+    /// The row that counted the previous value. It is tried first, because the values of one resource are adjacent.
     last: GroupId,
     findings: Vec<Finding>,
 }
 
 impl Tally {
-    /// Returns the group for a value's resource, provider and key, and creates the group if it is new.
+    /// Returns the row of the audit's totals that counts a value's resource, provider and key, and creates the row if
+    /// it is new.
     pub(super) fn group(&mut self, info: &ValueInfo<'_>) -> GroupId {
         use std::fmt::Write as _;
 
@@ -163,6 +164,7 @@ impl Tally {
                 info.resource.map_or(last.resource.is_empty(), |resource| resource.is(&last.resource));
             resource && last.provider == provider && last.key == key && last.key_id == info.key_id
         };
+        // Adjacent values usually share a row, so the previous one is tried before the map.
         if self.groups.get(self.last as usize).filter(is_same_group).is_some() {
             return self.last;
         }

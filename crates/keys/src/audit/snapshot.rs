@@ -35,7 +35,7 @@ pub fn audit<R: ReadAt + Sync>(
     audit_observed(snapshot, auditor, hash, progress, &mut |_| {})
 }
 
-/// Audits like [`audit`], and also passes each record to `observe` once.
+/// Audits a snapshot file, and also passes each record to `observe` once, so that the caller needs no pass of its own.
 pub(crate) fn audit_observed<R: ReadAt + Sync>(
     snapshot: &Snapshot<R>,
     auditor: &Auditor,
@@ -53,7 +53,7 @@ pub(crate) fn audit_observed<R: ReadAt + Sync>(
     })
 }
 
-/// A file of records that can be read repeatedly.
+/// A backup of a store, whose records of all revisions can be read repeatedly.
 pub(crate) trait History {
     /// The store had at least this revision, even if no record has.
     fn min_revision(&self) -> Revision;
@@ -86,7 +86,8 @@ impl<R: ReadAt> History for Snapshot<R> {
     }
 }
 
-/// Audits the records of any [`History`], as [`audit`] describes, and passes each record to `observe` once.
+/// Audits a backup: classifies the newest value of each etcd key, and counts the replaced ones. Each record is also
+/// passed to `observe` once.
 pub(crate) fn read(
     snapshot: &dyn History,
     auditor: &Auditor,
@@ -107,6 +108,7 @@ pub(crate) fn read(
             revision = revision.max(record.revision);
             let Some(key) = key_text(auditor, record.key) else { return };
             let newest = index_entry(auditor, &mut tally, &key, &record);
+            // `note` returns the older of two records of one key. A group is one row of the report's totals.
             if let Some(Newest { group: Some(group), .. }) = index.note(record.key, newest) {
                 tally.count_old(group);
             }

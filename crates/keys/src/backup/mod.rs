@@ -87,10 +87,10 @@ impl Backup {
         }
     }
 
-    /// Reads a backup from a stream, and otherwise works like [`Self::open`].
+    /// Reads a backup from a stream. Unpacked data goes to unnamed, private files in `scratch`.
     ///
     /// # Errors
-    /// As [`Self::open`].
+    /// The stream is unreadable or damaged, or does not contain exactly one database.
     pub fn read(input: &mut dyn Read, scratch: &Path) -> Result<Self, BackupError> {
         Self::from_member(unpack::database(input, scratch, MAX_UNPACKED_BYTES)?, scratch)
     }
@@ -125,7 +125,8 @@ impl Backup {
         self.audit_observed(auditor, hash, progress, &mut |_| {})
     }
 
-    /// Audits like [`Self::audit`], and also passes each record to `observe` once, whatever its prefix.
+    /// Audits everything below the auditor's prefix, and also passes each record to `observe` once, whatever its
+    /// prefix.
     pub(crate) fn audit_observed(
         &self,
         auditor: &Auditor,

@@ -12,11 +12,12 @@ use super::files;
 use crate::error::Error;
 use crate::key_file::KeyFile;
 
-/// Keys and roots from any number of sources.
+/// The encryption keys, and the root secrets from which keys are derived, that were gathered for an export or a
+/// recovery.
 #[derive(Debug, Default)]
 pub struct Collection {
     pub(crate) keys: KeyFile,
-    /// Keys that contradict their check values. Only decrypting a backup shows whether such a key is intact.
+    /// Keys that contradict the digests stored with them. Only decrypting a backup shows whether such a key is intact.
     pub(crate) unverified: KeyFile,
     pub(crate) roots: Vec<SecretBytes>,
     pub(super) damage: Vec<String>,
@@ -29,25 +30,27 @@ pub struct Collection {
 pub struct Listed {
     /// `key_3` or `aescbc/key1`.
     pub name: String,
-    /// As in `status.keyring`.
+    /// A digest that identifies the key without revealing it, as `status.keyring` also shows it.
     pub check_value: String,
 }
 
-/// Shows that an export was written, and has the check values of its keys for the cluster's record.
+/// Proof that a file of exported keys was written. It has their digests, so that the cluster can record which keys are
+/// saved.
 #[derive(Debug)]
 pub struct Written {
     pub(crate) check_values: Vec<String>,
 }
 
 impl Collection {
-    /// Adds a root from which keys are derived, unless the collection already has it.
+    /// Adds a root secret from which keys are derived, unless the collection already has it.
     pub fn add_root(&mut self, root: SecretBytes) {
         if !self.roots.contains(&root) {
             self.roots.push(root);
         }
     }
 
-    /// Lists the local keys: adopted ones first, then by revision. KMS plugins are omitted, as they reveal no key.
+    /// Lists the keys: those from before rotation was set up first, then by number. KMS plugins are omitted, as they
+    /// reveal no key.
     pub fn keys(&self) -> Vec<Listed> {
         let mut keys: Vec<_> = self.keys.keys().filter(|key| !key.check_value.is_empty()).collect();
         keys.sort_by_key(|key| key.revision());
@@ -56,7 +59,7 @@ impl Collection {
             .collect()
     }
 
-    /// The number of roots.
+    /// Returns how many root secrets for key derivation the collection has.
     pub fn root_count(&self) -> usize {
         self.roots.len()
     }
@@ -66,12 +69,13 @@ impl Collection {
         self.keys.keys().filter(|key| key.is_kms()).map(ToString::to_string).collect()
     }
 
-    /// The parts of histories, backup directories and escrows that were unreadable, and may have held a key.
+    /// Describes each unreadable part of the sources, such as a damaged line of a node's key history, that may have
+    /// held a key.
     pub fn damage(&self) -> &[String] {
         &self.damage
     }
 
-    /// Creates the export with mode 0600. It appears complete or not at all, and replaces no file.
+    /// Writes the collected keys to a new file of mode 0600. It appears complete or not at all, and replaces no file.
     pub fn write(&self, path: &Path, protection: &Protection, now: Timestamp) -> Result<Written, Error> {
         self.deliver(protection, now, |content| {
             write_atomically(path, content, |file| file.persist_noclobber(path))
@@ -79,7 +83,7 @@ impl Collection {
         })
     }
 
-    /// Writes the export to a stream.
+    /// Writes the collected keys to a stream, encrypted as `protection` says.
     pub fn write_to(
         &self,
         out: &mut dyn io::Write,
@@ -92,7 +96,8 @@ impl Collection {
         })
     }
 
-    /// Passes the finished export to `write`. Fails without calling it if there is neither a key nor a root.
+    /// Encodes and encrypts the collected keys, and passes the result to `write`. Fails without calling it if there is
+    /// neither a key nor a root secret.
     fn deliver(
         &self,
         protection: &Protection,

@@ -16,7 +16,8 @@ use super::stored::{leases_copy_key, leases_path};
 use crate::error::Error;
 use crate::objects::{list, text};
 
-/// Copies the escrow Leases to an unencrypted etcd key. Any number of processes may run a copier.
+/// Copies the Leases that hold the nodes' escrowed keys to an etcd key that is not encrypted at rest. A backup needs
+/// that if the Leases are encrypted with the very keys that they hold. Any number of processes may run a copier.
 #[non_exhaustive]
 pub struct Copier {
     api: Api,
@@ -40,7 +41,7 @@ impl Copier {
         }
     }
 
-    /// Brings the copy up to date, and logs a new failure.
+    /// Brings the copy of the nodes' escrowed keys in etcd up to date, and logs a new failure.
     pub async fn check(&mut self) {
         let failure = self.reconcile().await.err();
         if let Some(error) = &failure

@@ -35,7 +35,7 @@ impl FromStr for Recipient {
     }
 }
 
-/// Whether and to whom an export is encrypted.
+/// Whether and to whom a file of exported keys is encrypted.
 #[derive(Clone)]
 #[non_exhaustive]
 pub enum Protection {
@@ -66,7 +66,7 @@ impl Protection {
     }
 }
 
-/// The private keys that decrypt exports.
+/// The age private keys that decrypt exported or escrowed encryption keys.
 #[derive(Default)]
 pub struct Identities(Vec<Box<dyn age::Identity + Send + Sync>>);
 
@@ -126,7 +126,7 @@ impl Identities {
     }
 }
 
-/// Says what was given in place of an identity, without quoting it.
+/// Describes a file that was given in place of an age private key, without quoting it.
 fn describe_mistake(text: &[u8]) -> &'static str {
     let has_line = |start: &[u8]| text.split(|byte| *byte == b'\n').any(|line| line.starts_with(start));
     if has_line(BINARY_HEADER) || has_line(ARMORED_HEADER) {

@@ -12,17 +12,18 @@ use crate::error::Error;
 use crate::key_file::KeyFile;
 use crate::key_file::disk::{read_bounded, sibling};
 
-/// The size limit of [`read_bounded`], and so of an export that can be imported again.
+/// The size limit of a file with keys. A larger export is not written, because it could not be read again.
 pub(super) const LARGEST_FILE: usize = 16 << 20;
 
 impl Collection {
-    /// Adds an EncryptionConfiguration.
+    /// Adds the keys and rules of an EncryptionConfiguration file.
     pub fn add_config(&mut self, path: &Path) -> Result<(), Error> {
         self.keys.merge(parse(path)?);
         Ok(())
     }
 
-    /// Adds a node's configuration, with the history and the backups that its agent keeps next to it.
+    /// Adds the keys of a node's EncryptionConfiguration, and of the key history and earlier versions that its agent
+    /// keeps next to it.
     pub fn add_node(&mut self, path: &Path) -> Result<(), Error> {
         self.add_config(path)?;
         let path = path.canonicalize().map_err(|error| unreadable(path, &error))?;
@@ -45,7 +46,8 @@ impl Collection {
         Ok(())
     }
 
-    /// Adds a history file, which must contain a key.
+    /// Adds the keys of a history file, in which an agent records every key that its node has had. Fails if there is
+    /// none.
     pub fn add_history(&mut self, path: &Path) -> Result<(), Error> {
         match self.add_entries(path)? {
             0 => Err(Error::Rejected(format!(
@@ -57,7 +59,7 @@ impl Collection {
         }
     }
 
-    /// Adds an export, encrypted or plain.
+    /// Adds the keys of a file that `coffer keys export` has written, encrypted or plain.
     pub fn add_export(&mut self, path: &Path, identities: &Identities) -> Result<(), Error> {
         let plain = identities.decrypt(read(path)?).map_err(str::to_owned);
         plain.and_then(|plain| self.decode(utf8(plain).expose())).map_err(|cause| unreadable(path, &cause))
@@ -99,8 +101,8 @@ impl Collection {
     }
 }
 
-/// Splits a history into its entries, even if a tool has indented them or put them in an array.
-/// An entry that is not valid JSON becomes `None`.
+/// Splits a node's key history file into its entries, even if a tool has indented them or put them in an array. An
+/// entry that is not valid JSON becomes `None`.
 fn entries(text: &[u8]) -> Vec<Option<Json>> {
     if let Ok(all) = serde_json::Deserializer::from_slice(text).into_iter().collect::<Result<Vec<Json>, _>>()
     {

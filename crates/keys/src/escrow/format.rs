@@ -34,8 +34,8 @@ impl Collection {
         format!("{document:#}\n").into()
     }
 
-    /// Adds the keys, roots, plugins and rules of an export, and fails at the first damaged one.
-    /// No error quotes the content.
+    /// Parses the JSON that `coffer keys export` writes, and adds its keys, root secrets, KMS plugins and rules. Fails
+    /// at the first damaged one. No error quotes the content.
     pub(super) fn decode(&mut self, text: &[u8]) -> Result<(), String> {
         let document: Json = serde_json::from_slice(text).map_err(|error| {
             format!("it is not a complete export of keys: invalid JSON in line {}", error.line())
@@ -57,6 +57,7 @@ impl Collection {
         };
 
         for (index, entry) in list("keys")?.iter().enumerate() {
+            // The check value is a digest of the key, which reveals damage, so an export must have it.
             let has_check_value = entry["checkValue"].is_string();
             self.keys.add_entry(entry).filter(|_| has_check_value).ok_or_else(|| damaged("keys", index))?;
         }
@@ -79,7 +80,7 @@ impl Collection {
     }
 }
 
-/// Decodes an entry of `roots`. Returns `None` unless the root matches its check value.
+/// Decodes one exported root secret. Returns `None` unless it matches the digest that is stored with it.
 fn decode_root(entry: &Json) -> Option<SecretBytes> {
     let root = SecretBytes::from(STANDARD.decode(entry["secretBase64"].as_str()?).ok()?);
     let is_intact =

@@ -19,13 +19,15 @@ use crate::key_file::KeyFile;
 use crate::key_file::layout::{KeyId, names};
 use crate::objects::{FIELD_MANAGER, NAMESPACE, create};
 
-/// An unchanged escrow is confirmed again after this long, to show that its node still has that file.
+/// How often the Lease with a node's encrypted keys is renewed if nothing has changed, to show that the node still has
+/// that file.
 const HEARTBEAT: Duration = Duration::from_secs(60);
-/// The number of keys that are collected in one part of the escrow.
-/// Beyond it, the former keys stay in their part, and keys that leave the file later begin a new part.
+/// How many keys one encrypted block of a node's escrow collects. Beyond it, the former keys stay in their block, and
+/// keys that leave the file later begin a new one.
 const MOST_KEYS_IN_PART: usize = 200;
 
-/// Keeps the escrow in one node's Lease up to date with that node's encryption configuration.
+/// Keeps a node's encryption keys in a Lease, encrypted to age recipients, so that every backup of etcd contains them.
+/// This copy is the node's escrow.
 #[non_exhaustive]
 pub struct Keeper {
     api: Api,
@@ -35,7 +37,8 @@ pub struct Keeper {
     clock: Arc<dyn Clock>,
     /// The keys that this process has seen in the file.
     seen: KeyFile,
-    /// The record that the Lease should have. It survives a deletion of the Lease and a restore of etcd.
+    /// The encrypted keys that the Lease should hold. They are kept here to survive a deletion of the Lease and a
+    /// restore of etcd.
     wanted: Option<Record>,
     outages: Outages,
 }
@@ -55,7 +58,8 @@ impl Keeper {
         }
     }
 
-    /// Brings the Lease up to date with the file. Returns whether that succeeded, and logs a new failure.
+    /// Brings the encrypted keys in the node's Lease up to date with its encryption file. Returns whether that
+    /// succeeded, and logs a new failure.
     pub async fn check(&mut self) -> bool {
         let Err(error) = self.reconcile().await else {
             self.outages.succeeded(&self.node);
@@ -104,7 +108,8 @@ impl Keeper {
         Ok(())
     }
 
-    /// Reads the file and returns its record. The keys are encrypted again only if the file has changed.
+    /// Reads the node's encryption file, and returns what its Lease should hold. The keys are encrypted again only if
+    /// the file has changed.
     fn read_file(&mut self) -> Result<Record, Error> {
         let content = read(&self.file)?;
         let config_hash = content_hash(content.expose());
@@ -143,7 +148,8 @@ impl Keeper {
         Ok(Part { recipients: self.recipients.names().to_vec(), keys, data })
     }
 
-    /// Makes `record` the wanted record, after adding each of `parts` that has a key that `record` lacks.
+    /// Sets `record` as the content that the Lease should have. Each earlier encrypted block of `parts` is added if it
+    /// has a key that `record` lacks.
     fn set_wanted(&mut self, mut record: Record, parts: impl Iterator<Item = Part>) -> Record {
         let dropped = record.keep(parts);
         if !dropped.is_empty() {

@@ -14,35 +14,37 @@ use serde_json::{Value as Json, json};
 use crate::key_file::layout::{KeyId, Rule, keys_for};
 use crate::objects::{annotation, list, text};
 
-/// The label of these Leases, and the annotation with their [`Record`].
+/// The label of the Leases that hold the nodes' encrypted keys, and the annotation with their [`Record`].
 pub(super) const ESCROW: &str = "coffer.dev/escrow";
 pub(super) const NAME_PREFIX: &str = "coffer-escrow-";
-/// An escrow that has not been confirmed for this long no longer describes its node.
+/// How long the encrypted keys in a node's Lease count as current after its agent has last renewed them.
 pub(crate) const STALE_AFTER: Duration = Duration::from_secs(300);
 /// The size limit of a serialized record, which leaves room within the 256 KiB of an object's annotations.
 const LARGEST_RECORD: usize = 200 << 10;
 
-/// One node's escrow. Only the `data` of its parts is secret, and that is encrypted.
+/// One node's escrow: its encryption keys, encrypted to age recipients so that backups can carry them. Only the `data`
+/// of its parts is secret.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(crate) struct Record {
     /// The hash of the node's file.
     pub(super) config_hash: String,
     pub(crate) rules: Vec<Rule>,
-    /// The export of the node's file as it is now.
+    /// The encrypted keys of the node's file as it is now.
     pub(crate) current: Part,
-    /// Exports with keys that have left the file, newest first. An agent cannot decrypt them, so it cannot merge them.
+    /// The encrypted keys that have left the file, newest first. An agent cannot decrypt these parts, so it cannot
+    /// merge them.
     pub(super) earlier: Vec<Part>,
 }
 
-/// One encrypted export.
+/// One age-encrypted block of keys in a node's escrow, with a readable list of what it contains.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Part {
     pub(crate) recipients: Vec<String>,
-    /// The keys and KMS plugins that the export contains.
+    /// The keys and KMS plugins that `data` contains.
     pub(crate) keys: Vec<KeyId>,
-    /// The encrypted export, in base64.
+    /// The keys in the format of `coffer keys export`, encrypted with age, in base64.
     pub(super) data: String,
 }
 
@@ -69,17 +71,19 @@ impl Record {
         dropped
     }
 
-    /// The parts, newest first.
+    /// Returns the encrypted blocks of keys, newest first.
     pub(super) fn into_parts(self) -> impl Iterator<Item = Part> {
         [self.current].into_iter().chain(self.earlier)
     }
 
-    /// Whether the node's own configuration encrypts the Lease, so that a backup needs a copy of it.
+    /// Whether the node's own configuration encrypts Leases at rest. A backup then needs a copy of this record outside
+    /// its Lease, or its keys would be needed to read it.
     pub(crate) fn is_encrypted(&self) -> bool {
         !keys_for(&self.rules, "leases.coordination.k8s.io").iter().all(KeyId::is_identity)
     }
 
-    /// The file's keys that an earlier part also gives to a recipient that has been removed.
+    /// Returns the keys in use that a removed recipient can still decrypt, because an earlier block of the escrow has
+    /// them too.
     pub(crate) fn keys_of_former_recipients(&self) -> impl Iterator<Item = &KeyId> {
         let is_former = |recipient: &String| !self.current.recipients.contains(recipient);
         let parts = self.earlier.iter().filter(move |part| part.recipients.iter().any(is_former));
@@ -91,7 +95,7 @@ impl Record {
     }
 }
 
-/// One node's escrow with the time of its last confirmation, as a Lease stores it.
+/// One node's encrypted copy of its keys, with the time at which its agent last found it current, as a Lease stores it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct NodeEscrow {
@@ -102,7 +106,7 @@ pub(crate) struct NodeEscrow {
 }
 
 impl NodeEscrow {
-    /// Returns `None` for a Lease without a valid record.
+    /// Reads a node's encrypted keys from its Lease. Returns `None` if the Lease has no valid record.
     pub(super) fn of(lease: &Json) -> Option<Self> {
         let record: Record = serde_json::from_str(annotation(lease, ESCROW)).ok()?;
         (!record.current.data.is_empty()).then(|| Self {
@@ -124,7 +128,8 @@ impl NodeEscrow {
     }
 }
 
-/// The name of a node's Lease. An IPv6 address or a path cannot be a part of a name, so its hash is used.
+/// Returns the name of the Lease that holds a node's encrypted keys. An IPv6 address or a path cannot be a part of a
+/// name, so its hash is used.
 pub(super) fn name(node: &str) -> String {
     let readable = format!("{NAME_PREFIX}{node}");
     if is_dns1123_subdomain(&readable).is_empty() {

@@ -17,12 +17,13 @@ use crate::key_file::KeyFile;
 use crate::key_file::disk::sibling;
 use crate::key_file::layout::KeyId;
 
-/// A post-quantum recipient adds 4 KiB to each node's report.
+/// The most age recipients to which a node encrypts its keys. Each post-quantum one adds 4 KiB to the node's report.
 const MOST_RECIPIENTS: usize = 8;
-/// The value that a user gives in place of the recipients to end escrow.
+/// The value of `--escrow-recipient` with which a node stops keeping an encrypted copy of its keys in the cluster.
 const NONE: &str = "none";
 
-/// The recipients of a node's escrow. By default there are none, and no escrow.
+/// The age public keys to which a node encrypts the copy of its keys that backups carry (its escrow). By default there
+/// are none, and no copy.
 #[derive(Debug, Clone, Default)]
 pub struct Recipients(Vec<String>);
 
@@ -39,7 +40,8 @@ impl Recipients {
         Ok(recipients)
     }
 
-    /// Stores these recipients next to a node's configuration. If the setting is unset, returns the stored ones.
+    /// Stores these age recipients next to a node's encryption file, so that they apply after a restart without the
+    /// flag. If the setting is unset, returns the stored ones.
     pub fn persist(self, config: &Path) -> Result<Self, Error> {
         let path = sibling(&config.canonicalize().unwrap_or_else(|_| config.to_owned()), "recipients.txt");
         let failed = |cause: &dyn std::fmt::Display| Error::Rejected(format!("{}: {cause}", path.display()));
@@ -64,7 +66,7 @@ impl Recipients {
         self.0.is_empty()
     }
 
-    /// Whether the setting is `none`, which ends escrow.
+    /// Whether the setting is `none`, with which the node removes the encrypted copy of its keys from the cluster.
     pub fn ends_escrow(&self) -> bool {
         self.0 == [NONE]
     }
@@ -73,7 +75,7 @@ impl Recipients {
         if self.ends_escrow() { &[] } else { &self.0 }
     }
 
-    /// Returns the escrow of `keys` and of the file's whole configuration: an encrypted export, in base64.
+    /// Encrypts `keys` and the file's whole configuration to the recipients, and returns the result in base64.
     pub(crate) fn encrypt(&self, file: &KeyFile, keys: &[KeyId], now: Timestamp) -> Result<String, Error> {
         let mut collection = Collection::default();
         collection.keys.rules.clone_from(&file.rules);

@@ -33,27 +33,30 @@ use crate::objects::{NAMESPACE, text, to_json};
 
 /// The path of the EtcdEncryptionConfig below the servers' prefix.
 const REPORTS: &str = "cluster.alauda.io/etcdencryptionconfigs/default";
-/// The start of the etcd keys to which encrypted Leases and reports are copied.
+/// The etcd prefix to which the nodes' escrowed keys are copied if the objects that hold them are encrypted at rest.
 const COPIES: &str = "/coffer-escrow/";
 /// Every cluster has this object, so its key shows the servers' prefix.
 const SYSTEM_NAMESPACE_KEY: &str = "/namespaces/kube-system";
 
-/// The etcd key of the manager's copy of the reports' escrows. Its value has one escrow on each line.
+/// The etcd key to which the key manager copies the escrowed keys from the agents' reports, if those are encrypted at
+/// rest. Its value has one node's on each line.
 pub(crate) fn reports_copy_key(root: &str) -> String {
     format!("{COPIES}v1{}", root.trim_end_matches('/'))
 }
 
-/// The etcd key of the copy of the Leases' escrows, which is a JSON array.
+/// The etcd key to which the escrowed keys in the nodes' Leases are copied as a JSON array, if Leases are encrypted at
+/// rest.
 pub(super) fn leases_copy_key(root: &str) -> String {
     format!("{COPIES}leases{}", root.trim_end_matches('/'))
 }
 
-/// The start of the etcd keys of the Leases. `root` is the servers' prefix, such as `/registry/`.
+/// The start of the etcd keys of the Leases in `kube-system`. `root` is the servers' prefix, such as `/registry/`.
 pub(super) fn leases_path(root: &str) -> String {
     format!("{root}leases/{NAMESPACE}/")
 }
 
-/// The values of a backup that may hold an escrow, for every prefix.
+/// The values of a backup that may hold an escrow, which is a node's encryption keys encrypted with age. They are
+/// collected for every etcd prefix.
 #[derive(Default)]
 #[non_exhaustive]
 pub struct Escrows {
@@ -70,14 +73,14 @@ struct Newest {
 }
 
 impl Escrows {
-    /// Collects the escrows of a backup in one pass over its records.
+    /// Collects the nodes' age-encrypted keys from a backup, in one pass over its records.
     pub fn read(backup: &Backup) -> Result<Self, BackupError> {
         let mut escrows = Self::default();
         backup.records(&mut |record| escrows.add_record(&record))?;
         Ok(escrows)
     }
 
-    /// As [`Backup::audit`], and finds the escrows during the same pass.
+    /// Audits a backup, and collects the nodes' age-encrypted keys from it during the same pass.
     pub fn audit(
         backup: &Backup,
         auditor: &Auditor,
@@ -121,7 +124,8 @@ impl Escrows {
         self.values.get(key)?.value.as_deref()
     }
 
-    /// Returns the parts of all escrows below `root` in two lists: the current parts of running nodes, and the rest.
+    /// Returns the encrypted blocks of keys that the backup has below `root`, in two lists: the current ones of running
+    /// nodes, and the rest.
     pub(super) fn parts(&self, root: &str) -> (Vec<Part>, Vec<Part>) {
         let escrows = [self.in_reports(root), self.in_leases(root)].concat();
         let mut current = Vec::new();
@@ -149,7 +153,8 @@ impl Escrows {
         escrows
     }
 
-    /// Reads the escrows from the agents' reports or, if those are absent or encrypted, from the manager's copy.
+    /// Reads the nodes' encrypted keys from the agents' reports in the backup or, if those are absent or encrypted at
+    /// rest, from the key manager's copy.
     fn in_reports(&self, root: &str) -> Vec<NodeEscrow> {
         let Some(config) = self.value(&format!("{root}{REPORTS}")).and_then(decode) else {
             let copy = String::from_utf8_lossy(self.value(&reports_copy_key(root)).unwrap_or_default());
@@ -200,9 +205,10 @@ fn supersedes(newer: &NodeEscrow, older: &NodeEscrow) -> bool {
 }
 
 impl Collection {
-    /// Adds each escrow of a backup that the identities decrypt. Returns `false` if the backup has no escrow.
+    /// Adds the keys that the nodes have stored in a backup, encrypted with age (their escrows), as far as `identities`
+    /// decrypt them. Returns `false` if the backup has no escrow.
     ///
-    /// If the identities decrypt only earlier parts and no current one, [`Self::damage`] gets a warning.
+    /// If they decrypt only outdated parts and no current one, [`Self::damage`] gets a warning.
     pub fn add_escrows(
         &mut self,
         backup: &Backup,
@@ -210,6 +216,8 @@ impl Collection {
         identities: &Identities,
     ) -> Result<bool, Error> {
         let root = clean_prefix(prefix).map_err(Error::rejected)?;
+        // A part is one encrypted block. The current ones describe the running nodes' files, and the earlier ones hold
+        // former keys.
         let (current, earlier) = Escrows::read(backup).map_err(Error::rejected)?.parts(&root);
 
         let mut found = false;
@@ -243,13 +251,15 @@ impl Collection {
             self.damage.push(warning);
         }
 
+        // A part that cannot be decrypted is an error only if no other part could be.
         match failure.filter(|_| !found) {
             Some(cause) => Err(Error::Rejected(format!("cannot read the backup's escrow: {cause}"))),
             None => Ok(found),
         }
     }
 
-    /// As [`Self::add_escrows`], but without the rules, which would contradict those of a later backup.
+    /// Adds the keys that the nodes have stored in a backup, but not their rules, which would contradict those of a
+    /// later backup.
     pub fn add_escrowed_keys(
         &mut self,
         backup: &Backup,
@@ -262,8 +272,8 @@ impl Collection {
         Ok(())
     }
 
-    /// Builds the transformers of the escrowed configuration that has the newest key, with every other local key
-    /// added for reading. Its KMS plugins are not connected.
+    /// Builds the transformers that decrypt a backup with the collected keys. They follow the configuration that has
+    /// the newest key, with every other local key added for reading. Its KMS plugins are not connected.
     pub fn transformers(&self, random: Arc<dyn Random>) -> Result<Transformers, Error> {
         const NAME: &str = "the escrowed configuration";
         let newest = |rules: &&[Rule]| rules.iter().flat_map(|rule| &rule.keys).map(KeyId::revision).max();

@@ -8,21 +8,23 @@ use super::stored::Escrows;
 use crate::audit::{Auditor, Report};
 use crate::key_file::layout::{KeyId, distinct};
 
-/// What a backup's escrow lists. A stored value only names its key, so the proof is a recovery with the identity.
+/// Whether a backup carries the keys that its values need, judged by the list in its escrow (the nodes' age-encrypted
+/// keys). A stored value only names its key, so only a recovery proves it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct Summary {
     /// The age public keys whose identities decrypt the most of the needed keys. Empty if the escrow names none.
     pub recipients: Vec<String>,
-    /// The keys and plugin definitions that stored values need, and that are not listed for those identities.
+    /// The keys and KMS plugin settings that stored values need, and that the backup does not have for `recipients`.
     pub missing: Vec<String>,
     /// The KMS plugins that stored values need. Their keys are never in an escrow.
     pub plugins: Vec<String>,
 }
 
 impl Escrows {
-    /// Evaluates the escrow for the values that `auditor` has found. Returns `None` if there is no escrow.
+    /// Compares the keys that the audited values need with those that the backup carries. Returns `None` if it carries
+    /// none.
     pub fn summary(&self, auditor: &Auditor, report: &Report) -> Option<Summary> {
         let (current, earlier) = self.parts(auditor.root());
         let parts = [current, earlier].concat();
@@ -41,7 +43,8 @@ fn used_keys(report: &Report) -> Vec<KeyId> {
     distinct(keys.iter())
 }
 
-/// Finds the recipients for whom the escrow lacks the fewest of the `used` keys, and names the keys that it lacks.
+/// Finds the age recipients who can decrypt the most of the `used` keys from `parts`, and names the keys that they
+/// lack.
 fn summarize(parts: &[Part], used: &[KeyId]) -> Summary {
     let missing_for = |recipient: &String| -> Vec<String> {
         let readable = parts.iter().filter(|part| part.recipients.contains(recipient));

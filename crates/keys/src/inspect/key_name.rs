@@ -6,7 +6,7 @@ use coffer_crypto::{Provider, StoredUnder, describe};
 /// How k3s and RKE2 end key names after the hour of an RFC 3339 time; `0` stands for any digit.
 const TIME_ENDINGS: [&[u8]; 3] = [b":00:00Z:", b":00:00+00:00:", b":00:00-00:00:"];
 const CBC_BLOCK: usize = 16;
-/// How many bytes after the first colon are searched for the end of a name.
+/// How many bytes after the first colon are searched for the end of an aescbc key's name, which may contain colons.
 const MAX_ENDING: usize = 64;
 
 /// Returns the provider and full key name of a stored value, even if no configuration lists the key.
@@ -20,7 +20,8 @@ pub(crate) fn stored_under(stored: &[u8], config: Option<&Transformers>) -> Opti
     Some(under)
 }
 
-/// Returns how many more bytes belong to a name that ends in a time, if `rest` starts with the end of one.
+/// k3s and RKE2 end key names with a time, which contains colons. If `rest` starts with the remainder of such a time,
+/// returns how many more bytes belong to the name.
 fn time_ending(rest: &[u8]) -> Option<usize> {
     let shape = || rest.iter().map(|byte| if byte.is_ascii_digit() { &b'0' } else { byte });
     TIME_ENDINGS
@@ -29,7 +30,8 @@ fn time_ending(rest: &[u8]) -> Option<usize> {
         .map(|ending| ending.len() - 1)
 }
 
-/// Returns how many more bytes belong to an aescbc name, which ends at the first colon that whole blocks follow.
+/// Finds the end of an aescbc key's name, which may contain colons: it is the first colon that whole cipher blocks
+/// follow. Returns how many bytes of `rest` belong to the name.
 fn cbc_ending(provider: Provider, rest: &[u8]) -> Option<usize> {
     if provider != Provider::AesCbc {
         return None;

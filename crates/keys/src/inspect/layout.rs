@@ -12,7 +12,8 @@ const INFO: usize = 32;
 /// The size of the length field that precedes the encrypted data key in KMS v1.
 const LENGTH: usize = 2;
 
-/// Returns the parts of a stored value. If it is truncated, the last parts are shorter or empty.
+/// Returns the names and lengths of a stored value's parts, such as prefix, nonce and ciphertext, by the provider in
+/// `under`. If it is truncated, the last parts are shorter or empty.
 ///
 /// For KMS v2, the part `key` stands for all fields of the envelope except the data, wherever they are.
 pub(super) fn parts(value: &[u8], under: Option<&StoredUnder>) -> Vec<Part> {

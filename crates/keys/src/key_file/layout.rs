@@ -18,13 +18,13 @@ pub struct KeyId {
 }
 
 impl KeyId {
-    /// The AES-GCM key `key_<revision>`.
+    /// Identifies the AES-GCM key `key_<revision>`, as Coffer's rotation names the keys that it creates.
     pub fn managed(revision: u64, check_value: String) -> Self {
         Self { prefix: format!("{MANAGED_PREFIX}{revision}:"), check_value }
     }
 
-    /// The number in a managed key's name, such as 3 for `key_3`.
-    /// An adopted key, which was in the file before rotation was set up, has none.
+    /// Returns the number in the name of a key that Coffer's rotation created, such as 3 for `key_3`. Other keys have
+    /// none.
     pub fn revision(&self) -> Option<u64> {
         revision_of(&self.prefix)
     }

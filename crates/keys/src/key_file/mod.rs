@@ -20,16 +20,18 @@ use serde_json::{Value as Json, json};
 use self::layout::{KeyId, Rule};
 use crate::error::Error;
 
-/// The rules of a file, and the keys from which other files can be rendered.
+/// An EncryptionConfiguration's rules, with all known keys and their secrets, from which other configurations can be
+/// written.
 #[derive(Debug, Clone, Default)]
 pub struct KeyFile {
     /// The rules that were parsed.
     pub rules: Vec<Rule>,
     /// The definition of every known key, as a provider that has only that key.
     providers: BTreeMap<KeyId, ProviderRule>,
-    /// The rules of the files that were merged in.
+    /// The rules of each other configuration whose keys were merged into this one.
     merged: Vec<Vec<Rule>>,
-    /// The keys that came from an escrow. If no rule lists such a key, it was retired, and is not a newer write key.
+    /// The keys that came from a backup's encrypted copy (an escrow). If no rule lists such a key, it was retired, and
+    /// is not a newer write key.
     escrowed: BTreeSet<KeyId>,
 }
 
@@ -51,12 +53,12 @@ impl KeyFile {
         Ok(file)
     }
 
-    /// Adds the managed key `key_<revision>`. `secret` is the key in base64.
+    /// Adds the AES-GCM key `key_<revision>`, as rotation names its keys. `secret` is the key in base64.
     pub fn add_revision(&mut self, revision: u64, secret: &SecretBytes) -> KeyId {
         self.add_aes_gcm(format!("key_{revision}"), secret.clone())
     }
 
-    /// Adds the keys of a history file and returns them. A line that a crash cut short is skipped.
+    /// Adds the keys of a node's key history file and returns them. A line that a crash cut short is skipped.
     pub fn add_history(&mut self, content: &[u8]) -> Vec<KeyId> {
         let content = content.strip_prefix("\u{feff}".as_bytes()).unwrap_or(content);
         let lines = content.split(|byte| b"\r\n".contains(byte));
@@ -64,7 +66,8 @@ impl KeyFile {
         entries.map(|provider| self.insert(provider)).collect()
     }
 
-    /// Adds one entry of a history or an export, unless it is malformed or contradicts its check value.
+    /// Adds one key from the JSON of a key history or an export, unless it is malformed or contradicts the digest
+    /// stored with it.
     pub(crate) fn add_entry(&mut self, entry: &Json) -> Option<KeyId> {
         let provider = entry_provider(entry)?;
         let actual = identify(&provider).check_value;
@@ -92,13 +95,15 @@ impl KeyFile {
         }
     }
 
-    /// Adds the keys of an escrow without its rules. Those that no rule of any source lists are former keys.
+    /// Adds the keys that were decrypted from a backup's escrow, without its rules. Those that no known rule lists
+    /// count as retired.
     pub(crate) fn add_escrowed(&mut self, escrow: &Self) {
         self.copy_keys(escrow, escrow.keys());
         self.escrowed.extend(escrow.keys().cloned());
     }
 
-    /// Whether some key is in no known rule and came from no escrow. Such a key may be newer than the listed ones.
+    /// Whether some key is in no known rule and did not come from a backup's escrow. It may be newer than the listed
+    /// keys, so a recovery cannot trust their write key.
     pub(crate) fn has_unplaced_key(&self) -> bool {
         let is_listed = |key: &KeyId| self.layouts().flatten().any(|rule| rule.keys.contains(key));
         self.keys().any(|key| !key.is_identity() && !is_listed(key) && !self.escrowed.contains(key))
@@ -122,7 +127,7 @@ impl KeyFile {
         Some(fields)
     }
 
-    /// Adds a [`Self::plugin_entry`], unless an API server would reject it.
+    /// Adds a KMS plugin from the JSON of its provider settings, unless an API server would reject them.
     pub(crate) fn add_plugin(&mut self, entry: &Json) -> Option<()> {
         let document = json!({
             "apiVersion": "apiserver.config.k8s.io/v1", "kind": "EncryptionConfiguration",
@@ -162,7 +167,8 @@ impl KeyFile {
         }))
     }
 
-    /// The history file's line for a local key.
+    /// Formats a key, including its secret, as a line of the history file in which an agent keeps every key of its
+    /// node.
     pub(crate) fn history_line(&self, id: &KeyId, now: Timestamp) -> Option<SecretBytes> {
         let mut entry = self.entry(id)?;
         entry["createdAt"] = rfc3339(now).into();

@@ -13,15 +13,16 @@ use parking_lot::Mutex;
 
 use super::{Backend, BackendError};
 
-/// The pause between the plugin's own checks.
+/// The pause between the KMS plugin's own health checks of its backend.
 const INTERVAL: Duration = Duration::from_secs(15);
-/// The time limit of one check.
+/// The time limit of one health check of the KMS plugin's backend.
 const TIMEOUT: Duration = Duration::from_secs(15);
-/// How long `Status` waits for its check. By default, an API server waits three seconds.
+/// How long the `Status` call waits for a new health check before it reports the last result. By default, an API server
+/// waits three seconds.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 /// How many checks must find the write key missing before the API servers are made to stop writing.
 const MISSING_KEY_CHECKS: u32 = 2;
-/// What a check encrypts. It has the size of an API server's seed.
+/// The plaintext that a health check encrypts and decrypts. It has the size of an API server's seed.
 const PROBE: &[u8; 32] = b"coffer kms-plugin: health check.";
 
 /// Checks the backend, and keeps the latest result.
@@ -35,13 +36,15 @@ pub(super) struct Monitor {
 struct State {
     /// The result of the last check; `None` before the first.
     result: Option<Result<(), BackendError>>,
-    /// When that check started, in monotonic time. A slow check does not overwrite the result of a later one.
+    /// When the last health check started, in monotonic time. A slow check does not overwrite the result of a later
+    /// one.
     started: Duration,
     /// The last ID of a write key that worked.
     key_id: String,
     /// How many checks have found the write key missing since the last one passed.
     missing_key_checks: u32,
-    /// The probe under the write key. It is decrypted once more when that key changes.
+    /// The health check's plaintext, encrypted under the write key. It is decrypted once more when that key changes, to
+    /// detect that the old key is gone.
     encrypted_probe: Option<KmsEncrypted>,
     /// Whether a write key was replaced and did not decrypt afterwards. Only a restart clears this, because
     /// restoring that key loses its successor, under which servers may have written meanwhile.
@@ -103,7 +106,8 @@ impl Monitor {
         result
     }
 
-    /// Like [`Self::check`], but a slow check continues in the background, and the last result is returned.
+    /// Checks the backend for a `Status` call, and returns the ID of the write key. A slow check continues in the
+    /// background, and the last result is returned.
     pub(super) async fn status(self: &Arc<Self>) -> Result<String, BackendError> {
         let monitor = self.clone();
         let check = tokio::spawn(async move { monitor.check().await });

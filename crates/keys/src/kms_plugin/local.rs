@@ -25,9 +25,10 @@ const KEY_BYTES: usize = 32;
 const MAX_FILE_BYTES: usize = 128 * 1024;
 /// The bits of a file's mode that give access to users other than its owner.
 const GROUP_AND_OTHERS: u32 = 0o077;
-/// The limit on a name's length, so that a key ID with its check value fits into the protocol's 1,024 bytes.
+/// The limit on a key's name, so that its ID, which adds a digest of the key, fits into the protocol's 1,024 bytes.
 const MAX_NAME_BYTES: usize = 253;
-/// The group under which [`key_check_value`] computes the check values of these keys.
+/// A fixed label that goes into the digest in each key's ID, so that it differs from digests of that key for other
+/// purposes.
 const GROUP: &str = "coffer-kms-plugin";
 
 /// Why a key file is rejected. It never contains key material.
@@ -67,7 +68,7 @@ pub struct LocalKeys {
 }
 
 struct LocalKey {
-    /// The name and the check value, so that different keys of the same name have different IDs.
+    /// The key's name and a digest of its bytes, so that different keys of the same name have different IDs.
     id: String,
     cipher: AesGcm,
 }

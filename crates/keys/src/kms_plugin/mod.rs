@@ -37,7 +37,8 @@ pub enum BackendError {
     Invalid(String),
 }
 
-/// The holder of the keys, which encrypts and decrypts the seeds of API servers.
+/// Where a KMS plugin keeps its keys, such as a file or Vault. It encrypts and decrypts the seeds from which API
+/// servers derive their data keys.
 #[async_trait]
 pub trait Backend: Send + Sync + 'static {
     /// Returns the ID of the key that encrypts now, which `Status` reports. Different keys must have different IDs.

@@ -8,7 +8,8 @@ const HEADER: usize = 9;
 const RST_STREAM: u8 = 3;
 const PROTOCOL_ERROR: u32 = 1;
 
-/// Parses the frames that a server writes. It keeps no payload except the error code of a reset.
+/// Detects that the HTTP/2 library has rejected a call as malformed, which shows only in the frames that it writes. It
+/// keeps no payload except the error code of a reset.
 #[derive(Default)]
 pub(super) struct Resets {
     /// The position in the current frame.

@@ -55,7 +55,7 @@ pub async fn serve(listener: UnixListener, backend: Arc<dyn Backend>, stop: Canc
         .await;
 }
 
-/// A plugin with health checks and metrics. Clones share them.
+/// A KMS v2 plugin for API servers, with health checks and metrics. Clones share them.
 #[derive(Clone)]
 #[non_exhaustive]
 pub struct Plugin {

@@ -85,13 +85,15 @@ impl Transit {
         Self::with_source(config, source)
     }
 
-    /// Logs in with `role` at the first request, and ignores [`TransitConfig::token_file`].
+    /// Creates a backend that logs in with the AppRole `role` at its first request, and ignores
+    /// [`TransitConfig::token_file`].
     pub fn with_app_role(config: TransitConfig, role: AppRole) -> Result<Self, TransitError> {
         check_name("approle-mount", &role.mount)?;
         Self::with_source(config, Source::AppRole(role))
     }
 
-    /// Trusts the CA in `file` whenever that changes. [`TransitConfig::authority`] is its first content.
+    /// Makes the backend reload its CA certificates whenever `file` changes. It starts with
+    /// [`TransitConfig::authority`].
     #[must_use]
     pub fn reloading_authority(mut self, file: PathBuf) -> Self {
         let network = self.network.clone();

@@ -36,7 +36,7 @@ pub enum Meaning {
     Retry,
     /// The list's continue token has expired. Continue with the one in the error.
     Expired,
-    /// This object cannot be rewritten; the others can.
+    /// The server rejects this object, which is recorded as failed. The migration continues with the others.
     Refused,
     /// The user is not authenticated or may not patch the resource, so the migration stops.
     Forbidden,

@@ -22,7 +22,7 @@ pub struct ResourceProgress {
     pub resource: String,
     /// The continue token of the next page; empty for the first.
     pub token: String,
-    /// Whether all pages are done.
+    /// Whether all objects of the resource have been processed.
     pub finished: bool,
     /// The number of objects that were processed, with any result.
     pub done: u64,

@@ -15,8 +15,9 @@ const OUTDATED: &str =
     "the status is older than the API server's start; waiting for its agent and the manager";
 const RECOVER: &str = "give the servers the file that coffer keys recover writes";
 
-/// Replaces the condition `Reconciled` if the API server cannot list its objects, or started after the status
-/// was written. Returns a message if the status may be outdated.
+/// Checks the key manager's stored status, which a restore of etcd may have brought back. Replaces the condition
+/// `Reconciled` if the API server cannot list its objects, or started after the status was written. Returns a message
+/// if the status may be outdated.
 ///
 /// `servers` are the start times of the server processes that the manager knew when it wrote the status.
 pub(super) async fn verify_conditions(
@@ -49,6 +50,7 @@ pub(super) async fn verify_conditions(
         return None;
     }
 
+    // A server whose start time the status does not list has started since it was written.
     let known = servers.filter(|_| is_healthy)?;
     let message = match server_start_micros(api).await {
         Ok(started) => {
@@ -65,8 +67,8 @@ pub(super) async fn verify_conditions(
     Some(message)
 }
 
-/// Detects, in a cluster without rotation, that etcd may have been restored to a time before `keys init`.
-/// Returns the failure and its remedy.
+/// Detects, in a cluster without rotation, that etcd may have been restored to a time before `coffer keys init`, so
+/// that the servers lack its keys. Returns the failure and its remedy.
 pub async fn orphaned_file(api: &Api) -> Option<(String, String)> {
     let (_, failure) =
         failing_list(api).await.filter(|(code, _)| matches!(*code, 429 | 500 | TIMEOUT_CODE))?;

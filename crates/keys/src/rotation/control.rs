@@ -106,12 +106,12 @@ async fn install_crds(api: &Api, clock: &dyn Clock) -> Result<(), Error> {
     Ok(())
 }
 
-/// Reads the site's role from the marker ConfigMap. This works without a running manager.
+/// Reads whether the site is the Active or the Standby, from the marker ConfigMap. This needs no running key manager.
 pub async fn read_role(api: &Api) -> Result<Role, Error> {
     Ok(role::read(api).await?.0)
 }
 
-/// Reads the root Secret. Returns `None` if it does not exist.
+/// Reads the root secret from which keys are derived. Returns `None` if its Secret does not exist.
 pub async fn read_root(api: &Api, name: &str) -> Result<Option<SecretBytes>, Error> {
     match material::read_root(api, name).await? {
         Ok(root) => Ok(Some(root)),
@@ -120,12 +120,13 @@ pub async fn read_root(api: &Api, name: &str) -> Result<Option<SecretBytes>, Err
     }
 }
 
-/// Creates the root Secret. An existing one is never replaced.
+/// Stores the root secret from which keys are derived in a new Secret. An existing one is never replaced.
 pub async fn create_root(api: &Api, name: &str, root: &SecretBytes) -> Result<(), Error> {
     Ok(material::create_root(api, name, root).await?)
 }
 
-/// Submits a request and returns its ID. It replaces a request that the manager has not taken up.
+/// Requests a key rotation or a rollback from the manager, and returns the request's ID. It replaces a request that the
+/// manager has not taken up.
 pub async fn request(api: &Api, request: Request, random: &dyn Random) -> Result<String, Error> {
     let unique = uuid(random).map_err(Error::rejected)?;
     let id = match request {

@@ -8,7 +8,8 @@ use std::time::Duration;
 use coffer_runtime::api::ApiError;
 use coffer_types::time::Clock;
 
-/// The deadline for reading the key Secrets and bundles. A repair takes several passes that each wait this long.
+/// The deadline for listing the key Secrets and seed bundles. It is short, because an undecryptable value blocks such a
+/// list, and the repair takes several passes that each wait this long.
 pub(super) const KEY_LIST_TIMEOUT: Duration = Duration::from_secs(10);
 /// The deadline for one request, or a few, other than the list of keys.
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);

@@ -15,7 +15,7 @@ use super::report::escrow_recipients;
 use super::spec::{Spec, format_millis};
 use crate::escrow::lease::{NodeEscrow, STALE_AFTER};
 
-/// One sentence for each effect of applying the EtcdEncryptionConfig `wanted`.
+/// Returns one sentence for the user on each effect of applying the EtcdEncryptionConfig `wanted`.
 ///
 /// `file` has the rules of a node's configuration, if the user gave one. Otherwise the rules come from an agent's
 /// report or escrow, if there is one.
@@ -43,6 +43,7 @@ pub async fn effects(api: &Api, wanted: &Json, file: Option<&[Rule]>) -> Result<
     }
 
     let old_policy = current.as_ref().and_then(|config| config.spec.policy(false).ok());
+    // The lineage identifies how keys are created: randomly, or derived for some group and dimension.
     let starts_rotation = old_policy.is_none_or(|old| {
         old.lineage != policy.lineage || policy.resources.iter().any(|name| !old.resources.contains(name))
     });
@@ -50,6 +51,8 @@ pub async fn effects(api: &Api, wanted: &Json, file: Option<&[Rule]>) -> Result<
         return Ok(lines);
     }
 
+    // The current rules come from the user's file, an agent's report, or an escrow (a node's encrypted copy of its
+    // keys, which lists its rules in the clear).
     let reports = current.as_ref().map(Config::nodes).unwrap_or_default();
     // A user who may not list Leases gets a less exact description instead of an error.
     let mut escrows = NodeEscrow::list(api).await.unwrap_or_default();

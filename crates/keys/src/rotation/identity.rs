@@ -20,10 +20,11 @@ const RENEWAL: Duration = Duration::from_secs(10);
 const RETRY: Duration = Duration::from_secs(1);
 /// A server counts as running for this long after it last renewed its Lease.
 const LEASE_DURATION: Duration = Duration::from_secs(120);
-/// A Lease of this age is deleted by the next server that starts.
+/// An API server's identity Lease that has not been renewed for this long is deleted by the next `coffer apiserver`
+/// that starts.
 const ABANDONED_AFTER: Duration = Duration::from_secs(3600);
 
-/// A server with a live Lease.
+/// An API server whose identity Lease has not expired.
 pub(super) struct RunningServer {
     pub(super) lease: String,
     /// The server's name in messages: its host, with its Lease or its address.
@@ -58,7 +59,8 @@ fn holder(lease: &Json) -> &str {
     text(lease, "/spec/holderIdentity")
 }
 
-/// The Lease of one `coffer apiserver` process.
+/// The Lease by which a `coffer apiserver` process shows that it runs, so that key rotation waits for it to load a new
+/// key.
 pub struct Identity {
     api: Api,
     key: ObjectKey,
@@ -70,10 +72,12 @@ pub struct Identity {
 }
 
 impl Identity {
-    /// The CRD without which no Lease is needed.
+    /// The name of the EtcdEncryptionConfig's CRD. Until it is installed, there is no key rotation, and no Lease is
+    /// needed.
     pub const CRD: &str = CONFIG_CRD;
 
-    /// `holder` names the host and the address, and `started_micros` is that of [`super::agent::Metrics`].
+    /// Prepares the Lease without writing it. `holder` names the server's host and address, and `started_micros` is the
+    /// process's start time as its metrics report it.
     pub fn new(api: Api, holder: String, started_micros: i64) -> Self {
         let key = ObjectKey::new(NAMESPACE, format!("{COFFER}-{started_micros}"));
         Self { api, key, holder, written: false, has_deleted_old_leases: false }

@@ -13,9 +13,9 @@ pub(super) use crate::objects::{
     FIELD_MANAGER, NAMESPACE, annotation, create, get_request, list, text, to_json,
 };
 
-/// The three CRDs, as YAML documents.
+/// The three CRDs of key rotation, as YAML documents.
 pub const CRDS: &str = include_str!("crds.yaml");
-/// The default name of the root Secret.
+/// The default name of the Secret that holds the root, from which keys are derived.
 pub const ROOT_SECRET: &str = "etcd-derivation-root";
 
 pub(super) const GROUP: &str = "cluster.alauda.io";
@@ -92,7 +92,8 @@ impl Config {
         !matches!(annotation(&self.object, PAUSE), "" | "false")
     }
 
-    /// The ID and the meaning of the request annotation, if it has a valid value.
+    /// Returns the ID and the meaning of the rotation or rollback that a user has requested by annotation, if it is
+    /// valid.
     pub(super) fn request(&self) -> Option<(&str, Request)> {
         let id = annotation(&self.object, REQUEST);
         Some((id, Request::parse(id)?))

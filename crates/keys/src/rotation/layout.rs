@@ -6,7 +6,8 @@ pub use crate::key_file::layout::{KeyId, Rule};
 use crate::key_file::layout::{breadth, selector};
 pub(super) use crate::key_file::layout::{covers, distinct, keys_for, names, prefix_of, revision_of};
 
-/// The changes that every node makes to its file. A key that the plan does not mention stays.
+/// The changes that the key manager wants in every node's EncryptionConfiguration. A key that it does not mention
+/// stays.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Plan {
@@ -14,7 +15,7 @@ pub struct Plan {
     pub generation: u64,
     /// The resources whose rules are changed.
     pub resources: Vec<String>,
-    /// The keys that each of those rules must have, newest first.
+    /// The keys that each rule for `resources` must have, newest first.
     pub keys: Vec<KeyId>,
     /// The write key. Without one, each rule keeps its own.
     pub write: Option<KeyId>,
@@ -56,12 +57,13 @@ fn add_plaintext_rules(rules: &mut Vec<Rule>, resources: &[String]) {
     }
 }
 
-/// The rules that `resources` select. A rule is managed with all of its resources.
+/// Returns the rules of an EncryptionConfiguration whose keys are rotated, because `resources` select them. A rule is
+/// rotated as a whole, with all of its resources.
 pub(super) fn managed<'a>(rules: &'a [Rule], resources: &'a [String]) -> impl Iterator<Item = &'a Rule> {
     rules.iter().filter(move |rule| is_managed(rule, rules, resources))
 }
 
-/// Whether a managed rule applies to `resource`.
+/// Whether key rotation covers `resource`: the rule that applies to it is among those that `resources` select.
 pub(super) fn manages(rules: &[Rule], resources: &[String], resource: &str) -> bool {
     selector(rules, resource)
         .is_some_and(|name| managed(rules, resources).any(|rule| rule.resources.contains(name)))

@@ -23,14 +23,14 @@ const SEED: &str = "coffer.dev/seed-bundle";
 const ROOT_CHECK: &str = "coffer.dev/root-check-value";
 const KEY_CHECK: &str = "coffer.dev/key-check-value";
 
-/// Generates 32 random bytes: a root, a seed or a key.
+/// Generates 32 random bytes, for a root secret, a seed or an encryption key.
 pub fn generate(random: &dyn Random) -> Result<SecretBytes, Error> {
     let mut bytes = vec![0; SECRET_LEN];
     random.fill(&mut bytes).map_err(Error::rejected)?;
     Ok(bytes.into())
 }
 
-/// Reads the root. The inner error describes a missing or invalid one.
+/// Reads the root secret from which keys are derived. The inner error describes a missing or invalid one.
 pub(super) async fn read_root(api: &Api, name: &str) -> Result<Result<SecretBytes, Problem>, ApiError> {
     let problem = |reason, cause: &str| Problem::new(reason, format!("Secret {NAMESPACE}/{name}: {cause}"));
     let Some(secret) = api.get::<Json>(&SECRETS, &ObjectKey::new(NAMESPACE, name)).await? else {
@@ -51,7 +51,7 @@ pub(super) async fn create_root(api: &Api, name: &str, root: &SecretBytes) -> Re
     kinds::create(api, &SECRETS, body).await.map_err(|error| redact(error, name))
 }
 
-/// The spec of a seed bundle.
+/// The spec of an EtcdKeySeedBundle: the public inputs from which one key is derived, together with the root secret.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(super) struct Seed {
@@ -120,7 +120,7 @@ impl Seed {
     }
 }
 
-/// Derives a bundle's key, unless the bundle records that it was created with another root.
+/// Derives a seed bundle's key from the root secret. Fails if the bundle records that it was created with another root.
 pub(super) fn derive_bundle(bundle: &Json, root: &SecretBytes) -> Result<KeySecret, Problem> {
     let name = text(bundle, "/metadata/name");
     let key = Seed::of(bundle).derive(root).map_err(|error| {
@@ -147,7 +147,8 @@ pub(super) struct KeySecret {
     pub(super) id: KeyId,
     /// The key in base64.
     pub(super) secret: SecretBytes,
-    /// For a derived key, the value that `coffer keys derive` prints.
+    /// A digest that identifies the key without revealing it. For a derived key, it is what `coffer keys derive`
+    /// prints.
     pub(super) key_check_value: String,
     root_check_value: String,
     pub(super) seed: Option<Seed>,
@@ -199,7 +200,8 @@ impl KeySecret {
         self.create(api, &SECRETS, body, may_rename).await.map_err(|error| redact(error, &self.name))
     }
 
-    /// Creates the seed bundle. With `may_rename`, it can share its revision with another bundle.
+    /// Creates the EtcdKeySeedBundle from which both sites derive this key. With `may_rename`, it gets another name if
+    /// a bundle of its revision exists.
     pub(super) async fn publish(&self, api: &Api, may_rename: bool) -> Result<(), ApiError> {
         let name = self.seed.as_ref().map(Seed::bundle_name);
         let annotations = json!({ROOT_CHECK: self.root_check_value, KEY_CHECK: self.key_check_value});

@@ -34,9 +34,9 @@ const MOST_LISTED_VALUES: usize = 100;
 /// Calls its argument with the key and value of every live record of a backup.
 pub type Scan<'a> = &'a mut dyn FnMut(&mut dyn FnMut(&[u8], &[u8])) -> Result<(), String>;
 
-/// The sources of keys.
+/// The key material with which a backup's EncryptionConfiguration is rebuilt.
 pub struct Sources {
-    /// The roots to try on each seed bundle.
+    /// The root secrets from which to try to derive the key of each seed bundle in the backup.
     pub roots: Vec<SecretBytes>,
     /// The keys of old configurations and history files.
     pub keys: KeyFile,
@@ -44,7 +44,7 @@ pub struct Sources {
     pub prefix: String,
 }
 
-/// The result of a recovery.
+/// The EncryptionConfiguration that was rebuilt for a backup, and what it can decrypt.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
@@ -60,7 +60,7 @@ pub struct Recovered {
     pub decrypted: BTreeMap<String, u64>,
     /// The number of encrypted values that it does not decrypt, by key name.
     pub undecryptable: BTreeMap<String, u64>,
-    /// The reasons for which bundles yielded no key.
+    /// Why no key could be derived from some of the backup's seed bundles.
     pub skipped_bundles: Vec<String>,
     /// The etcd keys of the first 100 undecryptable values, without those of [`Self::plugins`].
     pub unreadable: Vec<String>,
@@ -71,7 +71,7 @@ pub struct Recovered {
     pub generated_key: Option<String>,
     /// The KMS plugins of the configuration. A recovery calls none, so their values count as undecryptable.
     pub plugins: Vec<Plugin>,
-    /// The KMS plugins that a value or a rule names, and that no source defines.
+    /// The KMS plugins that a value or a rule names, and whose settings are in none of the given files.
     pub missing_plugins: Vec<String>,
 }
 
@@ -106,7 +106,8 @@ struct Inventory {
     prefixes: BTreeSet<String>,
 }
 
-/// Builds a configuration, and decrypts and decodes every encrypted value with it.
+/// Rebuilds the EncryptionConfiguration of an etcd backup from the given keys and root secrets, and verifies it by
+/// decrypting and decoding every encrypted value. `scan` reads the backup once for each call.
 pub fn recover(scan: Scan<'_>, mut sources: Sources, random: Arc<dyn Random>) -> Result<Recovered, Error> {
     let root = clean_prefix(&sources.prefix).map_err(Error::rejected)?;
     let known: Vec<KeyId> = sources.keys.keys().cloned().collect();
@@ -170,6 +171,7 @@ pub fn recover(scan: Scan<'_>, mut sources: Sources, random: Arc<dyn Random>) ->
 
         let needs_plugin = recovered.has_plugin(&name);
         *recovered.undecryptable.entry(name).or_default() += 1;
+        // The right key is there, but an earlier aescbc key of the same name yields garbage first.
         recovered.shadowed += u64::from(search.can_read(key, value));
         if !needs_plugin && recovered.unreadable.len() < MOST_LISTED_VALUES {
             recovered.unreadable.push(String::from_utf8_lossy(key).into_owned());
@@ -198,7 +200,8 @@ fn each_object(scan: Scan<'_>, root: &str, visit: Visit<'_>) -> Result<(), Error
 }
 
 impl Sources {
-    /// Derives each bundle's key with every root that fits. Returns a message for each bundle that no root fits.
+    /// Derives each seed bundle's key with every root secret that fits. Returns a message for each bundle that none
+    /// fits.
     fn derive(&mut self, bundles: &[Json]) -> Vec<String> {
         let mut skipped = Vec::new();
         for bundle in bundles {
@@ -215,7 +218,7 @@ impl Sources {
 }
 
 impl Inventory {
-    /// The keys that the values name. A value does not show its key's check value.
+    /// The keys that the backup's values name. They have no digests, because a value shows only its key's name.
     fn keys(&self) -> Vec<KeyId> {
         self.prefixes.iter().map(|prefix| KeyId { prefix: prefix.clone(), ..KeyId::default() }).collect()
     }

@@ -24,14 +24,14 @@ pub(super) const EXPORTED: &str = "coffer.dev/exported-keys";
 /// The most keys that the warning about unsaved keys names.
 const NAMED_KEYS: usize = 5;
 
-/// The manager's current activity.
+/// The key manager's current activity.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Phase {
     /// No manager has acted on the latest settings, request or role.
     #[default]
     Pending,
-    /// The agents are reporting their existing files.
+    /// The agents are reporting their nodes' existing encryption files, before the manager changes any.
     Adopting,
     /// A key is being added for reading.
     Preparing,
@@ -58,7 +58,7 @@ pub enum Phase {
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct Report {
-    /// The role with which the manager last ran.
+    /// Whether the key manager last ran as the Active or the Standby.
     pub role: Option<Role>,
     /// `random`, `deterministic`, or `kms` if the manager follows a KMS.
     pub strategy: String,
@@ -68,15 +68,15 @@ pub struct Report {
     pub message: String,
     /// Whether a user has paused rotation.
     pub paused: bool,
-    /// The revision of the write key; 0 before the first rotation.
+    /// The number in the write key's name, such as 3 for `key_3`; 0 before the first rotation.
     pub revision: u64,
-    /// The revision that is being prepared.
+    /// The number of the key that is about to become the write key.
     pub target_revision: Option<u64>,
-    /// The revision that a new rotation would create.
+    /// The number of the key that a new rotation would create.
     pub next_revision: u64,
     /// The number of keys that are kept even when unused.
     pub keep_revisions: usize,
-    /// The managed resources.
+    /// The resources whose keys are rotated.
     pub resources: Vec<String>,
     /// The end of the last rotation.
     pub last_rotation: Option<Timestamp>,
@@ -95,7 +95,7 @@ pub struct Report {
     pub migration: Migration,
     /// The manager's health.
     pub conditions: Vec<Condition>,
-    /// The age public keys to which the agents encrypt their keys.
+    /// The age public keys to which the agents encrypt the copies of their keys that backups carry.
     pub escrow_recipients: Vec<String>,
     /// Risks that do not affect the manager's health.
     pub warnings: Vec<String>,
@@ -122,19 +122,19 @@ pub struct Report {
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct Pairing {
-    /// The replication group.
+    /// The name that sites which derive the same keys share.
     pub group: String,
-    /// The dimension.
+    /// The name of the series of derived keys within the group.
     pub dimension: String,
-    /// The name of the root Secret.
+    /// The name of the Secret with the root, from which keys are derived.
     pub root_secret: String,
-    /// The root's check value; empty without a valid root.
+    /// A digest of the root secret, for comparing two sites; empty without a valid root.
     pub root_check_value: String,
-    /// `timed-approval`, `manual` or `ready-approval`.
+    /// How a new key is approved for writing: `timed-approval`, `manual` or `ready-approval`.
     pub activation_policy: String,
-    /// The delay of timed approval.
+    /// How long a new key waits before it writes, if the policy is `timed-approval`.
     pub approval_delay: Option<String>,
-    /// The earliest time of the pending timed approval.
+    /// The earliest time at which `timed-approval` lets the waiting key write.
     pub approval_at: Option<Timestamp>,
     /// The time that the Standby took to load the last key, which `coffer keys status` shows as T_prep.
     pub preparation: Option<String>,
@@ -147,7 +147,7 @@ pub struct Pairing {
 pub struct Node {
     /// The node's name.
     pub name: String,
-    /// The progress of the node in applying the plan to its file.
+    /// How far the node has come in writing the planned keys to its encryption file and loading them.
     pub state: DeployState,
     /// The revision of the write key in the node's file.
     pub revision: u64,
@@ -166,7 +166,7 @@ pub struct Node {
 pub struct Key {
     /// The key's name, such as `key_3`, `aescbc/key1` or `identity`.
     pub name: String,
-    /// The number in the key's name. Adopted keys have none.
+    /// The number in the key's name. Keys from before rotation was set up have none.
     pub revision: Option<u64>,
     /// A digest for comparing the key between two sites. Empty for a derived key without a Secret or bundle.
     pub key_check_value: String,
@@ -205,7 +205,7 @@ pub struct Preview {
     pub promoted: Vec<String>,
     /// The keys that are then removed, if the audit finds them unused.
     pub pruned: Vec<String>,
-    /// The activation policy, if approval is needed.
+    /// How the new key must be approved before it writes, such as `manual`; `None` if it needs no approval.
     pub approval: Option<String>,
     /// The resources to rewrite.
     pub resources: Vec<String>,
@@ -241,17 +241,21 @@ pub(crate) async fn kms_writers(api: &Api, now: Timestamp) -> Option<Writers> {
 }
 
 impl Report {
+    /// Builds the output of `coffer keys status` from the EtcdEncryptionConfig.
     fn of(config: &Config) -> Self {
         let Config { spec, status, .. } = config;
         let state = &status.rotation;
         let policy = spec.policy(config.paused()).ok();
         let pending_request = config.request().map(|(id, _)| id.to_owned()).filter(|id| *id != state.request);
 
+        // The stored phase is outdated if the manager has not yet acted on new settings, a request, a pause or a
+        // resume.
         let missed_settings = status.observed_generation != config.generation();
         let missed_request = status.phase == Phase::Idle && (pending_request.is_some() || config.paused());
         let missed_resume = status.phase == Phase::Paused && !config.paused();
         let is_outdated = missed_settings || missed_request || missed_resume;
 
+        // Only an unpaused Active that creates its own keys has a next scheduled rotation.
         let scheduled = policy.as_ref().filter(|policy| {
             let creates_keys = policy.strategy != Strategy::Plaintext && !spec.follows_kms();
             state.role == Some(Role::Active) && creates_keys && !policy.paused
@@ -423,14 +427,16 @@ pub(super) fn escrow_recipients(config: &Config) -> Vec<String> {
     distinct(reports.iter().flat_map(|(_, report)| &report.escrow).flat_map(|escrow| &escrow.recipients))
 }
 
-/// The keys that are not escrowed, derived or exported, and so would be lost with the nodes.
+/// The keys that would be lost with the nodes: they have no encrypted copy in etcd, cannot be derived, and were not
+/// exported.
 pub(super) fn unsaved<'a>(config: &Config, status: &'a Status) -> Vec<&'a NodeKey> {
     let exported: Vec<String> =
         serde_json::from_str(annotation(&config.object, EXPORTED)).unwrap_or_default();
     status.unescrowed.iter().filter(|held| !exported.contains(&held.key.check_value)).collect()
 }
 
-/// Returns a warning about the [`unsaved`] keys and the way to save them, if there are any.
+/// Returns a warning and a remedy if some keys exist only on the nodes, so that backups would be unreadable without
+/// them.
 pub(super) fn backup_risk(config: &Config) -> Option<(String, String)> {
     let unsaved = unsaved(config, &config.status);
     let node = &unsaved.first()?.node;

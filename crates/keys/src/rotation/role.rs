@@ -17,13 +17,13 @@ use crate::sync::pair::{MARKER, NAMESPACE};
 /// A site's role. A cluster without a pair is Active.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Role {
-    /// Generates keys.
+    /// The site serves the workloads, and creates the encryption keys.
     Active,
-    /// Derives the Active's keys.
+    /// The site receives the Active's data, and derives the same keys.
     Standby,
 }
 
-/// Detects a lasting change of role.
+/// Detects that a site has lastingly changed between Active and Standby, after which its key manager must restart.
 #[derive(Debug, Clone)]
 pub struct Monitor {
     role: Role,
@@ -53,8 +53,8 @@ impl Monitor {
     }
 }
 
-/// Reads the role and the marker, which is null on an Active.
-/// A missing marker means Active only if its namespace exists.
+/// Reads the site's role, and the marker ConfigMap that makes it a Standby, which is null on an Active. A missing
+/// marker means Active only if its namespace exists.
 pub(super) async fn read(api: &Api) -> Result<(Role, Json), ApiError> {
     if let Some(marker) = api.get(&CONFIG_MAPS, &ObjectKey::new(NAMESPACE, MARKER)).await? {
         return Ok((Role::Standby, marker));

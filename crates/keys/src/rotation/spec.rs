@@ -15,7 +15,8 @@ use super::machine::{Approval, Policy, Strategy};
 const SHORTEST_INTERVAL: Duration = Duration::from_secs(3600);
 const DEFAULT_RATE: u32 = 20;
 
-/// The agents would keep writing the files according to the plan, and so displace the plugin.
+/// The error for switching to a KMS while Coffer manages local keys. The agents would keep writing the encryption
+/// files, and so displace the plugin.
 pub(super) const LOCAL_KEYS_MANAGED: &str = "spec.type: cannot become kms while Coffer manages the files; run \
     kubectl delete eec default, make the plugin the first provider, and then run coffer keys init --follow-kms";
 
@@ -173,7 +174,8 @@ impl Deterministic {
         self.root_secret_ref["name"].as_str().filter(|name| !name.is_empty()).unwrap_or(ROOT_SECRET)
     }
 
-    /// Validates the settings, and returns the activation policy. `interval` is the time between rotations.
+    /// Validates the settings of derived keys, and returns how a new key is approved. `interval` is the time between
+    /// rotations.
     fn approval(&self, interval: Duration) -> Result<Approval, String> {
         for (field, value, longest) in
             [("replicationGroupID", &self.group, 253), ("dimension", &self.dimension, 63)]

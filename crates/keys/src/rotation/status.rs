@@ -36,13 +36,14 @@ pub(super) struct Status {
     pub(super) observed_at: Option<Timestamp>,
     /// The start times of the server processes that the agents had reported, in Unix microseconds.
     pub(super) server_starts: Vec<i64>,
-    /// The `observed_at` that was written together with `server_starts`.
-    /// A manager of the first release renews only `observed_at`, so a difference shows that the starts are outdated.
+    /// The `observed_at` that was written together with `server_starts`. A manager of Coffer's first release renews
+    /// only `observed_at`, so a difference shows that the starts are outdated.
     pub(super) server_starts_at: Option<Timestamp>,
     pub(super) rotation: State,
     /// The token that agents repeat after they have checked their servers again.
     pub(super) challenge: String,
-    /// The keys that are in no escrow and cannot be derived. The stored name is the one that earlier releases use.
+    /// The keys that have no encrypted copy in etcd (an escrow) and cannot be derived. The stored name is the one that
+    /// earlier releases use.
     #[serde(rename = "soleKeys")]
     pub(super) unescrowed: Vec<NodeKey>,
     pub(super) keyring: Keyring,
@@ -69,7 +70,7 @@ impl Status {
     }
 }
 
-/// A key that is in no escrow and cannot be derived, with a node that has it.
+/// A key that has no encrypted copy in etcd and cannot be derived, with a node that has it.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct NodeKey {
@@ -91,11 +92,12 @@ pub(super) struct Migration {
     pub(super) total: u64,
     pub(super) failed: usize,
     pub(super) checkpoint: Option<Progress>,
-    /// The problem of the last complete pass. It stays during each retry, until a pass succeeds.
+    /// The problem of the migration's last complete pass over the objects. It stays during each retry, until a pass
+    /// succeeds.
     pub(super) failure: Option<MigrationFailure>,
 }
 
-/// The reason and the message of a failed pass.
+/// Why a migration's pass over all objects has left some under an old key.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct MigrationFailure {
@@ -141,7 +143,7 @@ pub struct Condition {
     pub last_transition_time: Timestamp,
 }
 
-/// One past transition.
+/// One past event of key rotation, as the status lists it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]
@@ -156,7 +158,7 @@ pub struct HistoryEntry {
     pub detail: String,
 }
 
-/// The state of one node's file.
+/// Whether a node's encryption file has the planned keys, and its API server has loaded them.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DeployState {
     /// The agent has not applied the plan yet.
@@ -181,11 +183,11 @@ pub struct NodeStatus {
     pub(super) message: String,
     pub(super) config_hash: String,
     pub(super) loaded_hash: String,
-    /// The plan generation of the file, if the server has provably loaded that file.
+    /// The version of the manager's plan that the file has, if the server has provably loaded that file.
     pub(super) loaded_generation: Option<u64>,
     /// The `apiserver_id_hash` label of the server's metrics.
     pub(super) server: String,
-    /// The highest revision in the history file.
+    /// The highest number in a key name like `key_3`, in the node's file or its key history.
     pub(super) highest_revision: u64,
     pub(super) rules: Vec<Rule>,
     pub(super) observed_at: Option<Timestamp>,
@@ -194,7 +196,7 @@ pub struct NodeStatus {
     pub(super) escrow: Option<Escrow>,
 }
 
-/// A node's keys, encrypted to the recipients of its agent.
+/// A node's keys, encrypted to age recipients and stored in its agent's report, so that backups of etcd contain them.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(super) struct Escrow {
@@ -208,13 +210,15 @@ pub(super) struct Escrow {
     pub(super) data: String,
 }
 
-/// What an agent has observed of its file and its server, from which the manager evaluates the proof of a load.
+/// What an agent has observed of its encryption file and its API server, from which the manager judges which keys the
+/// server has loaded.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(super) struct Evidence {
-    /// Differs from the report's time if an older agent has written since and left this field behind.
+    /// The time of the report that carried this evidence. It differs if an older agent has reported since.
     pub(super) observed_at: Option<Timestamp>,
-    /// The challenge token that the agent had read before it last received the server's metrics.
+    /// The manager's token, as the agent read it before it last received the server's metrics. It proves that they are
+    /// fresh.
     pub(super) challenge: String,
     /// Whether the last request for the server's metrics succeeded.
     pub(super) responds: bool,
@@ -230,7 +234,7 @@ pub(super) struct Evidence {
     pub(super) disturbances: u64,
     /// The rules with which the server runs, if they are known. Empty if it has no configuration.
     pub(super) served: Option<Vec<Rule>>,
-    /// The keys of the file and of its history.
+    /// The keys in the node's encryption file, and in the history file that keeps its former keys.
     pub(super) known: Vec<KeyId>,
     /// The key with which the server writes through each KMS v2 plugin.
     pub(super) plugin_keys: Vec<PluginKey>,
@@ -246,7 +250,7 @@ impl NodeStatus {
         }
     }
 
-    /// The node's escrow, in base64.
+    /// Returns the node's keys, encrypted to its agent's age recipients, in base64.
     pub fn escrow_data(&self) -> Option<&str> {
         self.escrow.as_ref().map(|escrow| escrow.data.as_str())
     }

@@ -8,7 +8,7 @@ use coffer_store::kv::{KeyValue, Op, Revision, SharedValue};
 /// The size limit of one transaction, well below etcd's default request limit. A larger value is sent alone.
 const MAX_BYTES: usize = 1 << 20;
 
-/// A write to the target.
+/// A put or a deletion that the replicator applies to the Standby's etcd.
 #[derive(Clone)]
 pub(super) struct Change {
     pub(super) key: Bytes,

@@ -23,13 +23,14 @@ pub(super) use left_out::{jobs_left_out, left_out};
 
 /// How many keys a [`Finding`] lists.
 const MAX_LISTED: usize = 1000;
-/// How many keys of each finding `pair` and `failover` print while they wait, and how many conflicts are described.
+/// How many keys of each finding `coffer sync pair` and `failover` print while they wait, and how many conflicts are
+/// described.
 const MAX_NAMED: usize = 10;
 /// How long a running replicator gets to reach the revision at which the check began.
 const CATCH_UP: Duration = Duration::from_secs(3);
 const POLL: Duration = Duration::from_millis(50);
 
-/// The keys with one kind of difference.
+/// The etcd keys in which the two sites differ in one way, such as those that the Standby lacks.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct Finding {
@@ -64,7 +65,7 @@ impl Finding {
     }
 }
 
-/// The result of comparing the source with the target.
+/// The result of comparing the Active's etcd (the source) with the Standby's (the target).
 #[derive(Debug, Clone, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
@@ -79,9 +80,10 @@ pub struct Differences {
     pub keys_by_rule: BTreeMap<String, usize>,
     /// The namespaces that are neither replicated nor compared.
     pub local_namespaces: Vec<String>,
-    /// The rules and namespaces that apply because the source had them when it was the Standby.
+    /// The replication rules and namespace settings that were taken over from the source's time as the Standby.
     pub inherited: Vec<String>,
-    /// Whether this is the result for the replicator's recorded rules, because they differ from the given ones.
+    /// Whether the stores were compared under the running replicator's rules, which differ from those given to the
+    /// check.
     pub recorded_rules: bool,
     /// Keys that only the source has.
     pub missed: Finding,
@@ -101,21 +103,22 @@ pub struct Differences {
     pub(super) readability: Readability,
     /// The number of keys in which the Standby's own controllers caused the only difference.
     pub left_to_controllers: usize,
-    /// What a failover would lack although no rule ignores it, as sentences.
+    /// Sentences on what is not replicated although no ignore rule names it, and would be missing after a failover.
     pub left_out: Vec<String>,
     /// False if the encryption keys were assumed to be equal.
     pub keys_verified: bool,
-    /// The reason for which values are, or will be, held back.
+    /// Why the replicator does not, or soon will not, copy some values, such as a key that the Standby lacks.
     pub problem: Option<Problem>,
-    /// Whether a differing value is encrypted, and the check had no keys.
+    /// Whether a differing value is encrypted, and the check had no encryption keys with which to compare its content.
     #[serde(skip)]
     pub(super) lacks_keys: bool,
 }
 
 /// Chooses the revisions of the source and the target that the check compares.
 ///
-/// The source is read at the target's checkpoint if possible, so that changes in transit are no differences. If the
-/// checkpoint is older than the start of the check, a running replicator gets a moment to catch up.
+/// The source is read at the last revision that was replicated (the checkpoint) if possible, so that changes in transit
+/// are no differences. If the checkpoint is older than the start of the check, a running replicator gets a moment to
+/// catch up.
 async fn revisions_to_compare(link: &Link) -> Result<(Revision, Revision), Error> {
     let began = link.source_revision(0).await?;
     let deadline = link.clock.monotonic() + CATCH_UP;
@@ -133,12 +136,14 @@ async fn revisions_to_compare(link: &Link) -> Result<(Revision, Revision), Error
     }
 }
 
-/// Compares the replicated keys of both stores once, and searches the target for orphans and conflicting Services.
+/// Compares the replicated keys of both sites' etcd once. It also searches the Standby for objects whose owners are
+/// gone, and for Services that share an address or a node port.
 pub(super) async fn check(link: &Link, rules: &Rules) -> Result<Differences, Error> {
     require_data(link).await?;
     require_active(link).await?;
 
     let (source_revision, target_revision) = revisions_to_compare(link).await?;
+    // The gate knows both sites' encryption keys, and so whether the Standby can decrypt a value.
     let gate = Gate::read(link).await?;
     let mut found = Differences {
         source_revision,
@@ -154,6 +159,7 @@ pub(super) async fn check(link: &Link, rules: &Rules) -> Result<Differences, Err
         let mut diff = Diff::new(span, source_revision, target_revision);
         while let Some(entries) = diff.next(link, rules).await? {
             for entry in entries {
+                // Each site creates the volumes of its own Pods' ephemeral claims, so those are no difference.
                 let ephemeral = volumes::is_ephemeral(link, &gate, &entry).await?;
                 let Some(source) = found.record(link, rules, &gate, entry, ephemeral) else { continue };
                 found.compared += 1;
@@ -199,7 +205,8 @@ impl Differences {
         }
     }
 
-    /// Stores the result of reading through the Standby's API server. Values that it failed to read are undecryptable.
+    /// Stores the result of test reads through the Standby's API server. Values that it failed to read are
+    /// undecryptable.
     pub(super) fn record_readability(&mut self, readability: Readability) {
         if let Readability::Failed { values } = &readability {
             for value in values {
@@ -262,7 +269,8 @@ impl Differences {
         details.chain(advice).chain(self.problem.as_ref().map(Problem::to_string)).collect()
     }
 
-    /// Adds the entry to the findings that apply to it, and returns the source's item if the source has the key.
+    /// Records whether one etcd key is missing, surplus, different or undecryptable on the Standby, and returns the
+    /// source's item if the source has the key.
     ///
     /// `ephemeral` says that the entry is the volume of a Pod's ephemeral claim, which each site creates for itself.
     fn record(
@@ -274,16 +282,19 @@ impl Differences {
         ephemeral: bool,
     ) -> Option<KeyValue> {
         let is_equal = matches!(&entry, Entry::Both { source, target } if source.value == target.value);
+        // A difference that the Standby's own controllers cause is only counted, and is no finding.
         let explained = ephemeral || (!is_equal && rules.left_to_controllers(&entry));
         let mut add = |finding: &mut Finding, item: &KeyValue, explained: bool| {
             if explained { self.left_to_controllers += 1 } else { finding.add(item) }
         };
 
+        // `writer` is the site whose encryption key protects the target's value.
         let (source, target, writer) = match entry {
             Entry::Missed(source) => {
                 add(&mut self.missed, &source, explained);
                 return Some(source);
             }
+            // A seed bundle stays after the Active has deleted it, because backups may need the key derived from it.
             Entry::Surplus(target) if target.key.starts_with(&link.key(BUNDLES)) => return None,
             Entry::Surplus(target) => {
                 add(&mut self.surplus, &target, explained);
@@ -307,6 +318,7 @@ impl Differences {
             }
         };
 
+        // The gate admits only values that the Standby is proven to decrypt.
         if gate.admit(link, writer, &target.key, &target.value).is_err() {
             self.undecryptable.add(&target);
         }
@@ -314,7 +326,8 @@ impl Differences {
     }
 }
 
-/// The first two headings are those of Alauda's monitor, which runbooks match.
+/// Prints the report of `coffer sync check`. Its first two headings are those of Alauda's replication monitor, because
+/// existing runbooks search for them.
 impl fmt::Display for Differences {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let was_read = matches!(self.readability, Readability::Proven | Readability::Failed { .. });

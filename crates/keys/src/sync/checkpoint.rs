@@ -13,7 +13,7 @@ use super::owners::Lineage;
 use super::rules::{IDENTITY, MARKER, Scope};
 use super::{Error, Link, Side, restored};
 
-/// The record in the target of how far replication has come. It is written together with the data.
+/// The record in the Standby's etcd of how far replication has come. It is written together with the data.
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Checkpoint {
     /// The UID of the source's `kube-system` namespace; empty if it has none in plaintext.
@@ -22,16 +22,19 @@ pub(super) struct Checkpoint {
     pub(super) revision: Revision,
     /// Whether the full copy has finished, so that the watch can continue after `revision`.
     pub(super) complete: bool,
-    /// Whether the target had the marker. If it is gone, the target has been promoted.
+    /// Whether the target had the Standby's marker ConfigMap. If that is gone now, the target has been promoted to
+    /// Active.
     pub(super) marked: bool,
-    /// The evidence for later full copies; `None` if the first release wrote the checkpoint.
+    /// What a later full copy needs to tell replicated values from local edits; `None` if Coffer's first release wrote
+    /// the checkpoint.
     pub(super) record: Option<CopyRecord>,
     /// The target's revision of the stored checkpoint; 0 for a new one.
     #[serde(skip)]
     pub(super) stored_at: Revision,
 }
 
-/// The evidence from which a later full copy proves that a value is a replica.
+/// The part of a checkpoint from which a later full copy proves that a value on the Standby came from the Active, and
+/// so may be overwritten without approval.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(super) struct CopyRecord {
@@ -41,20 +44,21 @@ pub(super) struct CopyRecord {
     pub(super) copied: Revision,
     /// During a full copy: how far earlier runs had come, so that their values are recognized as replicas.
     pub(super) marks: Vec<Mark>,
-    /// During a full copy: surplus keys up to this revision of the target are approved for deletion.
+    /// During a full copy: keys that only the target has may be deleted if they were written up to this revision of it.
     pub(super) prunable: Revision,
-    /// Printable keys that lag because the target rejected their size.
+    /// The etcd keys, in printable form, that are out of date because the target rejected their values as too large.
     pub(super) oversized: BTreeSet<String>,
-    /// The number of plans that have been approved for this target.
+    /// How often a user has approved a destructive copy to this target. It keeps a plan's ID from being used twice.
     pub(super) approvals: u64,
-    /// The source's revision of its own checkpoint, from its time as a Standby; 0 if it has none.
+    /// The revision at which the source stored its own checkpoint, in its time as a Standby; 0 if it has none. A later
+    /// one shows that data has since flowed the other way.
     pub(super) peer_at: Revision,
-    /// Whether the rules of that checkpoint are not inherited.
+    /// Whether the user chose not to inherit the replication rules that the source had as a Standby.
     pub(super) dropped_rules: bool,
 }
 
-/// Permission to overwrite: a change after revision `source` replaces a value that the target had at revision
-/// `target`, just as the watch would have replaced it.
+/// Lets a full copy overwrite a value without approval: a change after revision `source` replaces a value that the
+/// target had at revision `target`, just as the watch would have replaced it.
 ///
 /// An approved plan is recorded as a mark whose `source` is 0.
 #[derive(Clone, Copy, Serialize, Deserialize)]
@@ -96,9 +100,9 @@ impl Checkpoint {
         Op::Put { key: Self::key(link), value: SharedValue(value.into()), lease: 0 }
     }
 
-    /// Reads the rules under which this checkpoint of `side` was written.
+    /// Reads the replication rules under which this checkpoint of `side` was written.
     ///
-    /// The first release does not update the stored scope, so its checkpoints have none.
+    /// Returns `None` for a checkpoint of Coffer's first release, which does not update the stored rules.
     pub(super) async fn scope(&self, link: &Link, side: Side) -> Result<Option<Scope>, Error> {
         let Some(item) = link.get(side, scope_key(link)).await?.filter(|_| self.record.is_some()) else {
             return Ok(None);
@@ -106,7 +110,8 @@ impl Checkpoint {
         Ok(serde_json::from_slice(&item.value).ok())
     }
 
-    /// Returns the marks of interrupted copies, followed by one for this checkpoint.
+    /// Returns the pairs of revisions that show which values earlier runs have replicated: those of interrupted copies,
+    /// followed by this checkpoint's own.
     pub(super) fn marks(&self) -> impl Iterator<Item = Mark> {
         // The first release did not write the checkpoint with each part of a full copy.
         let target = if self.complete || self.record.is_some() { self.stored_at } else { Revision::MAX };
@@ -118,7 +123,8 @@ impl Checkpoint {
         self.record.get_or_insert_default()
     }
 
-    /// Whether the marker was deleted after this checkpoint was stored, even if it exists again.
+    /// Whether the target was promoted to Active after this checkpoint was stored: its marker ConfigMap was deleted,
+    /// even if it exists again.
     pub(super) async fn precedes_promotion(&self, link: &Link) -> Result<bool, Error> {
         let marker = link.get(Side::Target, link.key(MARKER)).await?;
         Ok(self.marked && marker.is_none_or(|marker| self.stored_at < marker.create_revision))
@@ -177,7 +183,7 @@ pub(super) async fn require_data(link: &Link) -> Result<(), Error> {
     )))
 }
 
-/// Rejects a source that has the marker. Replicating from it could form a loop.
+/// Fails if the source has the marker ConfigMap, and so is itself a Standby. Replicating from it could form a loop.
 pub(super) async fn require_active(link: &Link) -> Result<(), Error> {
     if !has_marker(link, Side::Source).await? {
         return Ok(());
@@ -194,7 +200,8 @@ pub(super) fn owner_key(link: &Link) -> Bytes {
     format!("coffer-sync{}owner", link.root).into()
 }
 
-/// Returns the error for a replicator that claimed the target at revision `claim`, and now finds `owner` there.
+/// Returns the error for a replicator that registered as the target's only writer at revision `claim`, and now finds
+/// `owner` in that key: another replicator has taken over, or the target was restored.
 pub(super) fn lost_claim(owner: Option<&KeyValue>, claim: Revision) -> Error {
     if owner.is_some_and(|owner| claim < owner.mod_revision) {
         return Error::Displaced;

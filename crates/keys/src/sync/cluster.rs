@@ -20,7 +20,7 @@ use crate::rotation::report::{self as rotation, Report};
 const MANAGER: &str = "coffer-sync";
 /// An unchanged report is renewed this often, so that the Active can tell that it is current.
 const HEARTBEAT: Duration = Duration::from_secs(30);
-/// The rules and the Standby's status are reloaded once in this many poll intervals.
+/// The replication rules and the status of the Standby's key rotation are read again once in this many poll intervals.
 const RULES_INTERVAL: u32 = 5;
 /// How long a node of the Standby may be unhealthy before the Active is notified. A restart takes less.
 const NODE_TOLERANCE: Duration = Duration::from_secs(120);
@@ -28,7 +28,7 @@ const NODE_TOLERANCE: Duration = Duration::from_secs(120);
 /// The parts of the report to the Active that background tasks read from the Standby's API server.
 #[derive(Default)]
 struct StandbyFindings {
-    /// Why the Standby would not load a new key.
+    /// Why the Standby's API servers would not load a new encryption key.
     not_ready: Mutex<Option<Problem>>,
     kms: Mutex<Option<KmsReport>>,
 }
@@ -121,7 +121,8 @@ impl Standby<'_> {
         }
     }
 
-    /// Begins or ends the outage of `subject`. The message of a failure starts with its `consequence`.
+    /// Records whether a background task, named by `subject`, has failed or works again. The message of a failure
+    /// starts with its `consequence`.
     fn track_outage(&self, subject: &str, consequence: &str, result: Result<(), Error>) {
         let outages = &self.replicator.outages;
         match result {
@@ -130,7 +131,7 @@ impl Standby<'_> {
         }
     }
 
-    /// Updates the marker once in each poll interval, until the cluster is promoted.
+    /// Refreshes the status in the Standby's marker ConfigMap once in each poll interval, until a failover promotes it.
     async fn keep_marker(&self) -> Error {
         loop {
             self.replicator.pause().await;
@@ -145,7 +146,8 @@ impl Standby<'_> {
         Promotion::read(&self.api).await?.map_or(Ok(()), |_| Err(Error::Promoted))
     }
 
-    /// Creates the marker, and publishes the latest observation of the pair in it.
+    /// Creates the ConfigMap that marks the cluster as a Standby, and publishes the Active's keys and the replicator's
+    /// current problem in it.
     async fn mark(&self) -> Result<(), Error> {
         self.require_unpromoted().await?;
         let observed = self.replicator.observed.lock().clone();
@@ -164,7 +166,8 @@ impl Standby<'_> {
         publish(&self.api, pair::MARKER, status).await
     }
 
-    /// Keeps the report on the Active current. Without the Active's API server, it only waits forever.
+    /// Keeps the Active informed of the Standby's keys and problems, through a ConfigMap on the Active. Without the
+    /// Active's API server, it only waits forever.
     async fn keep_report(&self) -> Infallible {
         let Some(active) = &self.active else { return std::future::pending().await };
         let findings = StandbyFindings::default();
@@ -253,7 +256,8 @@ fn not_ready(status: &Report, now: Timestamp) -> Option<Problem> {
     Some(Problem { reason: Reason::StandbyNotReady, message })
 }
 
-/// Checks that `api` serves the target. A marker on the wrong cluster would demote the Active.
+/// Checks that `api` is the API server of the Standby's etcd. Creating the marker ConfigMap on the wrong cluster would
+/// demote the Active.
 ///
 /// # Errors
 /// It serves another store, or a request failed.

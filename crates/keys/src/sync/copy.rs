@@ -18,7 +18,7 @@ use super::{Error, Side};
 
 /// How many transactions are in flight, so that etcd can sync several to disk at once.
 const WRITES: usize = 8;
-/// How many dependents are fetched from the source at once.
+/// How many objects with owner references are fetched from the source at once during a full copy.
 const READS: usize = 32;
 
 struct FullCopy<'a> {
@@ -31,7 +31,8 @@ struct FullCopy<'a> {
     dependents: Vec<(Bytes, Lineage)>,
 }
 
-/// Stores the permit's checkpoint and scope. From then on, a restart resumes this copy.
+/// Starts a full copy by storing its checkpoint and its replication rules in the target. From then on, a restart
+/// resumes this copy.
 pub(super) async fn begin(writer: &Writer<'_>, permit: &Permit) -> Result<Checkpoint, Error> {
     let mut checkpoint = permit.checkpoint();
     checkpoint.marked = checkpoint::has_marker(writer.link, Side::Target).await?;
@@ -40,7 +41,8 @@ pub(super) async fn begin(writer: &Writer<'_>, permit: &Permit) -> Result<Checkp
     Ok(checkpoint)
 }
 
-/// Performs the copy that [`begin`] has started. Stores and returns the completed checkpoint.
+/// Copies the differences that `permit` allows from the Active to the Standby, after [`begin`] has recorded the start.
+/// Stores and returns the completed checkpoint.
 pub(super) async fn run(
     writer: &Writer<'_>,
     permit: &Permit,
@@ -69,7 +71,7 @@ pub(super) async fn run(
 }
 
 impl FullCopy<'_> {
-    /// Copies the differences in one span. The next page is read while the previous one is written.
+    /// Copies the differences in one range of etcd keys. The next page is read while the previous one is written.
     async fn copy_span(&mut self, span: Span) -> Result<(), Error> {
         let writer = self.writer;
         let mut diff = Diff::new(span, self.checkpoint.revision, 0);
@@ -107,7 +109,8 @@ impl FullCopy<'_> {
         None
     }
 
-    /// Writes the queued dependents in generations, so that each object follows its owners.
+    /// Writes the queued objects that have owners, level by level, so that the Standby's garbage collector never sees
+    /// one before its owners.
     async fn write_dependents(&mut self, last_stage: bool) -> Result<(), Error> {
         let link = self.writer.link;
         let revision = self.checkpoint.revision;

@@ -36,7 +36,7 @@ impl Entry {
     }
 }
 
-/// Reads the keys of a span from one store in order, and fetches pages as they are needed.
+/// Reads a range of etcd keys from one store in order, and fetches pages as they are needed.
 pub(super) struct Cursor {
     side: Side,
     revision: Revision,
@@ -81,7 +81,7 @@ impl Cursor {
     }
 }
 
-/// Merges the keys of one span from both stores into entries, in key order.
+/// Walks one range of etcd keys in both sites' stores, and pairs up the values of each key, in key order.
 pub(super) struct Diff {
     source: Cursor,
     target: Cursor,

@@ -8,15 +8,17 @@ use super::rules::Scope;
 use super::volumes::is_volume;
 use super::{Error, Link, Rules, Side, printable, restored};
 
-/// A checkpoint that applies to both stores as they are now.
+/// A replication checkpoint that has been verified: since it was written, the source has not been replaced or restored,
+/// and the target has not been promoted.
 pub(super) struct Established {
     pub(super) checkpoint: Checkpoint,
     pub(super) history: History,
-    /// The rules under which the checkpoint was written; `None` if the first release wrote it.
+    /// The replication rules under which the checkpoint was written; `None` if Coffer's first release wrote it.
     pub(super) scope: Option<Scope>,
 }
 
-/// What the checkpoints and markers of both sites show about the pair, before anything is copied.
+/// What both sites have recorded about earlier replication between them. It is read before a full copy, to detect
+/// swapped, replaced or restored sites.
 pub(super) struct PairEvidence {
     /// The target's checkpoint, if it applies to this source.
     pub(super) established: Option<Established>,
@@ -28,7 +30,8 @@ pub(super) struct PairEvidence {
     pub(super) rules: Rules,
     /// The rules under which the source received data when it was a Standby.
     source_scope: Option<Scope>,
-    /// Before a failback: the source's checkpoint of the target, if the target's history confirms it.
+    /// Before data is copied back to a former Active: the checkpoint that the source wrote as its Standby, if the
+    /// target's history confirms it.
     received: Option<Checkpoint>,
     /// The UID of the source's `kube-system` namespace.
     pub(super) source: String,
@@ -37,22 +40,25 @@ pub(super) struct PairEvidence {
     pub(super) target_revision: Revision,
     /// The target's revision of its checkpoint, even a rejected one; 0 if there is none.
     pub(super) stored_at: Revision,
-    /// Whether the target has the marker.
+    /// Whether the target has the marker ConfigMap that makes it a Standby.
     pub(super) marked: bool,
     /// Whether the source has been a replica of the target.
     pub(super) reversed: bool,
     /// Whether the source was a Standby whose rules were not recorded.
     pub(super) rules_unknown: bool,
-    /// What the last start's flags selected, and this one's do not. [`Self::compare_flags`] fills it in.
+    /// The namespaces and key patterns that the previous replicator's flags selected, and this one's do not.
+    /// [`Self::compare_flags`] fills it in.
     pub(super) dropped: Vec<String>,
-    /// A description of the last start's flags, for the plan.
+    /// The flags with which the previous replicator ran, as `coffer sync plan` prints them.
     pub(super) last_flags: String,
     /// The fields that a new checkpoint takes over from the stored one, even if that was rejected.
     pub(super) carried: CopyRecord,
 }
 
 impl PairEvidence {
-    /// Reads and verifies the checkpoints of both sites. With `drop_inherited`, the source's rules are not inherited.
+    /// Reads each site's checkpoint, which records how far replication to it has come, and works out whether the
+    /// target's still applies. With `drop_inherited`, the rules that the source had as a Standby are not added to
+    /// `rules`.
     pub(super) async fn read(link: &Link, rules: &Rules, drop_inherited: bool) -> Result<Self, Error> {
         let (stored, target_revision, mut rejected) = match Checkpoint::read(link).await {
             Ok((stored, revision)) => (stored, revision, None),
@@ -70,6 +76,7 @@ impl PairEvidence {
         let record = stored.as_ref().and_then(|stored| stored.record.as_ref());
         let has_dropped_rules =
             record.is_some_and(|record| record.dropped_rules && record.peer_at == peer_at);
+        // These fields go into the next checkpoint, even if the stored one is rejected.
         let carried = CopyRecord {
             approvals: record.map_or(0, |record| record.approvals),
             dropped_rules: drop_inherited || has_dropped_rules,
@@ -132,7 +139,8 @@ impl PairEvidence {
         })
     }
 
-    /// Compares the flags of a new process with those that the target recorded, even before a promotion.
+    /// Finds what the previous replicator's flags selected and this process's do not, since a flag may have been
+    /// omitted by mistake. This includes a replicator that ran before a promotion.
     pub(super) async fn compare_flags(mut self, link: &Link) -> Result<Self, Error> {
         let Some(stored) = Checkpoint::read_if_intact(link, Side::Target).await? else { return Ok(self) };
         if let Some(scope) = stored.scope(link, Side::Target).await? {
@@ -160,8 +168,8 @@ impl PairEvidence {
         }
     }
 
-    /// Whether a failback is expected to replace this item of the target, because the source received it before the
-    /// failover, or because it is a run of a CronJob.
+    /// Whether copying back to a former Active is expected to replace this item of it: the source received the item
+    /// before the failover, or it is a run of a CronJob.
     pub(super) fn is_outdated(&self, link: &Link, item: &KeyValue) -> bool {
         let (Some(received), Some(scope)) = (&self.received, &self.source_scope) else { return false };
 

@@ -22,14 +22,16 @@ const READ_AHEAD: usize = 4 << 20;
 /// A small batch waits this long for more events, because each transaction costs the target a disk sync.
 const LINGER: Duration = Duration::from_millis(10);
 
-/// Waiting volumes and surplus keys are checked again once in this many poll intervals.
+/// Volumes that wait for their claims, and keys that only the Standby has, are checked again once in this many poll
+/// intervals.
 const RECHECK_INTERVAL: u32 = 10;
 
 /// Events that have been received but not written.
 #[derive(Default)]
 struct Backlog {
     changes: Vec<Change>,
-    /// The witnesses of the events, including those of keys that are not replicated.
+    /// The keys and revisions of the events, including unreplicated ones. The checkpoint keeps the newest, to detect a
+    /// restore of the source.
     witnesses: VecDeque<Witness>,
     bytes: usize,
     /// The revision of the last event, replicated or not; 0 if there is none.
@@ -40,24 +42,28 @@ struct Backlog {
     failure: Option<Error>,
 }
 
-/// Receives the source's events into a backlog.
+/// Watches the Active's etcd, and buffers its events until they are written to the Standby.
 struct Watcher<'a> {
     writer: &'a Writer<'a>,
     watch: WatchStream,
     backlog: Backlog,
 }
 
-/// Applies the source's changes after `checkpoint` until something fails.
+/// Watches the Active's etcd and writes its changes to the Standby until something fails. `checkpoint` says how far
+/// replication has come, and is stored again with each write.
 pub(super) async fn run(writer: &Writer<'_>, mut checkpoint: Checkpoint) -> Result<Infallible, Error> {
     let Writer { replicator, link, .. } = *writer;
     let mut watcher = Watcher::start(writer, checkpoint.revision).await?;
 
+    // `reached` is the source's last processed revision. The times are those of the last checkpoint without data, the
+    // last sign that the watch works, and the last recheck below.
     let mut reached = checkpoint.revision;
     let mut saved_at = Duration::ZERO;
     let mut alive_at = link.clock.monotonic();
     let mut rechecked_at = alive_at;
     loop {
         let mut backlog = watcher.next().await;
+        // The Active's encryption keys have changed, and they decide which values the Standby can read.
         if backlog.keys_changed {
             writer.refresh().await?;
         }
@@ -81,7 +87,8 @@ pub(super) async fn run(writer: &Writer<'_>, mut checkpoint: Checkpoint) -> Resu
             return Err(failure);
         }
 
-        // A volume is retried when its claim is written, but it may also wait for a namespace or an owner.
+        // A PersistentVolume that was held back is retried when its claim is written, but it may also wait for a
+        // namespace or an owner. Keys that only the Standby had may be gone by now.
         if now >= rechecked_at + replicator.options.poll_interval * RECHECK_INTERVAL {
             VolumeGuard::new(writer).admit(None).await?;
             replicator.surplus.recheck(link, writer.rules).await?;
@@ -99,7 +106,8 @@ pub(super) async fn run(writer: &Writer<'_>, mut checkpoint: Checkpoint) -> Resu
     }
 }
 
-/// Writes the backlog's changes in batches. A batch ends with a whole revision, and before a held value, if it can.
+/// Writes the buffered changes to the Standby in batches. If possible, a batch ends with a whole revision, and before a
+/// value that the Standby cannot decrypt yet.
 async fn apply(writer: &Writer<'_>, backlog: &mut Backlog, checkpoint: &mut Checkpoint) -> Result<(), Error> {
     let mut changes = &backlog.changes[..];
     while !changes.is_empty() {
@@ -120,7 +128,8 @@ async fn apply(writer: &Writer<'_>, backlog: &mut Backlog, checkpoint: &mut Chec
     Ok(())
 }
 
-/// Moves the witnesses up to the revision `through` into the checkpoint.
+/// Records the changes up to the revision `through` in the checkpoint, which keeps the newest to detect a restore of
+/// the source.
 fn record_witnesses(events: &mut VecDeque<Witness>, through: Revision, checkpoint: &mut Checkpoint) {
     let reached = events.partition_point(|event| event.revision <= through);
     events.drain(..reached).for_each(|event| checkpoint.record_mut().witnesses.add(event));

@@ -20,7 +20,7 @@ use super::{Error, Link, Side};
 #[derive(Clone)]
 #[non_exhaustive]
 pub enum KeyProof {
-    /// The check values that the encryption managers of both sites publish.
+    /// The key managers of both sites publish digests of their keys, which are compared.
     Published,
     /// A trial decryption with the Standby's configuration, which the function loads.
     Decryption(Arc<dyn Fn() -> Result<Transformers, String> + Send + Sync>),
@@ -54,7 +54,7 @@ impl Gate {
         Compare::ModRevision(link.key(CONFIG), self.revision)
     }
 
-    /// Returns the index of the first change that must be held back, and the reason.
+    /// Returns the index of the first change whose value the Standby is not proven to decrypt, and the reason.
     pub(super) fn first_held(&self, link: &Link, changes: &[Change]) -> Option<(usize, Problem)> {
         let held =
             |change: &Change| self.admit(link, Side::Source, &change.key, change.value.as_ref()?).err();
@@ -77,7 +77,8 @@ impl Gate {
         }
     }
 
-    /// Checks by the published keys that the Standby can read an unencrypted value of this resource.
+    /// Checks, from the keys that the Standby publishes, that its API servers can read an unencrypted value of this
+    /// resource.
     fn admit_plaintext(&self, resource: StoredResource<'_>) -> Result<(), Problem> {
         let lacks_identity = |standby: &Keyring| encrypts(standby, resource) && !standby.holds("", "");
         if self.standby.as_ref().is_some_and(lacks_identity) {
@@ -152,7 +153,8 @@ impl Gate {
         pair::mismatch(self.active.as_ref()?, self.standby.as_ref()?)
     }
 
-    /// Finds a problem that will hold values back once the Active writes with a key that it has derived.
+    /// Predicts why the Standby will be unable to decrypt values under the Active's current or next derived key, so
+    /// that this is reported before replication has to wait.
     pub(super) async fn predict_problem(&self, link: &Link) -> Result<Option<Problem>, Error> {
         let (Some(active), Some(standby), None) = (&self.active, &self.standby, self.mismatch()) else {
             return Ok(self.mismatch());
@@ -176,7 +178,8 @@ impl Gate {
         Ok(None)
     }
 
-    /// Distinguishes a key that is still being deployed from one that the Standby cannot derive.
+    /// Refines `problem` for a key that the Standby has not loaded. If the Standby lacks the seed bundle from which the
+    /// key is derived, waiting for its servers is futile, and the result says so.
     pub(super) async fn diagnose(
         &self,
         link: &Link,

@@ -8,16 +8,18 @@ use serde::{Deserialize, Serialize};
 
 use super::{Error, Link, Side, printable};
 
-/// How many witnesses are kept of replicated keys. As many are kept of other keys, such as the ever-changing Leases.
+/// How many recent changes of replicated keys a checkpoint keeps, to detect a restore of the source. As many are kept
+/// of other keys, such as the ever-changing Leases.
 const WITNESSES: usize = 4;
-/// A longer key is no witness, because every transaction carries the witnesses.
+/// The longest etcd key whose change a checkpoint records, because every transaction carries the checkpoint.
 const MAX_KEY_BYTES: usize = 512;
 
 /// A jump of this many revisions suggests a restore. `--bump-revision` usually adds ten times as many, while
 /// ordinary writes need days or months for them.
 pub(super) const BUMP: Revision = 100_000_000;
 
-/// The last change of one key up to the checkpoint.
+/// The last change of one etcd key that the replicator has seen. If the source no longer shows it, the source has been
+/// restored from a backup.
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Witness {
     key: String,
@@ -29,7 +31,7 @@ pub(super) struct Witness {
 }
 
 impl Witness {
-    /// Returns the witness of a change, or `None` if its key is too long or not UTF-8.
+    /// Describes a change by its key and revisions. Returns `None` if the key is too long or not UTF-8.
     pub(super) fn of(item: &KeyValue, deleted: bool, replicated: bool) -> Option<Self> {
         let key = str::from_utf8(&item.key).ok().filter(|key| key.len() <= MAX_KEY_BYTES)?.to_owned();
         let (created, version) = if deleted { (0, 0) } else { (item.create_revision, item.version) };
@@ -48,23 +50,25 @@ impl Witness {
     }
 }
 
-/// What the source shows of the history that was replicated.
+/// How well the source's etcd can still confirm the changes that were replicated from it.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum History {
     /// The source can still be read at the checkpoint's revision.
     Readable,
     /// The source has compacted that revision, but one of the last replicated changes is still current.
     Confirmed,
-    /// The source has compacted that revision, and the witnesses prove nothing.
+    /// The source has compacted that revision, and none of the last replicated changes is still current.
     Unknown,
 }
 
-/// The newest changes, in the order of their revisions.
+/// The newest changes that the replicator has seen, in the order of their revisions. A checkpoint keeps them to detect
+/// a restore of the source.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub(super) struct Witnesses(Vec<Witness>);
 
 impl Witnesses {
-    /// Adds a witness in place of an earlier one of its key, and drops the oldest of its kind if there are too many.
+    /// Records a change in place of an earlier one of its key. Replicated and other keys each have a limit, beyond
+    /// which the oldest is dropped.
     pub(super) fn add(&mut self, witness: Witness) {
         let replicated = witness.replicated;
         self.0.retain(|known| known.key != witness.key);
@@ -83,7 +87,8 @@ impl Witnesses {
         }
     }
 
-    /// Compares the witnesses with the source, and fails with [`Error::NewSource`] if the source contradicts one.
+    /// Checks that the source still shows these recorded changes. Fails with [`Error::NewSource`] if it has lost one,
+    /// which means that it was restored from a backup.
     ///
     /// `checkpoint` is the source's revision that the target has reached, and `latest` the source's current one.
     pub(super) async fn verify(
@@ -93,6 +98,7 @@ impl Witnesses {
         latest: Revision,
     ) -> Result<History, Error> {
         let readable = is_readable(link, checkpoint).await?;
+        // The keys are read at the checkpoint's revision or, if that is compacted, at the latest.
         let revision = if readable { checkpoint } else { 0 };
         let read = |witness: &Witness| {
             let request =
@@ -101,6 +107,7 @@ impl Witnesses {
         };
         let reads: Vec<_> = self.0.iter().map(read).collect();
 
+        // `confirmed`: some replicated change is still current. `has_newest`: the newest of them is.
         let mut confirmed = false;
         let mut has_newest = false;
         for (witness, found) in self.0.iter().zip(try_join_all(reads).await?) {
@@ -109,7 +116,9 @@ impl Witnesses {
             }
             match found.items.first() {
                 Some(item) if witness.matches(item) => confirmed |= witness.replicated,
+                // The key has changed again since the checkpoint.
                 Some(item) if witness.precedes(item, checkpoint) => {}
+                // The change was a deletion, or the key may have been deleted since the checkpoint.
                 None if witness.version == 0 || !readable => {}
                 _ => {
                     return Err(Error::NewSource(format!(
@@ -121,6 +130,7 @@ impl Witnesses {
             }
         }
 
+        // A restore with `--bump-revision` hides the history, but leaves a jump in the revision.
         if !readable && !has_newest && BUMP <= latest - checkpoint {
             return Err(Error::NewSource(format!(
                 "the source was probably restored: its revision has jumped from {checkpoint} to {latest}"

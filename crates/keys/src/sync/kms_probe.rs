@@ -18,18 +18,19 @@ use super::readability::kms_key_id;
 use super::{Error, Link, Replicator, Side};
 use crate::rotation::report::{Writers, kms_writers};
 
-/// The pause between reads of the probe, in poll intervals.
+/// The pause, in poll intervals, between reads of the test Secret that shows whether the Standby has a new KMS key.
 const READ_INTERVAL: u32 = 5;
 /// The first and the longest pause between scans for key IDs, in poll intervals. A scan reads the whole store.
 const FIRST_SCAN_PAUSE: u32 = 10;
 const LONGEST_SCAN_PAUSE: u32 = 600;
 
-/// The state of the scans for KMS key IDs in the target, since the probe or the Standby's write keys last changed.
+/// The state of the scans that find which KMS key IDs the Standby's values use. They start over when the test Secret
+/// ([`KMS_PROBE`]) or the Standby's write keys change.
 #[derive(Default)]
 struct Scans {
     probe_revision: Revision,
     writers: Option<Writers>,
-    /// The monotonic time by which every write from before `writers` has arrived.
+    /// The monotonic time by which every write under the Standby's earlier write keys must have reached its etcd.
     settled_at: Duration,
     /// The result of the last scan; `None` until one has run.
     key_ids: Option<BTreeSet<String>>,
@@ -56,7 +57,8 @@ impl Scans {
     }
 }
 
-/// Reads the probe periodically and stores the result in `report`, which is `None` while the Standby has no probe.
+/// Periodically tests whether the Standby can decrypt the Secret that the Active writes under its current KMS key. The
+/// result goes to `report`, which is `None` until that Secret has arrived.
 pub(super) async fn run(
     replicator: &Replicator,
     standby: &Api,
@@ -73,7 +75,8 @@ pub(super) async fn run(
     }
 }
 
-/// Reads the probe through the Standby's API server once, and scans the target for key IDs if a scan is due.
+/// Reads the Active's test Secret through the Standby's API server once, and scans the Standby's etcd for KMS key IDs
+/// if a scan is due.
 async fn observe(
     replicator: &Replicator,
     standby: &Api,
@@ -114,7 +117,8 @@ async fn stored_probe(link: &Link) -> Result<Option<KeyValue>, Error> {
     link.get(Side::Target, link.key(&format!("secrets/kube-system/{KMS_PROBE}"))).await
 }
 
-/// Reads the probe through the Standby's API server, and returns a message with advice if that fails.
+/// Reads the test Secret [`KMS_PROBE`] through the Standby's API server, and returns a message with advice if that
+/// fails.
 async fn read_failure(standby: &Api) -> Option<String> {
     let probe = ObjectKey::new("kube-system", KMS_PROBE);
     match standby.get::<IgnoredAny>(&SECRETS, &probe).await {

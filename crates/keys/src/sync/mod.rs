@@ -66,7 +66,7 @@ pub use report::{check, check_with_standby};
 pub use rule_maps::load_rules;
 pub use rules::{Decision, LOCAL_NAMESPACES, Preset, Rule, RuleKind, Rules};
 
-/// The stores of both sites.
+/// The connections to the etcd of both sites, with the settings that all replication code shares.
 #[derive(Clone)]
 pub struct Link {
     /// The Active's store.
@@ -94,18 +94,19 @@ pub enum Error {
     /// A request to an API server failed.
     #[error("an API request failed: {0}")]
     Api(#[from] ApiError),
-    /// The rules cannot be used.
+    /// The rules that select which keys are replicated cannot be used.
     #[error("RulesInvalid: {0}")]
     Rules(String),
     /// The stores or kubeconfigs do not form a pair.
     #[error("{0}")]
     Misconfigured(String),
-    /// The checkpoint does not apply, so copying could overwrite newer data.
+    /// The source was replaced or restored, or the target was promoted, since the last run. Copying could overwrite
+    /// newer data.
     #[error(
         "{0}; to overwrite the target from this source, review `coffer sync plan` and run once with --accept-new-source"
     )]
     NewSource(String),
-    /// A full copy would destroy keys that are not proven to be replicas.
+    /// A full copy would overwrite or delete keys of the Standby that are not proven to have come from the Active.
     #[error("the copy needs approval\n{0}")]
     Unapproved(Box<Plan>),
     /// Another replicator has taken over, or this one could not renew its Lease.
@@ -152,7 +153,7 @@ impl Link {
         Ok(self.range(Side::Target, request).await?.revision)
     }
 
-    /// Returns the etcd key for a path below the root.
+    /// Returns the etcd key for a path below the API servers' prefix, such as `/registry/`.
     fn key(&self, path: &str) -> Bytes {
         format!("{}{path}", self.root).into()
     }

@@ -34,7 +34,8 @@ const REPLACED_IN_PLACE: [&str; 10] = [
 const STATELESS: [&str; 7] =
     ["cronjobs", "daemonsets", "deployments", "jobs", "replicasets", "replicationcontrollers", "services"];
 
-/// What a transaction needs so that it changes no object's UID.
+/// The preparation for replicated objects whose names the Standby uses for objects with other UIDs (namesakes). Those
+/// are deleted first, so that its garbage collector removes their dependents.
 #[derive(Default)]
 pub(super) struct Namesakes {
     /// The deletions of the namesakes, which must be written before the transaction.
@@ -44,7 +45,8 @@ pub(super) struct Namesakes {
 }
 
 impl Namesakes {
-    /// Looks up the keys of `changes` in the target. No request is sent unless a change has a readable UID.
+    /// Finds the Standby's objects that `changes` would overwrite with an object of another UID. No request is sent
+    /// unless a change has a readable UID.
     pub(super) async fn find(link: &Link, gate: &Gate, changes: &[Change]) -> Result<Self, Error> {
         let uid = |key: &[u8], value: &[u8]| {
             let path = key.strip_prefix(link.root.as_bytes())?;
@@ -80,7 +82,7 @@ impl Namesakes {
     }
 }
 
-/// Whether deleting the object could make the garbage collector delete a claim, and so a volume's data.
+/// Whether deleting the object could make the garbage collector delete a PersistentVolumeClaim, and so a volume's data.
 async fn may_own_claims(link: &Link, key: &[u8]) -> Result<bool, Error> {
     let key = String::from_utf8_lossy(key);
     let Some((kind, name)) = stored_resource(&link.root, &key) else { return Ok(true) };

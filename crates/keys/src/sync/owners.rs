@@ -55,8 +55,8 @@ impl Lineage {
 
 /// Removes from `waiting` the objects whose owners have been written, and returns their keys.
 ///
-/// ConfigMaps and Secrets belong to the last stage, so their dependents wait for it. So do cycles, which are
-/// then returned whole.
+/// A full copy writes ConfigMaps and Secrets in its last stage, so their dependents wait for it. So do cycles, which
+/// are then returned whole.
 pub(super) fn next_generation(waiting: &mut Vec<(Bytes, Lineage)>, last_stage: bool) -> Vec<Bytes> {
     let uids: HashSet<&str> = waiting.iter().map(|(_, lineage)| lineage.uid.as_str()).collect();
     let is_unwritten = |owner: &Owner| {

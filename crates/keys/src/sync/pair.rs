@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use coffer_crypto::{ENCRYPTED_PREFIX, describe};
 use serde::{Deserialize, Serialize};
 
-/// The namespace of the marker and of the Standby's report.
+/// The namespace of the ConfigMaps [`MARKER`] and [`REPORT`], which hold a site's role and its Standby's report.
 pub const NAMESPACE: &str = "kube-public";
 /// The ConfigMap whose presence makes a cluster the Standby.
 pub const MARKER: &str = "etcd-sync";
@@ -29,17 +29,17 @@ pub const KMS_PROBE: &str = "coffer-kms-probe";
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Keyring {
-    /// The replication group; empty with random keys.
+    /// The name that sites which derive the same keys share; empty with random keys.
     pub group: String,
-    /// The dimension; empty with random keys.
+    /// The name of the series of derived keys within the group; empty with random keys.
     pub dimension: String,
-    /// The check value of the root; empty if there is no usable root.
+    /// A digest of the root secret from which keys are derived, for comparing the sites; empty without a usable root.
     pub root_check_value: String,
     /// The encrypted resources, as an EncryptionConfiguration names them.
     pub resources: Vec<String>,
     /// Every key of the configuration.
     pub keys: Vec<PublishedKey>,
-    /// The prefix of the write key.
+    /// The bytes with which newly encrypted values begin, which name the write key.
     pub write_prefix: String,
     /// The number of API servers that have loaded the current configuration.
     pub nodes_loaded: u32,
@@ -66,15 +66,15 @@ impl Keyring {
     }
 }
 
-/// The reason for holding values back.
+/// Why the replicator cannot copy some values to the Standby, or why a failover would be unsafe.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Reason {
-    /// The sites have different roots, or different keys of one name.
+    /// The sites have different root secrets to derive keys from, or different keys of one name.
     KeyCheckMismatch,
-    /// The sites have different replication groups.
+    /// The sites derive different keys, because their replication groups or dimensions differ.
     GroupMismatch,
-    /// The Standby lacks the seed bundle of a key.
+    /// The Standby lacks the EtcdKeySeedBundle from which one of the Active's keys is derived.
     BundleMissing,
     /// Some API server of the Standby has not loaded a key.
     KeyNotLoaded,
@@ -82,13 +82,13 @@ pub enum Reason {
     KeyUnknown,
     /// The source was replaced or restored, or the target was promoted.
     SourceChanged,
-    /// A full copy would destroy keys that are not proven to be replicas.
+    /// A full copy would overwrite or delete keys of the Standby that are not proven to have come from the Active.
     ApprovalRequired,
     /// The target rejects a value for its size.
     ValueTooLarge,
     /// The Standby lacks the claim of a PersistentVolume.
     ClaimMissing,
-    /// An allow list selects no key of the source.
+    /// The rules limit replication to listed prefixes, and those match no key of the source.
     NothingSelected,
     /// Requests to a store fail, and the target is falling behind.
     Stalled,
@@ -100,7 +100,7 @@ pub enum Reason {
     StandbyNotReady,
 }
 
-/// A condition that holds values back or endangers a failover, with its details.
+/// A condition that keeps the replicator from copying some values, or endangers a failover, with its details.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error("{reason:?}: {message}")]
 #[serde(from = "PublishedProblem")]
@@ -111,8 +111,8 @@ pub struct Problem {
     pub message: String,
 }
 
-/// A [`Problem`] as it is stored. The first release discards a whole status whose reason it does not know, so a reason
-/// that was added later is stored in `cause`, with `KeyUnknown` in its place.
+/// A [`Problem`] as it is stored. Coffer's first release discards a whole status whose reason it does not know, so a
+/// reason that was added later is stored in `cause`, with `KeyUnknown` in its place.
 #[derive(Serialize, Deserialize)]
 struct PublishedProblem {
     reason: Reason,
@@ -145,7 +145,7 @@ fn publish<S: serde::Serializer>(problem: &Option<Problem>, out: S) -> Result<S:
     problem.clone().map(PublishedProblem::from).serialize(out)
 }
 
-/// The content of the marker.
+/// The status that the replicator publishes in the Standby's marker ConfigMap.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct MarkerStatus {
@@ -153,7 +153,7 @@ pub struct MarkerStatus {
     pub source: Option<Keyring>,
     /// The namespaces that are not replicated.
     pub local_namespaces: Vec<String>,
-    /// The reason for which values are, or will be, held back.
+    /// Why the replicator does not, or soon will not, copy some values.
     #[serde(serialize_with = "publish")]
     pub problem: Option<Problem>,
 }
@@ -166,21 +166,23 @@ pub struct StandbyReport {
     pub keyring: Keyring,
     /// The time of the report on the Standby's clock, in RFC 3339.
     pub observed_at: String,
-    /// The reason for which values are, or will be, held back.
+    /// Why the replicator does not, or soon will not, copy some values.
     #[serde(serialize_with = "publish")]
     pub problem: Option<Problem>,
 }
 
-/// What the Standby has found out about the [`KMS_PROBE`]. It is stored next to the fields of the [`StandbyReport`].
+/// Whether the Standby can decrypt the Active's test Secret ([`KMS_PROBE`]), and which KMS keys it uses. It is stored
+/// next to the fields of the [`StandbyReport`].
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct KmsReport {
-    /// The KMS key ID of the probe that the Standby stores.
+    /// The KMS key ID under which the Standby's copy of the test Secret is encrypted.
     pub key_id: String,
-    /// Why the Standby's API server has not returned the probe, and what to do.
+    /// Why the Standby's API server has not returned the test Secret, and what to do.
     pub failure: Option<String>,
-    /// The key IDs of all live values of the Standby, from a scan that began after this probe had arrived.
+    /// The key IDs of all live values of the Standby, from a scan that began after this version of the test Secret had
+    /// arrived.
     pub key_ids_in_use: Option<BTreeSet<String>>,
     /// The hashes of the key IDs with which the Standby's servers write, if its agents prove them. The scan began
     /// after the last write under any other key ID.
@@ -190,8 +192,8 @@ pub struct KmsReport {
 impl KmsReport {
     pub(super) const FIELD: &str = "kms";
 
-    /// Extracts the KMS part from the JSON of a report. Returns `None` if no probe has arrived, or if the replicator is
-    /// of an earlier release.
+    /// Extracts the KMS part from the JSON of a report. Returns `None` if the Active's test Secret has not arrived, or
+    /// if the replicator is of an earlier release.
     pub fn of(payload: &str) -> Option<Self> {
         let report: serde_json::Value = serde_json::from_str(payload).ok()?;
         Self::deserialize(&report[Self::FIELD]).ok()
@@ -225,7 +227,8 @@ pub fn mismatch(active: &Keyring, standby: &Keyring) -> Option<Problem> {
     })
 }
 
-/// Admits plaintext, and ciphertext whose key all of the Standby's API servers have loaded.
+/// Decides whether a stored value may be copied to the Standby. It admits plaintext, and ciphertext whose key all of
+/// the Standby's API servers have loaded.
 ///
 /// Several keys can share a name. The value may be under any of them, so the Standby needs them all.
 ///

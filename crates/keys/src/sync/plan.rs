@@ -17,10 +17,11 @@ use super::{Error, Link, Options, Rules, printable};
 /// How many keys of each kind the printed plan lists. Its JSON form lists all.
 const MAX_PRINTED: usize = 1000;
 
-/// Identifies the endangered keys of one plan, for `--approve`. An ID approves only one copy.
+/// Identifies what one full copy would overwrite or delete. A user passes it to `--approve`, and it approves only one
+/// copy.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PlanId {
-    /// The revision of the source that was surveyed.
+    /// The revision of the source for which the plan was made.
     pub(super) revision: Revision,
     pub(super) digest: String,
 }
@@ -48,7 +49,7 @@ impl FromStr for PlanId {
     }
 }
 
-/// What would happen to a key of the target that is not proven to be a replica.
+/// What a full copy would do to an etcd key of the Standby that is not proven to have come from the Active.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "kebab-case")]
 #[non_exhaustive]
@@ -65,11 +66,13 @@ pub enum Harm {
     Revert,
     /// A later copy deletes a key that the source lacks.
     Prune,
-    /// A namespace, key or prefix goes out of date, because a flag of the last start is omitted.
+    /// A namespace, key or prefix is no longer replicated, because a flag that the previous replicator had is omitted.
     Abandon,
-    /// A failback overwrites a key that has not changed since it was replicated, or a run of a CronJob.
+    /// Copying back to a former Active overwrites a key that has not changed since it was replicated, or a run of a
+    /// CronJob.
     Update,
-    /// A failback deletes such a key.
+    /// Copying back to a former Active deletes a key that has not changed since it was replicated, or a run of a
+    /// CronJob.
     Expire,
 }
 
@@ -116,21 +119,22 @@ pub struct Plan {
     pub source: String,
     /// The UID of the target's `kube-system` namespace.
     pub target: String,
-    /// Why the start needs `--accept-new-source`.
+    /// Why the target's record of earlier replication does not apply, so that the replicator needs
+    /// `--accept-new-source`.
     pub new_source: Option<String>,
     /// Whether the source is a replica of the target, and nobody has marked the target as a Standby.
     pub swapped: bool,
-    /// Whether replication waits for approval. If not, it leaves the endangered keys as they are.
+    /// Whether all replication waits for approval. If not, the replicator skips only the keys in `endangered`.
     pub stops: bool,
-    /// The keys that need approval.
+    /// The etcd keys that need approval, by what would happen to them.
     pub endangered: BTreeMap<Harm, Vec<String>>,
-    /// The rules and namespaces that apply because the source had them when it was the Standby.
+    /// The replication rules and namespace settings that were taken over from the source's time as the Standby.
     pub inherited: Vec<String>,
-    /// What the opposite direction replicated and this one does not, as sentences.
+    /// Sentences on what was replicated while the sites had the opposite roles, and is left out now.
     pub no_longer_replicated: Vec<String>,
     /// Whether the source was a Standby whose rules were not recorded.
     pub rules_unknown: bool,
-    /// A description of the last start's flags, which the plan prints if some are missing now.
+    /// A description of the previous replicator's flags, which the plan prints if some are missing now.
     #[serde(skip)]
     pub(super) last_flags: String,
 }
@@ -180,7 +184,7 @@ impl Plan {
         self.stops || !self.endangered.is_empty()
     }
 
-    /// Whether something would no longer be replicated because a flag of the last start was omitted.
+    /// Whether something would no longer be replicated because a flag of the previous replicator was omitted.
     pub(super) fn lacks_flags(&self) -> bool {
         self.endangered.contains_key(&Harm::Abandon)
     }

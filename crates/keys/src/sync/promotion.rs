@@ -7,10 +7,11 @@ use serde_json::{Value as Json, json};
 
 use super::pair;
 
-/// A promotion that no later marker has superseded.
+/// The record that `coffer sync failover` is promoting, or has promoted, this site. It stops the site's replicators,
+/// and lets an interrupted failover continue.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Promotion {
-    /// The UID of the marker that the promotion deletes.
+    /// The UID of the Standby's marker ConfigMap, which the promotion deletes.
     pub(super) marker: String,
     pub(super) finished: bool,
 }
@@ -21,7 +22,8 @@ impl Promotion {
         ObjectKey::new("kube-system", "etcd-sync-promotion")
     }
 
-    /// Reads the site's record. Returns `None` if there is none, or if the site has been given a new marker since.
+    /// Reads the site's record of a promotion. Returns `None` if there is none, or if the site has become a Standby
+    /// again.
     pub(super) async fn read(api: &Api) -> Result<Option<Self>, ApiError> {
         let Some(record) = api.get::<Json>(&CONFIG_MAPS, &Self::key()).await? else { return Ok(None) };
         let deleted_uid = record["data"]["marker"].as_str().unwrap_or_default();

@@ -25,11 +25,12 @@ use super::pair::key_label;
 use super::{Error, Link, Rules, Side, printable};
 use crate::objects::get_request;
 
-/// How often the store is sampled if a sample changes before the API server has read it.
+/// How often the objects for a test read on the Standby are chosen, if one changes before its API server has read it.
 const ATTEMPTS: usize = 3;
 /// How long a promotion without the Active waits for the list of Secrets.
 const LIST_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long such a promotion waits for the check of the KMS plugins, which takes their whole timeout if one is down.
+/// How long a promotion without the Active waits for the check of the KMS plugins, which takes their whole timeout if
+/// one is down.
 const KMS_TIMEOUT: Duration = Duration::from_secs(15);
 
 const KMS_CHECK: &str = "/readyz/kms-providers";
@@ -53,7 +54,7 @@ pub(super) enum Readability {
     KmsUnavailable,
 }
 
-/// The newest value under a key that the Standby lacks.
+/// A Secret or ConfigMap that the Standby's API server has failed to read in a test of its encryption keys.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub(super) struct Unreadable {
     /// The value's key in etcd.
@@ -92,7 +93,8 @@ impl Readability {
     }
 }
 
-/// One stored object that stands for all others of its resource under the same key.
+/// An object that is read through the Standby's API server, as a test for all others of its resource under the same
+/// encryption key.
 struct Sample {
     resource: &'static Resource,
     /// The object, as `NAMESPACE/NAME`.
@@ -103,7 +105,8 @@ struct Sample {
     is_under_kms: bool,
 }
 
-/// Reads the newest Secret and the newest encrypted ConfigMap under each key through `standby`.
+/// Tests whether the Standby can decrypt what it stores, by reading the newest Secret and the newest encrypted
+/// ConfigMap under each encryption key through its API server.
 pub(super) async fn prove(link: &Link, rules: &Rules, standby: &Api) -> Result<Readability, Error> {
     for _ in 0..ATTEMPTS {
         let samples = samples(link, rules).await?;

@@ -27,7 +27,7 @@ use super::{Differences, Error, Link, PlanId, Rules, Side, check, copy, follow};
 
 /// The longest pause after repeated failures, in poll intervals.
 const MAX_BACKOFF: u32 = 8;
-/// The pause before a refused copy is surveyed again, in poll intervals.
+/// The pause, in poll intervals, before a full copy that needs a person's approval is evaluated again.
 const REFUSAL_BACKOFF: u32 = 60;
 
 /// The settings of a [`Replicator`].
@@ -38,11 +38,11 @@ pub struct Options {
     pub identity: String,
     /// Whether a full copy deletes replicated keys that the source lacks, once that is approved.
     pub prune: bool,
-    /// Whether to discard, at start, a checkpoint that does not apply.
+    /// Whether to start although the source was replaced or restored, or the target promoted, since the last run.
     pub accept_new_source: bool,
-    /// The plan whose endangered keys may be overwritten or deleted.
+    /// The ID from `coffer sync plan` with which the user allows a full copy to overwrite or delete the listed keys.
     pub approve: Option<PlanId>,
-    /// Whether to stop applying the rules of the opposite direction. The checkpoint keeps this choice.
+    /// Whether to stop applying the replication rules that the source had as a Standby. Later runs keep this choice.
     pub drop_inherited_rules: bool,
     /// The most operations in a transaction, including the checkpoint.
     pub max_txn_ops: usize,
@@ -71,7 +71,7 @@ impl Options {
     }
 }
 
-/// The latest view of the pair.
+/// Both sites' encryption keys and the current problem, as the replicator's last poll found them.
 #[derive(Clone, Default)]
 pub(super) struct Observation {
     pub(super) gate: Option<Arc<Gate>>,
@@ -82,19 +82,19 @@ pub(super) struct Observation {
 
 /// The state that one attempt at replication passes on to the next.
 pub(super) struct Progress {
-    /// The revision of the latest claim.
+    /// The target's revision at which this process last registered as its only writer.
     claim: Revision,
-    /// The permit from the survey before the first claim, and the rules that the survey used.
+    /// The permission for the first full copy, from the comparison at startup, and the rules that the comparison used.
     surveyed: Option<(Permit, Arc<Rules>)>,
     /// Whether this process has yet to store a checkpoint.
     starting: bool,
-    /// The approval of a copy that is not complete yet.
+    /// The etcd keys that the user has allowed an unfinished full copy to overwrite or delete.
     approved: Approved,
-    /// The rules of the last full copy, without and with the inherited ones.
+    /// The rules of the last full copy: as they were given, and with those that the source had as a Standby.
     copied: Option<(Arc<Rules>, Rules)>,
 }
 
-/// The subject of an outage of either store.
+/// The name under which failures of either site's etcd are logged and counted.
 pub(super) const STORES: &str = "etcd";
 
 /// Replicates one store to another.
@@ -103,7 +103,7 @@ pub struct Replicator {
     pub(super) options: Options,
     pub(super) metrics: Metrics,
     rules: watch::Sender<Arc<Rules>>,
-    /// The rules of the last permitted copy, with the inherited ones.
+    /// The rules of the last full copy that was allowed to start, including those that the source had as a Standby.
     permitted: Mutex<Option<Rules>>,
     /// Why the writer is waiting with a value that the Standby cannot read.
     held: Mutex<Option<Problem>>,
@@ -139,7 +139,8 @@ impl Replicator {
         }
     }
 
-    /// Returns the rules in effect. Once the replicator runs, they include the inherited ones.
+    /// Returns the replication rules in effect. Once the replicator runs, they include those that the source had as a
+    /// Standby.
     pub fn rules(&self) -> Arc<Rules> {
         match &*self.permitted.lock() {
             Some(permitted) => Arc::new(Rules::clone(&self.given_rules()).with_inherited_of(permitted)),
@@ -147,7 +148,7 @@ impl Replicator {
         }
     }
 
-    /// Returns the rules that were set on this site, without inherited ones.
+    /// Returns the rules from this site's flags and ConfigMaps, without those that the source had as a Standby.
     fn given_rules(&self) -> Arc<Rules> {
         self.rules.borrow().clone()
     }
@@ -159,7 +160,7 @@ impl Replicator {
         }
     }
 
-    /// The reason for which values are, or will be, held back.
+    /// Returns why the replicator does not, or soon will not, copy some values.
     pub fn problem(&self) -> Option<Problem> {
         self.observed.lock().problem.clone()
     }
@@ -176,7 +177,8 @@ impl Replicator {
 
     /// Replicates until an error that retrying cannot fix. Dropping the future stops it safely at any point.
     ///
-    /// A refusal ends it only at the start. Later, it waits and reports the refusal as its [problem](Self::problem).
+    /// A copy that needs a person's approval ends it only at the start. Later, it waits and reports that as its
+    /// [problem](Self::problem).
     pub async fn run(&self) -> Error {
         match self.prepare().await {
             Ok(start) => self.run_from(start).await,
@@ -184,7 +186,8 @@ impl Replicator {
         }
     }
 
-    /// Checks that the stores form a pair, claims the target, and returns the starting point.
+    /// Checks that the stores form a pair and that a copy may start, and registers this process as the target's only
+    /// writer. Returns the state for the first attempt.
     pub(super) async fn prepare(&self) -> Result<Progress, Error> {
         checkpoint::require_data(&self.link).await?;
         checkpoint::require_active(&self.link).await?;
@@ -205,7 +208,8 @@ impl Replicator {
         checkpoint::claim(&self.link, &self.options.identity).await
     }
 
-    /// Surveys the target, and returns the permit for a full copy.
+    /// Finds out what a full copy would overwrite or delete, and returns the permission for it unless a person must
+    /// approve it first.
     ///
     /// `starting` is true until this process has stored a checkpoint. `earlier` is the approval of an interrupted copy.
     async fn survey(&self, rules: &Rules, starting: bool, earlier: Approved) -> Result<Permit, Error> {
@@ -275,7 +279,8 @@ impl Replicator {
         }
     }
 
-    /// Renews the claim and replicates under it. The watch resumes if it can; otherwise, a full copy comes first.
+    /// Registers again as the target's only writer, and replicates until a failure. The watch resumes if it can;
+    /// otherwise, a full copy comes first.
     async fn attempt(&self, rules: &Arc<Rules>, progress: &mut Progress) -> Result<Infallible, Error> {
         let surveyed = progress.surveyed.take();
         let link = &self.link;
@@ -312,7 +317,8 @@ impl Replicator {
         self.copy_and_watch(rules, &permit, progress).await
     }
 
-    /// Performs the full copy that `permit` allows under the latest claim, and then applies the source's changes.
+    /// Performs the full copy that `permit` allows as the target's registered writer, and then applies the source's
+    /// changes.
     async fn copy_and_watch(
         &self,
         rules: &Arc<Rules>,
@@ -371,7 +377,7 @@ impl Replicator {
 
     /// Reads both sites' keys, and publishes them with the most urgent problem.
     ///
-    /// `suspected` carries the predicted problem from one poll to the next.
+    /// `suspected` carries a problem that is expected with the Active's next key from one poll to the next.
     async fn observe_keys(
         &self,
         suspected: &mut Option<Problem>,
@@ -433,7 +439,8 @@ impl Replicator {
 
 /// Whether the watch can resume at a checkpoint with this result of its verification.
 ///
-/// A source that has changed is no error here. It is left to the survey, which records a restore.
+/// A source that has changed is no error here. It is left to the comparison before the next full copy, which records a
+/// restore.
 fn can_resume(history: Result<History, Error>) -> Result<bool, Error> {
     match history {
         Err(Error::NewSource(_)) => Ok(false),

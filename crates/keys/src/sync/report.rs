@@ -39,6 +39,8 @@ pub async fn check_with_standby(
     compare(link, rules, Some(standby), wait).await
 }
 
+/// Compares the sites until they are consistent or `wait` has passed. With `standby`, it also tests that the Standby's
+/// API server can decrypt what it stores.
 async fn compare(
     link: &Link,
     rules: &Rules,
@@ -46,10 +48,12 @@ async fn compare(
     wait: Duration,
 ) -> Result<Differences, Error> {
     let deadline = link.clock.monotonic().saturating_add(wait);
+    // `given` describes this command's flags, for a comparison with those of the replicator.
     let given = rules.scope().rules().describe_flags();
     loop {
         let mut evidence = PairEvidence::read(link, rules, false).await?;
         let mut found = check::check(link, &evidence.rules).await?;
+        // The replicator records its rules in the target. If they differ, the sites must match under those too.
         let recorded = evidence.established.as_ref().and_then(|pair| pair.scope.as_ref());
         if let Some(scope) = recorded.filter(|scope| found.consistent && **scope != evidence.rules.scope()) {
             evidence.rules = scope.rules().clone();
@@ -62,6 +66,7 @@ async fn compare(
         if let Some(flags) = &other_flags {
             found.left_out.push(format!("Unlike this check, the replicator has {flags}."));
         }
+        // The source was replaced or restored, or the target was promoted, since the last replication.
         if let Some(cause) = evidence.rejected.clone() {
             found.consistent = false;
             found.problem = refusal(&Error::NewSource(cause));
@@ -75,7 +80,7 @@ async fn compare(
             return Ok(found);
         }
         if is_last_attempt {
-            // With other flags, a survey says nothing about the replicator.
+            // With other flags than the replicator's, a plan computed here would not explain why it waits.
             if found.problem.is_none() && (other_flags.is_none() || found.recorded_rules) {
                 found.problem = explain(link, evidence, &found).await?;
             }

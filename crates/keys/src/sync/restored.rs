@@ -20,7 +20,7 @@ fn key(link: &Link) -> Bytes {
     format!("coffer-sync{}restored", link.root).into()
 }
 
-/// Returns the recorded reason why the checkpoint that was stored at this revision does not apply.
+/// Returns the recorded evidence that the source was restored after the target stored its checkpoint at `stored_at`.
 pub(super) async fn read(link: &Link, stored_at: Revision) -> Result<Option<String>, Error> {
     let Some(item) = link.get(Side::Target, key(link)).await? else { return Ok(None) };
     Ok(match serde_json::from_slice::<Note>(&item.value) {
@@ -29,7 +29,8 @@ pub(super) async fn read(link: &Link, stored_at: Revision) -> Result<Option<Stri
     })
 }
 
-/// Notes that the checkpoint that was stored at this revision does not apply, unless that is already noted.
+/// Notes in the target that the source was restored after the checkpoint of revision `stored_at`, unless that is
+/// already noted. Later writes to the source could hide the restore.
 pub(super) async fn record(link: &Link, stored_at: Revision, cause: &str) -> Result<(), Error> {
     if read(link, stored_at).await?.is_some() {
         return Ok(());

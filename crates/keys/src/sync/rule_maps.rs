@@ -8,12 +8,13 @@ use super::{Error, Rules};
 const NAMESPACE: &str = "kube-system";
 const SELECTOR: &str = "coffer.dev%2Fsync-rules%3Dtrue";
 const ORDER: &str = "coffer.dev/sync-order";
-/// The ConfigMap of Alauda's replicator, which needs no label.
+/// The ConfigMap with replication rules that Alauda's replicator uses. It is read although it lacks Coffer's label.
 const UNLABELLED: &str = "etcd-sync-ignore-text";
 const CONFIGS: Resource =
     Resource::cluster("cluster.alauda.io", "v1alpha1", "etcdencryptionconfigs", "EtcdEncryptionConfig");
 
-/// Adds the rules of every provider ConfigMap to `rules`, and Jobs and CronJobs if the cluster enforces the fence.
+/// Adds the replication rules of the Standby's ConfigMaps to `rules`. Jobs and CronJobs are included if an admission
+/// policy keeps them from running there.
 ///
 /// # Errors
 /// A request failed, or any rule is invalid.
@@ -21,7 +22,8 @@ pub async fn load_rules(api: &Api, rules: Rules) -> Result<Rules, Error> {
     Ok(add_maps(api, rules).await?.with_fence_of(api).await?)
 }
 
-/// Adds the rules of the ConfigMaps, sorted by their order annotation and name, and protects the root's Secret.
+/// Adds the rules of the ConfigMaps, sorted by their order annotation and name, and excludes the Secret from which the
+/// site derives its keys.
 pub(super) async fn add_maps(api: &Api, mut rules: Rules) -> Result<Rules, Error> {
     let config: Json = api.get(&CONFIGS, &ObjectKey::new("", "default")).await?.unwrap_or_default();
     if let Some(name) = config["spec"]["deterministic"]["rootSecretRef"]["name"].as_str() {

@@ -19,7 +19,7 @@ use kinds::{KINDS, Kind, Treatment};
 pub use preset::Preset;
 pub(super) use scope::Scope;
 
-/// The namespaces that each site keeps to itself by default under [`Preset::Legacy`].
+/// The namespaces that are not replicated by default under [`Preset::Legacy`].
 pub const LOCAL_NAMESPACES: &str = "cert-manager,cpaas-solution,cpaas-system,cpaas-system-global-credentials,\
     default,global-credentials,kube-ovn,kubevirt,nativestor-system,nsx-system,operators";
 const SYSTEM_NAMESPACES: [&str; 3] = ["kube-node-lease", "kube-public", "kube-system"];
@@ -31,7 +31,8 @@ pub(super) const MARKER: &str = "configmaps/kube-public/etcd-sync";
 pub(super) const IDENTITY: &str = "namespaces/kube-system";
 pub(super) const CRDS: &str = "apiextensions.k8s.io/customresourcedefinitions/";
 
-/// Prefixes that hold a site's role, keys and fence. No rule replicates them.
+/// The etcd prefixes that hold a site's own role, encryption keys and admission policy against Jobs. No rule replicates
+/// them.
 const PROTECTED: &[&str] = &[
     "cluster.alauda.io/etcdencryptionconfigs/",
     "cluster.alauda.io/etcdkeyseedbundlestates/",
@@ -53,7 +54,7 @@ const MAX_RULES: usize = 10_000;
 /// The limit on the total length of the patterns, because the rules are recorded in one etcd value.
 const MAX_RULE_BYTES: usize = 1 << 20;
 
-/// The kinds of rules, from the highest precedence to the lowest.
+/// The kinds of replication rules, from the highest precedence to the lowest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 #[non_exhaustive]
@@ -87,7 +88,7 @@ impl RuleKind {
     }
 }
 
-/// One line of a rule file.
+/// A rule that includes etcd keys in replication or excludes them. It is one line of a rule file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct Rule {
@@ -95,7 +96,7 @@ pub struct Rule {
     pub kind: RuleKind,
     /// The key or prefix, in which `*` stands for any characters.
     pub pattern: String,
-    /// The provider, file and line.
+    /// Where the rule is written, as `SOURCE/FILE:LINE`, or a label for a rule that comes from no file.
     pub origin: String,
     /// Whether the rule comes from a ConfigMap, and not from a flag of the replicator.
     #[serde(skip)]
@@ -150,19 +151,19 @@ pub struct Decision<'a> {
     pub origin: &'a str,
 }
 
-/// The built-in rules and those of all providers.
+/// The rules that decide which etcd keys are replicated: the built-in ones, and those of rule files and ConfigMaps.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Rules {
     root: String,
     preset: Preset,
     defaults: Defaults,
-    /// The local namespaces in effect, including inherited ones.
+    /// The namespaces that are not replicated, including those that the source excluded when it was a Standby.
     local_namespaces: Vec<String>,
-    /// The local namespaces that this site was given.
+    /// The namespaces that this site's own settings exclude from replication.
     own_namespaces: Vec<String>,
     /// What `local_namespaces` and `rules` include from other sites.
     inherited_settings: InheritedSettings,
-    /// Whole keys below the root that no rule replicates.
+    /// The etcd keys, without the API servers' prefix, that no rule can replicate.
     protected: Vec<String>,
     rules: Vec<Rule>,
 }
@@ -171,11 +172,11 @@ pub struct Rules {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 enum Defaults {
-    /// All kinds that are not site-specific, as in the first release.
+    /// All kinds that are not site-specific, as in Coffer's first release.
     FirstRelease,
     /// The kinds that are harmless on any Standby.
     Unfenced,
-    /// The kinds of `Unfenced`, and also Jobs and CronJobs, because the Standby enforces the fence.
+    /// The harmless kinds, and also Jobs and CronJobs, because an admission policy keeps the Standby from running them.
     Fenced,
 }
 
@@ -196,12 +197,13 @@ impl Defaults {
 pub(super) type Span = std::ops::Range<Bytes>;
 
 impl Rules {
-    /// The rules of [`Preset::Legacy`] for the prefix `root`, which ends with a slash.
+    /// Returns the default replication rules of [`Preset::Legacy`] for the etcd prefix `root`, which ends with a slash.
     pub fn builtin(root: &str) -> Self {
         Self::new(root, LOCAL_NAMESPACES.split(','))
     }
 
-    /// The rules of [`Preset::Legacy`] with other local namespaces. Kubernetes' system namespaces are always local.
+    /// Returns the rules of [`Preset::Legacy`] with another list of namespaces that are not replicated. Kubernetes'
+    /// system namespaces are always added to it.
     pub fn new<'a>(root: &str, local_namespaces: impl Iterator<Item = &'a str>) -> Self {
         let names = local_namespaces.map(str::trim).filter(|name| !name.is_empty()).chain(SYSTEM_NAMESPACES);
         let names: Vec<String> = names.map(str::to_owned).collect();
@@ -222,7 +224,8 @@ impl Rules {
         self.protected.push(format!("secrets/kube-system/{name}"));
     }
 
-    /// Adds the rule file `file` of `provider`.
+    /// Adds the replication rules in `text`. The name `file` selects their kind, and `provider` names their origin in
+    /// messages.
     ///
     /// # Errors
     /// The file's name is unknown, or a line is not a key below the root.
@@ -270,7 +273,8 @@ impl Rules {
         Ok(all)
     }
 
-    /// Returns the providers' rules. A rule for a custom resource appears as it was written, and as it is stored.
+    /// Returns the rules that are not built in. A rule for a custom resource appears twice: as it was written, and with
+    /// the path at which etcd stores that resource.
     pub fn provided(&self) -> &[Rule] {
         &self.rules
     }
@@ -295,7 +299,7 @@ impl Rules {
         self.explain(key).replicated
     }
 
-    /// Finds the rule that decides on a key.
+    /// Decides whether an etcd key is replicated, and returns the rule or the default that decides it.
     pub fn explain(&self, key: &[u8]) -> Decision<'_> {
         let built_in =
             |replicated, reason, pattern| Decision { replicated, reason, pattern, origin: BUILT_IN };
@@ -303,16 +307,18 @@ impl Rules {
             return built_in(false, "outside the prefix", self.root.as_str());
         };
 
+        // No rule can replicate a site's own identity, role or encryption keys.
         let protected_prefix = PROTECTED.iter().copied().find(|prefix| path.starts_with(prefix.as_bytes()));
         let mut protected_keys = self.protected.iter().map(String::as_str).chain([API_SERVICE]);
         if let Some(pattern) = protected_keys.find(|whole| whole.as_bytes() == path).or(protected_prefix) {
             return built_in(false, "protected", pattern);
         }
+        // The Secret that tests the Standby's KMS is always replicated, although it is in `kube-system`.
         if path.strip_prefix(b"secrets/kube-system/") == Some(KMS_PROBE.as_bytes()) {
             return built_in(true, "KMS probe", KMS_PROBE);
         }
 
-        // Every rule but a sync prefix overrides the local namespaces and the defaults for kinds.
+        // Every rule but a sync prefix overrides the local (unreplicated) namespaces and the defaults for kinds.
         let matching = self.rules.iter().filter(|rule| rule.matches(key) && !self.overreaches(rule, key));
         let rule = matching.min_by_key(|rule| (rule.kind, std::cmp::Reverse(rule.literal().len())));
         if let Some(rule) = rule.filter(|rule| rule.kind != RuleKind::SyncPrefix) {
@@ -334,12 +340,14 @@ impl Rules {
         if is_root_ca(path) {
             return built_in(false, "site-specific", ROOT_CA);
         }
+        // The preset names the state of network plugins, which each site keeps for itself.
         if let Some(pattern) = self.preset.excludes(path).filter(|_| named.is_empty()) {
             return built_in(false, "site-specific", pattern);
         }
 
         match rule {
             Some(rule) => rule.decision(),
+            // The Standby derives its keys from the seed bundles, so even an allow list does not leave them out.
             None if path.starts_with(BUNDLES.as_bytes()) => built_in(true, "seed bundle", BUNDLES),
             None if self.has_allow_list() => built_in(false, "not in sync-prefix-file.txt", ""),
             None => built_in(true, "no rule excludes it", ""),
@@ -373,13 +381,13 @@ impl Rules {
         reaches_excluded_kind || reaches_local_namespace() || reaches_root_ca() || reaches_ignored_prefix()
     }
 
-    /// Whether an ignore rule or a local namespace leaves the key to its site.
+    /// Whether the key is excluded from replication by an ignore rule or by its namespace.
     pub(super) fn ignores(&self, key: &[u8]) -> bool {
         self.local_namespace(key).is_some()
             || self.rules.iter().any(|rule| !rule.kind.copies() && rule.matches(key))
     }
 
-    /// Returns the local namespace that the key is in, or that it is the key of.
+    /// If the key is an unreplicated namespace, or an object in one, returns that namespace.
     fn local_namespace(&self, key: &[u8]) -> Option<&str> {
         let (resource, rest) = stored_resource(&self.root, std::str::from_utf8(key).ok()?)?;
         let namespace = if resource.is("namespaces") { rest } else { rest.split_once('/')?.0 };
@@ -390,13 +398,15 @@ impl Rules {
         self.restricting().next().is_some()
     }
 
-    /// The sync prefixes that form an allow list.
+    /// Returns the sync prefix rules that restrict replication: while there is one, keys without a sync rule are left
+    /// out.
     pub(super) fn restricting(&self) -> impl Iterator<Item = &Rule> {
         let prefixes = self.rules.iter().filter(|rule| rule.kind == RuleKind::SyncPrefix);
         prefixes.filter(|rule| !only_adds(&rule.pattern[self.root.len()..]))
     }
 
-    /// Returns the first rule of the allow list, unless there is none or it includes the whole root.
+    /// Returns the first rule that limits replication to listed prefixes, unless there is none or the list includes
+    /// everything.
     pub(super) fn allow_list(&self) -> Option<&Rule> {
         self.restricting().next().filter(|_| self.restricting().all(|rule| rule.pattern != self.root))
     }
@@ -408,13 +418,13 @@ impl Rules {
         all
     }
 
-    /// Returns the range of the keys that start with `path` below the root.
+    /// Returns the range of the keys that start with `path` after the API servers' etcd prefix.
     pub(super) fn span(&self, path: &str) -> Span {
         let start = Bytes::from(format!("{}{path}", self.root));
         Span { end: prefix_end(&start), start }
     }
 
-    /// Returns disjoint spans that cover all replicated keys, grouped into the two stages of a full copy.
+    /// Returns disjoint ranges of etcd keys that cover all replicated keys, grouped into the two stages of a full copy.
     ///
     /// ConfigMaps and Secrets come last: they are usually encrypted, so their owners are unknown.
     pub(super) fn stages(&self) -> [Vec<Span>; 2] {
@@ -449,7 +459,8 @@ fn is_root_ca(path: &[u8]) -> bool {
     path.starts_with(b"configmaps/") && path.ends_with(b"/kube-root-ca.crt")
 }
 
-/// Whether a sync prefix selects only seed bundles or a kind that can be left out, and so starts no allow list.
+/// Whether a sync prefix only adds to what is replicated, because it names seed bundles or a kind that can be left out
+/// by default. Any other one limits replication to the listed prefixes.
 fn only_adds(path: &str) -> bool {
     let names = |path: &str| {
         path.starts_with(BUNDLES.trim_end_matches('/'))

@@ -7,7 +7,7 @@ use coffer_types::time::{Timestamp, rfc3339};
 use super::pair::{Problem, Reason};
 use super::{Error, Options};
 
-/// A failure becomes a problem at a lag of this many poll intervals.
+/// Failing requests are reported as a stall once the Standby is this many poll intervals behind.
 const TOLERATED_POLLS: u32 = 10;
 
 /// How far the target is behind.
@@ -19,12 +19,13 @@ pub(super) struct Lag {
     pub(super) was_current: bool,
 }
 
-/// The recent failures since the target was last current.
+/// Tracks the replicator's failed requests, to tell a stalled Standby from one that lags only because of load.
 #[derive(Default)]
 pub(super) struct Stall {
     failure: Option<String>,
     since_failure: Duration,
-    /// The reported problem. Its message is kept unchanged, so that the marker is written only once.
+    /// The reported problem. Its message is kept unchanged, so that the Standby's marker ConfigMap is written only
+    /// once.
     problem: Option<Problem>,
 }
 

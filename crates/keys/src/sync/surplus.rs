@@ -14,17 +14,17 @@ use super::pair::{Problem, Reason};
 use super::rules::BUNDLES;
 use super::{Error, Link, Rules, Side, printable};
 
-/// The field of the marker's status that has the [`Summary`]. Another problem can hide [`Reason::SurplusKeys`], as
-/// `Stalled` does once the Active is lost.
+/// The JSON field in the Standby's marker ConfigMap that lists the keys which only the Standby has. They need a field
+/// of their own, because a more urgent problem can hide [`Reason::SurplusKeys`].
 pub(super) const FIELD: &str = "surplus";
-/// How many keys a summary names.
+/// How many of the keys that only the Standby has are named in messages.
 const MAX_NAMED: usize = 10;
 
-/// The surplus keys that the last survey found, without those that have been resolved since.
+/// The etcd keys that only the Standby has, as found before the last full copy, without those resolved since.
 #[derive(Default)]
 pub(super) struct Surplus(Mutex<BTreeSet<Bytes>>);
 
-/// The number of surplus keys, and the first few.
+/// The number of etcd keys that only the Standby has, and the first few.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Summary {
     count: usize,
@@ -49,7 +49,8 @@ impl Surplus {
         (!keys.is_empty()).then_some(Summary { count: keys.len(), keys: named })
     }
 
-    /// Drops the keys that the target has lost or the source has gained, until all that a summary names are confirmed.
+    /// Drops the keys that the Standby has lost or the Active has gained. It stops once it has confirmed as many keys
+    /// as messages name.
     pub(super) async fn recheck(&self, link: &Link, rules: &Rules) -> Result<(), Error> {
         let mut confirmed = 0;
         while confirmed < MAX_NAMED {

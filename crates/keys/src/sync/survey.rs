@@ -19,8 +19,8 @@ use super::surplus::is_surplus;
 use super::volumes::{is_ephemeral, is_volume};
 use super::{Error, Link, Options, Rules, printable};
 
-/// How many marks a checkpoint keeps. Each compaction that interrupts a copy adds one, and a value whose mark was
-/// dropped needs approval.
+/// How many earlier positions of replication a checkpoint keeps, to recognize the values that they wrote. Each
+/// compaction that interrupts a copy adds one, and a value whose position was dropped needs approval.
 const MAX_MARKS: usize = 16;
 
 /// What a full copy does with one key.
@@ -33,7 +33,8 @@ enum Verdict {
     Unproven(Harm),
 }
 
-/// The keys of an approved plan. A process keeps them, so that a compaction does not void the approval.
+/// The etcd keys that a user has allowed a full copy to overwrite or delete. A process keeps them, so that a compaction
+/// does not void the approval.
 pub(super) type Approved = Arc<BTreeMap<Bytes, Harm>>;
 
 /// Decides for each key whether a full copy may write it, from what the checkpoint proves.
@@ -41,11 +42,11 @@ struct Classifier {
     evidence: PairEvidence,
     gate: Gate,
     prune: bool,
-    /// The approval of an interrupted copy.
+    /// The keys that the user had already approved for a copy that was interrupted.
     earlier: Approved,
 }
 
-/// What a full copy at one revision of the source would destroy.
+/// The result of the read-only comparison before a full copy: what it would overwrite or delete on the Standby.
 pub(super) struct Survey {
     classifier: Classifier,
     revision: Revision,
@@ -64,15 +65,16 @@ pub(super) struct Permit {
     checkpoint: Checkpoint,
 }
 
-/// What one pass over both stores has found.
+/// What one pass over both stores has found about the keys that a full copy would overwrite or delete.
 #[derive(Default)]
 struct Scan {
     endangered: BTreeMap<Bytes, Harm>,
     surplus: BTreeSet<Bytes>,
     witnesses: Witnesses,
-    /// The keys that look like rollbacks, each with the target's revision of its value.
+    /// The keys whose value in the target may be newer than the source's, each with its revision in the target.
     rollbacks: Vec<(Bytes, Revision)>,
-    /// The target's revision of the newest watched change that the source still has.
+    /// The target's revision of the newest change that the watch has replicated and the source still has. A restore of
+    /// the source cannot have lost anything older.
     newest_intact: Revision,
 }
 
@@ -128,7 +130,7 @@ impl Scan {
     }
 }
 
-/// Derives the ID of a plan from both sites and from what would happen to each endangered key.
+/// Derives the ID that a user passes to `--approve`, from both sites and from what would happen to each listed key.
 fn plan_id(evidence: &PairEvidence, revision: Revision, endangered: &BTreeMap<Bytes, Harm>) -> PlanId {
     // The number of earlier approvals makes an ID worthless once it has been used.
     // A restore of the target takes that number back, but shows as a jump.
@@ -142,7 +144,8 @@ fn plan_id(evidence: &PairEvidence, revision: Revision, endangered: &BTreeMap<By
 }
 
 impl Survey {
-    /// Surveys the source at the checkpoint's revision, or else at that of the approved plan, or else at its latest.
+    /// Finds what a full copy would overwrite or delete. The source is read at the last replicated revision, or else at
+    /// that of the approved plan, or else at its latest.
     pub(super) async fn run(
         link: &Link,
         evidence: PairEvidence,
@@ -198,7 +201,8 @@ impl Survey {
         evidence.reversed && evidence.established.is_none() && !evidence.marked
     }
 
-    /// Whether nothing may be written without approval. Otherwise, the copy leaves the endangered keys out.
+    /// Whether nothing may be written without approval. Otherwise, the copy leaves out only the keys that need
+    /// approval.
     fn stops(&self) -> bool {
         self.is_swapped() || self.endangered.values().any(|harm| harm.stops())
     }
@@ -213,10 +217,12 @@ impl Survey {
         )
     }
 
-    /// Returns the permit for the copy, and the surplus keys that the copy will leave in the target.
+    /// Returns the permission for the full copy, and the keys that only the target has and that the copy will leave
+    /// there.
     ///
-    /// Fails if replication must wait, and `approval` is not the ID of this plan.
+    /// Fails if replication must wait for approval, and `approval` is not the ID of this plan.
     pub(super) fn permit(mut self, approval: Option<&PlanId>) -> Result<(Permit, BTreeSet<Bytes>), Error> {
+        // `endangered` has the keys whose overwriting or deletion could lose data.
         let needed = self.stops() || !self.endangered.is_empty();
         let approved = needed && approval.is_some_and(|id| id.digest == self.id.digest);
         if self.stops() && !approved {
@@ -227,6 +233,8 @@ impl Survey {
         let mut record =
             CopyRecord { witnesses: std::mem::take(&mut self.witnesses), ..evidence.carried.clone() };
         record.copied = self.revision;
+        // The new checkpoint keeps the old one's proof of which values are replicas. A mark is the pair of revisions
+        // that an earlier run reached, and `prunable` is the target's revision up to which deletions are approved.
         if let Some(pair) = &evidence.established {
             record.marks = pair.checkpoint.marks().filter(|mark| mark.source < self.revision).collect();
             if let Some(stored) = &pair.checkpoint.record {
@@ -238,12 +246,14 @@ impl Survey {
 
         if approved {
             record.approvals += 1;
+            // A mark with source 0 approves overwriting whatever the target has now.
             record.marks = vec![Mark { source: 0, target: evidence.target_revision }];
             record.prunable = if self.classifier.prune { evidence.target_revision } else { 0 };
         } else {
             if needed {
                 tracing::warn!("{}", self.plan().problem().message);
             }
+            // Without approval, the copy skips these keys.
             self.endangered.clear();
         }
         record.marks.truncate(MAX_MARKS);
@@ -265,13 +275,14 @@ impl Survey {
     }
 }
 
-/// Whether the watch keeps the order of the key's changes. Bundles overtake others, and volumes wait.
+/// Whether changes of this key reach the Standby in the source's order. Seed bundles can overtake other changes, and
+/// PersistentVolumes can wait for their claims.
 fn is_ordered(link: &Link, key: &[u8]) -> bool {
     !key.starts_with(&link.key(BUNDLES)) && !is_volume(link, key)
 }
 
-/// Finds a sign that the sites are swapped: the source has nothing to copy, while the target has a key of its own in
-/// a local namespace. Returns that key.
+/// Finds a sign that the sites are swapped: the source has nothing to copy, while the target has a key of its own in a
+/// namespace that is not replicated. Returns that key.
 async fn sign_of_swap(
     link: &Link,
     evidence: &PairEvidence,
@@ -314,7 +325,7 @@ impl Permit {
         &self.classifier.evidence
     }
 
-    /// Returns the approved keys that a later survey needs if this copy is interrupted.
+    /// Returns the keys that the user has approved, so that they need no second approval if this copy is interrupted.
     pub(super) fn approval(&self) -> Approved {
         let approvals = self.checkpoint.record.as_ref().map_or(0, |record| record.approvals);
         let is_new = self.evidence().carried.approvals < approvals;
@@ -352,7 +363,8 @@ impl Permit {
 }
 
 impl Classifier {
-    /// Classifies an entry. A harm that was approved for an interrupted copy needs no second approval.
+    /// Decides whether a full copy may write one key. What was approved for an interrupted copy needs no second
+    /// approval.
     fn verdict(&self, link: &Link, entry: &Entry) -> Verdict {
         let is_listed =
             |harm: Harm| self.earlier.get(entry.key()).is_some_and(|listed| listed.action() == harm.action());
@@ -388,7 +400,8 @@ impl Classifier {
         }
     }
 
-    /// Returns the checkpoint and the state of its history, if the checkpoint's rules replicated this key.
+    /// If earlier replication from this source covered the key, returns its checkpoint, and how well the source still
+    /// confirms it.
     fn tracking(&self, key: &[u8]) -> Option<(&Checkpoint, History)> {
         let pair = self.evidence.established.as_ref()?;
         pair.scope.as_ref().is_none_or(|scope| scope.copies(key)).then_some((&pair.checkpoint, pair.history))
@@ -406,7 +419,7 @@ impl Classifier {
             && is_ordered(link, &source.key)
     }
 
-    /// Classifies the overwriting of a key that no checkpoint of this source covers.
+    /// Classifies the overwriting of a key that earlier replication from this source did not cover.
     fn untracked_harm(&self, link: &Link, source: &KeyValue, target: &KeyValue) -> Harm {
         if self.evidence.is_outdated(link, target) {
             return Harm::Update;
@@ -469,7 +482,7 @@ impl Classifier {
         }
     }
 
-    /// Whether the approval of an interrupted copy covers the entry.
+    /// Whether the target's value already existed when the user approved a copy that was then interrupted.
     fn was_approved(&self, entry: &Entry) -> bool {
         let (Entry::Surplus(target) | Entry::Both { target, .. }) = entry else { return false };
         let covers = |mark: Mark| mark.source == 0 && target.mod_revision <= mark.target;

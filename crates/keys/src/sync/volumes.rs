@@ -68,7 +68,8 @@ where
     stored::parse(plain.as_ref().map_or(value, |plain| plain.expose()))
 }
 
-/// Adjusts the transactions of a writer so that the target never has a volume without its claim.
+/// Adjusts the replicator's transactions so that the Standby never has a PersistentVolume without its claim. Its
+/// controller would otherwise reclaim storage that the Active uses.
 pub(super) struct VolumeGuard<'a> {
     writer: &'a Writer<'a>,
 }
@@ -78,7 +79,8 @@ impl<'a> VolumeGuard<'a> {
         Self { writer }
     }
 
-    /// Returns the changes that are safe to write, in which a volume that must wait for its claim is a deletion.
+    /// Adjusts a batch so that the Standby never has a PersistentVolume without its claim, which would make it reclaim
+    /// storage that the Active uses. The write of such a volume becomes a deletion.
     ///
     /// Volumes whose claims the changes take away are removed from the target before this returns.
     pub(super) async fn screen(&self, received: &[Change]) -> Result<Vec<Change>, Error> {
@@ -88,6 +90,7 @@ impl<'a> VolumeGuard<'a> {
         let mut changes = Vec::with_capacity(received.len());
         let mut leaving = HashSet::new();
         for change in received {
+            // The claims of the Standby's own Pods are left alone.
             if self.hits_ephemeral_claim(change).await? && !leaving.contains(&change.key) {
                 continue;
             }
@@ -101,6 +104,7 @@ impl<'a> VolumeGuard<'a> {
             leaving.contains(&claim_key(link, claim))
                 || leaving.contains(&link.key(&format!("{NAMESPACES}{}", claim.namespace)))
         };
+        // A volume is removed before its claim. Removing it from etcd reclaims nothing.
         if !leaving.is_empty() {
             for (key, volume) in self.unreleased_on_target().await? {
                 if volume.claim().is_some_and(is_leaving) {
@@ -109,6 +113,7 @@ impl<'a> VolumeGuard<'a> {
             }
         }
 
+        // An arriving volume whose claim is absent or leaving is set aside until the claim is there.
         for change in changes.iter_mut().filter(|change| is_volume(link, &change.key)) {
             replicator.withheld.lock().volumes.remove(&change.key);
             let Some(value) = &change.value else { continue };
@@ -123,7 +128,8 @@ impl<'a> VolumeGuard<'a> {
         Ok(changes)
     }
 
-    /// Writes the waiting volumes that have become safe: those whose claims are among `written`, or all with `None`.
+    /// Writes the PersistentVolumes that were set aside, if the Standby now has their claims: those whose claims are
+    /// among `written`, or all with `None`.
     pub(super) async fn admit(&self, written: Option<&[Change]>) -> Result<(), Error> {
         let Writer { link, replicator, .. } = self.writer;
         let claims = written.map(|changes| {
@@ -181,7 +187,8 @@ impl<'a> VolumeGuard<'a> {
         Ok(new.is_some_and(|new| new.metadata.is_owned_by_pods() && new.metadata.uid != own.uid))
     }
 
-    /// Whether the change deletes or replaces a claim, or makes the Standby delete a claim or a namespace.
+    /// Whether the change deletes or replaces a claim, or makes the Standby delete a claim or a namespace. The bound
+    /// volumes must then be removed first.
     async fn takes_claims_away(&self, change: &Change) -> Result<bool, Error> {
         let link = self.writer.link;
         let claim = below(link, &change.key, CLAIMS);
@@ -215,7 +222,8 @@ impl<'a> VolumeGuard<'a> {
             && self.stays(&wanted.namespace, &claim).await?)
     }
 
-    /// Whether the Standby will keep the claim. No Pod protects it there, so it needs an owner if it names any.
+    /// Whether the Standby will keep the PersistentVolumeClaim. No Pod protects it there, so if it names owners, one of
+    /// them must exist.
     async fn stays(&self, namespace: &str, claim: &Metadata) -> Result<bool, Error> {
         if claim.deletion_timestamp.is_some() {
             return Ok(false);

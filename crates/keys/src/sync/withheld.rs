@@ -8,10 +8,11 @@ use super::batch::Change;
 use super::pair::{Problem, Reason};
 use super::printable;
 
-/// How many oversized keys the checkpoint records. A full copy treats further ones as edits, which need approval.
+/// How many keys with values too large for the Standby the checkpoint records. A full copy treats further ones as
+/// edits, which need approval.
 const MAX_RECORDED: usize = 32;
 
-/// A volume that waits for its claim.
+/// A PersistentVolume that is not written to the Standby until its claim is there.
 #[derive(Clone)]
 pub(super) struct Waiting {
     pub(super) change: Change,
@@ -21,7 +22,8 @@ pub(super) struct Waiting {
     pub(super) ephemeral: bool,
 }
 
-/// The skipped values. They outlive a connection; after a restart, the full copy finds the same values again.
+/// The values that replication has skipped: volumes without their claims, and values that are too large. They outlive a
+/// connection; after a restart, the full copy finds the same values again.
 #[derive(Default)]
 pub(super) struct Withheld {
     pub(super) volumes: BTreeMap<Bytes, Waiting>,
@@ -30,7 +32,7 @@ pub(super) struct Withheld {
 }
 
 impl Withheld {
-    /// Returns the oversized keys to store in the checkpoint.
+    /// Returns the first keys whose values the Standby has rejected as too large, to be stored in the checkpoint.
     pub(super) fn recorded(&self) -> impl Iterator<Item = String> {
         self.oversized.iter().take(MAX_RECORDED).cloned()
     }

@@ -21,11 +21,13 @@ use super::{Error, Link, Replicator, Rules, Side, printable};
 
 /// How many comparisons a transaction has besides those of its keys. etcd limits them as it does operations.
 const GUARDS: usize = 3;
-/// How often a transaction is retried because a controller has recreated a namesake. After that, the object is
-/// overwritten, so that replication continues. A check reports what that leaves behind.
+/// How often a transaction is retried because a controller has recreated an object with the name of an arriving one and
+/// another UID. After that, the object is overwritten, so that replication continues. A check reports what that leaves
+/// behind.
 const MAX_RACES: usize = 32;
 
-/// Writes changes to the target, for as long as one claim on the target and one set of rules are in effect.
+/// Writes replicated changes to the Standby's etcd under one set of rules. Its writes fail once another replicator has
+/// taken over.
 pub(super) struct Writer<'a> {
     pub(super) replicator: &'a Replicator,
     pub(super) link: &'a Link,
@@ -33,9 +35,9 @@ pub(super) struct Writer<'a> {
     claim: Revision,
     /// The target's revision of the latest checkpoint.
     stored_at: Mutex<Revision>,
-    /// The gate, and when it was read.
+    /// The cached encryption keys of both sites, and the monotonic time at which they were read.
     gate: Mutex<(Arc<Gate>, Duration)>,
-    /// Of concurrent transactions that are held back, one polls and the others queue.
+    /// While concurrent transactions wait for the Standby to get an encryption key, only the holder of this lock polls.
     polling: tokio::sync::Mutex<()>,
 }
 
@@ -64,7 +66,8 @@ impl<'a> Writer<'a> {
         batch::count_fitting(changes, self.replicator.options.max_txn_ops.saturating_sub(GUARDS))
     }
 
-    /// Returns a gate that is at most one poll interval old. It expires because a file has no revision to compare.
+    /// Returns both sites' encryption keys, read at most one poll interval ago. The cache must expire, because the keys
+    /// can come from a file, whose changes no transaction can detect.
     pub(super) async fn gate(&self) -> Result<Arc<Gate>, Error> {
         let (gate, read) = self.gate.lock().clone();
         if self.link.clock.monotonic() < read + self.replicator.options.poll_interval {
@@ -73,14 +76,14 @@ impl<'a> Writer<'a> {
         self.refresh().await
     }
 
-    /// Reads the gate again, and caches it.
+    /// Reads both sites' encryption keys again, and caches them.
     pub(super) async fn refresh(&self) -> Result<Arc<Gate>, Error> {
         let gate = Arc::new(Gate::read(self.link).await?);
         *self.gate.lock() = (gate.clone(), self.link.clock.monotonic());
         Ok(gate)
     }
 
-    /// Writes the scope and the checkpoint that refers to it.
+    /// Records the replication rules in the target, together with the first checkpoint of a full copy.
     pub(super) async fn begin(&self, checkpoint: &Checkpoint) -> Result<(), Error> {
         let value = Some(serde_json::json!(self.rules.scope()).to_string().into());
         let scope = [Change { key: scope_key(self.link), value, revision: 0 }];
@@ -132,7 +135,8 @@ impl<'a> Writer<'a> {
         self.transact(Vec::new(), checkpoint).await
     }
 
-    /// Writes one transaction, after waiting for the gate and deleting namesakes. It retries until the write succeeds.
+    /// Writes one transaction, and retries until it succeeds. It first waits until the Standby can decrypt the values,
+    /// and deletes objects that have the name of an arriving one but another UID.
     async fn transact(&self, mut changes: Vec<Change>, checkpoint: Option<&Checkpoint>) -> Result<(), Error> {
         let mut races = 0;
         loop {
@@ -157,7 +161,10 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// Sends one transaction. Returns false if the gate was out of date, or if a key of `absent` exists.
+    /// Sends one transaction with the changes and the checkpoint, which records how far replication has come.
+    ///
+    /// Returns false if the Standby's encryption keys may have changed since `gate` was read, or if a key of `absent`
+    /// exists. Fails if another replicator has taken over or the target was restored.
     async fn write(
         &self,
         gate: &Gate,
@@ -180,6 +187,7 @@ impl<'a> Writer<'a> {
             resolved
         };
 
+        // The claim is the revision at which this process registered in the owner key as the only writer.
         let mut compare = vec![Compare::ModRevision(owner_key(link), self.claim), gate.unchanged(link)];
         compare.extend(absent.iter().map(|key| Compare::ModRevision(key.clone(), 0)));
         // A restored target can still have the claim, so the previous checkpoint is compared too. That is not possible
@@ -210,7 +218,7 @@ impl<'a> Writer<'a> {
         self.refresh().await.map(|_| false)
     }
 
-    /// Waits until the gate admits all changes. A held change that the source has since replaced is dropped.
+    /// Waits until the Standby can decrypt all changes. A blocked change that the source has since replaced is dropped.
     async fn hold(&self, changes: &mut Vec<Change>) -> Result<(), Error> {
         let _polling = self.polling.lock().await;
         let mut gate = self.refresh().await?;
@@ -240,7 +248,8 @@ impl<'a> Writer<'a> {
         Ok(current.is_none_or(|current| current.mod_revision > change.revision))
     }
 
-    /// Lets the latest bundles overtake a held value, whose key may depend on one of them.
+    /// Copies the latest seed bundles ahead of a value that the Standby cannot decrypt yet, because it may need one of
+    /// them to derive that value's key.
     async fn forward_bundles(&self, gate: &Gate) -> Result<(), Error> {
         let mut diff = Diff::new(self.rules.span(BUNDLES), 0, 0);
         while let Some(entries) = diff.next(self.link, self.rules).await? {

@@ -41,7 +41,7 @@ pub(super) enum Source {
     AppRole(AppRole),
 }
 
-/// The last login, if the server rejected it.
+/// An AppRole login that the server has rejected. It is kept to delay the next attempt, which could lock the role out.
 pub(super) struct Rejection {
     ids: [SecretBytes; 2],
     error: BackendError,
@@ -68,7 +68,8 @@ impl Source {
         }
     }
 
-    /// Reads the token or logs in. Rejected IDs are sent again only after a pause, and changed ones at once.
+    /// Returns a Vault token, from its file or by an AppRole login. After a rejected login, the same role ID and secret
+    /// ID are sent again only after a pause, and changed ones at once.
     pub(super) async fn token(
         &self,
         client: &Client,
@@ -95,6 +96,7 @@ impl Source {
                     || BackendError::Unavailable(format!("{} returned no token", client.url(&path)));
                 return token.map(|token| SecretBytes::new(token.into())).ok_or_else(missing);
             }
+            // An outage says nothing about the IDs, so it causes no pause.
             Err(error @ BackendError::Unavailable(_)) => return Err(error),
             Err(error) => error,
         };

@@ -20,11 +20,11 @@ const MIN_RENEWAL: Duration = Duration::from_secs(1);
 const MAX_RENEWAL: Duration = Duration::from_secs(3600);
 /// The longest pause after a failed renewal, or while the token is about to end.
 const RENEWAL_RETRY: Duration = Duration::from_secs(30);
-/// How long before the end of a token in a file the warnings start.
+/// How long before a token from a file expires for good the plugin starts to warn.
 const NOTICE: Duration = Duration::from_secs(7 * 24 * 3600);
-/// How often those warnings repeat.
+/// How often the warning about an expiring token repeats.
 const WARNING_INTERVAL: Duration = Duration::from_secs(3600);
-/// The least time between two logins that denied requests cause. A wrong policy denies every new token too.
+/// The least time between two AppRole logins after denied requests, because a wrong policy denies every new token too.
 const LOGIN_INTERVAL: Duration = Duration::from_secs(10);
 
 /// A client together with the token that it sends.
@@ -76,7 +76,7 @@ impl TokenInfo {
 }
 
 impl Session {
-    /// Reads the files, and sends no request.
+    /// Creates a session, and checks that the files with its credentials are readable. No request is sent.
     pub(super) fn new(client: Client, source: Source, clock: Arc<dyn Clock>) -> Result<Self, String> {
         let state = Mutex::new(State { token: source.open()?, ..State::default() });
         Ok(Self { client, source, clock, state, rejection: Default::default(), replaced: Notify::new() })

@@ -5,10 +5,11 @@ use crate::rotation::Error;
 use crate::rotation::layout::{KeyId, Plan, Rule, distinct};
 use crate::rotation::status::{Escrow, Evidence, NodeStatus};
 
-/// The most keys of the file and its history that a report lists. Adopted keys have priority, then the newest.
+/// The most keys of a node's encryption file and key history that its agent reports. Keys from before rotation was set
+/// up have priority, then the newest.
 const MOST_KNOWN_KEYS: usize = 200;
 
-/// A node's file without its secrets.
+/// A description of a node's EncryptionConfiguration file, without its secrets.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Layout {
@@ -18,7 +19,7 @@ pub struct Layout {
     pub changed_at: i64,
     /// The file's rules.
     pub rules: Vec<Rule>,
-    /// The keys of the file and of its history.
+    /// The keys in the file, and in the history file that keeps the node's former keys.
     pub known: Vec<KeyId>,
 }
 
@@ -34,13 +35,13 @@ pub enum Scrape {
     Read(Metrics),
 }
 
-/// The content of the EtcdEncryptionConfig on which an agent acts.
+/// What the key manager tells a node's agent, and what the agent has reported, as read from the EtcdEncryptionConfig.
 #[derive(Debug, Clone, Default)]
 #[non_exhaustive]
 pub struct Orders {
     /// The changes that the manager wants in the file.
     pub plan: Plan,
-    /// The names of the keys whose promotion the stored history records.
+    /// The names of the keys that have become the write key, according to the history in the status.
     pub promoted: Vec<String>,
     /// This node's stored report.
     pub stored: NodeStatus,
@@ -49,7 +50,8 @@ pub struct Orders {
 }
 
 impl NodeStatus {
-    /// Records the file as it was found, and the server's response to a request that followed `challenge`.
+    /// Records the node's encryption file as it was found, and what the API server's metrics show. `challenge` is the
+    /// manager's token that was read before the metrics, and repeating it proves that they are fresh.
     pub fn observe(&mut self, file: &Layout, scrape: Option<&Scrape>, challenge: &str) {
         let evidence = self.evidence.get_or_insert_default();
         if (&self.config_hash, evidence.changed_at) != (&file.hash, file.changed_at) {
@@ -125,7 +127,8 @@ impl NodeStatus {
         evidence.known.truncate(MOST_KNOWN_KEYS);
     }
 
-    /// Brings the escrow up to date with the described file. `encrypt` is called only after a change.
+    /// Updates the encrypted copy of the node's keys (the escrow) in this report. `encrypt` is called only after a
+    /// change.
     pub fn update_escrow(
         &mut self,
         recipients: &[String],
@@ -158,13 +161,13 @@ impl NodeStatus {
         self
     }
 
-    /// Records that the server has loaded the plan `generation`, if it has loaded the current file.
-    /// The caller passes `None` if the file could not be written.
+    /// Records that the API server runs with version `generation` of the manager's plan, if it has loaded the current
+    /// file. The caller passes `None` if the file could not be written.
     pub fn conclude(&mut self, generation: Option<u64>) {
         self.loaded_generation = generation.filter(|_| self.loaded_hash == self.config_hash);
     }
 
-    /// The rules that the observed file must have.
+    /// Applies the manager's plan to the rules of the node's encryption file, and returns the rules to write.
     pub fn next_rules(&self, orders: &Orders) -> Vec<Rule> {
         let mut plan = orders.plan.clone();
         let audited = AuditedFile::check(self, orders);
@@ -207,7 +210,7 @@ impl NodeStatus {
     }
 }
 
-/// Proof that the file and the server are those that the manager saw when it decided to prune.
+/// Proof that a node's encryption file and API server have not changed since the manager decided to remove keys.
 struct AuditedFile(());
 
 impl AuditedFile {

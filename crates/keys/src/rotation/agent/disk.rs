@@ -16,7 +16,7 @@ use crate::rotation::Error;
 use crate::rotation::file::KeyFile;
 use crate::rotation::layout::{KeyId, Rule, distinct};
 
-/// A node's file as it was read.
+/// A node's EncryptionConfiguration file as it was read, with the history file that keeps its former keys.
 #[derive(Debug)]
 pub struct NodeFile {
     path: PathBuf,
@@ -49,7 +49,8 @@ impl NodeFile {
         Ok(Self { path, metadata, content, keys, recorded, history_is_torn })
     }
 
-    /// Describes the file. Call it before adding keys from elsewhere.
+    /// Describes the file without its secrets. Call it before adding keys from Secrets, which would count as the node's
+    /// own.
     pub(super) fn layout(&self) -> Layout {
         Layout {
             hash: content_hash(self.content.expose()),
@@ -60,12 +61,13 @@ impl NodeFile {
         }
     }
 
-    /// Whether the file ends with the empty line of [`Self::pad`].
+    /// Whether the file already ends with an empty line, as after [`Self::pad`] has forced a reload.
     pub(super) fn is_padded(&self) -> bool {
         self.content.expose().ends_with(b"\n\n")
     }
 
-    /// Appends an empty line, so that the server reloads the same configuration.
+    /// Appends an empty line, which changes the file's hash and makes the API server reload it. A server that publishes
+    /// no hash proves only by the time of a reload that it has this file.
     pub fn pad(self) -> Result<Self, Error> {
         let content = SecretBytes::from([self.content.expose(), b"\n\n"].concat());
         self.replace(&self.path, &content).map_err(failed("replace", &self.path))?;
@@ -124,7 +126,7 @@ impl NodeFile {
         self.replace(&directory.join(name), &self.content)
     }
 
-    /// Writes `content` to a temporary file with the node file's owner, and renames that to `path`.
+    /// Writes `content` to a temporary file with the owner of the node's encryption file, and renames that to `path`.
     fn replace(&self, path: &Path, content: &SecretBytes) -> io::Result<()> {
         let temporary = sibling(path, "coffer.tmp");
         // A crash or a failing disk can leave an earlier temporary file behind.

@@ -40,11 +40,13 @@ use super::status::{DeployState, HEARTBEAT, is_recent};
 
 /// The first pause between two checks for a reload. Coffer's server reloads within milliseconds.
 const FIRST_CHECK: Duration = Duration::from_millis(20);
-/// The time after which the agent pads a file whose load is unproven, to force a reload.
-/// kube-apiserver reads its file once a minute. One that publishes no hash may have had the content all along.
+/// How long the agent waits for proof that the API server has loaded its file, before it appends an empty line to force
+/// a reload. kube-apiserver reads its file once a minute. One that publishes no hash may have had the content all
+/// along.
 const PAD_AFTER: Duration = Duration::from_secs(90);
 
-/// An agent's settings.
+/// The agent of one control-plane node, which writes the key manager's changes to the node's EncryptionConfiguration
+/// and reports what the API server has loaded.
 pub struct Agent {
     /// Any API server of the cluster.
     pub api: Api,
@@ -66,7 +68,7 @@ pub struct Agent {
 #[derive(Default)]
 struct Memory {
     recipients: Recipients,
-    /// The last report, even if it could not be stored.
+    /// The agent's last report on its node, even if it could not be stored.
     report: Option<NodeStatus>,
     /// The hash of a file that is not loaded yet, and the time at which that was first seen.
     unloaded: Option<(String, Duration)>,
@@ -78,7 +80,8 @@ impl Agent {
         self.run_with_escrow(Recipients::default(), health, metrics).await
     }
 
-    /// As [`Self::run`], and keeps the node's keys in its report, encrypted to `recipients`.
+    /// Runs until the future is dropped. It also keeps the node's keys in its report, encrypted to `recipients`, so
+    /// that backups of etcd contain them.
     pub async fn run_with_escrow(
         &self,
         recipients: Recipients,
@@ -108,7 +111,8 @@ impl Agent {
         }
     }
 
-    /// Applies the plan, and stores the report if it has changed. Returns whether the server has loaded the plan.
+    /// Applies the manager's plan to the node's encryption file, and stores the node's report if it has changed.
+    /// Returns whether the API server has loaded the plan.
     async fn reconcile(&self, memory: &mut Memory) -> Result<bool, Error> {
         let config = within(&*self.clock, REQUEST_TIMEOUT, Config::get(&self.api)).await?;
         let orders = self.orders(&config);
@@ -149,8 +153,8 @@ impl Agent {
         }
     }
 
-    /// Checks the file and the server, then applies the plan.
-    /// If only the request for the server's metrics fails, that error is returned inside `Ok`.
+    /// Reads the node's encryption file and the API server's metrics, writes the key manager's plan to the file, and
+    /// records it all in `report`. If only the request for the metrics fails, that error is returned inside `Ok`.
     async fn update(
         &self,
         config: &Config,
@@ -161,6 +165,7 @@ impl Agent {
     ) -> Result<Option<ApiError>, Error> {
         let mut file = NodeFile::read(&self.file)?;
         let layout = file.layout();
+        // The generation is the version of the plan. While it is 0, the file is only reported.
         let generation = orders.plan.generation;
 
         let needs_scrape = is_heartbeat_due || !is_proof_current(config, report, &layout, generation);
@@ -168,7 +173,8 @@ impl Agent {
         report.observe(&layout, scrape.as_ref(), &config.status.challenge);
 
         let now = self.clock.now();
-        // The file belongs to the administrator while the manager follows a KMS.
+        // Padding appends an empty line to force a reload, which is how a server that publishes no hash proves that it
+        // has the file. While the manager follows a KMS, the file is the administrator's and is left alone.
         let may_pad = !config.spec.follows_kms() && report.loaded_hash != layout.hash;
         let must_pad = match &scrape {
             Some(Scrape::Read(metrics)) if may_pad => {
@@ -192,6 +198,7 @@ impl Agent {
         let file = written.map_err(|error| explain_failed_write(error, list_error))?;
 
         report.describe(&file.layout());
+        // The escrow is an encrypted copy of the node's keys, which travels with backups of etcd.
         let recipients = &memory.recipients;
         report.update_escrow(recipients.names(), |keys| recipients.encrypt(&file.keys, keys, now))?;
         Ok(failure)
@@ -255,7 +262,8 @@ impl Agent {
     }
 }
 
-/// Whether the report already proves that the server has loaded this file, under the manager's current challenge.
+/// Whether the report already proves that the API server has loaded this file, and repeats the manager's latest token.
+/// The server's metrics then need not be read again.
 fn is_proof_current(config: &Config, report: &NodeStatus, layout: &Layout, generation: u64) -> bool {
     // A server for which the manager has no report may be this one, after a restart.
     let knows_all_servers = config.status.missing_nodes.is_empty();

@@ -14,7 +14,7 @@ const STARTED: &str = "process_start_time_seconds";
 /// Both times are rounded down to whole seconds, so a difference of two leaves at least one between them.
 const MARGIN_SECONDS: i64 = 2;
 
-/// The evidence in one response of `/metrics`.
+/// Which encryption file an API server has loaded, according to one response of `/metrics`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Proof {
     /// The hash of the loaded file; empty if it is unknown.
@@ -82,8 +82,8 @@ impl Metrics {
         }
     }
 
-    /// Whether the last load was too close to the file's change to show which came first, and enough time has
-    /// passed for a change at `now` to be clearly later.
+    /// Whether the server's last load of its encryption file was too close to the file's change to show which came
+    /// first, and enough time has passed for a change at `now` to be clearly later.
     ///
     /// The server may have the file already. It then reloads, and so proves it, only if the bytes change.
     pub fn is_ambiguous(&self, changed_at: i64, now: i64) -> bool {

@@ -52,7 +52,7 @@ pub(super) fn check(platform: &Platform) -> Finding {
     Ok("no known distribution owns the encryption file".to_owned())
 }
 
-/// Detects a distribution that writes the encryption file itself.
+/// Detects a distribution that writes the EncryptionConfiguration itself, and so would undo Coffer's key rotation.
 fn self_hosted(platform: &Platform) -> Option<Concern> {
     let version = platform.version.as_deref().unwrap_or_default();
     let nodes = platform.control_plane.as_deref().unwrap_or_default();
@@ -84,6 +84,7 @@ fn self_hosted(platform: &Platform) -> Option<Concern> {
     let (name, program) = [("k3s", "k3s"), ("RKE2", "rke2")]
         .into_iter()
         .find(|(_, program)| version.contains(&format!("+{program}")))?;
+    // k3s and RKE2 are known to own the file if they publish its hash, or a server uses their directory.
     let publishes_file_hash = nodes
         .iter()
         .any(|node| !annotation(node, &format!("{program}.io/encryption-config-hash")).is_empty());

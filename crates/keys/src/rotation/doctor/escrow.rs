@@ -4,6 +4,8 @@ use super::{Finding, Site, known, warning};
 use crate::escrow::lease::{NodeEscrow, STALE_AFTER};
 use crate::rotation::layout::{distinct, names};
 
+/// Checks that backups of etcd contain the encryption keys. Each node's agent keeps them in a Lease, encrypted to age
+/// recipients (the escrow), and confirms regularly that this copy is current.
 pub(super) fn check(site: &Site) -> Finding {
     let escrows = known(&site.escrows)?;
     if escrows.is_empty() {
@@ -36,6 +38,7 @@ pub(super) fn check(site: &Site) -> Finding {
         ));
     }
 
+    // An older part of the escrow can still hold a current key for a recipient that was removed.
     let exposed = distinct(current.iter().flat_map(|escrow| escrow.record.keys_of_former_recipients()));
     if !exposed.is_empty() {
         return Err(warning(
@@ -54,7 +57,8 @@ pub(super) fn check(site: &Site) -> Finding {
     Ok(describe(&current, site))
 }
 
-/// The message of a check that has passed: the nodes, their recipients, and the KMS plugins that backups also need.
+/// Describes a working key escrow: the nodes, the recipients who can decrypt it, and the KMS plugins that backups also
+/// need.
 fn describe(current: &[&NodeEscrow], site: &Site) -> String {
     let recipients = distinct(current.iter().flat_map(|escrow| &escrow.record.current.recipients)).join(", ");
     let nodes: Vec<&str> = current.iter().map(|escrow| escrow.node.as_str()).collect();

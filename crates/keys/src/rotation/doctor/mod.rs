@@ -18,7 +18,7 @@ pub use site::Site;
 
 use super::role::Role;
 
-/// The precondition that a check is about.
+/// The precondition of key rotation or replication that a check of `coffer keys doctor` is about.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub enum Subject {
@@ -30,20 +30,20 @@ pub enum Subject {
     Distribution,
     /// Every server has `--encryption-provider-config`.
     Encryption,
-    /// Every server reloads the file.
+    /// Every API server reloads its encryption file automatically.
     Reload,
-    /// Every server sees a file that was replaced.
+    /// Every API server would see a replaced encryption file, which it does not if only the file is mounted.
     Mount,
     /// The CRDs are installed.
     #[serde(rename = "CRDs")]
     Crds,
     /// The EtcdEncryptionConfig exists and is valid.
     Settings,
-    /// The root Secret is valid. Only for derived keys.
+    /// The Secret with the root, from which keys are derived, is valid. It is not checked for random keys.
     Root,
-    /// Every server has a working agent.
+    /// Every API server has a working `coffer keys agent`.
     Agents,
-    /// A manager is running.
+    /// A key manager (`coffer keys run`) is running.
     Manager,
     /// The manager can audit etcd.
     Audit,
@@ -51,11 +51,11 @@ pub enum Subject {
     Conditions,
     /// The sites are two clusters.
     Clusters,
-    /// Only the Standby has the marker, and the managers have seen that.
+    /// Only the Standby has the marker ConfigMap, and each site's key manager runs with the matching role.
     Roles,
-    /// The sites have one root.
+    /// The sites have the same root secret, from which both derive their keys.
     Roots,
-    /// The sites have one group and dimension.
+    /// The sites have the same replication group and dimension, which are inputs of their key derivation.
     Group,
     /// The sites encrypt the same resources.
     Resources,
@@ -65,7 +65,7 @@ pub enum Subject {
     StandbyReport,
     /// The Standby cannot run replicated Jobs and CronJobs.
     Fence,
-    /// Every key is escrowed, exported or derived.
+    /// Backups stay readable without the nodes, because every key is escrowed, exported or derived.
     Backups,
 }
 
@@ -114,7 +114,7 @@ pub fn evaluate(site: &Site) -> Diagnosis {
     Diagnosis::of(checks(site, None))
 }
 
-/// Evaluates both sites, and the preconditions of their pair.
+/// Evaluates the preconditions of key rotation on both sites, and those of replication between them.
 pub fn evaluate_pair(active: &Site, standby: &Site) -> Diagnosis {
     let mut all = checks(active, Some(Role::Active));
     all.extend(checks(standby, Some(Role::Standby)));
@@ -182,7 +182,8 @@ fn unknown(message: impl Into<String>, fix: impl Into<String>) -> Concern {
     Concern { outcome: Outcome::Unknown, ..failed(message, fix) }
 }
 
-/// A fact, or the unknown result of every check that needs it.
+/// Something that the doctor has read from the cluster or, if that failed, the unknown result for each check that needs
+/// it.
 type Fact<T> = Result<T, Concern>;
 
 /// Borrows a fact. With `?`, a fact that could not be read makes the calling check unknown.

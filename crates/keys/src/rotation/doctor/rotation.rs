@@ -30,7 +30,8 @@ pub(super) fn access(site: &Site, paired: bool) -> Finding {
     Ok("the user may set up rotation".to_owned())
 }
 
-/// The checks of the rotation's setup. A cluster without rotation gets only those of its settings and its escrow.
+/// Runs the checks of key rotation's setup. A cluster without rotation gets only those of its settings and of the keys
+/// that its backups need.
 pub(super) fn checks(site: &Site) -> Vec<(Subject, Finding)> {
     if matches!(site.config, Ok(None)) {
         return vec![(Subject::Settings, settings(site)), (Subject::Backups, escrow::check(site))];
@@ -132,7 +133,8 @@ fn agents(site: &Site) -> Finding {
     worst.map_or_else(|| Ok(format!("the file is loaded on {}", names.join(", "))), Err)
 }
 
-/// Evaluates one report as the manager does before it promotes or prunes a key.
+/// Checks that one node's agent has proven which keys its API server has loaded. The key manager requires the same
+/// before it changes the write key or removes a key.
 fn agent(name: &str, report: &NodeStatus, all: &[(String, NodeStatus)]) -> Result<(), Concern> {
     let shares = |other: &NodeStatus| report.process().is_some() && other.process() == report.process();
     if let Some((twin, _)) = all.iter().find(|(twin, other)| twin != name && shares(other)) {
@@ -160,12 +162,14 @@ fn agent(name: &str, report: &NodeStatus, all: &[(String, NodeStatus)]) -> Resul
         DeployState::Success => {}
     }
 
+    // Older agents do not report what they have observed of the server.
     if report.evidence.is_none() {
         return Err(failed(
             format!("the agent of {name} is outdated, so no key is promoted or pruned"),
             "upgrade coffer keys agent on that node",
         ));
     }
+    // Both the server's process and the rules that it runs with must be known.
     report.process().and(report.served()).map(drop).ok_or_else(|| {
         unknown(
             format!("the keys of the API server on {name} are unknown: {}", report.message),

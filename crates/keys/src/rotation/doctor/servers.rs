@@ -15,11 +15,12 @@ const RELOAD_HOOK: &str = "poststarthook/start-encryption-provider-config-automa
 const CONFIG_INFO: &str = "apiserver_encryption_config_controller_last_config_info";
 const LAST_RELOAD: &str = "apiserver_encryption_config_controller_automatic_reload_last_timestamp_seconds";
 const TRANSFORMATIONS: &str = "apiserver_storage_transformation_operations_total";
-/// These directories hold kubeconfigs of administrators, or the keys of the cluster's CAs.
+/// The directories in which an encryption file gets a warning. An agent's Pod would have to mount them, and they hold
+/// administrators' kubeconfigs or the keys of the cluster's CAs.
 const SHARED_DIRECTORIES: [&str; 2] = ["/etc/kubernetes", "/etc/kubernetes/pki"];
-/// The oldest minor version that rotation supports.
+/// The oldest minor version of Kubernetes that key rotation supports.
 const SUPPORTED_SINCE: u32 = 30;
-/// The first minor version that publishes the hash of its file.
+/// The first minor version of Kubernetes whose API server publishes the hash of its encryption file as a metric.
 const HASH_SINCE: u32 = 34;
 
 pub(super) fn version(site: &Site) -> Finding {
@@ -85,6 +86,8 @@ pub(super) fn reload(site: &Site) -> Finding {
     }
 }
 
+/// Checks that each API server would see a new encryption file. The agent replaces the file by renaming, which a
+/// container notices only if it mounts the directory.
 pub(super) fn mount(site: &Site) -> Finding {
     let fix = "mount the file's directory into the API server's container, not the file";
     let mounts_only_file = |pod: &Json| mounts(pod).is_some_and(|(file, mounts)| mounts.contains(&file));

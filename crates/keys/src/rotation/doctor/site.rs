@@ -45,27 +45,27 @@ const ROTATION_NEEDS: [(&str, Resource, &str); 6] = [
     ("get", SECRETS, NAMESPACE),
     ("create", SECRETS, NAMESPACE),
 ];
-/// The requests that set and remove the marker.
+/// The requests that create and delete the ConfigMap that marks a Standby, as verb, resource and namespace.
 const PAIR_NEEDS: [(&str, Resource, &str); 2] =
     [("create", CONFIG_MAPS, pair::NAMESPACE), ("delete", CONFIG_MAPS, pair::NAMESPACE)];
 
-/// The facts about one cluster at one time.
+/// What `coffer keys doctor` has read from one cluster.
 pub struct Site {
     pub(super) now: Timestamp,
     pub(super) platform: Platform,
-    /// The requests that the user may not make.
+    /// The requests that setting up key rotation needs, and that the user may not make.
     pub(super) denied_for_rotation: Fact<Vec<String>>,
     pub(super) denied_for_pair: Fact<Vec<String>>,
     /// The metrics of the one server that responded.
     pub(super) metrics: Fact<String>,
     pub(super) health_checks: Fact<String>,
-    /// The number of live identity Leases.
+    /// The number of running API servers, counted by their identity Leases.
     pub(super) running_servers: Fact<usize>,
     pub(super) missing_crds: Fact<Vec<String>>,
     pub(super) config: Fact<Option<Config>>,
     /// In a cluster without rotation: the failure to read stored values that a restore may have caused, and its remedy.
     pub(super) unreadable: Option<(String, String)>,
-    /// The escrows in the nodes' Leases.
+    /// The encrypted copies of the nodes' keys, from their Leases.
     pub(super) escrows: Fact<Vec<NodeEscrow>>,
     pub(super) root: Fact<Result<SecretBytes, Problem>>,
     /// The UID of `kube-system`.
@@ -87,18 +87,20 @@ pub(super) struct Platform {
     pub(super) any_node: Fact<Json>,
     /// The API servers' Pods.
     pub(super) pods: Fact<Vec<Json>>,
-    /// The ConfigMap from which kubeadm generates those Pods.
+    /// The ConfigMap from which kubeadm generates the API servers' Pods.
     pub(super) kubeadm: Fact<Option<Json>>,
 }
 
 impl Site {
-    /// Reads the facts. A request that fails or takes more than 15 seconds leaves its fact unknown.
+    /// Reads everything that the doctor's checks need from one cluster. A request that fails or takes more than 15
+    /// seconds makes only the checks that need it unknown.
     pub async fn read(api: &Api, clock: &dyn Clock) -> Self {
         let get = async |what, resource: &Resource, namespace, name| {
             fact(clock, what, api.get::<Json>(resource, &ObjectKey::new(namespace, name))).await
         };
         let get_text = async |path| fact(clock, path, async { read_text(api, path).await }).await;
 
+        // The root Secret, from which keys are derived, is named in the settings, so these two are read in order.
         let settings = async {
             let config = fact(clock, "the EtcdEncryptionConfig", config(api, clock)).await;
             let root = match &config {
@@ -121,6 +123,8 @@ impl Site {
             fact(clock, "the escrow", NodeEscrow::list(api)),
         );
 
+        // The rest concerns permissions and replication. The marker is the ConfigMap that makes a site a Standby, and
+        // the fence is the admission policy that blocks Jobs there.
         let (denied_for_rotation, denied_for_pair, system, role, replicator_lease, standby_report, fence) = tokio::join!(
             fact(clock, "the permissions", denied(api, &ROTATION_NEEDS)),
             fact(clock, "the permissions", denied(api, &PAIR_NEEDS)),
@@ -131,6 +135,7 @@ impl Site {
             get("the admission policy bindings", &BINDINGS, "", FENCE),
         );
 
+        // Without settings, unreadable values suggest that etcd was restored to a time before rotation was set up.
         let unreadable = match config {
             Ok(None) => fact(clock, "", async { Ok(orphaned_file(api).await) }).await.ok().flatten(),
             _ => None,

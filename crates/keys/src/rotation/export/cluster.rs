@@ -16,10 +16,11 @@ use crate::rotation::layout::KeyId;
 use crate::rotation::material::{KeySecret, Seed, derive_bundle, read_root};
 use crate::rotation::report::EXPORTED;
 
-/// The most attempts to update the annotation. Each report of an agent can make one conflict.
+/// The most attempts to record an export in the EtcdEncryptionConfig's annotation. Each report of an agent can cause a
+/// conflict.
 const ATTEMPTS: usize = 20;
 
-/// The comparison of a collection with the keys that the cluster knows.
+/// Which of the cluster's encryption keys an export lacks.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct Coverage {
@@ -29,21 +30,22 @@ pub struct Coverage {
     pub unknown: Vec<String>,
 }
 
-/// A key that the cluster knows and the collection lacks.
+/// An encryption key that the cluster knows of, and that an export lacks.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct Missing {
-    /// The key's name, such as `key_3` or `aescbc/key1`, or `root` for the root.
+    /// The key's name, such as `key_3` or `aescbc/key1`, or `root` for the secret from which keys are derived.
     pub name: String,
-    /// The key's check value, or `None` if the cluster knows only its name.
+    /// A digest that identifies the key, or `None` if the cluster knows only its name.
     pub check_value: Option<String>,
     /// The nodes that have the key. If only its name is known, the nodes whose histories may have it.
     pub nodes: Vec<String>,
 }
 
 impl Collection {
-    /// Adds the cluster's keys, roots and derived keys, as far as they are readable. Call it after the files.
+    /// Adds the cluster's key Secrets, root secrets and derived keys, as far as they are readable, and returns what is
+    /// still missing. Call it after adding the local files.
     pub async fn add_cluster(&mut self, api: &Api) -> Coverage {
         let mut coverage = Coverage::default();
         let config = match Config::get(api).await {
@@ -84,7 +86,7 @@ impl Collection {
         coverage
     }
 
-    /// Adds the bundles' keys, and returns the bundles that no root fits.
+    /// Derives and adds the key of each seed bundle, and returns the bundles that fit none of the root secrets.
     fn add_derived_keys(&mut self, mut bundles: Vec<Json>) -> Vec<Json> {
         bundles.retain(|bundle| {
             let mut is_derived = false;
@@ -97,9 +99,11 @@ impl Collection {
         bundles
     }
 
-    /// The keys that the cluster knows and this collection lacks. `underived` are the bundles that no root fits.
+    /// Lists the encryption keys that the cluster knows of and this export lacks. `underived` are the seed bundles
+    /// whose key could not be derived from any known root secret.
     fn missing(&self, config: Option<&Config>, underived: &[Json]) -> Vec<Missing> {
         let reports = config.map(Config::nodes).unwrap_or_default();
+        // Maps each key in the agents' reports or in the manager's plan to the nodes that have it.
         let mut holders: BTreeMap<&KeyId, BTreeSet<&String>> = BTreeMap::new();
         for (node, report) in &reports {
             // After its file was overwritten, a server may be the last holder of a key.
@@ -128,6 +132,7 @@ impl Collection {
         let entries = entries.filter(|entry| matches!(entry.event.as_str(), "Promoted" | "Pruned"));
         names.extend(entries.flat_map(|entry| entry.keys.split(", ")).map(str::to_owned));
         names.retain(|name| !matches!(name.as_str(), "" | "identity") && !name.starts_with("kms/"));
+        // Names that the export has, or that are already listed above, are dropped.
         for name in self.keys.keys().chain(holders.keys().copied()).map(KeyId::to_string) {
             for part in name.split(", ") {
                 names.remove(part);
@@ -139,7 +144,7 @@ impl Collection {
         identified.chain(named).chain(config.and_then(|config| self.missing_root(config))).collect()
     }
 
-    /// Reports the cluster's root as missing, if keys are derived and no root of the collection is that root.
+    /// Reports the cluster's root secret as missing, if keys are derived from one and the export lacks it.
     fn missing_root(&self, config: &Config) -> Option<Missing> {
         let group = &config.spec.derivation()?.group;
         let published = &config.status.keyring.root_check_value;
@@ -167,8 +172,8 @@ impl Coverage {
     }
 }
 
-/// Finds the roots of earlier dimensions among the Secrets.
-/// They have no label, so a root is accepted only if it matches the check value of one of `bundles`.
+/// Searches the Secrets for root secrets from which earlier keys were derived. They have no label, so one is accepted
+/// only if it matches the digest that one of `bundles` records.
 async fn roots_of(api: &Api, bundles: &[Json]) -> Result<Vec<SecretBytes>, ApiError> {
     let mut roots = Vec::new();
     for secret in kinds::list(api, &SECRETS, "").await? {
@@ -183,8 +188,8 @@ async fn roots_of(api: &Api, bundles: &[Json]) -> Result<Vec<SecretBytes>, ApiEr
     Ok(roots)
 }
 
-/// Adds the check values of an export to the annotation `coffer.dev/exported-keys`.
-/// Returns `false` if rotation is not set up.
+/// Records which keys were exported, as digests in the annotation `coffer.dev/exported-keys`, so that they no longer
+/// count as unsaved. Returns `false` if rotation is not set up.
 pub async fn record(api: &Api, written: &Written) -> Result<bool, Error> {
     let mut attempts = 1;
     loop {

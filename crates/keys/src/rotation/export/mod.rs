@@ -8,7 +8,7 @@ pub use cluster::{Coverage, Missing, record};
 use super::recover::Sources;
 
 impl Collection {
-    /// The input of a recovery of a backup whose etcd keys start with `prefix`.
+    /// Converts the collected keys into the input for recovering a backup whose etcd keys start with `prefix`.
     pub fn into_sources(mut self, prefix: String) -> Sources {
         self.keys.merge(self.unverified);
         Sources { roots: self.roots, keys: self.keys, prefix }

@@ -7,17 +7,18 @@ use std::time::Duration;
 
 use super::Facts;
 
-/// A migration continues for this long after all agents have confirmed their reports.
+/// How long a migration to a new KMS key may continue after all agents have confirmed that their servers use it.
 const VALIDITY: Duration = Duration::from_secs(15);
-/// An agent that takes longer to respond is reported, and receives a new token.
+/// How long an agent has to check its server again during a migration. A slower one is reported and gets a new token.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The state of the challenge with which a running migration checks the agents' reports.
+/// Keeps the agents' reports fresh during a migration to a new KMS key. The manager publishes a token (the challenge),
+/// which each agent repeats once it has checked its server again.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Confirmation {
     /// The token that the agents must repeat, and the time of its creation.
     challenge: Option<(String, Duration)>,
-    /// The time of the first challenge that is still unanswered.
+    /// The monotonic time since which the migration has been waiting for some agent to repeat the token.
     waiting_since: Option<Duration>,
     confirmed_at: Option<Duration>,
 }
@@ -33,7 +34,8 @@ impl Confirmation {
         self.challenge.as_ref().map(|(token, _)| token.as_str())
     }
 
-    /// Succeeds if all agents have confirmed their reports within [`VALIDITY`]. Otherwise it challenges them.
+    /// Succeeds if all agents have checked their servers within [`VALIDITY`]. Otherwise it issues a token for them to
+    /// repeat, and returns those that have not.
     pub(super) fn check(&mut self, facts: &Facts<'_>) -> Result<(), Unconfirmed> {
         let now = facts.monotonic;
         if self.confirmed_at.is_some_and(|at| now < at + VALIDITY) {

@@ -27,7 +27,7 @@ use crate::rotation::role::Role;
 /// Servers poll their plugins, and agents their servers, once a minute, so a normal wait is much shorter.
 const LONGEST_WAIT: Duration = Duration::from_secs(300);
 
-/// One observation of the cluster.
+/// One observation of the cluster, from which a manager that follows a KMS chooses its next action.
 #[derive(Debug, Clone, Copy)]
 pub(in crate::rotation) struct Facts<'a> {
     pub(in crate::rotation) role: Role,
@@ -46,14 +46,15 @@ pub(in crate::rotation) struct Facts<'a> {
     pub(in crate::rotation) monotonic: Duration,
 }
 
-/// The next action.
+/// The next action of a key manager that follows a KMS.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(in crate::rotation) enum Action {
     /// Count the stored values, and call [`Follower::audited`].
     Audit,
-    /// Write the probe for the Standby, and call [`Follower::probed`].
+    /// Write the test Secret that shows whether the Standby can read the current KMS key, and call
+    /// [`Follower::probed`].
     Probe,
-    /// Rewrite a page, and call [`Follower::migrated`] after the last one.
+    /// Rewrite one page of objects under the current KMS key, and call [`Follower::migrated`] after the last one.
     Migrate(Target),
     /// Record that the migration has succeeded.
     Conclude(Target),
@@ -63,7 +64,8 @@ pub(in crate::rotation) enum Action {
     Blocked(Problem),
 }
 
-/// The timers and results of one manager process. Losing them only repeats work.
+/// Decides when to audit and re-encrypt the stored values after a KMS has rotated its key. Its timers and results are
+/// only in memory, because losing them only repeats work.
 #[derive(Debug, Clone, Default)]
 pub(in crate::rotation) struct Follower {
     can_audit: bool,
@@ -77,7 +79,8 @@ pub(in crate::rotation) struct Follower {
     audit: Option<Audit>,
     pass: Pass,
     confirmation: Confirmation,
-    /// The time of the last probe since `changed_at` and since the end of the last migration.
+    /// When the test Secret for the Standby was last written. A change of the servers or the end of a migration clears
+    /// it.
     probed_at: Option<Duration>,
 }
 
@@ -88,7 +91,7 @@ pub(super) struct Audit {
     started_at: Duration,
 }
 
-/// The state of the pass over all objects.
+/// The state of the migration's pass, which rewrites all objects under the current KMS key.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 enum Pass {
     #[default]
@@ -107,7 +110,8 @@ impl Follower {
         Self { can_audit, retry, ..Self::default() }
     }
 
-    /// Decides the next action. See the table at the top of this file.
+    /// Decides the next action: to audit etcd, to test the Standby's KMS, to re-encrypt objects, or to wait. The table
+    /// at the top of this file has the conditions.
     pub(in crate::rotation) fn step(&mut self, facts: &Facts<'_>) -> Action {
         let agreement = common_target(facts.members, facts.now);
         self.observe(facts, agreement.as_ref().ok());
@@ -148,14 +152,16 @@ impl Follower {
         self.probed_at = Some(facts.monotonic);
     }
 
-    /// Records the end of a pass. A new probe then makes the replicator count the Standby's values again.
+    /// Records that a migration has gone through all objects. The test Secret is then written again, which makes the
+    /// replicator count the Standby's values again.
     pub(in crate::rotation) fn migrated(&mut self, facts: &Facts<'_>, result: Result<(), String>) {
         self.pass = Pass::Ended { result, at: facts.monotonic };
         self.audit = None;
         self.probed_at = None;
     }
 
-    /// The token that the agents must repeat, while a migration waits for them.
+    /// The token that each agent must repeat to show that it has just checked its server, while a migration waits for
+    /// that.
     pub(in crate::rotation) fn challenge(&self) -> Option<&str> {
         self.confirmation.token()
     }
@@ -274,7 +280,8 @@ impl Follower {
         Problem::new("MigrationIncomplete", message)
     }
 
-    /// Returns the wait or the problem until a Standby has read the probe under the target's key ID.
+    /// Returns the action that delays a migration while the Standby has not decrypted the test Secret under the new KMS
+    /// key. Returns `None` once it has, or if no Standby reports.
     fn wait_for_standby(&self, facts: &Facts<'_>, target: &Target) -> Option<Action> {
         if !facts.standby.has_reported() {
             return None;

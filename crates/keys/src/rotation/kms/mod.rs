@@ -41,7 +41,8 @@ pub(super) struct PluginKey {
     pub(super) key_id_hash: String,
 }
 
-/// The result of an audit. The manager cannot decrypt, so it reads only the envelopes.
+/// The counts of stored values by KMS key, from an audit of etcd. The manager cannot decrypt, so it reads only the
+/// envelopes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Census {
     /// The number of live values under each key ID, of any KMS v2 plugin.
@@ -50,13 +51,13 @@ pub(super) struct Census {
     pub(super) by_prefix: Counts,
     /// The number of values of a KMS plugin that name no key ID, and so may need any.
     pub(super) unattributed: u64,
-    /// The number of values that this site has to rewrite.
+    /// The number of values that are not under the current KMS key, and that this site has to rewrite.
     pub(super) stale: u64,
-    /// The first stale values, as `RESOURCE/NAMESPACE/NAME`.
+    /// The first values that have to be rewritten, as `RESOURCE/NAMESPACE/NAME`.
     pub(super) stale_names: Vec<String>,
 }
 
-/// What an Active knows about its Standby.
+/// What an Active knows about its Standby's access to the shared KMS.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) enum Standby {
     /// This site has no other, or is itself the Standby.
@@ -64,20 +65,20 @@ pub(super) enum Standby {
     Absent,
     /// The other site has not reported since a failover or a pairing. It may still need any key ID.
     Unreported,
-    /// The replicator's report is old.
+    /// The replicator's report from the Standby is old or unreadable.
     Silent,
-    /// The replicator reports, but no probe has arrived.
+    /// The replicator reports, but the Active's test Secret has not reached the Standby.
     Unprobed,
     /// The Standby has tried to read the probe, which is a Secret that the Active writes for this purpose.
     Probed(Probe),
 }
 
-/// What the Standby reports about the last probe that it has received.
+/// What the Standby reports about the test Secret that the Active writes under its current KMS key.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Probe {
-    /// The key ID under which the probe is stored.
+    /// The KMS key ID under which the test Secret is stored.
     pub(super) key_id: String,
-    /// The reason for which the Standby's API server did not return the probe.
+    /// The reason for which the Standby's API server did not return the test Secret.
     pub(super) failure: Option<String>,
     /// The key IDs of the Standby's live values, once the replicator has counted them.
     pub(super) key_ids_in_use: Option<BTreeSet<String>>,
@@ -86,12 +87,12 @@ pub(super) struct Probe {
 }
 
 impl Standby {
-    /// Whether a replicator has reported, so that a probe can be expected to arrive.
+    /// Whether a replicator has reported, so that a test Secret can be expected to reach the Standby.
     fn has_reported(&self) -> bool {
         !matches!(self, Self::Absent | Self::Unreported)
     }
 
-    /// The Standby's report on the probe, if that is under the key ID with which the Active writes now.
+    /// The Standby's report on the test Secret, if that is under the key ID with which the Active writes now.
     pub(super) fn probe_under(&self, target: &Target) -> Option<&Probe> {
         match self {
             Self::Probed(probe) if key_id_hash(&probe.key_id) == target.key_id_hash => Some(probe),

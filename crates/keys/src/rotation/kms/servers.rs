@@ -20,7 +20,7 @@ pub(in crate::rotation) struct Target {
     pub(in crate::rotation) resources: Vec<String>,
 }
 
-/// The reason for which the servers have no common [`Target`].
+/// Why the API servers are not known to write with one KMS plugin and key ID.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Disagreement {
     /// An agent or a server is absent or behind. The condition `Deployed` has the details.

@@ -22,7 +22,7 @@ pub struct Kms {
     pub keys: Vec<KmsKey>,
     /// The start of the audit from which the counts come.
     pub audited_at: Option<Timestamp>,
-    /// Whether this site has a Standby, which [`KmsKey::usage`] then covers too.
+    /// Whether this site has a Standby. If so, [`KmsKey::usage`] takes the Standby's values and servers into account.
     pub has_standby: bool,
 }
 
@@ -53,7 +53,7 @@ pub enum KeyUse {
     Needed,
     /// No server writes with it, and no live value needs it. Backups may.
     Unneeded,
-    /// Evidence is missing.
+    /// It is not proven whether any site still needs the key.
     #[default]
     Unknown,
 }

@@ -15,7 +15,7 @@ use super::approval::standby_has_loaded;
 use super::{Event, Machine, Request, Step, Strategy, Target, View, Wait, acknowledge, pending_request};
 use crate::rotation::layout::{KeyId, revision_of};
 
-/// Both sites are Active while a pair is upgraded, so a former Standby schedules no rotation for this long.
+/// How long a former Standby schedules no key rotation, because both sites are Active while a pair is upgraded.
 pub(super) const FAILOVER_HOLD: Duration = Duration::from_secs(24 * 3600);
 
 impl Machine {
@@ -40,7 +40,8 @@ impl Machine {
             .or_else(|| Some(self.advance(view, view.state.target.as_ref()?)))
     }
 
-    /// The revision of the next key: one above every revision in the files, Secrets, bundles and stored values.
+    /// Returns the number for the next key's name (its revision): one above every revision in the files, Secrets,
+    /// bundles and stored values.
     pub fn next_revision(&self, view: &View<'_>) -> u64 {
         let held = view.nodes.iter().flat_map(|node| &node.rules).flat_map(|rule| &rule.keys);
         let stored = self.counts.iter().flat_map(|counts| counts.keys());
@@ -65,7 +66,8 @@ impl Machine {
         }
     }
 
-    /// Starts, joins or rejects the pending request. Returns `None` if there is none, or if it has to wait.
+    /// Starts, joins or rejects the rotation or rollback that a user has requested. Returns `None` if there is none, or
+    /// if it has to wait.
     fn accept_request(&self, view: &View<'_>) -> Option<Step> {
         let (id, request) = pending_request(view)?;
         let reject = |why: &str| Some(acknowledge(view, id, Some(why.to_owned())));
@@ -118,7 +120,8 @@ impl Machine {
         Some(start(view, self.new_target(view), cause, None))
     }
 
-    /// Takes the target one stage further: its key is added, prepared, approved, and then promoted.
+    /// Takes a rotation one stage further: the new key is added for reading, loaded by every server, approved, and then
+    /// made the write key.
     fn advance(&self, view: &View<'_>, target: &Target) -> Step {
         let Some(key) = target.key.as_ref().filter(|_| target.added_at.is_some()) else {
             return match obtain_key(view, target) {
@@ -171,7 +174,8 @@ pub(super) fn start(view: &View<'_>, target: Target, cause: &'static str, reques
     })
 }
 
-/// Returns the target's key. If it has no Secret yet, the error is the step that creates one, or the obstacle.
+/// Returns the key that a rotation is about to make the write key. If it has no Secret yet, the error is the step that
+/// creates one, or the problem that prevents that.
 fn obtain_key<'a>(view: &View<'a>, target: &'a Target) -> Result<&'a KeyId, Step> {
     if let Some(key) = &target.key {
         return Ok(key);
@@ -190,7 +194,7 @@ fn obtain_key<'a>(view: &View<'a>, target: &'a Target) -> Result<&'a KeyId, Step
     }
 }
 
-/// Adds the target's key to the plan for reading, and records when that happened.
+/// Has every node add a rotation's new key for reading, and records when that happened.
 fn add_target_key(view: &View<'_>, target: &Target, key: &KeyId) -> Step {
     let keys = vec![key.clone()];
     let is_new = !view.state.plan.keys.contains(key);

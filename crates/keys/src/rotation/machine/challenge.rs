@@ -7,14 +7,15 @@ use std::time::Duration;
 
 use super::{Event, Members, Problem, Step, View, Wait};
 
-/// The agents' responses count for this long after the challenge, on the manager's monotonic clock.
+/// How long the agents' fresh checks of their servers stay valid, from the manager's request, on its monotonic clock.
 const LIFETIME: Duration = Duration::from_secs(60);
 
-/// A step that the manager may perform. A promotion or removal becomes one only after all agents have confirmed.
+/// A step that the key manager may perform. One that changes the write key or removes keys gets this type only after
+/// all agents have just checked their servers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Cleared(Step);
 
-/// Proof that every server has shown the current plan since the step became due.
+/// Proof that every API server has been checked again since the step became due, and still runs with the planned keys.
 struct Confirmed(());
 
 impl Cleared {
@@ -34,11 +35,12 @@ impl From<Problem> for Cleared {
     }
 }
 
-/// The manager's request that every agent reads its file and its server again.
+/// The manager's request that every agent reads its file and its server again, before the write key changes or keys are
+/// removed. An agent responds by repeating a token.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Challenge {
     open: Option<OpenChallenge>,
-    /// The time since which a promotion or removal has been waiting for the agents.
+    /// The time since which a change of the write key, or a removal of keys, has been waiting for the agents.
     due_since: Option<Duration>,
 }
 
@@ -46,7 +48,7 @@ pub(super) struct Challenge {
 struct OpenChallenge {
     /// The value that each agent must repeat in its report.
     token: String,
-    /// The serial of the state for which the token was created.
+    /// The version of the rotation's state for which the token was created.
     serial: u64,
     created_at: Duration,
 }
@@ -56,18 +58,19 @@ impl Challenge {
         self.open.as_ref().map(|open| open.token.as_str())
     }
 
-    /// Closes a challenge that is too old, and returns whether it did.
+    /// Discards the token that the agents must repeat if it is too old, and returns whether it did.
     pub(super) fn expire(&mut self, view: &View<'_>) -> bool {
         self.open.take_if(|open| open.created_at + LIFETIME <= view.monotonic).is_some()
     }
 
-    /// The nodes that have not answered the open challenge.
+    /// The nodes whose agents have not repeated the current token, and so have not checked their servers again.
     pub(super) fn unanswered<'a>(&self, members: &'a Members) -> Vec<&'a str> {
         let Some(token) = self.token() else { return Vec::new() };
         members.not_repeating(token)
     }
 
-    /// Returns `step`, unless it promotes or prunes and some agent has not confirmed yet. Then it returns a wait.
+    /// Returns `step`, unless it changes the write key or removes keys, and some agent has yet to check its server
+    /// again. Then it returns a wait.
     pub(super) fn clear(&mut self, step: Step, view: &View<'_>, members: &Members) -> Cleared {
         if !matches!(step, Step::Save(_, Event::Promoted(_) | Event::Pruned(_))) {
             self.open = None;

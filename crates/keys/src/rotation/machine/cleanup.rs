@@ -20,7 +20,8 @@ use crate::rotation::role::Role;
 pub(crate) const LONGEST_RETRY: Duration = Duration::from_secs(600);
 
 impl Machine {
-    /// The next step while no rotation is being prepared. See the table at the top of this file.
+    /// Chooses the next step while no new key is being prepared: re-encrypt objects, audit etcd, or remove expired
+    /// keys. The table at the top of this file has the conditions.
     pub(super) fn clean_up(&mut self, view: &View<'_>) -> Step {
         let state = view.state;
         if !view.converged() {
@@ -82,7 +83,8 @@ impl Machine {
         Step::Migrate
     }
 
-    /// Removes the withdrawn keys once an audit that began after the prune delay has found them unused.
+    /// Removes the expired keys from the nodes' files, once writes in flight have had time to arrive and a later audit
+    /// has found the keys unused.
     fn prune(&self, view: &View<'_>) -> Step {
         let mut unused = if self.can_audit { view.expired() } else { Vec::new() };
         unused.retain(|key| view.state.withdrawn.contains(key) && !self.in_use(key));

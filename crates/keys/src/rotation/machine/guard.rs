@@ -16,13 +16,13 @@ use super::cleanup::LONGEST_RETRY;
 use super::repair::{KeyComparison, Usage};
 use super::{Concern, Counts, Event, Machine, Members, Problem, Step, View, Wait};
 
-/// The time that the agent of a new or restarted server has for its first report.
+/// The time that the agent of a new or restarted API server has for its first report, before it is reported as missing.
 const AGENT_GRACE: Duration = Duration::from_secs(30);
 /// Secrets must be unreadable for this long before the manager suspects a missing key.
 const LIST_GRACE: Duration = Duration::from_secs(60);
 
-/// Wraps the [`Machine`] of one manager process with its knowledge of the servers.
-/// None of this is stored, because losing it only repeats work.
+/// Wraps the rotation's [`Machine`] with checks against outdated reports, restarted servers and a restored etcd. None
+/// of its state is stored, because losing it only repeats work.
 #[derive(Debug, Clone, Default)]
 pub struct Guard {
     machine: Machine,
@@ -32,7 +32,7 @@ pub struct Guard {
     sources: Vec<(String, Option<(i64, u64)>)>,
     /// Whether some server may be writing values that another cannot read.
     servers_may_disagree: bool,
-    /// The serial of the last observed state. A lower one shows that etcd was restored.
+    /// The version of the rotation's state at the last observation. A lower one shows that etcd was restored.
     serial: u64,
     /// The resources that an audit covers.
     scope: Vec<String>,
@@ -40,7 +40,8 @@ pub struct Guard {
     agent_missing_since: Option<Duration>,
     /// The time since which Secrets have been unreadable.
     list_failing_since: Option<Duration>,
-    /// The time at which `sources`, `servers_may_disagree` or `scope` last changed, or the state went back.
+    /// When something last happened that invalidates an audit: `sources`, `servers_may_disagree` or `scope` changed, or
+    /// etcd was restored.
     disturbed_at: Duration,
     /// The start of the last successful audit since `disturbed_at`.
     audited_at: Option<Duration>,
@@ -58,7 +59,8 @@ impl Guard {
         Self { machine, ..Self::default() }
     }
 
-    /// Decides the next action. `unlisted` is the reason for which `view` has no Secrets and bundles.
+    /// Decides the next step of key rotation. `unlisted` is set if the key Secrets and seed bundles could not be read,
+    /// so that `view` lacks them.
     pub fn step(&mut self, view: &View<'_>, members: &Members, unlisted: Option<&Problem>) -> Cleared {
         self.observe(view, members);
         self.list_failing_since = unlisted.map(|_| self.list_failing_since.unwrap_or(view.monotonic));
@@ -93,12 +95,13 @@ impl Guard {
         self.undecryptable = problem;
     }
 
-    /// See [`Machine::migrated`].
+    /// Records that all objects have been processed for re-encryption. The error describes those that were not
+    /// rewritten.
     pub fn migrated(&mut self, view: &View<'_>, result: Result<(), String>) {
         self.machine.migrated(view, result);
     }
 
-    /// The token that the agents must repeat, while a step waits for them.
+    /// The token that each agent must repeat to show that it has just checked its server, while a step waits for that.
     pub fn challenge(&self) -> Option<&str> {
         self.challenge.token()
     }
@@ -185,8 +188,8 @@ impl Guard {
         }
     }
 
-    /// Whether no audit has followed the last disturbance, or the prune delay has ended since that audit began.
-    /// A write that was in flight during a disturbance can arrive until the prune delay has passed.
+    /// Whether etcd must be audited again, because a server or its file has changed since the last audit. One more
+    /// audit is due after `spec.pruneDelay`, since a write that was in flight can arrive until then.
     fn is_audit_outdated(&self, view: &View<'_>) -> bool {
         let settled_at = self.disturbed_at + view.policy.prune_delay;
         self.audited_at.is_none_or(|at| at < settled_at && settled_at <= view.monotonic)
@@ -213,7 +216,8 @@ impl Guard {
         Some(Step::Audit)
     }
 
-    /// Applies the first matching rule of `repair.rs`. While Secrets are unreadable, this always returns a step.
+    /// Returns a step that restores a missing key or recovers from a restore of etcd, by the table in `repair.rs`.
+    /// While Secrets are unreadable, this always returns a step.
     fn repair(&self, view: &View<'_>, members: &Members, unlisted: Option<&Problem>) -> Option<Step> {
         let comparison = self.compare_keys(view, members);
         let has_plan_for_role = view.state.plan.generation != 0 && view.state.role == Some(view.role);

@@ -16,7 +16,7 @@ pub struct Members {
     pub(crate) missing: Vec<String>,
     /// Whether a live identity Lease belongs to a server that no agent reads.
     has_server_without_agent: bool,
-    /// The reason for which backups do not carry the reports' escrows in a readable form.
+    /// Why backups of etcd do not contain the agents' copies of the keys (the escrows) in a readable form.
     escrow_failure: Option<String>,
 }
 
@@ -31,7 +31,8 @@ pub enum Concern {
 }
 
 impl Members {
-    /// Combines the reports, the expected nodes without one, and the names of the live identity Leases.
+    /// Lists the API servers from the agents' reports, the expected nodes without a report, and the names of the
+    /// servers' live identity Leases.
     pub fn new(reports: Vec<(String, NodeStatus)>, unreported: Vec<String>, leases: &[String]) -> Self {
         let unaccounted = leases_without_agent(leases, &reports);
         let has_server_without_agent = !unaccounted.is_empty();
@@ -39,12 +40,14 @@ impl Members {
         Self { reports, missing, has_server_without_agent, escrow_failure: None }
     }
 
-    /// Records that backups have the escrows only in encrypted reports, so that no key counts as escrowed.
+    /// Records that backups cannot provide the agents' copies of the keys, because the reports that hold them are
+    /// themselves encrypted at rest. No key then counts as escrowed.
     pub fn discount_escrows(&mut self, cause: String) {
         self.escrow_failure = Some(cause);
     }
 
-    /// The servers as the machine sees them. If two agents read the same server, neither counts as loaded.
+    /// The servers in the form that the rotation's state machine needs. If two agents read the same server, neither
+    /// counts as loaded.
     pub fn nodes(&self) -> Vec<Node> {
         let reported = self.reports.iter().map(|(name, report)| Node {
             name: name.clone(),
@@ -56,7 +59,7 @@ impl Members {
             .collect()
     }
 
-    /// The highest revision in any node's file or history.
+    /// The highest number in a key name like `key_3`, in any node's encryption file or key history.
     pub fn highest_revision(&self) -> u64 {
         self.reports.iter().map(|(_, report)| report.highest_revision).max().unwrap_or(0)
     }
@@ -83,7 +86,8 @@ impl Members {
         self.escrow_failure.is_none() && escrows.any(|escrow| escrow.check_values.contains(&key.check_value))
     }
 
-    /// Reports a key of some node's file that is in no escrow. Returns `None` if no agent keeps an escrow.
+    /// Reports a key of some node's file that is in no escrow, the encrypted copy of the keys that backups carry.
+    /// Returns `None` if no agent keeps one.
     pub(super) fn escrow_problem(&self) -> Option<Problem> {
         self.reports.iter().find_map(|(_, report)| report.escrow_data())?;
         let message = self.escrow_failure.clone().or_else(|| {
@@ -118,7 +122,7 @@ impl Members {
         })
     }
 
-    /// Reports the agents that are too old to respond to a challenge.
+    /// Reports the agents whose release is too old to check their servers again when the manager requests it.
     pub(super) fn outdated_agents(&self) -> Option<Problem> {
         let names = self.named(|report| report.evidence.is_none()).join(", ");
         let message = format!(
@@ -127,7 +131,8 @@ impl Members {
         (!names.is_empty()).then(|| Problem::new("AgentOutdated", message))
     }
 
-    /// The reason for which the keys of some server are not known.
+    /// Returns why it is not known which keys some API server has loaded, such as a failed or missing agent. Returns
+    /// `None` if every server's keys are proven.
     pub(crate) fn concern(&self, now: Timestamp) -> Option<Concern> {
         let failed = |reason, message: String| Some(Concern::Failed(Problem::new(reason, message)));
         let unknown = |reason, message: String| Some(Concern::Unknown(Problem::new(reason, message)));
@@ -150,6 +155,7 @@ impl Members {
             return failed(reason, format!("{name}: {}", report.message));
         }
 
+        // A server is also unknown if its agent's report is old, or if it has no agent.
         let mut absent = self.silent(now);
         if let Some(problem) = self.servers_without_agent().filter(|_| absent.is_empty()) {
             return Some(Concern::Unknown(problem));
@@ -162,6 +168,7 @@ impl Members {
             return unknown("AgentMissing", "no agent has reported".to_owned());
         }
 
+        // Every agent reports. Each must also know its server's process, and the rules that it runs with.
         self.outdated_agents().map(Concern::Unknown).or_else(|| {
             let (name, report) =
                 self.reports.iter().find(|(_, report)| report.process().and(report.served()).is_none())?;

@@ -49,17 +49,19 @@ use super::role::Role;
 /// A recorded time may be this far in the future before it is corrected, since two managers' clocks can differ.
 const CLOCK_SKEW: SignedDuration = SignedDuration::from_mins(5);
 
-/// The timers and results of one manager process. Losing them only repeats work.
+/// The state machine of key rotation, which chooses the manager's next step. Its fields are only timers and results,
+/// whose loss only repeats work.
 #[derive(Debug, Clone, Default)]
 pub struct Machine {
     can_audit: bool,
     /// The shortest time before an audit or a failed migration is repeated.
     retry: Duration,
-    /// The serial of the state and the time at which it was first seen.
+    /// The version of the rotation's stored state, and the time at which that was first seen.
     state_seen: Option<(u64, Duration)>,
-    /// The target's key and the time at which it was first seen, from which timed approval counts.
+    /// The key that is to become the write key, and the time at which it was first seen, from which timed approval
+    /// counts.
     target_seen: Option<(KeyId, Duration)>,
-    /// The plan generation to which `migration` and `audit` belong.
+    /// The version of the nodes' plan to which `migration` and `audit` belong.
     generation: u64,
     /// The result and the end of the last migration.
     migration: Option<(Result<(), String>, Duration)>,
@@ -72,18 +74,18 @@ pub struct Machine {
 /// The moment at which an audit began.
 #[derive(Debug, Clone, Copy)]
 struct AuditStart {
-    /// The serial of the state at that moment.
+    /// The version of the rotation's stored state at that moment.
     serial: u64,
     started_at: Duration,
 }
 
 impl Machine {
-    /// Creates a machine. One that cannot audit never prunes.
+    /// Creates the state machine. Without `can_audit`, it cannot see which keys are in use, and never removes one.
     pub fn new(can_audit: bool, retry: Duration) -> Self {
         Self { can_audit, retry, ..Self::default() }
     }
 
-    /// Decides the next action.
+    /// Decides the next step of key rotation from one observation of the cluster.
     pub fn step(&mut self, view: &View<'_>) -> Step {
         self.observe(view);
         change_role(view)
@@ -116,7 +118,8 @@ impl Machine {
         self.counts.as_ref()
     }
 
-    /// Starts the timers of a new state or target, and discards results that no longer apply.
+    /// Restarts the timers if the stored state or the next write key has changed, and discards the results of audits
+    /// and migrations that no longer apply.
     fn observe(&mut self, view: &View<'_>) {
         let state = view.state;
         if self.state_seen.is_none_or(|(serial, _)| serial != state.serial) {
@@ -139,7 +142,7 @@ impl Machine {
         }
     }
 
-    /// Discards the audit and starts the prune delay again.
+    /// Discards the last audit, and restarts the wait for writes in flight that precedes the removal of a key.
     fn discard_audit(&mut self, view: &View<'_>) {
         self.audit = None;
         self.state_seen = Some((view.state.serial, view.monotonic));

@@ -15,7 +15,7 @@ use super::{Event, Machine, Members, Problem, Step, Strategy, Target, View, acti
 use crate::rotation::layout::{KeyId, Rule, distinct, keys_for, managed};
 use crate::rotation::role::Role;
 
-/// The [`KeyId::prefix`]es of the stored values of each managed resource.
+/// For each resource whose keys are rotated, the keys that its stored values use, as [`KeyId::prefix`]es.
 pub type Usage = BTreeMap<String, BTreeSet<String>>;
 
 /// The cause of a rotation that follows a restore, as the history shows it.
@@ -66,7 +66,7 @@ impl KeyComparison<'_> {
         distinct(stray.collect::<Vec<_>>().iter())
     }
 
-    /// Whether an agent can get the key from the cluster: from its Secret, or from a bundle through the manager.
+    /// Whether an agent can get the key from the cluster: from its Secret, or because the manager can derive it again.
     fn is_in_cluster(&self, key: &KeyId) -> bool {
         key.is_identity() || self.view.secrets.iter().chain(self.view.derivable()).any(|other| other == key)
     }
@@ -99,7 +99,8 @@ impl KeyComparison<'_> {
             .then(|| view.save(Event::Observed, |state| state.add_for_reading(&[], &resources)))
     }
 
-    /// Starts a plan without keys, if the files can be adopted under the same conditions as for a first rotation.
+    /// Takes over the nodes' encryption files without adding a key, so that missing keys can be repaired before the
+    /// first rotation. The files must meet the same conditions as for a rotation.
     pub(super) fn start_plan(&self) -> Option<Step> {
         let view = self.view;
         (!view.policy.paused && check_adoption(view).is_none())
@@ -117,10 +118,11 @@ impl KeyComparison<'_> {
             .then(|| self.view.save(Event::Added(keys.clone()), |state| state.add_for_reading(&keys, &[])))
     }
 
-    /// Distributes managed keys from the histories that have the name of a key in use.
-    /// If a file has another key of that name, the loss of the right key shows only as a failing list.
+    /// Has the nodes load former keys that have the name of a key in use. If a file has another key of that name, the
+    /// loss of the right key shows only as a failing list.
     ///
-    /// Adopted keys are left out: with AES-CBC, the wrong key of a name can appear to decrypt a value.
+    /// Keys from before rotation was set up are left out: with AES-CBC, the wrong key of a name can appear to decrypt a
+    /// value.
     pub(super) fn distribute_keys_of_same_name(&self) -> Option<Step> {
         let mut keys = distinct(self.members.reports.iter().flat_map(|(_, report)| report.known()));
         keys.retain(|key| {
@@ -150,8 +152,8 @@ impl KeyComparison<'_> {
             .then(|| active::start(view, machine.new_target(view), RESTORED, None))
     }
 
-    /// Removes from the plan an unused key that has neither a Secret nor a bundle.
-    /// If that key was the target of a rotation, the rotation starts again with a new revision.
+    /// Removes from the plan an unused key that has no Secret and cannot be derived again. If it was about to become
+    /// the write key, the rotation starts again with a new key.
     pub(super) fn drop_lost_key(&self, machine: &Machine) -> Option<Step> {
         let view = self.view;
         let state = view.state;

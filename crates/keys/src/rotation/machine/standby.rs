@@ -12,7 +12,8 @@ use crate::rotation::layout::{KeyId, distinct};
 use crate::rotation::role::Role;
 
 impl Machine {
-    /// Rejects a request, or promotes the Active's write key. Returns `None` if there is nothing to do.
+    /// Chooses a Standby's next step: it rejects a user's request to rotate, or switches to the Active's write key.
+    /// Returns `None` if there is nothing to do.
     pub(super) fn step_as_standby(&self, view: &View<'_>) -> Option<Step> {
         if let Some((id, _)) = pending_request(view) {
             let why = "this cluster is the Standby; run the command on the Active";

@@ -9,23 +9,23 @@ use crate::rotation::layout::{KeyId, Plan, distinct, managed};
 use crate::rotation::role::Role;
 use crate::sync::pair::PublishedKey;
 
-/// Everything that survives a restart of the manager.
+/// The state of key rotation that survives a restart of the manager. It is stored in the EtcdEncryptionConfig's status.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct State {
-    /// Increases with each transition.
+    /// The version of this state, which increases with each change.
     pub serial: u64,
-    /// The role that wrote this state.
+    /// Whether the site was the Active or the Standby when it wrote this state.
     pub role: Option<Role>,
     /// The time at which this site stopped being a Standby.
     pub failed_over_at: Option<Timestamp>,
-    /// The instructions for the nodes.
+    /// The changes that each node's agent must make to its EncryptionConfiguration.
     pub plan: Plan,
-    /// The revision of the last promoted key.
+    /// The number in the name of the last key that became the write key, such as 3 for `key_3`.
     pub revision: u64,
-    /// The highest revision that was started or received.
+    /// The highest key number that a rotation has started to use, or that has arrived from the other site.
     pub highest: u64,
-    /// The [`super::Policy::lineage`] of the last rotation.
+    /// How the last rotation created its key, as [`super::Policy::lineage`]. A rotation starts if the settings differ.
     pub lineage: String,
     /// The key that is to become the write key.
     pub target: Option<Target>,
@@ -35,7 +35,7 @@ pub struct State {
     pub rotated_at: Option<Timestamp>,
     /// The keys that every server has loaded, except the withdrawn ones.
     pub loaded: Vec<KeyId>,
-    /// The resources for which those keys are loaded.
+    /// The resources for which every server has loaded the keys in `loaded`.
     pub loaded_resources: Vec<String>,
     /// The expired keys that are no longer published as loaded, and are removed if one more audit finds them unused.
     pub withdrawn: Vec<KeyId>,
@@ -45,7 +45,7 @@ pub struct State {
     pub preparation_millis: Option<u64>,
     /// The ID of the last request that was accepted or rejected.
     pub request: String,
-    /// The reason for rejecting that request.
+    /// Why the manager has rejected the last request, if it has.
     pub rejection: Option<String>,
 }
 
@@ -106,7 +106,8 @@ impl State {
         [self.rotated_at.as_mut(), self.failed_over_at.as_mut(), added, published].into_iter().flatten()
     }
 
-    /// Starts the next generation of the plan, which cancels any pending removal, and returns the plan for editing.
+    /// Starts the next version of the plan for the nodes' files, which cancels any pending removal of keys, and returns
+    /// it for editing.
     pub(super) fn revise(&mut self) -> &mut Plan {
         self.plan.generation += 1;
         self.plan.remove.clear();
@@ -136,15 +137,16 @@ impl State {
     }
 }
 
-/// A rotation or rollback before its promotion.
+/// A rotation or rollback whose key has not become the write key yet.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Target {
-    /// Saved before the key is generated, so that a crash cannot produce a second key.
+    /// The number in the key's name. It is saved before the key is generated, so that a crash cannot produce a second
+    /// key.
     pub revision: u64,
     /// The key, once it is known.
     pub key: Option<KeyId>,
-    /// The time at which the key entered the plan.
+    /// The time at which the nodes were told to add the key for reading.
     pub added_at: Option<Timestamp>,
     /// Whether every server has loaded the key.
     pub prepared: bool,
@@ -152,16 +154,16 @@ pub struct Target {
     pub approved: bool,
 }
 
-/// The next action.
+/// The next action of the key manager, as the rotation's state machine chooses it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Step {
     /// Store this state, unless the stored state or a node's report has changed.
     Save(Box<State>, Event),
-    /// Create the seed bundle of this revision or, with random keys, its key Secret.
+    /// Create the key with this number: its seed bundle if keys are derived, and otherwise its Secret.
     Generate(u64),
-    /// Create the key Secret from its bundle.
+    /// Derive the key from its seed bundle, and store it in a Secret.
     Derive(KeyId),
-    /// Create the bundle again from the key Secret.
+    /// Recreate the key's deleted seed bundle from the copy in the key's Secret.
     Republish(KeyId),
     /// Delete the key Secret.
     Delete(KeyId),
@@ -173,16 +175,16 @@ pub enum Step {
     Wait(Wait),
 }
 
-/// The cause of a transition.
+/// What a change of the rotation's state means, for the history and the log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Event {
-    /// An observation was recorded.
+    /// The state only records something that was observed. This gets no entry in the history.
     Observed,
     /// The site has a new role.
     RoleChanged(Role),
     /// The rotation to this revision began, with this cause.
     Started(u64, &'static str),
-    /// Keys entered the plan for reading.
+    /// The nodes were told to add these keys for reading.
     Added(Vec<KeyId>),
     /// Every server has loaded the key.
     Prepared(KeyId),
@@ -192,22 +194,22 @@ pub enum Event {
     Promoted(KeyId),
     /// The objects were rewritten.
     Migrated,
-    /// Keys left the plan.
+    /// The nodes were told to remove these keys.
     Pruned(Vec<KeyId>),
 }
 
-/// The reason for doing nothing.
+/// Why the key manager has nothing to do now.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Wait {
     /// No work is due.
     Idle,
     /// Rotation is paused.
     Paused,
-    /// A server has not loaded the plan.
+    /// Some API server has not been shown to run with the planned keys.
     Nodes,
-    /// The target is not approved.
+    /// The new key needs approval before it becomes the write key.
     Approval,
-    /// Writes under a withdrawn key may still be in flight.
+    /// An expired key cannot be removed yet, because writes under it may still be in flight.
     PruneDelay,
     /// A problem prevents the next step.
     Blocked(Problem),

@@ -18,18 +18,19 @@ pub type Counts = BTreeMap<String, u64>;
 pub enum Strategy {
     /// Each key is generated from random bytes.
     Random,
-    /// Each key is derived from the root and a seed bundle, and writes only after this approval.
+    /// Each key is derived from the root secret and a public seed bundle, and writes only after this approval.
     Deterministic(Approval),
     /// There are no new keys, and objects are stored in plaintext.
     Plaintext,
 }
 
-/// The validated settings.
+/// The validated settings of key rotation, from the EtcdEncryptionConfig.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Policy {
     /// The origin of keys.
     pub strategy: Strategy,
-    /// Identifies the strategy, group and dimension. A change starts a rotation.
+    /// Identifies how keys are created: the strategy and, for derived keys, their group and dimension. A change starts
+    /// a rotation.
     pub lineage: String,
     /// The resources to encrypt.
     pub resources: Vec<String>,
@@ -50,31 +51,31 @@ pub struct Policy {
 pub struct Node {
     /// The node's name.
     pub name: String,
-    /// The plan generation of the node's file, if the server has provably loaded that file.
+    /// The version of the manager's plan that the node's file has, if the server has provably loaded that file.
     pub loaded: Option<u64>,
     /// The rules of the node's file.
     pub rules: Vec<Rule>,
 }
 
-/// A seed bundle of this site's group and dimension.
+/// An EtcdKeySeedBundle that applies to this site: the public seed from which one key is derived with the root secret.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Bundle {
     /// The revision of the key that the bundle describes.
     pub revision: u64,
-    /// The key that the bundle yields with this site's root, or the reason for which it yields none.
+    /// The key that the bundle yields with this site's root secret, or the reason for which it yields none.
     pub key: Result<KeyId, Problem>,
     /// Whether a user has approved the key.
     pub approved: bool,
 }
 
-/// A user's request.
+/// A user's request to the key manager.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Request {
     /// Rotate, or join the rotation that is being prepared.
     Rotate,
     /// Rotate to a new key without waiting for approval or for an unfinished migration.
     Emergency,
-    /// Make this revision the write key again.
+    /// Make the earlier key with this number the write key again.
     Rollback(u64),
 }
 
@@ -91,10 +92,10 @@ impl Request {
     }
 }
 
-/// One observation of the cluster.
+/// One observation of the cluster, from which the state machine chooses the next step of key rotation.
 #[derive(Debug, Clone, Copy)]
 pub struct View<'a> {
-    /// The confirmed role. The machine does not run while the role is unknown.
+    /// Whether the site is the Active or the Standby. The state machine does not run while that is unknown.
     pub role: Role,
     /// The settings.
     pub policy: &'a Policy,
@@ -104,11 +105,11 @@ pub struct View<'a> {
     pub nodes: &'a [Node],
     /// The keys that have a Secret.
     pub secrets: &'a [KeyId],
-    /// The derived keys that have a Secret, but whose bundle has been deleted.
+    /// The derived keys that have a Secret, but whose seed bundle has been deleted.
     pub orphans: &'a [KeyId],
-    /// The bundles, in ascending order of revision.
+    /// The seed bundles from which this site derives keys, oldest first.
     pub bundles: &'a [Bundle],
-    /// The highest revision in the nodes' history files and in bundles of any group.
+    /// The highest key number in the nodes' key histories and in the seed bundles of any replication group.
     pub highest_seen: u64,
     /// The other site's keys, if they are known.
     pub peer: Option<&'a Keyring>,
@@ -123,13 +124,14 @@ pub struct View<'a> {
 }
 
 impl View<'_> {
-    /// Whether every server has loaded the current plan.
+    /// Whether every API server has loaded the encryption file that the manager currently wants.
     pub fn converged(&self) -> bool {
         !self.nodes.is_empty()
             && self.nodes.iter().all(|node| node.loaded == Some(self.state.plan.generation))
     }
 
-    /// The resources that select the managed rules: those of the plan or, before the first plan, of the settings.
+    /// The resources whose keys are rotated: those of the plan for the nodes or, before the first plan, of the
+    /// settings.
     pub fn scope(&self) -> &[String] {
         if self.state.plan.generation == 0 { &self.policy.resources } else { &self.state.plan.resources }
     }
@@ -138,7 +140,7 @@ impl View<'_> {
         self.nodes.iter().flat_map(|node| managed(&node.rules, self.scope()))
     }
 
-    /// The keys in any node's managed rules.
+    /// The keys that any node's encryption file has for the resources whose keys are rotated.
     pub fn held(&self) -> Vec<KeyId> {
         distinct(self.managed_rules().flat_map(|rule| &rule.keys))
     }
@@ -155,12 +157,12 @@ impl View<'_> {
         (self.role == Role::Active && self.replicating).then(|| Problem::new("RoleAmbiguous", message))
     }
 
-    /// The keys that bundles yield, newest first.
+    /// The keys that this site can derive from its seed bundles, newest first.
     pub(super) fn derivable(&self) -> impl Iterator<Item = &KeyId> {
         self.bundles.iter().rev().filter_map(|bundle| bundle.key.as_ref().ok())
     }
 
-    /// Whether the other site's keyring has this key, with the same check value.
+    /// Whether the other site publishes this key, with the same name and digest.
     pub(super) fn peer_lists(&self, key: &KeyId) -> bool {
         let mut listed = self.peer.iter().flat_map(|peer| &peer.keys);
         listed.any(|other| other.prefix == key.prefix && other.check_value == key.check_value)
@@ -182,7 +184,7 @@ impl View<'_> {
         self.now.duration_since(then).try_into().unwrap_or_default()
     }
 
-    /// Returns the step that stores the state with `change` applied, under the next serial.
+    /// Returns the step that stores the state with `change` applied, as its next version.
     pub(super) fn save(&self, event: Event, change: impl FnOnce(&mut State)) -> Step {
         let mut next = Box::new(self.state.clone());
         next.serial += 1;

@@ -17,10 +17,11 @@ use crate::rotation::kinds::{Config, config_key, text};
 use crate::rotation::layout::{manages, prefix_of};
 use crate::rotation::machine::{Counts, Usage, View};
 
-/// Reads every stored value of the managed resources from etcd, and passes it to `check`.
+/// Reads every stored value of the resources whose keys are rotated from etcd, and passes it to `check` for a trial
+/// decryption.
 ///
-/// Returns the number of values by key, the keys of each resource, and the etcd keys of the first values that are
-/// not under the write key.
+/// Returns the number of values by key, the keys of each resource, and the etcd keys of the first values that are not
+/// under the write key.
 pub(super) async fn count(
     api: &Api,
     kv: &dyn Kv,
@@ -32,6 +33,7 @@ pub(super) async fn count(
     let root = clean_prefix(prefix).map_err(Error::rejected)?;
     verify_cluster(kv, &root, config).await?;
 
+    // The keys of the nodes' files help to parse key names, which can contain colons.
     let held = view.held();
     let write_key = view.state.plan.write.as_ref();
     let mut counts = Counts::new();
@@ -68,6 +70,7 @@ pub(super) async fn count(
         }
     }
 
+    // A resource without any value may be stored in another etcd, so the API server must confirm that it is empty.
     let mut unseen = view.state.loaded_resources.clone();
     unseen.retain(|name| !name.starts_with('*') && !seen_resources.contains_key(name));
     verify_empty(api, &unseen).await?;

@@ -18,8 +18,8 @@ use crate::rotation::kms::{Census, Target};
 use crate::rotation::layout::{KeyId, Rule, keys_for, prefix_of};
 use crate::rotation::role::Role;
 
-/// Reads the stored values from etcd and counts them.
-/// A value is stale if it should be under the key ID of `target` and is not. Without a `target`, none is.
+/// Reads the stored values from etcd and counts them by KMS key ID. A value is stale if it should be under the key ID
+/// of `target` and is not. Without a `target`, none is.
 pub(super) async fn take(
     api: &Api,
     kv: &dyn Kv,

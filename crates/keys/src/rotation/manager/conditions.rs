@@ -43,7 +43,7 @@ impl From<Concern> for Finding {
     }
 }
 
-/// The conditions of a site with local keys, after `step`.
+/// Computes the status conditions after `step`, for a site whose keys are in its encryption files and not in a KMS.
 pub(super) fn of_local_keys(
     observed: &Observed,
     view: &View<'_>,
@@ -177,7 +177,7 @@ fn condition(kind: &str, finding: Option<Finding>, before: &Status, now: Timesta
     Condition { kind: kind.to_owned(), status: status.to_owned(), reason, message, last_transition_time }
 }
 
-/// The reason for which no bundle may be generated: a missing, invalid or replaced root, or an unknown algorithm.
+/// Returns why no new key may be derived: the root secret is missing, invalid or replaced, or the algorithm is unknown.
 pub(super) fn root_problem(observed: &Observed) -> Option<Problem> {
     if let Err(problem) = observed.derivation.root.as_ref()? {
         return Some(problem.clone());
@@ -267,8 +267,10 @@ fn approval_delay_sufficient(observed: &Observed, view: &View<'_>) -> Option<Fin
     Some(failed("ApprovalDelayTooShort", message))
 }
 
-/// The reason for which the Standby may be unable to read what the Active writes with local keys.
+/// Computes the condition `Paired`: returns why the Standby may be unable to read what the Active writes with local
+/// keys.
 fn paired(observed: &Observed, view: &View<'_>, status: &Status) -> Option<Finding> {
+    // `view.peer` has the keys that the other site publishes. First come the problems that either site can see.
     let mismatch = view.peer.and_then(|peer| match view.role {
         Role::Active => pair::mismatch(&status.keyring, peer),
         Role::Standby => pair::mismatch(peer, &status.keyring),
@@ -291,6 +293,7 @@ fn paired(observed: &Observed, view: &View<'_>, status: &Status) -> Option<Findi
         return standby_receives_keys(observed);
     }
 
+    // On the Active, a missing report matters only if a Standby has reported before, or must approve new keys.
     let Some(standby) = view.peer else {
         let expects_standby =
             observed.peer.is_silent || view.policy.strategy == Strategy::Deterministic(Approval::Ready);
@@ -303,6 +306,7 @@ fn paired(observed: &Observed, view: &View<'_>, status: &Status) -> Option<Findi
         return Some(failed("StandbyNotReady", format!("the Standby has not loaded the write key {write}")));
     }
 
+    // The next write key is a problem only if the Standby has had five minutes to load it.
     let target = view.state.target.as_ref().filter(|target| target.prepared)?;
     let key = target.key.as_ref().filter(is_missing)?;
     (!is_recent(target.added_at, view.now, STALE_AFTER)).then(|| {

@@ -13,7 +13,8 @@ use crate::rotation::layout::KeyId;
 use crate::rotation::machine::Problem;
 use crate::rotation::material::KeySecret;
 
-/// Tries the managed keys on the values of one audit.
+/// Tries to decrypt the values that an audit reads, to find those that name a rotated key but were encrypted with
+/// another.
 pub(super) struct DecryptionCheck {
     /// The transformers of all keys with each prefix.
     /// A prefix is absent, and its values are not checked, if the manager lacks one of the files' keys of that name.
@@ -23,7 +24,7 @@ pub(super) struct DecryptionCheck {
 }
 
 impl DecryptionCheck {
-    /// `held` are the keys of the nodes' files, and `secret` looks up the bytes of one.
+    /// Prepares the trial decryption. `held` are the keys of the nodes' files, and `secret` looks up the bytes of one.
     pub(super) fn new<'a>(
         held: &[KeyId],
         secret: impl Fn(&KeyId) -> Option<&'a KeySecret>,

@@ -15,7 +15,8 @@ use crate::rotation::deadline::{REQUEST_TIMEOUT, within};
 use crate::rotation::kinds::{CONFIG_CRD, Config, config_key};
 use crate::rotation::layout::{KeyId, keys_for};
 
-/// Makes the observed escrows readable in backups, or records that they are not.
+/// Copies the agents' escrows (encrypted copies of their keys) to an etcd key of their own, if encryption at rest would
+/// hide them in backups. A failure is recorded in `observed`.
 pub(super) async fn copy_if_encrypted(manager: &Manager, observed: &mut Observed) {
     let reports = || observed.members.reports.iter().map(|(_, report)| report);
     let is_plain = reports().flat_map(|report| keys_for(&report.rules, CONFIG_CRD)).all(KeyId::is_identity);

@@ -125,7 +125,8 @@ fn facts(observed: &Observed, has_unfinished_migration: bool) -> Facts<'_> {
     }
 }
 
-/// A reason for which this site must not act at all.
+/// Returns why the manager must not follow the KMS at all: it already manages local keys, or the site's role is
+/// ambiguous.
 fn obstacle(observed: &Observed) -> Option<Problem> {
     if observed.config.status.rotation.plan.generation != 0 {
         return Some(Problem::new("SpecInvalid", LOCAL_KEYS_MANAGED));

@@ -18,7 +18,7 @@ const PAGE_SECONDS: u32 = 5;
 /// The ConfigMap that each site publishes for itself in every namespace, so that it is not replicated.
 const ROOT_CA: &str = "kube-root-ca.crt";
 
-/// One pass over all objects of some resources.
+/// One pass of a migration, which rewrites all objects of some resources under the write key.
 #[derive(Clone, Copy)]
 pub(super) struct Pass<'a> {
     /// Identifies the site's role and write keys. A checkpoint of another run is not resumed.
@@ -27,8 +27,8 @@ pub(super) struct Pass<'a> {
     pub(super) resources: &'a [String],
 }
 
-/// Rewrites the next page, continuing from the checkpoint in `last`.
-/// Returns the new state of the migration, which has no checkpoint after the last page.
+/// Re-encrypts the next page of objects under the write key, continuing from the position saved in `last`. Returns the
+/// new state of the migration, which has no checkpoint after the last page.
 pub(super) async fn advance(
     manager: &Manager,
     client: &Client,
@@ -38,6 +38,7 @@ pub(super) async fn advance(
 ) -> Result<Migration, Error> {
     let state = &observed.config.status.rotation;
     let resources = client.resources();
+    // The saved position is used only if it is from a run with the same role, keys and resources.
     let resumed = last.and_then(|last| Some((last.checkpoint.clone()?, last.failed)));
     let (mut progress, failed_before) = resumed
         .filter(|(progress, _)| progress.belongs_to(pass.run, &resources, false))
@@ -59,6 +60,7 @@ pub(super) async fn advance(
     let failed = unnamed_failures + progress.failed();
     tracing::debug!(done = progress.done(), failed, "key rotation: rewrote a page");
     let message = summarize_failures(&mut progress, failed);
+    // An earlier pass's failure stays in the status until a pass succeeds.
     let failure = last.filter(|last| last.state == "Failed").and_then(|last| last.failure.clone());
     Ok(Migration {
         revision: state.revision,

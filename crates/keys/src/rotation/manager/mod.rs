@@ -36,7 +36,7 @@ use reconcile::Leader;
 
 const LEASE: &str = "etcd-encryption-manager";
 
-/// A manager's settings.
+/// The key manager, which rotates a cluster's encryption keys, with its settings.
 pub struct Manager {
     /// The cluster.
     pub api: Api,
@@ -46,7 +46,7 @@ pub struct Manager {
     pub identity: Option<String>,
     /// The longest time between two observations.
     pub poll_interval: Duration,
-    /// The time for which another role must last before [`Manager::run`] returns.
+    /// How long the site must keep a changed role, Active or Standby, before [`Manager::run`] returns.
     pub role_flip_delay: Duration,
     /// The source of time and of pauses.
     pub clock: Arc<dyn Clock>,

@@ -19,10 +19,10 @@ use crate::rotation::spec::Deterministic;
 use crate::rotation::status::{STALE_AFTER, is_recent};
 use crate::sync::pair::{self, Keyring, KmsReport, MarkerStatus, StandbyReport};
 
-/// The namespaces that a Standby owns if the replicator does not list them.
+/// The namespaces that count as not replicated to a Standby, if the replicator has published no list.
 const ALWAYS_LOCAL: [&str; 2] = ["kube-system", "kube-public"];
 
-/// One observation of the cluster.
+/// Everything that the key manager has read from the cluster for one step.
 pub(super) struct Observed {
     pub(super) role: Role,
     pub(super) config: Config,
@@ -30,7 +30,7 @@ pub(super) struct Observed {
     pub(super) members: Members,
     /// The silent agents whose nodes have left the cluster.
     pub(super) departed: Vec<String>,
-    /// The reason for which `secrets` and `derivation` are empty.
+    /// Why the key Secrets and seed bundles could not be read. `secrets` and `derivation` are then empty.
     pub(super) unlisted: Option<Problem>,
     pub(super) secrets: Vec<KeySecret>,
     pub(super) derivation: Derivation,
@@ -43,7 +43,8 @@ pub(super) struct Observed {
     bundles: Vec<Bundle>,
 }
 
-/// The key Secrets, the root and the bundles. They are read separately, because a pass continues without them.
+/// The key Secrets, the root secret and the seed bundles. They are read separately, because the manager continues
+/// without them if that fails.
 #[derive(Default)]
 pub(super) struct Keys {
     secrets: Vec<KeySecret>,
@@ -58,11 +59,11 @@ pub(super) struct Derivation {
     pub(super) bundles: Vec<OwnBundle>,
     /// The bundle with the highest revision, of any group.
     pub(super) newest: Option<Seed>,
-    /// The derived keys that have a Secret, but whose bundle has been deleted.
+    /// The derived keys that have a Secret, but whose seed bundle has been deleted.
     orphans: Vec<KeyId>,
 }
 
-/// A bundle of this site's group and dimension.
+/// A seed bundle from which this site derives a key, because it has the site's replication group and dimension.
 pub(super) struct OwnBundle {
     pub(super) name: String,
     pub(super) revision: u64,
@@ -86,6 +87,8 @@ pub(super) struct Peer {
 }
 
 impl Observed {
+    /// Completes one observation for the key manager: reads the API servers and the other site's state, and combines
+    /// them with the settings, role and keys that the caller has read.
     pub(super) async fn read(
         api: &Api,
         clock: &dyn Clock,
@@ -102,12 +105,15 @@ impl Observed {
             Err(error) => (Keys::default(), Some(secrets_unreadable(&config, &error))),
         };
 
+        // The replicator describes the other site: in a report on the Active, and in the marker ConfigMap on the
+        // Standby.
         let peer = match role {
             Role::Active => Peer::read_standby(api, now).await.unwrap_or_else(|_| Peer::silent()),
             Role::Standby => Peer::from_marker(&marker),
         };
         let peer = Peer { replicating: is_replicating(api, now).await?, ..peer };
 
+        // The state machine gets only the IDs of keys, and never their bytes.
         let bundles = derivation.bundles.iter().map(|bundle| Bundle {
             revision: bundle.revision,
             key: bundle.key.as_ref().map(|key| key.id.clone()).map_err(Problem::clone),
@@ -155,7 +161,7 @@ impl Observed {
         }
     }
 
-    /// A key from its Secret or its bundle.
+    /// Looks up a key's bytes, from its Secret or as derived from its seed bundle.
     pub(super) fn key(&self, id: &KeyId) -> Option<&KeySecret> {
         let derived = self.derivation.bundles.iter().filter_map(|bundle| bundle.key.as_ref().ok());
         self.secrets.iter().chain(derived).find(|key| key.id == *id)
@@ -223,8 +229,8 @@ impl Derivation {
 }
 
 impl Peer {
-    /// Whether an object on the Standby is that site's own, and not replicated.
-    /// The KMS probe is replicated although it is in a local namespace.
+    /// Whether an object on the Standby is that site's own, and not replicated. The Secret that tests the Standby's KMS
+    /// is replicated although the rest of its namespace is not.
     pub(super) fn is_local(&self, namespace: &str, name: &str) -> bool {
         let is_local_namespace = match self.local_namespaces.as_slice() {
             [] => ALWAYS_LOCAL.contains(&namespace),
@@ -237,7 +243,7 @@ impl Peer {
         Self { is_silent: true, kms: Standby::Silent, ..Self::default() }
     }
 
-    /// On a Standby: the Active, as the replicator describes it in the marker.
+    /// On a Standby: the Active, as the replicator describes it in the marker ConfigMap.
     fn from_marker(marker: &Json) -> Self {
         let status: MarkerStatus = serde_json::from_str(payload(marker)).unwrap_or_default();
         // An Active that lists no key has not adopted its file yet.

@@ -10,7 +10,8 @@ use crate::rotation::kinds::is_allowed;
 use crate::rotation::layout::{distinct, managed};
 use crate::rotation::machine::Problem;
 
-/// The causes of a rotation that can wait. An emergency, a rollback or a restore must replace the key anyway.
+/// The causes of a rotation that is postponed while the manager lacks the permissions to re-encrypt. An emergency, a
+/// rollback or a restore must replace the key anyway.
 pub(super) const CAN_WAIT: [&str; 4] = ["first key", "settings changed", "scheduled", "requested"];
 
 /// Reports a request that the migration needs and the server would deny.

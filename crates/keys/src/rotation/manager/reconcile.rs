@@ -32,7 +32,7 @@ pub(super) struct Leader<'a> {
     /// The UID of the EtcdEncryptionConfig to which the other fields belong.
     uid: String,
     guard: Guard,
-    /// Decides in place of `guard` while `spec.type` is `kms`.
+    /// Chooses the next action while `spec.type` is `kms`, as `guard` does for local keys.
     pub(super) follower: Follower,
     /// The progress of the migration. It is kept here too, so that a conflict on the status does not repeat a page.
     pub(super) migration: Option<Migration>,
@@ -79,15 +79,19 @@ impl<'a> Leader<'a> {
         }
     }
 
-    /// Performs one step. Returns the longest pause before the next.
+    /// Observes the cluster, performs one step of key rotation, and writes the status. Returns the longest pause before
+    /// the next step.
     async fn reconcile(&mut self) -> Result<Duration, Error> {
         let Manager { api, clock, .. } = self.manager;
         let Some(mut observed) = self.observe().await? else { return Ok(Duration::MAX) };
+        // The agents' encrypted copies of their keys must stay readable in backups.
         escrow::copy_if_encrypted(self.manager, &mut observed).await;
         if observed.config.spec.follows_kms() {
             return self.follow_kms(&observed).await;
         }
 
+        // The guard runs the state machine, and returns a step that is safe to perform. A problem that only the manager
+        // can see, such as a missing permission, replaces that step.
         let cleared = self.guard.step(&observed.view(), &observed.members, observed.unlisted.as_ref());
         let mut cleared = match self.obstacle(&observed, cleared.step()).await {
             Some(problem) => Cleared::from(problem),
@@ -105,7 +109,8 @@ impl<'a> Leader<'a> {
             status.message.clone_from(&migration.message);
         }
 
-        // The bundles' states are written first, so that `keys approve` finds one once the status asks for approval.
+        // A derived key is approved in its EtcdKeySeedBundleState. Those are written first, so that
+        // `coffer keys approve` finds one once the status asks for approval.
         let states = if matches!(step, Step::Wait(_) | Step::Migrate) {
             within(&**clock, REQUEST_TIMEOUT, bundle_states::update(api, &observed, &status)).await
         } else {
@@ -121,7 +126,8 @@ impl<'a> Leader<'a> {
         })
     }
 
-    /// The problem that takes the place of `step`, based on facts that the machine does not have.
+    /// Returns a problem that prevents `step`, from facts that the state machine lacks: the root secret, the age of the
+    /// agents' reports, and the manager's permissions. It also adds examples to an incomplete migration's message.
     async fn obstacle(&self, observed: &Observed, step: &Step) -> Option<Problem> {
         match step {
             Step::Generate(_) => conditions::root_problem(observed),

@@ -15,8 +15,8 @@ use crate::sync::pair::Keyring;
 /// The most entries that the history keeps, which is enough for about fifteen rotations.
 const HISTORY_LENGTH: usize = 100;
 
-/// Builds the status after a step. This is the only way to store a promotion or a removal, and it needs a
-/// [`Cleared`] step.
+/// Builds the EtcdEncryptionConfig's status after a step. This is the only way to store a change of the write key or a
+/// removal of keys, and [`Cleared`] proves that all agents have confirmed it.
 pub(super) fn status(
     observed: &Observed,
     guard: &Guard,
@@ -80,7 +80,8 @@ pub(super) fn record(status: &mut Status, entry: HistoryEntry) {
     status.history.drain(..status.history.len().saturating_sub(HISTORY_LENGTH));
 }
 
-/// The keys that are in no escrow and cannot be derived, each with the first node that has it.
+/// Lists the keys that would be lost with the nodes, because no agent keeps an encrypted copy (an escrow) and they
+/// cannot be derived. Each comes with the first node that has it.
 fn unescrowed(Observed { members, .. }: &Observed, view: &View<'_>) -> Vec<NodeKey> {
     let is_derived = |key: &KeyId| view.bundles.iter().any(|bundle| bundle.key.as_ref() == Ok(key));
     let mut found: Vec<NodeKey> = Vec::new();
@@ -94,7 +95,7 @@ fn unescrowed(Observed { members, .. }: &Observed, view: &View<'_>) -> Vec<NodeK
     found
 }
 
-/// The phase and the message for a step. `unanswered` are the nodes that have not responded to the challenge.
+/// The phase and the message for a step. `unanswered` are the nodes whose agents have yet to check their servers again.
 fn phase(view: &View<'_>, step: &Step, unanswered: Vec<&str>) -> (Phase, String) {
     let state = view.state;
     let phase = match step {
@@ -215,7 +216,8 @@ pub(super) fn log_changes(before: &Status, after: &Status) {
     }
 }
 
-/// Replaces the metrics. A replica that does not lead has no status and exports no series.
+/// Publishes the key manager's status as Prometheus gauges. A replica that does not lead passes `None`, which removes
+/// all series.
 pub(super) fn export(registry: &Registry, status: Option<(&Config, &Status)>) {
     let mut revision = Counted::default();
     let mut phase = Counted::default();
@@ -235,6 +237,7 @@ pub(super) fn export(registry: &Registry, status: Option<(&Config, &Status)>) {
         if let Some(time) = status.observed_at {
             heartbeat.number(&[], time.as_second() as f64);
         }
+        // These are the keys that would be lost with the nodes.
         at_risk.number(&[], unsaved(config, status).len() as f64);
         revision.number(&[], status.revision as f64);
         phase.number(&[&format!("{:?}", status.phase)], 1.0);

@@ -39,7 +39,7 @@ pub(super) fn choose(
     Ok((join_by_plugin(rules), generated.then_some(new_key)))
 }
 
-/// What the sources and the backup show about the keys of each resource.
+/// What the given key files and the backup show about the keys of each resource, for rebuilding its configuration.
 struct Evidence<'a> {
     keys: &'a KeyFile,
     inventory: &'a Inventory,
@@ -103,15 +103,16 @@ impl Evidence<'_> {
         keys
     }
 
-    /// The available keys with a revision that some value uses or that the backup's plan lists.
+    /// The available keys that Coffer's rotation created, and that some value uses or the backup's rotation state
+    /// lists.
     fn managed_keys(&self) -> impl Iterator<Item = &KeyId> {
         let used = self.usage.values().flat_map(|usage| &usage.keys);
         let planned = &self.inventory.state.plan.keys;
         used.chain(planned).filter(|key| key.revision().is_some() && self.keys.has(key))
     }
 
-    /// The newest managed key, unless one of `rules` lists it after a write key without a revision.
-    /// That write key may be older or newer, so neither is safe.
+    /// Returns the newest key that Coffer's rotation created, unless one of `rules` lists it after a write key of
+    /// another origin. That key may be older or newer, so neither is safe to write with.
     fn managed_write_key(&self, rules: &[&Rule]) -> Option<&KeyId> {
         let writes_without_revision =
             |rule: &Rule| rule.keys.first().is_some_and(|key| !key.is_identity() && key.revision().is_none());
@@ -130,7 +131,8 @@ impl Evidence<'_> {
         siblings.flat_map(|(_, usage)| &usage.keys).filter(is_unique)
     }
 
-    /// The resource's rules, if the files that the manager wrote show that it left them alone.
+    /// Returns the resource's rules from files that Coffer's rotation wrote, if they show that it did not rotate this
+    /// resource.
     fn unmanaged_rules(&self, resource: &str, usage: &Usage) -> Option<Vec<&Rule>> {
         let is_managed = |rule: &Rule| rule.keys.iter().any(|key| key.revision().is_some());
         let written = self.keys.layouts().filter(|rules| rules.iter().any(is_managed));
@@ -140,7 +142,8 @@ impl Evidence<'_> {
         (!managed && !rules.is_empty()).then_some(rules)
     }
 
-    /// The highest revision that is available, or that the backup has written with.
+    /// The highest number in a key name like `key_3`, among the available keys and those that the backup has written
+    /// with.
     fn highest_revision(&self) -> u64 {
         let stored = self.inventory.prefixes.iter().filter_map(|prefix| revision_of(prefix));
         let available = self.keys.keys().filter_map(KeyId::revision);
@@ -169,8 +172,8 @@ impl Evidence<'_> {
         (key.is_kms() || (!is_rotated && has_all_keys)).then_some(key)
     }
 
-    /// The write key of a cluster without managed keys.
-    /// Adopted keys have no order, so one is chosen only if no other key can be its successor.
+    /// Chooses the write key for a cluster that Coffer has never rotated. Its keys have no known order, so one is
+    /// chosen only if no other key can be its successor.
     fn adopted_write_key<'a>(&'a self, rules: &[&'a Rule]) -> Option<&'a KeyId> {
         let known: Vec<&KeyId> = self.keys.keys().filter(|key| !key.is_identity()).collect();
         let is_listed = |key: &&KeyId| self.keys.layouts().flatten().any(|rule| rule.keys.contains(key));
@@ -196,7 +199,8 @@ fn rule_for<'a>(rules: &'a [Rule], resource: &str) -> Option<&'a Rule> {
     rules.iter().find(|rule| rule.resources.iter().any(|name| covers(name, resource)))
 }
 
-/// Orders the keys that only read. Each next key is the one that hides the fewest values, and then the newest.
+/// Orders the keys that only decrypt. A wrong aescbc key can yield garbage before the right one is tried, so each next
+/// key is the one that does this to the fewest values, and then the newest.
 fn order_readers(usage: &Usage, mut remaining: BTreeSet<KeyId>) -> Vec<KeyId> {
     let mut ordered = Vec::new();
     while let Some(key) = remaining

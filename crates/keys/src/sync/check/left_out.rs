@@ -9,7 +9,8 @@ use super::super::{Error, Link, Rules, printable};
 use crate::pages::Pages;
 
 const JOBS: &[&str] = &["cronjobs/", "jobs/"];
-/// The kinds besides Jobs and volumes that people create, and that the first release copied without a rule.
+/// The kinds besides Jobs and volumes that people create, and that only Coffer's first release replicated by default.
+/// The check reports their objects as left out.
 const OTHER_KINDS: &[&str] = &[
     "devicetaintrules/",
     "groupsnapshot.storage.k8s.io/volumegroupsnapshotcontents/",
@@ -20,7 +21,8 @@ const OTHER_KINDS: &[&str] = &[
     "snapshot.storage.k8s.io/volumesnapshots/",
 ];
 
-/// Counts of the objects that the built-in rules leave out only to protect the Active.
+/// Counts of the objects that are not replicated by default, because the Standby's controllers could harm the Active
+/// with them, as by running a Job twice or deleting a volume's data.
 #[derive(Default)]
 struct Omitted {
     /// How many of the objects the source has.
@@ -29,7 +31,7 @@ struct Omitted {
     target: usize,
     /// How many of the objects both sites have with the same UID, because an earlier release copied them.
     copies: usize,
-    /// How many volumes a rule selects in vain, because they have no replicated claim.
+    /// How many PersistentVolumes a sync rule selects, but that are left out because they have no replicated claim.
     unclaimed: usize,
 }
 
@@ -141,12 +143,13 @@ pub(super) async fn nothing_selected(link: &Link, rules: &Rules) -> Result<Optio
     Ok(None)
 }
 
-/// Counts the source's Jobs and CronJobs that are left out because the Standby has no fence.
+/// Counts the Active's Jobs and CronJobs that are not replicated, because the Standby lacks the admission policy that
+/// would keep them from running there.
 pub(in crate::sync) async fn jobs_left_out(link: &Link, rules: &Rules) -> Result<usize, Error> {
     Ok(count_omitted(link, rules, JOBS).await?.source)
 }
 
-/// Counts the objects below `paths` that `rules` leave out, but would replicate without their protective defaults.
+/// Counts the objects below `paths` that are not replicated only because their kind is left out by default.
 async fn count_omitted(link: &Link, rules: &Rules, paths: &[&str]) -> Result<Omitted, Error> {
     let unguarded = rules.unguarded();
     let uid = |item: &KeyValue| Lineage::of(&item.value).map(|lineage| lineage.uid);

@@ -12,7 +12,7 @@ use super::super::object::{Object, Owner};
 use super::super::{Error, Link, Rules, Side};
 use super::{CATCH_UP, Finding};
 
-/// The objects in the target, any of which may be an owner.
+/// An index of the Standby's objects, which shows whether an owner reference still points to one.
 #[derive(Default)]
 struct StoredObjects {
     uids: HashSet<String>,

@@ -16,21 +16,22 @@ use super::super::{Error, Link, Rules, Side, printable};
 
 const SERVICES: &str = "services/specs/";
 
-/// Something that only one Service of a cluster may have.
+/// A cluster IP or a node port, which only one Service of a cluster may have.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum Allocation {
     Address(String),
     NodePort(i32),
 }
 
-/// Two or more Services with the same allocation, of which at least one is replicated.
+/// Two or more Services of the Standby with the same cluster IP or node port, of which at least one is replicated.
 pub(super) struct Conflict {
     allocation: Allocation,
     /// The etcd keys of the Services.
     pub(super) keys: Vec<String>,
 }
 
-/// Finds the conflicts among the Services at this revision of the target. A Service that cannot be read is skipped.
+/// Finds the Standby's Services that share a cluster IP or a node port, at this revision of its etcd. A Service that
+/// cannot be read is skipped.
 pub(super) async fn conflicts(
     link: &Link,
     rules: &Rules,

@@ -7,12 +7,12 @@ use crate::sync::evidence::PairEvidence;
 use crate::sync::rule_maps::add_maps;
 use crate::sync::{Link, Rules, load_rules};
 
-/// The rules with which the procedures compare the sites.
+/// The replication rules with which `coffer sync pair` and `failover` compare the sites.
 pub(super) struct Coverage {
     pub(super) rules: Rules,
-    /// Whether the Standby's checkpoint applies to this Active.
+    /// Whether the Standby is a proven replica of this Active.
     pub(super) established: bool,
-    /// Whether the command's rules stand in for the replicator's, because the first release recorded none.
+    /// Whether the command's rules are used in place of the replicator's, because Coffer's first release recorded none.
     assumed: bool,
 }
 
@@ -43,7 +43,8 @@ impl Coverage {
         })
     }
 
-    /// Whether the Active has Jobs or CronJobs that are left out because the Standby has no fence.
+    /// Whether the Active has Jobs or CronJobs that are not replicated, because the Standby lacks the admission policy
+    /// that would keep them from running there.
     pub(super) async fn lacks_jobs(&self, link: &Link) -> Result<bool, Stopped> {
         Ok(0 < jobs_left_out(link, &self.rules).await?)
     }

@@ -7,12 +7,12 @@ use super::step::Step;
 use crate::rotation::role::Role;
 use crate::sync::promotion::Promotion;
 
-/// The advice for a pair in which both sites have the marker.
+/// The advice for two sites that are both marked as Standby.
 const TWO_STANDBYS: &str = "if a failover was interrupted, repeat it with the sites in the same order; otherwise, \
     promote the site with the newer data with `coffer sync failover --active-lost --force`. \
     If one site was restored from a snapshot, the other has the newer data";
 
-/// What the API server of one site shows.
+/// The state of one site as its API server shows it, from which a pairing or a failover derives its steps.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Facts {
     /// The UID of the `kube-system` namespace, which identifies the cluster.
@@ -22,30 +22,32 @@ pub(super) struct Facts {
     /// The state of key rotation; `None` if it is not set up.
     pub(super) rotation: Option<Rotation>,
     pub(super) fence: Fence,
-    /// Whether the fence is in effect.
+    /// Whether the admission policy that keeps a Standby from running Jobs is in effect.
     pub(super) fenced: bool,
-    /// Whether a replicator holds its Lease.
+    /// Whether a replicator holds its Lease on this site, and so writes to it.
     pub(super) replicating: bool,
 }
 
-/// Whether a site stores this version of the fence.
+/// Whether a site stores this release's fence: the admission policy that keeps a Standby from running Jobs.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum Fence {
     #[default]
     Stored,
-    /// The fence is absent, or of another version.
+    /// The admission policy or its binding is absent, or of another version.
     Outdated,
     /// The server does not have admission policies.
     Unsupported,
 }
 
-/// The ConfigMap that makes a site a Standby, with the progress that procedures record in its annotations.
+/// The ConfigMap that makes a site a Standby, with the progress that a pairing or a failover records in its
+/// annotations.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Marker {
     pub(super) uid: String,
     /// The UID of the Active with which a pairing has begun and not finished.
     pub(super) pairing: Option<String>,
-    /// The UID of the cluster to which this one has handed over, and the revision of this one that the other had.
+    /// After this site has given up the Active role in a planned failover: the UID of its successor, and the revision
+    /// of this site's data that the successor had.
     pub(super) handover: Option<(String, Revision)>,
 }
 
@@ -63,41 +65,41 @@ pub(super) struct Rotation {
     pub(super) settled: bool,
 }
 
-/// What the checkpoints of both sites prove about earlier replication between them.
+/// What the etcd of both sites proves about earlier replication between them.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Past {
-    /// Whether the Standby's checkpoint applies to this Active.
+    /// Whether the Standby is a proven replica of this Active.
     pub(super) established: bool,
     /// Whether the last replication between the sites went from the Standby to the Active.
     pub(super) reversed: bool,
     /// Whether the Active has ever been a replica of the Standby.
     pub(super) returning: bool,
-    /// Whether the Standby has been Active since its checkpoint.
+    /// Whether the Standby has been promoted to Active since it last received data.
     pub(super) promoted: bool,
-    /// Whether a copy that may delete surplus keys has begun and not ended.
+    /// Whether a full copy that may delete keys which only the Standby has is unfinished.
     pub(super) pruning: bool,
-    /// Whether the Standby has a checkpoint that does not apply to this Active.
+    /// Whether the Standby has a record of earlier replication that does not apply to this Active.
     pub(super) rejected: bool,
     /// The Standby's revision of its checkpoint; 0 if it has never been a replica.
     pub(super) copied_at: Revision,
 }
 
-/// The input of a pairing besides the sites' facts.
+/// What `coffer sync pair` needs to choose its steps, besides the state of each site's API server.
 #[derive(Debug, Clone, Default)]
 pub(super) struct PairState {
     pub(super) past: Past,
     /// Whether the Standby has nothing but what a new cluster has.
     pub(super) empty: bool,
-    /// The value of `--group`.
+    /// The value of `--group`, which names the sites that derive the same keys.
     pub(super) group: Option<String>,
-    /// The value of `--demote`.
+    /// The value of `--demote`, with which the user confirms that a cluster in use may become the Standby.
     pub(super) confirmation: Option<String>,
     /// Whether the sites share keys that Coffer does not manage.
     pub(super) unmanaged: bool,
     pub(super) lacks_root_file: bool,
-    /// The sites that do not have the root's Secret.
+    /// The sites that lack the Secret with the root, from which both derive their keys.
     pub(super) lacks_root: Vec<Role>,
-    /// Whether a failover has paused the Active's rotation.
+    /// Whether the Active's key rotation is still paused by a failover that was not completed.
     pub(super) abandoned_pause: bool,
     /// Whether this run has compared the sites and found them consistent.
     pub(super) verified: bool,
@@ -109,9 +111,11 @@ pub(super) enum ActiveSite<'a> {
     Planned {
         active: &'a Facts,
         past: Past,
-        /// The Active's revision at which this run found the sites consistent, before the handover.
+        /// The Active's revision at which this run found the sites consistent, before it marked the Active as a
+        /// Standby.
         compared: Option<Revision>,
-        /// Whether this run has confirmed, after the handover, that the Standby has the last changes.
+        /// Whether this run has confirmed, after marking the Active as a Standby, that the other site has its last
+        /// changes.
         confirmed: bool,
         /// Whether the Active has Jobs or CronJobs that are neither replicated nor ignored.
         lacks_jobs: bool,
@@ -120,14 +124,15 @@ pub(super) enum ActiveSite<'a> {
     Lost { response: Response, forced: bool },
 }
 
-/// How an Active that is said to be lost responds.
+/// How an Active that the user has declared lost responds to a request for its marker ConfigMap. A failover without
+/// `--force` continues only if there is no response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Response {
     /// The request timed out, or failed on the way or in the server.
     None,
     /// The site responds and has no marker, so it still acts as the Active.
     AsActive,
-    /// The site has the marker, or rejects the request.
+    /// The site responds, but not as an Active: it is marked as a Standby, or rejects the request, as with status 403.
     Other,
 }
 
@@ -136,7 +141,8 @@ impl Facts {
         self.marker.as_ref().is_some_and(|marker| marker.pairing.as_ref() == Some(&active.uid))
     }
 
-    /// Returns the revision that `successor` was proven to have, if this site has handed over to that site.
+    /// If a planned failover has passed this site's Active role to `successor`, returns the revision of this site's
+    /// data that `successor` was proven to have.
     pub(super) fn handover_to(&self, successor: &Self) -> Option<Revision> {
         let (uid, revision) = self.marker.as_ref()?.handover.as_ref()?;
         (*uid == successor.uid).then_some(*revision)
@@ -144,7 +150,8 @@ impl Facts {
 }
 
 impl Past {
-    /// Whether a failback is due or under way. Once it has stored a checkpoint, only the unfinished pairing shows that.
+    /// Whether a former Active is about to become, or is becoming, the Standby of its successor. Once that copy has
+    /// stored a checkpoint, only the unfinished pairing shows it.
     pub(super) fn is_failback(self, active: &Facts, standby: &Facts) -> bool {
         self.reversed || (self.returning && standby.is_pairing_with(active))
     }
@@ -154,7 +161,7 @@ impl Past {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Demotable(&'static str);
 
-/// The proof that the marker with this UID may be deleted.
+/// The proof that a Standby may be promoted. It holds the UID of the marker ConfigMap, whose deletion promotes it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Promotable(String);
 
@@ -215,6 +222,7 @@ pub(super) fn distinct(active: &Facts, standby: &Facts) -> Result<(), Stopped> {
 /// Returns the steps of `coffer sync pair` that remain, or the reason why the sites must not be paired.
 pub(super) fn pair(active: &Facts, standby: &Facts, state: &PairState) -> Result<Vec<Step>, Stopped> {
     distinct(active, standby)?;
+    // The marker is the ConfigMap that makes a site a Standby.
     if active.marker.is_some() && standby.marker.is_some() {
         return Err(Stopped::refused("both sites are Standby", TWO_STANDBYS));
     }
@@ -239,7 +247,9 @@ pub(super) fn pair(active: &Facts, standby: &Facts, state: &PairState) -> Result
     let mut steps = Vec::new();
     let mut add = |needed: bool, step| steps.extend(needed.then_some(step));
     let sites = [(Role::Active, active), (Role::Standby, standby)];
+    // An interrupted failover has left a record that stops replicators.
     add(standby.marker.is_some() && standby.promotion.is_some(), Step::Withdraw);
+    // The fence is the admission policy that keeps whichever site is the Standby from running Jobs.
     for (role, site) in sites {
         add(site.fence == Fence::Outdated, Step::Fence(role));
     }
@@ -258,6 +268,7 @@ pub(super) fn pair(active: &Facts, standby: &Facts, state: &PairState) -> Result
         return Ok(steps);
     }
 
+    // Both sites derive their keys from one root secret, so each needs it, a key manager and the nodes' agents.
     add(state.lacks_root_file, Step::SaveRoot);
     for ((role, _), derives) in sites.into_iter().zip(derives) {
         add(state.lacks_root.contains(&role), Step::InstallRoot(role));
@@ -279,7 +290,7 @@ pub(super) fn pair(active: &Facts, standby: &Facts, state: &PairState) -> Result
     Ok(steps)
 }
 
-/// Returns whether the Active and the Standby derive their keys.
+/// Returns whether the Active and the Standby each derive their encryption keys from a root secret.
 ///
 /// Fails if their groups or dimensions differ, or if one has another group than `group`: a pairing changes neither.
 fn check_lineages(active: &Facts, standby: &Facts, group: Option<&str>) -> Result<[bool; 2], Stopped> {
@@ -304,6 +315,8 @@ fn check_lineages(active: &Facts, standby: &Facts, group: Option<&str>) -> Resul
 /// Returns the steps of `coffer sync failover` that remain, or the reason why the Standby must not be promoted.
 pub(super) fn failover(standby: &Facts, active_site: &ActiveSite<'_>) -> Result<Vec<Step>, Stopped> {
     let mut steps = Vec::new();
+    // The marker is the ConfigMap that makes a site a Standby. A failover records the promotion before it deletes the
+    // marker, so a record without a marker means that this command is being repeated.
     match (&standby.marker, &standby.promotion) {
         (None, None) => {
             let advice = "select the Standby with --kubeconfig, and the Active with --source-kubeconfig; \
@@ -319,6 +332,7 @@ pub(super) fn failover(standby: &Facts, active_site: &ActiveSite<'_>) -> Result<
         (Some(marker), promotion) => {
             steps = steps_before_promotion(standby, active_site)?;
             let proof = Promotable(marker.uid.clone());
+            // Announcing writes that record, which stops the replicators.
             let unannounced = promotion.is_none() || steps.contains(&Step::Withdraw);
             if unannounced {
                 steps.push(Step::Announce(proof.clone()));
@@ -330,6 +344,8 @@ pub(super) fn failover(standby: &Facts, active_site: &ActiveSite<'_>) -> Result<
         }
     }
 
+    // The new Active now rotates keys without a Standby, and starts the Jobs that its admission policy (the fence) has
+    // blocked.
     steps.push(Step::TakeOverKeys);
     if standby.fenced {
         steps.push(Step::AwaitLifting);
@@ -363,7 +379,7 @@ fn require_one_active(promoted: &Facts, active_site: &ActiveSite<'_>, finished: 
     ))
 }
 
-/// Returns the steps with which the Active hands over to the Standby. A lost Active has none.
+/// Returns the steps with which the Active gives up its role before the Standby is promoted. A lost Active has none.
 fn steps_before_promotion(standby: &Facts, active_site: &ActiveSite<'_>) -> Result<Vec<Step>, Stopped> {
     let (active, past, compared, confirmed, lacks_jobs) = match *active_site {
         ActiveSite::Lost { response: Response::AsActive | Response::Other, forced: false } => {

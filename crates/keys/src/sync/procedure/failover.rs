@@ -19,7 +19,7 @@ use crate::sync::promotion::Promotion;
 use crate::sync::readability::{self, Readability};
 use crate::sync::{Link, Rules};
 
-/// The time that a lost Active gets to respond.
+/// The time that an Active which the user has declared lost gets to respond, before it counts as unreachable.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Promotes the Standby.
@@ -43,11 +43,12 @@ struct Planned {
     rules: Rules,
     /// The Active's revision at which this run found the sites consistent.
     compared: Option<Revision>,
-    /// Whether this run has confirmed, after the handover, that the Standby has the last changes.
+    /// Whether this run has confirmed, after marking the Active as a Standby, that the other site has its last changes.
     confirmed: bool,
-    /// Whether the Active may have handed over.
+    /// Whether the Active may already be marked as a Standby, so that stopping now would leave no Active.
     handed_over: bool,
-    /// The result of reading through the Standby's API server at the start of this run. Both comparisons read again.
+    /// Whether the Standby's API server could decrypt its values at the start of this run. Each later comparison of the
+    /// sites tests that again.
     readability: Option<Readability>,
 }
 
@@ -83,7 +84,7 @@ impl Failover {
         Self { standby, clock, mode: Mode::Lost { response, forced }, facts: Facts::default() }
     }
 
-    /// Succeeds once the Standby is Active and its fence has lifted.
+    /// Succeeds once the Standby is Active and may run Jobs again.
     ///
     /// # Errors
     /// The Standby must not be promoted, a request failed, or the time ran out.
@@ -123,7 +124,8 @@ impl Failover {
         Ok(notes)
     }
 
-    /// Lets the promoted site rotate without waiting for a Standby, and ends a pause that a failover has set there.
+    /// Lets the promoted site rotate its encryption keys without waiting for a Standby, and resumes a rotation that an
+    /// earlier failover has paused there.
     async fn take_over_keys(&self) -> Result<(), Stopped> {
         let api = &self.standby.api;
         let settings = self.standby.report().await?.and_then(|report| report.deterministic);
@@ -241,7 +243,8 @@ impl Planned {
         Ok(None)
     }
 
-    /// Confirms after the handover that the Standby has every change, and returns the reason for waiting if not.
+    /// Confirms, after the Active has been marked as a Standby (the handover), that the other site has every change,
+    /// and returns the reason for waiting if not.
     ///
     /// The replicator stops at the Active's marker. If it has stopped and a change is missing, the handover is undone,
     /// because that change could not arrive otherwise.

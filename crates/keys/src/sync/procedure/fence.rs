@@ -10,7 +10,7 @@ use super::site::{MANAGER, SYSTEM_NAMESPACES, page, text};
 use crate::sync::Rules;
 
 const GROUP: &str = "admissionregistration.k8s.io";
-/// The resources of the documents in [`Rules::FENCE`], in their order.
+/// The API resources of the admission policy and its binding, in the order of the documents in [`Rules::FENCE`].
 const PARTS: [Resource; 2] = [
     Resource::cluster(GROUP, "v1", "validatingadmissionpolicies", "ValidatingAdmissionPolicy"),
     Resource::cluster(GROUP, "v1", "validatingadmissionpolicybindings", "ValidatingAdmissionPolicyBinding"),
@@ -19,10 +19,11 @@ const WORKLOADS: [Resource; 2] = [
     Resource::namespaced("batch", "v1", "cronjobs", "CronJob"),
     Resource::namespaced("batch", "v1", "jobs", "Job"),
 ];
-/// The annotation that wakes a workload. Its value is the UID of the marker that the promotion has deleted.
+/// The annotation that a failover sets on Jobs and CronJobs, so that their controllers retry at once. Its value is the
+/// UID of the deleted marker ConfigMap.
 const PROMOTED: &str = "coffer.dev/promoted";
 
-/// Parses the fence's manifest into the objects to store.
+/// Parses the admission policy that keeps a Standby from running Jobs, and its binding, into the objects to store.
 fn parts() -> Result<Vec<(Resource, ObjectKey, Json)>, ApiError> {
     let documents = PARTS.into_iter().zip(yaml::documents(Rules::FENCE.as_bytes()));
     let parts = documents.map(|(resource, document)| {
@@ -35,7 +36,7 @@ fn parts() -> Result<Vec<(Resource, ObjectKey, Json)>, ApiError> {
     parts.collect()
 }
 
-/// Compares the stored policy and binding with this release's fence.
+/// Checks whether the site stores this release's admission policy against Jobs on a Standby, and its binding.
 pub(super) async fn state(api: &Api) -> Result<Fence, ApiError> {
     for (resource, key, wanted) in parts()? {
         match api.get::<Json>(&resource, &key).await? {
@@ -60,7 +61,8 @@ fn includes(stored: &Json, wanted: &Json) -> bool {
     }
 }
 
-/// Creates the fence, or updates it in place. After a deletion, the API server would miss changes of the marker.
+/// Creates the admission policy that keeps a Standby from running Jobs, or updates it in place. If it were deleted and
+/// recreated, the API server would miss changes of the marker ConfigMap.
 pub(super) async fn apply(api: &Api) -> Result<(), ApiError> {
     for (resource, key, wanted) in parts()? {
         let _: Json = match api.get::<Json>(&resource, &key).await? {
@@ -73,7 +75,8 @@ pub(super) async fn apply(api: &Api) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// Annotates CronJobs and unfinished Jobs. Any update ends the back-off that the fence's denials have caused.
+/// Makes CronJobs and unfinished Jobs start promptly after a failover, by annotating them. Their controllers have
+/// backed off while the Standby's admission policy denied them, and any update ends that.
 pub(super) async fn wake_workloads(api: &Api, promotion: &str) -> Result<(), ApiError> {
     let patch = json!({"metadata": {"annotations": {PROMOTED: promotion}}});
     for resource in &WORKLOADS {

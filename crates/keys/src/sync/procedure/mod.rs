@@ -32,10 +32,10 @@ pub use super::shell::quote;
 use crate::rotation;
 
 const POLL: Duration = Duration::from_millis(500);
-/// An obstacle that keeps changing, as during a first copy, is reported this often.
+/// The shortest time between two reports of why a step waits, if that reason keeps changing, as during a first copy.
 const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 
-/// A step that is performed, or would be.
+/// One step of a pairing or a failover, as it is shown to the user.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct Entry {
@@ -43,14 +43,14 @@ pub struct Entry {
     pub step: String,
     /// What the user must know.
     pub notes: Vec<String>,
-    /// The services that the user must start.
+    /// The commands that the user must run to start missing services.
     pub commands: Vec<String>,
     /// What the step waits for. An entry that has it follows the one that began the step.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub obstacle: Option<String>,
 }
 
-/// The limits of a run, and the receiver of its steps.
+/// One execution of a pairing or a failover: its limits, and the callback that shows its steps to the user.
 #[non_exhaustive]
 pub struct Run<'a> {
     /// Whether to report the remaining steps instead of performing them.
@@ -61,7 +61,7 @@ pub struct Run<'a> {
     show: &'a mut (dyn FnMut(&Entry) + Send),
 }
 
-/// Why a procedure has not reached its result.
+/// Why a pairing or a failover has stopped before its end.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Stopped {
@@ -111,7 +111,7 @@ impl From<rotation::Error> for Stopped {
     }
 }
 
-/// A sequence of steps that a [`Run`] drives to its end.
+/// A pairing or a failover, as a sequence of steps that a [`Run`] drives to its end.
 trait Procedure {
     /// Observes the sites, and returns the remaining steps.
     async fn steps(&mut self) -> Result<Vec<Step>, Stopped>;
@@ -133,13 +133,13 @@ trait Procedure {
     }
 }
 
-/// How far a run has come.
+/// How far a pairing or a failover has come in this process.
 #[derive(Default)]
 struct Position {
     /// The step in progress; `None` until the sites have been read.
     step: Option<Step>,
     obstacle: Option<String>,
-    /// The obstacle of this step that was last reported, and when.
+    /// The last reported reason why this step waits, and the time of that report.
     reported: Option<(String, Duration)>,
     /// The performed steps whose progress the sites do not store, so that this run does not repeat them.
     performed: Vec<Step>,
@@ -186,7 +186,8 @@ impl<'a> Run<'a> {
         Err(Stopped::refused(cause, "remove the cause, and repeat the dry run"))
     }
 
-    /// Repeats rounds until no step is left. After the first step has begun, a transient error is only an obstacle.
+    /// Observes the sites and performs the next step, until none is left. Once the first step has begun, a transient
+    /// error is reported and retried.
     async fn rounds(&mut self, procedure: &mut impl Procedure, at: &mut Position) -> Result<(), Stopped> {
         if self.dry_run {
             return self.preview(procedure).await;
@@ -209,7 +210,8 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// Shows the current obstacle if it is the step's first, or if it has changed and [`REPORT_INTERVAL`] has passed.
+    /// Shows why the step waits: the first time, and again if the reason has changed and [`REPORT_INTERVAL`] has
+    /// passed.
     fn report_obstacle(&mut self, at: &mut Position) {
         let (Some(step), Some(obstacle)) = (&at.step, &at.obstacle) else { return };
         let now = self.clock.monotonic();

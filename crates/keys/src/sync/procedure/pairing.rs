@@ -20,7 +20,7 @@ use crate::rotation::{ROOT_SECRET, control, generate};
 use crate::sync::promotion::Promotion;
 use crate::sync::{Link, Options, Plan, Rules, load_rules, plan, readability};
 
-/// The checks of the doctor that every working pair passes.
+/// The checks of `coffer keys doctor` that must pass before a pairing is complete.
 const REQUIRED: [Subject; 8] = [
     Subject::Agents,
     Subject::Manager,
@@ -36,11 +36,13 @@ const REQUIRED: [Subject; 8] = [
 #[derive(Default)]
 #[non_exhaustive]
 pub struct PairSettings {
-    /// The file that has or receives the root. If it is empty or the Active uses a KMS, no keys are set up.
+    /// The file that has or receives the root secret, from which both sites derive their keys. If it is empty or the
+    /// Active uses a KMS, no keys are set up.
     pub root_file: PathBuf,
-    /// The content of the root file, if that exists.
+    /// The root secret in `root_file`, if that file exists.
     pub root: Option<SecretBytes>,
-    /// The group of a new pair; defaults to the UID of the Active's `kube-system`.
+    /// The replication group of a new pair, which is an input of its key derivation; defaults to the UID of the
+    /// Active's `kube-system`.
     pub group: Option<String>,
     /// The name of a cluster that may become a Standby although it is in use.
     pub demote: Option<String>,
@@ -58,13 +60,13 @@ pub struct Pairing<'a> {
     random: &'a dyn Random,
     /// Whether the replicator needs `--prune`, because the Standby may have keys from its time as an Active.
     prunes: bool,
-    /// The root that the file or a site has.
+    /// The root secret for key derivation, if the user's file or one of the sites has it.
     root: Option<SecretBytes>,
-    /// The name of the Secret in which the root is installed.
+    /// The name of the Secret in which a site stores the root secret for key derivation.
     root_secret: String,
     /// Whether the Active uses a KMS, once that is known.
     kms: Option<bool>,
-    /// Whether this run has compared the sites and found no obstacle.
+    /// Whether this run has compared the sites and found that the pair works.
     verified: bool,
 }
 
@@ -108,7 +110,8 @@ impl<'a> Pairing<'a> {
         self.kms == Some(true) || self.settings.root_file.as_os_str().is_empty()
     }
 
-    /// Reads the root from the file and from both sites, which must agree, and returns the sites that lack it.
+    /// Reads the root secret for key derivation from the user's file and from both sites, which must agree, and returns
+    /// the sites that lack it.
     async fn find_root(&mut self) -> Result<Vec<Role>, Stopped> {
         let mut root = self.settings.root.clone();
         let mut name = ROOT_SECRET.to_owned();
@@ -144,7 +147,7 @@ impl<'a> Pairing<'a> {
         Ok(lacking.into_iter().map(|(role, _)| role).collect())
     }
 
-    /// Writes the root file with the root that a site has, or else with a new one.
+    /// Saves the root secret for key derivation in the user's `--root-file`. If neither site has one, it is generated.
     fn save_root(&mut self) -> Result<(), Stopped> {
         let root = self.root.clone().map_or_else(|| generate(self.random), Ok)?;
         let file = &self.settings.root_file;
@@ -189,10 +192,12 @@ impl<'a> Pairing<'a> {
         Ok(control::configure(&site.api, &*self.link.clock, &spec).await.map(drop)?)
     }
 
-    /// Adds to `entry` the commands that start the site's missing agents and its manager.
+    /// Adds to `entry` the commands that start what key rotation still lacks on the site: an agent next to each API
+    /// server, and the key manager.
     async fn describe_services(&self, site: &Site, entry: &mut Entry) -> Result<(), Stopped> {
         let report = site.report().await?;
         let known = report.iter().flat_map(|report| &report.nodes);
+        // A node has the hash of its encryption file only once its agent has reported.
         let has_reported =
             |name: &str| known.clone().any(|node| node.name == name && !node.config_hash.is_empty());
         let mut names = Vec::from_iter(known.clone().map(|node| node.name.as_str()));
@@ -223,6 +228,7 @@ impl<'a> Pairing<'a> {
 
         if report.is_none_or(|report| !report.is_current(self.link.clock.now())) {
             entry.commands.push(site.manager_command());
+            // The marker ConfigMap makes the site a Standby, and a manager exits when its site's role changes.
             if site.get(&marker()).await?.is_some() {
                 let note =
                     "A manager that started before the marker exits within a minute, and must be restarted.";
@@ -266,7 +272,8 @@ impl<'a> Pairing<'a> {
         Ok(found.obstacle().or(unstarted))
     }
 
-    /// Returns the reason why the pair does not work yet: a difference, a failed check of the doctor, or no report.
+    /// Returns the reason why the pair does not work yet: a difference, a failed check of `coffer keys doctor`, or that
+    /// the Active has no report from the Standby.
     async fn obstacle(&self) -> Result<Option<String>, Stopped> {
         if let Some(difference) = self.difference().await? {
             return Ok(Some(difference));

@@ -26,12 +26,12 @@ pub(super) async fn config(api: &Api) -> Result<Json, ApiError> {
     Ok(api.get(&CONFIGS, &key()).await?.unwrap_or_default())
 }
 
-/// Whether rotation is paused because a failover has paused it.
+/// Whether key rotation is paused because a failover has paused it.
 pub(super) async fn is_set(api: &Api) -> Result<bool, ApiError> {
     Ok(config(api).await?["metadata"]["annotations"][PAUSE] == FAILOVER)
 }
 
-/// Clears the pause only if a failover has set it.
+/// Resumes key rotation if a failover has paused it. A pause that a user has set stays.
 pub(super) async fn end(api: &Api) -> Result<(), ApiError> {
     if is_set(api).await? { set(api, false).await } else { Ok(()) }
 }

@@ -37,8 +37,8 @@ impl<'a> SecretComparison<'a> {
         Ok(self.rules.differ_by_controllers(key.as_bytes(), &source, &target))
     }
 
-    /// Compares the stores once, and leaves the Secrets that agree to the controllers. Equal stores are consistent
-    /// only if the Standby can read them.
+    /// Compares the stores once. A Secret whose stored bytes differ is read through both API servers, and does not
+    /// count if only controllers have changed it. Equal stores are consistent only if the Standby can decrypt them.
     pub(super) async fn check(mut self) -> Result<Differences, Error> {
         let mut found = crate::sync::check(self.link, self.rules, std::time::Duration::ZERO).await?;
         for key in std::mem::take(&mut found.different.keys) {

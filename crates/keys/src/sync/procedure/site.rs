@@ -16,11 +16,13 @@ use crate::sync::promotion::Promotion;
 use crate::sync::{Rules, pair, surplus};
 
 pub(super) const MANAGER: &str = "coffer-sync";
-/// The annotation on the marker while a pairing is unfinished. Its value is the Active's UID.
+/// The annotation on the Standby's marker ConfigMap while a pairing is unfinished. Its value is the Active's UID.
 pub(super) const PAIRING: &str = "coffer.dev/pairing";
-/// The annotation on the marker of an Active that has handed over. Its value is `CLUSTER@REVISION`.
+/// The annotation on the marker ConfigMap of a site that has given up the Active role. Its value is `CLUSTER@REVISION`:
+/// the successor's UID, and the revision of this site's data that it had.
 pub(super) const HANDOVER: &str = "coffer.dev/handover";
-/// The note for a manager that must change its role. It gives no command, because the manager's flags are unknown.
+/// The note for the user when a site's key manager must restart with its new role. It gives no full command, because
+/// the manager's flags are unknown.
 pub(super) const RESTART_MANAGER: &str =
     "It exits within a minute. Unless it is supervised, restart `coffer keys run` with the same flags.";
 pub(super) const SYSTEM_NAMESPACES: [&str; 3] = ["kube-node-lease", "kube-public", "kube-system"];
@@ -42,7 +44,8 @@ pub struct Site {
     pub flags: String,
     /// The flags that select the site's etcd in a printed `coffer keys run`, quoted for a shell.
     pub etcd_flags: String,
-    /// The agents that must report if rotation is not set up yet; defaults to the control-plane Nodes.
+    /// The nodes on which key rotation expects an agent, if the pairing sets it up; defaults to the control-plane
+    /// Nodes.
     pub nodes: Vec<String>,
 }
 
@@ -84,12 +87,12 @@ impl Site {
         })
     }
 
-    /// Reads the status that a replicator has last published in the marker.
+    /// Reads the status that a replicator has last published in the Standby's marker ConfigMap.
     pub(super) async fn marker_status(&self) -> Result<Option<pair::MarkerStatus>, ApiError> {
         Ok(pair::MarkerStatus::deserialize(self.marker_json().await?).ok())
     }
 
-    /// The surplus keys that a replicator has last reported in the marker.
+    /// Reads which etcd keys only this Standby has, as a replicator has last reported in the marker ConfigMap.
     pub(super) async fn surplus(&self) -> Result<Option<surplus::Summary>, ApiError> {
         Ok(surplus::Summary::deserialize(&self.marker_json().await?[surplus::FIELD]).ok())
     }
@@ -104,7 +107,7 @@ impl Site {
         Ok(report::status(&self.api).await?)
     }
 
-    /// Describes the phase of the site's manager, as the reason why a step waits.
+    /// Describes the phase of the site's key manager, as the reason why a step waits.
     pub(super) async fn activity(&self) -> Result<Option<String>, Stopped> {
         let report = self.report().await?;
         Ok(report.map(|report| format!("The manager reports {:?} {}", report.phase, report.message)))
@@ -120,7 +123,8 @@ impl Site {
         Ok(empty)
     }
 
-    /// Whether the first few objects of a resource all have expected names. Namespaced ones are listed in `default`.
+    /// Whether a resource has only the objects of a new cluster, whose names `expected` accepts. Five objects are
+    /// enough to tell, and namespaced ones are listed in `default`.
     async fn has_only(&self, resource: &Resource, expected: impl Fn(&str) -> bool) -> Result<bool, ApiError> {
         let Some(page) = page(&self.api, resource.path("default", "", "") + "?limit=5").await? else {
             return Ok(true);
@@ -153,7 +157,8 @@ impl Site {
         self.api.delete(&CONFIG_MAPS, key, Preconditions { uid, resource_version: "" }).await.map(drop)
     }
 
-    /// Discards the Standby's last report, but keeps the fact that there is another site.
+    /// Empties the ConfigMap in which this site receives a Standby's report. The ConfigMap stays, so that the key
+    /// manager knows that another site may still need a KMS key.
     pub(super) async fn empty_standby_report(&self) -> Result<(), ApiError> {
         self.put(&standby_report(), json!({"data": {pair::DATA_KEY: pair::NO_REPORT}})).await
     }

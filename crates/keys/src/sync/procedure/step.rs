@@ -23,7 +23,7 @@ pub(super) enum Step {
     Verify,
     Review,
     FinishPairing,
-    /// The last step if Coffer does not manage the keys.
+    /// Records that the pairing is complete. It is the last step if Coffer does not manage the sites' keys.
     RecordPairing,
     Withdraw,
     Pause,

@@ -13,7 +13,8 @@ use crate::sync::gate::Gate;
 use crate::sync::rules::BUNDLES;
 use crate::sync::{Error, Link, Rules, Side, printable, volumes};
 
-/// Reads what the checkpoints of both sites prove, after checking that each kubeconfig selects its etcd's cluster.
+/// Reads what both sites' etcd proves about earlier replication between them, after checking that each kubeconfig
+/// selects its etcd's cluster.
 pub(super) async fn past(link: &Link, rules: &Rules, [active, standby]: [&Site; 2]) -> Result<Past, Error> {
     verify_target(link, &standby.api).await?;
     verify(link, &active.api, Side::Source, "--source-kubeconfig and --source-etcd-servers").await?;

@@ -30,7 +30,7 @@ const CONTROLLER_MANAGER: &str = "kube-controller-manager";
 const MANAGERS: &[&str] =
     &[CONTROLLER_MANAGER, "kube-apiserver", "clusterrole-aggregation-controller", "k3s", "kubelite"];
 
-/// Kinds that an installation on both sites creates with equal content, as Coffer's own does.
+/// Kinds whose objects are often installed on both sites with equal content, but different UIDs.
 const DEFINITIONS: [&str; 3] =
     ["apiextensions.k8s.io/customresourcedefinitions/", "clusterrolebindings/", "clusterroles/"];
 
@@ -87,7 +87,8 @@ impl Rules {
         })
     }
 
-    /// Whether each site has created this object for itself: an equal CRD or cluster role or binding, or a Pod's claim.
+    /// Whether each site has created this object for itself, with its own UID: an equal CRD or cluster role or binding,
+    /// or a Pod's claim.
     ///
     /// The target's object is not replaced, because local objects may depend on its UID.
     pub(in crate::sync) fn is_twin(&self, source: &KeyValue, target: &KeyValue) -> bool {
@@ -184,14 +185,17 @@ fn is_generated(path: &str, Object { metadata, body }: &Object<'_>) -> bool {
         }
 }
 
-/// Whether the objects are equal in everything that controllers do not maintain.
+/// Whether the Active's and the Standby's version of the object at `path` are equal, apart from what each site's own
+/// controllers maintain.
 fn is_equivalent<'a>(path: &str, mut source: Object<'a>, mut target: Object<'a>) -> bool {
     let resource = path.split_once('/').unwrap_or_default().0;
+    // A generated object is one that each site creates by itself, such as a Deployment's ReplicaSet.
     let is_generated = is_generated(path, &target);
     let is_autoscaled = |object: &Object<'_>| {
         let mut managers = object.metadata.managed_fields.iter();
         managers.any(|entry| entry.manager.starts_with(CONTROLLER_MANAGER) && entry.subresource == "scale")
     };
+    // The number of replicas may differ if an autoscaler or a Deployment sets it.
     let is_scaled = is_autoscaled(&target) || (resource == "replicasets" && is_generated);
     let has_status = Kind::of(path.as_bytes()).is_some_and(|kind| kind.has_status);
 
@@ -202,6 +206,7 @@ fn is_equivalent<'a>(path: &str, mut source: Object<'a>, mut target: Object<'a>)
         for map in [&mut metadata.labels, &mut metadata.annotations] {
             map.retain(|name, _| !BOOKKEEPING.iter().any(|prefix| name.starts_with(prefix)));
         }
+        // Such an object, or a CRD, cluster role or binding that was installed on both sites, has two UIDs.
         if is_generated || is_definition(path) {
             metadata.uid.clear();
         }

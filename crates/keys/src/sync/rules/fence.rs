@@ -7,20 +7,22 @@ use serde_json::json;
 use super::super::pair;
 use super::{Defaults, Rule, RuleKind, Rules};
 
-/// The name of the ConfigMap whose creation the fence denies, so that a dry run can detect the fence.
+/// The name of a ConfigMap that the Standby's admission policy against Jobs also denies, so that a dry run can detect
+/// the policy.
 const PROBE: &str = "coffer-standby-probe";
 const DENIAL: &str = "ValidatingAdmissionPolicy 'coffer-standby'";
 /// An API server that has just started denies everything with one of these messages, whether or not it is a Standby.
 const STARTING: [&str; 2] = ["not yet ready to handle request", "not yet synced to use for admission"];
-/// How often something other than the fence must deny the dry run before the fence counts as absent. A wrong result
-/// would change the rules, and so start a full copy.
+/// How often something else must deny the dry run before the Standby's admission policy against Jobs counts as absent.
+/// A wrong result would change the replication rules, and so start a full copy.
 const ATTEMPTS: usize = 3;
 
 impl Rules {
-    /// The fence's ValidatingAdmissionPolicy and binding, in YAML.
+    /// The fence, in YAML: a ValidatingAdmissionPolicy and its binding, which keep a Standby from running Jobs.
     pub const FENCE: &str = include_str!("fence.yaml");
 
-    /// Whether the cluster enforces the fence now, as shown by a dry run that the fence denies.
+    /// Whether the cluster now enforces the admission policy that keeps a Standby from running Jobs, as shown by a dry
+    /// run that the policy denies.
     ///
     /// A stored policy proves nothing: admission can be turned off, and can miss changes of the marker.
     ///
@@ -45,13 +47,15 @@ impl Rules {
         Ok(false)
     }
 
-    /// Returns these rules with Jobs and CronJobs included if `api` enforces the fence, and left out if not.
+    /// Returns these rules with Jobs and CronJobs included if an admission policy keeps `api`'s cluster from running
+    /// them, and left out if not.
     pub(in crate::sync) async fn with_fence_of(self, api: &Api) -> Result<Self, ApiError> {
         let defaults = if Self::is_fenced(api).await? { Defaults::Fenced } else { Defaults::Unfenced };
         Ok(Self { defaults, ..self })
     }
 
-    /// Returns the ignore prefixes for Jobs or CronJobs in namespaces where the fence also stops the Standby's own.
+    /// Returns the ignore prefixes for Jobs or CronJobs in replicated namespaces. The Standby's admission policy also
+    /// blocks its own Jobs there, which the rule's author may not expect.
     pub(in crate::sync) fn ignored_but_fenced(&self) -> impl Iterator<Item = &Rule> {
         self.rules.iter().filter(|rule| {
             let path = &rule.pattern[self.root.len()..];
@@ -62,7 +66,8 @@ impl Rules {
         })
     }
 
-    /// Returns these rules with every kind included that is left out only to protect the Active.
+    /// Returns these rules with the kinds included that are left out by default only for safety, such as Jobs and
+    /// volumes, so that a check can count them.
     pub(in crate::sync) fn unguarded(&self) -> Self {
         Self { defaults: Defaults::FirstRelease, ..self.clone() }
     }

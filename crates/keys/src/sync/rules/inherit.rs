@@ -7,19 +7,19 @@ use serde::{Deserialize, Serialize};
 use super::{Rule, RuleKind, Rules, Scope, only_adds};
 use crate::sync::shell::quote;
 
-/// The origin of a rule that was written on another site.
+/// The [`Rule::origin`] of a replication rule that was taken over from another site after a failover.
 pub(super) const INHERITED: &str = "inherited";
 
-/// The local namespaces and rules that were configured on one site.
+/// The replication rules and unreplicated namespaces that were configured on one site.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Settings {
-    /// The local namespaces; `None` if they are the preset's default, which another site does not inherit.
+    /// The namespaces that are not replicated; `None` for the default list, which another site does not inherit.
     local_namespaces: Option<BTreeSet<String>>,
     rules: BTreeSet<(RuleKind, String)>,
 }
 
-/// The settings of other sites, by the UID of their `kube-system` namespace.
+/// The replication settings that were taken over from other sites, by the UID of their `kube-system` namespace.
 pub(super) type InheritedSettings = BTreeMap<String, Settings>;
 
 impl Rules {
@@ -41,7 +41,8 @@ impl Rules {
         self.rules.iter().map(|rule| (rule.kind, rule.pattern.as_str())).collect()
     }
 
-    /// Adds the settings in `scope`, which cluster `source` recorded, except those that came from `target`.
+    /// Adds the settings that cluster `source` recorded in `scope` as a Standby, so that the same keys are replicated
+    /// after a failover. Those that came from `target` are skipped.
     ///
     /// A sync rule of this site with the same pattern, or for the same Namespace object, cancels an inherited
     /// exclusion. In any other conflict, the key stays local.
@@ -110,12 +111,12 @@ impl Rules {
         Self { inherited_settings, ..self }
     }
 
-    /// Keeps this site's own settings, and replaces the inherited ones with those of `other`.
+    /// Keeps this site's own settings, and replaces the ones taken over from other sites with those of `other`.
     pub(in crate::sync) fn with_inherited_of(self, other: &Self) -> Self {
         self.with_inherited(other.inherited_settings.clone())
     }
 
-    /// Describes each inherited setting that has an effect.
+    /// Describes each effective setting that was taken over from the source's time as a Standby.
     pub(in crate::sync) fn inherited(&self) -> Vec<String> {
         let rules = self.rules.iter().filter(|rule| rule.origin == INHERITED).map(Rule::describe);
         let own = &self.own_namespaces;
@@ -126,7 +127,8 @@ impl Rules {
         rules.chain(local).chain(shared).collect()
     }
 
-    /// Returns the namespaces and patterns that flags selected in this site's last `scope`, and nothing selects now.
+    /// Returns the namespaces and patterns that the previous replicator's flags selected, as `scope` records, and
+    /// nothing selects now.
     ///
     /// A flag may have been omitted by mistake. An ignore rule or a list of namespaces is deliberate, so it is skipped.
     pub(in crate::sync) fn dropped_since(&self, scope: &Scope) -> Vec<String> {
@@ -151,7 +153,7 @@ impl Rules {
         names.map(|name| format!("{}namespaces/{name}", self.root)).chain(patterns).collect()
     }
 
-    /// Returns the namespaces that are local only because `--local-namespaces` was not given.
+    /// Returns the namespaces that are left out of replication only because `--local-namespaces` was not given.
     pub(in crate::sync) fn local_by_default(&self) -> impl Iterator<Item = &String> {
         let omitted = self.own_settings().local_namespaces.is_none();
         self.local_namespaces.iter().filter(move |name| omitted && !self.preset.reserves(name))
@@ -175,7 +177,8 @@ impl Rules {
         }
     }
 
-    /// Returns one sentence for each setting that leaves out something which the opposite direction's `scope` copied.
+    /// Returns one sentence for each setting that leaves out something which was replicated while the sites had the
+    /// opposite roles. `scope` has the rules of that time.
     pub(in crate::sync) fn lost_since(&self, scope: &Scope, target: &str) -> Vec<String> {
         let before = scope.rules();
         let old = before.patterns();

@@ -2,25 +2,26 @@
 //!
 //! `docs/reference/sync.md` has the same table with the reasons, and a test compares the two.
 
-/// What happens to a kind unless a rule says otherwise.
+/// Whether the objects of a kind are replicated to the Standby, unless a rule says otherwise.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Treatment {
     /// The kind is replicated.
     Copied,
     /// The kind describes a site's own machines and control plane, and is not replicated.
     Site,
-    /// The kind is not replicated, like `Site`, but the first release copied it.
+    /// The kind is not replicated, although Coffer's first release copied it.
     Withdrawn,
     /// The kind is not replicated, because the Standby's controllers could delete the data that it refers to.
     Storage,
-    /// The kind starts work that must not run twice, so it is copied only to a Standby with the fence.
+    /// The kind starts work that must not run twice, so it is copied only if an admission policy blocks that on the
+    /// Standby.
     Fenced,
 }
 
 /// A row of [`KINDS`]: the keys below one prefix, and how they are treated.
 #[derive(Debug)]
 pub(super) struct Kind {
-    /// The prefix of the keys, below the root.
+    /// The prefix of the kind's etcd keys, without the API servers' prefix, such as `secrets/`.
     pub(super) path: &'static str,
     pub(super) treatment: Treatment,
     /// Whether field 3 of the kind's protobuf message is its status.
@@ -28,7 +29,8 @@ pub(super) struct Kind {
 }
 
 impl Kind {
-    /// Returns the first row of [`KINDS`] whose prefix matches a path below the root.
+    /// Looks up how an etcd key is replicated by default, in [`KINDS`]. `path` is the key without the API servers'
+    /// prefix.
     pub(super) fn of(path: &[u8]) -> Option<&'static Self> {
         KINDS.iter().find(|kind| path.starts_with(kind.path.as_bytes()))
     }
@@ -49,7 +51,8 @@ const fn with_status(path: &'static str, treatment: Treatment) -> Kind {
 
 use Treatment::{Copied, Fenced, Site, Storage, Withdrawn};
 
-/// The treatment of each kind. The first match applies, so a row for some objects precedes the row for their kind.
+/// Whether each kind is replicated by default. The first match applies, so a row for some objects precedes the row for
+/// their kind.
 pub(super) const KINDS: &[Kind] = &[
     row("apiextensions.k8s.io/customresourcedefinitions/etcdencryptionconfigs.cluster.alauda.io", Site),
     row("apiextensions.k8s.io/customresourcedefinitions/etcdkeyseedbundles.cluster.alauda.io", Site),

@@ -9,7 +9,7 @@ use super::super::pair::{self, MarkerStatus};
 use super::super::{Error, Link, Side};
 use super::{LOCAL_NAMESPACES, Rules, SYSTEM_NAMESPACES};
 
-/// The namespaces of network and storage plugins.
+/// The namespaces of network and storage plugins, which the standard preset does not replicate.
 const PLUGIN_NAMESPACES: &[&str] = &[
     "calico-apiserver",
     "calico-system",
@@ -22,7 +22,8 @@ const PLUGIN_NAMESPACES: &[&str] = &[
     "tigera-operator",
 ];
 
-/// The prefixes of the addresses, nodes and settings of a site's network. Network policies are replicated.
+/// The etcd prefixes of the addresses, nodes and settings of a site's network, which the standard preset does not
+/// replicate. Network policies are replicated.
 const PLUGIN_STATE: &[&str] = &[
     "cilium.io/ciliumendpoint",
     "cilium.io/ciliumidentities/",
@@ -41,22 +42,23 @@ const PLUGIN_STATE: &[&str] = &[
 
 /// Istio publishes its site's CA under this name in every namespace.
 const MESH_CA: &str = "istio-ca-root-cert";
-/// The JSON field that names the preset, in the marker's status and in the recorded scope.
+/// The JSON field that names the [`Preset`], in the Standby's marker ConfigMap and in the rules recorded in its etcd.
 const FIELD: &str = "preset";
 
-/// What stays local without a rule, besides Kubernetes' own state.
+/// A set of defaults for what is not replicated, besides Kubernetes' own state. A pair of sites keeps its preset for
+/// life.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 #[non_exhaustive]
 pub enum Preset {
-    /// The state of network and storage plugins.
+    /// Leaves out the state of network and storage plugins.
     Standard,
-    /// [`LOCAL_NAMESPACES`], unless another list is given. A record that names no preset has this one.
+    /// Leaves out [`LOCAL_NAMESPACES`], unless another list is given. It applies to a pair that has recorded no preset.
     Legacy,
 }
 
 impl Preset {
-    /// Returns the preset that either site recorded last, or the standard one for a new pair.
+    /// Returns the replication defaults that either site recorded last, or the standard ones for a new pair.
     ///
     /// # Errors
     /// A store cannot be read.
@@ -90,7 +92,8 @@ impl Preset {
         Self::deserialize(&record[FIELD]).unwrap_or(Self::Legacy)
     }
 
-    /// Returns the preset's rules for the prefix `root`, with a comma-separated list of local namespaces if given.
+    /// Returns the preset's replication rules for the etcd prefix `root`. `local_namespaces`, if given, is the
+    /// comma-separated list of namespaces that are not replicated.
     pub fn rules(self, root: &str, local_namespaces: Option<&str>) -> Rules {
         let default = if self == Self::Legacy { LOCAL_NAMESPACES } else { "" };
         let given =
@@ -102,12 +105,13 @@ impl Preset {
         if self == Self::Standard { PLUGIN_NAMESPACES } else { &[] }
     }
 
-    /// Whether the namespace is local whatever `--local-namespaces` says.
+    /// Whether the namespace is left out of replication whatever `--local-namespaces` says.
     pub(super) fn reserves(self, namespace: &str) -> bool {
         SYSTEM_NAMESPACES.contains(&namespace) || self.plugins().contains(&namespace)
     }
 
-    /// Returns the prefix or name because of which the preset keeps a path below the root local, if it does.
+    /// If the preset leaves this etcd key out of replication, returns the prefix or name that matches. `path` is the
+    /// key without the API servers' prefix.
     pub(super) fn excludes(self, path: &[u8]) -> Option<&'static str> {
         let name = path.rsplit(|byte| *byte == b'/').next();
         match self {
@@ -121,7 +125,8 @@ impl Preset {
 }
 
 impl Rules {
-    /// Returns the content of the marker: `status` with the preset, and the local namespaces, which the fence exempts.
+    /// Returns the JSON for the Standby's marker ConfigMap: `status`, the preset, and the unreplicated namespaces, in
+    /// which the Standby's admission policy allows Jobs.
     pub(in crate::sync) fn published(&self, status: MarkerStatus) -> Json {
         let mut status = json!(MarkerStatus { local_namespaces: self.local_namespaces.clone(), ..status });
         status[FIELD] = json!(self.preset);

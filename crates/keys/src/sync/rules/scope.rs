@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::inherit::InheritedSettings;
 use super::{Defaults, Preset, Rule, RuleKind, Rules};
 
-/// The origin of a recorded rule.
+/// The [`Rule::origin`] of a replication rule that was read back from a site's etcd, where its file is not stored.
 const RECORDED: &str = "a recorded rule";
 
 /// What a set of rules replicates, regardless of their order and of the files or ConfigMaps that they are in.
@@ -35,7 +35,7 @@ struct StoredScope {
 }
 
 impl Scope {
-    /// The built-in scope of the first release, whose checkpoints record none.
+    /// Returns the built-in replication rules of Coffer's first release, which did not record its rules in etcd.
     pub(in crate::sync) fn of_first_release(root: &str) -> Self {
         Rules { defaults: Defaults::FirstRelease, ..Rules::builtin(root) }.scope()
     }

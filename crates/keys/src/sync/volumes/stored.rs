@@ -29,7 +29,8 @@ pub(super) struct Object {
 }
 
 impl Owner {
-    /// Returns the paths below the root at which the owner may be stored. A kind with an irregular plural is missed.
+    /// Returns the etcd keys, without the API servers' prefix, at which the owner may be stored. A kind with an
+    /// irregular plural is missed.
     pub(super) fn paths(&self, namespace: &str) -> Vec<String> {
         let kind = self.kind.to_lowercase();
         let name = &self.name;

@@ -43,7 +43,7 @@ const DELETING: &str = "it is being deleted, and ESO would finish that without C
 const EDITED: &str = "it was edited since its last sync, so ESO would sync it at once";
 const DAMAGED: &str = "its Secret is gone or may have lost a value, so ESO would sync it at once";
 
-/// What became of an object that ESO would not leave alone.
+/// What the hand-back did about an object that ESO would not leave alone after the switch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
@@ -69,7 +69,7 @@ impl std::fmt::Display for Outcome {
     }
 }
 
-/// An ExternalSecret or a PushSecret that ESO would not leave alone.
+/// An ExternalSecret or a PushSecret that ESO would not leave alone after a switch back to it.
 #[derive(Debug, Clone, Serialize)]
 #[non_exhaustive]
 pub struct Entry {
@@ -94,7 +94,7 @@ impl Entry {
     }
 }
 
-/// The result for all objects.
+/// The result of the hand-back to ESO for all objects.
 #[derive(Debug, Clone, Serialize)]
 #[non_exhaustive]
 pub struct Report {
@@ -104,9 +104,9 @@ pub struct Report {
     pub items: Vec<Entry>,
 }
 
-/// Examines the ExternalSecrets and PushSecrets in `config.namespace`, or in all namespaces. It reads no store, and
-/// changes only the hash annotation of targets and the owners and finalizers of Coffer's own Secrets. It deletes the
-/// Rotation objects.
+/// Prepares a switch back to ESO for the ExternalSecrets and PushSecrets in `config.namespace`, or in all namespaces,
+/// and reports those whose values ESO may replace. It reads no store, and changes only the hash annotation of targets
+/// and the owners and finalizers of Coffer's own Secrets. It deletes the Rotation objects.
 ///
 /// # Errors
 /// If those objects cannot be listed.

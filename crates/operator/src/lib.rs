@@ -76,15 +76,14 @@ const DRAIN_TIMEOUT: Duration = shutdown::GRACE.saturating_add(Duration::from_se
 /// How long closing the stores' connections and writing the last events and notifications may take after that.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Like [`run_with`], with the default options.
+/// Runs the operator with the default [`Options`], until `stop` or until leadership is lost.
 #[deprecated(note = "use `run_with`")]
 pub async fn run(config: OperatorConfig, stop: CancellationToken) -> Ended {
     run_with(config, Options::default(), stop).await
 }
 
-/// Runs until `stop`, or until leadership is lost. It waits for CRDs that are not installed yet.
-///
-/// A standby fills its caches before it stands for election, so that it can take over at once.
+/// Runs the operator until `stop`, or until leadership is lost. It waits for CRDs that are not installed yet. A replica
+/// fills its caches before it stands for election, so that it can take over at once.
 pub fn run_with(
     config: OperatorConfig,
     options: Options,
@@ -110,7 +109,7 @@ async fn operate(config: OperatorConfig, options: Options, stop: CancellationTok
     let mut view = options::view(&config, &options, api, metrics.clone());
     view.unknown_fields.recorder = Some(recorder.clone());
     view.reliant_objects.recorder = options.warn_about_trust.then(|| recorder.clone());
-    // An operator for one namespace could keep the key only where its tenant reads it.
+    // The key signs GeneratorStates. An operator for one namespace could keep it only where its tenant reads it.
     let key_namespace = config.namespace.is_empty().then_some(options.own_namespace.as_str());
     let shared = Arc::new(Shared {
         view,
@@ -183,7 +182,8 @@ async fn operate(config: OperatorConfig, options: Options, stop: CancellationTok
     ended
 }
 
-/// Starts the controllers' watches. Returns the leader's work, which runs until its token is cancelled.
+/// Creates the controllers and starts their watches. Returns a function that runs the controllers while this process
+/// leads, until its token is cancelled.
 fn controllers(
     watches: &Watches,
     tasks: &mut JoinSet<()>,

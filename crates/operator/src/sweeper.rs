@@ -19,7 +19,8 @@ use crate::internal::{self, Lifetime, replaced};
 
 /// How often a Secret is checked again while no watch would show that it is no longer needed.
 const POLL_INTERVAL: Duration = Duration::from_secs(600);
-/// How long a restore from a backup may take between a record and its target.
+/// How long a new record of generated values is kept without its target, because a restore from a backup may create
+/// that later.
 const RESTORE_TIMEOUT: Duration = Duration::from_secs(3600);
 
 pub(crate) async fn reconcile(shared: Arc<Shared>, work: Work<ObjectKey>) -> Outcome {
@@ -62,7 +63,7 @@ async fn sweep(shared: &Shared, work: &Work<ObjectKey>) -> Result<Outcome, ApiEr
                 return Ok(Outcome::Done);
             }
 
-            // Only the deletion of its target or its writer makes the work fresh.
+            // A restore may create the target after its record. Fresh work comes from a deletion, and so does not wait.
             let may_await_restore =
                 work.urgency != Urgency::Fresh && schedule::span(*created, now) < RESTORE_TIMEOUT;
             if may_await_restore || is_needed(shared, &target).await? {
@@ -81,7 +82,8 @@ async fn sweep(shared: &Shared, work: &Work<ObjectKey>) -> Result<Outcome, ApiEr
     internal::delete(&shared.api, key, &version).await.map(|()| Outcome::Done)
 }
 
-/// Gives the record of `target` the lifetime of a copy, or deletes it if it has no password.
+/// Keeps the record of generated values of the deleted `target` for seven more days, or deletes it if it has no
+/// password.
 async fn keep_passwords(
     shared: &Shared,
     target: &ObjectKey,

@@ -64,7 +64,8 @@ impl Watches {
                     secrets.store_changed(store);
                 }
             };
-            // A withheld watch ends through a token of its own, so that its end is not a fault.
+            // The watch of ClusterSecretStores ends if they are turned off and cannot be listed. It has a token of its
+            // own, so that its end is not a fault.
             let watches = Self { stop: self.stop.child_token(), ..self.clone() };
             let mut feed = watches.feed((resource, Detail::Whole), cache, keep_store, changed);
             tasks.spawn(async move {

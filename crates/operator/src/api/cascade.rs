@@ -7,7 +7,7 @@ use kube::api::{ListParams, VersionMatch};
 
 use super::wire;
 
-/// The most earlier states of one object that are read.
+/// The most earlier states of a deleted object that are read to find out how it was deleted.
 const MAX_STATES: usize = 32;
 
 /// The values of `kubectl delete --cascade`.

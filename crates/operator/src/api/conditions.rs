@@ -36,8 +36,8 @@ pub(crate) enum Received {
 }
 
 impl Received {
-    /// Reads this from the message of a Ready condition. ESO's status has one reason for all three cases and no
-    /// other field, so the fixed messages are their stored form.
+    /// Reads from the message of a Ready condition how much the target got. ESO's status has one reason for all three
+    /// cases and no other field, so the fixed messages are their stored form.
     pub(crate) fn decode(message: &str) -> Self {
         let kept = [RETAINED, coffer_model::eso::external_secret::IMMUTABLE_KEPT];
         if kept.iter().any(|it| message.starts_with(it)) {

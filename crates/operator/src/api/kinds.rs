@@ -13,7 +13,8 @@ use serde_json::Value as Json;
 pub(crate) struct Kinds(Mutex<HashMap<Manifest, Resource>>);
 
 impl Kinds {
-    /// Reads a generic target, and returns it with its resource. An unknown kind is an error with code 404.
+    /// Reads a target that is not a Secret, and returns it with its resource. An unknown kind is an error with code
+    /// 404.
     pub(crate) async fn get(
         &self,
         api: &Api,

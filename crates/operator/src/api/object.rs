@@ -198,7 +198,8 @@ pub(crate) fn retry(shared: &Shared, about: &Reference, error: &ApiError) -> Out
     Outcome::Retry
 }
 
-/// Ends the outage that [`retry`] has recorded, after a reconcile whose requests have all succeeded.
+/// Notes that the requests for an object work again, after a reconcile in which all have succeeded. This ends the
+/// outage that [`retry`] has recorded.
 pub(crate) fn updated(shared: &Shared, kind: &str, key: &ObjectKey) {
     shared.probes.updates.succeeded(&subject(kind, key));
 }

@@ -18,7 +18,8 @@ pub(crate) fn may_refresh(spec: &Spec, now: Timestamp) -> bool {
         && spec.windows.as_ref().is_none_or(|windows| windows.blocked_for(now).is_none())
 }
 
-/// Makes `object` refresh with a fresh read. The caller checks [`may_refresh`].
+/// Makes `object` refresh with a fresh read, by annotating it. The caller checks with [`may_refresh`] that its spec
+/// allows that.
 pub(crate) async fn request_refresh(shared: &Shared, object: &ExternalSecret) -> Result<(), ApiError> {
     let now = shared.clock.now().to_string();
     let patch = json!({"metadata": {"uid": object.uid, "annotations": {NOTIFIED: now}}});

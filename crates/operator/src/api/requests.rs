@@ -15,8 +15,8 @@ pub(crate) fn is_request(name: &str) -> bool {
     !is_bookkeeping(name) && names::requests_value(name)
 }
 
-/// [`is_request`] as 0.1.1 decided it, when most of Coffer's own names counted. The digests that it has stored include
-/// them, so this list never changes.
+/// Whether release 0.1.1 took a new value of the annotation `name` as a request for new values. The digests that it has
+/// stored include those annotations, so this list never changes.
 pub(crate) fn was_request_in_0_1_1(name: &str) -> bool {
     const SETTINGS_THEN: [&str; 12] = [
         "acknowledged-holders",
@@ -36,7 +36,8 @@ pub(crate) fn was_request_in_0_1_1(name: &str) -> bool {
     !is_bookkeeping(name) && !was_setting
 }
 
-/// Whether the annotation `name` belongs to a tool that 0.1.0 did not know. The digests of that release include it too.
+/// Whether the annotation `name` belongs to a deployment tool that release 0.1.0 did not know. That release took it for
+/// a request for new values, so its stored digests include it.
 pub(crate) fn is_of_tool_unknown_in_0_1_0(name: &str) -> bool {
     // That release knew no subdomains. In the two domains of kubectl, it ignored the same three names as now.
     const IGNORED_THEN: [&str; 15] = [
@@ -59,8 +60,9 @@ pub(crate) fn is_of_tool_unknown_in_0_1_0(name: &str) -> bool {
     is_bookkeeping(name) && name.split_once('/').is_some_and(|(domain, _)| !IGNORED_THEN.contains(&domain))
 }
 
-/// Summarizes `annotations` for [`is_served`]. The result is the `digest` of all but the `force-sync` annotations,
-/// followed by a hash of each of those, with spaces between them.
+/// Summarizes `annotations`, so that [`is_served`] can later tell whether an edit has requested new values. The result
+/// is the `digest` of all but the `force-sync` annotations, followed by a hash of each of those, with spaces between
+/// them.
 pub(crate) fn stamp(
     mut annotations: BTreeMap<String, String>,
     digest: impl FnOnce(&BTreeMap<String, String>) -> String,
@@ -72,7 +74,8 @@ pub(crate) fn stamp(
     forced.into_iter().flatten().fold(digest(&annotations), |text, request| format!("{text} {request}"))
 }
 
-/// Whether the `present` stamp requests nothing beyond the `recorded` one. Both come from [`stamp`].
+/// Whether no new values were requested between two summaries of an object's annotations, the `recorded` and the
+/// `present` one. Both come from [`stamp`].
 pub(crate) fn is_served(present: &str, recorded: &str) -> bool {
     let mut present = present.split(' ');
     let mut recorded = recorded.split(' ');

@@ -32,7 +32,7 @@ const WEBHOOKS: Resource = Resource::cluster(
 );
 const SLICES: Resource = Resource::namespaced("discovery.k8s.io", "v1", "endpointslices", "EndpointSlice");
 const ENDPOINTS: Resource = Resource::namespaced("", "v1", "endpoints", "Endpoints");
-/// The shortest time between two passes, and the first retry delay.
+/// The shortest time between two reconciles of the webhook's certificates, and the first retry delay.
 const PAUSE: Duration = Duration::from_millis(250);
 const RETRY_MAX: Duration = Duration::from_secs(15);
 
@@ -45,7 +45,7 @@ pub struct Settings {
     pub secret: ObjectKey,
     /// CRDs whose conversion webhook, if they have one, receives the CA.
     pub crd_names: Vec<String>,
-    /// The time between passes while nothing changes; zero for none.
+    /// The time between two reconciles of the certificates while nothing changes; zero for none.
     pub interval: Duration,
 }
 
@@ -74,7 +74,7 @@ impl Controller {
         self.passes.export(registry);
     }
 
-    /// Whether the CA is injected and the webhook has a ready endpoint. A standby is always ready.
+    /// Whether the CA is injected and the webhook has a ready endpoint. A replica that does not lead is always ready.
     pub fn is_ready(&self) -> bool {
         self.is_ready.load(Ordering::Relaxed)
     }
@@ -91,7 +91,7 @@ impl Controller {
         }
     }
 
-    /// Starts a pass whenever one of `names`, or any object, changes.
+    /// Causes a reconcile of the certificates whenever an object of `resource` changes. With `names`, only those count.
     async fn watch(&self, resource: &Resource, names: Option<&[String]>, stop: &CancellationToken) {
         let source = wire::source(self.api.client(), resource, &self.settings.secret.namespace)
             .reported(&self.watches, resource.plural);

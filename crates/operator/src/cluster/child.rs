@@ -19,7 +19,7 @@ pub(super) struct Child {
     /// The name of the parent that controls it. Once the garbage collector has removed that reference, it is the
     /// first parent that waits.
     pub(super) parent: String,
-    /// The parents that own it without controlling it.
+    /// The other parents that want a child of this name. They own it without controlling it, and can inherit it.
     pub(super) waiting: Vec<String>,
     pub(super) uid: String,
     pub(super) deleting: bool,
@@ -59,6 +59,7 @@ impl Child {
 
         let mut conditions = object["status"]["conditions"].as_array().into_iter().flatten();
         let ready = conditions.find(|condition| condition["type"] == "Ready");
+        // A child can be Ready without having delivered all its values, and must then not replace a predecessor.
         let has_delivered = if kind.is_external_secret() {
             let is_bound = object["status"]["binding"]["name"].as_str().is_some_and(|name| !name.is_empty());
             ready.is_some_and(|ready| {
@@ -158,7 +159,8 @@ impl Child {
         canonical(&self.spec, "", &ANY) == canonical(&desired["spec"], "", &ANY)
     }
 
-    /// Whether a child `name` with another parent's `spec` would have the same generators and destinations.
+    /// Whether a child `name` with another parent's `spec` would have the same generators and destinations, and so keep
+    /// this child's generated values.
     pub(super) fn is_continued_by(&self, kind: &Kind, spec: &Json, name: &str) -> bool {
         if !kind.is_external_secret() {
             let [own, other] = [&self.spec, spec].map(|it| canonical(it, "", &ANY));

@@ -222,7 +222,8 @@ impl Controller {
 
         let mut report = Report::default();
         let mut children = self.children_of(object);
-        // An orphaning deletion destroys nothing, so no child needs a parent that may have a typo.
+        // Children can also pass to a parent that seems to have a typo in its selector. An orphaning deletion destroys
+        // nothing, so it needs no such parent.
         let cascades = !parent.has_finalizer("orphan");
         if cascades && self.kind.is_external_secret() {
             for child in &mut children {
@@ -234,6 +235,7 @@ impl Controller {
             unwanted = self.pass_on_misspelled(parent, unwanted, &mut report).await?;
         }
 
+        // A child is too destructive if its own policy deletes its values, but the parent's would leave them.
         if !self.kind.is_external_secret() {
             for child in unwanted.iter().filter(|child| child.is_too_destructive) {
                 self.leave_values(&child.key, &mut report).await;
@@ -395,6 +397,7 @@ impl Controller {
         let (resource_version, cached) = self.children.get_versioned(key).unzip();
         let resource_version = resource_version.unwrap_or_default();
 
+        // The child is missing, is this parent's, is another parent's, or has no parent.
         let result: Result<IgnoredAny, ApiError> = match cached.as_deref() {
             None => api.create(resource, key, "", desired, FIELD_MANAGER).await,
             Some(Some(child)) if child.parent == parent.name => {
@@ -534,8 +537,8 @@ impl Controller {
         report.record(&removal.key().namespace, &action, result);
     }
 
-    /// Writes the annotation [`SELECTORS`]. After a failure the terms merely still count as new, so it causes a
-    /// retry but does not fail the parent.
+    /// Records the parent's namespace selectors in [`SELECTORS`], so that they are no longer suspected of a typo. A
+    /// failure only prolongs that suspicion, so it causes a retry but does not fail the parent.
     async fn record_selectors(&self, parent: &Meta, selectors: &str, report: &mut Report) {
         let patch = json!({"metadata": {"uid": parent.uid, "annotations": {SELECTORS: selectors}}});
         let result: Result<IgnoredAny, ApiError> =

@@ -14,7 +14,8 @@ use crate::api::lookup::list;
 use crate::api::object::{Meta, kept};
 use crate::context::view::View;
 
-/// The changes of both kinds in `namespace`, or in all, sorted by kind, namespace and name.
+/// The children that ClusterExternalSecrets and ClusterPushSecrets would create, update or remove in `namespace`, or in
+/// all, sorted by kind, namespace and name.
 pub(crate) async fn changes(view: &View, namespace: &str) -> Result<Vec<ChildEntry>, ApiError> {
     let mut entries = Vec::new();
     if view.settings.cluster_external_secrets {

@@ -25,7 +25,7 @@ impl std::fmt::Display for ChildChange {
     }
 }
 
-/// A child that differs from what its parent wants. The rest of the plan covers it only as it is now.
+/// A child that differs from what its parent wants. The rest of `coffer operator plan` covers it only as it is now.
 #[derive(Debug, Clone, Serialize)]
 #[non_exhaustive]
 pub struct ChildEntry {

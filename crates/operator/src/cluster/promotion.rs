@@ -11,14 +11,13 @@ use super::{CLUSTER_EXTERNAL_SECRET, CLUSTER_PUSH_SECRET};
 use crate::api::object::Meta;
 use crate::context::shared::Shared;
 
-/// Attempts to remove the finalizer while the garbage collector edits the same list.
+/// How often the removal of a deleted child's finalizer is tried, while the garbage collector edits the same list.
 const ATTEMPTS: usize = 3;
 
-/// Turns the deletion of an ExternalSecret or a PushSecret into an orphaning one, if a parent waits for its name or
-/// the policy of its own parent now leaves values. In that case it also removes `finalizer`.
-///
-/// Returns whether the caller has nothing left to do. Parents are read from the API server, because one may be only
-/// milliseconds old.
+/// Turns the deletion of an ExternalSecret or a PushSecret into an orphaning one, so that its values stay. This applies
+/// if a parent wants a child of its name, or the policy of its own parent now leaves values. In that case it also
+/// removes `finalizer`. Returns whether the caller has nothing left to do. Parents are read from the API server,
+/// because one may be only milliseconds old.
 pub(crate) async fn make_way(
     shared: &Shared,
     resource: &Resource,

@@ -9,7 +9,8 @@ use super::child::Readiness;
 use super::spec::{Spec, Term};
 use crate::api::object::Meta;
 
-/// The parent's annotation with the digests of the selector terms that are no longer new.
+/// The parent's annotation with the digests of the namespace selectors and names that it has accepted. Any other that
+/// matches no namespace may be a typo, and holds the deletion of children.
 pub(super) const SELECTORS: &str = "coffer.dev/selectors";
 
 /// The proof that one version of a child may be deleted. Only [`decide`] constructs it.
@@ -55,10 +56,10 @@ pub(super) enum Goal<'a> {
     Children {
         spec: &'a Spec,
         name: &'a str,
-        /// The value of [`SELECTORS`].
+        /// The digests of the selectors that the parent has accepted before, from its annotation [`SELECTORS`].
         recorded: Option<&'a str>,
         namespaces: &'a [Arc<Meta>],
-        /// The [`Existing::target`] of a child of that name.
+        /// The name of the Secret that a wanted child writes, if it is an ExternalSecret.
         target: Option<&'a str>,
         /// The namespaces that have a current child of that name.
         written: &'a BTreeMap<String, Readiness>,
@@ -70,11 +71,11 @@ pub(super) struct Decision {
     pub(super) removals: Vec<Removal>,
     /// The children that stay although the parent does not want them.
     pub(super) held: Vec<(ObjectKey, Hold)>,
-    /// The new value of [`SELECTORS`], if it must be written.
+    /// The digests of the accepted selectors, if the parent's annotation [`SELECTORS`] has to be updated.
     pub(super) record: Option<String>,
 }
 
-/// Why a child stays.
+/// Why a child is not deleted although its parent no longer wants it.
 pub(super) enum Hold {
     /// A new selector term matches no namespace, so it may be a typo. The string describes the problem.
     UnmatchedTerm(String),
@@ -96,6 +97,7 @@ pub(super) fn decide(goal: Goal<'_>, children: Vec<Existing>) -> Decision {
 
     let namespaces: BTreeMap<&str, &Meta> =
         namespaces.iter().map(|namespace| (namespace.name.as_str(), &**namespace)).collect();
+    // A term is one selector or namespace name. A new one that matches no namespace may be a typo.
     let known: BTreeSet<&str> = recorded.unwrap_or_default().split(',').collect();
     let terms = spec.terms();
     let unmatched = terms.iter().find(|term| {
@@ -106,6 +108,7 @@ pub(super) fn decide(goal: Goal<'_>, children: Vec<Existing>) -> Decision {
     let mut decision = Decision::default();
     for child in children {
         let mut orphans = false;
+        // A child in a namespace that is still selected is unwanted only if the children have a new name.
         let hold = match namespaces.get(child.key.namespace.as_str()) {
             Some(namespace) if namespace.is_deleting() => None,
             Some(namespace) if spec.selects(namespace) => {

@@ -79,11 +79,11 @@ pub(super) enum Term<'a> {
     /// The key and one of the values of an `In` requirement, whose other values would hide a typo.
     Value(&'a str, &'a str),
     Name(&'a str),
-    /// The spec has no other term.
+    /// The spec has no selector and names no namespace.
     Absent,
 }
 
-/// A selector is repeated in the status for each namespace, so a long one is cut.
+/// The most characters of a selector in a message. It is repeated in the status for each namespace.
 const MAX_SELECTOR_CHARS: usize = 100;
 
 impl Term<'_> {

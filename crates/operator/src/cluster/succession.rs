@@ -23,7 +23,8 @@ use crate::context::shared::FIELD_MANAGER;
 const PAGE_SIZE: u32 = 50;
 
 impl Controller {
-    /// Adds or removes `parent` as an owner of another parent's child.
+    /// Adds or removes `parent` as a second owner of another parent's child, which shows that it waits to inherit that
+    /// child.
     pub(super) async fn set_waiting(&self, parent: &Meta, key: &ObjectKey, waits: bool, report: &mut Report) {
         let added = waits.then(|| owner_reference(self.kind, parent, false));
         self.change_owners(key, OwnerChange::Waiting(&parent.name, added), report).await;
@@ -58,8 +59,8 @@ impl Controller {
         self.pass_on_if(parent, children, key, |other, child| self.wants(other, key(child)), report).await
     }
 
-    /// Like [`Self::pass_on`], but passes the children to a parent that selects no namespace, probably because of a
-    /// typo. That parent then holds them instead of deleting them.
+    /// Passes the `children` that `parent` gives up to a likely successor that selects no namespace, probably because
+    /// of a typo, and returns the rest. That successor then holds them instead of deleting them.
     pub(super) async fn pass_on_misspelled(
         &self,
         parent: &Meta,

@@ -20,8 +20,8 @@ use crate::api::wire;
 use crate::credential::ledger::record::Record;
 use crate::internal::Lifetime;
 
-/// The caches that all controllers read. In the operator, watches keep them current. In a plan, one list fills
-/// them.
+/// The caches that all controllers read. In the operator, watches keep them current. In `coffer operator plan`, one
+/// list fills them.
 #[derive(Default)]
 pub(crate) struct Caches {
     pub(crate) external_secrets: Arc<Informer<ExternalSecret>>,
@@ -122,7 +122,7 @@ impl Caches {
         self.before_edits.lock().get(&object.key).filter(|it| is_last_synced(it, object)).cloned()
     }
 
-    /// Keeps [`Self::last_synced`] current.
+    /// Caches the last synced version of an ExternalSecret that was edited, until the edit has synced too.
     pub(crate) fn note_edit(&self, Change { key, old, new }: &Change<'_, ExternalSecret>) {
         let mut all = self.before_edits.lock();
         let mut earlier = all.remove(*key).into_iter().chain(old.clone());

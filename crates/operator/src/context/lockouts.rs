@@ -9,7 +9,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 const MAX_REJECTIONS: usize = 4;
-/// The time after the last rejection at which an account starts afresh.
+/// The time after an account's last rejected login at which its rejections stop counting towards a lockout.
 pub(crate) const QUIET_TIME: Duration = Duration::from_secs(16 * 60);
 
 /// One attempt to log in, as digests.
@@ -30,7 +30,8 @@ struct Rejections {
     cause: String,
 }
 
-/// The rejections of each account since its last login.
+/// The rejected logins of each account since its last successful one. They delay further attempts that could lock the
+/// account.
 #[derive(Default)]
 pub(crate) struct Lockouts(Mutex<HashMap<u64, Rejections>>);
 

@@ -28,12 +28,11 @@ pub(crate) struct Probes {
     pub(crate) registry: Arc<Registry>,
     /// The outages of watches, by the name of the watch.
     pub(crate) watches: Outages,
-    /// The failing requests of reconciles to the API server, by [`subject`]. They may keep a condition from being
-    /// written.
+    /// The failing requests of reconciles to the API server, by object. They may keep a condition from being written.
     pub(crate) updates: Outages,
-    /// The failing renewals of credentials' leases, by [`subject`].
+    /// The failing renewals of credentials' leases, by GeneratorState.
     pub(crate) renewals: Outages,
-    /// Failures that an object's condition and its metric show already, by [`subject`].
+    /// Failures that an object's condition and its metric show already, by object.
     pub(crate) syncs: Outages,
 }
 
@@ -54,7 +53,7 @@ impl Probes {
         }
     }
 
-    /// Records a failure in [`Self::syncs`], and returns whether to log it.
+    /// Records that the sync of an object has failed, and returns whether to log it.
     pub(crate) fn sync_failed(&self, kind: &str, key: &ObjectKey, error: &str) -> bool {
         self.syncs.record_failure(&subject(kind, key), Cause::Other, error)
     }

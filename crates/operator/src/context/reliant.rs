@@ -7,11 +7,13 @@ use coffer_runtime::events::{Recorder, Reference, Severity};
 use parking_lot::Mutex;
 use serde::Serialize;
 
-/// The most objects whose warnings are cached. No watch reports the deletion of a generator, so the cache is
-/// cleared when it grows beyond this, and the operator then warns again.
+/// The most objects for which the operator caches that it has warned about their need for a trusted namespace. No watch
+/// reports the deletion of a generator, so the cache is cleared when it grows beyond this, and the operator then warns
+/// again.
 const MAX_WARNED: usize = 50_000;
 
-/// An object that relies on the trust in its namespace.
+/// An object that works only while its namespace is trusted instead of isolated, for example because it uses the
+/// operator's identity.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct ReliantObject {
@@ -27,7 +29,7 @@ pub struct ReliantObject {
     pub isolated: bool,
 }
 
-/// The [`ReliantObject`]s among the objects that have been read.
+/// The objects that have been read, and that would not work in an isolated namespace.
 #[derive(Default)]
 pub(crate) struct ReliantObjects {
     /// Records the warning events. It is `None` if no warnings are wanted.

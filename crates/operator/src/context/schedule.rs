@@ -6,7 +6,8 @@ use std::time::Duration;
 use coffer_resolver::spec::MIN_INTERVAL;
 use coffer_types::time::Timestamp;
 
-/// The shortest interval that stands for "never".
+/// The shortest refresh interval that is taken to mean "never", so that a generated password is treated as
+/// irreplaceable.
 pub(crate) const RARE_INTERVAL: Duration = Duration::from_secs(720 * 3600);
 
 /// A refresh comes early by less than the interval divided by this.
@@ -26,14 +27,15 @@ pub(crate) fn period(object: &impl Hash, interval: Duration, last: Timestamp) ->
     (interval - early).max(MIN_INTERVAL)
 }
 
-/// The time until the phase of `object` within `interval`. Tasks that wait for it wake their server only once.
+/// The time until the next of the instants, one `interval` apart, that a hash assigns to `object`. Tasks of one object
+/// that wait for it wake their server only once.
 pub(crate) fn until_phase(object: &impl Hash, interval: Duration, now: Timestamp) -> Duration {
     let length = interval.as_secs().max(1);
     let past_phase = (now.as_second().unsigned_abs() + coffer_model::hash::digest(object) % length) % length;
     Duration::from_secs(length - past_phase)
 }
 
-/// The lower bound of every [`period`] of `interval`.
+/// The shortest time between two periodic refreshes under `interval`. They can come up to a tenth early.
 pub(crate) fn shortest_period(interval: Duration) -> Duration {
     interval - interval / EARLY_DIVISOR
 }

@@ -19,13 +19,15 @@ use super::view::View;
 /// ESO's field manager for everything but target Secrets.
 pub(crate) const FIELD_MANAGER: &str = "external-secrets";
 
-/// A [`View`], and the means to schedule work and to report on it.
+/// What all controllers share: access to the cluster and the stores (a [`View`]), and the means to schedule work and to
+/// report on it.
 pub(crate) struct Shared {
     pub(crate) view: View,
     pub(crate) metrics: Arc<Metrics>,
     /// The name that each ClusterExternalSecret gives its children.
     pub(crate) child_names: Mutex<BTreeMap<String, String>>,
-    /// The specs of the ClusterGenerators that share an administrator, by name. Each server has its latest.
+    /// The specs of the ClusterGenerators that share an administrator's login between namespaces, by name. The latest
+    /// for each server is kept, so that a revocation works after its ClusterGenerator is deleted.
     pub(crate) shared_administrators: Mutex<BTreeMap<String, Vec<serde_json::Value>>>,
     pub(crate) lockouts: Lockouts,
     pub(crate) signer: Signer,
@@ -53,7 +55,7 @@ impl Shared {
         self.queue_for(Controllers::new(name), tenant)
     }
 
-    /// Like [`Self::queue`], for a queue that several `controllers` share.
+    /// Creates a work queue that several `controllers` share. `tenant` returns a digest of a key's namespace.
     pub(crate) fn queue_for<K, L>(
         &self,
         controllers: Controllers<K>,

@@ -18,6 +18,7 @@ pub(crate) async fn follow(shared: Arc<Shared>, api: Api) {
 
     let mut last = None;
     let mut warned = false;
+    // `site` says whether the cluster is a Standby. Each change pauses or resumes the queues, and is logged once.
     let report = |site: &Site| {
         let was_idle = shared.idle.send_replace(!site.permits_writes());
         gauge.set(&["standby"], f64::from(*site == Site::Standby));

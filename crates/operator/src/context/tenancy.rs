@@ -17,8 +17,8 @@ impl View {
         self.resolver.connections.author_in(namespace) == Author::Isolated
     }
 
-    /// Notes whether `store` relies on the trust in its namespace. Returns whether it sends the identity of this
-    /// process to an address that a namespace has chosen.
+    /// Notes whether `store` would stop working if its namespace were isolated. Returns whether it sends the identity
+    /// of this process to an address that a namespace has chosen.
     pub(crate) async fn note_store(&self, store: &Store) -> bool {
         let Some((kind, spec)) = store.provider.as_ref().ok().filter(|_| !store.key.cluster) else {
             return false;
@@ -28,8 +28,8 @@ impl View {
         reliance.is_some_and(|it| it.exposes_identity(kind, spec)) && !self.is_isolated(&key.namespace)
     }
 
-    /// Notes whether the `spec` of the SecretStore or generator `about` relies on the trust in its namespace, and
-    /// returns how.
+    /// Notes whether the `spec` of the SecretStore or generator `about` would stop working if its namespace were
+    /// isolated, and returns why.
     pub(crate) async fn note_spec(&self, about: &Reference, kind: &str, spec: &Json) -> Option<Reliance> {
         let (_, context) = self.resolver.connections.generator_context(&about.namespace);
         let reliance = Reliance::of(kind, spec, &context).await?;

@@ -63,8 +63,8 @@ impl Watches {
         })
     }
 
-    /// Like [`Self::feed`], for a kind that a tenant's object names. Its failures are only logged, because
-    /// the watch outlasts that object.
+    /// Returns the task that keeps `cache` current with the metadata of a kind that a tenant's object names. Its
+    /// failures are only logged, because the watch outlasts that object.
     pub(crate) fn feed_on_demand<T: Send + Sync + 'static>(
         &self,
         resource: &Resource,

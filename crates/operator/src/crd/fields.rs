@@ -55,7 +55,8 @@ impl Fields {
         self.unknown_and_set(spec, &ANY)
     }
 
-    /// Like [`Self::unknown`], without the fields that have their default in the `installed` schema.
+    /// The first paths in `spec` that this build does not know, except the fields that have their default in the
+    /// `installed` schema.
     pub(crate) fn unknown_and_set(&self, spec: &Json, installed: &Self) -> BTreeSet<String> {
         let mut found = BTreeSet::new();
         self.search(spec, installed, &mut "spec".to_owned(), &mut found);

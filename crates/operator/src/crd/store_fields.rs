@@ -19,8 +19,8 @@ use serde_json::Value as Json;
 
 use super::fields::{ANY, Fields};
 
-/// The least time between two reads of the installed schemas. They are large, so they are read only for a store
-/// that would otherwise be held.
+/// The least time between two reads of the installed CRDs' schemas. They are large, so they are read only for a store
+/// whose unknown field would otherwise hold its pushes.
 const RELOAD: Duration = Duration::from_secs(60);
 
 /// Compares the unknown fields of stores with their defaults in the installed CRDs.

@@ -12,7 +12,7 @@ use super::store_fields::StoreFields;
 
 /// The unknown fields of each object that has been read.
 pub(crate) struct UnknownFields {
-    /// Records the warning events. It is `None` in a plan.
+    /// Records the warning events. It is `None` in `coffer operator plan`.
     pub(crate) recorder: Option<Recorder>,
     pub(crate) stores: Arc<StoreFields>,
     paths: Mutex<BTreeMap<ObjectRef, Vec<String>>>,

@@ -51,8 +51,8 @@ impl Controller {
             })
     }
 
-    /// Polls the generators, and schedules a survey of a server whose generator was edited. The operator's role may get
-    /// generators, but not watch them.
+    /// Polls the generators for edits, after which the credentials on their server are listed again. The operator's
+    /// role may get generators, but not watch them.
     pub(crate) async fn follow_generators(self: Arc<Self>) {
         loop {
             let all = self.surveys.inputs().await;
@@ -72,7 +72,7 @@ impl Controller {
         self.queue.add(key, lane, Urgency::Fresh);
     }
 
-    /// Drops the queue entry, the metrics and the survey of a GeneratorState that is gone.
+    /// Drops the queue entry, the metrics and the scheduled listing of leftovers for a GeneratorState that is gone.
     pub(crate) fn removed(&self, key: &ObjectKey, state: &Record) {
         self.queue.forget(key);
         self.shared.metrics.rotations.forget_leftovers(key);
@@ -99,8 +99,8 @@ impl Controller {
         }
     }
 
-    /// Looks after a state that is not being deleted: signs it, deletes it at its deadline, renews its lease, saves its
-    /// values and surveys its server.
+    /// Looks after a GeneratorState that is not being deleted: signs the generator that it records, deletes it at its
+    /// deadline, renews its lease, saves its values and checks its server for leftovers.
     async fn maintain(&self, stored: &StoredState<'_>) -> Result<Outcome, ApiError> {
         // A failure to sign does not stop the pass. An unsigned lease is renewed for as long as its generator exists.
         let signed = Box::pin(identity::sign(stored)).await;
@@ -120,7 +120,8 @@ impl Controller {
             return Ok(Outcome::Done);
         }
 
-        // The note has to record the destination, because nothing else will once the owner is gone.
+        // Coffer's annotation (the note) has to record the destination, because nothing else will once the owner is
+        // gone. It also gets the state's UID, by which a copy of the state is recognized.
         let Some(mut note) = Note::of(stored.object).or_else(|| stored.destination.clone().map(Note::new))
         else {
             return Ok(left.map_or(Outcome::Done, Outcome::After));

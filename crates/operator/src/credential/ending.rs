@@ -23,9 +23,10 @@ use crate::api::conditions::set_condition;
 use crate::context::schedule;
 
 const MIN_PAUSE: Duration = Duration::from_secs(1);
-/// The longest pause between two checks of a holder, or between two attempts to revoke.
+/// The longest pause between two checks of a deleted GeneratorState's holder, or between two attempts to revoke its
+/// credential.
 const MAX_PAUSE: Duration = Duration::from_secs(60);
-/// The longest pause between two searches, which list the whole cluster.
+/// The longest pause between two searches for the holders of a deleted GeneratorState, which list the whole cluster.
 const MAX_SEARCH_PAUSE: Duration = Duration::from_secs(300);
 /// The least time between two writes that change only the condition's message. It is longer than a slow attempt.
 const REPORT_SECONDS: u64 = 30;
@@ -33,7 +34,7 @@ const REPORT_SECONDS: u64 = 30;
 /// One pass over a deleted GeneratorState.
 struct Ending<'a> {
     stored: &'a StoredState<'a>,
-    /// The progress as the state has stored it.
+    /// The progress that earlier passes have stored in the GeneratorState's annotation.
     recorded: Progress,
     /// The progress with the results of this pass.
     progress: Progress,
@@ -68,6 +69,7 @@ pub(crate) async fn step(stored: &StoredState<'_>, surveys: &Surveys) -> Result<
     } else {
         Seen::default()
     };
+    // A twin is a kept credential with the same identifier on the server, which a revocation would end too.
     seen.twin = deleted::twin(stored).await?;
     let has_twin = seen.twin.is_some() && !stored.record.is_copy;
     let namespace_wait = if seen.holder.is_some() { ending.namespace_wait().await } else { None };
@@ -115,14 +117,16 @@ impl Ending<'_> {
         self.progress.namespace_waits_since.map(|time| self.time_since(time))
     }
 
-    /// Requeues after `pause`, or sooner if the namespace's wait reaches its limit before that.
+    /// Requeues after `pause`, or sooner if the time for which a terminating namespace waits for the credential ends
+    /// first.
     fn after(&self, pause: Duration) -> Outcome {
         let left =
             self.progress.namespace_waits_since.map(|it| NAMESPACE_LIMIT.saturating_sub(self.time_since(it)));
         Outcome::After(left.map_or(pause, |left| left.min(pause)))
     }
 
-    /// Reports the `hold`, keeps the credential's lease and survey going, and schedules the next check.
+    /// Keeps the credential valid: reports the `hold`, renews its lease, checks its server for leftovers, and schedules
+    /// the next check.
     async fn keep(
         &mut self,
         hold: &Hold,

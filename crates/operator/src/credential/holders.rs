@@ -14,7 +14,7 @@ use coffer_runtime::events::Reference;
 use coffer_types::SecretBytes;
 use coffer_types::time::Timestamp;
 
-/// The most holders that a record names.
+/// The most holders of an earlier value whose names are stored in a companion or a GeneratorState.
 pub(crate) const MAX_HOLDERS: usize = 20;
 
 /// The settings of rotations.
@@ -33,7 +33,7 @@ pub struct Rotations {
 }
 
 impl Rotations {
-    /// For all namespaces, with the default settling time.
+    /// Creates settings that rotate in all namespaces, with the default 30 seconds between the two final searches.
     pub fn new(holders: Arc<dyn Holders>) -> Self {
         Self {
             holders,
@@ -96,7 +96,7 @@ pub trait Holders: Send + Sync {
     /// Whether a pod that has not ended uses `secret`, which may have been deleted. A failed lookup returns true.
     async fn has_consumers(&self, secret: &ObjectKey) -> bool;
 
-    /// Like [`Self::has_consumers`], but `None` after a failure.
+    /// Whether a pod that has not ended uses `secret`. `None` if the lookup fails.
     async fn is_consumed(&self, secret: &ObjectKey) -> Option<bool> {
         Some(self.has_consumers(secret).await)
     }
@@ -158,7 +158,7 @@ pub trait Inspection: Send {
         Vec::new()
     }
 
-    /// After [`Rollout::Failed`], `KIND/NAME` of the workload that has failed, if it is known.
+    /// `KIND/NAME` of the workload that has failed, if it is known. Call this after [`Rollout::Failed`].
     fn failed_workload(&self) -> Option<String> {
         None
     }
@@ -195,7 +195,7 @@ impl StaleCopy {
     }
 }
 
-/// The result of [`Inspection::search`].
+/// What a search for the holders of a Secret's earlier values has found.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Sighting {
@@ -222,7 +222,7 @@ pub enum Sighting {
     },
 }
 
-/// The result of [`Inspection::restart`].
+/// How far the restarts of the workloads with an earlier value have come.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Rollout {

@@ -28,9 +28,10 @@ use crate::generated::provenance::Provenance;
 pub(crate) struct Step {
     /// The credentials that the target's annotation names.
     pub(crate) credentials: Credentials,
-    /// The terms of the leases, by the name of their GeneratorState.
+    /// The lifetimes of the leases, by the name of their GeneratorState.
     pub(crate) terms: BTreeMap<String, Term>,
-    /// The rotation's record as it is now stored. `None` if the owner has no companion, or it is blocked.
+    /// The rotation's record as it is now stored. `None` if the ExternalSecret has no companion, or that cannot be read
+    /// or written.
     pub(crate) record: Option<Rotation>,
     /// The values that were undone, and that only a request delivers again.
     pub(crate) undone: Option<Undone>,
@@ -50,8 +51,8 @@ pub(crate) struct Rotator<'a> {
     pub(crate) searches: &'a Searches,
     pub(crate) writer: &'a dyn TargetWriter,
     pub(crate) refreshes: Refreshes,
-    /// Whether the last step was blocked. A search that began before the next successful write of the companion
-    /// would have its findings denied, and would be ended and started again in a loop.
+    /// Whether the last step could not write the companion. A search that began before the next successful write would
+    /// have its findings denied, and would be ended and started again in a loop.
     pub(crate) was_blocked: bool,
 }
 
@@ -92,8 +93,8 @@ impl Rotator<'_> {
         }
     }
 
-    /// Reads the ledger, observes, plans, and carries the plan out. `existing` is the Secret that `companion` was read
-    /// from.
+    /// Takes one step of a rotation: reads the records of its credentials, observes the cluster, decides what to keep
+    /// or revoke, and carries that out. `existing` is the Secret that `companion` was read from.
     async fn step(
         &mut self,
         mut companion: Companion,
@@ -105,7 +106,7 @@ impl Rotator<'_> {
         let stored = companion.record.clone();
         history::count_restarts(&mut companion.record, self.searches.restarted(&object.key, &stored));
 
-        // Bring the ledger up to date. While an undo is in force, no refresh renews the target's hash.
+        // Record the target's values in the companion. While an undo is in force, no refresh renews the target's hash.
         let is_delivered = object.is_bound()
             && target.as_ref().is_some_and(|it| self.refreshes.is_intact || companion.undone(it).is_some());
         let is_followed = self.follow(&mut companion, target.as_mut(), is_delivered).await?;
@@ -123,6 +124,7 @@ impl Rotator<'_> {
             .await
             .map_err(Failure::Transient)?;
 
+        // Once `coffer.dev/retire` is gone and nothing is left to retire, the companion goes too.
         let has_rotation = policy.is_annotated || policy.is_leaving || undone.is_some();
         if !has_rotation && !when_unused::needs_companion(&ledger) {
             self.searches.end(&object.key);
@@ -190,7 +192,8 @@ impl Rotator<'_> {
         })
     }
 
-    /// Stores `companion`. If that is denied, this tries again with the receipt of the `stored` record.
+    /// Stores `companion`. If that is denied, this tries again without the update to the progress of the last
+    /// `coffer rotate` request.
     async fn store(
         &self,
         companion: &mut Companion,

@@ -39,6 +39,7 @@ impl Controller {
         let resource = target.generic.as_ref().map(|(resource, _)| resource);
         let mut end = End::from(ending);
         let mut target_uid = String::new();
+        // A backup gets a warning, unless replacing a hand-made credential is the purpose of this write.
         let copy_severity =
             if is_plain_takeover(object, spec, &actions) { Severity::Normal } else { Severity::Warning };
 
@@ -180,7 +181,7 @@ impl Controller {
         Ok(written.uid.unwrap_or_default())
     }
 
-    /// Creates the generic target, or updates it if it `exists`. Returns its UID.
+    /// Creates a target that is not a Secret (`spec.target.manifest`), or updates it if it `exists`. Returns its UID.
     async fn put_generic(
         &self,
         object: &ExternalSecret,
@@ -223,9 +224,8 @@ impl Controller {
     }
 
     /// Deletes the version of a target that `proof` names, and records an event. Fails while the caches are stale.
-    ///
-    /// `generic` is the resource of a generic target, or `None` for a Secret. An error other than a conflict ends
-    /// the refresh with `failure`.
+    /// `generic` is the resource of a target that is not a Secret. An error other than a conflict ends the refresh with
+    /// `failure`.
     async fn delete(
         &self,
         object: &ExternalSecret,

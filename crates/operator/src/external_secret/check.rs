@@ -53,6 +53,8 @@ impl Controller {
         (object, spec): (&ExternalSecret, &Spec),
         changes: Vec<Change>,
     ) -> Result<Option<Checked>, End> {
+        // `annotated` counts the logins of `coffer.dev/check-login`, and `untried_revocable` the credentials that
+        // Coffer will revoke but whose generator has no check.
         let mut checked = None;
         let mut untried_revocable = 0;
         let mut annotated = 0;
@@ -68,6 +70,7 @@ impl Controller {
                 Ok(probe) => probe.run(&context).await,
                 Err(why) => Some(Outcome::Unreachable(why.clone())),
             };
+            // The target's present credential is tried too. If the server rejects it, the change is a cut-over.
             let present_outcome = match (&outcome, &present) {
                 (Some(Outcome::Accepted | Outcome::Rejected(_)), Some(probe)) => probe.run(&context).await,
                 _ => None,
@@ -136,14 +139,14 @@ impl Controller {
         })
     }
 
-    /// What a pause is tied to: the version of `object`, and whether its target exists. A change of either ends it.
+    /// The generation and metadata hash of `object`, and whether its target exists. Refreshes wait after a failed or
+    /// delayed login check only while both stay the same.
     fn pause_version(&self, object: &ExternalSecret) -> (String, bool) {
         (object.synced_version(None), self.shared.caches.secrets.get(&object.target()).is_some())
     }
 
-    /// Starts or lengthens the pause after a failed login check, up to `longest`.
-    ///
-    /// `watched` is the present credential. The pause ends early once the server rejects it.
+    /// Makes refreshes wait after a failed login check, longer after each failure and up to `longest`. `watched` is the
+    /// present credential. The wait ends early once the server rejects it.
     fn pause(&self, object: &ExternalSecret, longest: Duration, watched: Option<Probe>) {
         let version = self.pause_version(object);
         let now = self.shared.clock.monotonic();
@@ -181,7 +184,8 @@ struct Delay {
     length: Duration,
 }
 
-/// The longest `deliveryDelay` of the `changes`. An emergency has none, because it would delay the revocation.
+/// The longest `deliveryDelay` of the `changes`. There is none if a present credential has leaked, because it would
+/// delay the revocation.
 fn delay_of(object: &ExternalSecret, spec: &Spec, changes: &[Change]) -> Option<Delay> {
     let mut present_states = changes.iter().flat_map(|change| &change.present_state);
     if present_states.any(|state| ledger::leaked(object).any(|leaked| leaked == state)) {

@@ -15,11 +15,12 @@ use super::refusal::Hold;
 use crate::generated::{NextGeneration, Stored};
 use crate::generator;
 
-/// The most consumers that one Rotation warns about.
+/// The most workloads that a Rotation object warns about for reading a login's password but not its user name.
 const MAX_WARNINGS: usize = 10;
 
 impl Controller {
-    /// Holds the first delivery if a consumer would fail with it, and warns before a later one.
+    /// Looks for workloads that would get a new login's password but not its user name. One of them holds the first
+    /// delivery, and causes a warning before a later one.
     pub(super) async fn check_consumers(
         &self,
         object: &ExternalSecret,

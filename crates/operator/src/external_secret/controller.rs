@@ -33,7 +33,8 @@ use crate::credential::report::mirror::Mirror;
 
 pub(crate) const FINALIZER: &str = "externalsecrets.external-secrets.io/externalsecret-cleanup";
 
-/// The queue of ExternalSecrets; see [`ExternalSecret::lane`].
+/// The work queue of ExternalSecrets. Each is queued in its [lane](ExternalSecret::lane), so that a slow store delays
+/// only the objects that use it.
 pub(crate) type Queue = WorkQueue<ObjectKey, u64>;
 
 /// The state that all reconciles of ExternalSecrets share.
@@ -42,7 +43,7 @@ pub(crate) struct Controller {
     pub(super) shared: Arc<Shared>,
     pub(super) watches: Watches,
     pub(super) queue: Arc<Queue>,
-    /// The queue of [`crate::sweeper`].
+    /// The queue of Coffer's own Secrets that [`crate::sweeper`] has to check for deletion.
     pub(crate) sweeps: Arc<WorkQueue<ObjectKey, ()>>,
     pub(crate) mirror: Arc<Mirror>,
     pub(super) searches: Searches,
@@ -57,9 +58,10 @@ pub(super) struct Memory {
     pub(super) secret: Option<Seen>,
     /// The part of the target Secret that this ExternalSecret has written.
     pub(super) own: Option<Own>,
-    /// The content hash of the generic target as the API server stored it.
+    /// For a target that is not a Secret, the hash of its content as the API server stored it.
     pub(super) generic_hash: Option<Box<str>>,
-    /// A digest of the version for which the marks of deployment tools on the target were last corrected.
+    /// A digest of the version for which the target's tracking labels and annotations of deployment tools, such as Argo
+    /// CD, were last corrected.
     pub(super) marks_corrected: Option<u64>,
     /// The fingerprint of the template sources at the last sync.
     pub(super) sources: Option<u64>,
@@ -72,7 +74,8 @@ pub(super) struct Memory {
     pub(super) noticed: Option<Duration>,
     /// The generated values of the last refresh, if it failed.
     pub(super) undelivered: Option<Box<Undelivered>>,
-    /// Whether another ExternalSecret has left its target, and may have overwritten a key before.
+    /// Whether another ExternalSecret has stopped writing the same target, and may have overwritten one of its keys
+    /// before.
     pub(super) has_lost_neighbour: bool,
     /// Whether the last refresh failed.
     pub(super) failed: bool,
@@ -90,11 +93,11 @@ pub(super) struct Memory {
     pub(super) writing: Option<Writing>,
     /// Whether its Secret may have credentials that the cache does not show yet.
     pub(super) has_credentials: bool,
-    /// Whether the last step of its rotation was blocked.
+    /// Whether the last step of its rotation could not read or write the companion.
     pub(super) was_blocked: bool,
     /// What caused the last delivery. It is reset once the rotation's history has recorded it.
     pub(super) trigger: Trigger,
-    /// What the last check of its consumers has warned about, if this process has made one.
+    /// The workloads that read only the password of its login and not the user name, if this process has checked them.
     pub(super) password_only: Option<Vec<ConsumerWarning>>,
 }
 

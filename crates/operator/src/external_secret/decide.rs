@@ -25,15 +25,16 @@ pub(crate) enum Action {
         subject: ObjectKey,
         keys: Vec<String>,
         data: SecretMap,
-        /// The optional entries whose absence is a cause.
+        /// The optional entries of the spec that the store no longer has, and whose absence causes the loss.
         vanished: Vec<String>,
     },
-    /// Records this generation as pending.
+    /// Saves these new generated values in the record before the target is written, so that a crash loses none.
     Store(Box<Generation>),
     /// Creates or updates the target Secret, unless it already is what is wanted.
     Write(Box<Wanted>),
     WriteGeneric(Json),
-    /// Records that the target has the pending generation, or else that it has none.
+    /// Notes in the record that the target now has the generated values that were saved before the write, or else that
+    /// it has none.
     Confirm {
         has_values: bool,
     },
@@ -234,7 +235,8 @@ fn key_of(owner: &ExternalSecret, secret: &Secret) -> ObjectKey {
     ObjectKey::new(&owner.key.namespace, secret.metadata.name.clone().unwrap_or_default())
 }
 
-/// The Secret with `content`, and with the annotations that describe it.
+/// Builds the Secret that a refresh wants to write: `content`, with the annotations that say where its values came from
+/// and which credentials they are.
 fn wanted_secret(observed: &Observed<'_>, product: &Product, content: &Rendered) -> Result<Wanted, Refusal> {
     let Observed { object, spec, now, .. } = *observed;
     let existing = observed.target.secret.as_ref();
@@ -282,6 +284,7 @@ fn wanted_secret(observed: &Observed<'_>, product: &Product, content: &Rendered)
         key_changes::keep(existing, secret);
     }
 
+    // A write that would only renew the hash for the keys of other writers is left out.
     if target::differs_for_others_only(existing, &wanted, spec.target.creation, observed.own.as_ref()) {
         wanted.secret = existing.clone();
         wanted.own = target::Own::of(existing, wanted.own.keys.clone());

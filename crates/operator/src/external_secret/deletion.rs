@@ -37,7 +37,8 @@ impl Controller {
         record.store(&self.shared.api, &object.key.name, section).await
     }
 
-    /// Whether the deletion of `object` also deletes its target; see [`Deletion::takes_target`].
+    /// Whether the garbage collector deletes the target of `object` with it. A successor then gets its generated
+    /// passwords back.
     async fn takes_target(&self, object: &ExternalSecret) -> Result<bool, ApiError> {
         let api = &self.shared.api;
         let shown = Propagation::shown(&object.finalizers);

@@ -70,6 +70,7 @@ impl Controller {
             Some(why) => return Ok(Due::Now(why)),
         };
 
+        // No refresh is scheduled now, but one is still due if the target is not what was written.
         let intact = match &spec.target.manifest {
             // The target has been renamed.
             None if spec.target.creation != CreationPolicy::None && object.previous_target().is_some() => {
@@ -92,8 +93,8 @@ impl Controller {
         Ok(if is_up_to_date { Due::Later(wait) } else { Due::Now(Why::Drifted) })
     }
 
-    /// Whether the pause annotation suspends the refreshes of `object`. It does not before the first sync, while
-    /// the target is missing, or in an emergency.
+    /// Whether `coffer.dev/paused` suspends the refreshes of `object`. It does not before the first sync, while the
+    /// target is missing, or while a leaked credential awaits its revocation.
     fn is_suspended(&self, object: &ExternalSecret, spec: &Spec) -> bool {
         if !rotation::is_paused(&object.annotations) {
             return false;
@@ -103,7 +104,7 @@ impl Controller {
         has_target && !object.status.synced.is_empty() && !self.has_leaked_credential(object)
     }
 
-    /// Whether a credential that an emergency names as leaked is not revoked yet. The annotation alone does not
+    /// Whether a credential that `coffer.dev/revoke` names as leaked is not revoked yet. The annotation alone does not
     /// show this, because it stays after the revocation.
     pub(super) fn has_leaked_credential(&self, object: &ExternalSecret) -> bool {
         let states = &self.shared.caches.generator_states;
@@ -173,7 +174,7 @@ impl Controller {
         Ok(self.examine(object, spec, &secret))
     }
 
-    /// Whether `secret` is intact. The result is remembered for this version of it.
+    /// Whether `secret` still has what `object` wrote. The result is cached for this version of it.
     pub(super) fn examine(&self, object: &ExternalSecret, spec: &Spec, secret: &Secret) -> bool {
         let key = object.target();
         let own = self.with_memory(object, |memory| memory.own.clone());
@@ -199,7 +200,8 @@ impl Controller {
         intact
     }
 
-    /// Whether the generic target exists and still has what was written. Also starts to watch its kind for drift.
+    /// Whether a target that is not a Secret exists and still has what was written. Also starts to watch its kind for
+    /// drift.
     pub(super) async fn is_generic_intact(
         &self,
         object: &ExternalSecret,

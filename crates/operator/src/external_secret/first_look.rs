@@ -17,9 +17,11 @@ use super::controller::Controller;
 use super::indexes::Link;
 use crate::api::wire::Watched;
 
-/// With fewer ExternalSecrets, the lists could cost more than they save, because they include those of others.
+/// The fewest synced ExternalSecrets for which the operator lists their Secrets at its start, instead of reading each.
+/// With fewer, the lists could cost more than they save, because they include those of others.
 const MIN_OBJECTS: usize = 50;
-/// How long the synced ExternalSecrets wait for the lists. New, edited, failing and deleted ones never wait.
+/// How long the synced ExternalSecrets wait for the list of their Secrets after a start. New, edited, failing and
+/// deleted ones never wait.
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// The most ExternalSecrets for which one listed Secret is checked. Each check hashes the Secret.
 const MAX_WRITERS: usize = 4;
@@ -27,8 +29,9 @@ const MAX_WRITERS: usize = 4;
 const PAGE_SIZE: u32 = 10;
 
 impl Controller {
-    /// Exports every condition as a metric. Then takes the synced objects out of the queue, lists their Secrets,
-    /// and queues those objects again. Poll this before the queue, in the same task.
+    /// Checks the Secrets of the synced ExternalSecrets after a start, with one list instead of a request each. Those
+    /// objects leave the queue meanwhile. This also exports every condition as a metric. Poll it before the queue, in
+    /// the same task.
     pub(crate) async fn first_look(self: Arc<Self>) {
         // On a Standby, what the lists return would be outdated by the time of a failover.
         if self.shared.idle.subscribe().wait_for(|idle| !idle).await.is_err() {
@@ -107,7 +110,8 @@ impl Controller {
         }
     }
 
-    /// Caches for the writers of a listed `secret` whether it is intact, if the watch has the same version of it.
+    /// Caches whether a listed `secret` still has what its ExternalSecrets wrote, if the watch has the same version of
+    /// it.
     fn inspect(&self, secret: &Secret) {
         let (Some(namespace), Some(name)) = (&secret.metadata.namespace, &secret.metadata.name) else {
             return;

@@ -18,7 +18,8 @@ use super::target;
 pub(crate) const DISABLED: &str =
     "generic targets are disabled. Enable with --unsafe-allow-generic-targets flag";
 
-/// The inputs from which a generic target is rendered.
+/// The inputs from which a generic target is rendered: an object of another kind that an ExternalSecret writes instead
+/// of a Secret.
 pub(crate) struct Inputs<'a> {
     pub(crate) owner: &'a ExternalSecret,
     pub(crate) spec: &'a Spec,
@@ -29,7 +30,7 @@ pub(crate) struct Inputs<'a> {
 }
 
 impl Inputs<'_> {
-    /// The object to write in place of `existing`, rendered within the current budget.
+    /// The object to write in place of `existing`, rendered within the namespace's resource limits.
     pub(crate) async fn build(&self, existing: Option<&Json>) -> Result<Json, String> {
         let budget = Budget::current();
         if self.spec.target.template.is_none() {
@@ -79,7 +80,7 @@ impl Inputs<'_> {
     }
 }
 
-/// The part of a generic target that its hash annotation covers.
+/// The part of a target other than a Secret that its hash annotation covers: its `spec`, or else its `data`.
 pub(crate) fn content(object: &Json) -> Option<&Json> {
     [&object["spec"], &object["data"]].into_iter().find(|content| !content.is_null())
 }
@@ -88,8 +89,8 @@ pub(crate) fn content_hash(object: &Json) -> Option<String> {
     content(object).map(hash::json_hash)
 }
 
-/// Whether a generic target's content matches its hash annotation or `stored`, the hash after the last write.
-/// The two differ when the API server defaults or prunes fields.
+/// Whether the content of a target other than a Secret matches its hash annotation or `stored`, the hash after the last
+/// write. The two differ when the API server defaults or prunes fields.
 pub(crate) fn is_intact(object: &Json, stored: Option<&str>) -> bool {
     let metadata = &object["metadata"];
     let matches = |hash: String| metadata["annotations"][HASH_ANNOTATION] == hash || stored == Some(&hash);

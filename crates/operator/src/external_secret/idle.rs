@@ -18,10 +18,9 @@ const EDITED: &str =
     "; the spec was edited afterwards, which causes no refresh under CreatedOnce or an interval of 0";
 
 impl Controller {
-    /// Corrects the Ready condition without a refresh. An ExternalSecret that is in order causes no write.
-    ///
-    /// This reports an `Orphan` target that is gone or lacks keys, sync windows that never open, an unverified
-    /// token and a rejected login. Without any of those, it withdraws a failure that is over.
+    /// Corrects the Ready condition while no refresh is due. An ExternalSecret that is in order causes no write. This
+    /// reports an `Orphan` target that is gone or lacks keys, sync windows that never open, a token that may have been
+    /// revoked, and a rejected login. Without any of those, it withdraws a failure that is over.
     pub(super) async fn correct_condition(
         &self,
         object: &ExternalSecret,
@@ -100,8 +99,8 @@ impl Controller {
         self.write_status(object, &self.status_after(object, &end)).await
     }
 
-    /// Returns the target if its policy is `Orphan`, it has a provenance record, and it no longer has what was
-    /// written.
+    /// Returns the target if its policy is `Orphan`, an annotation describes its last write, and it no longer has what
+    /// was written.
     async fn edited_orphan(&self, object: &ExternalSecret, spec: &Spec) -> Result<Option<Secret>, ApiError> {
         let applies = spec.target.creation == CreationPolicy::Orphan
             && spec.target.manifest.is_none()

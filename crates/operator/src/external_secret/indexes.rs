@@ -10,12 +10,12 @@ use coffer_runtime::api::{ObjectKey, Resource};
 
 use crate::credential::ledger::owner::is_annotated;
 
-/// A relation between objects of one namespace.
+/// A relation between objects of one namespace, by which a watch event finds the objects that it concerns.
 #[derive(Hash)]
 pub(super) enum Link<'a> {
     /// From a Secret's name to the ExternalSecrets that write it.
     Secret(&'a str),
-    /// From a kind and name to the ExternalSecrets whose generic target it is.
+    /// From a kind and name to the ExternalSecrets that write that object instead of a Secret.
     GenericTarget(&'a str, &'a str),
     /// From a kind and name to the ExternalSecrets that read templates from it.
     TemplateSource(&'a str, &'a str),

@@ -28,7 +28,8 @@ pub(super) struct Loss<'a> {
     lost: Vec<String>,
     /// The lost keys that this ExternalSecret did not write.
     foreign: BTreeSet<String>,
-    /// The entries that are skipped now, but were not when `old` was written. Only they can explain a loss.
+    /// The entries of the spec that their store lacks now, but had when `old` was written. Only they can explain a
+    /// loss.
     newly_skipped: NewlySkipped,
 }
 
@@ -221,7 +222,8 @@ impl<'a> Loss<'a> {
     }
 }
 
-/// Whether a trigger replaces values that an interval would have replaced anyway.
+/// Whether this refresh replaces generated values that an interval would have replaced anyway. They then need no
+/// backup.
 fn is_rotation(product: &Product) -> bool {
     product.trigger.is_some() && product.generation.as_ref().is_some_and(|it| it.interval.is_some())
 }

@@ -55,7 +55,8 @@ impl<'a> Snapshot<'a> {
         }
     }
 
-    /// Shortens the interval that follows `refresh_time` to the object's [`schedule::period`].
+    /// Shortens the interval that follows `refresh_time` to the object's own [period](schedule::period), so that
+    /// objects which were created together do not refresh together.
     pub(crate) fn spread(self, object: &ObjectKey) -> Self {
         match self.refresh_time {
             Some(last) if !self.interval.is_zero() => {
@@ -225,9 +226,9 @@ pub(crate) enum Ending {
     SpecRefused,
     /// The template breaks a rule, cannot be read or fails.
     TemplateFailed,
-    /// Generic targets are not enabled.
+    /// The target is of another kind than Secret, which needs `--unsafe-allow-generic-targets`.
     GenericDisabled,
-    /// The generic target cannot be read.
+    /// The target is of another kind than Secret, and cannot be read.
     TargetUnreadable,
     /// A credential in the Secret has expired, and no refresh replaces it.
     Expired,
@@ -392,7 +393,7 @@ pub(crate) fn conclude(ending: Ending) -> Conclusion {
     }
 }
 
-/// Like [`conclude`], with the reasons and messages that ESO uses for generic targets.
+/// The Ready condition and the requeue that follow from `ending`, in ESO's wording for a target that is not a Secret.
 pub(crate) fn conclude_generic(ending: Ending) -> Conclusion {
     let conclusion = conclude(ending);
     let ready = conclusion.ready.map(|(ready, reason, message)| {

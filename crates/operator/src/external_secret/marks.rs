@@ -16,7 +16,8 @@ use super::observe::Target;
 use crate::context::shared::FIELD_MANAGER;
 
 impl Controller {
-    /// Corrects the marks on the target of `object`. The target is read only once after a start, after each edit of
+    /// Corrects the tracking labels and annotations of deployment tools, such as Argo CD, on a target that `object`
+    /// does not own, so that no tool prunes it. The target is read only once after a start, after each edit of
     /// `object`, and after the Secret has been recreated.
     pub(super) async fn correct_marks(&self, object: &ExternalSecret) -> Result<(), ApiError> {
         let Ok(spec) = &object.spec else { return Ok(()) };
@@ -59,7 +60,8 @@ impl Controller {
     }
 }
 
-/// The metadata with corrected marks. Returns `None` if nothing changes, or if no operator has written the target.
+/// The target's metadata without the tracking labels and annotations for which a deployment tool would prune it.
+/// Returns `None` if nothing changes, or if no operator has written the target.
 fn corrected(object: &ExternalSecret, present: &ObjectMeta) -> Option<ObjectMeta> {
     present.labels.as_ref()?.get(MANAGED_LABEL)?;
     let mut wanted = present.clone();

@@ -19,9 +19,9 @@ use crate::internal;
 /// The target of an ExternalSecret, as it was read from the API server.
 #[derive(Default)]
 pub(crate) struct Target {
-    /// The target, if it exists. A generic one is converted by [`generic::as_secret`].
+    /// The target, if it exists. One of another kind is converted to a Secret by [`generic::as_secret`].
     pub(crate) secret: Option<Secret>,
-    /// The resource of a generic target, and the object if it exists.
+    /// For a target that is not a Secret, its resource, and the object if it exists.
     pub(crate) generic: Option<(Resource, Option<Json>)>,
 }
 
@@ -34,7 +34,7 @@ impl Target {
         Ok(Self { secret: found.1.as_ref().map(generic::as_secret), generic: Some(found) })
     }
 
-    /// The generic target, if the target is generic and exists.
+    /// The target, if it exists and is of another kind than Secret.
     pub(crate) fn object(&self) -> Option<&Json> {
         self.generic.as_ref()?.1.as_ref()
     }

@@ -73,7 +73,7 @@ impl Product {
 /// Gives the resolver the generated values that are kept, and requests the others from `issuer`.
 struct KeepOrIssue<'a> {
     next: &'a NextGeneration,
-    /// The entries of `next`, by the index of their `dataFrom` entry.
+    /// The generated values that this refresh keeps, by the index of their `dataFrom` entry.
     kept: BTreeMap<usize, &'a Entry>,
     /// The generators in the spec, by the index of their `dataFrom` entry.
     sources: BTreeMap<usize, Source>,
@@ -144,9 +144,8 @@ async fn reuse_hashes(
     Ok(())
 }
 
-/// Renders the target from the fetched and the generated values. `existing` is the present generic target, if any.
-///
-/// Fails if the template needs an opaque value: a generated one that is known only in its rendered form.
+/// Renders the target from the fetched and the generated values. `existing` is the present target if that is not a
+/// Secret. Fails if the template needs an opaque value: a generated one that is known only in its rendered form.
 pub(crate) async fn render(
     view: &View,
     (object, spec): (&ExternalSecret, &Spec),
@@ -191,7 +190,8 @@ pub(crate) async fn render(
         content = Err(format!("could not read the hashes in the target: {error}"));
     }
 
-    // The generation records the random draws and the output, so that a later render can repeat them.
+    // The generation records the results of random template calls and the output, so that a later render can repeat
+    // them.
     let known = std::mem::replace(&mut next.generation.draws, draws.used());
     let is_random = next.generation.draws.keys().any(|call| !known.contains_key(call));
     let kept = reduced.map(|it| it.kept).unwrap_or_default();

@@ -26,7 +26,8 @@ use crate::generator::{self, Resolved};
 
 /// The rejections after which a credential is reported as rejected. A single one can come from a replica that lags.
 const REJECTIONS: u32 = 2;
-/// The pause after the first rejection. It triples with each further one.
+/// The pause after the server first rejects a target's current credential in a periodic login. It triples with each
+/// further rejection.
 const FIRST_PAUSE: Duration = Duration::from_secs(30);
 /// The annotation with the time at which a rejection last started a rotation. Setting it is what requests the
 /// rotation, because any changed annotation of an ExternalSecret causes a refresh.
@@ -34,7 +35,7 @@ const REPLACED_AT: &str = "coffer.dev/rejected-at";
 /// The least time between two replacements of a rejected credential.
 const REPLACEMENT_INTERVAL: Duration = Duration::from_secs(3600);
 
-/// The result of one periodic check.
+/// The result of one periodic login with the credentials in a target.
 struct CheckResult {
     outcome: Outcome,
     /// Whether the credential was rejected, and its generator is set to replace rejected credentials.
@@ -112,7 +113,7 @@ impl Controller {
         Some(next.checked_sub(self.shared.clock.monotonic()).filter(|it| !it.is_zero()).unwrap_or(MAX_PAUSE))
     }
 
-    /// The login that the check annotation describes, and a digest of its user name and password. Only the keys
+    /// The login that `coffer.dev/check-login` describes, and a digest of its user name and password. Only the keys
     /// that `object` has written to the target are used.
     async fn annotated_login(
         &self,

@@ -14,11 +14,11 @@ use crate::api::denial;
 use crate::generated::{Stored, writer};
 use crate::{cluster, credential};
 
-/// The pause of a deletion that waits for a watch.
+/// The pause before the deletion of an ExternalSecret is tried again, if it has to wait for a stale cache.
 const STALE_PAUSE: std::time::Duration = std::time::Duration::from_secs(5);
 
 impl Controller {
-    /// Reconciles one ExternalSecret within its namespace's budget, and updates its metrics. Cancelled work is
+    /// Reconciles one ExternalSecret within its namespace's resource limits, and updates its metrics. Cancelled work is
     /// abandoned after a grace period, unless it is a deletion.
     pub(crate) async fn reconcile(self: Arc<Self>, work: Work<ObjectKey>) -> Outcome {
         let started = self.shared.clock.monotonic();
@@ -100,7 +100,7 @@ impl Controller {
             return Ok(self.ignore(object));
         }
 
-        // Accepting or rejecting a request edits the object, which queues it again.
+        // Accepting or rejecting a request of `coffer rotate` edits the object, which queues it again.
         let was_requested = Box::pin(self.take_request(object)).await;
         if self.report_denial(object, was_requested).await? {
             return Ok(Outcome::Done);
@@ -121,7 +121,8 @@ impl Controller {
             }
         }
 
-        // A failure of these two steps must not hold up the refresh, so their results are checked after it.
+        // These two steps remove an outdated owner reference and the tracking labels of deployment tools from the
+        // target. Their failure must not hold up the refresh, so their results are checked after it.
         let released = Box::pin(self.release(object)).await;
         let corrected = Box::pin(self.correct_marks(object)).await;
         let credentials = Box::pin(self.credential_status(object)).await;
@@ -183,7 +184,8 @@ impl Controller {
             return Ok(Outcome::After(STALE_PAUSE));
         }
 
-        // A child can write any other Secret again, so the cache is enough to spare most deletions the requests.
+        // The child of a ClusterExternalSecret may have to make way for a successor. That can write any Secret without
+        // generated values again, so the cache is enough to spare most deletions the requests.
         let is_wanted = self.shared.child_names.lock().values().any(|name| *name == object.key.name);
         let may_have_generated_values =
             || object.spec.as_deref().ok().is_none_or(|spec| Stored::is_needed(&self.shared, object, spec));

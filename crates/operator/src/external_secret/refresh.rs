@@ -72,6 +72,8 @@ impl Controller {
             Ok(spec) if spec.target.manifest.is_some() && !self.shared.settings.generic_targets => {
                 failed(Ending::GenericDisabled, generic::DISABLED)
             }
+            // Read the generated values, and refresh if that is due. Otherwise only the status and the metadata are
+            // corrected.
             Ok(spec) => match self.import(object, spec).boxed().await {
                 Err(error) => End::from(error),
                 Ok(mut stored) => {
@@ -108,6 +110,7 @@ impl Controller {
                 || end.ending == Ending::Held && credential_status.hold.is_some();
         let outcome = self.end(waiting.as_deref().unwrap_or(object), end, now, has_expired).await?;
 
+        // While new values wait, edits of labels and annotations still reach the target.
         if let Some(spec) = object.spec.as_deref().ok().filter(|_| values_wait) {
             match self.apply_metadata(object, spec).boxed().await {
                 // A back-off for a write that is denied would delay the values too.
@@ -207,7 +210,8 @@ impl Refresh<'_> {
         let freshness = self.freshness();
         loop {
             match self.attempt(stored, next.clone(), freshness).boxed().await {
-                // If the opaque values may be given up, the next attempt generates new ones.
+                // Opaque values are known only in their rendered form. If they may be given up, the next attempt
+                // generates new ones.
                 Some(Err(_)) if next.give_up_opaque(writer::is_adopted(object)) => {}
                 Some(Err(hold)) => return Ok(Some(refused(&object.target().name, &hold.into()))),
                 Some(Ok(end)) => return Ok(Some(end)),
@@ -308,9 +312,9 @@ impl Refresh<'_> {
         run
     }
 
-    /// Fetches the values and delivers them, then settles the credentials that were issued on the way.
-    ///
-    /// Returns `None` like [`Self::run`]. The error says that an opaque value would have to be rendered.
+    /// Fetches the values and delivers them, then confirms or revokes the credentials that were issued on the way.
+    /// Returns `None` if the refresh was cancelled or is not this operator's. The error says that the template needs a
+    /// generated value which is known only in its rendered form.
     async fn attempt(
         self,
         stored: &mut Stored,
@@ -373,7 +377,8 @@ impl Refresh<'_> {
         end
     }
 
-    /// Completes each newly `issued` entry with its credential from `run`, its generator's digest and its class.
+    /// Completes each newly `issued` entry with its credential from `run`, its generator's digest, and whether it is a
+    /// password or a token.
     fn describe_issued(self, issued: &mut [Entry], run: &Run, generators: &BTreeMap<usize, Resolved>) {
         let mut credentials = run.credentials().unwrap_or_default();
         for entry in issued {
@@ -412,7 +417,7 @@ impl Refresh<'_> {
                 return Ok(failed(Ending::TemplateFailed, format!("could not apply template: {why}")));
             }
         };
-        // A generic target is an input of its own template.
+        // A target that is not a Secret is an input of its own template.
         let target = match spec.target.manifest {
             Some(_) => Target::read(shared, object, spec).await,
             None => Ok(Target::default()),

@@ -76,6 +76,7 @@ impl Controller {
         keeps_target: bool,
     ) -> Result<(), ApiError> {
         let mut released = secret.clone();
+        // `is_anchor` matches a second owner reference that an earlier release has added.
         let references = released.metadata.owner_references.get_or_insert_default();
         let labels = released.metadata.labels.get_or_insert_default();
         references.retain(|it| !is_anchor(it));
@@ -96,6 +97,7 @@ impl Controller {
             references.push(OwnerReference { controller: None, ..controller_reference(successor) });
             labels.insert(OWNER_LABEL.to_owned(), hash::owner_label(&key.namespace, &successor.key.name));
         }
+        // A Secret that stays must not keep the tracking labels for which a deployment tool would prune it.
         if !is_collected || successor.is_some() {
             bookkeeping::correct(object, &secret.metadata, &mut released.metadata);
         }

@@ -60,7 +60,8 @@ impl Controller {
     }
 }
 
-/// Whether `object` generates values, has not refreshed yet, and arrived with a finalizer that no operator gave it.
+/// Whether `object` seems to be freshly restored from a backup: it generates values, has not refreshed yet, and arrived
+/// with a finalizer that no operator gave it.
 async fn is_new_copy(api: &Api, object: &ExternalSecret, spec: &Spec) -> Result<bool, ApiError> {
     let may_be_copy = writer::generates(spec)
         && object.status.refresh_time.is_none_or(|time| is_from_backup(time, object.created))

@@ -33,11 +33,12 @@ const BLOCKED_RETRY: Duration = Duration::from_secs(60);
 /// The deadlines and holds that the credentials in a target, and their rotation, put on its next refresh.
 #[derive(Default)]
 pub(super) struct CredentialStatus {
-    /// When each entry has to be replaced, if the refresh is periodic.
+    /// When the credential of each `dataFrom` entry has to be replaced, if the refresh is periodic.
     due: BTreeMap<String, Timestamp>,
     /// When the first of the credentials expires.
     pub(super) expires: Option<Timestamp>,
-    /// The times at which the rotation becomes urgent or stuck.
+    /// The times at which the rotation needs its next step, such as when it gets stuck or a replaced credential nears
+    /// its end.
     deadlines: Vec<Timestamp>,
     /// How the credentials that a refresh issues are retired later.
     pub(super) retirement: Retirement,
@@ -52,14 +53,14 @@ pub(super) struct CredentialStatus {
     pub(super) reserved: Reserved,
     /// Whether the companion cannot be written.
     pub(super) is_blocked: bool,
-    /// Whether the target still has values that an emergency names, and that Coffer cannot revoke.
+    /// Whether the target still has values that `coffer.dev/revoke` names as leaked, and that Coffer cannot revoke.
     pub(super) has_leaked_values: bool,
     /// The mistake in the annotations that forbids a refresh, if there is one.
     pub(super) invalid: Option<String>,
 }
 
 impl CredentialStatus {
-    /// The entries that have to be replaced now.
+    /// The `dataFrom` entries whose credentials have to be replaced now, ahead of their expiry.
     pub(super) fn expiring(&self, now: Timestamp) -> BTreeSet<&str> {
         self.due.iter().filter(|(_, due)| **due <= now).map(|(key, _)| key.as_str()).collect()
     }
@@ -94,7 +95,8 @@ impl CredentialStatus {
         Some(record).filter(|record| *record != Credentials::default())
     }
 
-    /// The time until an entry is due or expires, or a rotation becomes urgent or is tried again.
+    /// The time until the next reconcile that the credentials need: one is due or expires, or their rotation needs a
+    /// step.
     pub(super) fn next_look(&self, now: Timestamp) -> Option<Duration> {
         let times = self.due.values().copied().chain(self.expires).chain(self.deadlines.iter().copied());
         let next = times.filter(|time| now < *time).min().map(|time| schedule::span(now, time));
@@ -231,7 +233,8 @@ impl Controller {
         }
     }
 
-    /// The entries whose generator has got another address, as after a failover. The target still has the old one.
+    /// The `dataFrom` entries whose generator has got another address, as after a failover. The target still has the
+    /// old one.
     fn moved_entries(
         &self,
         object: &ExternalSecret,
@@ -260,7 +263,7 @@ impl Controller {
         })
     }
 
-    /// Updates the Rotation object of an ExternalSecret without a record, such as one whose first issue fails.
+    /// Updates the Rotation object of an ExternalSecret that has no companion, such as one whose first issue fails.
     fn show_unrecorded(&self, object: &ExternalSecret) {
         if is_annotated(object) {
             self.mirror.set(&object.key, Some(Rotation::default()));
@@ -270,10 +273,9 @@ impl Controller {
     }
 }
 
-/// The message of the first mistake in the annotations of `object` that forbids a refresh.
-///
-/// An emergency ignores a pause and all times, so only a mistake in the login check stops it. After any other
-/// mistake, the policy has no emergency.
+/// The message of the first mistake in the annotations of `object` that forbids a refresh. An emergency rotation, which
+/// replaces a leaked credential, ignores `coffer.dev/paused` and all times, so only a mistake in the login check stops
+/// it.
 fn first_mistake(object: &ExternalSecret, spec: &Spec, is_emergency: bool) -> Option<String> {
     let mut errors = settings::errors(object, spec).into_iter();
     errors.find(|error| !is_emergency || error.name == CHECK).map(|error| error.message)

@@ -100,6 +100,7 @@ pub(crate) fn is_intact(
         }
     };
 
+    // The provenance annotation describes the last write of `owner`, with its keys and their hash.
     match Provenance::of(secret, owner) {
         Some(record) if record.is_in(secret) => !record.is_superseded(owner, spec),
         record if spec.target.creation.keeps_foreign_keys() && were_dropped(&record) => false,
@@ -163,6 +164,7 @@ pub(crate) fn build(
     let was_managed = secret.label(MANAGED_LABEL) == Some("true");
     let own_keys = content.data.keys().cloned().collect();
     let creation = spec.target.creation;
+    // `owned` has the keys, labels and annotations that `managedFields` attributes to `owner`.
     let owned = if creation.keeps_foreign_keys() {
         Owned::exclusively(owner, &secret)
     } else {
@@ -216,7 +218,8 @@ pub(crate) fn build(
     Ok(Wanted { secret, own, dropped })
 }
 
-/// Keeps deployment tools from claiming a target of any kind that `owner` does not own.
+/// Removes the tracking labels and annotations that a target has inherited from `owner`, unless `owner` owns it. A
+/// deployment tool such as Argo CD would otherwise prune the target.
 pub(super) fn correct_marks(owner: &ExternalSecret, present: Option<&ObjectMeta>, wanted: &mut ObjectMeta) {
     if owner.creation() != Some(CreationPolicy::Owner) {
         bookkeeping::correct(owner, present.unwrap_or(&ObjectMeta::default()), wanted);
@@ -291,6 +294,7 @@ fn take_ownership(
     creation: CreationPolicy,
 ) -> Result<(), Refusal> {
     let references = metadata.owner_references.get_or_insert_default();
+    // `is_anchor` matches a second owner reference that an earlier release has added.
     references.retain(|reference| !is_anchor(reference));
     let controller = references.iter().position(|reference| reference.controller == Some(true));
     let is_ours = |reference: &OwnerReference| names(reference, owner);
@@ -329,8 +333,8 @@ fn take_ownership(
         });
     }
 
-    // Drop the references that a hand-over has added, or the Secret could be deleted with a successor that never
-    // wrote it.
+    // Drop the references that a deleted ExternalSecret has added for its successor, or the Secret could be deleted
+    // with a successor that never wrote it.
     references.retain(|reference| {
         !(is_external_secret(reference)
             && reference.controller.is_none()

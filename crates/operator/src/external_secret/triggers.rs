@@ -90,7 +90,7 @@ impl Controller {
         });
     }
 
-    /// Queues the record of generated values of `subject` for the sweeper, if there is one.
+    /// Has the record of generated values for the target `subject` checked for deletion, if there is such a record.
     pub(super) fn review_record(&self, subject: &ObjectKey) {
         let key = internal::key(subject, GENERATED);
         if self.shared.caches.secrets.get(&key).is_some() {
@@ -98,8 +98,8 @@ impl Controller {
         }
     }
 
-    /// Updates the indexes for a Secret that has changed, and queues the sweeper and the ExternalSecrets that it
-    /// concerns.
+    /// Updates the indexes for a Secret that has changed, and queues the ExternalSecrets that it concerns. One of
+    /// Coffer's own Secrets is also queued to be checked for deletion.
     pub(crate) fn secret_changed(&self, change: &Change<'_, SecretMeta>) {
         for (meta, present) in [(&change.old, false), (&change.new, true)] {
             if let Some(meta) = meta.as_ref().filter(|meta| !meta.created_by.is_empty()) {
@@ -182,7 +182,8 @@ impl Controller {
         }
     }
 
-    /// The rotations of a namespace continue when the selector begins to match it, and stop when it ceases to.
+    /// Queues the rotating ExternalSecrets of a namespace when `--rotation-namespace-selector` begins or ceases to
+    /// match it, so that their rotations continue or stop.
     pub(crate) fn namespace_changed(&self, Change { key, old, new }: &Change<'_, NamespaceMeta>) {
         let Some(rotations) = &self.shared.settings.rotations else { return };
         let covers = |it: Option<&NamespaceMeta>| rotations.covers(&key.name, it.map(|it| &*it.labels));
@@ -197,7 +198,7 @@ impl Controller {
         }
     }
 
-    /// Starts to watch a kind of generic target or template source, unless it is watched already.
+    /// Starts to watch a kind that is a target or a template source, unless it is watched already.
     pub(super) fn watch(&self, resource: &Resource) {
         if *resource == SECRETS || !self.indexes.lock().watched.insert(*resource) {
             return;
@@ -214,7 +215,7 @@ impl Controller {
         tokio::spawn(self.watches.feed_on_demand(resource, &Arc::default(), keep, changed));
     }
 
-    /// Queues the ExternalSecrets that have the changed object as their generic target or as a template source.
+    /// Queues the ExternalSecrets that write the changed object instead of a Secret, or have it as a template source.
     fn related_changed(&self, kind: &str, key: &ObjectKey, managed: bool) {
         self.wake(key, &Link::GenericTarget(kind, &key.name), &|_| true);
         // Templates that read each other's targets must not wake each other forever.

@@ -6,13 +6,14 @@ use coffer_resolver::bookkeeping;
 use coffer_resolver::spec::ExternalSecret;
 use serde::{Deserialize, Serialize};
 
-/// How the writer of a section was deleted. The default stands for a deletion that no operator has seen.
+/// How an ExternalSecret with generated values was deleted, which decides whether a successor gets its passwords. The
+/// default stands for a deletion that no operator has seen.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub(crate) struct Deletion {
     /// Whether the garbage collector takes the target. Otherwise a missing target was deleted to get new values.
     pub(crate) takes_target: bool,
-    /// Whether a deployment tool deletes the writer in order to update it, as it does a hook.
+    /// Whether a deployment tool deletes the ExternalSecret in order to update it, as it does a hook.
     pub(crate) is_hook: bool,
 }
 

@@ -18,11 +18,12 @@ pub(super) struct Evidence<'a> {
     spec: &'a Spec,
     target: &'a Secret,
     recorded: Option<&'a Generation>,
-    /// What the writer's field manager owns.
+    /// The keys and annotations of the target that the ExternalSecret's field manager owns.
     owned: Owned,
-    /// Whether the data hash is valid and speaks for this writer, not for a neighbour.
+    /// Whether the target's data hash is valid and was written for this ExternalSecret, not for another with the same
+    /// target.
     has_hash: bool,
-    /// The provenance annotation of the writer or its predecessor.
+    /// The annotation in which the ExternalSecret or its predecessor has described its last write.
     pub(super) provenance: Option<Provenance>,
     /// Whether something other than an operator has written the data hash, as the restore of a backup does.
     pub(super) is_restored: bool,
@@ -69,12 +70,14 @@ impl<'a> Evidence<'a> {
         changed.map(|(key, _)| key.clone()).collect()
     }
 
-    /// Whether the data hash or the provenance shows that an operator wrote the values as they are.
+    /// Whether the data hash or the annotation about the last write shows that an operator wrote the values as they
+    /// are.
     pub(super) fn is_vouched(&self) -> bool {
         self.has_hash || self.provenance.as_ref().is_some_and(|it| it.is_in(self.target))
     }
 
-    /// Whether the values are from the writer's latest write, and newer than the record.
+    /// Whether the target's values are from the ExternalSecret's latest write, and newer than its record of generated
+    /// values.
     pub(super) fn is_latest(&self) -> bool {
         let refreshed = self.owner.status.refresh_time;
         let recorded = self.recorded.map(|it| it.since);
@@ -104,8 +107,9 @@ impl<'a> Evidence<'a> {
         }
     }
 
-    /// The values in the keys of the writer or its predecessor, without empty ones.
-    /// After an edit by hand, the record names those keys. Otherwise the provenance does, or else the field managers.
+    /// The target's values that the ExternalSecret or its predecessor has written, without empty ones. After an edit by
+    /// hand, the record names their keys. Otherwise the annotation about the last write does, or else the field
+    /// managers.
     pub(super) fn own_values(&self) -> SecretMap {
         let edited = self.recorded.filter(|_| !self.is_vouched());
         let has_all = self.owns_all_keys();
@@ -124,7 +128,8 @@ impl<'a> Evidence<'a> {
         own
     }
 
-    /// Whether every key counts as the writer's: it has written the whole target, or no field managers are tracked.
+    /// Whether every key of the target counts as the ExternalSecret's: it has written the whole target, or no field
+    /// managers are tracked.
     fn owns_all_keys(&self) -> bool {
         let is_whole = !self.spec.target.creation.keeps_foreign_keys();
         let has_written = self.has_synced() || writer::is_labelled(self.owner, self.target);
@@ -133,7 +138,7 @@ impl<'a> Evidence<'a> {
             || is_untracked && self.has_synced()
     }
 
-    /// Whether the status shows a write to this target, which may be a former or a generic one.
+    /// Whether the ExternalSecret's status shows a write to this target, which may be a former one, or not a Secret.
     fn has_synced(&self) -> bool {
         let is_bound = self.target.metadata.name.as_ref() == Some(&self.owner.status.binding)
             || self.spec.target.manifest.is_some() && self.target.annotation(HASH_ANNOTATION).is_some();

@@ -12,7 +12,7 @@ use coffer_types::SecretBytes;
 use coffer_types::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
-/// What the loss of a generated value costs.
+/// Whether a generated value is a password, which must not be lost, or a token, which can be issued again.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) enum Class {
@@ -33,7 +33,7 @@ impl Class {
         if ends || is_token { Self::Token } else { Self::Password }
     }
 
-    /// Like [`Self::of`], for a value that has been issued. A dynamic secret that neither ends nor is replaced
+    /// Whether an issued value is a password or a token. A dynamic secret that neither `ends` nor is replaced
     /// periodically counts as a password, because it may be one, or a data key.
     pub(crate) fn of_value(kind: &str, ends: bool, is_periodic: bool) -> Self {
         if kind.ends_with("DynamicSecret") && !ends && !is_periodic {
@@ -120,7 +120,7 @@ pub(crate) struct Generation {
     /// The keys of the target that hold a credential from a random call.
     pub(crate) drawn_keys: BTreeSet<String>,
     pub(crate) imported: Imported,
-    /// The [`digests`] of all rendered keys.
+    /// A hash of each rendered key that is not empty, by which a later edit of the target is noticed.
     pub(crate) hashes: BTreeMap<String, String>,
 }
 

@@ -10,11 +10,14 @@ use coffer_types::SecretBytes;
 
 use super::probe;
 
-/// The most values of one entry, and the most random calls, that are searched for in the output.
+/// The most values of one generator entry, and the most random template calls, that are searched for in the rendered
+/// Secret.
 pub(super) const MAX_LOCATED: usize = 64;
-/// The most bytes that one refresh searches, which is a full Secret 256 times. No keys are found for later values.
+/// The most bytes that one refresh searches for generated values, which is a full Secret 256 times. No keys are found
+/// for later values.
 const SEARCH_LIMIT: usize = 256 << 20;
-/// The bytes that each found key adds towards that limit, so that no more keys are kept than a record could hold.
+/// The bytes that each key found with a generated value adds towards [`SEARCH_LIMIT`], so that no more keys are kept
+/// than a record could hold.
 const FOUND_KEY: usize = 1 << 10;
 
 /// The keys of a map, by their value.
@@ -48,7 +51,7 @@ impl<'a> KeyFinder<'a> {
         }
     }
 
-    /// The keys of the output that equal one of `values`. If there are none, this falls back on [`Self::search`].
+    /// The rendered keys that equal one of `values`. If there are none, these are the keys that probably contain one.
     pub(super) fn of<'v>(&mut self, values: impl IntoIterator<Item = &'v SecretBytes>) -> BTreeSet<String> {
         let values = Vec::from_iter(values.into_iter().filter(|it| !it.is_empty()).take(MAX_LOCATED));
         if values.is_empty() || SEARCH_LIMIT < self.searched {

@@ -32,22 +32,23 @@ use crate::context::view::View;
 use crate::credential::ledger::record;
 use crate::generator;
 
-/// A target with values to import, and the conclusions from its [`Evidence`].
+/// A target whose generated values are missing from the operator's record or differ from it, as after a restore or a
+/// switch from ESO, with what is known about their origin.
 pub(super) struct Import<'a> {
     view: &'a View,
     owner: &'a ExternalSecret,
     spec: &'a Spec,
     target: &'a Secret,
     recorded: Option<&'a Generation>,
-    /// The provenance annotation of the writer or its predecessor.
+    /// The annotation in which the ExternalSecret or its predecessor has described its last write.
     provenance: Option<Provenance>,
-    /// The values that the writer or its predecessor has put into the target, without empty ones.
+    /// The values that the ExternalSecret or its predecessor has put into the target, without empty ones.
     own: SecretMap,
     /// The recorded keys that have another value now.
     changed: BTreeSet<String>,
     /// Whether a hash shows that an operator wrote the values as they are.
     pub(super) is_vouched: bool,
-    /// Whether the values are from the writer's latest write, and newer than the record.
+    /// Whether the values are from the ExternalSecret's latest write, and newer than the record.
     is_latest: bool,
     /// Whether the generators of the present spec are known to have generated the values.
     has_spec: bool,
@@ -88,12 +89,14 @@ impl<'a> Import<'a> {
         })
     }
 
-    /// Builds the generation that the target has. Returns `None` if it has no generated value.
+    /// Reconstructs the generated values from the target, so that they are kept instead of generated again. Returns
+    /// `None` if it has none.
     pub(super) async fn run(&self) -> Result<Option<Generation>, ApiError> {
         let sources = writer::sources(self.spec);
         let mut generation = self.schedule();
         let mut known = triggers::values(&generation.entries, &sources);
         generation.entries.clear();
+        // An entry with unchanged keys stays. A changed token of unknown origin is doubted, and so issued again.
         for source in sources {
             generation.entries.extend(match known.remove(&source.index) {
                 Some(entry) if entry.keys.is_disjoint(&self.changed) => Some(entry),
@@ -108,7 +111,8 @@ impl<'a> Import<'a> {
         let texts = self.view.resolver.template_sources(&self.owner.key.namespace, template).await;
         let texts = texts.map_err(|error| ApiError::unreachable(error.to_string()))?;
 
-        // The results of random calls, and opaque entries, can be imported only as rendered keys.
+        // The results of random calls, and opaque entries, whose generator output is unknown, can be imported only as
+        // rendered keys.
         let mut rendered = match self.recorded {
             Some(recorded) => &recorded.drawn_keys & &self.changed,
             None => self.random_keys(&texts).await,
@@ -169,8 +173,8 @@ impl<'a> Import<'a> {
         generation
     }
 
-    /// Imports the output of the generator entry `source`, whose recorded entry is `known`. Returns `None` if nothing
-    /// shows that it has put a value into the target.
+    /// Recovers from the target what the generator entry `source` has issued. `known` is its recorded entry. Returns
+    /// `None` if nothing shows that it has put a value into the target.
     async fn entry(&self, source: Source, known: Option<Entry>) -> Result<Option<Entry>, ApiError> {
         let Self { view, owner, spec, target, .. } = *self;
         let Some((_, reference)) = spec.generators().find(|(index, _)| *index == source.index) else {
@@ -188,11 +192,12 @@ impl<'a> Import<'a> {
         let kind = resolved.as_ref().map_or(reference.kind.as_str(), |it| it.kind());
         let revocable = self.is_revocable(&source, kind).await?;
         let class = Class::of_value(kind, revocable || credential.is_some(), spec.is_periodic());
+        // A doubted token may no longer be valid, and is issued again.
         let doubted =
             class == Class::Token && !(self.is_latest && (self.is_vouched || self.provenance.is_none()));
         let mut entry = Entry { source, class, credential, revocable, doubted, ..Entry::default() };
 
-        // The first choice is the offsets in the provenance annotation.
+        // The first choice is the offsets in the provenance annotation, which describes the last write.
         let located = self.provenance.as_ref().and_then(|it| it.recover(&entry.source, target));
         let has_run = self.has_spec || known.is_some() || located.is_some() || revocable;
         // The annotation may locate only those values of a token that the template has used.
@@ -259,7 +264,8 @@ impl<'a> Import<'a> {
         }
     }
 
-    /// The writer's values, without the template's constants and the plain values of `spec.data`.
+    /// The values that the ExternalSecret has written, without the template's constants and the plain values of
+    /// `spec.data`.
     fn rendered(&self) -> SecretMap {
         let mut rendered = self.own.clone();
         rendered.retain(|key, value| {

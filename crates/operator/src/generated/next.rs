@@ -107,8 +107,8 @@ impl NextGeneration {
         entries.iter().any(|it| it.opaque) || drawn_keys.iter().any(|key| imported.values.contains_key(key))
     }
 
-    /// Drops the opaque tokens, so that they are generated again. If there are none and the target `is_adopted`, this
-    /// drops the opaque passwords. Returns whether it has dropped anything.
+    /// Drops the tokens that are known only in their rendered form, so that they are generated again. If there are none
+    /// and the target `is_adopted`, this drops such passwords. Returns whether it has dropped anything.
     pub(crate) fn give_up_opaque(&mut self, is_adopted: bool) -> bool {
         if 0 < self.generation.entries.extract_if(.., |it| it.opaque && it.class == Class::Token).count() {
             return true;

@@ -13,13 +13,15 @@ use serde_json::json;
 use super::generation::Generation;
 use super::probe;
 
-/// The name under which the recipe of all `templateFrom` keys is stored. It has a space, so no real key has this name.
+/// The name under which the digest of a template's whole `templateFrom` is stored among those of its keys. It has a
+/// space, so no real key has this name.
 const TEMPLATE_FROM: &str = "the templateFrom";
 
 /// An error that names a part of the template which would have to be rendered from a value that is not known.
 pub(crate) struct Opaque(pub(crate) String);
 
-/// A spec that needs no unknown value, and the keys that complete its output.
+/// A spec without the template parts that need a generated value which is no longer known, and the target's keys that
+/// are kept in their place.
 pub(crate) struct Reduced {
     pub(crate) spec: Spec,
     pub(crate) kept: SecretMap,
@@ -42,10 +44,9 @@ pub(super) fn recipes(spec: &Spec, sources: &TemplateSources) -> BTreeMap<String
     template.data.iter().map(|(key, text)| (key.clone(), recipe(text))).chain([from]).collect()
 }
 
-/// Removes the parts from the template that need an unknown value, and takes their keys from the imported ones instead.
-/// Fails if such a part has to be rendered again.
-///
-/// `data` has the values that are known, and `issued` has the new ones among them.
+/// Lets a template render although some generated values are known only in their rendered form. Removes the parts that
+/// need them, and keeps those keys as they were imported from the target. Fails if such a part has to be rendered
+/// again. `data` has the values that are known, and `issued` has the new ones among them.
 pub(crate) async fn reduce(
     engine: &Engine,
     generation: &Generation,
@@ -57,6 +58,7 @@ pub(crate) async fn reduce(
     }
 
     let imported = &generation.imported;
+    // A recipe is a digest of one part of the template, and shows whether that was edited since the import.
     let recipes = recipes(spec, sources);
     let is_edited = |part: &str| imported.recipes.get(part) != recipes.get(part);
     let is_drawn = |key: &String| generation.drawn_keys.contains(key) && imported.values.contains_key(key);

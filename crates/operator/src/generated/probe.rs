@@ -101,8 +101,8 @@ impl Generate for Fixed {
     }
 }
 
-/// Renders the template with stand-ins for the `names` of the generator entry `index`, and returns where they appear.
-/// Slots that fill a whole key come first. This reads no store.
+/// Finds where the template puts the values `names` of the generator entry `index`, by rendering it with placeholders,
+/// so that they can be read back from the target. Positions that fill a whole key come first. This reads no store.
 pub(super) async fn slots(
     resolver: &Resolver,
     owner: &ExternalSecret,

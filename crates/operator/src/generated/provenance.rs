@@ -22,7 +22,8 @@ const MAX_BYTES: usize = 64 * 1024;
 /// return fewer than twenty.
 const MAX_VALUES: usize = 64;
 
-/// The content of the provenance annotation: a [`Record`], with the operator's rules for it.
+/// The annotation in which a target describes its last write: by whom, from which spec, and where the generated values
+/// are. This wraps its [`Record`] with the operator's rules.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Provenance(Record);
 
@@ -34,7 +35,8 @@ impl Deref for Provenance {
     }
 }
 
-/// Whether the target gets the annotation. An owner reference is evidence enough for a Secret that is only written once.
+/// Whether the target gets the annotation that describes its last write. An owner reference is evidence enough for a
+/// Secret that is only written once.
 pub(crate) fn is_needed(spec: &Spec) -> bool {
     writer::generates(spec)
         || (spec.refresh == RefreshPolicy::CreatedOnce && spec.target.creation != CreationPolicy::Owner)
@@ -132,7 +134,8 @@ impl Provenance {
         earlier.unwrap_or(self).annotate(owner, wanted);
     }
 
-    /// Annotates `secret` as if `owner` had written `values` at `time`. The import then accepts them, tokens included.
+    /// Annotates `secret` as if `owner` had written `values` at `time`, as an undo needs. The operator then keeps them
+    /// as its generated values, tokens included.
     pub(crate) fn restate(
         owner: &ExternalSecret,
         spec: &Spec,
@@ -211,14 +214,15 @@ impl Provenance {
         self.recover_at(index, secret)
     }
 
-    /// Like [`Self::recover`], for the entry that had this `index` at the write. The spec may no longer have it.
+    /// The values that `secret` still has from the generator entry that had this `index` at the write, and the keys
+    /// that hold them. The spec may no longer have that entry.
     pub(crate) fn recover_at(&self, index: &str, secret: &Secret) -> Option<(SecretMap, Vec<String>)> {
         let entry = self.generated.get(index)?;
         Some((extract(entry, &secret.data)?, entry.values.values().map(|(key, ..)| key.clone()).collect()))
     }
 }
 
-/// The name of the provenance annotation of `owner`.
+/// The name of the annotation in which `owner` describes its last write to its target.
 pub(crate) fn annotation(owner: &ExternalSecret) -> String {
     annotations::provenance(&owner.key.name)
 }

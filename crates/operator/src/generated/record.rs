@@ -12,17 +12,17 @@ use super::deletion::Deletion;
 use super::generation::Generation;
 use crate::internal::{self, DELETE_AFTER, Error, GENERATED};
 
-/// The key with the sections. An incompatible format gets another.
+/// The key of the Secret `NAME.generated` that holds the generated values as JSON. An incompatible format gets another.
 const KEY: &str = "v1.json";
 
-/// What one writer has generated.
+/// The part of a record of generated values that belongs to one ExternalSecret or PushSecret.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Section {
     /// The generation that was delivered last.
     pub(crate) current: Option<Generation>,
     /// A generation that was stored for a delivery whose completion is not recorded.
     pub(crate) pending: Option<Generation>,
-    /// How the writer was deleted. It is present from that deletion until a successor continues the section.
+    /// How the ExternalSecret was deleted. It is present from that deletion until a successor takes these values over.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) deletion: Option<Deletion>,
 }
@@ -45,7 +45,7 @@ impl Section {
 /// The Secret that stores the generated values of one target or PushSecret.
 pub(crate) struct Record {
     pub(crate) key: ObjectKey,
-    /// The sections, by the name of their writer.
+    /// The generated values of each ExternalSecret or PushSecret that shares the record, by its name.
     pub(crate) sections: BTreeMap<String, Section>,
     /// The owner reference that the next write sets.
     pub(crate) owner: Option<OwnerReference>,
@@ -82,7 +82,8 @@ impl Record {
         Ok(record)
     }
 
-    /// Sets the section of `writer`, and writes the record if it has changed. A record without sections is deleted.
+    /// Sets the generated values of the ExternalSecret or PushSecret `writer`, and writes the record if it has changed.
+    /// An empty record is deleted.
     pub(crate) async fn store(&mut self, api: &Api, writer: &str, section: Section) -> Result<(), Error> {
         self.sections.insert(writer.to_owned(), section);
         self.sections.retain(|_, section| *section != Section::default());
@@ -94,8 +95,8 @@ impl Record {
         self.stored.as_ref().map_or("", Secret::resource_version)
     }
 
-    /// Reduces the record to the passwords of deleted writers, and marks it for deletion at `end`. A writer whose UID
-    /// `is_alive` has taken its values to another target, so its section is dropped.
+    /// Reduces the record to the passwords of deleted ExternalSecrets, and marks it for deletion at `end`. One whose
+    /// UID `is_alive` has taken its values to another target, so they are dropped here.
     pub(crate) async fn keep_until(
         &mut self,
         api: &Api,

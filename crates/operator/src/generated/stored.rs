@@ -34,7 +34,7 @@ pub(crate) struct Stored {
     pub(crate) target: Option<Secret>,
     /// After an edit by hand, the recorded passwords that the imported ones have replaced.
     pub(crate) overwritten: SecretMap,
-    /// The passwords of a deleted predecessor that this writer does not get.
+    /// The passwords of a deleted predecessor that this ExternalSecret does not get.
     pub(crate) left_behind: SecretMap,
 }
 
@@ -99,7 +99,8 @@ impl Stored {
         Ok(stored)
     }
 
-    /// Reads the record that is named after `subject`, and reconciles the owner's section with `target`.
+    /// Reads the generated values of `owner` from the record that is named after `subject`, and brings them up to date
+    /// with `target`.
     async fn at(
         view: &View,
         owner: &ExternalSecret,
@@ -110,7 +111,8 @@ impl Stored {
         let mut record = Record::read(&view.api, subject).await?;
         let neighbours = writer::neighbours(&view.caches.external_secrets, owner, subject);
 
-        // Take the owner's own section, or else that of a departed writer which it continues.
+        // The record has a section for each ExternalSecret that writes the target. Take the owner's own, or else that
+        // of a departed one which it continues.
         let mut departed =
             record.sections.iter().filter(|(name, _)| neighbours.iter().all(|it| it.key.name != **name));
         let predecessor =
@@ -230,7 +232,7 @@ impl Stored {
                 .all(|key| then.data.get(key) == now.data.get(key))
     }
 
-    /// Writes the section, unless the record has it already.
+    /// Writes the ExternalSecret's generated values into their record, unless that has them already.
     pub(crate) async fn save(&mut self, view: &View, owner: &ExternalSecret) -> Result<(), Error> {
         self.record.labels = view.own_labels_for(owner);
         self.record.annotations.insert(SUBJECT.to_owned(), writer::subject(owner).name);
@@ -254,8 +256,9 @@ async fn note_issuers(view: &View, (owner, spec): (&ExternalSecret, &Spec), gene
     }
 }
 
-/// Whether `owner` takes over `section` from its departed writer. In a shared Secret, that writer may have been a
-/// neighbour, so `owner` has to be new and to have matching generator entries.
+/// Whether `owner` takes over the generated values in `section` from an ExternalSecret that no longer writes the
+/// target. A shared Secret may have had unrelated writers, so there `owner` has to be new and to have matching
+/// generator entries.
 fn continues(owner: &ExternalSecret, spec: &Spec, section: &Section) -> bool {
     let Some(generation) = section.current.as_ref().or(section.pending.as_ref()) else { return false };
     let sources = writer::sources(spec);
@@ -271,8 +274,8 @@ fn continues(owner: &ExternalSecret, spec: &Spec, section: &Section) -> bool {
     !is_shared || !writer::has_synced(owner) && writer::generates(spec) && is_alike
 }
 
-/// Prepares `generation` for another writer or target. Its revocable tokens become doubted, because their
-/// GeneratorStates name the former ones and may be revoked with them.
+/// Prepares `generation` for another ExternalSecret or target. Its revocable tokens are marked to be issued again,
+/// because their GeneratorStates name the former ones and may be revoked with them.
 fn detached(mut generation: Generation) -> Generation {
     generation.target_uid.clear();
     generation.entries.iter_mut().for_each(|entry| entry.doubted |= entry.revocable);

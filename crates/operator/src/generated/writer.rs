@@ -57,7 +57,8 @@ pub(super) fn requests(owner: &ExternalSecret, spec: &Spec) -> Requests {
     requests
 }
 
-/// What the record and the copy of the target are named after: `NAME`, or `NAME.KIND` for a generic target.
+/// What the record of generated values and the backup of the target are named after: the target's `NAME`, or
+/// `NAME.KIND` if it is not a Secret.
 pub(crate) fn subject(owner: &ExternalSecret) -> ObjectKey {
     match owner.spec.as_ref().ok().and_then(|spec| spec.target.manifest.as_ref()) {
         Some(manifest) => internal::key(&owner.target(), &manifest.kind.to_lowercase()),

@@ -14,7 +14,8 @@ use super::{CLUSTER_GENERATORS, Resolved, Unresolved, find, read_manifest};
 use crate::context::shared::Shared;
 use crate::context::view::View;
 
-/// The member of a recorded generator that names its ClusterGenerator, if that shares its administrator.
+/// The member of the generator in a GeneratorState that names its ClusterGenerator, if that shares its administrator's
+/// login between namespaces.
 const ORIGIN: &str = "clusterGenerator";
 
 /// Reads the ClusterGenerator `name`. Fails unless its conditions let `namespace` use it.

@@ -103,7 +103,8 @@ impl View {
         listed.map(|(name, value)| (name.clone(), value.clone())).collect()
     }
 
-    /// Like [`Self::own_labels`], from the labels of an ExternalSecret and the constant labels of its template.
+    /// The labels that the operator's own Secrets get from an ExternalSecret: those of its own, and the constant ones
+    /// of its template, that `--internal-secret-labels` lists.
     pub(crate) fn own_labels_for(&self, owner: &ExternalSecret) -> Labels {
         let mut labels = self.own_labels(&owner.labels);
         if let Some(template) = owner.spec.as_deref().ok().and_then(|spec| spec.target.template.as_ref()) {

@@ -78,7 +78,7 @@ impl Marker {
         self.queue.clone().run(stop, move |work| self.clone().work(work)).await;
     }
 
-    /// Stops accepting, and writes what is pending without delay.
+    /// Stops accepting notifications, and requests the pending refreshes without their delay.
     pub(super) async fn drain(&self) {
         let pending = self.pending.lock().take().unwrap_or_default();
         let writes = futures::stream::iter(pending).for_each_concurrent(CONCURRENT, |key| async move {

@@ -80,7 +80,7 @@ pub struct Entry {
     pub detail: String,
 }
 
-/// The result for all ExternalSecrets and PushSecrets.
+/// The result of `coffer operator plan`: what this operator would do to all ExternalSecrets and PushSecrets.
 #[derive(Debug, Clone, Serialize)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
@@ -95,7 +95,7 @@ pub struct Report {
     /// What ClusterExternalSecrets and ClusterPushSecrets would change.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub children: Vec<ChildEntry>,
-    /// Why those changes are unknown.
+    /// Why the changes of ClusterExternalSecrets and ClusterPushSecrets are unknown, if they are.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub children_unknown: Option<String>,
     /// The fields that this operator would ignore, sorted by kind and name.
@@ -169,7 +169,8 @@ pub fn run(config: OperatorConfig, options: Options) -> BoxFuture<'static, Resul
     run_with_consent(config, options, Box::new(|_| async { true }.boxed()))
 }
 
-/// Like [`run`]. Without `consent`, the result for a SecretStore that needs the caller's identity is unknown.
+/// Works out what this operator would do to the ExternalSecrets and PushSecrets, and changes nothing. `consent` decides
+/// whether SecretStores may use the caller's identity. If not, the result for those that need it is unknown.
 ///
 /// # Errors
 /// If ExternalSecrets, stores or Secrets cannot be listed.
@@ -209,6 +210,7 @@ pub fn run_with_consent(
             }
         }
 
+        // `demands` collects the Secrets that the operator would create, to check them against quotas and policies.
         let mut demands = Demands::default();
         objects.iter().for_each(|object| demands.add_external_secret(&view, object));
         let pushes =
@@ -252,7 +254,8 @@ fn warnings(view: &View) -> Vec<Warning> {
     warnings
 }
 
-/// Notes which SecretStores rely on trust, and returns those that would send the caller's identity elsewhere.
+/// Notes which SecretStores would not work in an isolated namespace, and returns those that would send the caller's
+/// identity elsewhere.
 async fn note_stores(view: &View) -> Vec<Borrower> {
     let mut borrowers = Vec::new();
     for store in view.caches.secret_stores.select("", |_, store| view.is_ours(store).then(|| store.clone())) {

@@ -17,7 +17,8 @@ use crate::push_record::object::{PUSH_SECRETS, PushSecret};
 use crate::push_secret::planned::PushEntry;
 use crate::push_secret::rehearse;
 
-/// Rehearses the PushSecrets in `namespace`, and adds what they need and use to `demands` and `extensions`.
+/// Works out what the operator would do for the PushSecrets in `namespace`. Adds the Secrets that it would create for
+/// them to `demands`, and their features that ESO lacks to `extensions`.
 pub(super) async fn run(
     view: &View,
     namespace: &str,

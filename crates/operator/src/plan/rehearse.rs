@@ -139,8 +139,8 @@ impl<'a> Rehearsal<'a> {
         Ok(companion.and_then(|it| companion::undo_in_force(object, &it, target)))
     }
 
-    /// Rehearses the next refresh with the generated values that are stored. Their replacement at the interval does
-    /// not count as a change.
+    /// Works out what the next refresh would do to the target, with the generated values that are stored. `stand_ins`
+    /// gives placeholders instead of running a generator. A replacement at the interval does not count as a change.
     async fn rehearse(&self, observed: &Observed<'_>, mut stand_ins: StandIns) -> Result<Finding, Finding> {
         let view = self.view;
         let Observed { object, spec, stored, now, .. } = observed;
@@ -158,7 +158,8 @@ impl<'a> Rehearsal<'a> {
         let mut next = NextGeneration::new((object, spec), stored, &BTreeSet::new(), false, *now);
         next.follow_edits(spec, &stand_ins.0);
         let is_out_of_date = is_out_of_date(observed);
-        // Like a real refresh, this starts over if opaque values are given up.
+        // Like a real refresh, this starts over if it gives up generated values that are known only in their rendered
+        // form.
         loop {
             let values =
                 produce::fetch(view, (object, spec), &next, Freshness::within(WINDOW), &mut stand_ins)

@@ -25,13 +25,13 @@ impl Location {
         has_part && self.address.account == other.address.account && self.has_name_of(other)
     }
 
-    /// Whether the two are equal, except that only one of them names its account.
+    /// Whether the two addresses are equal, except that only one of them names its cloud account.
     pub(crate) fn differs_by_unknown_account(&self, other: &Self) -> bool {
         let (one, two) = (&self.address, &other.address);
         one.account.is_empty() != two.account.is_empty() && one.part == two.part && self.has_name_of(other)
     }
 
-    /// Whether the two are equal apart from their parts and accounts.
+    /// Whether the two addresses are equal apart from their properties and cloud accounts.
     fn has_name_of(&self, other: &Self) -> bool {
         let (one, two) = (&self.address, &other.address);
         (&one.object, &one.backend, &one.fingerprint) == (&two.object, &two.backend, &two.fingerprint)
@@ -55,8 +55,8 @@ impl Location {
         self.address.object == other.address.object && self.overlaps(&other.whole())
     }
 
-    /// Whether the two would overlap if their backends were two names of one server, or their settings completed
-    /// their names alike.
+    /// Whether two addresses that look different may lead to one value: their backends may be two names of one server,
+    /// or their stores' settings may complete their names alike.
     pub(crate) fn may_alias(&self, other: &Self) -> bool {
         if self.address.object != other.address.object {
             return self.may_be_rewritten(other);

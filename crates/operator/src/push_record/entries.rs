@@ -79,7 +79,7 @@ impl<'d> Write<'d> {
         }
     }
 
-    /// Counts the copies that this write holds against the budget of `meter`.
+    /// Counts the memory of this write's copy of the data against the resource limits of `meter`.
     fn charged(self, meter: &Meter) -> Result<Self, Limit> {
         let data = if let Cow::Owned(data) = &self.data { budget::size(data) } else { 0 };
         let metadata = self.entry.metadata.as_ref().map_or(Ok(0), coffer_model::tree::measure);
@@ -172,8 +172,8 @@ pub(crate) fn matching<'a>(
     Ok(keys)
 }
 
-/// The writes of one `dataTo` rule: a single bundle if it names a remote key, and otherwise one for each matching
-/// key.
+/// The writes of one `dataTo` rule: a single one with all matching keys if it names a remote key, and otherwise one for
+/// each matching key.
 fn expand_rule<'a>(
     rule: &DataTo,
     data: &'a SecretMap,
@@ -245,7 +245,7 @@ fn rewrite(
     Ok(())
 }
 
-/// The steps of the budget that converting one key costs.
+/// The steps of computation that converting one key counts against a namespace's limit.
 const KEY_STEPS: usize = 4;
 /// The longest result of a rewrite, in bytes. It bounds the memory of chained rewrites, and the size of the status.
 const KEY_LIMIT: usize = 4096;

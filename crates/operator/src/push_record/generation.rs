@@ -36,7 +36,8 @@ pub(crate) struct GenerationStamp {
 }
 
 impl GenerationStamp {
-    /// Whether a trigger replaces the values. `fresh` is the generation that the manifest would get `now`.
+    /// Whether these generated values have to be replaced: they are due, new ones were requested, or the generator has
+    /// changed. `fresh` is the generation that the manifest would get `now`.
     pub(crate) fn is_replaced(&self, writer: &ObjectKey, fresh: &Self, now: Timestamp) -> bool {
         let occasion = Occasion { writer, requests: &fresh.requests, is_target_deleted: false, now };
         let served =

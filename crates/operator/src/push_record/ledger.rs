@@ -39,7 +39,8 @@ pub(crate) struct Receipt {
     pub(crate) generation: Option<GenerationStamp>,
     /// Under an interval of 0, a digest of the manifest that requested the value.
     pub(crate) request: Option<String>,
-    /// The store's version after the write, or "" if it is unknown. `None` if periodic pushes vouch for the value.
+    /// The store's version after the write, or "" if it is unknown. `None` if none is needed, because each periodic
+    /// push would revert an edit.
     pub(crate) version: Option<String>,
     /// What distinguishes the remote secret from a recreated one of the same name, if the store has such an ID.
     pub(crate) identity: Option<String>,
@@ -226,10 +227,10 @@ impl Receipt {
     }
 }
 
-/// A receipt that was given up while its value stayed. `coffer trace` reports such copies.
+/// A receipt that was given up while its value stayed in the store. `coffer trace` reports such copies.
 #[derive(Clone, PartialEq, Deserialize)]
 struct Left {
-    /// In seconds since 1970.
+    /// When the receipt was given up, in seconds since 1970.
     time: i64,
     receipt: Receipt,
 }
@@ -290,8 +291,8 @@ impl Ledger {
         pushed
     }
 
-    /// Encodes the receipts in the metadata of their entries. A single current receipt that `stays_bare` becomes a
-    /// plain entry instead, as ESO writes it.
+    /// Encodes the receipts in the metadata of their status entries. A single current receipt that `stays_bare` becomes
+    /// a plain entry instead, as ESO writes it.
     fn encode_unless(&self, stays_bare: impl Fn(&Receipt) -> bool) -> Pushed {
         let mut groups = BTreeMap::<(&str, String), Vec<&Receipt>>::new();
         for receipt in self.receipts() {
@@ -310,8 +311,8 @@ impl Ledger {
         pushed
     }
 
-    /// The receipt under whose status entry `receipt` is stored. ESO deletes every listed key that it does not
-    /// want, so a stale receipt moves under a current entry that it overlaps.
+    /// The receipt under whose status entry `receipt` is stored. ESO deletes every listed key that it does not want, so
+    /// a receipt that the spec no longer wants moves under a current entry that it overlaps.
     fn holder<'a>(&'a self, receipt: &'a Receipt) -> &'a Receipt {
         let Some(at) = receipt.location.as_ref().filter(|_| receipt.stale) else { return receipt };
         self.near(at).find(|it| !it.stale && it.store == receipt.store && it.overlaps(at)).unwrap_or(receipt)
@@ -339,7 +340,7 @@ impl Ledger {
         self.receipts.get(key)
     }
 
-    /// The newest generation that an address has.
+    /// The newest set of generated values that the PushSecret has pushed to an address that it still wants.
     pub(crate) fn generation(&self) -> Option<&GenerationStamp> {
         self.current().filter_map(|it| it.generation.as_ref()).max_by_key(|it| (it.id, it.since))
     }
@@ -359,7 +360,8 @@ impl Ledger {
         from.take_while(move |(key, _)| key.object == object).map(|(_, receipt)| receipt)
     }
 
-    /// The strongest receipt for `location`, preferably through `store`. One for a whole secret covers its properties.
+    /// The receipt with the strongest ownership of `location`, preferably through `store`. One for a whole secret
+    /// covers its properties.
     pub(crate) fn best(&self, store: &str, location: &Location) -> Option<&Receipt> {
         let covering = self.near(location).filter(|receipt| {
             receipt
@@ -370,7 +372,8 @@ impl Ledger {
         covering.max_by_key(|it| (it.ownership, it.store == store, !it.stale))
     }
 
-    /// Replaces the digest that an `earlier` release has computed for the `present` request, so that it stays served.
+    /// Replaces the digest of the manifest that an `earlier` release has put into the receipts with the `present` one,
+    /// so that an upgrade causes no push under an interval of 0.
     pub(super) fn rename_request(&mut self, earlier: &str, present: &str) {
         for receipt in self.receipts.values_mut().filter(|it| it.request.as_deref() == Some(earlier)) {
             receipt.request = Some(present.to_owned());
@@ -405,8 +408,8 @@ impl Ledger {
         }
     }
 
-    /// The receipt that was recently given up at `location`, for instance because of a typo that has now been
-    /// undone. The result does not vouch for the value, because no push has checked it since.
+    /// The receipt that was recently given up at `location`, for instance because of a typo that has now been undone.
+    /// The result does not count the value as unchanged, because no push has checked it since.
     pub(crate) fn left_at(&self, location: &Location) -> Option<Receipt> {
         let left =
             self.left.iter().map(|it| &it.receipt).rfind(|it| it.location.as_ref() == Some(location))?;

@@ -59,10 +59,12 @@ impl PushSecret {
         let digest = |json: Json| hash::json_hash(&json)[..8].to_owned();
         let interval = interval(json);
         let status = Status::deserialize(&object["status"]).unwrap_or_default();
+        // The ownership to assume for the status entries that ESO has written without a receipt.
         let legacy =
             if json["updatePolicy"] == "IfNotExists" { Ownership::Uncertain } else { Ownership::Legacy };
         let mut owners = object["metadata"]["ownerReferences"].as_array().into_iter().flatten();
 
+        // Under an interval of 0, only an edit causes a push. `request` is a digest of the parts whose edit counts.
         let request_with = |counts: fn(&str) -> bool| {
             let mut annotations = meta.annotations.clone();
             let mut fields = json.as_object().cloned().unwrap_or_default();
@@ -102,7 +104,7 @@ impl PushSecret {
         }
     }
 
-    /// The stamp that values would get if they were generated `now`, under the present manifest.
+    /// Describes the generation that values would belong to if they were generated `now`, under the present manifest.
     pub(crate) fn fresh_generation(&self, now: Timestamp) -> GenerationStamp {
         let reference = self.spec.iter().flat_map(|spec| &spec.selector.generator_ref).next();
         GenerationStamp {

@@ -10,7 +10,7 @@ use crate::push_record::address::Location;
 use crate::push_record::error::Error;
 use crate::push_record::ledger::Receipt;
 
-/// The only provider whose addresses have accounts.
+/// The only provider whose addresses can name a cloud account.
 const PROVIDER: &str = "aws";
 
 /// Updates each receipt whose secret's present address differs from the recorded one only in whether it names the

@@ -36,7 +36,8 @@ pub(super) struct Actor<'r, 'a> {
     pub(super) run: &'r Run,
 }
 
-/// A [`Step::Write`] together with its target.
+/// One planned write of a PushSecret: its address and value, the ownership that it gives, and how the old value is
+/// backed up.
 #[derive(Clone, Copy)]
 struct Write<'d> {
     target: &'d Target,
@@ -45,11 +46,12 @@ struct Write<'d> {
 }
 
 impl Actor<'_, '_> {
-    /// Performs all steps of `decision`, and returns their errors together. A step that fails holds up no other
-    /// remote secret.
+    /// Performs the step of `decision` for each wanted address, and returns their errors together. A step that fails
+    /// holds up no other remote secret.
     pub(super) async fn push(&mut self, decision: &Decision<'_>) -> Result<(), Error> {
         let mut errors = decision.errors.clone();
         let mut writes = Vec::new();
+        // The addresses whose receipts still need the store's version and identity of the remote secret.
         let mut unconfirmed = Vec::new();
         for (target, step) in &decision.steps {
             // An address that is wanted again must not be handed to another PushSecret.
@@ -98,7 +100,7 @@ impl Actor<'_, '_> {
             }
         }
 
-        // Nothing is written before the displaced values are backed up and the intents are saved.
+        // Nothing is written before the displaced values are backed up, and the status says which writes are intended.
         self.keep_displaced(&mut writes, &mut errors).await?;
         self.record_intents(&writes).await?;
         for writes in grouped(writes, |it| Some((it.target.next.store.clone(), it.target.location.whole()))) {
@@ -122,8 +124,8 @@ impl Actor<'_, '_> {
         if errors.is_empty() { Ok(()) } else { Err(Error::Push(errors)) }
     }
 
-    /// The receipt for a target that is not written. Unless the store has the source's value, the receipt continues
-    /// to describe the value that was pushed earlier.
+    /// The receipt for an address that this push does not write. Unless the store has the source's value, the receipt
+    /// continues to describe the value that was pushed earlier.
     fn skipped(&self, target: &Target, ownership: Ownership) -> Receipt {
         let next = &target.next;
         let prior = target.prior.as_ref();
@@ -229,8 +231,8 @@ impl Actor<'_, '_> {
         Ok(())
     }
 
-    /// Saves the intents of `writes` in the status, so that a crash after a write does not lose track of it. The
-    /// ledger in memory gets an intent only when its write starts, so the next save withdraws the others.
+    /// Saves a provisional receipt for each of `writes` in the status, so that a crash after a write does not lose
+    /// track of it. The receipts in memory get one only when its write starts, so the next save withdraws the others.
     async fn record_intents(&mut self, writes: &[Write<'_>]) -> Result<(), Error> {
         let intents = Vec::from_iter(writes.iter().filter_map(intent));
         if intents.is_empty() {
@@ -308,7 +310,8 @@ impl Actor<'_, '_> {
         result.map_err(|error| remote.write_failed(entry, error))
     }
 
-    /// Performs all removals of `decision`. Returns whether none of their values stays in a store.
+    /// Deletes, leaves or hands over each pushed value that the spec no longer wants, as `decision` says. Returns
+    /// whether none of them stays in a store.
     pub(super) async fn remove(&mut self, decision: &Decision<'_>) -> Result<bool, Error> {
         if decision.removals.is_empty() {
             return Ok(true);

@@ -210,7 +210,8 @@ impl Controller {
             return reconcile.status.save(unsynced).await.map(|()| Outcome::After(Duration::ZERO));
         }
 
-        // Under an interval of 0, an edit of labels or of the deletion policy requests no push.
+        // Under an interval of 0, an edit of labels or of the deletion policy requests no push. `request` is a digest
+        // of the parts of the manifest that do, and each receipt records it.
         let is_served = object.request.is_some()
             && object.pushed().is_some()
             && !object.ledger.is_empty()
@@ -468,7 +469,8 @@ impl Controller {
     }
 }
 
-/// Whether a selected store is new or was edited since the last push, or a stale receipt keeps one from being deleted.
+/// Whether a selected store is new or was edited since the last push, or a receipt that the spec no longer wants keeps
+/// one from being deleted.
 fn has_changed_store(stores: &Stores<'_>) -> bool {
     let ledger = &stores.object.ledger;
     let is_recorded = |store: &Arc<Store>| {

@@ -11,15 +11,15 @@ use crate::push_record::object::PushSecret;
 /// What a push does at each address that the spec wants, and at each that it no longer wants.
 pub(super) struct Decision<'a> {
     pub(super) steps: Vec<(&'a Target, Step)>,
-    /// Failures that concern no single target.
+    /// Failures that concern no single address.
     pub(super) errors: Vec<Error>,
     /// What becomes of the unwanted addresses. These are performed only after every step has succeeded.
     pub(super) removals: Vec<(&'a Receipt, Result<Removal<'a>, Error>)>,
 }
 
 impl Decision<'_> {
-    /// Whether the upcoming values have to be generated now: because an address takes them, or because only they
-    /// show which keys a `dataTo` rule matches.
+    /// Whether the generator has to run now: because an address takes its values, or because only they show which keys
+    /// a `dataTo` rule matches.
     pub(super) fn needs_values(&self) -> bool {
         self.steps.iter().any(|(_, step)| matches!(step, Step::Write { .. }))
             || self.errors.iter().any(|it| matches!(it, Error::Refused(Refusal::NoKey(_))))
@@ -46,7 +46,8 @@ pub(super) enum Step {
     Fail(Error),
 }
 
-/// Chooses a step for each target. Removals are decided only if no step fails and the spec shows no sign of a typo.
+/// Chooses what a push does at each wanted address. Removals are decided only if no step fails and the spec shows no
+/// sign of a typo.
 pub(super) fn decide(observed: &Observed) -> Decision<'_> {
     let Observed { object, targets, unwanted, .. } = observed;
     let mut decision = Decision { steps: Vec::new(), errors: observed.errors.clone(), removals: Vec::new() };
@@ -87,13 +88,14 @@ pub(super) fn decide(observed: &Observed) -> Decision<'_> {
     decision
 }
 
-/// The step for one target, given what its store has. The manifest wins, unless the value is meant to stay, another
-/// PushSecret has written it, or it could not be backed up.
+/// Decides whether a push writes, skips or fails at one address, given what its store has. The manifest wins, unless
+/// the value is meant to stay, another PushSecret has written it, or it could not be backed up.
 fn step(object: &PushSecret, target: &Target, Stored { content, marker }: Stored) -> Result<Step, Refusal> {
     use Ownership::{Adopted, Created, Equal, Inherited, Intended, Skipped};
 
     let at = || Box::new(target.location.address.clone());
     let prior = target.prior.as_ref().filter(|_| content != Content::Recreated);
+    // `claim` is the ownership that the address's receipt has now, and `continued` is what it has after another write.
     let claim = prior.map_or(Skipped, |it| it.ownership);
     let continued = match claim {
         Intended => Created,
@@ -106,7 +108,7 @@ fn step(object: &PushSecret, target: &Target, Stored { content, marker }: Stored
     // These cases displace nobody's value.
     match content {
         Content::Valueless => return Err(Refusal::Valueless(at())),
-        // Following the source would take new random values, and only a trigger replaces those.
+        // Following the source would take new random values, which only the interval or a request may replace.
         _ if target.is_outdated
             && !object.writes_once()
             && matches!(target.value, Value::Erased | Value::Recovered) =>
@@ -167,7 +169,7 @@ pub(super) fn exists(target: &Target) -> bool {
     }
 }
 
-/// Whether the manifest calls for no write to this target, provided that its address has a value.
+/// Whether the manifest calls for no write to this address, provided that it has a value.
 pub(super) fn stays(object: &PushSecret, Target { prior, next, value, .. }: &Target) -> bool {
     let written = prior.as_ref().filter(|it| Ownership::Equal <= it.ownership);
     // With an interval of 0, each edit writes an address once.
@@ -253,7 +255,7 @@ fn collisions<'a>(object: &PushSecret, targets: &'a [Target]) -> HashMap<&'a str
     found
 }
 
-/// The refusal for two overlapping targets that would write different values.
+/// The error for two entries of one PushSecret that would write different values to overlapping addresses.
 fn conflict(first: &Target, second: &Target) -> Option<Refusal> {
     let is_same = match (first.next.source_key(), second.next.source_key()) {
         ("", "") => first.secret.data == second.secret.data,
@@ -269,7 +271,7 @@ fn conflict(first: &Target, second: &Target) -> Option<Refusal> {
     (!is_same).then(|| Refusal::Collision { kind, names, at: Box::new(second.location.address.clone()) })
 }
 
-/// The refusal for a write of the `whole` secret that lacks the property which `part` writes.
+/// The error for a write of the `whole` secret that would erase the property which `part` writes.
 fn erasure(whole: &Target, part: &Target) -> Option<Refusal> {
     let is_erased = part.location.parent().as_ref() == Some(&whole.location)
         && whole.next.source_key().is_empty()

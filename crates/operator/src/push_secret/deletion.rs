@@ -76,6 +76,7 @@ pub(super) fn decide<'a>(
 ) -> Result<Removal<'a>, Error> {
     let object = &observed.object;
     let receipt = &unwanted.receipt;
+    // A current entry may have taken the old one's place. Otherwise only `deletionPolicy: Delete` removes a value.
     let is_superseded = |old: &Location| {
         wanted.iter().any(|(at, ownership)| {
             *at == old && receipt.ownership <= *ownership || ownership.is_written() && at.encloses(old)

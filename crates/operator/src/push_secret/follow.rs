@@ -25,9 +25,9 @@ struct Sources {
     changed: bool,
     /// The monotonic time before which no change is pushed.
     earliest: Duration,
-    /// Whether no other Secret has changed since the last search for new matches.
+    /// Whether no other Secret has changed since the last search for Secrets that newly match the label selector.
     searched: bool,
-    /// The monotonic time before which there is no further search.
+    /// The monotonic time before which there is no further search for Secrets that newly match the label selector.
     next_search: Duration,
 }
 

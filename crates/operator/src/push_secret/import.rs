@@ -14,7 +14,8 @@ use crate::push_record::generation::GenerationStamp;
 use crate::push_record::ledger::{Ownership, Receipt};
 use crate::push_record::object::PushSecret;
 
-/// Stands for a request that has yet to be served. As the name of a generator, it matches none.
+/// The generator name in an imported receipt whose `force-sync` has yet to be served. It matches no generator, so the
+/// next push generates new values.
 const OUTDATED: &str = "outdated";
 
 /// What earlier releases record about a generated value.
@@ -28,8 +29,8 @@ struct Origin {
     expires: Option<i64>,
 }
 
-/// Returns `object` with its receipts converted to the present form. The caller has to save them, because the
-/// conversion relies on the spec as it is before the next edit.
+/// Returns `object` with the receipts from ESO, an earlier release or a backup converted to the present form. The
+/// caller has to save them, because the conversion relies on the spec as it is before the next edit.
 pub(super) async fn import(view: &View, object: Arc<PushSecret>) -> Arc<PushSecret> {
     let is_restored = object.is_restored();
     let is_ours = |it: &Receipt| view.store(&object.store_key(&it.store)).is_none_or(|it| view.is_ours(&it));

@@ -7,14 +7,15 @@ use std::time::Duration;
 use coffer_types::time::Clock;
 use tokio::sync::{Mutex, OwnedMutexGuard};
 
-/// How long a reconcile waits for those of other namespaces. Anybody can name an address and then let a store hang.
+/// How long a PushSecret waits for the locks that other namespaces hold on its remote secrets. Anybody can name an
+/// address and then let a store hang.
 const FOREIGN_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The namespace that a lock is limited to, if any, and the name of its remote secret.
 type Name = (Option<String>, String);
 
-/// A reconcile holds the locks of its remote secrets from its first read until its receipts are saved, so each
-/// decision sees the complete result of the others.
+/// The locks that serialize the PushSecrets which share a remote secret. A reconcile holds them from its first read
+/// until its receipts are saved, so each decision sees the complete result of the others.
 #[derive(Default)]
 pub(super) struct Locks(parking_lot::Mutex<HashMap<Name, Weak<Mutex<()>>>>);
 

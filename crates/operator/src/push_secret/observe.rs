@@ -35,8 +35,8 @@ pub(super) struct Observer<'a> {
     pub(super) stores: Stores<'a>,
     pub(super) values: Values,
     cache: &'a Informer<PushSecret>,
-    /// `None` in a plan, which takes no locks. A plan reads every address, because no write will show whether the
-    /// store responds.
+    /// The locks of remote secrets. `None` in `coffer operator plan`, which reads every address, because no write will
+    /// show whether the store responds.
     locks: Option<&'a Locks>,
     guards: Vec<OwnedMutexGuard<()>>,
 }
@@ -82,7 +82,7 @@ impl<'a> Observer<'a> {
         Ok(Some(observed))
     }
 
-    /// Observes for the deletion of the PushSecret. The source only serves to recognize values.
+    /// Reads what the deletion of the PushSecret depends on. The source only serves to recognize values.
     pub(super) async fn deletion(&mut self, may_orphan: bool) -> Result<Observed, Error> {
         let object = &self.stores.object;
         if object.deletes() && !object.ledger.is_empty() && !object.has_generator() {
@@ -164,10 +164,11 @@ impl<'a> Observer<'a> {
         }
     }
 
-    /// Adds a target for each entry of each source in each store, and counts their memory against the budget.
+    /// Adds to `observed` each address that the spec wants: one for each entry of each source in each store. Their
+    /// memory counts against the namespace's limit.
     async fn add_targets(&mut self, observed: &mut Observed) -> Result<(), Error> {
         for source in &self.values.sources {
-            // Stores share equal bundles, so each counts once against the budget.
+            // Stores that get the same selection of keys share it, so each selection counts once against the limit.
             let mut distinct = vec![source.secret.clone()];
             for store in self.stores.selected.clone() {
                 let remote = self.stores.open(&store_id(&store.key)).await;
@@ -206,7 +207,8 @@ impl<'a> Observer<'a> {
         Ok(())
     }
 
-    /// Resolves the address of `entry`, and builds its target. What the store has there is filled in later.
+    /// Resolves the address of `entry`, and pairs it with the value to push. What the store has there is filled in
+    /// later.
     async fn target(
         &self,
         remote: &Remote,
@@ -394,8 +396,8 @@ impl<'a> Observer<'a> {
         Ok(all)
     }
 
-    /// Sets [`Unwanted::keeps_history`] for each remote secret that has a value whose entry has moved, or whose
-    /// source may return.
+    /// Notes which remote secrets must keep their earlier versions in a deletion: those with a value whose entry has
+    /// moved, or whose source may return.
     fn mark_kept_histories(&self, observed: &Observed, all: &mut [Unwanted]) {
         let object = &observed.object;
         // A ClusterPushSecret that renames its child may have edited a remote key too.
@@ -510,8 +512,8 @@ impl<'a> Observer<'a> {
         users::external_secret(&mut self.stores, receipt, lacks_source).await
     }
 
-    /// Finds values for the addresses that need some after the generated ones were erased from the record. It reads
-    /// them back from other addresses, or plans a new generation. Returns whether to observe again.
+    /// Finds generated values for the addresses that need some, after Coffer has erased its own copy of them at their
+    /// delivery. It reads them back from other addresses, or plans a new generation. Returns whether to observe again.
     async fn find_values(
         &mut self,
         Observed { object, targets, errors, .. }: &Observed,

@@ -15,15 +15,16 @@ pub(super) struct Observed {
     pub(super) occasion: Occasion,
     /// The addresses that the spec wants, in the order of their writes.
     pub(super) targets: Vec<Target>,
-    /// The receipts for addresses that the spec no longer wants. This is empty while a target could not be read.
+    /// The receipts for addresses that the spec no longer wants. This is empty while a wanted address could not be
+    /// read.
     pub(super) unwanted: Vec<Unwanted>,
-    /// Why some stores or entries have no target.
+    /// Why some stores or entries have no address among `targets`.
     pub(super) errors: Vec<Error>,
     /// A store selector or `dataTo` rule that matches nothing.
     pub(super) unmatched: Option<Refusal>,
 }
 
-/// What a PushSecret is observed for.
+/// The event for which a PushSecret's addresses are read: a push, a missing source or its deletion.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Occasion {
     Push,
@@ -36,7 +37,8 @@ pub(super) enum Occasion {
     },
 }
 
-/// One entry of one source in one store.
+/// An address that a PushSecret wants to write, with the value for it and what its store has. There is one for each
+/// entry of each source in each store.
 pub(super) struct Target {
     pub(super) location: Location,
     /// The source as the provider receives it.
@@ -73,7 +75,7 @@ pub(super) enum Value {
     Upcoming,
     /// The value was generated earlier, and only the stores have it.
     Erased,
-    /// The value was erased, and has been read back from another address.
+    /// The generated value is no longer in the cluster, and has been read back from another address.
     Recovered,
 }
 
@@ -108,7 +110,7 @@ pub(super) enum Content {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Marker {
     Present,
-    /// The provider will reject a write.
+    /// The remote secret lacks the marker, so the provider will reject a write.
     Missing,
     NotRequired,
 }

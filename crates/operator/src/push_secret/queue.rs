@@ -80,7 +80,8 @@ impl PushSecrets {
         }
     }
 
-    /// Queues the PushSecrets whose value `old` may have overwritten, if they can now restore it or have not noticed.
+    /// Queues the other PushSecrets at the addresses whose value `old` may have overwritten, if they can now restore it
+    /// or have not noticed.
     fn wake_rivals(&self, old: &PushSecret, new: Option<&PushSecret>) {
         let mut changed = Vec::new();
         for receipt in old.ledger.receipts().filter(|receipt| receipt.ownership.is_written()) {

@@ -159,7 +159,8 @@ impl<'a> Reconcile<'a> {
         self.observer.observe(observed.occasion).await
     }
 
-    /// Retires older credentials if the new ones are `everywhere`, and erases the values once the receipts are saved.
+    /// Ends the delivery of generated values. Retires older credentials if the new ones are `everywhere`, and erases
+    /// the cluster's copy of the values once the receipts are saved.
     async fn end_delivery(&mut self, everywhere: bool) -> Result<(), Error> {
         if self.observer.values.generation.is_some() {
             self.status.save(json!({})).await.map_err(Error::api("update the status"))?;

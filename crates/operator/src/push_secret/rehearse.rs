@@ -88,7 +88,8 @@ async fn deletion(mut observer: Observer<'_>) -> Vec<Effect> {
     effects
 }
 
-/// Decides on `observed`, and describes the steps, the errors and the removals, in that order.
+/// Describes for `coffer operator plan` what the operator would do about `observed`: the writes, the errors and the
+/// removals, in that order.
 async fn effects(observer: &mut Observer<'_>, observed: &Observed) -> Vec<Effect> {
     let decision = decide(observed);
     let mut effects = Vec::from_iter(decision.steps.iter().map(|(target, step)| step_effect(target, step)));

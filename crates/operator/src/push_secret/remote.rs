@@ -32,14 +32,14 @@ use crate::push_record::ledger::Receipt;
 const OUTAGE_CALLS: u32 = 5;
 /// The longest version or identity of a remote secret that a receipt records.
 const VERSION_BYTES: usize = 128;
-/// The time that the read of an identity gets after SIGTERM.
+/// The time after SIGTERM for reading the ID of a remote secret that was just written, which its receipt needs.
 const LAST_READ: Duration = Duration::from_secs(2);
 
 /// An open store. At shutdown a read is abandoned, a write in flight continues, and no call starts.
 pub(super) struct Remote {
     /// The store as receipts name it: `KIND/NAME`.
     pub(super) id: String,
-    /// The version of the store object; see [`store_version`].
+    /// A digest that changes when the store's spec is edited, or the store is recreated.
     pub(super) store_version: String,
     name: String,
     provider: Arc<dyn Provider>,
@@ -51,7 +51,7 @@ pub(super) struct Remote {
     reader: Arc<dyn SecretsClient>,
     clock: Arc<dyn Clock>,
     stop: CancellationToken,
-    /// The transient failures in a row; see [`OUTAGE_CALLS`].
+    /// The number of transient failures in a row. At [`OUTAGE_CALLS`], the store counts as down.
     failures: AtomicU32,
 }
 
@@ -292,7 +292,8 @@ impl Remote {
         self.compares() && self.writer.recognizes_values()
     }
 
-    /// Like [`Self::shows_changes`], but for the particular value of `target`.
+    /// Whether the store would recognize the value of `target` once it is pushed, so that a difference shows a real
+    /// change.
     pub(super) fn recognizes(&self, target: &Target) -> bool {
         self.compares() && self.writer.recognizes(&push(&target.secret, &destination(&target.next.entry)))
     }
@@ -353,7 +354,8 @@ impl Remote {
         }
     }
 
-    /// Counts `result` towards [`OUTAGE_CALLS`], and returns it.
+    /// Counts a transient failure towards the limit at which the store counts as down, or resets that count. Returns
+    /// `result`.
     fn count<T>(&self, result: Result<T, ProviderError>) -> Result<T, ProviderError> {
         if matches!(result, Err(ProviderError::Retryable(_))) {
             self.failures.fetch_add(1, Ordering::Relaxed);

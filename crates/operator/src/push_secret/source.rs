@@ -108,7 +108,8 @@ fn is_selectable(object: &PushSecret, secret: &ObjectMeta) -> bool {
     !is_copy && !is_internal(secret.labels.as_ref())
 }
 
-/// Converts `secret` into a source with the credentials that it records, and counts it against the budget.
+/// Converts `secret` into a source with the credentials that it records, and counts its size against the namespace's
+/// memory limit.
 async fn convert(object: &PushSecret, secret: Secret) -> Result<Source, Error> {
     let Secret { mut metadata, data, secret_type, .. } = secret;
     bookkeeping::prepare_copy(&mut metadata);

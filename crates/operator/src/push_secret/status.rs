@@ -33,7 +33,7 @@ impl<'a> StatusWriter<'a> {
         Self { all, ledger: current.ledger.clone(), base: current.ledger.clone(), current }
     }
 
-    /// Patches the status with `fields` and with the changes to the ledger. After a conflict, it merges those into
+    /// Patches the status with `fields` and with the changes to the receipts. After a conflict, it merges those into
     /// the newer object.
     pub(super) async fn save(&mut self, fields: Json) -> Result<(), ApiError> {
         let mut conflicts = 0;
@@ -88,8 +88,8 @@ impl<'a> StatusWriter<'a> {
             .filter(|it| it.meta.uid == want.owner.meta.uid && !it.meta.is_deleting())
             .ok_or_else(gone)?;
 
-        // Adapt the receipt to the heir's store and entry. What it says about the source holds only in this
-        // namespace.
+        // Adapt the receipt to the store and entry of the heir, which is the PushSecret that gets it. What it says
+        // about the source holds only in this namespace.
         let is_exact = receipt.location == want.receipt.location;
         let is_local = heir.meta.namespace == self.current.meta.namespace;
         let fresh = heir.fresh_generation(self.all.shared.clock.now());
@@ -108,7 +108,8 @@ impl<'a> StatusWriter<'a> {
             own.unwrap_or(GenerationStamp { template: fresh.template.clone(), ..stamp.under(&fresh) })
         });
         if heir.writes_once() && !self.current.writes_once() {
-            // No push of the heir vouches for the value.
+            // The heir has no periodic push that would revert an edit, so the value no longer counts as unchanged
+            // without evidence.
             passed.version.get_or_insert_default();
         }
 

@@ -133,8 +133,8 @@ impl<'a> Stores<'a> {
             .collect())
     }
 
-    /// Like [`Self::entries`], for a source of which only some keys are known. It includes the bundle of each
-    /// `dataTo` rule, because any of them may match.
+    /// The entries that `source` probably has in `store`, if only some of its keys are known. Each `dataTo` rule with a
+    /// remote key is included, because any of them may match.
     pub(super) async fn likely_entries(
         &self,
         store: &Arc<Store>,

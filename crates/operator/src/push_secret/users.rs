@@ -22,9 +22,11 @@ use crate::push_record::error::{Error, OtherPushSecret};
 use crate::push_record::ledger::{Ownership, Receipt};
 use crate::push_record::object::PushSecret;
 
-/// How long a deletion waits for the stores of another namespace, which may have been made to hang.
+/// How long a deletion waits for a PushSecret of another namespace to prove that it can reach the same address. Its
+/// stores may have been made to hang.
 const PROOF_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long after its deletion a PushSecret tries again while those stores are unavailable.
+/// How long after its deletion a PushSecret tries again, while the stores of another namespace that may want its
+/// addresses are unavailable.
 const PROOF_PERIOD: Duration = Duration::from_secs(300);
 
 /// Another PushSecret that has written to the address of `target`, preferably one of the same namespace.
@@ -47,8 +49,9 @@ pub(super) fn rival(
     rivals.into_iter().max_by_key(|it| it.0.is_some())
 }
 
-/// What other PushSecrets want near the addresses of `unwanted`. One that has not pushed its spec yet, as during a
-/// rename, has no receipts to show that, so its entries are resolved here.
+/// The addresses of other PushSecrets that may be the same as those of `unwanted`, which this one is about to delete.
+/// One that has not pushed its spec yet, as during a rename, has no receipts to show that, so its entries are resolved
+/// here.
 pub(super) async fn wants(
     stores: &Stores<'_>,
     cache: &Informer<PushSecret>,

@@ -110,7 +110,8 @@ impl Values {
         )
     }
 
-    /// Continues the newest generation of the receipts and the record, unless a trigger replaces it.
+    /// Chooses the generated values to push: the newest that the receipts or the record have, or new ones if those are
+    /// due or a replacement was requested.
     fn choose_generation(&mut self, view: &View) {
         let object = self.object.clone();
         let now = view.clock.now();
@@ -157,7 +158,7 @@ impl Values {
         self.recovered = BTreeSet::new();
     }
 
-    /// Adds erased values that a store has returned for the source key `key`.
+    /// Adds generated values that are no longer in the cluster, and that a store has returned for the source key `key`.
     pub(super) fn recover(&mut self, key: &str, data: SecretMap) {
         self.recovered.extend(data.keys().cloned().chain([key.to_owned()]));
         let known = &mut Arc::make_mut(&mut self.sources[0].secret).data;
@@ -239,7 +240,7 @@ impl Values {
         Ok(())
     }
 
-    /// Brings the record up to date. Nothing may be pushed before that.
+    /// Saves the generated values in their record, or removes them from it. Nothing may be pushed before that.
     pub(super) async fn store(&mut self, view: &View) -> Result<(), Error> {
         let Some(record) = &mut self.record else { return Ok(()) };
         let meta = &self.object.meta;

@@ -112,7 +112,7 @@ impl Controller {
         }
     }
 
-    /// Reconciles one store within its namespace's budget, and records how long that took.
+    /// Reconciles one store within its namespace's resource limits, and records how long that took.
     pub(crate) async fn reconcile(self: Arc<Self>, work: Work<StoreKey>) -> Outcome {
         let started = self.shared.clock.monotonic();
         let outcome = tokio::select! {

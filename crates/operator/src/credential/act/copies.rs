@@ -31,7 +31,7 @@ impl CopyRefresher {
     }
 
     /// The copies whose consumers may be restarted: they have the new value, and are in a namespace with rotations. A
-    /// copy whose ExternalSecret rotates by itself or is paused is left out.
+    /// copy whose ExternalSecret has `coffer.dev/retire` or `coffer.dev/paused` is left out.
     pub(crate) fn restartable(&self, copies: &[StaleCopy]) -> Vec<ObjectKey> {
         let has_own_rule =
             |it: &Arc<ExternalSecret>| is_annotated(it) || rotation::is_paused(&it.annotations);

@@ -86,8 +86,8 @@ impl Owner<'_> {
         Ok(states)
     }
 
-    /// The keys that the owner has written, in a target without a valid provenance. A key that a person has added is
-    /// left out, so that it does not start a new generation.
+    /// The keys that the ExternalSecret has written, for a target whose provenance annotation does not list them. A key
+    /// that a person has added is left out, so that it does not start a new generation.
     fn written_keys(&self, companion: &Companion, target: &Secret) -> BTreeSet<String> {
         let mut keys = managed::own_keys(self.object, self.spec, target);
         let written = Owned::of(self.object, target).data;
@@ -133,11 +133,10 @@ impl Owner<'_> {
         }
     }
 
-    /// Marks the credentials as confirmed that the target has or may have had, so that only undelivered ones stay
-    /// unconfirmed.
-    ///
-    /// `named` is the target's annotation. If the ledger does not reflect the target (`is_followed` is false), the
-    /// target may have had any credential except the `withheld` ones and those whose issue was interrupted.
+    /// Notes in their GeneratorStates which credentials the target has or may have had, so that only undelivered ones
+    /// stay unconfirmed. `named` is the target's annotation. If the companion lacks the target's values (`is_followed`
+    /// is false), the target may have had any credential except the `withheld` ones and those whose issue was
+    /// interrupted.
     pub(crate) async fn confirm(
         &self,
         records: &mut Records,

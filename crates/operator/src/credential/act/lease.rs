@@ -70,12 +70,12 @@ pub(crate) async fn renew(stored: &StoredState<'_>) -> Result<Renewal, ApiError>
     stored.edit(&[Edit::Term(new)]).await.map(|()| Renewal::Written)
 }
 
-/// The term of a lease that has ended `now`.
+/// The lifetime to record for a lease that has ended `now`.
 fn expired(now: Timestamp) -> Term {
     Term::new(now, Some(now), Some(now))
 }
 
-/// The term and the generator of the lease. `None` unless the state is that of a lease which this operator renews.
+/// The lifetime and the generator of the lease that `stored` records. `None` unless this operator renews such a lease.
 fn lease(stored: &StoredState<'_>) -> Option<(Term, Resolved)> {
     stored.record.term.zip(stored.issuer().filter(|it| it.is_ours(stored.shared)))
 }

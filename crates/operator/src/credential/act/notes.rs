@@ -24,7 +24,8 @@ pub(crate) async fn note_copies(shared: &Shared, owner: &ExternalSecret) -> Resu
         (is_searched && record.owner_uid() == owner.uid).then(|| key.clone())
     });
 
-    // The emergency is an annotation of the ExternalSecret, so the states have to record it before that is gone.
+    // Only an annotation of the ExternalSecret says which credentials have leaked, so the states have to record that
+    // before it is gone.
     for key in states.iter().filter(|key| ledger::leaked(owner).any(|name| name == key.name)) {
         ledger::write(&shared.api, key, &[Edit::Leaked]).await?;
     }

@@ -16,7 +16,7 @@ use crate::credential::ledger::companion::Companion;
 use crate::credential::ledger::owner::{Owner, check_interval};
 use crate::credential::plan::predecessor::{CheckResult, Checks, are_accepted, relied_on};
 
-/// The schedule of the predecessor checks, for each ExternalSecret with an unfinished rotation.
+/// For each ExternalSecret with an unfinished rotation, when to check next that the replaced credential still logs in.
 pub(crate) type AllChecks = Mutex<HashMap<ObjectKey, Checks>>;
 
 impl Owner<'_> {

@@ -40,7 +40,7 @@ pub(crate) struct Restarter {
     pub(crate) copy_refresher: Option<CopyRefresher>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) settling_time: Duration,
-    /// Why an earlier task has halted the restarts, if it has.
+    /// The failure of a workload that has halted the restarts in an earlier task for this rotation, if any.
     pub(crate) halt: Option<String>,
 }
 
@@ -93,6 +93,7 @@ impl Restarter {
         let begun = self.clock.monotonic();
         let mut report = Report { halt: self.halt.take(), ..Report::default() };
         let mut rollout = Rollout::Complete;
+        // Since when the holders have needed a person, and the first search that found the same holders as now.
         let mut stuck_since = None;
         let mut first_stuck: Option<StuckHolders> = None;
 
@@ -113,7 +114,7 @@ impl Restarter {
             let search_time = end.saturating_sub(start);
             let mut pause = (end.saturating_sub(begun) / 10).clamp(MIN_PAUSE, MAX_PAUSE).max(search_time);
 
-            // The rotation is stuck once the holders have needed a person for a whole settling time.
+            // The rotation is stuck once the holders have needed a person for a whole `--rotation-settling-time`.
             let needs_person = match sighting {
                 Sighting::Holders { .. } => matches!(rollout, Rollout::Stuck(_)),
                 _ => matches!(sighting, Sighting::Stuck { .. }),
@@ -137,6 +138,7 @@ impl Restarter {
             let hides_obstacle = needs_person && matches!(rollout, Rollout::Incomplete(_));
             let hindrance = hindrance(&rollout).filter(|_| !hides_obstacle);
             match sighting {
+                // That nobody holds an old value is proven only by a second such search, a settling time later.
                 Sighting::Nobody { .. } | Sighting::Untried => {
                     let settled_at = report.clear_since.get_or_insert(end).saturating_add(self.settling_time);
                     let is_proven = report.is_clear && settled_at <= start;
@@ -156,8 +158,8 @@ impl Restarter {
                     report.note_holders(names, hindrance.unwrap_or(&obstacle));
                     publish(&report);
 
-                    // The restart engine decides when a halt ends. An urgent restart goes past some failed
-                    // workloads, so after a halt it continues only for the copies.
+                    // A failed workload halts the restarts, and `restart` decides when they resume. An urgent restart
+                    // goes past some failed workloads, so after a halt it continues only for the copies.
                     let has_copies = !self.inspection.stale_copies().is_empty();
                     if report.halt.is_none() || !inquiry.is_urgent || has_copies {
                         let had_rolled = report.has_rolled;

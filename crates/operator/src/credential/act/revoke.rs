@@ -34,6 +34,7 @@ pub(crate) async fn attempt(
             is_unreachable: false,
         });
     };
+    // The state's own copy of the generator may log in only if a signature or an existing generator vouches for it.
     let issuer = match identity::permitted_login(stored, issuer).await? {
         Ok(issuer) => issuer,
         Err(unknown) => {
@@ -89,7 +90,8 @@ pub(crate) async fn attempt(
     };
 
     let evidence = match values {
-        // The values of a credential that has returned are gone. The next survey shows whether the server still has it.
+        // This repeats a revocation that a restore of the server has undone, so the values are gone. The next listing
+        // of the server's credentials shows whether it has worked.
         _ if stored.record.has_returned => Evidence::Response,
         // The generator cannot end the credential. The state of a leftover has no destination and is not given up
         // here, because the command that has created it would report its disappearance as a revocation.

@@ -22,7 +22,7 @@ use crate::credential::plan::findings::Report;
 use crate::credential::plan::sessions::{Finding, WatchedLogin};
 use crate::credential::plan::when_unused::urgency;
 
-/// The obstacle of a rotation in a namespace where the operator does not rotate.
+/// The message that says why a rotation cannot continue in a namespace where the operator does not rotate.
 pub(crate) const UNCOVERED: &str = "the operator's --rotation-namespaces does not include this namespace, and no --rotation-namespace-selector matches it";
 
 /// The background tasks of all rotations, by the key of their ExternalSecret.
@@ -65,7 +65,8 @@ impl Searches {
         task.map(|it| it.restarted.lock().clone()).unwrap_or_default()
     }
 
-    /// What the task has found about `subject`, or why there can be no search. A task for another subject is stopped.
+    /// What the owner's background task has found about the holders of `subject`, or why there can be no search. A task
+    /// for another subject is stopped.
     pub(crate) fn report(
         &self,
         owner: Owner<'_>,
@@ -113,8 +114,8 @@ impl Searches {
         self.running.lock().insert(object.key.clone(), task);
     }
 
-    /// What the session watches have found since the searches stopped finding holders at `clear_since`. A task that was
-    /// started for another such time is stopped.
+    /// Which clients the server has shown with a replaced login since `clear_since`, when the searches stopped finding
+    /// holders. A watch that was started for another such time is stopped.
     pub(crate) fn session_findings(&self, owner: &ObjectKey, clear_since: Option<Duration>) -> Vec<Finding> {
         let mut all = self.watches.lock();
         let watches = all.get(owner).filter(|it| Some(it.subject.clear_since) == clear_since);

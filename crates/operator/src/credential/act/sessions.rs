@@ -21,16 +21,18 @@ use crate::credential::plan::clients::Clients;
 use crate::credential::plan::findings::shortened;
 use crate::credential::plan::sessions::{Coverage, Finding, WatchedLogin};
 
-/// The shortest pause after a failure, and between two lists of the pods. The pause is a tenth of the watch's age.
+/// The shortest pause of a session watch after a failure, and between two lists of the pods. The pause is a tenth of
+/// the watch's age.
 const MIN_PAUSE: Duration = Duration::from_secs(2);
-/// The longest pause after a failure, and between two lists of the pods.
+/// The longest pause of a session watch after a failure, and between two lists of the pods.
 const MAX_PAUSE: Duration = Duration::from_secs(60);
-/// A watch that has waited this long for a connection reports that it is blind, and continues to wait.
+/// A session watch that has waited this long for a connection reports that it cannot see the sessions, and continues to
+/// wait.
 const CONNECTION_WAIT: Duration = Duration::from_secs(30);
 /// The time limit for listing the pods, during which the watch sees no session.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What a task watches. The task is replaced when this changes.
+/// The replaced logins whose sessions a task watches. The task is replaced when this changes.
 #[derive(PartialEq)]
 pub(crate) struct Subject {
     /// Since when the searches have found no holder. Sessions from before may be those of a known holder.
@@ -38,7 +40,7 @@ pub(crate) struct Subject {
     pub(crate) logins: Vec<WatchedLogin>,
 }
 
-/// One login that a new task has to watch.
+/// One replaced login whose sessions on the server a new task has to watch.
 pub(crate) struct Assignment {
     pub(crate) login: WatchedLogin,
     /// Where the login's sessions are listed. `None` if nothing can list them.
@@ -47,7 +49,7 @@ pub(crate) struct Assignment {
     pub(crate) recorded: Vec<Client>,
 }
 
-/// What all watches of one rotation work with.
+/// The settings and services that the session watches of one rotation share.
 pub(crate) struct Watcher {
     /// The rotated Secret.
     pub(crate) secret: ObjectKey,
@@ -111,11 +113,12 @@ impl Watches {
     }
 }
 
-/// Receives the clients and the coverage of one login.
+/// Receives the clients that still use a replaced login, and whether the watch would have seen any other.
 type Publish<'a> = &'a (dyn Fn(Vec<Client>, Coverage, &WatchedLogin) + Sync);
 
 impl Watcher {
-    /// Watches one login, and reconnects after a failure if the login is due for revocation.
+    /// Watches the server's sessions for clients of one replaced login, and reconnects after a failure if the login is
+    /// due for revocation.
     async fn run(&self, Assignment { login, source, recorded }: Assignment, publish: Publish<'_>) {
         let Some(source) = source else { return publish(Vec::new(), Coverage::Complete, &login) };
         let begun = self.clock.monotonic();
@@ -137,14 +140,14 @@ impl Watcher {
     }
 }
 
-/// Why a connection gives no further lists.
+/// Why a connection that lists a server's sessions has ended.
 enum End {
     /// The server's sessions say nothing about this kind of credential.
     NoSessions,
     Failed(ProviderError),
 }
 
-/// The watch of one login, across connections.
+/// The watch of one replaced login's sessions, across connections to its server.
 struct LoginWatch<'a> {
     watcher: &'a Watcher,
     login: &'a WatchedLogin,
@@ -201,7 +204,8 @@ impl LoginWatch<'_> {
         Ok(())
     }
 
-    /// Publishes the clients and the coverage. `failure` says why the watch gets no lists now.
+    /// Publishes the login's clients, and whether the watch would have seen any other. `failure` says why the sessions
+    /// cannot be listed now.
     fn report(&self, failure: Option<String>) {
         let clients = self.clients.recorded();
         let has_settled = self.clients.has_settled(self.watcher.settling_time);

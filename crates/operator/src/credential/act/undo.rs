@@ -100,6 +100,7 @@ impl Owner<'_> {
             record.previous().iter().find(|it| Some(it.number) == number && it.is_restorable(now));
         let Some(generation) = generation else { return Ok(None) };
 
+        // Each credential of the generation must still have its GeneratorState, with no revocation ordered.
         for name in &generation.states {
             let key = self.sibling_key(name);
             let Some(object) = ledger::get(self.shared, &key).await? else {
@@ -120,6 +121,7 @@ impl Owner<'_> {
         let replaced = record.current().and_then(|current| companion.values(current));
         let Some((values, replaced)) = values.zip(replaced) else { return Ok(None) };
 
+        // Values that Coffer has not issued are tried at the server of the generator that has replaced them.
         let mut outcomes = Box::pin(self.try_generation(generation, values)).await;
         if outcomes.is_empty() && generation.states.is_empty() {
             outcomes = Box::pin(self.try_hand_made(companion, generation)).await?;
@@ -158,7 +160,8 @@ impl Owner<'_> {
         outcomes
     }
 
-    /// Writes the values and the annotations of the proven generation into `target`, and returns the stored Secret.
+    /// Carries out an undo: writes the values and the annotations of an earlier generation into `target`, and returns
+    /// the stored Secret.
     async fn restore(
         &self,
         Restorable { generation, values, replaced, has_logged_in }: &Restorable<'_>,

@@ -20,11 +20,13 @@ use crate::generated::Record;
 use crate::generated::provenance::Provenance;
 use crate::internal;
 
-/// How often the copy of the administrator's login is brought up to date.
+/// How often the saved copy of a generator's administrator login is brought up to date. A revocation uses that copy if
+/// the original is deleted.
 const LOGIN_REFRESH: Duration = Duration::from_secs(300);
 
-/// Saves the credential's values and a current copy of the administrator's login. Returns what is saved, or `None` if
-/// this credential saves nothing or its values are not known.
+/// Saves what a later revocation needs: the credential's values, and a current copy of the administrator's login with
+/// which its generator connects. Returns what is saved, or `None` if this credential saves nothing or its values are
+/// not known.
 pub(crate) async fn save(stored: &StoredState<'_>) -> Result<Option<Saved>, ApiError> {
     let Some(note) = Note::of(stored.object) else { return Ok(None) };
     // Cache the administrator's Secrets in memory. A generator that saves nothing has no other copy.
@@ -67,7 +69,7 @@ pub(crate) async fn save_missing_values(owner: Owner<'_>, name: &str) -> Result<
     Ok(())
 }
 
-/// The time until [`save`] has to run again.
+/// The time until [`save`] has to run again, to save missing values or to update the copy of the administrator's login.
 pub(crate) fn next(stored: &StoredState<'_>, note: &Note, is_saved: bool) -> Option<Duration> {
     if is_wanted(stored) && !is_saved {
         // The state gets no watch event when the companion receives its values, so this polls with a growing pause.

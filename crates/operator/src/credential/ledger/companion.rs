@@ -61,7 +61,8 @@ fn digest_with(owner: &ExternalSecret, counts: fn(&str) -> bool) -> String {
     requests::stamp(annotations, |it| hash::synced_version(owner.generation, &BTreeMap::new(), it))
 }
 
-/// The undo that keeps values out of `target`, unless an edit of `owner` has requested them since.
+/// The last `coffer rotate --undo`, if refreshes must still keep the values that it took back out of `target`. That
+/// ends when an edit of `owner` requests new values.
 pub(crate) fn undo_in_force(owner: &ExternalSecret, companion: &Secret, target: &Secret) -> Option<Undone> {
     let undone = Companion::read(companion).ok()?.undone(target).cloned();
     undone.filter(|it| stays_undone(owner, it))
@@ -170,6 +171,7 @@ impl Companion {
             return;
         }
 
+        // The values are new, or an undo has restored them. Either way they get the next number.
         let mut new = Generation::new(record.current().map_or(1, |it| it.number.saturating_add(1)), now);
         let restored =
             record.generations.iter().rfind(|it| (it.fate == Fate::Kept || it.spare) && is_same(it));
@@ -208,7 +210,8 @@ impl Companion {
         record.revoked_copies.clear();
     }
 
-    /// Notes what was undone, if the current generation restores the one that `request` names.
+    /// Records which values an undo has taken back, so that no refresh delivers them again. This does nothing unless
+    /// the current generation restores the one that `request` names.
     pub(crate) fn note_undo(&mut self, owner: &ExternalSecret, request: &str) {
         if let [.., replaced, current] = self.record.generations.as_mut_slice()
             && current.restores.is_some_and(|number| request.parse() == Ok(number))
@@ -292,8 +295,9 @@ impl Companion {
     }
 }
 
-/// The number of the generation to fall back on: the oldest kept one that has not failed, counting from the last
-/// verified generation. If there is none, it is the latest such generation before that.
+/// The number of the generation to return to if the current one fails: the oldest kept one that has not failed,
+/// counting from the last one whose rotation was verified. If there is none, it is the latest such generation before
+/// that.
 pub(crate) fn fallback(record: &Rotation) -> Option<u64> {
     let good = record.previous().iter().filter(|it| it.fate == Fate::Kept && !it.failed).map(|it| it.number);
     good.min_by_key(|number| (*number < record.verified, number.abs_diff(record.verified)))

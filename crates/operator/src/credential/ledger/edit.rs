@@ -19,7 +19,8 @@ use crate::context::shared::FIELD_MANAGER;
 /// One change to a GeneratorState.
 #[derive(Clone)]
 pub(crate) enum Edit {
-    /// Orders the credential's revocation at this time. Only `plan` constructs this, which `check-arrows` enforces.
+    /// Orders the credential's revocation at this time. Only the module `plan` may construct this, which the lint
+    /// `check-arrows` enforces.
     Revoke(Timestamp),
     /// The credential has reached its destination.
     Confirm,
@@ -42,10 +43,10 @@ pub(crate) enum Edit {
     Signatures(Vec<String>),
     /// The server has these credentials without a record.
     Leftovers(Vec<Leftover>),
-    /// The server has to be surveyed at once.
+    /// The server's credentials have to be listed again at once, to find leftovers.
     SurveyWanted,
     Survey(Survey),
-    /// An emergency has named the credential.
+    /// An emergency rotation has named the credential as leaked.
     Leaked,
     /// The credential was revoked before, and its server has it again.
     Returned,

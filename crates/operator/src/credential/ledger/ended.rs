@@ -19,12 +19,14 @@ use crate::credential::ledger;
 const MAX_ATTEMPTS: usize = 5;
 /// The most revocations that a companion records.
 const MAX_REVOCATIONS: usize = 20;
-/// The largest recorded mark, in bytes. The marks of the servers that can be surveyed are shorter.
+/// The largest identifier of a revoked credential that a companion records, in bytes. The servers that can list their
+/// credentials have shorter ones.
 const MAX_MARK: usize = 1024;
 /// The most bytes of revoked secrets that a companion keeps.
 const MAX_REVOKED_BYTES: usize = 16 << 10;
 
-/// Records in the companions of the credential's writers that its server has confirmed the revocation.
+/// Records that the server has confirmed the credential's revocation, in the companion of each ExternalSecret that has
+/// issued it or writes its destination.
 pub(crate) async fn note_revoked(stored: &StoredState<'_>, saved: Option<&Saved>) -> Result<(), ApiError> {
     let name = &stored.key.name;
     edit(stored, |owner, record, data| {
@@ -45,10 +47,9 @@ pub(crate) async fn note_revoked(stored: &StoredState<'_>, saved: Option<&Saved>
     .await
 }
 
-/// Records the revoked credential's mark, so that a survey notices if a restore of the server enables it again.
-///
-/// Leases are left out, because no server lists them. So is an original password, whose mark is that of any password
-/// which a person sets.
+/// Records the revoked credential's identifier, so that Coffer notices if a restore of the server enables it again.
+/// Leases are left out, because no server lists them. So is a hand-made password, whose identifier is that of any
+/// password which a person sets.
 fn remember(stored: &StoredState<'_>, owner: &ExternalSecret, record: &mut Rotation) {
     let mark = &stored.spec.state;
     let can_return =
@@ -82,7 +83,7 @@ pub(crate) async fn note_unconfirmed(stored: &StoredState<'_>) -> Result<(), Api
     edit(stored, |_, record, _| record.unconfirmed.extend([stored.key.name.clone()])).await
 }
 
-/// Applies `change` to the companion of each writer of the credential.
+/// Applies `change` to the companion of each ExternalSecret that has issued the credential or writes its destination.
 async fn edit(
     stored: &StoredState<'_>,
     change: impl Fn(&ExternalSecret, &mut Rotation, &mut SecretMap),

@@ -15,14 +15,14 @@ use super::record::{FINALIZER, GENERATOR_STATES, Record};
 /// A leftover, with the generator that can revoke it.
 #[non_exhaustive]
 pub struct SurveyedLeftover {
-    /// The credential as the last survey has found it.
+    /// The credential as its server has last listed it.
     pub leftover: Leftover,
     generator: Json,
 }
 
 impl SurveyedLeftover {
-    /// The leftovers that the surveys of `owner` have found, by name. `states` are the GeneratorStates of its
-    /// namespace.
+    /// The leftovers that were found on the servers of `owner`'s generators, by name. `states` are the GeneratorStates
+    /// of its namespace.
     pub fn all(owner: &ExternalSecret, states: &[Object]) -> BTreeMap<String, Self> {
         let mut own = Vec::from_iter(states.iter().map(|state| (Record::of(state), &state.spec)));
         own.retain(|(record, _)| record.owner_uid() == owner.uid && !record.is_copy);

@@ -33,7 +33,8 @@ use crate::context::view::View;
 /// Records by the names of their GeneratorStates.
 pub(crate) type Records = BTreeMap<String, Arc<Record>>;
 
-/// The records that the plan decides about. [`Ledger::read`] and [`Ledger::of`] are the only ways to build one.
+/// The recorded credentials about which one plan decides whether to keep or revoke them. [`Ledger::read`] and
+/// [`Ledger::of`] are the only ways to build one.
 pub(crate) struct Ledger {
     pub(crate) records: Records,
     /// The owner's companion. It is empty unless a rotation has read the ledger.
@@ -71,8 +72,8 @@ pub(crate) fn records<'a>(states: impl IntoIterator<Item = &'a Object>) -> Recor
     states.into_iter().filter_map(named).collect()
 }
 
-/// Reads the records of the GeneratorStates `names`. A state that the cache lacks or shows as unconfirmed is read from
-/// the API server, because a missing one counts as ended, and an unconfirmed one is revoked without a search.
+/// Reads the records of the GeneratorStates `names`. A state that the cache lacks or shows as undelivered is read from
+/// the API server, because a missing one counts as ended, and an undelivered one is revoked without a search.
 pub(crate) async fn read_records(owner: Owner<'_>, names: BTreeSet<String>) -> Result<Records, ApiError> {
     let mut records = Records::new();
     for name in names.into_iter().filter(|it| !it.is_empty()) {

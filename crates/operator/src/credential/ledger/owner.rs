@@ -51,7 +51,8 @@ impl Owner<'_> {
 /// What the annotations of an ExternalSecret say about its credentials.
 #[derive(Default)]
 pub(crate) struct Policy {
-    /// The policy of the credentials that the owner issues now.
+    /// When the credentials that the ExternalSecret issues now will end after they are replaced: by age, or once
+    /// unused.
     pub(crate) retirement: Retirement,
     /// Whether the owner has `coffer.dev/retire`, with any value. A mistyped value must not drop the earlier values.
     pub(crate) is_annotated: bool,
@@ -63,9 +64,9 @@ pub(crate) struct Policy {
     /// `coffer.dev/retire-after`: the time after which a replaced credential is revoked whoever holds it.
     pub(crate) retire_after: Option<Duration>,
     pub(crate) is_paused: bool,
-    /// The GeneratorStates that an emergency names.
+    /// The GeneratorStates that an emergency rotation names as leaked, in `coffer.dev/revoke`.
     pub(crate) leaked: BTreeSet<String>,
-    /// The generations that an emergency names, because Coffer can revoke none of their values.
+    /// The generations that an emergency rotation names as leaked, because Coffer can revoke none of their values.
     pub(crate) leaked_generations: Vec<u64>,
     /// Whether `coffer.dev/keep-for` is set, and is no duration.
     pub(crate) is_keep_for_invalid: bool,
@@ -104,14 +105,14 @@ impl Policy {
         self.retirement == Retirement::WhenUnused || self.is_leaving
     }
 
-    /// Whether an emergency names `generation`, or one of its credentials.
+    /// Whether an emergency rotation names `generation`, or one of its credentials, as leaked.
     pub(crate) fn has_leaked(&self, generation: &rotation::Generation) -> bool {
         self.leaked_generations.contains(&generation.number)
             || generation.states.iter().any(|name| self.leaked.contains(name))
     }
 
-    /// Whether somebody may still hold a replaced value that an emergency names. The emergency's annotation stays after
-    /// that has ended, so it is not enough by itself.
+    /// Whether somebody may still hold a replaced value that `coffer.dev/revoke` names as leaked. That annotation stays
+    /// after the last holder has gone, so it is not enough by itself.
     pub(crate) fn is_emergency(&self, record: &Rotation) -> bool {
         record.previous().iter().any(|it| record.verified <= it.number && self.has_leaked(it))
     }
@@ -124,7 +125,8 @@ impl Policy {
 
 /// The request of `coffer rotate`, until the operator has accepted or rejected it.
 pub(crate) struct Request<'a> {
-    /// The value for `coffer.dev/revoke` if the request is an emergency, or else "".
+    /// The value for `coffer.dev/revoke` if the request is an emergency, which revokes leaked credentials at once, or
+    /// else "".
     revoked: &'a str,
 }
 
@@ -161,7 +163,8 @@ fn owns_any(view: &View, owner: &ExternalSecret, is_such: impl Fn(&Record) -> bo
     !view.caches.generator_states.select(&owner.key.namespace, |_, it| is_own(it).then_some(())).is_empty()
 }
 
-/// The time between the periodic logins and surveys for `owner`. It is zero if the operator's checks are off.
+/// The time between the periodic login checks of `owner`, and between the listings of its server's credentials. It is
+/// zero if the operator's checks are off.
 pub(crate) fn check_interval(view: &View, owner: Option<&ExternalSecret>) -> Duration {
     let shortest = view.settings.login_check_interval;
     owner.and_then(own_check_interval).filter(|_| !shortest.is_zero()).unwrap_or_default().max(shortest)
@@ -176,12 +179,12 @@ pub(crate) fn is_rotatable(spec: &Spec) -> bool {
     spec.target.manifest.is_none() && !spec.target.immutable && spec.target.creation != CreationPolicy::None
 }
 
-/// The GeneratorStates that an emergency of `owner` names.
+/// The GeneratorStates that `coffer.dev/revoke` on `owner` names as leaked. They are revoked whoever holds them.
 pub(crate) fn leaked(owner: &ExternalSecret) -> impl Iterator<Item = &str> {
     owner.annotations.get(REVOKE).into_iter().flat_map(|names| names.split(',')).map(str::trim)
 }
 
-/// Whether an emergency names the GeneratorState `key`.
+/// Whether an emergency rotation has named the GeneratorState `key` as leaked, so that it is revoked whoever holds it.
 pub(crate) fn is_leaked(shared: &Shared, key: &ObjectKey, record: &Record) -> bool {
     let owner = record.owner.as_ref().map(|(name, _)| ObjectKey::new(&key.namespace, name));
     let owner = owner.and_then(|owner| shared.caches.external_secrets.get(&owner));

@@ -21,7 +21,8 @@ pub(crate) const GENERATOR_STATES: Resource =
     Resource::namespaced(GROUP, VERSION, "generatorstates", "GeneratorState");
 pub(super) const FINALIZER: &str = credentials::STATE_FINALIZER;
 const OWNER_KEY_LABEL: &str = "generators.external-secrets.io/owner-key";
-/// The annotation that holds a state's [`Note`].
+/// The annotation of a GeneratorState in which Coffer records the credential's destination, time of issue and policy,
+/// as a [`Note`].
 pub(super) const NOTE: &str = credentials::NOTE;
 /// An annotation that is present until the credential is known to have reached every destination.
 pub(super) const UNCONFIRMED: &str = "coffer.dev/unconfirmed";
@@ -43,18 +44,20 @@ pub(super) const READERS: &str = "coffer.dev/readers";
 pub(super) const WITHDRAWN: &str = "coffer.dev/withdrawn";
 /// The annotation with the [`Term`] of a lease, which the operator renews.
 pub(super) const TERM: &str = "coffer.dev/term";
-/// The value of [`credentials::LEFTOVERS`] that requests a new survey at once.
+/// The value of [`credentials::LEFTOVERS`] that makes the operator list the server's credentials again at once.
 pub(super) const SURVEY_WANTED: &str = "[]";
 /// The annotation with the copies that the target had when its ExternalSecret was deleted, separated by commas.
 pub(super) const COPIES: &str = "coffer.dev/copies";
-/// The annotation that holds the [`Progress`] of a deleted state.
+/// The annotation in which a deleted GeneratorState keeps the [`Progress`] of its revocation.
 pub(super) const PROGRESS: &str = "coffer.dev/ending";
-/// The annotation with the signatures of a state, newest first and separated by commas.
+/// The annotation with the operator's signatures, which prove that the generator in a GeneratorState is genuine. They
+/// are newest first, and separated by commas.
 pub(super) const SIGNATURES: &str = "coffer.dev/generator-signatures";
-/// The annotation that holds a [`Survey`], unless that has found nothing.
+/// The annotation that holds a [`Survey`]: that the server's credentials cannot be listed, or that the generator has a
+/// new address. It is absent if neither is so.
 pub(super) const SURVEY: &str = "coffer.dev/survey";
-/// An annotation that is present if an emergency has named the credential. It outlasts the ExternalSecret that has the
-/// request.
+/// An annotation that is present if an emergency rotation has named the credential as leaked. It outlasts the
+/// ExternalSecret that has the request.
 pub(super) const LEAKED: &str = "coffer.dev/leaked";
 /// An annotation that is present if the state only repeats a revocation that a restore of the server has undone.
 pub(super) const RETURNED: &str = "coffer.dev/returned";
@@ -107,7 +110,7 @@ impl From<Retirement> for bool {
 pub(crate) enum Destination {
     /// The Secret of this name.
     Secret(String),
-    /// A generic target.
+    /// A target that is not a Secret, such as a ConfigMap.
     Object { api_version: String, kind: String, name: String },
     /// The stores of a PushSecret.
     Stores,
@@ -198,7 +201,8 @@ pub(crate) struct Progress {
 
 impl Progress {
     /// Moves the start of each short wait back to `now` if it lies in the future, because the clock has gone back.
-    /// `unreachable_since` stays, so that a clock that is briefly far behind cannot use up its seven days.
+    /// `unreachable_since` stays, so that a clock that is briefly far behind cannot use up the seven days for which an
+    /// unreachable server is tried.
     pub(crate) fn not_after(mut self, now: i64) -> Self {
         for start in [&mut self.namespace_waits_since, &mut self.first_attempt].into_iter().flatten() {
             *start = now.min(*start);
@@ -207,7 +211,7 @@ impl Progress {
     }
 }
 
-/// What the last survey of a credential's server has found, besides its leftovers.
+/// What the last periodic listing of the credentials on a GeneratorState's server has found, besides leftovers.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub(crate) struct Survey {
@@ -266,11 +270,12 @@ pub(crate) struct Record {
     /// The credentials that the same server has enabled without a GeneratorState.
     pub(crate) leftovers: Vec<Leftover>,
     pub(crate) survey: Survey,
-    /// Whether the credential reacts to edits of its generator and its owner; see [`Note::follows_edits`].
+    /// Whether a new address of the generator replaces the credential, and its rotation outlasts the removal of
+    /// `coffer.dev/retire`. It is false for the credentials of earlier releases.
     pub(crate) follows_edits: bool,
     /// A digest of `spec.state`, which identifies the credential on its server.
     pub(crate) mark: u64,
-    /// Whether the state itself records that an emergency has named the credential.
+    /// Whether the GeneratorState itself records that an emergency rotation has named the credential as leaked.
     pub(crate) is_leaked: bool,
     /// Whether the state only repeats a revocation that a restore of the server has undone.
     pub(crate) has_returned: bool,
@@ -328,7 +333,7 @@ impl Record {
             && self.deadline.is_none()
     }
 
-    /// Whether the credential was delivered with the promise that its copies are searched for.
+    /// Whether the credential's revocation has to wait for a search for its copies, which needs its values.
     pub(crate) fn needs_values(&self) -> bool {
         self.needs_search && self.confirmed && !self.is_copy
     }

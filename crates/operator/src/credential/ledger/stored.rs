@@ -33,7 +33,7 @@ pub(crate) struct StoredState<'a> {
     pub(crate) object: &'a Object,
     pub(crate) spec: StateSpec,
     pub(crate) record: Record,
-    /// Where the credential was delivered. `None` if the state has neither a note nor an owner.
+    /// Where the credential was delivered. `None` if the state has neither Coffer's annotation nor an owner.
     pub(crate) destination: Option<Destination>,
 }
 
@@ -77,8 +77,8 @@ impl<'a> StoredState<'a> {
         references
     }
 
-    /// The present version of `issuer` among [`Self::generators`], if one can act on this credential. A generator for
-    /// the same server is preferred to one that has moved.
+    /// The generator as it is now, where `issuer` is as it was at the issue. `None` unless one of [`Self::generators`]
+    /// can act on this credential. A generator for the same server is preferred to one that has moved.
     pub(crate) async fn present(&self, issuer: &Resolved) -> Result<Option<(Relation, Resolved)>, ApiError> {
         // Most kinds cannot compare their specs, and so cost no request.
         if issuer.relation(issuer) == Relation::Unrelated {
@@ -101,7 +101,7 @@ impl<'a> StoredState<'a> {
         Ok(moved)
     }
 
-    /// Whether a writer of the credential will issue the next one with `generator`.
+    /// Whether an ExternalSecret that has issued the credential, or writes its destination, still names `generator`.
     pub(crate) async fn is_still_used(&self, generator: &GeneratorName) -> bool {
         let writers = self.writers().await;
         let mut used = writers.iter().filter_map(|it| it.spec.as_ref().ok()).flat_map(|it| it.generators());
@@ -176,7 +176,8 @@ impl<'a> StoredState<'a> {
     }
 }
 
-/// Derives the destination from the owner reference, for a state without a note such as ESO writes.
+/// Derives where the credential was delivered from the owner reference, for a GeneratorState without Coffer's
+/// annotation, such as ESO writes.
 fn destination_by_owner(shared: &Shared, key: &ObjectKey, object: &Object) -> Option<Destination> {
     let owner = object.metadata.owner_references.as_ref()?.first()?;
     if owner.kind == PUSH_SECRETS.kind {

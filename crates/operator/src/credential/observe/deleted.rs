@@ -20,10 +20,9 @@ use crate::credential::plan::{Hold, Seen};
 use crate::generator::Resolved;
 use crate::push_record::object::PUSH_SECRETS;
 
-/// Finds the first holder of the credential. It checks the destination and its pods, the whole cluster, and the
-/// readers.
-///
-/// `known` has the holders that the last search has named, and is replaced by those that this search finds.
+/// Finds the first holder of a deleted GeneratorState's credential. It checks the destination and its pods, the whole
+/// cluster, and the objects that have read the credential from there. `known` has the holders that the last search has
+/// named, and is replaced by those that this search finds.
 pub(crate) async fn holders(
     stored: &StoredState<'_>,
     saved: Option<&Saved>,
@@ -61,7 +60,8 @@ pub(crate) async fn has_pods(stored: &StoredState<'_>) -> Option<bool> {
     }
 }
 
-/// The hold that the `destination` causes: it exists or will again, its pods run, or a PushSecret has copied it.
+/// Why the `destination` of a deleted GeneratorState still needs its credential: it exists or will again, its pods run,
+/// or a PushSecret has copied it. `None` if it does not.
 async fn of_destination(
     stored: &StoredState<'_>,
     destination: &Destination,
@@ -157,7 +157,7 @@ fn creates(object: &ExternalSecret, destination: &Destination) -> bool {
         && policy.is_some_and(|it| !matches!(it, CreationPolicy::Merge | CreationPolicy::None))
 }
 
-/// Whether the owner is gone and has no successor.
+/// Whether the ExternalSecret or PushSecret that has issued the credential is gone, and none has taken its place.
 pub(crate) async fn is_orphaned(stored: &StoredState<'_>) -> Result<bool, ApiError> {
     match (&stored.destination, &stored.record.owner) {
         (None, _) => Ok(false),

@@ -18,13 +18,14 @@ use crate::credential::ledger::record::Note;
 use crate::credential::ledger::stored::StoredState;
 use crate::generator::{self, CLUSTER_GENERATORS, Resolved, Unresolved};
 
-/// The most signatures that a state keeps. It keeps several, so that operators with different keys do not keep
-/// replacing each other's.
+/// The most signatures of its generator that a GeneratorState keeps. It keeps several, so that operators with different
+/// keys do not keep replacing each other's.
 const MAX_SIGNATURES: usize = 8;
-/// The pause after a failure to sign.
+/// The pause after a failure to sign the generator that a GeneratorState records.
 pub(crate) const RETRY: Duration = Duration::from_secs(30);
 
-/// Why the recorded generator may not log in.
+/// Why the generator that a GeneratorState records may not log in: nothing proves that it may send the operator's
+/// identity to its server.
 #[derive(Debug, thiserror::Error)]
 #[error(
     "its login would send the operator's identity to {server}, and no generator of its owner may do that; restore {generator} with that server{condition}"
@@ -44,7 +45,8 @@ enum Authority {
     Denied(UnknownServer),
 }
 
-/// Signs the state if its generator needs a signature and it has no valid one. Returns whether it wrote one.
+/// Signs the generator that a GeneratorState records, so that it may still revoke the credential after the generator
+/// object is deleted. Returns whether it wrote a signature, which it does only if one is needed and none is valid.
 pub(crate) async fn sign(stored: &StoredState<'_>) -> Result<bool, ApiError> {
     let Some(issuer) = stored.issuer().filter(|it| it.is_ours(stored.shared)) else { return Ok(false) };
     let Authority::Unsigned(resolved) = authority(stored, issuer).await? else { return Ok(false) };
@@ -53,7 +55,8 @@ pub(crate) async fn sign(stored: &StoredState<'_>) -> Result<bool, ApiError> {
     stored.edit(&[Edit::Signatures(all)]).await.map(|()| true)
 }
 
-/// The generator that may log in for the credential of `issuer`. That is normally `issuer` itself.
+/// The generator that may log in to renew or revoke the credential. That is normally `issuer`, the one that the
+/// GeneratorState records, but a tenant could have forged that.
 pub(crate) async fn permitted_login(
     stored: &StoredState<'_>,
     issuer: Resolved,
@@ -66,7 +69,8 @@ pub(crate) async fn permitted_login(
     })
 }
 
-/// The [`permitted_login`] of the GeneratorState `object`. `None` if its kind is unknown or it may not log in.
+/// The generator that may log in for the credential of the GeneratorState `object`. `None` if its kind is unknown or it
+/// may not log in.
 pub(crate) async fn generator_of(
     shared: &Shared,
     key: &ObjectKey,
@@ -77,7 +81,8 @@ pub(crate) async fn generator_of(
     Ok(permitted_login(&stored, issuer).await?.ok())
 }
 
-/// Decides with whose authority `issuer`, the generator that `stored` records, may log in.
+/// Decides whether `issuer`, the generator that the GeneratorState records, may log in. A tenant can write a
+/// GeneratorState, so a login with the operator's identity or a ClusterGenerator's rights needs proof.
 async fn authority(stored: &StoredState<'_>, issuer: Resolved) -> Result<Authority, ApiError> {
     let namespace = &stored.key.namespace;
     let recipient = |it: &Resolved| it.generator().identity_recipient(it.spec(), &stored.spec.state);
@@ -136,8 +141,8 @@ async fn authority(stored: &StoredState<'_>, issuer: Resolved) -> Result<Authori
     Ok(substitute.map_or(Authority::Denied(unknown), Authority::Granted))
 }
 
-/// The generators that may vouch for the state, which are those of its owner. A state that revokes a leftover has no
-/// owner, so any ClusterGenerator that its namespace uses may.
+/// The existing generators that may prove the one in a GeneratorState genuine, which are those of its owner. A state
+/// that revokes a leftover has no owner, so any ClusterGenerator that its namespace uses may.
 async fn candidates(stored: &StoredState<'_>) -> Vec<GeneratorRef> {
     let mut references = stored.generators().await;
     if references.is_empty() {
@@ -162,7 +167,7 @@ async fn signature(stored: &StoredState<'_>, is_cluster_wide: bool) -> Result<St
     stored.shared.signer.sign(&stored.shared.api, message.to_string()).await
 }
 
-/// Whether the state has a valid signature for a generator of this scope.
+/// Whether the operator has signed the generator in the GeneratorState, as a ClusterGenerator or as a namespaced one.
 async fn is_signed(stored: &StoredState<'_>, is_cluster_wide: bool) -> Result<bool, ApiError> {
     if stored.signatures().is_empty() {
         return Ok(false);

@@ -23,7 +23,8 @@ use crate::push_record::guards;
 /// The seconds that a refresh or a push may take from its recorded start until it has read its source.
 pub(crate) const READ_DELAY: i64 = 60;
 
-/// How many characters of a reader's UID are recorded. An annotation can then hold 10,000 readers.
+/// How many characters of a UID identify an object that may have read a credential. An annotation can then list 10,000
+/// such readers.
 const ID_LENGTH: usize = 10;
 
 /// A location to which a credential was delivered: a Kubernetes Secret, or a key in a store.
@@ -122,13 +123,15 @@ impl<'a> Backend<'a> {
     }
 }
 
-/// Whether a reader may still have a credential that no destination has any more.
+/// Whether another ExternalSecret or PushSecret may still have a credential that it has read from a destination, which
+/// no longer has it.
 pub(crate) enum Lag<'a> {
     /// No reader can have the credential.
     None,
-    /// A reader may have the credential, and no time of withdrawal is recorded yet to compare its refreshes with.
+    /// A reader may have the credential, and the time at which its destinations lost it is not recorded yet, so no
+    /// refresh can be shown to be later.
     Undated,
-    /// This target may have the credential, and was not refreshed since its withdrawal.
+    /// This target may have the credential, because it was not refreshed since the credential's destinations lost it.
     Behind(&'a ObjectKey),
 }
 
@@ -144,8 +147,8 @@ pub(crate) struct Reader {
     read: i64,
     /// Whether the target has what that refresh found. After a failure that is unknown, and this is false.
     is_current: bool,
-    /// The latest time of issue of a credential that the reader can get from the locations. `None` if its spec reads
-    /// none of them.
+    /// The latest time of issue of a credential that the reader can get from where the credential was delivered. `None`
+    /// if its spec reads nothing from there.
     declared_until: Option<i64>,
 }
 
@@ -155,8 +158,8 @@ fn id(uid: &str) -> &str {
 }
 
 impl Reader {
-    /// The reader that `object` is, or `None` unless it has written a target that may still exist. `home` is the
-    /// namespace of the credential.
+    /// Describes `object` as a possible reader of a credential that was delivered to `places`. `None` unless it has
+    /// written a target that may still exist. `home` is the namespace of the credential.
     fn of(view: &View, object: &ExternalSecret, places: &[Place], home: &str) -> Option<Self> {
         let read = object.status.refresh_time?.as_second();
         let target = object.target();
@@ -219,7 +222,8 @@ impl Reader {
         }
     }
 
-    /// The recorded reader `id`, whose ExternalSecret no longer writes the Secret `target`.
+    /// The reader that a GeneratorState lists as `id`, whose Secret `target` may still have the credential although its
+    /// ExternalSecret no longer writes it.
     fn departed(id: &str, target: &ObjectKey) -> Self {
         Self {
             id: id.to_owned(),
@@ -231,7 +235,8 @@ impl Reader {
         }
     }
 
-    /// The `recorded` IDs that stand for this reader, or for an earlier writer whose values it replaces.
+    /// The reader IDs among those `recorded` in a GeneratorState that stand for this reader, or for an earlier writer
+    /// whose values it replaces.
     fn among<'r>(&self, recorded: &'r BTreeSet<String>) -> impl Iterator<Item = &'r String> {
         let (secret, writer) = self.id.split_once([':', '+']).unwrap_or_default();
         let from = recorded.range::<str, _>((Bound::Included(secret), Bound::Unbounded));
@@ -243,7 +248,7 @@ impl Reader {
     }
 }
 
-/// The objects of all namespaces that may be readers.
+/// The ExternalSecrets and PushSecrets of all namespaces that may have read a credential from where it was delivered.
 pub(crate) struct Readers(Vec<Reader>);
 
 impl Readers {

@@ -49,8 +49,8 @@ impl SessionSource {
 }
 
 impl Owner<'_> {
-    /// A message about the first kept generation that has open sessions, or whose sessions are unknown. A generation
-    /// that a known client holds anyway is skipped.
+    /// A message about the first replaced, still valid generation whose login has open sessions on its server, or whose
+    /// sessions are unknown. A generation that a known client holds anyway is skipped.
     pub(crate) async fn open_sessions(&self, companion: &Companion) -> Result<Option<String>, ApiError> {
         // After a cut-over, the earlier credential has ended already.
         let Some(current) = companion.record.current().filter(|it| !it.cut_over) else {

@@ -26,10 +26,11 @@ use crate::credential::ledger::stored::StoredState;
 use crate::credential::plan::findings::shortened;
 use crate::generator::{self, GeneratorName, Resolved, Unresolved};
 
-/// The longest pause after a failed survey.
+/// The longest pause after a failure to list the credentials on a server.
 const RETRY: Duration = Duration::from_secs(300);
 
-/// The schedule of surveys, for the GeneratorStates whose servers can list their credentials.
+/// The schedule of surveys. A survey logs in to the server of a GeneratorState as the administrator, and lists its
+/// credentials to find leftovers.
 #[derive(Default)]
 pub(crate) struct Surveys {
     schedule: Mutex<HashMap<ObjectKey, Scheduled>>,
@@ -37,13 +38,14 @@ pub(crate) struct Surveys {
 }
 
 struct Scheduled {
-    /// The monotonic time of the next survey.
+    /// The monotonic time at which the server's credentials are listed next.
     next: Duration,
-    /// The objects that the survey depends on, with their digest at the last survey.
+    /// The generator and the Secrets with which the listing logs in, with their digest at the last listing.
     inputs: Option<(Inputs, u64)>,
 }
 
-/// The objects whose edit calls for a survey at once: the generator, and the Secrets of its administrator.
+/// The objects after whose edit a server's credentials are listed again at once: the generator, and the Secrets of its
+/// administrator.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Inputs {
     namespace: String,
@@ -77,7 +79,8 @@ impl Inputs {
 }
 
 impl Surveys {
-    /// Surveys the server if that is due, and returns the time until the next survey.
+    /// Surveys the credential's server if that is due: lists its leftovers, checks that the generator could issue a
+    /// successor, and writes the results into the GeneratorState. Returns the time until the next survey.
     pub(crate) async fn run(
         &self,
         stored: &StoredState<'_>,
@@ -96,6 +99,7 @@ impl Surveys {
         let Ok(issuer) = identity::permitted_login(stored, issuer).await? else { return Ok(None) };
         // A kind that cannot compare its specs cannot list its credentials either, and so costs no request.
         let inputs = Inputs::of(stored).filter(|_| issuer.relation(&issuer) != Relation::Unrelated);
+        // `next_issuer` is the generator as it is now, if an ExternalSecret will issue the next credential with it.
         let (digest, next_issuer) = match &inputs {
             Some(inputs) => {
                 let (digest, generator) = inputs.read(shared).await?;
@@ -143,12 +147,14 @@ impl Surveys {
         Ok(Some(pause))
     }
 
-    /// Removes the chosen states from the schedule, which makes their surveys due, and returns their keys.
+    /// Removes the chosen GeneratorStates from the schedule, so that their servers are due to be checked for leftovers,
+    /// and returns their keys.
     pub(crate) fn forget(&self, is_chosen: impl Fn(&ObjectKey) -> bool) -> Vec<ObjectKey> {
         self.schedule.lock().extract_if(|key, _| is_chosen(key)).map(|(key, _)| key).collect()
     }
 
-    /// The inputs of all scheduled surveys. This waits until there are any.
+    /// The generators and administrators' Secrets of all servers that are scheduled to be checked for leftovers. This
+    /// waits until there are any.
     pub(crate) async fn inputs(&self) -> BTreeSet<Inputs> {
         loop {
             let all = BTreeSet::from_iter(
@@ -161,7 +167,8 @@ impl Surveys {
         }
     }
 
-    /// Makes the surveys due whose `inputs` have changed since they ran, and returns the keys of their states.
+    /// Makes the checks for leftovers due whose generator or Secrets (`inputs`) have changed since they ran, and
+    /// returns the keys of their GeneratorStates.
     pub(crate) async fn forget_outdated(&self, view: &View, inputs: &Inputs) -> Vec<ObjectKey> {
         let Ok((digest, _)) = inputs.read(view).await else { return Vec::new() };
         let is_outdated =
@@ -170,7 +177,8 @@ impl Surveys {
     }
 }
 
-/// The time until the next survey, which runs together with the owner's login check. With checks off, it is daily.
+/// The time until the server is next checked for leftovers, together with the owner's login check. With login checks
+/// off, that is daily.
 fn until_next(stored: &StoredState<'_>) -> Duration {
     let key = stored.sibling_key(stored.record.owner.as_ref().map_or("", |(name, _)| name));
     let interval = check_interval(stored.shared, stored.shared.caches.external_secrets.get(&key).as_deref());
@@ -178,10 +186,9 @@ fn until_next(stored: &StoredState<'_>) -> Duration {
     schedule::until_phase(&key, interval, stored.shared.clock.now())
 }
 
-/// The record of a failed survey.
-///
-/// A scheduled survey shows its own error. One that a refresh has requested on a full server keeps the known message,
-/// because a message with a request ID would change the rotation's record, and so cause the next refresh and survey.
+/// The record of a failure to list a server's credentials. A scheduled listing shows its own error. One that a refresh
+/// has requested on a full server keeps the known message, because a message with a request ID would change the
+/// rotation's record, and so cause the next refresh and listing.
 fn failure(stored: &StoredState<'_>, error: &ProviderError) -> SurveyFailure {
     let is_outage = matches!(error, ProviderError::Retryable(_));
     let known = stored.record.survey.failure.clone().filter(|it| it.is_outage == is_outage);
@@ -225,10 +232,10 @@ async fn check_issue(
     with_back_off(stored.shared, login, resolved.generator().check_issue(resolved.spec(), &context)).await
 }
 
-/// The result of one survey.
+/// The result of listing the credentials on a server.
 struct Found {
     leftovers: Vec<Leftover>,
-    /// What [`check_issue`] would return, if the survey's own login has shown that already.
+    /// Whether the generator could issue a credential now, if the login for the listing has shown that already.
     check: Option<Result<(), ProviderError>>,
 }
 

@@ -17,7 +17,7 @@ use crate::credential::plan::when_unused::awaits_successor;
 use crate::credential::plan::{Hold, Presence, Seen};
 use crate::generator;
 
-/// What a search needs beyond the values in the companion.
+/// What a search for the holders of earlier values needs, beyond the values in the companion.
 #[derive(Default)]
 pub(crate) struct SearchValues {
     /// The issued values of the replaced credentials that no generation of the companion has in that form.
@@ -41,6 +41,7 @@ impl Owner<'_> {
         let rotation = &ledger.companion.record;
         let found = self.found_by_value(target, ledger).await?;
         let mut all = BTreeMap::new();
+        // `named` is the target's annotation that lists its credentials. Without it, the target may have any.
         for name in ledger.records.keys().chain(rotation.generations.iter().flat_map(|it| &it.states)) {
             let is_named = named.is_none_or(|it| it.states().any(|it| it == name));
             let presence = if is_named || found.contains(name) {

@@ -14,7 +14,7 @@ use crate::context::schedule;
 use crate::credential::ledger::Ledger;
 use crate::credential::ledger::record::{Destination, Record, Retirement};
 
-/// What the plan needs to know about the refresh that issues a credential.
+/// The facts about a refresh that issues a credential, from which the plan decides which older ones to retire.
 pub(crate) struct IssueFacts {
     /// When the refresh has delivered the credential, or found the server full.
     pub(crate) time: Timestamp,
@@ -30,7 +30,7 @@ pub(crate) struct IssueFacts {
     pub(crate) reserved: Reserved,
 }
 
-/// The GeneratorStates that no delivery retires, because a rotation does.
+/// The GeneratorStates that a refresh must not retire by age, because a rotation retires them.
 #[derive(Clone, Default)]
 pub(crate) enum Reserved {
     #[default]
@@ -77,8 +77,8 @@ pub(super) fn after_delivery<'a>(ledger: &'a Ledger, issue: &IssueFacts) -> Need
         .collect()
 }
 
-/// Chooses the credential whose end would free a slot on a full server. The result is empty if only the end of a
-/// leftover can. Under a rotation, the credential ends here only in an emergency or at its deadline.
+/// Chooses the credential to revoke when a server allows no further one. The result is empty if only the end of a
+/// leftover would help. Under a rotation, the credential ends here only if it has leaked or is past its deadline.
 pub(super) fn first_in_line<'a>(
     ledger: &'a Ledger,
     observed: &Observed<'_>,

@@ -22,7 +22,7 @@ use coffer_types::time::Timestamp;
 
 use crate::credential::holders::PodAddress;
 
-/// A client stops holding a login after this much watched time without a session.
+/// A client stops holding a replaced login after the server has been watched for this long without a session of it.
 const QUIET: Duration = Duration::from_secs(24 * 3600);
 /// Replaces [`QUIET`] for a client that also uses a later login, as a pooler does. Recorded quiet times are rounded
 /// down to multiples of it, so that a hold causes few writes.
@@ -30,7 +30,7 @@ const SHARED_QUIET: Duration = Duration::from_secs(300);
 /// A pooler can open a few connections at once for a client that has just gone. Connections within this time count as
 /// one.
 const BURST: Duration = Duration::from_secs(2);
-/// A longer gap between two lists counts as this much watched time.
+/// A longer gap between two lists of a server's sessions counts as only this much time in which it was watched.
 const MAX_GAP: Duration = Duration::from_secs(5);
 /// An address can pass to another pod, so only a client that was seen this recently is looked up.
 const ADDRESS_LIFETIME: Duration = Duration::from_secs(60);
@@ -101,7 +101,8 @@ pub(crate) struct Clients {
 }
 
 impl Clients {
-    /// Continues with the clients that a record has.
+    /// Starts to track the replaced login of the GeneratorState `state`, with the clients that the companion has
+    /// `recorded`.
     pub(crate) fn new(state: String, replaced: Timestamp, recorded: Vec<Client>) -> Self {
         let track = |client: Client| Tracked { quiet: Duration::from_secs(client.quiet_seconds), client };
         Self { state, replaced, tracked: recorded.into_iter().map(track).collect(), ..Self::default() }
@@ -122,8 +123,8 @@ impl Clients {
         settling_time <= self.watched
     }
 
-    /// Makes the next list count as a first one, whose sessions prove nothing. After a broken connection, the address
-    /// may lead to another server.
+    /// Makes the next list of sessions count as a first one, whose sessions may be old and so reveal no client. After a
+    /// broken connection, the address may lead to another server.
     pub(crate) fn interrupt(&mut self) {
         self.last = None;
     }

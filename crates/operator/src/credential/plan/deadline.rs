@@ -12,8 +12,8 @@ use crate::credential::ledger::companion::has_checked_successor;
 /// The seconds by which clocks may differ, and a kubelet's cache may lag.
 const MARGIN: i64 = 300;
 
-/// The numbers of the retirable generations that the Secret did not have during any of these `reads`, so that no
-/// remaining holder can have them.
+/// The numbers of the replaced generations that no remaining holder can have, because the Secret did not have them when
+/// the holders read it. `reads` has those spans of Unix time.
 pub(crate) fn unread(record: &Rotation, reads: &[RangeInclusive<i64>]) -> BTreeSet<u64> {
     let is_unread = |generation: &&Generation| {
         // A generation is in the Secret only after its issue. One that an undo has restored was there earlier too.
@@ -26,7 +26,7 @@ pub(crate) fn unread(record: &Rotation, reads: &[RangeInclusive<i64>]) -> BTreeS
     retirable(record).filter(is_unread).map(|it| it.number).collect()
 }
 
-/// What `coffer.dev/retire-after` does in this step.
+/// The warnings and revocations that `coffer.dev/retire-after` causes in one step of a rotation.
 #[derive(Default)]
 pub(crate) struct Deadlines {
     /// The generations that get their warning now, with the times of their revocation.
@@ -37,10 +37,9 @@ pub(crate) struct Deadlines {
     pub(crate) next: Vec<Timestamp>,
 }
 
-/// Sets the deadline of each kept generation from `limit`, and returns what is due.
-///
-/// A generation gets a warning after half of `limit`, and the other half counts from that warning. So neither a new
-/// annotation nor the end of a pause or a halt revokes anything at once.
+/// Sets the time at which each replaced generation is revoked whoever holds it, from the `limit` of
+/// `coffer.dev/retire-after`, and returns what is due. A generation gets a warning after half of `limit`, and the other
+/// half counts from that warning. So neither a new annotation nor a rotation that resumes revokes anything at once.
 pub(crate) fn apply_deadline(record: &mut Rotation, limit: Option<Duration>, now: Timestamp) -> Deadlines {
     let mut deadlines = Deadlines::default();
     let mut warned = BTreeMap::new();
@@ -75,7 +74,8 @@ pub(crate) fn apply_deadline(record: &mut Rotation, limit: Option<Duration>, now
     deadlines
 }
 
-/// The kept generations with a credential, provided that their successor has logged in and no workload fails with it.
+/// The replaced generations that may be revoked despite holders: they have a valid credential, their successor has
+/// logged in, and no workload fails with it.
 fn retirable(record: &Rotation) -> impl Iterator<Item = &Generation> {
     let kept = record.previous().iter().filter(|it| it.fate == Fate::Kept && !it.states.is_empty());
     kept.filter(|it| record.halt.is_empty() && has_checked_successor(record, it))

@@ -39,8 +39,8 @@ impl Share {
     }
 }
 
-/// The present term of `credential`, or `None` if it does not expire. `recorded` is the term in its GeneratorState,
-/// which has the renewals.
+/// The present lifetime of `credential`, or `None` if it does not expire. `recorded` is the one in its GeneratorState,
+/// which includes the renewals.
 pub(crate) fn term(credential: &Credential, recorded: Option<Term>) -> Option<Term> {
     let first = credential.term?;
     // A lease loses its GeneratorState only when it ends.

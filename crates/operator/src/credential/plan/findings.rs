@@ -3,7 +3,7 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-/// The most characters of a message that a record stores.
+/// The most characters of a message that a companion or a GeneratorState stores.
 const MAX_MESSAGE: usize = 1000;
 
 /// The latest findings of the task that restarts workloads and searches for holders.
@@ -11,9 +11,9 @@ const MAX_MESSAGE: usize = 1000;
 pub(crate) struct Report {
     /// Whether no workload needs a restart.
     pub(crate) has_rolled: bool,
-    /// Whether the last search has found nobody.
+    /// Whether the last search has found no holder of an earlier value.
     pub(crate) is_clear: bool,
-    /// The monotonic time since which every search has found nobody.
+    /// The monotonic time since which every search has found no holder of an earlier value.
     pub(crate) clear_since: Option<Duration>,
     /// What the rotation waits for, as a message.
     pub(crate) obstacle: String,
@@ -21,11 +21,12 @@ pub(crate) struct Report {
     pub(crate) holders: Option<Vec<String>>,
     /// Why a restart has failed, which halts the rotation.
     pub(crate) halt: Option<String>,
-    /// The workload whose restart has failed, or "". It is `None` while the halt is one that an earlier task has found.
+    /// The workload whose restart has failed, or "" if that is unknown. `None` if this task has seen no failure,
+    /// although an earlier one may have.
     pub(crate) failed_workload: Option<String>,
-    /// Whether the restarts have continued since a halt.
+    /// Whether the restarts have continued since a failed workload halted them.
     pub(crate) has_resumed: bool,
-    /// Whether the obstacle has needed a person for a settling time.
+    /// Whether the rotation has needed a person for a whole `--rotation-settling-time`.
     pub(crate) is_stuck: bool,
     /// Present once the searches have proven that nobody holds an earlier value.
     pub(crate) proof: Option<NoHolderProof>,
@@ -63,7 +64,8 @@ impl Report {
     }
 }
 
-/// Two searches, a settling time apart, have found nobody, and so has every one between them.
+/// The proof that nobody holds an earlier value: two searches, `--rotation-settling-time` apart, have found nobody, and
+/// so has every one between them.
 #[derive(Clone, PartialEq)]
 pub(crate) struct NoHolderProof {
     /// The monotonic time at which the last search ended.
@@ -74,7 +76,8 @@ pub(crate) struct NoHolderProof {
     pub(crate) is_untried: bool,
 }
 
-/// Two searches, a settling time apart, have found only the same pods and copies, which need a person.
+/// Holders of an earlier value that need a person: two searches, `--rotation-settling-time` apart, have found only the
+/// same pods and copies.
 #[derive(Clone, PartialEq)]
 pub(crate) struct StuckHolders {
     /// The monotonic time at which the last search ended.

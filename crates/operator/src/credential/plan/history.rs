@@ -41,7 +41,7 @@ pub(crate) fn update(before: &Rotation, record: &mut Rotation, trigger: Trigger,
     }
 }
 
-/// Adds the entry of the current generation if it is missing, and ends the one before it.
+/// Adds the current generation to the rotation history if it is missing, and ends the entry before it.
 fn begin(record: &mut Rotation, trigger: Trigger) {
     let Some(current) = record.generations.last() else { return };
     if let Some(last) = record.history.last_mut() {

@@ -12,7 +12,8 @@ pub(crate) enum Hold {
     Recent,
     #[error("its rotation has not ruled out every holder")]
     Rotation,
-    /// The credential has readers, and no time of withdrawal is recorded yet to compare their refreshes with.
+    /// Other objects may have read the credential, and the time at which its destinations lost it is not recorded yet,
+    /// so none of their refreshes can be shown to be later.
     #[error("other ExternalSecrets may have read it")]
     Readers,
     #[error("an ExternalSecret still writes the target, whose readers may hold the credential")]

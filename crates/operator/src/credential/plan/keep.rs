@@ -17,7 +17,8 @@ use crate::credential::ledger::record::Record;
 /// How long a tested credential is kept without `coffer.dev/keep-for`, if nothing has tested its successor.
 const DEFAULT: Duration = Duration::from_secs(7 * 24 * 3600);
 
-/// Updates the record's `keep_for` from the policy, and sets `kept_until` of each generation whose time has not passed.
+/// Sets until when each replaced generation has to stay valid (`kept_until`), from `coffer.dev/keep-for` or its
+/// default. Also updates the record's `keep_for`.
 pub(super) fn date_generations(record: &mut Rotation, policy: &Policy, now: Timestamp) {
     record.keep_for = match policy.keep_for {
         Some(time) => Some(time.as_secs()),

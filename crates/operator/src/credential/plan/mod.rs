@@ -65,7 +65,7 @@ impl State {
     }
 }
 
-/// The facts that the ledger does not have.
+/// What was observed in the cluster for one plan, in addition to the stored records of the credentials.
 pub(crate) struct Observed<'a> {
     pub(crate) occasion: Occasion<'a>,
     /// The facts about each credential, by the name of its GeneratorState. Nothing happens to one that was not
@@ -73,14 +73,14 @@ pub(crate) struct Observed<'a> {
     pub(crate) credentials: BTreeMap<String, Seen>,
 }
 
-/// The event that calls for a plan.
+/// The event after which the operator decides which credentials to keep or revoke.
 #[derive(Clone, Copy)]
 pub(crate) enum Occasion<'a> {
     /// A rotating ExternalSecret is reconciled.
     Rotation(&'a RotationFacts<'a>),
     /// An owner without a rotation has delivered new values.
     Delivery(&'a IssueFacts),
-    /// The server has no slot for a new credential. The ledger has those that take the slots and have a record.
+    /// The server allows no further credential. The decision is about the recorded ones that it has.
     FullServer { issue: &'a IssueFacts, has_leftover: bool },
     /// A PushSecret has deleted its credentials from all of its stores.
     Withdrawal,
@@ -94,13 +94,14 @@ pub(crate) enum Occasion<'a> {
 #[derive(Default)]
 pub(crate) struct Seen {
     pub(crate) presence: Presence,
-    /// Whether an emergency names the credential.
+    /// Whether an emergency rotation names the credential as leaked, so that it is revoked whoever holds it.
     pub(crate) is_leaked: bool,
     /// The GeneratorState of a kept credential that the server knows by the same identifier as this one.
     pub(crate) twin: Option<String>,
     /// Who else may have the credential. A rotation's search covers whole generations, and is in [`RotationFacts`].
     pub(crate) holder: Option<Hold>,
-    /// The IDs of the readers that may have read the credential. `None` if they were not looked for.
+    /// The IDs of the other ExternalSecrets and PushSecrets that may have read the credential. `None` if they were not
+    /// looked for.
     pub(crate) readers: Option<BTreeSet<String>>,
 }
 
@@ -161,7 +162,7 @@ pub(crate) struct Plan {
 
 /// A revoked credential that its server has enabled again, as after a restore.
 pub(crate) struct Returned {
-    /// The GeneratorState whose survey has found the credential.
+    /// The GeneratorState whose periodic listing of the server has found the credential.
     pub(crate) surveyor: String,
     /// The `spec.state` that identifies the credential on its server.
     pub(crate) mark: Json,
@@ -204,10 +205,10 @@ pub(crate) fn plan(ledger: &Ledger, observed: &Observed<'_>, now: Timestamp) -> 
 /// The names of the credentials to decide about, each with the reason for which its owner's policy still needs it.
 type Needs<'a> = Vec<(&'a String, Option<Hold>)>;
 
-/// The rules for one credential. The first that matches applies.
-///
-/// One thing comes before them: a person can set `spec.garbageCollectionDeadline` of any GeneratorState. That deletes
-/// the state, whose target is then only a holder, so rule 3 revokes even a credential that was current.
+/// Decides whether one credential is kept, revoked or abandoned. `need` says why its owner's policy still needs it. The
+/// first rule that matches applies. One thing comes before them: a person can set `spec.garbageCollectionDeadline` of
+/// any GeneratorState. That deletes the state, whose target is then only a holder, so rule 3 revokes even a credential
+/// that was current.
 fn action(
     (record, seen): (&Record, &Seen),
     need: Option<Hold>,
@@ -279,8 +280,8 @@ fn revoke(seen: &Seen, occasion: Occasion<'_>, now: Timestamp) -> Action {
     Action::Order(edits)
 }
 
-/// The edits that record a kept credential's readers and the time of its withdrawal. A reader stops holding the
-/// credential with its first refresh after that time.
+/// The edits that record which objects may have read a kept credential, and when its destinations lost it. Such a
+/// reader stops holding the credential with its first refresh after that time.
 fn reader_notes(record: &Record, seen: &Seen, hold: &Hold, now: Timestamp) -> Vec<Edit> {
     let withdrawal = (*hold == Hold::Readers).then(|| Edit::Withdrawn(record.withdrawn.unwrap_or(now)));
     let readers =

@@ -11,10 +11,11 @@ use coffer_types::time::Timestamp;
 
 use crate::credential::ledger::companion::{fallback, has_checked_successor};
 
-/// The pause after a first rejection, before the check that confirms it.
+/// The pause after the server first rejects a replaced credential, before the login that confirms it.
 const CONFIRMATION: Duration = Duration::from_secs(30);
 
-/// The replaced generation that pods still use while they wait for paced restarts, and which therefore has to work.
+/// The replaced generation that pods still use while they wait for their turn to restart, and which therefore has to
+/// work.
 pub(crate) fn relied_on(record: &Rotation) -> Option<&Generation> {
     let is_paced = record.current().is_some_and(|it| !it.cut_over);
     let may_have_holders = !record.is_verified() && !record.clear;
@@ -23,7 +24,7 @@ pub(crate) fn relied_on(record: &Rotation) -> Option<&Generation> {
     record.previous().iter().find(|it| it.number == number && has_checked_successor(record, it))
 }
 
-/// What one login with each of the two generations has shown about the earlier one.
+/// Whether a replaced credential still works, after one login with it and one with its successor.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum CheckResult {
     Works,
@@ -50,7 +51,8 @@ pub(crate) fn are_accepted(outcomes: &[Outcome]) -> bool {
     !outcomes.is_empty() && outcomes.iter().all(|it| *it == Outcome::Accepted)
 }
 
-/// The schedule of the checks during the rotation to one generation. It is not stored, so a new operator starts again.
+/// When to check next that the replaced credential still logs in, during one rotation. It is not stored, so a new
+/// operator starts again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Checks {
     /// The number of the current generation.

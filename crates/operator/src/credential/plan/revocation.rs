@@ -12,13 +12,13 @@ const UNREACHABLE_LIMIT: Duration = Duration::from_secs(7 * 24 * 3600);
 /// What the server has said about a credential after the request to revoke it.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Evidence {
-    /// The response to the request is all that is needed.
+    /// No login check is needed, so the response to the request decides whether the credential is revoked.
     Response,
     /// The credential still passes its login check.
     Accepted,
     /// A check that is known to work rejects the credential.
     Refused,
-    /// The check has shown neither, for this reason.
+    /// The login check has not shown whether the credential still works, for this reason.
     Inconclusive(String),
     /// The values that the check needs are not known.
     NoValues,
@@ -39,7 +39,7 @@ pub(crate) struct Attempt {
     pub(crate) is_unreachable: bool,
 }
 
-/// The circumstances of an attempt.
+/// The facts that decide whether a failed revocation is tried again or abandoned.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Circumstances {
     /// The time since the first attempt.
@@ -53,14 +53,14 @@ pub(crate) struct Circumstances {
     pub(crate) is_leaked: bool,
 }
 
-/// What follows from an [`Attempt`].
+/// Whether a credential is revoked, abandoned or tried again after an attempt to revoke it.
 #[derive(Debug, PartialEq)]
 pub(crate) enum Conclusion {
     /// The server has confirmed the end, and the record goes.
     Revoked,
     /// The record goes, although the credential may be valid.
     Abandoned(String),
-    /// The credential stays `Revoking`. After [`REVOCATION_LIMIT`], its rotation is stuck.
+    /// The revocation is tried again, because of this failure. After [`REVOCATION_LIMIT`], its rotation is stuck.
     Retry(String),
 }
 

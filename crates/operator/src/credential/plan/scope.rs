@@ -21,7 +21,7 @@ pub struct Scope {
     pub unrevocable: Vec<String>,
 }
 
-/// Why an emergency would not end the credential that has leaked.
+/// Why an emergency rotation could not revoke the credential that has leaked.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum NotRevocable {

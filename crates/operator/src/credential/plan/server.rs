@@ -26,7 +26,8 @@ fn generated<'a>(ledger: &'a Ledger, facts: &RotationFacts<'_>) -> Vec<(&'a Stri
     named.filter_map(|name| ledger.records.get_key_value(name)).filter(|(_, it)| !it.is_copy).collect()
 }
 
-/// The credentials whose surveys count: the generated ones, or all kept ones if the target has only values from stores.
+/// The GeneratorStates whose lists of their server's credentials count for a rotation: the target's generated ones, or
+/// all kept ones if it has only values from stores.
 fn surveyors<'a>(ledger: &'a Ledger, facts: &RotationFacts<'_>) -> Vec<(&'a String, &'a Arc<Record>)> {
     let mut surveyors = generated(ledger, facts);
     if surveyors.is_empty() {
@@ -35,16 +36,15 @@ fn surveyors<'a>(ledger: &'a Ledger, facts: &RotationFacts<'_>) -> Vec<(&'a Stri
     surveyors
 }
 
-/// Whether a GeneratorState that is not a copy records the credential with this `mark`.
+/// Whether a GeneratorState that is not a copy records the credential whose identifier on the server is `mark`.
 fn is_recorded(ledger: &Ledger, mark: &Json) -> bool {
     ledger.records.values().any(|it| !it.is_copy && it.mark == record::mark(mark))
 }
 
-/// Notes which recorded revocations the server has undone. Returns those to repeat now, each with the name of the
-/// GeneratorState whose survey has found it.
-///
-/// Only the exact mark counts, and only in the record of the ExternalSecret that has revoked it. A pause holds all but
-/// the leaked ones, so that a person can enable an old credential on purpose.
+/// Notes which revoked credentials their server has enabled again, as after a restore. Returns the revocations to
+/// repeat now, each with the name of the GeneratorState that has found it. Only the exact identifier counts, and only
+/// in the record of the ExternalSecret that has revoked it. `coffer.dev/paused` holds all but the leaked ones, so that
+/// a person can enable an old credential on purpose.
 pub(super) fn returned(
     ledger: &Ledger,
     facts: &RotationFacts<'_>,
@@ -82,8 +82,8 @@ pub(super) fn returned(
     due
 }
 
-/// Why an emergency could not run now. It needs the current credential's record and the administrator's login. To
-/// issue, it also needs a slot that is free or that the owner can free.
+/// Why the current credential could not be replaced and revoked now if it leaked. That needs its GeneratorState, the
+/// administrator's login, and room on the server for another credential.
 pub(super) fn emergency_obstacle(
     ledger: &Ledger,
     facts: &RotationFacts<'_>,

@@ -36,7 +36,7 @@ pub(crate) struct WatchedLogin {
     pub(crate) is_due: bool,
 }
 
-/// What the watch of one login has found. `act::sessions` produces this.
+/// The clients that the server's sessions show for one replaced login.
 #[derive(Clone, PartialEq)]
 pub(crate) struct Finding {
     pub(crate) login: WatchedLogin,
@@ -44,14 +44,14 @@ pub(crate) struct Finding {
     pub(crate) coverage: Coverage,
 }
 
-/// Whether a watch would have seen a further client.
+/// Whether the watch of a server's sessions would have seen a further client of a replaced login.
 #[derive(Clone, PartialEq)]
 pub(crate) enum Coverage {
-    /// The watch has not lasted for a settling time yet.
+    /// The sessions have not been watched for `--rotation-settling-time` yet.
     Partial,
     /// The watch gets no lists of sessions, for this reason.
     Blind(String),
-    /// The watch has lasted for a settling time, or sessions say nothing about the credential.
+    /// The sessions have been watched for `--rotation-settling-time`, or say nothing about the credential.
     Complete,
 }
 
@@ -60,12 +60,13 @@ pub(crate) enum Coverage {
 pub(crate) struct SessionFacts {
     /// What each watch has found. It is empty while no watch runs.
     pub(crate) findings: Vec<Finding>,
-    /// Describes the open sessions of a generation without clients. They are counted once the search has its proof.
+    /// Describes the open sessions of a generation without known clients. They are counted once the searches have
+    /// proven that no pod or copy holds it.
     pub(crate) open: Option<String>,
 }
 
-/// The logins of the kept generations whose sessions are to be watched. Leaked ones are left out, because an emergency
-/// waits for no session.
+/// The replaced, still valid logins whose sessions are to be watched. Leaked ones are left out, because their
+/// revocation waits for no session.
 pub(super) fn watched_logins(record: &Rotation, ledger: &Ledger, policy: &Policy) -> Vec<WatchedLogin> {
     let Some(current) = record.current() else { return Vec::new() };
     let is_revocable = |state: &&String| {
@@ -110,18 +111,19 @@ pub(super) fn note_clients(record: &mut Rotation, logins: &[WatchedLogin], findi
     }
 }
 
-/// Whether a client holds a generation of `record`.
+/// Whether a program still logs in with a replaced generation of `record`, and so delays its revocation.
 pub(super) fn is_held(record: &Rotation) -> bool {
     record.previous().iter().any(is_in_use)
 }
 
-/// Whether a client holds `generation`.
+/// Whether a program still logs in with `generation`, and so delays its revocation.
 pub(crate) fn is_in_use(generation: &Generation) -> bool {
     generation.holding_clients().next().is_some()
 }
 
-/// Removes the proof from `report` while a generation without known clients is still being watched, or has open or
-/// unknown sessions. Returns a warning once the wait for such sessions has run out.
+/// Delays a revocation by removing the proof that nobody holds an earlier value from `report`, while a generation
+/// without known clients is still being watched, or has open or unknown sessions. Returns a warning once the wait for
+/// such sessions has run out.
 pub(super) fn await_sessions(
     record: &mut Rotation,
     logins: &[WatchedLogin],
@@ -170,9 +172,9 @@ pub(super) fn await_sessions(
     None
 }
 
-/// Makes the clients the obstacle of `record`, unless the search has found another holder.
-///
-/// The rotation stalls only once it `has_settled`, because a program that rereads its files may switch until then.
+/// Makes `record` say that the rotation waits for programs that still log in with a replaced generation. It stalls only
+/// once the searches for holders have ended (`has_settled`), because a program that rereads its files may switch until
+/// then.
 pub(super) fn show_hold(record: &mut Rotation, has_settled: bool, findings: &[Finding]) {
     let Some(held) = record.previous().iter().find(|it| is_in_use(it)) else { return };
     let clients = Vec::from_iter(held.holding_clients());
@@ -195,8 +197,8 @@ pub(super) fn show_hold(record: &mut Rotation, has_settled: bool, findings: &[Fi
     record.stuck = has_settled;
 }
 
-/// The warnings about clients that use an old login without holding its revocation. They are reported in the step in
-/// which a rotation gets its proof.
+/// The warnings about clients that use an old login without delaying its revocation. They are reported in the step in
+/// which the searches prove that no holder is left.
 pub(super) fn warnings(findings: &[Finding]) -> Vec<Warning> {
     let warning = |Finding { login, clients, .. }: &Finding| {
         let outlook = match login.state.is_empty() {

@@ -63,12 +63,14 @@ fn client_warnings(generation: &Generation) -> impl Iterator<Item = ConsumerWarn
     generation.clients.iter().map(move |it| ConsumerWarning::new(it.workload.clone(), message.clone()))
 }
 
-/// Whether an edit of an annotation causes a refresh.
+/// Whether an ExternalSecret with this `spec` refreshes when its annotations change. `coffer rotate` relies on that,
+/// because its request is an annotation.
 pub(super) fn follows_edits(spec: &Spec) -> bool {
     spec.is_periodic() || spec.refresh == RefreshPolicy::OnChange
 }
 
-/// What the last emergency has left valid. It counts until its annotation is removed, as the next request does.
+/// Which leaked values the last emergency rotation has left valid. That counts until `coffer.dev/revoke` is removed, as
+/// the next request does.
 fn shortfall(object: &ExternalSecret, record: &Rotation) -> Option<Shortfall> {
     let Emergency { states, generations, mut unrevocable, .. } = Emergency::of(&object.annotations)?;
     let current = record.current()?;

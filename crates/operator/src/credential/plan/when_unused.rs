@@ -35,7 +35,8 @@ use crate::credential::ledger::{self, Ledger};
 
 /// A refresh waits while this many generations have a valid credential.
 const MAX_LIVE: usize = 4;
-/// Within this time before the end of a credential, its holders are restarted despite a halt or a window.
+/// Within this time before the end of a credential, its holders are restarted even after a workload has failed, or
+/// outside their restart window.
 const LAST_CALL: Duration = Duration::from_secs(900);
 
 /// What was observed about a rotating ExternalSecret as a whole.
@@ -43,14 +44,14 @@ pub(crate) struct RotationFacts<'a> {
     pub(crate) object: &'a ExternalSecret,
     pub(crate) spec: &'a Spec,
     pub(crate) policy: &'a Policy,
-    /// The record as it is stored. The ledger's may have a newer generation.
+    /// The rotation's record as the companion had it before this step, which may have added a generation since.
     pub(crate) stored: &'a Rotation,
     /// The credentials that the target names. Without that annotation, it may have any.
     pub(crate) named: Option<&'a Credentials>,
     /// Whether the target has the values of the last generation.
     pub(crate) is_delivered: bool,
     pub(crate) is_isolated: bool,
-    /// Whether the owner's credentials take the two slots of one account. It is looked up only for
+    /// Whether the credentials are those of one account, which can have only two at a time. It is looked up only for
     /// `coffer.dev/keep-for`.
     pub(crate) has_two_slots: bool,
     /// What the search for holders has found for the last generation, or why there can be no search.
@@ -68,7 +69,8 @@ pub(crate) struct Refreshes {
     pub(crate) last: Option<Timestamp>,
     /// What caused the last delivery.
     pub(crate) trigger: Trigger,
-    /// The warnings from the last check of the target's consumers, if this process has run one.
+    /// The warnings about workloads that take only the password from the target, if this process has checked its
+    /// consumers.
     pub(crate) password_only: Option<Vec<ConsumerWarning>>,
     pub(crate) failing: Option<Box<Failing>>,
     /// The GeneratorStates of the credentials that wait for the next attempt.
@@ -83,16 +85,16 @@ impl RotationFacts<'_> {
         self.object.status.conditions.iter().any(|it| it.reason == REJECTED)
     }
 
-    /// Whether nothing but clients can hold the rotation up. That includes the time before a new operator's first
-    /// search.
+    /// Whether nothing can hold the rotation up but programs that still log in with a replaced credential. That
+    /// includes the time before a new operator's first search.
     fn has_only_clients(&self, record: &Rotation, verdict: SearchVerdict) -> bool {
         let has_no_holder = self.report.as_ref().is_ok_and(|it| it.is_clear || *it == Report::waiting());
         let has_other_cause = record.stuck || matches!(verdict, SearchVerdict::Untried { .. });
         has_no_holder && !has_other_cause
     }
 
-    /// Whether the search has its proof. A proof expires between two searches, so it also counts if the stored record
-    /// is already stuck at this generation.
+    /// Whether the searches have proven that no pod or copy holds an earlier value. A proof expires between two
+    /// searches, so this is also true if the stored record is already stuck at this generation.
     fn has_settled(&self, record: &Rotation) -> bool {
         let number = |record: &Rotation| record.current().map(|it| it.number);
         let has_stalled = self.stored.stuck && number(self.stored) == number(record);
@@ -156,7 +158,7 @@ fn in_state<'a>(ledger: &'a Ledger, observed: &Observed<'_>, state: State) -> Ve
     matching.map(|(name, _)| name).collect()
 }
 
-/// Brings the record up to date in `next`, and says which replaced credentials the rotation still needs.
+/// Takes one step of a rotation: writes its new record into `next`, and says which replaced credentials it still needs.
 pub(super) fn advance<'a>(
     ledger: &'a Ledger,
     observed: &Observed<'_>,
@@ -207,6 +209,7 @@ pub(super) fn advance<'a>(
     next.record.kept_until = ends.iter().copied().max().filter(|_| !next.search);
     next.wake.extend(ends);
 
+    // A credential that a generation lists follows that generation. Any other waits for the searches and `keep-for`.
     let is_needed = |name: &String| {
         // An early refresh keeps the credentials that are not expiring, so generations can share them.
         let has_fate =
@@ -220,7 +223,8 @@ pub(super) fn advance<'a>(
     replaced.into_iter().map(|name| (name, is_needed(name).then_some(Hold::Rotation))).collect()
 }
 
-/// The ledger's record with the present facts about its owner, and without the last step's obstacle.
+/// The rotation's record with the present facts about its ExternalSecret, and without what the last step was waiting
+/// for.
 fn restated(ledger: &Ledger, facts: &RotationFacts<'_>) -> Rotation {
     let mut record = ledger.companion.record.clone();
     retarget(&mut record, facts.object.target().name);
@@ -305,8 +309,9 @@ fn weigh_search(
         record.holders.clone_from(holders);
     }
 
+    // A rotation is halted once a workload has failed with the new value. `fallback` is what an undo would restore.
     let is_halted = !record.halt.is_empty();
-    // The arms that do not return leave the rotation halted.
+    // `proof` is present once two searches have found no holder. The arms that do not return leave the rotation halted.
     match &report.proof {
         // Somebody has stopped the failing workload, and may want to undo the rotation.
         Some(proof) if is_halted && !proof.is_in_use => {}
@@ -328,6 +333,7 @@ fn weigh_search(
                 format!("no pod has worked with the new value yet, so generation {fallback} is kept");
             return SearchVerdict::Untried { fallback };
         }
+        // The server's sessions show that some programs still log in with an earlier generation.
         Some(_) if has_clients => {
             current.failed = false;
             record.halt.clear();
@@ -416,6 +422,7 @@ fn release_generations(
     for generation in previous.iter_mut().filter(|it| !it.fate.has_ended()) {
         let is_copy = |name: &String| ledger.records.get(name).is_some_and(|it| it.is_copy);
         generation.states.retain(|name| seen(name).is_none() || !is_copy(name));
+        // A spare generation stays available for an undo, because no login check has tested its successor.
         generation.spare |= verdict == SearchVerdict::Proven
             && !current.logged_in
             && outlasts_retirement(generation)
@@ -451,8 +458,8 @@ fn outlasts_retirement(generation: &Generation) -> bool {
         && generation.credentials().is_none_or(|it| it.entries.is_empty())
 }
 
-/// Completes the record once the actions are known: its stage, the hold on the next refresh, its history and its
-/// status.
+/// Completes a rotation's record once the action for each credential is known: its stage, the hold on the next refresh,
+/// its history and its status.
 pub(super) fn summarize(
     ledger: &Ledger,
     observed: &Observed<'_>,
@@ -528,7 +535,7 @@ fn correct_finished_stage(
     }
 }
 
-/// The obstacle of a rotation while its server lists a credential that was revoked before.
+/// What a rotation waits for while its server has enabled a credential that was revoked before.
 fn undone_revocation(record: &Rotation, now: Timestamp) -> Option<Unfinished> {
     let since = record.revocations.iter().filter_map(|it| it.returned).min()?;
     let obstacle = "the server has enabled a revoked credential again, as after a restore".to_owned();
@@ -536,7 +543,7 @@ fn undone_revocation(record: &Rotation, now: Timestamp) -> Option<Unfinished> {
     Some(Unfinished { stage: Stage::Retiring, is_stuck, obstacle })
 }
 
-/// The obstacle of a rotation while a revocation has failed, is under way, or cannot be ordered for lack of values.
+/// What a rotation waits for while a revocation has failed, is under way, or cannot be ordered for lack of values.
 fn open_revocation(
     ledger: &Ledger,
     observed: &Observed<'_>,
@@ -596,7 +603,8 @@ fn update_expiry(generation: &mut Generation, states: &BTreeMap<String, Arc<Reco
     generation.limit = terms.iter().filter_map(|term| term.limit).min();
 }
 
-/// The time from which restarts ignore a halt or a window, because the earlier values that work are about to end.
+/// The time from which restarts wait neither for a failed workload nor for their window, because the earlier values
+/// that work are about to end.
 pub(crate) fn urgency(record: &Rotation) -> Option<Timestamp> {
     let Generation { delivered, lapsing, .. } = *record.current()?;
     let in_use = record.previous().iter().filter(|it| record.verified <= it.number);
@@ -614,12 +622,13 @@ pub(crate) fn urgency(record: &Rotation) -> Option<Timestamp> {
     times?.into_iter().max()
 }
 
-/// Whether a rotation has begun and has no proof yet. The first generation is no rotation.
+/// Whether a rotation has begun, and the searches have yet to prove that nobody holds an earlier value. The first
+/// generation is no rotation.
 fn is_unfinished(record: &Rotation) -> bool {
     record.verified.max(1) < record.begun
 }
 
-/// The GeneratorStates that pods may still need, because a rotation has begun and has no proof yet.
+/// The GeneratorStates that pods may still need, because a rotation has begun and has not been verified.
 fn unsettled(record: &Rotation) -> BTreeSet<String> {
     let open = record.generations.iter().filter(|it| is_unfinished(record) && it.number <= record.begun);
     open.flat_map(|it| it.states.clone()).collect()

@@ -14,8 +14,8 @@ use crate::credential::ledger::stored::StoredState;
 use crate::credential::plan::{Action, Hold};
 
 impl Owner<'_> {
-    /// Emits the events and log lines for the change from `before` to `after`. Call this once `after` is stored, so
-    /// that nothing is reported twice.
+    /// Emits the events and log lines for the change of a rotation's record from `before` to `after`. Call this once
+    /// `after` is stored, so that nothing is reported twice.
     pub(crate) fn announce(&self, before: &Rotation, after: &Rotation) {
         if after.stuck && !before.stuck {
             self.event(Severity::Warning, "RotationStuck", &after.obstacle);
@@ -59,7 +59,7 @@ impl Owner<'_> {
 }
 
 /// Emits an event if an owner without a rotation keeps a replaced credential for a reason that a person would not
-/// expect: a stale cache, or a reader.
+/// expect: a stale cache, or another object that has read it.
 pub(crate) fn revocation_waits(shared: &Shared, owner: &Reference, state: &str, action: &Action) {
     let cause = match action {
         Action::Keep(Hold::Stale(stale), _) => format!(" while {stale}"),

@@ -47,7 +47,8 @@ impl Run {
         rival.map_or(Ok(()), |owner| Err(Error::Taken { owner, account }))
     }
 
-    /// Frees a slot on a server that has rejected an issue because it is full.
+    /// Has an old credential revoked, after a server has rejected an issue because the account has as many credentials
+    /// as it allows.
     pub(super) async fn free_slot_on_server(
         &self,
         resolved: &Resolved,
@@ -63,8 +64,8 @@ impl Run {
         self.free_slot(key, &Vec::from_iter(valid.into_iter().map(|it| it.state))).await.map(drop)
     }
 
-    /// Gives a new owner the latest credential of its deleted predecessor, because the server has no slot for another.
-    /// Nothing is retired before a delivery, so waiting would not free one.
+    /// Gives a recreated ExternalSecret the latest credential of the deleted one, because the server allows no further
+    /// credential. Nothing is retired before a delivery, so waiting would not help.
     pub(super) async fn inherit(
         &mut self,
         resolved: &Resolved,
@@ -96,7 +97,8 @@ impl Run {
         Ok(Some(saved.values))
     }
 
-    /// Frees a slot if an owner without a rotation has as many credentials as its generator's capacity allows.
+    /// Has the oldest credential revoked before another is issued, if an ExternalSecret or PushSecret without a
+    /// rotation has as many as its generator allows at a time.
     pub(super) async fn keep_to_capacity(&self, resolved: &Resolved, key: &str) -> Result<(), Error> {
         let owner_key = record::owner_key(&self.owner, key);
         let mut objects = self.list(record::list_path(&self.owner, key)).await?;
@@ -121,8 +123,9 @@ impl Run {
         }
     }
 
-    /// Has the oldest of the `valid` credentials revoked before its successor is delivered, instead of afterwards.
-    /// Returns the name of its GeneratorState, or fails if the plan keeps it.
+    /// Makes room on a full server: has the oldest of the `valid` credentials revoked before its successor is
+    /// delivered, instead of afterwards. Returns the name of its GeneratorState, or fails if that credential is still
+    /// needed.
     pub(super) async fn free_slot(&self, key: &str, valid: &[Json]) -> Result<String, Error> {
         let namespace = &self.owner.namespace;
         let objects = self.list(GENERATOR_STATES.path(namespace, "", "")).await?;

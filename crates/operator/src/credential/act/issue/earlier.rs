@@ -25,15 +25,15 @@ const STALE_PAUSE: Duration = Duration::from_secs(5);
 pub(super) struct ReplacedCredentials {
     issue: IssueFacts,
     ledger: Ledger,
-    /// Whether the entry still has a generator.
+    /// Whether the generator entry has issued a new credential. If not, its generator was removed from the spec.
     has_successor: bool,
     /// The resource versions of the GeneratorStates that have no final action yet, by name.
     undecided: BTreeMap<String, String>,
 }
 
 impl Run {
-    /// Confirms the credentials of this run, and retires those that they replace. Returns the replaced credentials
-    /// whose decision has to wait, because a cache is stale.
+    /// Records that the credentials of this run were delivered, and retires those that they replace. Returns the
+    /// replaced credentials whose decision has to wait, because a cache is stale.
     pub(super) async fn confirm_and_retire(&self) -> Result<Vec<ReplacedCredentials>, ApiError> {
         let mut earlier = Vec::from_iter(self.superseded.iter().map(|key| self.earlier(key)));
         earlier.retain(|it| !it.undecided.is_empty());
@@ -70,6 +70,7 @@ impl Run {
     ) -> Result<Vec<ReplacedCredentials>, ApiError> {
         let recorded = recorded_readers(&earlier);
         let stale = self.shared.caches.require_current().err().map(Hold::Stale);
+        // The other ExternalSecrets and PushSecrets that may have read a credential, found once for each destination.
         let mut readers = BTreeMap::new();
         for ReplacedCredentials { issue, ledger, undecided, has_successor } in &mut earlier {
             let mut credentials = BTreeMap::new();
@@ -97,6 +98,7 @@ impl Run {
                 );
             }
 
+            // Write each decision to its GeneratorState, unless it has to wait for the caches.
             for (name, action) in self.plan(ledger, Occasion::Delivery(issue), credentials) {
                 report::events::revocation_waits(&self.shared, &self.owner, &name, &action);
                 if matches!(action, Action::Keep(Hold::Stale(_), _)) {
@@ -159,7 +161,8 @@ impl Run {
         Readers::find(&self.shared, copies, issuer, secret, &self.former_places, recorded)
     }
 
-    /// The facts about this run that the plan needs for the generator entry `key`.
+    /// The facts about this refresh from which the plan decides which older credentials of the generator entry `key`
+    /// end.
     pub(super) fn facts(&self, key: &str) -> IssueFacts {
         IssueFacts {
             time: self.shared.clock.now(),
@@ -213,7 +216,7 @@ impl Run {
     }
 }
 
-/// The IDs of all readers that the GeneratorStates of `earlier` list.
+/// The IDs of the objects that may have read one of the `earlier` credentials, as their GeneratorStates record them.
 fn recorded_readers(earlier: &[ReplacedCredentials]) -> BTreeSet<String> {
     earlier.iter().flat_map(|it| it.ledger.records.values()).flat_map(|it| &it.readers).cloned().collect()
 }

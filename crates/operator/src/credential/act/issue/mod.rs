@@ -64,8 +64,8 @@ pub(crate) struct Undelivered {
     /// A generator that has created a valid credential and lost it, with the error. That generator does not run again
     /// until the owner or the generator is edited, or a refresh is requested.
     faulty: Option<(Json, ProviderError)>,
-    /// The GeneratorStates of the prepared credentials whose issue has been logged. Each attempt activates them again,
-    /// but only the first logs that.
+    /// The GeneratorStates of the credentials whose issue has been logged. Each retry of a delivery enables them on
+    /// their server again, but only the first attempt logs that.
     activated: BTreeSet<String>,
 }
 
@@ -111,15 +111,17 @@ pub(crate) struct Run {
     kept: BTreeMap<String, (Timestamp, SecretMap)>,
     /// What the destination's annotation records about the `kept` values.
     kept_credentials: BTreeMap<String, Credential>,
-    /// The policy of the new credentials. Only a rotation records leases.
+    /// When the new credentials end after they are replaced: by age, or once they are unused. Only in the latter case
+    /// does a lease get a GeneratorState.
     pub(crate) retirement: Retirement,
-    /// The earlier credentials that this run must leave to a rotation.
+    /// The earlier credentials that this run must not retire by age, because a rotation retires them.
     pub(crate) reserved: Reserved,
     /// The labels of the internal Secrets that this run writes.
     pub(crate) labels: Labels,
     /// Whether a new credential goes into an existing target that has no credential from Coffer for that entry yet.
     pub(crate) takes_over: bool,
-    /// Whether a generator has failed only because an earlier rotation has yet to free a slot.
+    /// Whether a generator has failed only because its server allows no further credential until an earlier rotation
+    /// has revoked one.
     pub(crate) awaits_rotation: bool,
     /// The generator entries whose values are credentials that get revoked.
     revocable: BTreeSet<String>,
@@ -129,8 +131,8 @@ pub(crate) struct Run {
     replaces_all: bool,
     /// How long a credential stays valid after the issue of its successor.
     spared: Duration,
-    /// Where a PushSecret had delivered before this run. After an edit, its earlier readers are found only through
-    /// these.
+    /// Where a PushSecret had delivered before this run. After an edit of its destinations, only these lead to the
+    /// ExternalSecrets that have read its earlier credentials.
     pub(crate) former_places: Vec<Place>,
     /// Locked from the request for a credential until it is recorded.
     issuing: Arc<tokio::sync::Mutex<()>>,
@@ -340,8 +342,8 @@ impl Run {
         issued.chain(self.kept.values().map(|(at, _)| *at)).min()
     }
 
-    /// Confirms, keeps or revokes the credentials as the table of this module says. Returns what the next attempt has
-    /// to pass to [`Run::resume`].
+    /// Ends the run. After a complete `delivery`, this retires the replaced credentials. Unwanted values are discarded,
+    /// and those of a failed delivery are returned for the next attempt to pass to [`Run::resume`].
     pub(crate) async fn finish(mut self, delivery: Delivery) -> Result<Option<Undelivered>, String> {
         match delivery {
             Delivery::Complete => {
@@ -368,8 +370,9 @@ impl Run {
         self.discard_all().await;
     }
 
-    /// Orders the revocation of a PushSecret's credentials of `key`. One with readers is kept until they have
-    /// refreshed. The caller has recorded those readers, and removed the credentials from all stores.
+    /// Orders the revocation of the credentials of `key`, which a PushSecret has removed from all its stores. One that
+    /// ExternalSecrets may have read from there is kept until they have refreshed. The caller has recorded those
+    /// readers.
     pub(crate) async fn release(&self, key: &str) -> Result<(), ApiError> {
         let ledger = Ledger::of(self.pushed_earlier(key).await?);
         let seen = |record: &Record| Seen {
@@ -414,7 +417,8 @@ impl Run {
         })
     }
 
-    /// The credentials of `key` that are neither this run's, nor left in a store, nor already retired.
+    /// The earlier credentials of `key` that a PushSecret may still retire. This excludes this run's, those that stay
+    /// in a store which gets no new values, and those whose revocation is ordered.
     async fn pushed_earlier(&self, key: &str) -> Result<Records, ApiError> {
         let mut records = ledger::records(&self.states(key).await?);
         let own =
@@ -426,7 +430,8 @@ impl Run {
         Ok(records)
     }
 
-    /// Calls the generator. If its server is full, this frees a slot and calls it once more.
+    /// Has the generator issue a credential. If its server allows no further one, this has an old one revoked and tries
+    /// once more.
     async fn issue(&mut self, resolved: &Resolved, key: &str) -> Result<Issued, Error> {
         if let Some((_, why)) = self.undelivered.faulty.as_ref().filter(|(it, _)| *it == resolved.resource) {
             return Err(Error::Lost(why.clone()));
@@ -539,7 +544,8 @@ impl Run {
         Ok(())
     }
 
-    /// Saves the `values` of an unconfirmed GeneratorState, or notes in it that they are not saved.
+    /// Saves the `values` of a new credential in a Secret of their own, for the later search for its holders. If that
+    /// fails, this notes in its GeneratorState that they are not saved.
     async fn save(&self, state: &ObjectKey, uid: &str, values: &SecretMap) -> Result<(), ApiError> {
         let saved = Saved { values: values.clone(), ..Saved::default() };
         let is_saved = saved.write(&self.shared.api, state, uid, None, &self.labels).await;

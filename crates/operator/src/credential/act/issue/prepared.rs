@@ -24,7 +24,8 @@ use crate::internal::{self, STATE};
 const PREPARED: &str = "prepared";
 
 impl Run {
-    /// Continues with the stored credential or prepares and stores a new one, and then activates it on the service.
+    /// Issues a credential of a generator that chooses its values before it calls its service. The values are stored in
+    /// a Secret before they are activated on the service, so an interrupted attempt continues with the same ones.
     pub(super) async fn generate_prepared(
         &mut self,
         resolved: &Resolved,
@@ -43,6 +44,8 @@ impl Run {
         resolved.remember(&self.shared);
         let context = resolved.context(&context).with_warning_observer(self.warning_observer());
 
+        // `stored` is the undelivered credential in that Secret, and `known` is the one that this process has in
+        // memory.
         let unfinished = self.unfinished(resolved, &secret).await?;
         let is_repeated = unfinished.is_some();
         let issued = match (unfinished, self.undelivered.issued.remove(key)) {
@@ -70,7 +73,7 @@ impl Run {
         self.revocable.insert(key.to_owned());
         self.supersede(key);
 
-        // In an emergency, a repeated activation drops the leaked login's settings. Only a failed check justifies that.
+        // After a leak, a repeated activation drops the leaked login's settings. Only a failed check justifies that.
         if is_repeated
             && self.replaces_leaked_login(resolved)
             && resolved.check(&prepared.data, &context).await == Some(Outcome::Accepted)
@@ -122,8 +125,8 @@ impl Run {
         Ok(())
     }
 
-    /// Whether the generator creates a separate login for each credential, and an emergency names one of the owner's.
-    /// This is false for the passwords of one account, which inherit no settings from each other.
+    /// Whether the generator creates a separate login for each credential, and an emergency rotation names one of the
+    /// owner's as leaked. This is false for the passwords of one account, which inherit no settings from each other.
     fn replaces_leaked_login(&self, resolved: &Resolved) -> bool {
         let own = self.shared.caches.generator_states.select(&self.owner.namespace, |key, it| {
             (it.owner_uid() == self.owner.uid).then(|| (key.clone(), it.clone()))
@@ -192,7 +195,8 @@ impl Run {
         Ok(Some(credentials.is_some_and(|it| it.states().any(|it| it == name))))
     }
 
-    /// Has the generator choose the values of a new credential. If its server is full, this frees a slot first.
+    /// Has the generator choose the values of a new credential, without activating it. If its server allows no further
+    /// credential, this has an old one revoked first.
     async fn prepare(
         &self,
         resolved: &Resolved,

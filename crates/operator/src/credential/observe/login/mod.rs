@@ -21,12 +21,12 @@ use crate::context::view::View;
 use crate::generated::{Generation, writer};
 use crate::generator::Resolved;
 
-/// The shortest time between two reconciles during a [`Pause`]. If they try the present credential, that time is a
-/// tenth of the pause's age.
+/// The shortest time between two reconciles while refreshes [pause](Pause) after a failed login check. If they try the
+/// present credential, that time is a tenth of the pause's age.
 const MIN_WATCH: Duration = Duration::from_secs(2);
-/// The longest time between two reconciles during a [`Pause`].
+/// The longest time between two reconciles while refreshes [pause](Pause) after a failed login check.
 const MAX_WATCH: Duration = Duration::from_secs(60);
-/// The key of the CA certificate in the ConfigMap or Secret that the annotation names.
+/// The key of the CA certificate in the ConfigMap or Secret that `coffer.dev/check-login` names.
 const AUTHORITY_KEY: &str = "ca.crt";
 
 /// What the login checks of one ExternalSecret need.
@@ -78,7 +78,7 @@ pub(crate) enum Probe {
 }
 
 impl Probe {
-    /// Tries to log in. Returns `None` if the generator has no check. While the account is protected from a lockout,
+    /// Tries to log in. Returns `None` if the generator has no check. While another rejection could lock the account,
     /// this returns the last rejection without a login.
     pub(crate) async fn run(&self, context: &LoginContext<'_>) -> Option<Outcome> {
         let lockouts = &context.view.lockouts;
@@ -103,12 +103,12 @@ impl Probe {
         Some(outcome)
     }
 
-    /// Ends the account's lockout protection, so that it is tried again after its server has changed.
+    /// Forgets the account's rejected logins, so that it is tried again at once after its server has changed.
     pub(crate) fn end_rest(&self, context: &LoginContext<'_>) {
         context.view.lockouts.accepted(self.id(context.object));
     }
 
-    /// How much longer the account is protected from a lockout, if it is.
+    /// How much longer logins wait after a rejection, so that they do not lock the account. `None` if they do not wait.
     pub(crate) fn rest(&self, context: &LoginContext<'_>) -> Option<Duration> {
         let wait = context.view.lockouts.wait(self.id(context.object), context.view.clock.monotonic());
         wait.map(|(left, _)| left)
@@ -240,7 +240,8 @@ impl Change {
     }
 }
 
-/// The wait after a failed check, in which no store or generator is called. Its times are monotonic.
+/// The wait after a failed login check, in which an ExternalSecret calls no store or generator. Its times are
+/// monotonic.
 #[derive(Clone)]
 pub(crate) struct Pause {
     /// The version of the ExternalSecret, and whether its target exists. A change of either ends the pause.
@@ -253,7 +254,8 @@ pub(crate) struct Pause {
 }
 
 impl Pause {
-    /// The time until the next reconcile during the pause, which tries the `watched` credential if there is one.
+    /// The time until the next reconcile during the wait after a failed login check. That reconcile tries the `watched`
+    /// credential if there is one.
     pub(crate) fn next_look(&self, now: Duration) -> Duration {
         let watch = self.watched.as_ref().map_or(MAX_WATCH, |_| now.saturating_sub(self.since) / 10);
         watch.clamp(MIN_WATCH, MAX_WATCH).min(self.until.saturating_sub(now))

@@ -32,7 +32,8 @@ pub struct Coverage {
     pub restores: Option<u64>,
     /// The GeneratorStates of the credentials that get revoked.
     pub revokes: BTreeSet<String>,
-    /// The GeneratorStates of leases from before the annotation, which the operator has yet to create.
+    /// The GeneratorStates that the operator has yet to create, for leases that were issued before `coffer.dev/retire`
+    /// was set.
     #[serde(skip)]
     pub unrecorded: Vec<String>,
     /// What an emergency cannot revoke: the holders that may have an unrecorded lease, and the generations and
@@ -52,7 +53,7 @@ pub struct Coverage {
     leaked_generations: Vec<u64>,
 }
 
-/// Why a request is not sent. The messages can quote text from the cluster.
+/// Why `coffer rotate` does not send its request. The messages can quote text from the cluster.
 #[derive(Debug, thiserror::Error)]
 pub enum Refusal {
     #[error("ExternalSecret {key} is invalid: {why}")]
@@ -167,7 +168,8 @@ impl Coverage {
         }
     }
 
-    /// The value of the request's annotation. It is empty unless this is an emergency.
+    /// The value of the annotation that requests the rotation. It is empty unless this is an emergency, for which it
+    /// names the leaked credentials.
     pub fn request(&self) -> Emergency {
         let mut request = Emergency::default();
         if self.emergency {

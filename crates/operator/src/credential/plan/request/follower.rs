@@ -22,25 +22,27 @@ use crate::credential::plan::status;
 
 /// The longest pause between two of the operator's searches.
 const MAX_SEARCH_PAUSE: Duration = Duration::from_secs(300);
-/// The time for one search and its record.
+/// The time that the operator is allowed for one search for holders, and for storing its result.
 const SEARCH_TIME: Duration = Duration::from_secs(30);
 
-/// Follows one request from its sending to its [`Outcome`].
+/// Follows one request of `coffer rotate` from its sending to its [`Outcome`].
 pub struct Follower {
     request: Request,
     /// Whether the caller waits for the end of the rotation, and not only for the delivery.
     waits: bool,
     /// The target's values and the versions of its sources before the request.
     before: Before,
-    /// The request's receipt. It is present once the record reflects the request.
+    /// The note of which generation the request has led to, and how far it has come. It is present once the companion
+    /// reflects the request.
     receipt: Option<Receipt>,
     /// Whether a record has shown that `coffer.dev/retire` was removed, so that the companion is expected to go.
     is_leaving: bool,
 }
 
-/// What the caller has requested.
+/// What the caller of `coffer rotate` has requested.
 enum Request {
-    /// Nothing was sent. With `after`, the caller awaits a later generation than that one.
+    /// The caller only wants the status, and has sent no request. With `after`, it awaits a later generation than that
+    /// one.
     Status {
         after: Option<u64>,
     },
@@ -57,13 +59,13 @@ struct SentRotation {
     forced: Option<String>,
     /// The number of the generation that was current.
     replaced: u64,
-    /// The GeneratorStates of an emergency that still exist.
+    /// The GeneratorStates of the leaked credentials that an emergency rotation has yet to revoke.
     unrevoked: Vec<String>,
-    /// The GeneratorStates of an emergency that the operator had to create first.
+    /// The GeneratorStates of leaked leases that the operator had to create before it could revoke them.
     unrecorded: Vec<String>,
 }
 
-/// How far a request has come.
+/// How far a request of `coffer rotate` has come.
 #[derive(Clone)]
 pub struct Progress {
     /// The rotation's record without its digests. It describes an earlier rotation until it reflects the request.
@@ -85,7 +87,7 @@ impl Progress {
     }
 }
 
-/// The stage of a request, and what that waits for.
+/// The stage of a request of `coffer rotate`, and what that waits for.
 #[derive(Clone, Default)]
 pub struct Position {
     pub stage: Stage,
@@ -222,6 +224,8 @@ impl Follower {
         let rotation = record.without_digests();
 
         let has_undo_request = companion.is_some_and(|it| it.has_undo_request);
+        // `pending` says why the record does not reflect the request yet. Until it does, it describes an earlier
+        // rotation.
         let pending = self.pending(object, &rotation, has_undo_request);
         let position = match &pending {
             Some(pending) => Position::before_record(pending, object, &rotation),
@@ -316,7 +320,8 @@ impl Follower {
         unsynced.or_else(|| Pending::of_record(object, rotation))
     }
 
-    /// The operator's receipt for this request. Without one, the follower keeps its own by the same rule.
+    /// The operator's note of which generation this request has led to, and how far it has come. If the operator has
+    /// stored none, this computes one by the same rule.
     fn receipt(&self, object: &ExternalSecret, rotation: &Rotation, status: &Status) -> Receipt {
         let id =
             self.receipt.as_ref().map_or_else(|| receipt::id(object).unwrap_or_default(), |it| it.id.clone());
@@ -337,8 +342,8 @@ impl Follower {
         own
     }
 
-    /// The outcome once the record reflects the request, or `None` if the caller should wait. The first arm that
-    /// applies counts.
+    /// How the request of `coffer rotate` has ended, once the companion's record reflects it, or `None` if the caller
+    /// should wait. The first arm that applies counts.
     fn once_recorded(
         &mut self,
         object: &ExternalSecret,
@@ -385,7 +390,8 @@ impl Follower {
     }
 }
 
-/// The status's answer to the caller's `question`, with the cause if it is no.
+/// Turns the status's answer to `question`, such as whether the rotation has finished, into an outcome that names the
+/// cause of a no. `None` if the answer is still open.
 fn answer(question: Question, rotation: &Rotation, status: &Status) -> Option<Outcome> {
     Some(match status.answer(question)? {
         true if rotation.stage == Stage::Finished => Outcome::Finished,

@@ -27,7 +27,7 @@ pub use self::outcome::{Completion, Outcome};
 pub use self::pending::Pending;
 pub use self::remainder::{Before, Remainder, ValueRules};
 
-/// What a request needs to know of a companion Secret.
+/// What `coffer rotate` needs to know of a companion Secret.
 #[derive(Default)]
 pub struct Companion {
     pub record: Rotation,

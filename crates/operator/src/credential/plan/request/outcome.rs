@@ -12,7 +12,7 @@ pub enum Outcome {
     /// `coffer.dev/retire` was removed, and the last credential from before has ended. The record is gone too.
     Left,
 
-    /// A stage is left, and the caller does not wait.
+    /// The rotation has not finished, and the caller does not wait for it.
     Unfinished,
     /// A stage cannot end until a person acts.
     Stuck,
@@ -20,14 +20,14 @@ pub enum Outcome {
     Halted { needs_eviction: bool },
     /// A credential has ended without the confirmation of its server.
     Unconfirmed,
-    /// An emergency has done what it could, and left this valid.
+    /// An emergency rotation has done what it could, and left this leaked value valid.
     Shortfall(Shortfall),
-    /// The operator has no record of a lease that an emergency names.
+    /// The operator has no GeneratorState for a lease that an emergency rotation names, and so cannot revoke it.
     LeaseUnrecorded,
 
     /// The operator has removed the request without causing a refresh.
     Rejected,
-    /// The generation that a status awaits will not come.
+    /// The rotation that a query of the status waits for will not happen.
     Dropped,
     /// The operator has not restored the generation that an undo names.
     UndoRefused,

@@ -7,7 +7,7 @@ use coffer_resolver::spec::ExternalSecret;
 
 use crate::credential::plan::status::follows_edits;
 
-/// Why the records do not reflect a request yet. The messages can quote text from the cluster.
+/// Why the companion does not reflect a request of `coffer rotate` yet. The messages can quote text from the cluster.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Pending {
     #[error("the operator has not accepted the request yet; it has to be running, and to be Coffer's")]

@@ -13,12 +13,13 @@ use super::pending::Pending;
 /// The most characters of a request's ID that are recorded.
 const MAX_ID: usize = 100;
 
-/// The ID of the last request to `object`.
+/// The ID of the last rotation request to `object`, which is the start of its annotation `force-sync`.
 pub(super) fn id(object: &ExternalSecret) -> Option<String> {
     Some(object.annotations.get(FORCE_SYNC)?.chars().take(MAX_ID).collect())
 }
 
-/// The receipt of a request that has arrived while the generation `replaced` was current.
+/// Starts the note on the progress of the rotation request `id`, which has arrived while the generation `replaced` was
+/// current.
 pub(super) fn open(id: String, replaced: u64) -> Receipt {
     let mut receipt = Receipt::default();
     receipt.id = id;
@@ -26,9 +27,8 @@ pub(super) fn open(id: String, replaced: u64) -> Receipt {
     receipt
 }
 
-/// The receipt that the operator stores in `record`, whose `status` it has computed.
-///
-/// A step of the rotation precedes each refresh, so a receipt is stored before its request can change the target.
+/// The note on the progress of the last rotation request, which the operator stores in `record` for `coffer rotate`. A
+/// step of the rotation precedes each refresh, so the note is stored before its request can change the target.
 pub(crate) fn of(object: &ExternalSecret, record: &Rotation, status: &Status) -> Option<Receipt> {
     let is_synced = object.status.synced == object.current();
     let is_new = |id: &String| record.request.as_ref().is_none_or(|receipt| receipt.id != *id);
@@ -44,7 +44,8 @@ pub(crate) fn of(object: &ExternalSecret, record: &Rotation, status: &Status) ->
     Some(receipt)
 }
 
-/// Brings `receipt` up to date with a `record` that reflects the request's refresh.
+/// Updates the generation and the outcome of a rotation request in `receipt`, from a `record` that reflects the
+/// request's refresh.
 pub(super) fn advance(receipt: &mut Receipt, record: &Rotation, status: &Status) {
     let Some(current) = record.current() else { return };
     let generation = *receipt.generation.get_or_insert(current.number);

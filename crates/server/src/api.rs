@@ -53,7 +53,7 @@ pub struct ApiServerConfig {
     pub metrics: Arc<MetricsRegistry>,
     /// The range from which Services get their cluster IPs.
     pub service_range: Range,
-    /// How objects of built-in kinds are written.
+    /// The storage format of built-in kinds, and the lifetime of Events.
     pub writing: Writing,
 }
 
@@ -225,6 +225,8 @@ fn built_in(
         return None;
     }
 
+    // Keep only the subresources that this server can serve. A create-only handler takes a POST and stores nothing, as
+    // for `serviceaccounts/token`.
     let mut create_only_subresources = BTreeMap::new();
     info.subresources.retain(|subresource| {
         if matches!(

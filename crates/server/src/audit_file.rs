@@ -14,7 +14,8 @@ use flate2::write::GzEncoder;
 
 const TIME_FORMAT: &str = "%Y-%m-%dT%H-%M-%S%.3f";
 
-/// The limits of the log and its backups. Zero means no limit.
+/// The limits at which the audit log's file is rotated and its old files, the backups, are deleted. Zero means no
+/// limit.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Rotation {
     /// The size at which the file is rotated.

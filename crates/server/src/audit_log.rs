@@ -85,7 +85,8 @@ impl AuditLog {
     }
 }
 
-/// One request in the log. Its last event is written when it is dropped: a client that hangs up is logged too.
+/// The audit log's record of one request. Its last event is written when it is dropped, so a client that hangs up is
+/// logged too.
 pub(crate) struct Entry {
     log: Arc<AuditLog>,
     stages: Stages,

@@ -16,12 +16,13 @@ use coffer_types::{Status, Value, schema};
 
 use crate::ports::{GroupResource, Objects};
 
-/// The lifetime of a server's lease, as upstream.
+/// The lifetime of the key in the store by which a server announces itself as an endpoint of the Service `kubernetes`,
+/// as upstream.
 const TTL: Duration = Duration::from_secs(15);
-/// The interval between renewals of the lease, as upstream.
+/// The interval at which a server renews its key among the endpoints of the Service `kubernetes`, as upstream.
 const INTERVAL: Duration = Duration::from_secs(10);
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
-/// An unreachable store delays shutdown no longer than this.
+/// How long a stopping server tries to remove itself from the endpoints of the Service `kubernetes`.
 const WITHDRAW_TIMEOUT: Duration = Duration::from_secs(5);
 
 const NAMESPACE: &str = "default";
@@ -36,7 +37,8 @@ pub fn is_publishable(address: IpAddr) -> bool {
     !(address.is_unspecified() || address.is_loopback() || address.is_multicast() || is_link_local)
 }
 
-/// The lease-based endpoint reconciler of one server.
+/// Keeps this server among the endpoints of the Service `kubernetes`. Each server renews an expiring key in the store,
+/// its lease, and publishes the addresses of all that have one.
 #[derive(Clone)]
 pub struct Reconciler {
     address: SocketAddr,

@@ -9,13 +9,13 @@ use std::sync::Arc;
 use coffer_store::registry::{List, Stored};
 use coffer_types::Status;
 
-/// Bytes of stored objects in one batch.
+/// How many bytes of stored objects are rendered at a time when a large list is streamed.
 const BATCH_BYTES: usize = 48 * 1024;
 
 /// Renders a page as a whole document.
 pub(crate) type Render = Box<dyn Fn(&List) -> Result<Vec<u8>, Status> + Send>;
 
-/// How a document writes the array of its items, which is a member of the top-level object.
+/// The punctuation around the items of a list in one output format, with which separately rendered batches are joined.
 pub(crate) struct Syntax {
     /// The bytes that an empty array has where the first item would start.
     empty: &'static [u8],
@@ -85,7 +85,8 @@ impl Batches {
         document
     }
 
-    /// Finds the head and the tail by comparing a document that has items with one that has none.
+    /// Finds the text before and after the items of a list, by comparing a document that has items with one that has
+    /// none.
     fn find_around(&self, document: &[u8]) -> Result<(Vec<u8>, Vec<u8>), Status> {
         let empty = (self.render)(&self.batch)?;
         let head_length = empty.iter().zip(document).take_while(|(left, right)| left == right).count();

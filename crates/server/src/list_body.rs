@@ -15,14 +15,16 @@ use crate::gzip::Encoder;
 use crate::list_batches::Batches;
 use crate::wire::TranscodedList;
 
-/// The size of a chunk. The allocator would request each larger one from the operating system and return it again.
+/// The size of a chunk of a streamed list. The allocator would request each larger one from the operating system and
+/// return it again.
 const CHUNK: usize = 64 * 1024;
 
 /// Produces the bytes of a large list.
 pub(crate) enum ListWriter {
-    /// Transcodes stored bytes.
+    /// Converts the stored bytes directly to the response's format, without decoding the objects.
     Transcoded(TranscodedList),
-    /// Renders any other list in JSON or YAML.
+    /// Renders a few items at a time in JSON or YAML, for a list that cannot be converted directly from its stored
+    /// bytes.
     Batched(Batches),
 }
 

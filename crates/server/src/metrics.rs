@@ -15,7 +15,8 @@ use crate::resources::Resources;
 use crate::resources::info::ResourceInfo;
 use crate::route::RequestInfo;
 
-/// The subresources that keep their label in the count of a failed request.
+/// The subresources that may appear as a metric label of a failed request. Other names are dropped, because a client
+/// could invent any number of them.
 const SUBRESOURCES: [&str; 8] =
     ["approval", "binding", "eviction", "finalize", "log", "scale", "status", "token"];
 

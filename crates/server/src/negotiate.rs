@@ -190,7 +190,8 @@ pub(crate) fn routable(headers: &HeaderMap, watchable: bool) -> Result<(), Statu
     Err(status)
 }
 
-/// Like [`routable`], but also accepts `content_type`, the media type of the requested document.
+/// Fails with 406 unless `Accept` allows `content_type`, the media type of the requested document, or one of the API's
+/// media types.
 pub(crate) fn routable_as(headers: &HeaderMap, content_type: &str) -> Result<(), Status> {
     let is_own = |clause: &str| clause.split(';').next().map(str::trim) == content_type.split(';').next();
     if joined(headers).split(',').any(is_own) { Ok(()) } else { routable(headers, false) }

@@ -12,7 +12,7 @@ const PATH_VERBS: [&str; 2] = ["proxy", "watch"];
 /// The subresources of a Namespace. In `namespaces/NAME/X`, any other `X` is a namespaced resource.
 const NAMESPACE_SUBRESOURCES: [&str; 2] = ["status", "finalize"];
 
-/// A classified request.
+/// What the method and the URL of a request say about its verb and its target, like upstream's `RequestInfo`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct RequestInfo {
     /// Whether the request addresses a resource. If not, only `path` and `verb` are meaningful.
@@ -42,7 +42,8 @@ pub(crate) struct RequestInfo {
 }
 
 impl RequestInfo {
-    /// Classifies a request. Returns `None` if the path has a malformed escape, or a verb without a resource.
+    /// Derives a request's verb, resource, namespace and name from its method and URL. Returns `None` if the path has a
+    /// malformed escape, or a verb without a resource.
     pub(crate) fn new(method: &Method, raw_path: &str, query: &Query) -> Option<Self> {
         let path = query::unescape(raw_path, false)?;
         let mut info =
@@ -64,6 +65,7 @@ impl RequestInfo {
         info.resource_request = true;
         info.version = parts.remove(0).to_owned();
 
+        // Old-style paths name the verb, as in `/api/v1/watch/pods`.
         let verb_in_path = PATH_VERBS.contains(&parts[0]);
         if verb_in_path {
             if parts.len() < 2 {

@@ -51,7 +51,7 @@ pub struct SecurityConfig {
     pub extend_expiration: bool,
     /// `--authorization-mode`: the authorizers, in the order in which they are consulted.
     pub modes: Vec<Mode>,
-    /// `--enable-admission-plugins`.
+    /// The optional admission plugins that `--enable-admission-plugins` turns on.
     pub admission: admission::Enabled,
     /// Host and port under which clients reach the server.
     pub external_address: String,
@@ -107,7 +107,7 @@ pub enum SecurityError {
     /// There is no issuer.
     #[error("service-account-issuer is a required flag")]
     NoIssuer,
-    /// The built-in bootstrap policy is malformed, which is a bug in this program.
+    /// The built-in table of default roles and bindings is malformed, which is a bug in this program.
     #[error("the bootstrap policy is malformed at line: {0}")]
     BootstrapPolicy(String),
     /// The operating system gave no randomness.
@@ -130,11 +130,12 @@ pub struct Security {
     /// The handlers of resources that store nothing, such as TokenReviews, by `resource.group` or
     /// `resource/subresource`.
     pub create_only: BTreeMap<String, Arc<dyn CreateOnly>>,
-    /// OpenID documents, or why the issuer cannot have them.
+    /// The OpenID documents with which other services verify service account tokens, or why the issuer cannot have
+    /// them.
     pub discovery: Result<Documents, String>,
     /// The controllers. The caller runs each with [`controllers::run`], in a task of its own.
     pub controllers: Vec<Box<dyn Controller>>,
-    /// Set once the bootstrap policy is stored.
+    /// Set once the default RBAC roles and bindings are stored.
     pub policy_ready: Arc<AtomicBool>,
 }
 
@@ -153,8 +154,8 @@ impl Security {
         Self::with(config, &Access::default(), objects, clock, random)
     }
 
-    /// Builds the security components on top of the stored objects. The settings of `access` take precedence over
-    /// those of `config`.
+    /// Builds authentication, authorization, admission, the issuing of tokens and the controllers, on top of the stored
+    /// objects. `access` has the reloadable settings, which take precedence over those of `config`.
     ///
     /// # Errors
     /// When a file or flag cannot be used.
@@ -165,6 +166,7 @@ impl Security {
         clock: Arc<dyn Clock>,
         random: Arc<dyn Random>,
     ) -> Result<Self, SecurityError> {
+        // Authentication, including the keys and OpenID documents of service account tokens.
         let issuer = config.issuers.first().cloned().ok_or(SecurityError::NoIssuer)?;
         let api_audiences = config.audiences().to_vec();
         let signing_key = SigningKey::from_pem(&config.signing_key)?;
@@ -183,6 +185,7 @@ impl Security {
         };
         let authn = Arc::new(authenticator(&config, access, verifier, &*random)?);
 
+        // Authorization and admission.
         let rbac = Arc::new(Rbac::default());
         let node = Arc::new(NodeAuthorizer::new(objects.clone()).map_err(SecurityError::BootstrapPolicy)?);
         let authorizer = Arc::new(match &access.authorizers {
@@ -199,6 +202,7 @@ impl Security {
             enabled: config.admission,
         });
 
+        // The handler of TokenRequests, which shortens lifetimes to the configured maximum.
         let token_requests = TokenRequests {
             issuer,
             key: signing_key.clone(),
@@ -212,6 +216,7 @@ impl Security {
         let token_requests =
             LimitedTokenRequests { inner: token_requests, max_seconds: max_seconds.unwrap_or(i64::MAX) };
 
+        // The controllers. One of them sets `policy_ready` once the default roles are stored.
         let policy_ready = Arc::new(AtomicBool::new(false));
         let settings = controllers::Settings {
             root_ca: crate::authn::trust::certificates_only(&config.root_ca),
@@ -222,6 +227,7 @@ impl Security {
         };
         let controllers = controllers::all_with(&settings, access).map_err(SecurityError::BootstrapPolicy)?;
 
+        // The handlers of the resources that take a POST and store nothing, such as TokenReview.
         let create_only = create_only(&authn, &authorizer, token_requests, clock);
         Ok(Self {
             authn,
@@ -300,7 +306,8 @@ fn token_authenticators(
     Ok(authenticators)
 }
 
-/// Builds the handlers of token requests and reviews, keyed as [`Security::create_only`] is.
+/// Builds the handlers of the resources that take a POST and store nothing: TokenRequest, and the reviews of tokens and
+/// access. The keys are `resource.group` or `resource/subresource`.
 fn create_only(
     authn: &Arc<Authn>,
     authorizer: &Arc<Chain>,

@@ -20,7 +20,7 @@ pub(crate) fn not_loaded(storage: &Storage, resources: &Resources) -> Vec<String
     if missing.is_empty() && !has_definitions { vec![DEFINITIONS.to_owned()] } else { missing }
 }
 
-/// Builds the standard checks. The check `shutdown` fails once `stop` is cancelled.
+/// Builds the health checks that every server has. The check `shutdown` fails once `stop` is cancelled.
 pub(crate) fn all(
     storage: &Arc<Storage>,
     resources: Arc<Resources>,
@@ -62,8 +62,8 @@ pub(crate) fn all(
     ]
 }
 
-/// Reports the stored objects that cannot be read, in the detail of the check. It never fails, because one lost key
-/// must not take the server away from the users of all other objects.
+/// The health check that notes how many stored objects cannot be read. It never fails, because one lost key must not
+/// take the server away from the users of all other objects.
 struct UnreadableObjects(Arc<Storage>);
 
 #[async_trait]
@@ -88,7 +88,7 @@ impl HealthCheck for UnreadableObjects {
     }
 }
 
-/// Fails while the store rejects writes for lack of space. Reads and deletions still work then.
+/// The health check that fails while the store rejects writes for lack of space. Reads and deletions still work then.
 struct StorageSpace(Arc<Storage>);
 
 #[async_trait]

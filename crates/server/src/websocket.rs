@@ -29,7 +29,7 @@ use crate::body::{self, Body};
 /// The start of the subprotocol that carries a bearer token, for clients that cannot set headers.
 const TOKEN_PROTOCOL: &str = "base64url.bearer.authorization.k8s.io.";
 
-/// The largest message that a client may send. Its messages are discarded.
+/// The largest message that a WebSocket client may send. Its messages are discarded.
 const MAX_INCOMING: usize = 64 * 1024;
 
 /// The size of the buffer that each connection keeps for pings and the closing handshake.
@@ -61,7 +61,8 @@ fn items(headers: &HeaderMap, name: http::HeaderName) -> impl Iterator<Item = &s
     lines.flat_map(|line| line.split(',')).map(str::trim).filter(|item| !item.is_empty())
 }
 
-/// An extension of a 101 response. Its token is cancelled when the WebSocket closes.
+/// Attached to the 101 response of a WebSocket. Its token is cancelled when the WebSocket closes, which ends the
+/// request's audit entry.
 #[derive(Clone)]
 pub(crate) struct Closed(pub(crate) CancellationToken);
 
@@ -72,7 +73,8 @@ pub(crate) struct Handshake {
 }
 
 impl Handshake {
-    /// Validates the request. No error quotes a header, because a subprotocol can be a mistyped token.
+    /// Validates a request to open a WebSocket. No error quotes a header, because a subprotocol can be a mistyped
+    /// token.
     pub(crate) fn new(headers: &HeaderMap, upgrade: Option<OnUpgrade>) -> Result<Self, Status> {
         let upgrade = upgrade.ok_or_else(|| Status::bad_request("a WebSocket needs HTTP/1.1"))?;
         let key = headers.get(SEC_WEBSOCKET_KEY).filter(|key| !key.is_empty());
@@ -142,6 +144,7 @@ async fn serve(
     let (mut outgoing, mut incoming) = socket.split();
 
     {
+        // Send until the messages end, the client leaves or `end` completes.
         let mut messages = pin!(messages.map(Ok));
         tokio::select! {
             _ = outgoing.send_all(&mut messages) => {}

@@ -86,9 +86,9 @@ impl StoredForm {
 /// The codecs of a built-in kind, which are driven by its schema tables.
 #[derive(Clone)]
 pub(crate) struct BuiltInWire {
-    /// The served kind.
+    /// The schema of the served kind.
     kind: &'static Kind,
-    /// The kind of a list.
+    /// The schema of the kind's list, if it has one.
     list: Option<&'static Kind>,
     /// How the stored form differs from the served one.
     stored: StoredForm,
@@ -239,7 +239,8 @@ impl Wire {
         Ok(object)
     }
 
-    /// Returns the stored bytes as input for the transcoder, or `None` if the object must be decoded to be served.
+    /// Returns the stored bytes for direct conversion to a response, or `None` if the object must be decoded to be
+    /// served. `part` selects the whole object or its metadata.
     fn source<'a>(&self, stored: &'a Stored, part: Part) -> Option<Source<'a>> {
         let kind = match self {
             Self::BuiltIn(wire) if matches!(wire.stored, StoredForm::Same | StoredForm::Version(_)) => {
@@ -278,7 +279,7 @@ impl Wire {
         document(&source, Part::Whole, media)
     }
 
-    /// Encodes a stored object for a watch event: like [`Self::object`], but without the final newline of JSON.
+    /// Encodes a stored object for a watch event. Unlike a response body, its JSON has no final newline.
     pub(crate) fn event_object(&self, stored: &Stored, media: Media) -> Result<Vec<u8>, Status> {
         let mut bytes = self.object(stored, media)?;
         if media == Media::Json && bytes.last() == Some(&b'\n') {
@@ -320,7 +321,7 @@ impl Wire {
         }
     }
 
-    /// Whether watches of this version may use the encodings that are cached on an event. Where several versions
+    /// Whether watches of this version may share the encodings that are cached on a watch event. Where several versions
     /// receive the same events, only the storage version may.
     pub(crate) fn shares_events(&self) -> bool {
         match self {
@@ -445,7 +446,7 @@ fn unreadable(error: &DecodeError) -> Status {
     Status::internal(error.to_string())
 }
 
-/// Transcodes the stored bytes of one object into a response body.
+/// Converts the stored bytes of one object directly into a response body, without building the object.
 fn document(source: &Source<'_>, part: Part, media: Media) -> Result<Vec<u8>, Status> {
     let mut out = Vec::with_capacity(source.bytes.len() * 2 + 64);
     match media {

@@ -13,7 +13,7 @@ use super::{Services, Stat};
 use crate::authn::{FrontProxy, JwtIssuers, TokenAuthenticator, TokenFile, TokenUser, X509};
 use crate::authz::{Abac, Authorizers};
 
-/// `--authorization-config`.
+/// Puts a changed `--authorization-config` file into effect, by replacing the authorizers.
 pub(super) struct AuthorizationFile {
     pub(super) initial: AuthorizationConfiguration,
     pub(super) current: Arc<ArcSwap<Authorizers>>,
@@ -32,7 +32,7 @@ impl Target for AuthorizationFile {
     }
 }
 
-/// `--authentication-config`.
+/// Puts a changed `--authentication-config` file into effect, by replacing the JWT issuers.
 pub(super) struct AuthenticationFile {
     pub(super) initial: AuthenticationConfiguration,
     pub(super) current: Arc<ArcSwap<JwtIssuers>>,
@@ -54,7 +54,7 @@ impl Target for AuthenticationFile {
     }
 }
 
-/// `--oidc-ca-file`.
+/// Puts a changed `--oidc-ca-file` into effect, by rebuilding the OpenID Connect issuer with the new CA.
 pub(super) struct OidcCaFile {
     pub(super) flags: OidcFlags,
     pub(super) current: Arc<ArcSwap<JwtIssuers>>,
@@ -78,7 +78,7 @@ impl Target for OidcCaFile {
     }
 }
 
-/// `--token-auth-file`. Clones share the tokens.
+/// Authenticates the tokens of `--token-auth-file`, and replaces them when the file changes. Clones share the tokens.
 #[derive(Clone)]
 pub(crate) struct StaticTokens {
     pub(super) path: String,
@@ -106,7 +106,7 @@ impl TokenAuthenticator for StaticTokens {
     }
 }
 
-/// The CA file of clients or of the authenticating proxy.
+/// Puts a changed CA file into effect: that of client certificates, or that of the authenticating proxy.
 pub(super) struct CaFile {
     pub(super) authority: Arc<X509>,
     /// The proxy's settings and the other of the two CAs, if both are configured.
@@ -114,7 +114,8 @@ pub(super) struct CaFile {
 }
 
 impl CaFile {
-    /// Checks that `content` keeps the CAs of clients and of the proxy apart, if both are configured.
+    /// Rejects new `content` that makes clients and the proxy share a CA while any name may act as the proxy. Every
+    /// client could then claim to be any user.
     pub(super) fn check(&self, content: &[u8]) -> Result<(), String> {
         self.other
             .as_ref()

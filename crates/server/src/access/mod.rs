@@ -32,8 +32,8 @@ const PUBLISH_INTERVAL: Duration = Duration::from_secs(60);
 const CLEANUP_INTERVAL: Duration = Duration::from_secs(24 * 60 * 60);
 const NAMESPACE_DELETION_DELAY: Duration = Duration::from_secs(5);
 const FIRST_RETRY: Duration = Duration::from_millis(50);
-/// A failure is logged only once its retry delay exceeds this. Failures are expected at the first start, before
-/// `kube-system` exists.
+/// A failure of a periodic task is logged only once its retry delay exceeds this. Failures are expected at the first
+/// start, before `kube-system` exists.
 const QUIET_RETRIES: Duration = Duration::from_secs(5);
 
 /// Returns whether a path is a regular file.
@@ -42,11 +42,13 @@ pub type Stat = fn(&str) -> Result<bool, String>;
 /// The settings and reloadable files that extend a [`SecurityConfig`]. The default adds nothing.
 #[derive(Default)]
 pub struct Access {
-    /// `--service-account-max-token-expiration`.
+    /// `--service-account-max-token-expiration`: the longest lifetime that a TokenRequest is granted.
     pub max_token_expiration: Option<Duration>,
-    /// `--service-account-jwks-uri`.
+    /// `--service-account-jwks-uri`: the URL of the token-verifying keys that OpenID discovery announces instead of the
+    /// server's own.
     pub jwks_uri: Option<String>,
-    /// See [`LegacyTokenCleaner::period`]. `None` runs no cleaner.
+    /// How long an auto-generated ServiceAccount token Secret must be unused before it is invalidated, and again before
+    /// it is deleted. `None` runs no [`LegacyTokenCleaner`].
     pub legacy_token_period: Option<Duration>,
     pub(crate) only_upstream_roles: bool,
     pub(crate) namespace_deletion_delay: Duration,
@@ -172,7 +174,8 @@ impl Access {
         Ok(())
     }
 
-    /// Keeps the root CA that the cluster has already published, if it verifies `certificate`.
+    /// Keeps the CA that the cluster already publishes in `kube-root-ca.crt` if it verifies `certificate`, so that this
+    /// server and kube-controller-manager do not overwrite each other's bundle.
     pub fn keep_root_ca(&mut self, certificate: Arc<ServerCertificate>, clock: Arc<dyn Clock>) {
         self.verifies_server = Some(Arc::new(move |pem: &str| certificate.is_verified_by(pem, clock.now())));
     }
@@ -188,7 +191,8 @@ impl Access {
         self.namespace_deletion_delay = NAMESPACE_DELETION_DELAY;
     }
 
-    /// Reloads the files, publishes the CAs and retires legacy tokens until it is dropped.
+    /// Runs the background work of access control until it is dropped: reloads changed files, publishes the client CAs
+    /// in their ConfigMap, and cleans up unused ServiceAccount token Secrets.
     pub async fn run(self, objects: Arc<dyn Objects>, clock: Arc<dyn Clock>) {
         let Self { reloaders, issuers, client_ca, front_proxy, legacy_token_period, .. } = self;
         let reload = join_all(reloaders.into_iter().map(|reloader| reloader.run(clock.clone())));
@@ -212,7 +216,7 @@ impl Access {
         tokio::join!(reload, prefetch, publish, clean);
     }
 
-    /// The authenticators that follow the built-in ones, in upstream's order.
+    /// The JWT issuers and the token webhook, which are tried in this order after the built-in token authenticators.
     pub(crate) fn token_authenticators(&self) -> impl Iterator<Item = Arc<dyn TokenAuthenticator>> {
         let issuers = self.issuers.clone().map(|issuers| issuers as Arc<dyn TokenAuthenticator>);
         issuers.into_iter().chain(self.token_webhook.clone())

@@ -13,10 +13,10 @@ use coffer_types::time::{Clock, Timestamp};
 use super::Services;
 use crate::encryption::{ConfigFile, SETTLE};
 
-/// The interval at which the file is read anyway, for changes that cause no notification.
+/// The interval at which a watched file is read again, for changes that cause no notification.
 const POLL: Duration = Duration::from_secs(60);
 const RETRY: Duration = Duration::from_secs(10);
-/// The value of the label `apiserver_id_hash`. It is empty because the server has no identity.
+/// The value of the metric label `apiserver_id_hash`, by which upstream tells servers apart. Coffer leaves it empty.
 const SERVER: &str = "";
 
 pub(super) const AUTHENTICATION_METRICS: [&str; 3] = [
@@ -40,7 +40,7 @@ pub struct LoadedFile {
     pub content: SecretBytes,
 }
 
-/// The part of the server that a file configures.
+/// The part of the server that a reloadable file configures, such as the authorizers.
 #[async_trait]
 pub(super) trait Target: Send + Sync + 'static {
     /// Puts new content of the file into effect. An error leaves the previous content in use.

@@ -11,7 +11,8 @@ use crate::authz::bootstrap::{GROUP, Reconciliation, objects, reconcile};
 use crate::authz::rbac::PolicyKind;
 use crate::ports::{GroupResource, ServedResource};
 
-/// Reconciles the policy until it is complete, and then stops. An administrator's later changes are kept.
+/// The controller that creates or repairs the default RBAC roles and bindings at start, and then stops. An
+/// administrator's later changes are kept.
 pub(super) struct BootstrapPolicy {
     expected: Vec<Value>,
     stored: [Mirror; 4],
@@ -33,8 +34,8 @@ impl BootstrapPolicy {
         Some((PolicyKind::ALL[index], self.stored[index].get(expected.namespace(), expected.name())))
     }
 
-    /// Whether every expected object is stored as it should be. The search starts with the last one, which is written
-    /// last.
+    /// Whether every default role and binding is stored as it should be. The search starts with the last one, which is
+    /// written last.
     fn is_done(&self) -> bool {
         self.expected
             .iter()

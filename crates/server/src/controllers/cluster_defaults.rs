@@ -9,7 +9,8 @@ use super::{Action, Controller, Event, Mirror, core};
 use crate::ports::{GroupResource, ServedResource};
 use crate::service_addresses::Range;
 
-/// The controller that creates the default objects, and recreates any that is deleted.
+/// The controller that creates the system PriorityClasses, the default ServiceCIDR and the Service `kubernetes`, and
+/// recreates any that is deleted.
 pub(super) struct ClusterDefaults {
     range: Range,
     priority_classes: Mirror,

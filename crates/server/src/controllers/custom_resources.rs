@@ -24,15 +24,15 @@ use crate::resources::custom::has_store;
 pub use coffer_crd::definition::FINALIZER;
 
 const GROUP: &str = "apiextensions.k8s.io";
-/// The delay before a CRD whose objects remain, usually because of finalizers, is emptied again.
+/// The delay before the objects of a deleted CRD are deleted again, if some remain, usually because of finalizers.
 const RETRY: Duration = Duration::from_secs(5);
 
-/// The controller that accepts the names of CRDs, establishes them, and empties the deleted ones.
+/// The controller that accepts the names of CRDs, establishes them, and deletes the objects of deleted CRDs.
 #[derive(Default)]
 pub(super) struct CrdLifecycle {
     definitions: Mirror,
-    /// The status writes that the watch has not delivered yet, each with the CRD that it produces. Their names count
-    /// as taken, and they are repeated only by a resync.
+    /// The status writes that the watch has not delivered yet, by CRD name, each with the CRD that it produces. The
+    /// resource names that they accept count as taken, and only a resync repeats a write.
     pending: BTreeMap<String, (Edit, Value)>,
     /// The names of the CRDs whose objects are being deleted.
     emptying: BTreeSet<String>,

@@ -25,14 +25,16 @@ use crate::ports::{Change, GroupResource, Interest, Propagation, ServedResource}
 const FOREGROUND: &str = "foregroundDeletion";
 const ORPHAN: &str = "orphan";
 
-/// The controller and its graph of owners. The graph has a node for every object of the cluster, so nodes are small.
+/// The garbage collector, which deletes objects whose owners are gone. Its graph has a node for every object of the
+/// cluster, so nodes are small.
 #[derive(Default)]
 pub(super) struct GarbageCollector {
     /// The node of every object, by UID.
     nodes: HashMap<Box<str>, Node>,
     /// The interned resource names, which nodes share.
     resources: HashSet<Arc<GroupResource>>,
-    /// The namespace of the last object, which the next node shares if it is in the same one.
+    /// The namespace of the last object added to the graph. The next object shares this string if it has the same
+    /// namespace.
     namespace: Arc<str>,
     /// UIDs of dependents by the UID of their owner, whether or not the owner is in the graph.
     dependents: HashMap<String, BTreeSet<String>>,
@@ -44,7 +46,7 @@ pub(super) struct GarbageCollector {
     complete: bool,
 }
 
-/// One object in the graph.
+/// One object in the garbage collector's graph of owners and dependents.
 #[derive(Clone, PartialEq)]
 struct Node {
     resource: Arc<GroupResource>,
@@ -83,7 +85,7 @@ impl Node {
         self.deleted && self.foreground
     }
 
-    /// Returns the target of an action on this node, whose UID is `uid`.
+    /// Identifies this object, whose UID is `uid`, for an edit, a deletion or a check of its owners.
     fn target(&self, uid: &str) -> Target {
         Target {
             resource: (*self.resource).clone(),
@@ -102,7 +104,7 @@ impl GarbageCollector {
         reachable.then_some(owner)
     }
 
-    /// Adds or replaces the node of an object, and reconciles it and the owners that it no longer references.
+    /// Adds or replaces an object in the graph, and reconciles it and the owners that it no longer references.
     fn put(&mut self, resource: &GroupResource, object: &Value) -> Vec<Action> {
         let node = Node::new(self.shared_resource(resource), self.shared_namespace(object), object);
         let uid = object.uid().to_owned();
@@ -162,7 +164,7 @@ impl GarbageCollector {
         affected.collect::<Vec<_>>().iter().flat_map(|uid| self.reconcile(uid)).collect()
     }
 
-    /// Replaces all nodes of a resource with those of a new list.
+    /// Replaces all objects of a resource in the graph with those of a new list.
     fn reset(&mut self, resource: &GroupResource, objects: &[Value]) -> Vec<Action> {
         let present: HashSet<&str> = objects.iter().map(|object| object.uid()).collect();
         let gone: Vec<String> = self
@@ -193,7 +195,8 @@ impl GarbageCollector {
         uids.into_iter().flat_map(|uid| self.reconcile(uid)).collect()
     }
 
-    /// Returns the actions that the table at the top of this file prescribes for one object.
+    /// Returns the garbage collector's next actions for one object: advancing its foreground or orphaning deletion, or
+    /// dealing with owners that are missing or wait for it.
     fn reconcile(&self, uid: &str) -> Vec<Action> {
         let Some(node) = self.nodes.get(uid).filter(|_| self.complete) else { return Vec::new() };
         if node.waits_for_dependents() {
@@ -316,8 +319,8 @@ impl Controller for GarbageCollector {
         Some(OptionalController::GarbageCollector)
     }
 
-    /// A dependent that was adopted or orphaned since the graph saw it must stay. Other changes do not matter,
-    /// so frequent updates cannot keep garbage alive.
+    /// Allows a deletion only while the object's owners and deletion state are those in the graph, so that a newly
+    /// adopted or orphaned dependent stays. Other changes do not matter, so frequent updates cannot keep garbage alive.
     fn precondition(&self, action: &Action) -> Option<Precondition> {
         let Action::Delete(target, _) = action else { return None };
         let seen = self.nodes.get(target.uid.as_str())?.clone();

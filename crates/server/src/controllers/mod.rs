@@ -44,14 +44,15 @@ use crate::ports::{Change, Deletion, GroupResource, Interest, Propagation, Serve
 use crate::service_addresses::Range;
 use crate::tokens::jws::SigningKey;
 
-/// An input to a controller.
+/// What a controller reacts to: a change of stored objects, a timer, or the result of one of its actions.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Event {
     /// Stored objects of a resource changed.
     Changed(GroupResource, Change),
     /// Requests a reconciliation of all objects. It is sent periodically, and after a failure.
     Resync,
-    /// The result of [`Action::EmptyNamespace`] or [`Action::EmptyResource`].
+    /// An attempt to delete all objects of a namespace or of a CRD has ended ([`Action::EmptyNamespace`],
+    /// [`Action::EmptyResource`]), or the next attempt is due.
     Emptied {
         /// The namespace, or the resource as `plural.group`.
         namespace: String,
@@ -60,7 +61,7 @@ pub enum Event {
     },
     /// The resources that are now watched. It is sent whenever one is added, before that resource's first change.
     Watching(Vec<GroupResource>),
-    /// The result of [`Action::CheckOwners`].
+    /// The store was queried for the owners of an object, as [`Action::CheckOwners`] requested.
     OwnersChecked {
         /// UID of the dependent.
         uid: String,
@@ -72,7 +73,7 @@ pub enum Event {
         /// The namespace whose usage is counted.
         namespace: String,
     },
-    /// The result of [`Action::Read`].
+    /// The objects of a namespace were listed to count its quota usage, as [`Action::Read`] requested.
     Read {
         /// The namespace that was read.
         namespace: String,
@@ -81,7 +82,7 @@ pub enum Event {
         /// The time of the read.
         now: Timestamp,
     },
-    /// A timer of [`Action::Later`]: the grace period after a node's heartbeat has ended.
+    /// A timer of [`Action::Later`]: the time within which a node had to send its next heartbeat has ended.
     Silent {
         /// Name of the node.
         node: String,
@@ -103,7 +104,7 @@ pub struct Report {
     pub estimate: u64,
 }
 
-/// An operation that a controller requests, and that the shell performs.
+/// An operation that a controller requests, and that [`run`] performs.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Action {
     /// Create an object.
@@ -138,13 +139,14 @@ pub enum Action {
     },
     /// Type-check a ValidatingAdmissionPolicy against the served schemas, and write its status.
     CheckTypes(Target, Value),
-    /// Call [`Controller::watches`] again, and start the watches that are new.
+    /// Call [`Controller::watches`] again, and start the watches that are new, because the controller now needs more
+    /// resources.
     Rewatch,
     /// Send this event to the controller after a delay.
     Later(Duration, Box<Event>),
 }
 
-/// The object that an action applies to.
+/// The stored object to which a controller's [`Action`] applies.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Target {
     /// The object's resource.
@@ -188,13 +190,13 @@ pub struct Owner {
     pub blocks: bool,
 }
 
-/// A change of a stored object.
+/// A change that a controller wants made to a stored object. It is applied to the latest state of the object.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Edit {
     /// Replace the whole object, unless its `resourceVersion` differs from the replacement's. The watch then delivers
     /// that change, and the controller decides again.
     Replace(Value),
-    /// Like [`Edit::Replace`], but written through the `status` subresource.
+    /// Replace the object's status, unless its `resourceVersion` differs from the replacement's.
     ReplaceStatus(Value),
     /// Set one top-level field.
     Set(&'static str, Value),
@@ -202,17 +204,18 @@ pub enum Edit {
     RemoveFinalizer(String),
     /// Remove owner references by UID.
     RemoveOwners(Vec<String>),
-    /// Remove `kubernetes` from `spec.finalizers` (written through `finalize`).
+    /// Remove `kubernetes` from a Namespace's `spec.finalizers` (written through `finalize`), once the namespace is
+    /// empty.
     Finalize,
     /// Merge conditions into `status.conditions` (written through `status`).
     Conditions(Vec<Condition>),
-    /// Fill a service account token Secret.
+    /// Write the token, the CA and the namespace into a service account token Secret.
     FillToken(Filling),
     /// Remove a Secret from a service account's `secrets`.
     ForgetSecret(String),
-    /// Make this key a node's only `NoSchedule` taint about readiness. With "", remove all such taints.
+    /// Make this key a node's only `NoSchedule` taint among `not-ready` and `unreachable`. With "", remove both.
     NodeTaints(&'static str),
-    /// Set `status.acceptedNames` and merge conditions (written through `status`).
+    /// Set a CRD's `status.acceptedNames` and merge its conditions (written through `status`).
     AcceptNames(Value, Vec<Condition>),
 }
 
@@ -342,14 +345,14 @@ pub trait Controller: Send + 'static {
     }
 }
 
-/// A test of the latest state of an object.
+/// A condition that the latest stored state of an object must meet for a controller's edit or deletion to proceed.
 pub type Precondition = Box<dyn Fn(&Value) -> bool + Send + Sync>;
 
 /// The settings from which [`all`] builds the controllers.
 pub struct Settings {
     /// PEM of the CA that clients verify the server with.
     pub root_ca: String,
-    /// Set once the bootstrap policy is stored.
+    /// Set once the default RBAC roles and bindings are stored.
     pub policy_ready: Arc<AtomicBool>,
     /// The key that signs the tokens in service account token Secrets. Without it, those Secrets are not filled.
     pub signing_key: Option<SigningKey>,
@@ -367,7 +370,8 @@ pub fn all(settings: &Settings) -> Result<Vec<Box<dyn Controller>>, String> {
     all_with(settings, &Access::default())
 }
 
-/// Like [`all`], with the additional settings of `access`.
+/// Builds every controller of the server. `access` adds which CA is published, whether Coffer's own roles are created,
+/// and how long a deleted namespace keeps its content.
 pub(crate) fn all_with(settings: &Settings, access: &Access) -> Result<Vec<Box<dyn Controller>>, String> {
     let ca = root_ca::ClusterCa::new(&settings.root_ca, access.verifies_server.clone());
     let mut policy = bootstrap_policy::BootstrapPolicy::new(settings.policy_ready.clone())?;
@@ -428,7 +432,7 @@ impl Mirror {
         self.0.as_ref()?.get(&(namespace.to_owned(), name.to_owned()))
     }
 
-    /// Returns a precondition that the target still has the `resourceVersion` that this mirror has.
+    /// Returns a precondition that the target still has the `resourceVersion` of the controller's cached copy.
     fn unchanged(&self, target: &Target) -> Precondition {
         let seen =
             self.get(&target.namespace, &target.name).map(|object| object.resource_version().to_owned());

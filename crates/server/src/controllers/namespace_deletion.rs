@@ -16,7 +16,8 @@ use coffer_types::meta::Meta as _;
 use super::{Action, Condition, Controller, Edit, Event, Mirror, OptionalController, Report, Target, core};
 use crate::ports::{GroupResource, ServedResource};
 
-/// The type, reason and message of each condition while it reports no problem, in upstream's order.
+/// The type, reason and message of each condition of a terminating namespace while it reports no problem, in upstream's
+/// order.
 const CLEAR_CONDITIONS: [(&str, &str, &str); 5] = [
     ("NamespaceDeletionDiscoveryFailure", "ResourcesDiscovered", "All resources successfully discovered"),
     (
@@ -39,10 +40,11 @@ pub(super) struct NamespaceDeletion {
     namespaces: Mirror,
     /// The namespaces that are being emptied, or for which an attempt is scheduled.
     in_progress: BTreeSet<String>,
-    /// The time for other servers to learn of a deletion. An object that one of them created in a namespace that
-    /// is already empty would outlive it, and reappear in the next namespace of that name.
+    /// How long a deleted namespace keeps its content, so that other servers learn of the deletion. An object that one
+    /// of them created in a namespace that is already empty would outlive it, and reappear in the next namespace of
+    /// that name.
     delay: Duration,
-    /// The UIDs of the deleted namespaces whose delay has begun.
+    /// The UIDs of the deleted namespaces that have begun to wait for `delay`, so that each waits only once.
     delayed: BTreeSet<String>,
 }
 
@@ -143,7 +145,7 @@ fn needs_emptying(namespace: &Value) -> bool {
         && finalizers.iter().any(|finalizer| finalizer.as_str() == Some("kubernetes"))
 }
 
-/// Translates a report into the five conditions of a terminating namespace.
+/// Translates what remains in a terminating namespace into its five status conditions.
 fn conditions(report: &Report) -> Vec<Condition> {
     let counted = |items: &[(String, usize)], verb: &str| -> String {
         let texts: Vec<String> =

@@ -25,13 +25,13 @@ use super::{
 };
 use crate::ports::{Change, GroupResource, ServedResource};
 
-/// How long a node may be silent: upstream's default since 1.32.
+/// How long a node may send no heartbeat before its conditions become Unknown: upstream's default since 1.32.
 const GRACE: Duration = Duration::from_secs(50);
-/// How long a node that has never posted a status may be silent.
+/// How long a node that has never posted a status may send no heartbeat before its conditions become Unknown.
 const STARTUP_GRACE: Duration = Duration::from_secs(60);
 /// Where nodes keep their leases.
 const LEASE_NAMESPACE: &str = "kube-node-lease";
-/// The node conditions that become Unknown when the node is silent.
+/// The node conditions that become Unknown when a node's heartbeats stop.
 const CONDITIONS: [&str; 4] = ["Ready", "MemoryPressure", "DiskPressure", "PIDPressure"];
 /// The pod condition in which Coffer's node reports on the pod's Secrets. The node sets it again when it returns.
 const SECRETS_CONDITION: &str = "coffer.dev/SecretsMaterialized";
@@ -40,7 +40,8 @@ const NEVER_POSTED: (&str, &str) = ("NodeStatusNeverUpdated", "Kubelet never pos
 const UNREACHABLE: &str = "node.kubernetes.io/unreachable";
 const NOT_READY: &str = "node.kubernetes.io/not-ready";
 
-/// The controller that marks silent nodes and their pods.
+/// The controller that notices when a node's heartbeats stop, taints the node, and updates its conditions and those of
+/// its pods.
 #[derive(Default)]
 pub(super) struct NodeLifecycle {
     nodes: Mirror,
@@ -56,7 +57,7 @@ struct Heartbeat {
     fingerprint: [String; 3],
     /// The number of this heartbeat, by which the timers of earlier ones are recognized and ignored.
     count: u64,
-    /// Whether the grace period has passed since this heartbeat.
+    /// Whether the time allowed for the next heartbeat has passed.
     silent: bool,
 }
 
@@ -73,7 +74,8 @@ impl Controller for NodeLifecycle {
         Some(OptionalController::NodeLifecycle)
     }
 
-    /// A node that has just reported must not be overwritten as silent.
+    /// Allows an edit only if the node or pod is unchanged, so that a node that has just reported is not marked as
+    /// unreachable.
     fn precondition(&self, action: &Action) -> Option<Precondition> {
         let Action::Edit(target, _) = action else { return None };
         let mirror = if target.resource == core("nodes") { &self.nodes } else { &self.pods };
@@ -122,7 +124,8 @@ impl Controller for NodeLifecycle {
 }
 
 impl NodeLifecycle {
-    /// Reconciles the node named `only`, or all nodes.
+    /// Reconciles the node named `only`, or all nodes: tracks heartbeats, keeps the readiness taints up to date, and
+    /// updates the conditions of a silent node (one whose heartbeats have stopped) and of its pods.
     fn reconcile(&mut self, only: Option<String>) -> Vec<Action> {
         if !self.nodes.synced() || !self.leases.synced() || !self.pods.synced() {
             return Vec::new();
@@ -203,7 +206,7 @@ fn condition<'a>(object: &'a Value, kind: &str) -> Option<&'a Value> {
     conditions.iter().find(|condition| condition.str_at(&["type"]) == kind)
 }
 
-/// Returns the conditions of a silent node that still have to become Unknown.
+/// Returns the conditions of a node without heartbeats that still have to become Unknown.
 fn unknown_conditions(node: &Value) -> Vec<Condition> {
     let become_unknown = |kind: &'static str| {
         let (reason, message) = match condition(node, kind) {
@@ -216,7 +219,8 @@ fn unknown_conditions(node: &Value) -> Vec<Condition> {
     CONDITIONS.into_iter().filter_map(become_unknown).collect()
 }
 
-/// Returns the edit that marks a pod on a silent node, or `None` if it is marked already.
+/// Returns the edit for a pod whose node has stopped sending heartbeats: Ready becomes False, and the condition about
+/// its Secrets Unknown. Returns `None` if nothing has to change.
 fn mark_pod(pod: &Value) -> Option<Action> {
     let mut conditions = Vec::new();
     if let Some(ready) = condition(pod, "Ready").filter(|ready| ready.str_at(&["status"]) == "True") {
@@ -250,7 +254,8 @@ fn taints(node: &Value) -> &[Value] {
     node.at(&["spec", "taints"]).and_then(Value::as_array).unwrap_or_default()
 }
 
-/// The taints of `node`, with `key` as its only `NoSchedule` taint about readiness.
+/// Returns the taints that `node` should have, with `key` as its only `NoSchedule` taint among `not-ready` and
+/// `unreachable`. An empty `key` means neither.
 fn wanted_taints(node: &Value, key: &str) -> Vec<Value> {
     let is_ready =
         key.is_empty() && condition(node, "Ready").is_some_and(|it| it.str_at(&["status"]) == "True");
@@ -270,7 +275,7 @@ fn wanted_taints(node: &Value, key: &str) -> Vec<Value> {
     wanted
 }
 
-/// Gives a node its [`wanted_taints`].
+/// Makes `key` the node's only `NoSchedule` taint among `not-ready` and `unreachable`. An empty `key` removes both.
 pub(super) fn set_taints(node: &mut Value, key: &str) {
     let taints = wanted_taints(node, key);
     if taints.is_empty() {

@@ -5,7 +5,7 @@ use coffer_types::Value;
 use super::{Action, Controller, Event, Mirror, OptionalController, Target};
 use crate::ports::{Change, GroupResource, ServedResource};
 
-/// Keeps `status.typeChecking` up to date.
+/// The controller that type-checks each new generation of a ValidatingAdmissionPolicy, for its `status.typeChecking`.
 #[derive(Default)]
 pub(super) struct PolicyStatus {
     /// The policies whose `status.observedGeneration` is behind their generation.

@@ -26,9 +26,9 @@ use coffer_types::time::Timestamp;
 use super::{Action, Controller, Edit, Event, Mirror, OptionalController, Target, core};
 use crate::ports::{Change, GroupResource, Interest, ServedResource};
 
-/// How long deletions are batched before a recount.
+/// How long deletions in a namespace are batched before its quota usage is counted again.
 const DELETION_DELAY: Duration = Duration::from_millis(250);
-/// How long other changes are batched before a recount.
+/// How long creations and updates in a namespace are batched before its quota usage is counted again.
 const CHANGE_DELAY: Duration = Duration::from_secs(1);
 
 /// The objects of a namespace, by resource.
@@ -40,11 +40,13 @@ pub(super) struct ResourceQuotas {
     quotas: Mirror,
     /// The watched resources, whose objects can be counted.
     counted: Vec<GroupResource>,
-    /// The namespaces with a scheduled recount, and whether it has the short delay.
+    /// The namespaces whose usage is due to be counted again, each with whether that happens after the short
+    /// [`DELETION_DELAY`].
     pending: BTreeMap<String, bool>,
     /// The status that was last written to each quota. If the watch delivers another one, the quota is recounted.
     written: BTreeMap<(String, String), Value>,
-    /// The statuses with less usage than their quotas record, which a second read has to confirm.
+    /// The new statuses that would lower a quota's usage, which a second count has to confirm. Admission charges an
+    /// object before it is stored, and a count in between must not undo that.
     unconfirmed: BTreeMap<(String, String), Value>,
 }
 
@@ -85,10 +87,12 @@ impl ResourceQuotas {
         Some(Action::Later(if soon { DELETION_DELAY } else { CHANGE_DELAY }, Box::new(recount)))
     }
 
-    /// Records a change of the quotas, and requests a read for each one whose status may be wrong.
+    /// Records a change of the ResourceQuotas, and requests a new count of usage for each one whose status may be
+    /// wrong.
     fn quota_changed(&mut self, change: Change) -> Vec<Action> {
         let had_no_quota = self.quotas.iter().next().is_none();
         let mut actions = Vec::new();
+        // `None` stands for a new list, after which every quota is counted.
         let changed = match &change {
             Change::Reset(_) => None,
             Change::Applied(quota) => Some((**quota).clone()),
@@ -113,6 +117,8 @@ impl ResourceQuotas {
         match changed {
             None => actions.extend(self.read_all()),
             Some(quota) => {
+                // Count if somebody else has replaced the status that this controller wrote, if the limits have
+                // changed, or if the quota was never counted.
                 let was_overwritten = self
                     .written
                     .remove(&key(&quota))
@@ -127,8 +133,8 @@ impl ResourceQuotas {
         actions
     }
 
-    /// Counts the objects that were read, and writes each status that has changed. Lower usage is written only once
-    /// two reads in a row agree.
+    /// Counts a namespace's `objects` against its quotas, and writes each status that has changed. Lower usage is
+    /// written only once two counts in a row agree, because admission charges an object before it is stored.
     fn was_read(&mut self, namespace: &str, objects: &Objects, now: Timestamp) -> Vec<Action> {
         let mut actions = Vec::new();
         let mut written = Vec::new();

@@ -11,7 +11,7 @@ use super::{Action, Controller, Edit, Event, OptionalController, Target};
 use crate::authz::bootstrap::{GROUP, aggregate};
 use crate::ports::{Change, GroupResource, ServedResource};
 
-/// Keeps aggregated ClusterRoles complete.
+/// The controller that fills the rules of aggregated ClusterRoles from the roles that they select.
 #[derive(Default)]
 pub(super) struct RoleAggregation {
     /// Every ClusterRole, by name.

@@ -28,7 +28,8 @@ pub(crate) type Verifies = Arc<dyn Fn(&str) -> bool + Send + Sync>;
 #[derive(Clone)]
 pub(super) struct ClusterCa {
     own: String,
-    /// The test for a published bundle. Without it, `own` is always chosen.
+    /// Tests whether a published bundle verifies the serving certificate. Without it, the server's own CA is always
+    /// chosen.
     verifies: Option<Verifies>,
     /// The chosen bundle. With `verifies`, it is empty until the ConfigMaps have been listed.
     chosen: String,
@@ -54,7 +55,7 @@ impl ClusterCa {
         &self.chosen
     }
 
-    /// Updates the choice for a change of the ConfigMaps, and returns whether the choice changed.
+    /// Chooses the CA to publish again after a change of the ConfigMaps, and returns whether the choice changed.
     pub(super) fn apply(&mut self, change: &Change) -> bool {
         let Some(verifies) = &self.verifies else { return false };
         let is_source = |map: &Value| (map.namespace(), map.name()) == ("kube-system", NAME);

@@ -4,7 +4,7 @@
 
 use super::Controller;
 
-/// A loop that can be turned off.
+/// One of kube-controller-manager's controllers that this server also has, and that `--controllers` can turn off.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum OptionalController {
@@ -12,11 +12,11 @@ pub enum OptionalController {
     RoleAggregation,
     /// Deletes objects whose owners are gone.
     GarbageCollector,
-    /// Retires unused token Secrets.
+    /// Invalidates, and later deletes, unused auto-generated ServiceAccount token Secrets.
     LegacyTokenCleaner,
     /// Empties and finalizes deleted namespaces.
     Namespace,
-    /// Marks silent nodes and their pods.
+    /// Taints the nodes whose heartbeats have stopped, and marks their pods as not ready.
     NodeLifecycle,
     /// Counts the usage of quotas.
     ResourceQuota,
@@ -24,7 +24,7 @@ pub enum OptionalController {
     RootCa,
     /// Creates the ServiceAccount `default`.
     ServiceAccount,
-    /// Fills token Secrets, and deletes them with their account.
+    /// Fills ServiceAccount token Secrets, and deletes them with their account.
     ServiceAccountToken,
     /// Checks the types of admission policies.
     PolicyStatus,
@@ -48,7 +48,8 @@ const NAMES: [(OptionalController, &[&str]); 10] = [
 ];
 
 impl OptionalController {
-    /// The ServiceAccount in `kube-system` under which upstream's loop deletes objects of every kind.
+    /// The ServiceAccount in `kube-system` as which this controller's deletions pass admission, as in
+    /// kube-controller-manager. Only the controllers that delete objects of every kind have one.
     pub fn deletes_as(self) -> Option<&'static str> {
         match self {
             Self::GarbageCollector => Some("generic-garbage-collector"),
@@ -58,7 +59,7 @@ impl OptionalController {
     }
 }
 
-/// The optional loops that run. The default is all of them.
+/// The optional controllers that `--controllers` has selected to run. The default is all of them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Selection(Vec<OptionalController>);
 
@@ -69,8 +70,8 @@ impl Default for Selection {
 }
 
 impl Selection {
-    /// Parses the items `*`, `NAME` and `-NAME`. The first item that names a loop decides, as upstream.
-    /// `none` means the empty list, because tools tend to drop an empty variable.
+    /// Parses the items of `--controllers`: `*`, `NAME` and `-NAME`. The first item that names a loop decides, as
+    /// upstream. `none` means the empty list, because tools tend to drop an empty variable.
     ///
     /// # Errors
     /// An unknown name, or `none` among other items.

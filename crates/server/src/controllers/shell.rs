@@ -31,12 +31,14 @@ const FIRST_RETRY: Duration = Duration::from_millis(500);
 const LONGEST_RETRY: Duration = Duration::from_secs(60);
 /// How often an edit or a deletion is attempted on a freshly read object while it meets conflicts.
 const EDIT_ATTEMPTS: usize = 8;
-/// How many objects are created at a time.
+/// How many objects a controller creates concurrently.
 const MAX_BATCH: usize = 32;
-/// The estimate, in seconds, for content that has finalizers or whose deletion failed.
+/// The estimated seconds until the objects of a deleted namespace or CRD are gone, if they have finalizers or their
+/// deletion failed. It sets the delay before a namespace is emptied again.
 const FINALIZER_ESTIMATE: u64 = 15;
 
-/// A deletion that fails after this long counts as timed out. It is the shortest timeout that a webhook can have.
+/// A controller's deletion that fails with a server error after this long counts as timed out, and the resource's other
+/// deletions are postponed. It is the shortest timeout that a webhook can have.
 const TIMED_OUT: Duration = Duration::from_secs(1);
 
 /// An item of one watch: a change, or the end of the watch.
@@ -45,7 +47,8 @@ enum WatchItem {
     Ended(GroupResource),
 }
 
-/// Runs a controller until the future is dropped.
+/// Runs a controller until the future is dropped: watches its resources, passes it each change, timer and periodic
+/// resync, and performs the actions that it returns.
 pub async fn run(controller: Box<dyn Controller>, objects: Arc<dyn Objects>, clock: Arc<dyn Clock>) {
     let mut shell = Shell {
         controller,
@@ -104,13 +107,14 @@ pub async fn run(controller: Box<dyn Controller>, objects: Arc<dyn Objects>, clo
         };
 
         shell.handle_catching_panics(event).await;
+        // The controller has requested other watches, which the next iteration starts.
         if std::mem::take(&mut shell.rewatch) {
             chosen_from = None;
         }
     }
 }
 
-/// A controller with the state that performing its actions needs.
+/// Runs one controller, which does no I/O itself: performs its actions, and keeps its timers and retries.
 struct Shell {
     controller: Box<dyn Controller>,
     objects: Arc<dyn Objects>,
@@ -162,6 +166,8 @@ impl Shell {
                 perform(&*self.objects, &*self.clock, action, precondition)
             }));
             for outcome in futures::future::join_all(performed).await {
+                // `Feedback` is an action's result, which can cause more actions. `Rewatch` requests other watches, and
+                // `Later` an event after a delay.
                 match outcome {
                     Ok(Outcome::Done) => {}
                     Ok(Outcome::Feedback(event)) => actions.extend(self.controller.step(event)),
@@ -251,7 +257,7 @@ fn watch(
     changes.chain(futures::stream::once(async move { WatchItem::Ended(ended) })).boxed()
 }
 
-/// What the shell has to do after an action has succeeded.
+/// What remains to be done for a controller after one of its actions has succeeded.
 enum Outcome {
     Done,
     /// Pass this result back to the controller.
@@ -260,7 +266,8 @@ enum Outcome {
     Later(Duration, Event),
 }
 
-/// Performs one action. An edit or a deletion is skipped if its stored target fails `precondition`.
+/// Performs one action of a controller. An edit or a deletion is skipped if its stored target fails `precondition`. A
+/// result that the controller needs is returned as `Outcome::Feedback`.
 async fn perform(
     objects: &dyn Objects,
     clock: &dyn Clock,
@@ -274,6 +281,7 @@ async fn perform(
             Err(status) => return Err(status),
         },
         Action::Edit(target, edit) => apply_edit(objects, clock, &target, &edit, precondition).await?,
+        // Type-check the expressions of a ValidatingAdmissionPolicy, and write the warnings to its status.
         Action::CheckTypes(target, policy) => {
             let warnings = type_checking::warnings(&policy, objects);
             let edit = Edit::ReplaceStatus(policy_status::checked(policy, warnings));
@@ -287,6 +295,7 @@ async fn perform(
                 objects.update(&core("pods"), "binding", binding(&namespace, &pod, &uid, &node)).await,
             )?;
         }
+        // These two delete the objects of a deleted namespace or CRD, and report what remains.
         Action::EmptyNamespace(namespace) => {
             let report = empty_namespace(objects, &namespace).await;
             return Ok(Outcome::Feedback(Event::Emptied { namespace, report }));
@@ -294,6 +303,7 @@ async fn perform(
         Action::EmptyResource(resource) => {
             let mut report = Report::default();
             empty_resource(objects, &resource, "", &mut report).await;
+            // For a CRD, the event's `namespace` carries the CRD's name.
             let namespace = format!("{}.{}", resource.resource, resource.group);
             return Ok(Outcome::Feedback(Event::Emptied { namespace, report }));
         }
@@ -309,13 +319,15 @@ async fn perform(
             }
             return Ok(Outcome::Feedback(Event::Read { namespace, objects: read, now: clock.now() }));
         }
+        // The caller keeps the watches and the timers.
         Action::Rewatch => return Ok(Outcome::Rewatch),
         Action::Later(after, event) => return Ok(Outcome::Later(after, *event)),
     }
     Ok(Outcome::Done)
 }
 
-/// Treats 404 and 409 as success. If anything is left to do, the watch delivers the change that caused them.
+/// Treats 404 and 409 as success of a controller's action. If anything is left to do, the watch delivers the change
+/// that caused them.
 fn ignore_gone<T>(result: Result<T, Status>) -> Result<(), Status> {
     match result {
         Ok(_) => Ok(()),

@@ -76,7 +76,8 @@ impl TokenSecrets {
         }
     }
 
-    /// Returns the action that a token Secret needs: a check of its missing account, a filling, or none.
+    /// Returns the action that a token Secret needs: querying the store if its ServiceAccount seems to be gone, or
+    /// filling in its missing token, namespace or CA.
     fn reconcile(&self, secret: &Value) -> Option<Action> {
         let target = Target::of(&core("secrets"), secret);
         let name = secret.annotation(NAME_ANNOTATION).unwrap_or_default();
@@ -169,7 +170,8 @@ impl Controller for TokenSecrets {
         Some(OptionalController::ServiceAccountToken)
     }
 
-    /// A Secret that has changed may belong to another account now.
+    /// Allows a Secret to be filled or deleted only if it is unchanged, because it may otherwise belong to another
+    /// account now.
     fn precondition(&self, action: &Action) -> Option<Precondition> {
         let (Action::Delete(target, _) | Action::Edit(target, Edit::FillToken(_))) = action else {
             return None;

@@ -18,13 +18,13 @@ use coffer_types::{Status, Value};
 
 use crate::wire::schemas::Schemas;
 
-/// The timeout of one call to the webhook, as upstream.
+/// The timeout of one call to a CRD's conversion webhook, as upstream.
 const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// Upstream's message for a conversion webhook that times out.
 const TIMEOUT_MESSAGE: &str = "context deadline exceeded (Client.Timeout exceeded while awaiting headers)";
-/// The largest number of objects in one call.
+/// The largest number of objects in one call to a conversion webhook.
 const BATCH_OBJECTS: usize = 500;
-/// The limit on the bytes of the objects in one call. A single larger object is sent alone.
+/// The limit on the bytes of the objects in one call to a conversion webhook. A single larger object is sent alone.
 const BATCH_BYTES: usize = 4 * 1024 * 1024;
 
 /// Converts the objects of one CRD between its versions, by calling its webhook.

@@ -21,9 +21,9 @@ use parking_lot::Mutex;
 use super::Converter;
 use crate::wire::CustomWire;
 
-/// The largest number of watch events that are converted together.
+/// The largest number of watch events whose objects are converted to another version of their CRD together.
 const EVENT_BATCH: usize = 64;
-/// The size limit of the cache of converted objects.
+/// The size limit of the cache of objects that a conversion webhook has converted.
 const CACHE_BYTES: usize = 16 * 1024 * 1024;
 
 /// A [`Registry`] that serves the stored objects in one version of their CRD.
@@ -83,7 +83,8 @@ impl Predicate for MatchAll {
 }
 
 impl Converted {
-    /// Creates the view of `stored` in the version of `wire`. Objects are written in the `apiVersion` `storage`.
+    /// Wraps the store of a custom resource, so that it serves objects in the version of `wire` and writes them in the
+    /// `apiVersion` `storage`. `root` is the key prefix that error messages show.
     pub(crate) fn new(
         stored: Arc<dyn Registry>,
         converter: Arc<Converter>,
@@ -96,7 +97,7 @@ impl Converted {
 }
 
 impl View {
-    /// Converts stored objects to this view's version, using the cache where possible.
+    /// Converts stored objects to the served version, through the webhook unless the result is cached.
     async fn convert_all(&self, stored: &[Arc<Stored>]) -> Result<Vec<Arc<Stored>>, Status> {
         let cache_key = |entry: &Stored| (entry.namespace.clone(), entry.name.clone(), entry.revision);
         let mut converted_objects: Vec<Option<Arc<Stored>>> = {
@@ -232,7 +233,7 @@ impl DeleteCheck for AlwaysDelete {
     }
 }
 
-/// Adapts an updater that works in the view's version to objects in the storage version.
+/// Adapts an updater that works in the served version of a custom resource to objects in the storage version.
 struct ConvertingUpdater<'u> {
     view: &'u View,
     updater: &'u mut dyn Updater,
@@ -282,6 +283,7 @@ impl Registry for Converted {
         })
     }
 
+    /// Lists the objects in the served version, converting each page that is read from the store.
     async fn list(&self, request: ListRequest) -> Result<List, Status> {
         let predicate = request.predicate;
         let has_selector = !predicate.is_everything();
@@ -290,6 +292,7 @@ impl Registry for Converted {
         let mut whole: Option<List> = None;
         let mut token = request.continue_token;
         loop {
+            // `whole` is the result so far, and `missing` the number of objects that it lacks. Zero means no limit.
             let missing = match (&whole, request.limit) {
                 (_, 0) => 0,
                 (None, limit) => limit,

@@ -49,7 +49,7 @@ pub(crate) fn request(
     body
 }
 
-/// Checks the webhook's response to the request `uid`, and returns the objects in it.
+/// Checks a conversion webhook's response to the request `uid`, and returns the converted objects in it.
 pub(crate) fn converted_objects(
     review_version: ReviewVersion,
     uid: &str,
@@ -104,8 +104,8 @@ pub(crate) fn type_of(object: &Value) -> String {
     format!("{group}/{version}, Kind={}", object.kind())
 }
 
-/// Checks that `converted` is the same object as `original`, in the version `desired`. Returns it with the original's
-/// metadata, except for labels and annotations.
+/// Checks that the object that a conversion webhook returned is the same as `original`, in the version `desired`.
+/// Returns it with the original's metadata, except for labels and annotations.
 pub(crate) fn check(original: &Value, mut converted: Value, desired: &str) -> Result<Value, String> {
     let of = type_of(original);
     if converted.as_object().is_none() {

@@ -7,7 +7,7 @@ use super::classic::without_empty;
 use crate::negotiate::Offers;
 use crate::resources::{Resource, Served};
 
-/// The `Content-Type` of the document. Clients recognize the aggregated form by its parameters.
+/// The `Content-Type` of aggregated discovery. Clients recognize that form by its parameters.
 pub(super) const CONTENT_TYPE: &str = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList";
 
 /// The form of discovery that a client requests.
@@ -17,7 +17,8 @@ pub(super) enum RequestedForm {
     Classic,
 }
 
-/// Chooses the form from the first `Accept` clause that can be served. The aggregated form is served only in `v2`.
+/// Chooses classic or aggregated discovery from the first `Accept` clause that can be served. The aggregated form is
+/// served only in `v2`.
 pub(super) fn requested_form(headers: &HeaderMap) -> RequestedForm {
     let clauses = headers
         .get_all(http::header::ACCEPT)
@@ -44,7 +45,7 @@ pub(super) fn requested_form(headers: &HeaderMap) -> RequestedForm {
     RequestedForm::Classic
 }
 
-/// Builds the document for the core group if `core` is set, and otherwise for all other groups.
+/// Builds the aggregated discovery document: for the core group if `core` is set, and otherwise for all other groups.
 pub(super) fn document(served: &Served, core: bool) -> Vec<u8> {
     let items: Vec<Value> = served
         .groups()
@@ -107,7 +108,8 @@ fn entry(resource: &Resource) -> Value {
     ]))
 }
 
-/// Builds a `responseKind`. As upstream, callers pass an empty group and version for a built-in resource's own.
+/// Builds the `responseKind` of an entry in aggregated discovery. As upstream, callers pass an empty group and version
+/// for a kind in a built-in resource's own group.
 fn kind(group: &str, version: &str, kind: &str) -> Value {
     json!({ "group": group, "version": version, "kind": kind })
 }

@@ -17,7 +17,8 @@ use crate::resources::Served;
 use crate::state::Answer;
 use crate::{negotiate, openapi, respond, wire};
 
-/// Serves a request whose path does not address a resource.
+/// Serves a request whose path does not address a resource: health checks, discovery, version, metrics, OpenAPI, and
+/// the extra routes that the server was built with.
 pub(crate) async fn dispatch(call: &mut Call) -> Result<Response<Body>, Status> {
     let path = call.info.path.clone();
     let trimmed = path.trim_matches('/');
@@ -51,6 +52,7 @@ pub(crate) async fn dispatch(call: &mut Call) -> Result<Response<Body>, Status> 
         return if is_known_path { Err(respond::no_such_method()) } else { Ok(respond::page_not_found()) };
     }
 
+    // An extra route, such as the OpenID configuration, returns its body whole or as a stream.
     if let Some(route) = route {
         negotiate::routable_as(&call.headers, route.content_type)?;
         let parameters = call.query.pairs();
@@ -66,6 +68,7 @@ pub(crate) async fn dispatch(call: &mut Call) -> Result<Response<Body>, Status> 
         return Ok(response);
     }
 
+    // `routed` and `document` both send a discovery document, but `routed` checks `Accept` first.
     match parts.as_slice() {
         [] | ["index.html"] => Ok(index(call, &served)),
         ["version"] => negotiate::routable(&call.headers, false)
@@ -110,7 +113,7 @@ fn is_known_path(parts: &[&str], served: &Served) -> bool {
     }
 }
 
-/// Like [`document()`], for the paths at which upstream's router checks `Accept` first.
+/// Responds with a discovery document, at a path where upstream's router first checks `Accept` and has its own 406.
 fn routed(call: &Call, bytes: Vec<u8>) -> Result<Response<Body>, Status> {
     negotiate::routable(&call.headers, false)?;
     document(call, bytes)

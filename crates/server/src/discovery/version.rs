@@ -6,7 +6,7 @@ use crate::respond;
 /// upstream's. Coffer's own version follows the `+` as build metadata.
 pub(crate) const GIT_VERSION: &str = concat!("v1.37.2+coffer-", env!("CARGO_PKG_VERSION"));
 
-/// The release without its patch number, as OpenAPI documents name it.
+/// The served Kubernetes release without its patch number, as OpenAPI documents name it.
 pub(crate) const MINOR_VERSION: &str = "1.37";
 
 pub(super) fn document() -> Vec<u8> {

@@ -7,8 +7,8 @@ use async_trait::async_trait;
 use super::{Encryption, OnDisk};
 use crate::health::{FnCheck, HealthCheck};
 
-/// Returns the checks of a configuration that is reloaded automatically. They probe whichever plugins are in use at
-/// the time.
+/// Returns the health checks of an encryption configuration that is reloaded automatically. They probe whichever KMS
+/// plugins are in use at the time.
 pub(super) fn reloaded(encryption: &Arc<Encryption>) -> Vec<Arc<dyn HealthCheck>> {
     vec![
         Arc::new(Providers(Arc::downgrade(encryption))),
@@ -21,7 +21,7 @@ pub(super) fn reloaded(encryption: &Arc<Encryption>) -> Vec<Arc<dyn HealthCheck>
     ]
 }
 
-/// Returns the check that reports when the file differs from the configuration in use.
+/// Returns the health check that reports when the encryption configuration file differs from the one in use.
 pub(super) fn on_disk(encryption: &Arc<Encryption>) -> Arc<dyn HealthCheck> {
     Arc::new(FileMatches(Arc::downgrade(encryption)))
 }
@@ -48,8 +48,8 @@ impl HealthCheck for Providers {
     }
 }
 
-/// Reports in its detail that the file differs from the configuration in use. It never fails, because that
-/// configuration still works. The reason is only logged, because anyone may read health checks.
+/// The health check that notes when the encryption configuration file differs from the one in use. It never fails,
+/// because that configuration still works. The reason is only logged, because anyone may read health checks.
 struct FileMatches(Weak<Encryption>);
 
 #[async_trait]

@@ -27,14 +27,14 @@ pub struct LoaderParts {
     pub random: Arc<dyn Random>,
     /// The registry for the metrics of transformers and plugins.
     pub metrics: Arc<Registry>,
-    /// The feature gate `KMSv1`.
+    /// The feature gate `KMSv1`: whether providers of the deprecated KMS v1 API are accepted.
     pub allow_kms_v1: bool,
 }
 
 /// Loads the encryption configuration, at start and after each change of its file.
 pub struct Loader {
     parts: LoaderParts,
-    /// Shared by all loads, so that the limit on the plugins' series holds across reloads.
+    /// The metrics of KMS plugins. All loads share them, so that the limit on their series holds across reloads.
     plugin_metrics: PluginMetrics,
     transform_metrics: Arc<TransformMetrics>,
 }

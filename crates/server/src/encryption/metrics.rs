@@ -8,7 +8,7 @@ use coffer_types::time::Clock;
 use super::loader::Loader;
 use super::{InUse, OnDisk};
 
-/// The value of the label `apiserver_id_hash`. It is empty because the server has no identity.
+/// The value of the metric label `apiserver_id_hash`, by which upstream tells servers apart. Coffer leaves it empty.
 const SERVER: &str = "";
 
 pub(super) struct Metrics {

@@ -70,7 +70,7 @@ impl InUse {
         &self.hash
     }
 
-    /// The configuration's rules, with the check values of its keys.
+    /// The configuration's resources and providers, for reports. Each key appears only as a fingerprint.
     pub fn rules(&self) -> &[ShownRule] {
         &self.rules
     }
@@ -110,7 +110,7 @@ impl Drop for InUse {
     }
 }
 
-/// Whether the file on disk matches the configuration in use.
+/// Whether the encryption configuration file matches the configuration that the server uses.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum OnDisk {
     /// The file holds the configuration that is in use.

@@ -15,10 +15,12 @@ use tokio::task::JoinSet;
 use super::{ConfigFile, Encryption, InUse, Loader, OnDisk};
 use crate::kms::Plugins;
 
-/// The delay between a change notification and the read, so that a writer that takes several steps can finish.
+/// The delay between the notification that a watched file has changed and reading it, so that a writer that takes
+/// several steps can finish.
 pub const SETTLE: Duration = Duration::from_millis(100);
 
-/// A final check of new transformers whose plugins are healthy. An error rejects the reload.
+/// A last check of a reloaded encryption configuration, such as that it still decrypts the stored data. It runs once
+/// the KMS plugins are healthy, and an error rejects the reload.
 pub type Vet = Box<dyn Fn(Arc<Transformers>) -> BoxFuture<'static, Result<(), String>> + Send + Sync>;
 
 /// Reloads the encryption configuration when its file changes, or reports that the file differs.
@@ -31,7 +33,7 @@ pub struct Reloader {
     pub encryption: Arc<Encryption>,
     /// Installs new transformers for all resources.
     pub swap: Box<dyn Fn(Arc<Transformers>) + Send + Sync>,
-    /// An optional final check of new transformers.
+    /// An optional last check of a reloaded configuration, which can reject it.
     pub vet: Option<Vet>,
 }
 
@@ -45,8 +47,8 @@ struct Attempt {
 }
 
 impl Reloader {
-    /// Runs until the future is dropped, which also closes the old configurations that are still in their grace
-    /// period.
+    /// Checks the file after each change and periodically, until the future is dropped. That also closes the replaced
+    /// configurations that were kept open for calls in flight.
     pub async fn run(self) {
         let mut failures = 0_u32;
         let mut closing = JoinSet::new();
@@ -62,7 +64,8 @@ impl Reloader {
         }
     }
 
-    /// Reads the file and runs the state machine to its end. Returns false if a reload was attempted and failed.
+    /// Reads the file and, if it has changed, reloads it or reports the difference. Returns false if a reload was
+    /// attempted and failed. `closing` receives the task that later closes the replaced configuration.
     async fn attempt_reload(&self, closing: &mut JoinSet<()>) -> bool {
         let mut phase = Phase::Waiting;
         let mut attempt = Attempt::default();
@@ -100,7 +103,8 @@ impl Reloader {
         }
     }
 
-    /// Performs one action of the state machine, and returns the event that results from it, if any.
+    /// Performs one step of a reload, such as building, checking or installing the new configuration. Returns the event
+    /// that decides the next step, if any.
     async fn act(&self, action: Action, attempt: &mut Attempt, closing: &mut JoinSet<()>) -> Option<Event> {
         match action {
             Action::Build => return Some(self.build(attempt).await),
@@ -131,7 +135,7 @@ impl Reloader {
         }
     }
 
-    /// Checks the health of the new configuration's plugins, and then runs [`Self::vet`].
+    /// Checks the health of the new configuration's KMS plugins, and then runs the caller's own check, [`Self::vet`].
     async fn check(&self, attempt: &mut Attempt) -> Event {
         let Some(new) = &attempt.new else { return Event::Unwell };
         let result = match self.await_healthy_plugins(new).await {
@@ -173,7 +177,8 @@ impl Reloader {
         ))
     }
 
-    /// Puts `new` into use, and keeps the old configuration open for its grace period.
+    /// Puts `new` into use, and keeps the old configuration's KMS plugins connected until calls in flight can have
+    /// finished.
     fn replace(&self, new: InUse, closing: &mut JoinSet<()>) {
         let new = Arc::new(new);
         (self.swap)(new.transformers());

@@ -51,7 +51,7 @@ impl TransformObserver for TransformMetrics {
     }
 }
 
-/// The series of the successful operations for one resource, direction and provider prefix.
+/// The metric series of successful encryptions or decryptions, for one resource and provider prefix.
 struct SuccessSeries {
     operations: One,
     durations: One,

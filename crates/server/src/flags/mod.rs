@@ -2,25 +2,25 @@
 
 mod table;
 
-/// The effect of a flag in Coffer.
+/// What Coffer does with a flag of kube-apiserver.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Treatment {
-    /// The flag works. The string is its topic or its limit.
+    /// The flag works. The string names the flag's topic, or says how far its support goes.
     Honoured(&'static str),
     /// Ignoring the flag is harmless, for this reason.
     Ignored(&'static str),
-    /// These values are ignored and all others are rejected, for this reason.
+    /// The flag is ignored if it has one of these values, and otherwise rejected. The string is the reason.
     Only(&'static [&'static str], &'static str),
     /// Ignoring the flag would weaken security, for this reason.
     Rejected(&'static str),
 }
 
-/// A flag of kube-apiserver.
+/// A flag of kube-apiserver, and whether Coffer honours, ignores or rejects it.
 #[derive(Debug, Clone, Copy)]
 pub struct Flag {
     /// The name, without dashes.
     pub name: &'static str,
-    /// Whether the value is optional. Not recorded for honoured flags.
+    /// Whether the flag is a switch that may be given without a value. Not recorded for honoured flags.
     pub is_bool: bool,
     /// What Coffer does with the flag.
     pub treatment: Treatment,
@@ -37,17 +37,17 @@ pub fn all() -> impl Iterator<Item = Flag> {
     })
 }
 
-/// The messages about the flags of one command line.
+/// The messages about the kube-apiserver flags on a command line that Coffer ignores or rejects.
 #[derive(Debug, Clone, Default)]
 pub struct Review {
-    /// Lines to log at start.
+    /// One line for each ignored flag, to log at start.
     pub ignored: Vec<String>,
-    /// Reasons not to start.
+    /// One message for each rejected flag. The server must not start if there is any.
     pub rejected: Vec<String>,
 }
 
 impl Review {
-    /// Classifies one occurrence of a flag.
+    /// Adds a message if this occurrence of a flag is ignored or rejected.
     pub fn flag(&mut self, flag: Flag, value: &str) {
         let name = flag.name;
         match flag.treatment {
@@ -67,7 +67,8 @@ impl Review {
         }
     }
 
-    /// Classifies the items of `--feature-gates`, and returns those that are implemented or malformed.
+    /// Adds a message for each item of `--feature-gates` that is ignored or rejected. Returns the others, which are
+    /// implemented or malformed, for the caller to parse.
     pub fn feature_gates(&mut self, gates: &[String]) -> Vec<String> {
         const REASON: &str = "KMSv1 is the only gate that can be changed";
         let mut rest = Vec::new();

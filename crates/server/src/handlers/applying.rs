@@ -7,8 +7,8 @@ use coffer_types::{Status, Value};
 use super::options::FieldValidation;
 use super::write::{Scope, warnings_of};
 
-/// Merges the configuration `applied` into `live`, or into an empty object if there is none. `strict` has the
-/// messages about the configuration's duplicate keys.
+/// Performs a server-side apply: merges the configuration `applied` into `live`, or into an empty object if there is
+/// none. `strict` has the messages about the configuration's duplicate keys.
 pub(super) async fn run(
     scope: &mut Scope<'_>,
     live: Option<&Value>,
@@ -24,10 +24,12 @@ pub(super) async fn run(
         .await
         .map_err(apply_failure)?;
 
+    // The merge yields an untyped tree, which is decoded and defaulted, or nothing if the object stays as it is.
     let mut object = match outcome.object.take() {
         Some(tree) => wire.applied(tree).map_err(Status::plain)?,
         None => live.cloned().unwrap_or_else(Value::object),
     };
+    // Write the new `managedFields`.
     outcome.finish(&mut object);
 
     if !strict.is_empty() {

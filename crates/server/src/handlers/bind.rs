@@ -45,7 +45,7 @@ pub(super) async fn handle(call: &mut Call, resource: &Resource) -> Result<Respo
     Ok(respond::encoded(StatusCode::CREATED, &accepted, bytes, &call.headers, &call.query))
 }
 
-/// Validates and admits a Binding, and assigns the scope's pod to its target.
+/// Validates and admits a Binding, and assigns the pod in the request's path to the Binding's node.
 pub(crate) async fn run(scope: &mut Scope<'_>, mut binding: Value) -> Result<(), Status> {
     if binding.name() != scope.name {
         return Err(Status::bad_request("name in URL does not match name in Binding object"));

@@ -65,7 +65,7 @@ pub(crate) enum Output {
     Value(Value),
 }
 
-/// The limit on the bytes of a field manager's name.
+/// The limit on the bytes of a field manager's name, as recorded in `managedFields`.
 const MAX_MANAGER: usize = 128;
 
 /// Derives a field manager from a user agent: the part before the first slash, without control characters.

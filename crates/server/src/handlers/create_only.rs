@@ -52,7 +52,8 @@ pub(super) async fn handle(call: &mut Call, resource: &Resource) -> Result<Respo
     Ok(respond::encoded(StatusCode::CREATED, &accepted, bytes, &call.headers, &call.query))
 }
 
-/// Returns the handler of a create-only resource or subresource, with the codec of the kind that it takes.
+/// Returns the handler of a resource or subresource that takes a POST and stores nothing, such as TokenReview, with the
+/// codec of its body.
 fn handler_and_codec(resource: &Resource, subresource: &str) -> Result<(Arc<dyn CreateOnly>, Wire), Status> {
     let Some(handler) = resource.create_only_subresources.get(subresource) else {
         return Ok((

@@ -139,7 +139,7 @@ pub(crate) struct Deleted {
     uid: String,
 }
 
-/// Deletes the scope's object, or marks it for deletion if it has a grace period or finalizers.
+/// Deletes the object that `scope` names, or marks it for deletion if it has a grace period or finalizers.
 pub(crate) async fn run(scope: &mut Scope<'_>, options: &DeleteOptions) -> Result<Deleted, Status> {
     for _ in 0..ATTEMPTS {
         match attempt(scope, options).await {
@@ -152,8 +152,8 @@ pub(crate) async fn run(scope: &mut Scope<'_>, options: &DeleteOptions) -> Resul
     Err(Status::conflict(&info.group, &info.plural, &scope.name, super::update::MODIFIED))
 }
 
-/// Reads the object, plans its deletion and carries out the plan. Fails with [`INTERRUPTED`] if the object has
-/// changed in a way that needs a new plan.
+/// Makes one attempt at a deletion. The object is removed at once, or marked with a deletion timestamp if a grace
+/// period or finalizers hold it. Fails with [`INTERRUPTED`] if a concurrent change requires another attempt.
 async fn attempt(scope: &mut Scope<'_>, options: &DeleteOptions) -> Result<Deleted, Status> {
     let resource = scope.resource;
     let registry = resource.registry()?;
@@ -171,6 +171,7 @@ async fn attempt(scope: &mut Scope<'_>, options: &DeleteOptions) -> Result<Delet
     let mut version = options.resource_version.as_deref();
     let mut marked = None;
     match plan {
+        // The object is already being deleted, and this request changes nothing.
         Plan::Pending => {
             // A graceful deletion that is already under way does not pass admission again.
             if resource.strategy.grace_period(&object, options.grace_period_seconds).is_none() {
@@ -178,6 +179,8 @@ async fn attempt(scope: &mut Scope<'_>, options: &DeleteOptions) -> Result<Delet
             }
             return Ok(still_present(Output::Stored(stored)));
         }
+        // Write the deletion timestamp. `Marker` decides again on the latest stored state, and leaves its decision in
+        // `outcome`. It aborts the write with `INTERRUPTED` if there is nothing to mark.
         Plan::Mark(_) => {
             let preconditions = preconditions(options);
             let namespace = scope.namespace.clone();
@@ -282,7 +285,7 @@ pub(super) fn check_preconditions(
     Ok(())
 }
 
-/// The first step of a deletion.
+/// The first step of a deletion, which depends on the object's grace period and finalizers.
 #[derive(Debug, PartialEq)]
 enum Plan {
     /// The object is removed at once.
@@ -296,16 +299,19 @@ enum Plan {
 #[derive(Debug, PartialEq)]
 struct Marked {
     object: Value,
-    /// Whether the object can be removed right after the mark: its kind is graceful, but it has no grace period left
-    /// and no finalizer.
+    /// Whether the object can be removed right after its deletion timestamp is written: its kind has grace periods, but
+    /// it has none left and no finalizer.
     then_delete: bool,
 }
 
-/// Decides the first step of a deletion from the object's grace period and finalizers.
+/// Decides the first step of a deletion: removing the object now, marking it with a deletion timestamp, or nothing
+/// (`Pending`) because it is already being deleted.
 fn plan(resource: &Resource, options: &DeleteOptions, object: &Value, now: Timestamp) -> Plan {
     let grace = resource.strategy.grace_period(object, options.grace_period_seconds);
     let mut marked = object.clone();
     let mut graceful = false;
+    // Only pods have a grace period. `graceful` means that this request starts or shortens it. `Force` means that it is
+    // used up, so that only finalizers matter.
     if let Some(grace) = grace {
         match grace_change(object, options.grace_period_seconds) {
             GraceChange::Pending => return Plan::Pending,
@@ -322,11 +328,13 @@ fn plan(resource: &Resource, options: &DeleteOptions, object: &Value, now: Times
         }
     }
 
+    // The propagation policy adds or removes the garbage collector's finalizers.
     let existing: Vec<&str> = object.finalizers();
     if let Some(wanted) = finalizers::wanted(&existing, options) {
         set_finalizers(&mut marked, wanted);
     }
     resource.strategy.prepare_deletion(&mut marked);
+    // An object that finalizers hold gets a deletion timestamp even without a grace period.
     let held = !resource.strategy.is_released(&marked);
 
     if held && !graceful {
@@ -402,11 +410,11 @@ fn grace_change(object: &Value, wanted: Option<i64>) -> GraceChange {
     }
 }
 
-/// The code of an internal `Status` that aborts a store operation because the plan has changed. It never leaves this
-/// file.
+/// The code of an internal `Status` that aborts a store operation because the object's latest state needs another step
+/// of deletion than was planned. It never leaves this file.
 const INTERRUPTED: u16 = 0;
 
-/// What [`Marker`] decided for the latest state of the object.
+/// What the update that writes a deletion timestamp, [`Marker`], decided for the latest state of the object.
 enum MarkOutcome {
     /// The object was marked, and waits for its grace period or its finalizers.
     Marked,
@@ -416,7 +424,8 @@ enum MarkOutcome {
     Pending(Box<Value>),
 }
 
-/// The update that marks an object for deletion. It plans again for each state that the store passes to it.
+/// The update that gives an object its deletion timestamp. It decides again for each state that the store passes to it,
+/// because the object may have changed.
 struct Marker<'s, 'a> {
     scope: &'s mut Scope<'a>,
     options: &'s DeleteOptions,

@@ -15,9 +15,11 @@ use super::{delete, list};
 use crate::body::Body;
 use crate::resources::Resource;
 
-/// The page size with which objects are listed if the client sets no `limit`.
+/// The page size with which a collection is listed for its deletion, if the client sets no `limit`.
 const PAGE: usize = 10_000;
 
+/// Deletes the objects that match the request's selectors one by one, and responds with their list. With a `limit`, it
+/// deletes only one page and returns the token for the next.
 pub(super) async fn handle(call: &mut Call, resource: &Arc<Resource>) -> Result<Response<Body>, Status> {
     let accepted = accept_list(call, &resource.info)?;
     let options = ListOptions::parse(&call.query, false)?;

@@ -20,6 +20,7 @@ pub(crate) fn dispatch(call: &mut Call) -> BoxFuture<'_, Result<Response<Body>, 
     Box::pin(route(call))
 }
 
+/// Finds the request's resource, checks that the path and the verb fit it, and calls the verb's handler.
 async fn route(call: &mut Call) -> Result<Response<Body>, Status> {
     if !call.info.resource_request {
         return discovery::dispatch(call).await;
@@ -46,6 +47,7 @@ async fn route(call: &mut Call) -> Result<Response<Body>, Status> {
     }
     call.warnings.extend(resource.deprecation.clone());
     check_scope(&call.info, &resource.info)?;
+    // A create-only resource, such as TokenReview, stores nothing, so no path names one of its objects.
     let names_unstored_object = resource.create_only.is_some() && call.info.parts.len() > 1;
     if call.info.verb == "proxy" || names_unstored_object {
         return Err(respond::no_such_resource());

@@ -15,7 +15,7 @@ use crate::wire::{Wire, events};
 
 const EVENTS_GROUP: &str = "events.k8s.io";
 
-/// Implements [`Forms`] for the resource of one write.
+/// Converts, encodes and decodes the object of one write in other versions, for admission webhooks and policies.
 pub(super) struct ResourceForms<'a> {
     server: &'a Server,
     resource: &'a Resource,

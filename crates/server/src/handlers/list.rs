@@ -100,7 +100,7 @@ impl Format {
 
     /// Returns a writer that streams a large page in chunks. `Err` gives the page back if it must be encoded as a
     /// whole: when an item cannot be encoded, which the client must learn before the response starts, or for protobuf
-    /// that cannot be transcoded.
+    /// that cannot be produced directly from the stored bytes.
     async fn writer(&self, page: List) -> Result<ListWriter, List> {
         let page = match self.transcoded(page).await {
             Ok(list) => return Ok(ListWriter::Transcoded(list)),

@@ -30,8 +30,8 @@ const MANAGER: &str = "kube-apiserver";
 /// The delay before a watch that failed to start is retried.
 const RESTART_PAUSE: Duration = Duration::from_millis(200);
 
-/// Implements [`Objects`] on the served resources. Until the server is connected, calls fail with 503 and watches
-/// wait.
+/// Gives controllers, authenticators and admission plugins access to the stored objects. They are built before the
+/// server, so until it is connected, calls fail with 503 and watches wait.
 pub(crate) struct StoredObjects {
     server: Arc<SetOnce<Arc<Server>>>,
     /// The user under whom deletions pass admission. Without one they skip it.
@@ -80,7 +80,7 @@ pub(super) async fn list(resource: &Resource, namespace: &str, at: ReadAt) -> Re
     page.items.iter().map(|stored| resource.wire.read(stored)).collect()
 }
 
-/// Builds the scope of a write by the server itself, which skips admission.
+/// Builds the context of a write that the server makes itself, as `system:apiserver` and without admission.
 pub(super) fn scope<'a>(
     server: &'a Server,
     resource: &'a Resource,

@@ -9,15 +9,15 @@ use coffer_types::{Status, Value};
 
 use crate::query::Query;
 
-/// What happens to unknown and duplicate fields.
+/// The `fieldValidation` option of a write: what happens to unknown and duplicate fields in its body.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) enum FieldValidation {
-    /// They are dropped silently.
+    /// Unknown and duplicate fields are dropped silently.
     Ignore,
-    /// They are dropped, with a warning.
+    /// Unknown and duplicate fields are dropped, with a warning.
     #[default]
     Warn,
-    /// The request is rejected.
+    /// A request with an unknown or duplicate field is rejected.
     Strict,
 }
 

@@ -154,7 +154,8 @@ impl Patch {
         Ok(new)
     }
 
-    /// Applies the patch to `old`, and returns the typed and defaulted result.
+    /// Applies the patch to `old`, and returns the typed and defaulted result. Unknown fields in it are handled as
+    /// `fieldValidation` requests, and it must keep the name and namespace in the URL.
     pub(super) async fn apply(&self, scope: &mut Scope<'_>, old: &Value) -> Result<Value, Status> {
         if self.kind == Kind::Apply {
             let mut new = applying::run(scope, Some(old), &self.body, &self.strict).await?;
@@ -177,6 +178,7 @@ impl Patch {
         };
 
         scope.resource.wire.check_patched(&patched)?;
+        // Decode the patched JSON by the kind's schema. `strict` receives the messages about unknown fields.
         let decoded = scope.resource.wire.retype(&patched).map_err(|error| invalid(&error))?;
         if !decoded.strict.is_empty() {
             match scope.options.validation {

@@ -79,7 +79,7 @@ fn number(query: &Query, name: &str) -> Result<Option<i64>, Status> {
     }
 }
 
-/// Validates the options in the query. A malformed number is a 400 instead of a field error.
+/// Validates the options of a request for a pod's log. A malformed number is a 400 instead of a field error.
 fn validate_options(query: &Query) -> Result<FieldErrors, Status> {
     let mut errors = FieldErrors::new();
     let mut require_at_least = |name: &str, minimum: i64, detail: &str| -> Result<(), Status> {
@@ -101,7 +101,7 @@ fn validate_options(query: &Query) -> Result<FieldErrors, Status> {
     Ok(errors)
 }
 
-/// Builds the path and query of the request to the kubelet.
+/// Builds the path and query with which a container's log is requested from its kubelet.
 fn path_of(pod: &Value, container: &str, query: &Query) -> String {
     let mut parameters = Vec::new();
     for name in ["follow", "previous", "timestamps"] {

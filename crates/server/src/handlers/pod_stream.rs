@@ -20,7 +20,7 @@ use crate::query::{Query, escape};
 use crate::resources::Resource;
 use crate::{quote, respond, websocket};
 
-/// The options that request a stream, each with the kubelet's name for it.
+/// The options of `exec` and `attach` that request a stream, each with the kubelet's name for it.
 const STREAMS: [(&str, &str); 4] =
     [("stdin", "input"), ("stdout", "output"), ("stderr", "error"), ("tty", "tty")];
 
@@ -61,7 +61,8 @@ pub(super) async fn handle(call: &mut Call, pods: &Resource) -> Result<Response<
     }
 }
 
-/// Parses the request's options, passes them through admission, and returns the result.
+/// Parses the options of an `exec`, `attach` or `portforward` request, passes them through admission, and returns the
+/// result.
 async fn admitted(call: &mut Call, pods: &Resource) -> Result<Value, Status> {
     let described = pods.info.subresource(&call.info.subresource).ok_or_else(respond::no_such_resource)?;
     let mut options = options_of(&described.name, &call.query)?;

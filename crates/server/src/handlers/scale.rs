@@ -95,7 +95,7 @@ async fn write(
     outcome
 }
 
-/// Attempts the write, and retries it without managed fields if the object is too large for the store.
+/// Writes a changed Scale to its object, and retries without managed fields if the object is too large for the store.
 async fn run<'a>(
     scope: &mut Scope<'a>,
     scale_scope: &mut Scope<'a>,
@@ -144,9 +144,9 @@ async fn attempt<'a>(
 
 /// The update that applies a changed Scale to the latest state of its object.
 struct ScaleUpdater<'s, 'a> {
-    /// The scope of the write to the object.
+    /// The context of the write to the scaled object.
     scope: &'s mut Scope<'a>,
-    /// The scope of the same request as a write to the Scale, which is what admission sees.
+    /// The context of the same request as a write to the Scale, which is what admission sees.
     scale_scope: &'s mut Scope<'a>,
     scale: &'s Scale,
     change: &'s Change,

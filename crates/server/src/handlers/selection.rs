@@ -16,7 +16,7 @@ use crate::wire::{CustomWire, Wire};
 pub(super) struct Selection {
     labels: LabelSelector,
     fields: FieldSelector,
-    /// The version of a custom resource, which has selectable fields of its own.
+    /// For a custom resource, the codec of the requested version, which reads its `selectableFields`.
     custom: Option<Arc<CustomWire>>,
 }
 

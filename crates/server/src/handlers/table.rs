@@ -11,7 +11,7 @@ use crate::query::Query;
 use crate::resources::Resource;
 use crate::wire;
 
-/// What each row carries besides its cells.
+/// The `includeObject` option: what each row of a Table carries besides its cells.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) enum Include {
     /// The row has only its cells.

@@ -26,10 +26,11 @@ use crate::service_addresses::{self, Claims};
 pub(super) const MODIFIED: &str =
     "the object has been modified; please apply your changes to the latest version and try again";
 
-/// The code of an internal `Status` that aborts an update because nothing holds the deleted object any more, so it
-/// must be removed instead. It never leaves this file.
+/// The code of an internal `Status` that aborts an update which leaves a terminating object without finalizers or a
+/// grace period, so that it must be removed instead. It never leaves this file.
 const RELEASED: u16 = 0;
-/// The code of an internal `Status` that aborts that removal because another writer has changed the object.
+/// The code of an internal `Status` that aborts the removal of an object whose last finalizer an update has dropped,
+/// because another writer has changed it. The update is then repeated.
 const OVERTAKEN: u16 = 1;
 
 pub(super) async fn handle(call: &mut Call, resource: &Resource) -> Result<Response<Body>, Status> {
@@ -91,7 +92,7 @@ pub(crate) struct Done {
     pub(crate) created: bool,
 }
 
-/// Applies `change` to the scope's object. A missing object is created if `create` is set.
+/// Performs a PUT or a PATCH of the object that `scope` names. A missing object is created if `create` is set.
 pub(crate) async fn run(scope: &mut Scope<'_>, change: &Change, create: bool) -> Result<Done, Status> {
     loop {
         match attempt(scope, change, create).await {
@@ -106,7 +107,8 @@ pub(crate) async fn run(scope: &mut Scope<'_>, change: &Change, create: bool) ->
     }
 }
 
-/// Makes one attempt at the update, and releases the Service addresses that it leaves unused.
+/// Makes one attempt at a PUT or a PATCH. If it drops the last finalizer of a terminating object, the object is removed
+/// instead.
 async fn attempt(scope: &mut Scope<'_>, change: &Change, create: bool) -> Result<Done, Status> {
     let preconditions = match change {
         Change::Replace(object) if !object.uid().is_empty() => {
@@ -135,6 +137,7 @@ async fn attempt(scope: &mut Scope<'_>, change: &Change, create: bool) -> Result
     };
     let ObjectUpdater { created, released_object, claims, replaced, .. } = updater;
 
+    // For a Service, free the cluster IPs that a failed write has claimed, or those that a successful one has replaced.
     match (&result, replaced) {
         (Err(_), _) => claims.release(scope.server).await,
         (Ok(_), Some(replaced)) if !dry_run => {
@@ -143,6 +146,7 @@ async fn attempt(scope: &mut Scope<'_>, change: &Change, create: bool) -> Result
         _ => {}
     }
 
+    // `RELEASED` is no failure: the updater has aborted the write because the object must be removed.
     match (result, released_object) {
         (Ok(output), _) => Ok(Done { output, created }),
         (Err(status), Some(object)) if status.code == RELEASED => {
@@ -174,8 +178,8 @@ async fn remove_released(scope: &Scope<'_>, object: Value) -> Result<Output, Sta
     }
 }
 
-/// Allows the removal unless another writer has changed the object and something still holds it. The update is then
-/// repeated.
+/// The check before a terminating object is removed because an update has dropped its last finalizer. It fails if
+/// another writer has changed the object and something still holds it. The update is then repeated.
 ///
 /// The stored object still has the finalizer that the update removed, so an unchanged version is enough.
 struct StillReleased<'a> {
@@ -193,15 +197,15 @@ impl DeleteCheck for StillReleased<'_> {
     }
 }
 
-/// Computes the new object for each state that the store passes to it, and records what the caller must do
-/// afterwards.
+/// Computes the new object of a PUT or a PATCH from the stored one, again after each conflict. It also records what the
+/// caller must do after the write.
 struct ObjectUpdater<'s, 'a> {
     scope: &'s mut Scope<'a>,
     change: &'s Change,
     created: bool,
-    /// The new object, if the update has turned into its removal.
+    /// The new object, if the update has dropped the last finalizer of a terminating object, which must now be removed.
     released_object: Option<Value>,
-    /// The Service addresses that the last attempt claimed.
+    /// The cluster IPs that the last attempt allocated to a Service. They must be freed if the write fails.
     claims: Claims,
     /// The old and the new Service, if the update changes its cluster IPs.
     replaced: Option<Box<(Value, Value)>>,
@@ -283,6 +287,7 @@ impl ObjectUpdater<'_, '_> {
         }
         scope.mutate(Operation::Update, Some(&old), Some(&mut new)).await?;
         check_version(scope, self.change, &mut new, revision)?;
+        // Copy the metadata that only the server sets from the old object.
         meta::take_over(&mut new, &old);
         scope.deduplicate_owners(&mut new, true);
 
@@ -290,6 +295,8 @@ impl ObjectUpdater<'_, '_> {
         std::mem::take(&mut self.claims).release(scope.server).await;
         self.claims = service_addresses::allocate(scope, &mut new, Some(&old)).await?;
 
+        // Apply the kind's own rules: restore the fields that this write may not change, and set those that record its
+        // user or time.
         let strategy = &*scope.resource.strategy;
         let subresource = scope.subresource.clone();
         strategy.prepare_update(&subresource, &mut new, &old);
@@ -306,6 +313,7 @@ impl ObjectUpdater<'_, '_> {
         scope.warnings.extend(strategy.warnings(&new, Some(&old)));
         scope.validate(Operation::Update, Some(&old), Some(&new)).await?;
 
+        // If nothing holds a terminating object any more, abort the write, so that the caller removes the object.
         if old.deletion_timestamp().is_some() && strategy.is_released(&new) {
             self.released_object = Some(new);
             return Err(Status::new(RELEASED, "", ""));

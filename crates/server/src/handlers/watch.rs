@@ -34,6 +34,7 @@ const MIN_WATCH: Duration = Duration::from_secs(1800);
 /// The size up to which frames that are ready together are sent as one chunk.
 const BATCH_BYTES: usize = 64 * 1024;
 
+/// Starts a watch, and streams its events over HTTP or a WebSocket.
 pub(super) async fn handle(call: &mut Call, resource: &Arc<Resource>) -> Result<Response<Body>, Status> {
     let accepted = negotiate::accept_stream(&call.headers, resource.info.behaviour.offers)?;
     let options = ListOptions::parse(&call.query, true)?;
@@ -81,6 +82,8 @@ pub(super) async fn handle(call: &mut Call, resource: &Arc<Resource>) -> Result<
     };
     let frames =
         EventFrames { stream, encoder, closed: false, _gauge: call.server.metrics.watcher(&resource.info) };
+    // The watch ends at its timeout or at shutdown. That of a custom resource also ends when its CRD is removed or gets
+    // a new spec.
     let retired = resource.retired.as_ref().unwrap_or(&call.server.stop);
     let mut ends =
         FuturesUnordered::from_iter([clock.sleep(timeout), Box::pin(retired.clone().cancelled_owned())]);
@@ -119,14 +122,14 @@ struct Encoder {
     resource: Arc<Resource>,
     accepted: Accepted,
     include: table::Include,
-    /// Only the first event of a table carries the columns.
+    /// Whether an event has been sent. In a watch of Tables, only the first carries the column definitions.
     columns_sent: bool,
     clock: Arc<dyn coffer_types::time::Clock>,
 }
 
 impl Encoder {
-    /// Returns the index of this watch's format among the encodings that are cached on an event, or `None` if it is
-    /// not cached.
+    /// Returns the slot in which an event caches its encoding in this watch's format, so that watchers share it.
+    /// Returns `None` if this format is not cached.
     fn format(&self) -> Option<usize> {
         if !self.resource.wire.shares_events() {
             return None;

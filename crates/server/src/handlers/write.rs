@@ -146,6 +146,7 @@ impl<'a> Scope<'a> {
         let outcome = async {
             let context = parts.context(self);
             let request = self.admission_request(&attributes, operation, old, &context);
+            // One pass through the plugins, without those that must run last.
             let round = async |object: &mut Option<&mut Value>, warnings: &mut Vec<String>| {
                 for plugin in self.server.admission.iter().filter(|plugin| !plugin.is_last()) {
                     plugin.mutate(&request, object.as_deref_mut(), warnings).await?;
@@ -221,7 +222,8 @@ impl<'a> Scope<'a> {
         attributes
     }
 
-    /// Builds the owned values from which the context of the admission plugins borrows.
+    /// Collects what admission plugins receive alongside the object: its name, the request's options, its conversions
+    /// and the state of reinvocation.
     fn admission_parts<'r>(
         &'r self,
         attributes: &'r Attributes,
@@ -265,7 +267,7 @@ impl<'a> Scope<'a> {
         self.writer(&api_version).record(&self.resource.wire, old, object).await;
     }
 
-    /// Describes this write for field management.
+    /// Describes this write for the tracking of `managedFields`: its manager, version, subresource and time.
     pub(super) fn writer<'w>(&'w self, api_version: &'w str) -> Writer<'w> {
         Writer {
             manager: &self.manager,

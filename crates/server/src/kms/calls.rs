@@ -9,7 +9,8 @@ use std::sync::mpsc::sync_channel;
 use coffer_crypto::kms::CallError;
 use tokio::runtime::{Builder, Handle, Runtime, RuntimeFlavor};
 
-/// The thread that makes the calls of all plugins of a configuration.
+/// The thread that makes the async calls to the KMS plugins of a configuration, because encryption itself is
+/// synchronous.
 pub(super) struct CallThread(Option<Runtime>);
 
 impl CallThread {
@@ -22,7 +23,8 @@ impl CallThread {
         Ok(Self(Some(runtime)))
     }
 
-    /// Runs `call` on the thread and blocks until it ends. The call must enforce its own timeout.
+    /// Runs a call to a KMS plugin on the dedicated thread, and blocks until it ends. The call must enforce its own
+    /// timeout.
     pub(super) fn wait<T: Send + 'static>(
         &self,
         call: impl Future<Output = Result<T, CallError>> + Send + 'static,

@@ -25,10 +25,10 @@ use super::calls::CallThread;
 use super::endpoint::socket_name;
 use super::metrics::Metrics;
 
-/// The delay between two attempts to connect.
+/// The delay between two attempts to connect to a KMS plugin.
 const RETRY: Duration = Duration::from_millis(50);
 
-/// The connection to a plugin's socket, which is established at its first use.
+/// The connection to a KMS plugin's socket, which is established at its first use.
 #[derive(Clone)]
 pub(super) struct Connection {
     provider: Arc<str>,

@@ -14,19 +14,20 @@ const GENERATION: &[f64] = &[
     5e-6, 1e-5, 2e-5, 4e-5, 8e-5, 1.6e-4, 3.2e-4, 6.4e-4, 1.28e-3, 2.56e-3, 5.12e-3, 1.024e-2, 2.048e-2,
     4.096e-2,
 ];
-/// The buckets for the seconds between two requests for a data key, doubling from a minute.
+/// The histogram buckets for the seconds between two requests for a data encryption key, doubling from a minute.
 const INTER_ARRIVAL: &[f64] = &[60., 120., 240., 480., 960., 1920., 3840., 7680., 15360., 30720.];
 /// The buckets for the seconds that a call to a plugin takes, doubling from 0.1 ms.
 const CALLS: &[f64] = &[
     1e-4, 2e-4, 4e-4, 8e-4, 1.6e-3, 3.2e-3, 6.4e-3, 1.28e-2, 2.56e-2, 5.12e-2, 0.1024, 0.2048, 0.4096,
     0.8192, 1.6384, 3.2768, 6.5536, 13.1072, 26.2144, 52.4288,
 ];
-/// The limit on the label sets with the hash of a key ID, as upstream.
+/// The limit on the series of a KMS metric that is labelled with the hash of a key ID, as upstream. Beyond it, the
+/// least recently used series is removed.
 const MAX_KEY_LABELS: usize = 100;
-/// The value of the label `apiserver_id_hash`. It is empty because the server has no identity.
+/// The value of the metric label `apiserver_id_hash`, by which upstream tells servers apart. Coffer leaves it empty.
 const SERVER: &str = "";
 
-/// The metrics of all plugins.
+/// The metrics of all KMS plugins.
 pub(super) struct Metrics {
     clock: Arc<dyn Clock>,
     misses: Arc<Family>,
@@ -40,13 +41,15 @@ pub(super) struct Metrics {
     status_last: Arc<Family>,
     invalid: Arc<Family>,
     sources: Arc<Family>,
-    /// The label sets of `key_total` and `key_last`, the least recently used first.
+    /// The label sets of the metrics about the use of each key ID, the least recently used first.
     used: Mutex<VecDeque<[String; 4]>>,
-    /// The label sets of `status_last`, the least recently used first.
+    /// The label sets of the metric about the key IDs that plugins report in their status, the least recently used
+    /// first.
     in_status: Mutex<VecDeque<[String; 3]>>,
 }
 
 impl Metrics {
+    /// Registers the metrics of KMS plugins under upstream's names.
     pub(super) fn new(registry: &Registry, clock: Arc<dyn Clock>) -> Self {
         const KEY: &[&str] = &["transformation_type", "provider_name", "key_id_hash", "apiserver_id_hash"];
         Self {

@@ -36,7 +36,7 @@ pub struct PluginParts {
     pub random: Arc<dyn Random>,
     /// The metrics in which the plugins' calls and keys are recorded.
     pub metrics: PluginMetrics,
-    /// The feature gate `KMSv1`.
+    /// The feature gate `KMSv1`: whether providers of the deprecated KMS v1 API are accepted.
     pub allow_v1: bool,
 }
 
@@ -89,8 +89,8 @@ impl Plugins {
         }
     }
 
-    /// Returns a future that polls the v2 plugins for ever, because their status can rotate the write key. The v1
-    /// plugins have no such state, and only health checks probe them.
+    /// Returns a future that polls the status of the KMS v2 plugins for ever, because a new key ID in it changes the
+    /// key that encrypts new writes. Only health checks probe the v1 plugins.
     pub fn poll(&self) -> impl Future<Output = ()> + Send + 'static {
         let clock = Arc::clone(&self.parts.clock);
         let polled = self.probes.iter().filter(|probe| probe.has_state());
@@ -121,6 +121,8 @@ impl Plugins {
 }
 
 impl KmsPlugins for Plugins {
+    /// Creates the client of one KMS provider, adds it to the plugins whose health is probed, and returns the
+    /// transformer that encrypts with it.
     fn connect(&mut self, kms: &Kms) -> Result<Arc<dyn Layer>, String> {
         let v1 = kms.api_version == "v1";
         if v1 && !self.parts.allow_v1 {
@@ -134,6 +136,8 @@ impl KmsPlugins for Plugins {
             format!("could not configure {version}-Plugin's probe {:?}, error: {error}", kms.name)
         })?;
 
+        // `probed` is what health checks call, and `layer` encrypts and decrypts. The sum in `timeouts` sets how long
+        // the plugins stay connected after a reload.
         let (probed, layer): (Probed, Arc<dyn Layer>) = if v1 {
             let service = Arc::new(ClientV1::new(connection));
             let size = kms.cache_size.unwrap_or_default();

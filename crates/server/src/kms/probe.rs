@@ -15,13 +15,13 @@ use crate::health::HealthCheck;
 /// The plaintext that a v1 plugin encrypts and decrypts in a probe. The result is not compared with it.
 const PING: &[u8] = b"ping";
 
-/// The plugin that a probe calls.
+/// The KMS plugin that a health probe calls.
 pub(super) enum Probed {
     V1 { name: String, service: Arc<ClientV1> },
     V2(Arc<KmsV2>),
 }
 
-/// A plugin with the cached result of its last probe.
+/// A KMS plugin with the cached result of its last health probe.
 pub(super) struct Probe {
     probed: Probed,
     clock: Arc<dyn Clock>,
@@ -41,7 +41,7 @@ impl Probe {
         }
     }
 
-    /// Whether a probe can change the write key, which is so for v2.
+    /// Whether a probe can change the key that encrypts new writes, which is so for KMS v2. Such a plugin is polled.
     pub(super) fn has_state(&self) -> bool {
         matches!(self.probed, Probed::V2(_))
     }
@@ -61,7 +61,8 @@ impl Probe {
         returned
     }
 
-    /// Calls the plugin. An error has the full message and the bare one.
+    /// Probes the KMS plugin. An error has two messages: the full one for this caller, and a shorter one that is cached
+    /// for later callers.
     fn call_plugin(&self) -> Result<(), (String, String)> {
         match &self.probed {
             Probed::V2(provider) => provider.probe().map_err(|error| (error.text, error.remembered)),

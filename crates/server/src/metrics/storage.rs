@@ -19,12 +19,12 @@ const RESOURCE_VERSION_MODULUS: u64 = 1_000_000_000_000_000;
 /// The timeout for querying the store's size, as upstream.
 const SIZE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The value of the label `index`. It is empty because lists never use an index.
+/// The value of the label `index` in the metrics of lists. It is empty because lists never use an index.
 const NO_INDEX: &str = "";
 
 /// Metrics of all stored resources.
 pub(super) struct StorageMetrics {
-    /// The families that have series for each resource, each with the way to fill it.
+    /// The metrics that have series for each resource, each with the function that reads its values.
     by_resource: Vec<(Arc<Family>, Extractor)>,
     size: Arc<Family>,
     lease_objects: Arc<Family>,
@@ -33,7 +33,7 @@ pub(super) struct StorageMetrics {
     unreadable: Arc<Family>,
 }
 
-/// How a family gets its values from the statistics of one resource.
+/// How a metric gets its values from the storage statistics of one resource.
 enum Extractor {
     /// One counter or gauge, labelled with the group and the resource.
     Number(fn(&Statistics) -> u64),
@@ -90,6 +90,7 @@ impl StorageMetrics {
     #[allow(clippy::cast_precision_loss, reason = "the format knows no other numbers")]
     pub(super) async fn set(&self, storage: &Storage, clock: &dyn Clock) {
         let all = storage.statistics();
+        // `counted` collects the new series of one metric, which then replace all of its old ones.
         for (family, extractor) in &self.by_resource {
             let mut counted = Counted::default();
             for statistics in &all {
@@ -166,6 +167,8 @@ fn gauges(registry: &Registry) -> Families {
     ]
 }
 
+/// Registers the counters that each resource has, mostly about its watch cache, each with the function that reads its
+/// value.
 fn counters(registry: &Registry) -> Families {
     let counter = |name, help, number| (registry.counter(name, help, RESOURCE), Extractor::Number(number));
     vec![
@@ -217,6 +220,7 @@ fn counters(registry: &Registry) -> Families {
     ]
 }
 
+/// Registers the histograms of each resource's watch cache and lists, each with the function that reads its values.
 fn histograms(registry: &Registry) -> Families {
     let histogram = |name, help, bounds, observed| {
         (registry.histogram(name, help, RESOURCE, bounds), Extractor::Observed(observed))
@@ -260,7 +264,8 @@ fn histograms(registry: &Registry) -> Families {
     families
 }
 
-/// Registers the families about requests to the store and about consistent reads.
+/// Registers the metrics of requests to the store and of consistent reads, each with the function that derives its
+/// series from one resource's statistics.
 #[allow(clippy::cast_precision_loss, reason = "the format knows no other numbers")]
 fn requests(registry: &Registry) -> Families {
     vec![
@@ -376,8 +381,8 @@ fn lists(registry: &Registry) -> Families {
     ]
 }
 
-/// Adds one series for the store and one for the watch cache, each only if it has served a list. `indexed` adds the
-/// label `index`.
+/// Adds a count about lists to a metric: one series for the store and one for the watch cache, each only if it has
+/// served a list. `indexed` adds the label `index`.
 #[allow(clippy::cast_precision_loss, reason = "the format knows no other numbers")]
 fn by_storage(cache: &Statistics, counted: &mut Counted, indexed: bool, number: fn(&Lists) -> u64) {
     for (storage, lists) in [("etcd", &cache.store_lists), ("watchcache", &cache.cache_lists)] {

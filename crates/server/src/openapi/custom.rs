@@ -10,7 +10,8 @@ use super::schemas::{self, Components, reference};
 use crate::crd::selectable::SelectableField;
 use crate::resources::info::ResourceInfo;
 
-/// Adds the schemas of a custom kind and of its list to `components`, and returns their names.
+/// Adds the OpenAPI schemas of a custom kind and of its list to `components`, and returns their names. `definition` is
+/// the kind's CRD.
 pub(super) fn add(
     info: &ResourceInfo,
     definition: Option<&Tree>,
@@ -20,6 +21,7 @@ pub(super) fn add(
     let package = format!("{}.{}", reversed.join("."), info.version);
     let name = format!("{package}.{}", info.kind);
     let list = format!("{package}.{}", info.list_kind);
+    // References to ObjectMeta and ListMeta, taken from an arbitrary built-in kind and its list.
     let object_meta = metadata_of("Namespace", components);
     let list_meta = metadata_of("NamespaceList", components);
 
@@ -59,7 +61,8 @@ pub(super) fn add(
     (name, list)
 }
 
-/// Converts the `openAPIV3Schema` of one version into its published form.
+/// Converts the `openAPIV3Schema` of a CRD's version into the form that `/openapi/v3` serves, with the standard object
+/// fields.
 pub(super) fn published(schema: &Tree, components: &mut Components) -> Option<Value> {
     let mut schema = as_json(schema)?;
     let object_meta = metadata_of("Namespace", components);

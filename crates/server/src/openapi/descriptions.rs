@@ -2,14 +2,14 @@
 
 use serde_json::{Value, json};
 
-/// The descriptions of an object's top-level fields.
+/// The OpenAPI descriptions of an object's top-level fields, which `kubectl explain` shows.
 const OBJECT: &[(&str, &str)] = &[
     ("apiVersion", "APIVersion defines the group and version whose schema this object follows."),
     ("kind", "Kind names the schema of this object within its group and version, in CamelCase."),
     ("metadata", "Standard object's metadata."),
 ];
 
-/// The descriptions of the fields of `metadata`.
+/// The OpenAPI descriptions of the fields of `metadata`, which `kubectl explain` shows.
 const METADATA: &[(&str, &str)] = &[
     ("name", "Name is unique among the objects of a kind in a namespace, and never changes."),
     (
@@ -57,7 +57,7 @@ pub(super) fn describe(message: &str, field: &str, is_object: bool, schema: Valu
     }
 }
 
-/// Like [`describe`], for a top-level field of a custom resource.
+/// Adds the standard description to the OpenAPI `schema` of a custom resource's `apiVersion`, `kind` or `metadata`.
 pub(super) fn describe_own(field: &str, schema: Value) -> Value {
     describe("", field, true, schema)
 }

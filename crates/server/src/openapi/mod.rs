@@ -27,6 +27,7 @@ use crate::respond;
 
 /// Serves the index at `/openapi/v3` if `path` is empty, and otherwise the document of one group and version.
 pub(crate) async fn answer(call: &Call, served: &Served, path: &str) -> Result<Response<Body>, Status> {
+    // The index puts each document's hash into its URL, so that clients can cache a response to that URL for long.
     let hashes = served.openapi.get_or_init(|| hashes(served));
     if path.is_empty() {
         let paths: Map<String, Value> = hashes
@@ -118,7 +119,7 @@ fn hashes(served: &Served) -> BTreeMap<String, String> {
     group_versions(served).into_iter().map(hash).collect()
 }
 
-/// CRDs by name.
+/// The CRDs whose schemas go into an OpenAPI document, by name.
 type Definitions = BTreeMap<String, coffer_types::Value>;
 
 /// Reads the CRDs of a group's custom resources. A built-in group has none.
@@ -151,7 +152,7 @@ async fn definitions(served: &Served, group: &str) -> Result<Definitions, Status
 const VERSION_3_PROTOBUF: &str = "proto-openapi.spec.v3";
 /// The substring that identifies the protobuf media types of `/openapi/v2`.
 const VERSION_2: &str = "proto-openapi.spec.v2";
-/// The `Content-Type` of `/openapi/v2` as protobuf. Requests may also use the older spelling.
+/// The `Content-Type` of `/openapi/v2` as protobuf. Requests may also use the older spelling, with `@v1.0`.
 const VERSION_2_PROTOBUF: &str = "application/com.github.proto-openapi.spec.v2.v1.0+protobuf";
 
 /// Serves `/openapi/v2`, as JSON or protobuf.
@@ -203,7 +204,7 @@ fn group_versions(served: &Served) -> Vec<(String, String, String)> {
     all
 }
 
-/// Adds the paths and the schemas of every resource in one version of a group.
+/// Adds the OpenAPI paths and the schemas of every resource in one version of a group.
 fn describe(
     served: &Served,
     group: &str,

@@ -31,7 +31,7 @@ const DELETE: &[Parameter] = &[
 
 const RESOURCE_VERSION: Parameter = ("resourceVersion", "query", "string");
 
-/// The parameters of a list, which the deletion of a collection takes too.
+/// The OpenAPI parameters of a list, which the deletion of a collection takes too.
 const SELECT: &[Parameter] = &[
     ("continue", "query", "string"),
     ("fieldSelector", "query", "string"),
@@ -54,8 +54,8 @@ struct SchemaNames {
     patch: String,
 }
 
-/// Adds every path of a resource and of its subresources to `paths`. `object` and `list` are the names of its
-/// schemas.
+/// Adds the OpenAPI description of every path of a resource and of its subresources to `paths`. `object` and `list` are
+/// the names of its schemas.
 pub(super) fn add(
     resource: &Resource,
     (object, list): (String, String),
@@ -63,6 +63,7 @@ pub(super) fn add(
     paths: &mut Map<String, Value>,
 ) {
     let info = &resource.info;
+    // Add the shared schemas that patches and deletions refer to.
     let meta =
         |kind: &str, components: &mut Components| add_kind("", "v1", kind, components).unwrap_or_default();
     const PATCH: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.Patch";
@@ -87,6 +88,7 @@ pub(super) fn add(
         false => format!("{root}/{plural}"),
     };
 
+    // Describes one path, with those of `verbs` that apply at its level: a collection or a single object.
     let add_path =
         |target: &Target<'_>, names: &SchemaNames, verbs: &[&str], paths: &mut Map<String, Value>| {
             let found: Vec<(&str, Operation)> = VERBS
@@ -118,11 +120,13 @@ pub(super) fn add(
     for subresource in &info.subresources {
         let group = if subresource.version.is_empty() { &info.group } else { &subresource.group };
         let version = if subresource.version.is_empty() { &info.version } else { &subresource.version };
+        // A subresource's body is the resource's own kind, as for `status`, or another one, as for `scale`.
         let own = subresource.kind == info.kind && subresource.version.is_empty();
         let object = match own {
             true => names.object.clone(),
             false => add_kind(group, version, &subresource.kind, components).unwrap_or_default(),
         };
+        // `create` is a verb of the collection level, even on a subresource.
         let level = if subresource.verbs.contains(&"create") { Level::Collection } else { Level::Object };
         let path = format!("{collection}/{{name}}/{}", subresource.name);
         let body = (!own).then(|| (group.clone(), version.clone(), subresource.kind.clone()));
@@ -138,7 +142,7 @@ enum Level {
     Object,
 }
 
-/// One path whose operations are described.
+/// One URL path of a resource, whose operations the OpenAPI document describes.
 struct Target<'r> {
     path: String,
     level: Level,
@@ -206,7 +210,7 @@ fn described(parameters: &[Parameter]) -> Value {
     parameters.iter().map(one).collect()
 }
 
-/// Describes one verb at one path.
+/// Builds the OpenAPI operation of one verb at one path.
 fn operation(info: &ResourceInfo, target: &Target<'_>, names: &SchemaNames, verb: &str) -> Operation {
     let custom = info.behaviour.offers == Offers::Custom;
     let action = match verb {
@@ -257,7 +261,7 @@ fn parameters(info: &ResourceInfo, target: &Target<'_>, verb: &str) -> Vec<Param
     parameters
 }
 
-/// Describes the responses of a verb, by status code.
+/// Builds the `responses` of a verb's OpenAPI operation, by status code.
 fn responses(info: &ResourceInfo, names: &SchemaNames, verb: &str) -> Map<String, Value> {
     let custom = info.behaviour.offers == Offers::Custom;
     let codes: &[&str] = match verb {

@@ -10,7 +10,7 @@ use super::descriptions::describe;
 /// The `components.schemas` of a document. It has only the schemas that the document's paths refer to.
 pub(super) type Components = Map<String, Value>;
 
-/// Adds the schema of a message and of every type that it refers to, and returns its name.
+/// Adds the OpenAPI schema of a built-in type and of every type that it refers to, and returns its name.
 pub(super) fn add(message: &'static Message, components: &mut Components) -> String {
     let name = component_name(message.name);
     if !components.contains_key(&name) {
@@ -106,7 +106,8 @@ fn properties_of(
     }
 }
 
-/// Builds the schema of one field of `owner`: a single value, a list or a map, with its extensions for merging.
+/// Builds the OpenAPI schema of one field of the built-in type `owner`: a single value, a list or a map, with the
+/// extensions that say how patches merge it.
 fn property(owner: &'static Message, field: &Field, components: &mut Components) -> Value {
     match field.shape {
         Shape::One(one) => {

@@ -56,15 +56,16 @@ pub(crate) struct CustomResources {
     pending: BTreeMap<String, Value>,
     served: BTreeMap<String, Vec<Arc<Resource>>>,
     opened: BTreeMap<String, Opened>,
-    /// The stores of earlier specs. They are dropped, which ends their watches, only once the new ones are served. A
-    /// client that resumes its watch then finds the new store.
+    /// The stores that were opened for earlier specs of changed CRDs. They are dropped, which ends their watches, only
+    /// once the new ones are served. A client that resumes its watch then finds the new store.
     replaced: Vec<CustomStore>,
 }
 
 /// An open store of custom resources.
 struct Opened {
     store: CustomStore,
-    /// The storage version, if no version is served. Its objects still have to be deleted with the CRD.
+    /// The resource in its storage version, if the CRD serves no version. Its objects still have to be deleted with the
+    /// CRD.
     unserved: Option<Arc<Resource>>,
 }
 
@@ -109,8 +110,8 @@ impl CustomResources {
         }
     }
 
-    /// Builds the resources of the pending CRDs, publishes all custom resources, and closes the stores that are no
-    /// longer needed.
+    /// Starts serving the CRDs that have changed, replaces the server's set of custom resources, and closes the stores
+    /// that are no longer needed.
     fn publish(&mut self) {
         for (name, definition) in std::mem::take(&mut self.pending) {
             let current = self.served.remove(&name).filter(|resources| {
@@ -169,7 +170,7 @@ impl CustomResources {
     }
 
     /// Builds one resource for each served version of a CRD. If none is served, it keeps the storage version as
-    /// `unserved` instead.
+    /// `unserved` instead, so that the server can still delete the objects.
     fn resources(&mut self, definition: &Value) -> Result<Vec<Arc<Resource>>, String> {
         self.open(definition)?;
         let Opened { store, unserved } = self.opened.get_mut(definition.name()).ok_or("no store is open")?;
@@ -179,6 +180,7 @@ impl CustomResources {
         let namespaced = definition.str_at(&["spec", "scope"]) == "Namespaced";
         let versions = definition::versions(definition);
         let terminating = definition.deletion_timestamp().is_some();
+        // The path of the replica count in every version, with which writes to `scale` update `managedFields`.
         let managed = Arc::new(replicas_paths(group, versions));
 
         let mut resources = Vec::new();
@@ -192,6 +194,7 @@ impl CustomResources {
             let info =
                 resource_info(definition, store, &name, subresources(&kind, has_status, scale.is_some()));
 
+            // `wire` is the version's codec, and `registry` its view of the store.
             let (wire, registry) = store.versions.get(&name).cloned().ok_or("no such version")?;
             let strategy =
                 CustomStrategy { namespaced, has_status, scale: scale.clone(), wire: Arc::clone(&wire) };

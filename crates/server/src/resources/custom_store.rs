@@ -24,21 +24,22 @@ use crate::state::Server;
 use crate::wire::schemas::Schemas;
 use crate::wire::{CustomCodec, CustomWire, StorageCodec};
 
-/// An open store and its codecs. Dropping it ends its watches.
+/// The open store of one CRD's objects, with the codec of each version. Dropping it ends its watches.
 pub(super) struct CustomStore {
     pub(super) group: String,
     pub(super) plural: String,
     pub(super) storage_version: String,
     /// The codec and the registry of each version, by the version's name.
     pub(super) versions: BTreeMap<String, (Arc<CustomWire>, Arc<dyn Registry>)>,
-    /// Cancelled when this is dropped or the server stops.
+    /// Ends the watches of this store. It is cancelled when the store is dropped or the server stops.
     pub(super) retired: CancellationToken,
     _retire: DropGuard,
     fingerprint: Vec<u8>,
 }
 
 impl CustomStore {
-    /// Opens a new store for a CRD. An earlier store of the resource still serves the requests that hold it.
+    /// Opens a new store for a CRD's objects, as each new spec requires. An earlier store of the resource still serves
+    /// the requests that hold it.
     pub(super) fn open(
         definition: &Value,
         server: &Server,
@@ -48,6 +49,7 @@ impl CustomStore {
         let group = definition.str_at(&["spec", "group"]);
         let plural = definition.str_at(&["spec", "names", "plural"]);
         let namespaced = definition.str_at(&["spec", "scope"]) == "Namespaced";
+        // One codec for each version. That of the storage version encodes what is written.
         let wires = wires(definition, namespaced, server, objects);
         let is_stored = |version: &Value| version.get("storage").and_then(Value::as_bool) == Some(true);
         let stored = definition::versions(definition).iter().position(is_stored);
@@ -65,6 +67,7 @@ impl CustomStore {
         storage.detach(group, plural);
         let store: Arc<dyn Registry> = storage.open(config).map_err(|error| error.to_string())?;
 
+        // All versions share the store. With a conversion webhook, each reaches it through a converting wrapper.
         let mut versions = BTreeMap::new();
         for wire in &wires {
             let registry: Arc<dyn Registry> = match &wire.converter {
@@ -80,6 +83,7 @@ impl CustomStore {
             versions.insert(wire.version.clone(), (Arc::clone(wire), registry));
         }
 
+        // Dropping the result cancels `retired`, which ends the watches. `fingerprint` later reveals a changed spec.
         let retired = server.stop.child_token();
         Ok(Self {
             group: group.to_owned(),

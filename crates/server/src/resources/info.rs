@@ -41,7 +41,7 @@ pub(crate) struct Behaviour {
     pub(crate) unconditional_update: bool,
     /// DELETE returns the object instead of a Status.
     pub(crate) returns_deleted: bool,
-    /// Go's type, as upstream prints it in negotiation errors.
+    /// The name of the kind's Go type in kube-apiserver, such as `core.Secret`, which its 406 messages quote.
     pub(crate) go_type: &'static str,
     /// The media types and shapes in which objects can be returned.
     pub(crate) offers: Offers,
@@ -84,7 +84,7 @@ impl ResourceInfo {
     }
 }
 
-/// Whether the keys of a resource include its group. That is so for custom resources, CRDs and APIServices.
+/// Whether a resource's keys in the store include its group. That is so for custom resources, CRDs and APIServices.
 pub(crate) fn is_extension(info: &ResourceInfo) -> bool {
     info.behaviour.offers == Offers::Custom
         || matches!(info.group.as_str(), "apiextensions.k8s.io" | "apiregistration.k8s.io")

@@ -87,7 +87,8 @@ pub(crate) struct Served {
     pub(crate) openapi: OnceLock<BTreeMap<String, String>>,
 }
 
-/// Custom resources in their storage versions.
+/// The custom resources whose CRDs serve no version, each in its storage version. The server needs them to delete their
+/// objects.
 pub(crate) type Unserved = BTreeMap<GroupResource, Arc<Resource>>;
 
 /// A group that only custom resources have.

@@ -10,7 +10,7 @@ use coffer_types::time::Timestamp;
 
 use crate::crd::columns::Columns;
 
-/// How one resource is printed.
+/// How the objects of one resource are shown in a Table, the form that `kubectl get` prints.
 #[derive(Debug, Clone)]
 pub(crate) enum Printer {
     /// With upstream's columns for this group and kind.

@@ -3,7 +3,7 @@
 use super::info::{ALL_VERBS, Behaviour, ResourceInfo, SubresourceInfo};
 use crate::negotiate::Offers;
 
-/// One row of the tables: a built-in resource in one version.
+/// The static description of a built-in resource in one version.
 #[derive(Debug)]
 pub(crate) struct BuiltInResource {
     pub(crate) group: &'static str,
@@ -33,7 +33,7 @@ pub(crate) struct Subresource {
 
 pub(super) const STATUS_VERBS: &[&str] = &["get", "patch", "update"];
 
-/// The behaviour of most built-in resources, from which a row states its differences.
+/// The handler behaviour of most built-in resources. The description of each resource overrides only what differs.
 pub(super) const PLAIN: Behaviour = Behaviour {
     create_on_update: false,
     unconditional_update: true,
@@ -49,7 +49,7 @@ pub(super) const fn status(kind: &'static str) -> Subresource {
 pub(super) const SCALE: Subresource =
     Subresource { name: "scale", body: Some(("autoscaling", "v1")), kind: "Scale", verbs: STATUS_VERBS };
 
-/// Builds the row of a namespaced, stored resource in the core group, with all verbs.
+/// Describes a namespaced, stored resource in the core group, with all verbs.
 pub(super) const fn core(
     kind: &'static str,
     plural: &'static str,
@@ -74,7 +74,7 @@ pub(super) const fn core(
 }
 
 impl BuiltInResource {
-    /// Converts the row into the description that discovery and the handlers use.
+    /// Converts the static description into the one that discovery and the handlers use.
     pub(crate) fn info(&self) -> ResourceInfo {
         let owned = |texts: &[&str]| texts.iter().map(|text| (*text).to_owned()).collect();
         ResourceInfo {

@@ -21,7 +21,8 @@ use crate::wire::Wire;
 pub(crate) struct Scale {
     /// The paths of the object's fields that a Scale exposes.
     pub(crate) paths: ScalePaths,
-    /// The path of the replica count in every version of the object, for translating managed fields.
+    /// The path of the replica count in every version of the object, with which `managedFields` are translated between
+    /// the object and its Scale.
     pub(crate) managed: Arc<ReplicasPaths>,
     /// The pseudo-resource with which Scales are decoded, encoded and printed. It has no store.
     pub(crate) resource: Resource,
@@ -29,7 +30,7 @@ pub(crate) struct Scale {
 }
 
 impl Scale {
-    /// Builds the subresource of the resource that `object` describes.
+    /// Builds the `scale` subresource of the resource that `object` describes.
     pub(crate) fn new(paths: ScalePaths, managed: Arc<ReplicasPaths>, object: &ResourceInfo) -> Option<Self> {
         let wire = Wire::built_in("autoscaling", "v1", "Scale", None)?;
         let info = ResourceInfo {
@@ -61,7 +62,7 @@ impl Scale {
         Some(Self { paths, managed, resource, built_in: object.behaviour.offers != Offers::Custom })
     }
 
-    /// Builds the subresource of a built-in kind, if it has one.
+    /// Builds the `scale` subresource of a built-in kind, if it has one.
     pub(crate) fn built_in(object: &ResourceInfo) -> Option<Self> {
         object.subresource("scale")?;
         let paths = ScalePaths::built_in();
@@ -91,7 +92,7 @@ impl Scale {
     }
 }
 
-/// The strategy of a Scale, which does nothing because that of the scaled object applies.
+/// The defaulting and validation of a Scale. They do nothing, because those of the scaled object apply.
 struct NoRules;
 
 impl Strategy for NoRules {

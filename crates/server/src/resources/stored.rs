@@ -3,7 +3,7 @@
 use super::info::Behaviour;
 use super::row::{BuiltInResource, PLAIN, SCALE, STATUS_VERBS, Subresource, core, status};
 
-/// Builds the row of a namespaced resource that is stored in the version in which it is served.
+/// Describes a namespaced built-in resource that is stored in the version in which it is served.
 const fn stored(
     group: &'static str,
     version: &'static str,
@@ -19,7 +19,8 @@ const fn stored(
     }
 }
 
-/// The rows of these kinds. For a kind with two versions, the newer is first.
+/// The built-in resources that the server stores mainly for other programs, such as kube-controller-manager. For a kind
+/// with two versions, the newer is first.
 pub(super) const STORED: &[BuiltInResource] = &[
     BuiltInResource {
         subresources: &[status("PersistentVolumeClaim")],

@@ -33,8 +33,7 @@ pub(crate) trait Strategy: Send + Sync + 'static {
     /// Validates an update of `old` through `subresource`, which is "" for the object itself.
     fn validate_update(&self, subresource: &str, new: &Value, old: &Value) -> FieldErrors;
 
-    /// Like [`Self::validate_update`], and also adds a warning for each violation that is tolerated because `old` had
-    /// it.
+    /// Validates an update of `old`, and adds a warning for each violation that is tolerated because `old` had it.
     fn validate_update_warning(
         &self,
         subresource: &str,
@@ -87,7 +86,8 @@ pub(crate) struct Stamp<'a> {
     pub(crate) now: &'a str,
 }
 
-/// The strategy of the built-in kinds that have no entry in the table of [`KindRules`].
+/// The built-in kinds whose defaults and validation are called from this module, instead of through the table of
+/// [`KindRules`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum BuiltIn {
     Secret,
@@ -107,7 +107,7 @@ pub(crate) enum BuiltIn {
 }
 
 impl BuiltIn {
-    /// Returns the strategy for a kind. Any other name is treated as a review.
+    /// Returns the rules for a kind. Any other name is treated as a kind that stores nothing and needs no validation.
     pub(crate) fn of(kind: &str) -> Self {
         match kind {
             "Secret" => Self::Secret,
@@ -309,7 +309,7 @@ impl Strategy for BuiltIn {
     }
 }
 
-/// Returns the strategy of a built-in kind.
+/// Returns the rules by which the objects of a built-in kind are defaulted, validated and deleted.
 pub(crate) fn of(group: &str, version: &str, kind: &str) -> Arc<dyn Strategy> {
     match kinds::of(group, kind) {
         Some(rules) if (group, version) == ("autoscaling", "v1") => Arc::new(OlderAutoscaler(rules)),
@@ -318,7 +318,7 @@ pub(crate) fn of(group: &str, version: &str, kind: &str) -> Arc<dyn Strategy> {
     }
 }
 
-/// The strategy of a kind whose rules are in the table of [`KindRules`].
+/// Defaults and validates a built-in kind by its entry in the table of [`KindRules`].
 struct TableStrategy(&'static KindRules);
 
 impl TableStrategy {

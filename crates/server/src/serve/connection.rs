@@ -78,6 +78,7 @@ pub(super) async fn serve(
         let clock = Arc::clone(&clock);
         hyper::service::service_fn(move |request: http::Request<hyper::body::Incoming>| {
             let open = Activity::begin(&activity);
+            // If the handler leaves the request's body unread, it is discarded before the response is sent.
             let (request, unread) = unread::track(request);
             let clock = Arc::clone(&clock);
             let response = Arc::clone(&pipeline).handle(request, Arc::clone(&peer));
@@ -86,6 +87,7 @@ pub(super) async fn serve(
                 if let Some(unread) = unread {
                     unread.discard(response.headers_mut(), &*clock).await;
                 }
+                // The timer cuts off a response that the client does not read before the request's deadline.
                 let timer = response.extensions().get().and_then(|SendDeadline(deadline)| {
                     Timer::start(clock.sleep(deadline.saturating_sub(clock.monotonic())))
                 });
@@ -95,6 +97,8 @@ pub(super) async fn serve(
         })
     };
 
+    // `gather` buffers writes, so that HTTP/2 responses that are ready together are sent together. `Lingering` delays
+    // the close, so that the client can still read the last response.
     let (stream, sending) = gather(Lingering::new(stream, Arc::clone(&clock)));
     if !http2 {
         sending.flush_directly();

@@ -14,7 +14,8 @@ tokio::task_local! {
     static TIMER: RefCell<Option<Sleep>>;
 }
 
-/// Runs a task that sends one response at a time, and drops it when a [`Timer`] that it has started expires.
+/// Runs a task that sends one response at a time, and drops it when a [`Timer`] that it has started expires. This cuts
+/// off a client that does not read its response.
 pub(super) fn supervise(task: impl Future) -> impl Future<Output = ()> {
     let mut task = Box::pin(task);
     let supervised = poll_fn(move |context| {
@@ -30,11 +31,13 @@ pub(super) fn supervise(task: impl Future) -> impl Future<Output = ()> {
     TIMER.scope(RefCell::new(None), supervised)
 }
 
-/// The running timer of the current task. Dropping it stops the timer.
+/// The deadline for sending the current task's response. When it expires, the task is dropped. Dropping this stops the
+/// timer.
 pub(super) struct Timer(());
 
 impl Timer {
-    /// Starts the timer; `None` outside [`supervise`].
+    /// Starts the timer that drops the current task at `expiry`. Returns `None` if the task does not run under
+    /// [`supervise`].
     pub(super) fn start(expiry: Sleep) -> Option<Self> {
         TIMER.try_with(|timer| timer.replace(Some(expiry))).ok().map(|_| Self(()))
     }
@@ -47,7 +50,7 @@ impl Drop for Timer {
     }
 }
 
-/// Runs each HTTP/2 stream as a supervised task.
+/// Runs each HTTP/2 stream as a task that is dropped if its response is not sent in time.
 #[derive(Clone)]
 pub(super) struct StreamExecutor;
 

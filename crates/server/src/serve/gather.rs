@@ -13,11 +13,11 @@ use std::task::{Context, Poll, ready};
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// The initial capacity of the buffer, which is the size of one TLS record.
+/// The initial capacity of a connection's write buffer, which is the size of one TLS record.
 const RECORD: usize = 16 * 1024;
 
-/// The largest size of the buffer: four full HTTP/2 frames with their headers of nine bytes. Written one by one, each
-/// frame would end in a record of nine bytes. A larger write bypasses the buffer.
+/// The largest size of a connection's write buffer: four full HTTP/2 frames with their headers of nine bytes. Written
+/// one by one, each frame would end in a record of nine bytes. A larger write bypasses the buffer.
 pub(super) const MAX_BUFFERED: usize = 4 * (RECORD + 9);
 
 /// The half of a buffered stream that hyper reads and writes.
@@ -31,7 +31,7 @@ struct Gathered<S> {
     bytes: Vec<u8>,
     /// How many of `bytes` have been written to the stream.
     written: usize,
-    /// Whether the task has already yielded once for the buffered bytes.
+    /// Whether the task has already yielded once before sending the buffered bytes, to let other responses join them.
     waited: bool,
     /// Whether something has been written since the last flush.
     unflushed: bool,
@@ -41,7 +41,8 @@ struct Gathered<S> {
     failed: Option<io::Error>,
 }
 
-/// Splits a stream into the half for hyper and the half that sends. Both must be used by the same task.
+/// Adds a write buffer to a stream, so that responses that are ready together are sent together. Returns the half for
+/// hyper and the half that sends the buffer. Both must be used by the same task.
 pub(super) fn gather<S>(stream: S) -> (Gathering<S>, Sending<S>) {
     let bytes = Vec::new();
     let gathered =
@@ -176,7 +177,8 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Gathering<S> {
         true
     }
 
-    /// Does nothing unless flushes are direct, because [`Sending`] sends the buffer.
+    /// Leaves the buffer for [`Sending`] to send, so that more responses can join it. Only after
+    /// [`Sending::flush_directly`] does a flush send it.
     fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let mut gathered = self.0.lock();
         match gathered.failed.take() {

@@ -10,7 +10,8 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
-/// A bounded table of the connections that are in their handshake.
+/// The connections that are in their TLS handshake. At the limit, the oldest is cut off, so that silent clients cannot
+/// block others.
 #[derive(Clone)]
 pub(super) struct HalfOpen(Arc<Mutex<Table>>);
 
@@ -21,7 +22,7 @@ struct Table {
     waiting: BTreeMap<u64, CancellationToken>,
 }
 
-/// A connection's entry in the table, which is removed when this is dropped.
+/// A connection's entry among those in their TLS handshake. Dropping it removes the entry.
 pub(super) struct Registration {
     table: HalfOpen,
     number: u64,

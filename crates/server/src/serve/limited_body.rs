@@ -15,14 +15,16 @@ use tokio::sync::OwnedSemaphorePermit;
 use crate::body::{Body, BoxError};
 use crate::respond::Unlimited;
 
-/// A larger frame is split into frames of this size, because the connection would buffer a frame of any size.
+/// The size into which larger frames of a response body are split, because the connection would buffer a frame of any
+/// size.
 const FRAME: usize = 64 * 1024;
 
 /// An extension of a response: the monotonic time at which the connection stops sending its body.
 #[derive(Clone, Copy)]
 pub(super) struct SendDeadline(pub(super) Duration);
 
-/// Makes the body of `response` hold `slot` until it has been sent, and fail at `deadline`.
+/// Makes the body of `response` hold `slot`, its permit under the limit on requests in flight, until it has been sent,
+/// and fail at `deadline`.
 ///
 /// A body that fits into one frame goes straight into the connection's buffer, and needs neither.
 pub(super) fn limit(

@@ -15,17 +15,19 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio_rustls::server::TlsStream;
 
-/// How long incoming bytes are discarded after the writing side is closed.
+/// How long a closing connection discards incoming bytes. Closing a socket with unread bytes resets it, and the client
+/// may then lose the last response.
 pub const LINGER: Duration = Duration::from_secs(1);
 
-/// The limit on discarded bytes. A client that sends more of a rejected body may miss the response.
+/// The limit on the bytes of an unread request body that are discarded. A client that sends more may miss the response.
 pub(super) const LINGER_BYTES: usize = 16 * 1024 * 1024;
 
-/// A TLS stream whose shutdown discards incoming bytes for a while.
+/// A TLS stream whose shutdown discards incoming bytes for a while. Closing with unread bytes would reset the
+/// connection, and the client could lose the last response.
 pub(super) struct Lingering {
     stream: TlsStream<TcpStream>,
     clock: Arc<dyn Clock>,
-    /// The timer that ends the lingering. It starts when the writing side is closed.
+    /// The timer that ends the discarding of incoming bytes. It starts when the writing side is closed.
     until: Option<Sleep>,
     /// How many more bytes may be discarded.
     left: usize,

@@ -51,6 +51,7 @@ pub(crate) async fn serve(
             }
         };
 
+        // Count the connection among those in their handshake. If there are too many, the oldest is evicted.
         let registration = half_open.enter();
         let acceptor = acceptor.clone();
         let pipeline = Arc::clone(&pipeline);
@@ -72,6 +73,7 @@ pub(crate) async fn serve(
             drop(registration);
             match stream {
                 Ok(stream) => {
+                    // `supervise` drops the connection if the client does not read a response in time.
                     cut_off::supervise(connection::serve(stream, address, pipeline, clock, stop)).await
                 }
                 Err(error) => tracing::debug!(%address, %error, "TLS handshake failed"),

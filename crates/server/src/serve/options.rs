@@ -32,7 +32,7 @@ const LEGACY_SUITES: [&str; 16] = [
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct Options {
-    /// The cipher suites and key exchange groups; see [`tls_provider`].
+    /// The TLS cipher suites and key exchange groups that the listener offers. [`tls_provider`] builds them from flags.
     pub tls: CryptoProvider,
     /// Whether HTTP/2 is offered.
     pub http2: bool,

@@ -72,7 +72,8 @@ struct Head {
     upgrade: Option<OnUpgrade>,
 }
 
-/// The filters around the handlers.
+/// The steps that every request passes before its handler: deadline, authentication, audit, impersonation, the limit on
+/// requests in flight, and authorization.
 pub(crate) struct Pipeline {
     server: Arc<Server>,
     audit_log: Option<Arc<AuditLog>>,
@@ -82,7 +83,8 @@ pub(crate) struct Pipeline {
     pub(crate) options: Options,
 }
 
-/// What the filters learn about a request, for its response headers, its logs and the sending of its body.
+/// What is learned about a request while it is authenticated, authorized and handled, for its response headers, its
+/// logs and the sending of its body.
 #[derive(Default)]
 struct RequestRecord {
     /// The messages for `Warning` headers.
@@ -124,7 +126,8 @@ impl Pipeline {
         Box::pin(async move { self.serve(request, peer).await })
     }
 
-    /// Classifies a request, runs the filters and the handler, and then adds the common headers, metrics and logs.
+    /// Serves one request: parses its URL, authenticates, authorizes and handles it, and then adds the common headers,
+    /// metrics and logs.
     async fn serve(&self, request: Request<Body>, peer: Arc<Peer>) -> Response<Body> {
         let started = self.server.clock.monotonic();
         let (mut parts, body) = request.into_parts();
@@ -139,6 +142,7 @@ impl Pipeline {
         let query = Arc::new(Query::parse(parts.uri.query().unwrap_or_default()));
         let info = RequestInfo::new(&parts.method, parts.uri.path(), &query).map(Arc::new);
 
+        // `record` collects the user, the warnings, the audit entry and the limits while the request is handled.
         let mut record = RequestRecord::default();
         let result = match &info {
             None if query::unescape(parts.uri.path(), false).is_none() => {
@@ -146,6 +150,7 @@ impl Pipeline {
                 // metrics.
                 return respond::raw(StatusCode::BAD_REQUEST, "text/plain; charset=utf-8", "400 Bad Request");
             }
+            // The path has a verb but no resource, such as `/api/v1/watch`.
             None => Ok(unclassified(parts.uri.path())),
             Some(_) if parts.uri.path().starts_with("//") => Ok(respond::page_not_found()),
             Some(info) => {
@@ -199,6 +204,7 @@ impl Pipeline {
             acting_as = record.acting_as.as_deref().unwrap_or_default(), "request"
         );
 
+        // The deadline, and the request's slot under the limit on requests in flight, last until the body is sent.
         if let Some(deadline) = record.deadline {
             response = limited_body::limit(response, record.slot, deadline, &self.server.clock);
         }
@@ -208,7 +214,7 @@ impl Pipeline {
         }
     }
 
-    /// Boxes [`Self::filters`].
+    /// Authenticates, authorizes and handles a request, as a boxed future of [`Self::filters`].
     fn run<'a>(
         &'a self,
         parts: &'a Head,
@@ -222,7 +228,8 @@ impl Pipeline {
         Box::pin(self.filters(parts, body, info, query, peer, record))
     }
 
-    /// Runs the filters in their order and then the handler, all within the request's deadline.
+    /// Authenticates a request, starts its audit entry, applies impersonation and the limit on requests in flight,
+    /// authorizes it and calls its handler, all within the request's deadline.
     async fn filters(
         &self,
         parts: &Head,
@@ -240,6 +247,8 @@ impl Pipeline {
                 .then(|| request_deadline(&parts.method, query, self.options.request_timeout))
                 .transpose()
         };
+        // A request that is rejected this early still gets an audit entry. `deadline` is now the timeout and the
+        // message of its 504, or `None` for a long-running request.
         let deadline = deadline.inspect_err(|_| record.entry = self.entry(parts, info, peer, None))?;
         let expires_at = deadline.map(|(limit, _)| self.server.clock.monotonic() + limit);
         record.deadline = expires_at;
@@ -261,6 +270,7 @@ impl Pipeline {
             };
             record.note_acting_as(&user);
 
+            // Take a slot under the limit on requests in flight.
             let Some(Slot(slot)) = self.slot(&parts.method, info, &user) else {
                 return Ok(too_many_requests());
             };

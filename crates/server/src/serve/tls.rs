@@ -70,7 +70,8 @@ pub fn server_config(certificate: Arc<ServerCertificate>) -> Result<Arc<ServerCo
     server_config_with(certificate, &Options::default())
 }
 
-/// As [`server_config`], limited to the cipher suites, groups and protocols of `options`.
+/// Builds the listener's TLS configuration, with the cipher suites, groups and HTTP versions of `options`. It requests
+/// client certificates, but leaves their verification to authentication.
 pub(crate) fn server_config_with(
     certificate: Arc<ServerCertificate>,
     options: &Options,

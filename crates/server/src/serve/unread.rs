@@ -18,15 +18,17 @@ use tokio::sync::oneshot;
 use super::linger::{LINGER, LINGER_BYTES};
 use crate::body::{self, Body};
 
-/// Receives a request's body if the handler drops it before its end.
+/// Receives a request's body if the handler drops it before its end, so that the rest can be discarded and the
+/// connection stays usable.
 pub(super) struct Unread {
     body: oneshot::Receiver<Incoming>,
     is_http1: bool,
-    /// Reading would send `100 Continue`, and so request a body that is not needed.
+    /// Whether the client waits for `100 Continue`. Reading would send that, and so request a body that is not needed.
     awaits_continue: bool,
 }
 
-/// Prepares a request for its handler. Requests without a body need no tracking.
+/// Wraps a request's body, so that whatever the handler leaves unread can be discarded afterwards. Returns no
+/// [`Unread`] for a request without a body.
 pub(super) fn track(request: Request<Incoming>) -> (Request<Body>, Option<Unread>) {
     if request.body().is_end_stream() {
         return (request.map(body::incoming), None);
@@ -41,7 +43,8 @@ pub(super) fn track(request: Request<Incoming>) -> (Request<Body>, Option<Unread
 }
 
 impl Unread {
-    /// Reads the rest of the body. If it is too long or too slow, announces the end of the connection.
+    /// Discards the part of the request's body that the handler left unread. If it is too long or too slow, adds
+    /// `Connection: close` to an HTTP/1.1 `response`.
     pub(super) async fn discard(mut self, response: &mut HeaderMap, clock: &dyn Clock) {
         let Ok(body) = self.body.try_recv() else { return };
         let is_complete = !self.awaits_continue
@@ -65,7 +68,7 @@ async fn read_to_end(body: Incoming) -> bool {
     true
 }
 
-/// A body that is sent back when it is dropped. `None` after its end.
+/// A request body that passes itself to [`Unread`] if it is dropped before its end. It is `None` after its end.
 struct Tracked(Option<(Incoming, oneshot::Sender<Incoming>)>);
 
 impl http_body::Body for Tracked {

@@ -11,7 +11,7 @@ const MAX_TOTAL_CHARACTERS: usize = 4096;
 /// The number of characters to which each warning is truncated when together they are too long.
 const TRUNCATED_CHARACTERS: usize = 256;
 
-/// Builds the headers, in the order of the warnings.
+/// Builds the `Warning` headers of a response, in order and without duplicates.
 ///
 /// As upstream, all warnings are truncated if together they exceed the limit. Those after the first that exceeded it
 /// are sent only while the total is below the limit.

@@ -19,12 +19,12 @@ use crate::handlers::write::Scope;
 use crate::ports::{GroupResource, Interest};
 use crate::state::Server;
 
-/// How many random addresses are tried before the range counts as full.
+/// How many random cluster IPs are tried for a Service before the range counts as full.
 const ATTEMPTS: usize = 64;
 /// The range of node ports, which is upstream's default.
 const NODE_PORTS: std::ops::RangeInclusive<i64> = 30_000..=32_767;
 
-/// The addresses that one write has claimed. They must be released if the write fails.
+/// The cluster IPs that one write of a Service has allocated. They must be released if the write fails.
 #[derive(Debug, Default)]
 pub(crate) struct Claims(Vec<String>);
 
@@ -194,8 +194,8 @@ fn set_families(service: &mut Value) {
     }
 }
 
-/// Allocates the address `wanted`, or a random free one if that is empty, and adds it to `claims`. A dry run claims
-/// nothing.
+/// Allocates the cluster IP `wanted` to a Service, or a random free one if that is empty. It is added to `claims`, so
+/// that it can be released if the write fails. A dry run claims nothing.
 async fn claim(
     scope: &Scope<'_>,
     service: &Value,
@@ -242,6 +242,7 @@ async fn claim(
         if scope.options.dry_run {
             return Ok(address);
         }
+        // Creating the IPAddress object reserves the address. If another Service holds it, a random choice is retried.
         match reserve(scope, service, &address).await {
             Ok(is_new) => {
                 if is_new {

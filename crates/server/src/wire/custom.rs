@@ -34,7 +34,7 @@ pub(crate) struct CustomWire {
     index: usize,
     /// The schemas of all versions.
     pub(crate) schemas: Arc<Schemas>,
-    /// The key of the served version in `schemas`.
+    /// The `apiVersion` of the served version, which is also its key in `schemas`.
     api_version: String,
     /// The version's `selectableFields`, by which objects can be selected in addition to name and namespace.
     selectable: Vec<SelectableField>,
@@ -93,7 +93,8 @@ impl CustomWire {
         self.schemas.of(&self.api_version)
     }
 
-    /// Decodes a request body, checks its `apiVersion` and `kind`, and prunes and defaults it.
+    /// Decodes the request body of a custom resource, checks its `apiVersion` and `kind`, and prunes and defaults it.
+    /// The errors have upstream's wording.
     pub(super) fn decode(&self, body: &[u8], media: Media) -> Result<Decoded, Status> {
         let tree = match media {
             Media::Json => json::decode_untyped(body),
@@ -140,6 +141,7 @@ impl CustomWire {
         }
 
         object.set_type(&self.api_version, &self.kind);
+        // `accept` prunes and defaults the object. `strict_errors` are the parser's messages for `fieldValidation`.
         self.accept(object, tree.strict_errors).map_err(|why| {
             Status::bad_request(format!(
                 "{} in version {} cannot be handled as a {}: {why}",
@@ -281,8 +283,8 @@ impl CustomWire {
         object
     }
 
-    /// Evaluates the schema's CEL rules on an object. If the errors `found` so far include one that blocks the rules,
-    /// it returns an error that says so instead.
+    /// Evaluates the schema's CEL rules on an object. If the schema errors `found` so far are too basic for the rules
+    /// to run, such as a wrong type, it returns an error that says so instead.
     pub(crate) fn validate_rules(&self, object: &Value, old: Option<&Value>, found: &FieldErrors) -> Said {
         let Some(schema) = self.schema() else { return Said::default() };
         let Some(rules) = self.schemas.rules(&self.api_version) else { return Said::default() };

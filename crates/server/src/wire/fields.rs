@@ -31,7 +31,7 @@ impl Wire {
     }
 }
 
-/// One write as field management sees it: its manager, version, subresource and time.
+/// One write as `managedFields` records it: its manager, version, subresource and time.
 pub(crate) struct Writer<'a> {
     /// The name of the field manager.
     pub(crate) manager: &'a str,
@@ -39,7 +39,8 @@ pub(crate) struct Writer<'a> {
     pub(crate) api_version: &'a str,
     /// The subresource that is written, or "".
     pub(crate) subresource: &'a str,
-    /// Fields that this kind of write ignores.
+    /// The fields that this write ignores, such as `status` in a write to the main resource. The manager does not come
+    /// to own them.
     pub(crate) reset: &'static [&'static [&'static str]],
     /// The time of the write.
     pub(crate) now: Timestamp,
@@ -104,8 +105,8 @@ impl Writer<'_> {
     }
 }
 
-/// The conversions for which field management needs a webhook. It is synchronous and cannot wait for one, so the
-/// missing conversions are recorded, performed afterwards, and it is run again.
+/// The webhook conversions that updating `managedFields` needs. That code is synchronous and cannot wait for a webhook,
+/// so the missing conversions are recorded, performed afterwards, and it is run again.
 #[derive(Default)]
 struct Conversions(Mutex<Vec<Conversion>>);
 
@@ -153,13 +154,14 @@ impl Conversions {
     }
 }
 
-/// The schemas and conversions of one kind's versions, as field management needs them.
+/// The schemas and conversions of one kind's versions, with which `managedFields` entries of other versions are
+/// compared.
 struct KindVersions<'a> {
     wire: &'a Wire,
     conversions: &'a Conversions,
     /// The version that is written.
     api_version: &'a str,
-    /// Whether `reset` applies in every version, and not only in the one that is written.
+    /// Whether the write ignores the fields in `reset` in every version, and not only in the one that is written.
     resets_every_version: bool,
     reset: &'static [&'static [&'static str]],
     set: OnceLock<Set>,

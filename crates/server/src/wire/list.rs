@@ -12,8 +12,8 @@ use crate::negotiate::{Media, MetaVersion};
 use crate::resources::info::ResourceInfo;
 
 impl Wire {
-    /// Encodes a page as one document. It copies or transcodes the stored bytes if it can, and otherwise decodes each
-    /// object.
+    /// Encodes a page of a list as one document. It works directly on the stored bytes if it can, and otherwise decodes
+    /// each object.
     pub(crate) fn list(&self, info: &ResourceInfo, page: &List, media: Media) -> Result<Vec<u8>, Status> {
         let custom = matches!(self, Self::Custom(_));
         if custom && media == Media::Protobuf {
@@ -22,11 +22,13 @@ impl Wire {
 
         let api_version = info.api_version();
         let head = head(page, &api_version, &info.list_kind, Part::Whole, custom);
+        // Custom resources cache their served JSON, which only has to be copied.
         if let (Self::Custom(wire), Media::Json) = (self, media)
             && let Some(json) = prepared_list(wire, &head, &page.items)
         {
             return Ok(json);
         }
+        // Most built-in objects can be converted from their stored bytes without being decoded.
         if let Some(sources) = self.sources(page, Part::Whole) {
             return document(&head, custom, sources, media);
         }
@@ -133,7 +135,8 @@ impl YieldBudget {
     }
 }
 
-/// Builds a JSON list of custom objects by copying their prepared bytes. Returns `None` if one of them has none.
+/// Builds a JSON list of custom objects by copying the cached JSON in which each is served. Returns `None` if one of
+/// them has none.
 fn prepared_list(wire: &CustomWire, head: &ListHead<'_>, items: &[Arc<Stored>]) -> Option<Vec<u8>> {
     let mut size = 0;
     for stored in items {
@@ -206,7 +209,7 @@ fn list_meta(page: &List) -> Value {
     meta
 }
 
-/// The bytes of objects that are prefetched together.
+/// How many bytes of a list's objects are loaded into the CPU cache together, before they are encoded.
 const PREFETCH_BYTES: usize = 16 * 1024;
 /// The size of a CPU cache line.
 const CACHE_LINE: usize = 64;
@@ -231,7 +234,8 @@ fn prefetch(items: &[Arc<Stored>], first: usize) -> usize {
     next
 }
 
-/// A list that is transcoded from its stored bytes in chunks, so that its encoding is never in memory as a whole.
+/// A list that is converted directly from its stored bytes to JSON or protobuf in chunks, so that its encoding is never
+/// in memory as a whole.
 ///
 /// Every item is checked before the first chunk, because an error cannot be reported once the response has started.
 pub(crate) struct TranscodedList {
@@ -258,7 +262,8 @@ enum Stage {
 }
 
 impl TranscodedList {
-    /// Prepares a page of whole objects. `Err` gives the page back if it cannot be transcoded.
+    /// Prepares to stream a page of whole objects. `Err` gives the page back if it cannot be converted directly from
+    /// its stored bytes.
     pub(crate) async fn of_objects(
         wire: &Wire,
         info: &ResourceInfo,
@@ -283,7 +288,8 @@ impl TranscodedList {
         .await
     }
 
-    /// Prepares a page as a PartialObjectMetadataList. `Err` gives the page back if it cannot be transcoded.
+    /// Prepares to stream a page as a PartialObjectMetadataList. `Err` gives the page back if it cannot be converted
+    /// directly from its stored bytes.
     pub(crate) async fn of_metadata(
         wire: &Wire,
         page: List,
@@ -357,7 +363,8 @@ impl TranscodedList {
         matches!(self.wire, Wire::Custom(_))
     }
 
-    /// Appends to `out` until it has about `full` bytes, and returns whether anything is left.
+    /// Appends the next chunk of the list to `out`, until that has about `full` bytes. Returns whether anything is
+    /// left.
     ///
     /// # Errors
     /// When an item cannot be transcoded, which the check at construction should have ruled out.
@@ -366,6 +373,8 @@ impl TranscodedList {
         let head = head(&self.page, &self.api_version, &self.kind, self.part, self.typed_items);
         let protobuf = self.media == Media::Protobuf;
 
+        // The first call writes the list's head. In protobuf that needs the total length, which the precomputed item
+        // sizes in `plans` give.
         let mut next = match self.stage {
             Stage::Begin => {
                 if protobuf {
@@ -380,6 +389,7 @@ impl TranscodedList {
             Stage::Done => return Ok(false),
         };
 
+        // The remaining items as stored bytes, loaded into the CPU cache a few at a time.
         let mut prefetched = next;
         let rest = self.page.items[next..].iter().zip(next..).map_while(|(stored, index)| {
             if prefetched <= index {

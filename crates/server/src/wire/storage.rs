@@ -86,8 +86,8 @@ fn encode_built_in(
     })
 }
 
-/// Re-encodes stored bytes in the form that the transcoder reads: protobuf of `tables`, or JSON without them. Returns
-/// `None` if they are in that form already.
+/// Re-encodes stored bytes in the form from which labels and fields can be read without decoding: protobuf by the
+/// schema `tables`, or JSON without one. Returns `None` if they are in that form already.
 fn to_transcodable(tables: Option<&'static Kind>, stored: &[u8]) -> Result<Option<SecretBytes>, DecodeError> {
     Ok(Some(SecretBytes::new(match tables {
         Some(kind) if stored::is_message_of(kind, stored) => return Ok(None),

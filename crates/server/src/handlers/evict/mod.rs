@@ -24,7 +24,8 @@ use crate::resources::Resource;
 use crate::respond;
 use crate::wire::{self, Wire};
 
-/// How often a pending pod may change during its eviction before the client gets the conflict, as upstream.
+/// How often a pod in the phase Pending may change during its eviction before the client gets the conflict, as
+/// upstream.
 const ATTEMPTS: usize = 20;
 
 pub(super) async fn handle(call: &mut Call, resource: &Resource) -> Result<Response<Body>, Status> {
@@ -95,7 +96,8 @@ async fn evict(scope: &mut Scope<'_>, options: &DeleteOptions) -> Result<(), Sta
     }
 }
 
-/// Deletes a pod that may be serving, after charging the budget that selects it, if there is one.
+/// Evicts a pod that may be serving. If a PodDisruptionBudget selects it, one allowed disruption is first taken from
+/// that budget, unless the pod is exempt because it is not ready.
 async fn evict_running(scope: &mut Scope<'_>, pod: &Value, options: &DeleteOptions) -> Result<(), Status> {
     let budgets = scope.server.resources.preferred(&GroupResource::new("policy", "poddisruptionbudgets"));
     let budgets = budgets.ok_or_else(|| Status::internal("PodDisruptionBudgets are not served"))?;
@@ -129,20 +131,21 @@ async fn evict_running(scope: &mut Scope<'_>, pod: &Value, options: &DeleteOptio
     remove(scope, options.clone()).await
 }
 
-/// Adds the precondition that the pod is unchanged. A pod that is evicted without a charge must not have become ready
-/// since it was read.
+/// Adds the precondition that the pod is unchanged. A pod that is evicted without counting against its
+/// PodDisruptionBudget must not have become ready since it was read.
 fn if_unchanged(pod: &Value, options: &DeleteOptions) -> DeleteOptions {
     let mut options = options.clone();
     options.resource_version.get_or_insert_with(|| pod.resource_version().to_owned());
     options
 }
 
-/// Whether a conflict can come from [`if_unchanged`], rather than from a version that the client set.
+/// Whether an eviction failed because the pod changed after it was read, rather than because of a `resourceVersion`
+/// that the client required.
 fn is_race(status: &Status, options: &DeleteOptions) -> bool {
     status.code == 409 && options.resource_version.is_none()
 }
 
-/// Records the cause on the pod, which a Job's failure policy can match, and deletes it.
+/// Gives an evicted pod the condition `DisruptionTarget`, which a Job's failure policy can match, and deletes it.
 async fn remove(scope: &mut Scope<'_>, mut options: DeleteOptions) -> Result<(), Status> {
     if !options.dry_run {
         let mut mark = Mark { scope, options: &options };
@@ -157,7 +160,7 @@ async fn remove(scope: &mut Scope<'_>, mut options: DeleteOptions) -> Result<(),
     delete::run(scope, &options).await.map(drop)
 }
 
-/// Takes one disruption from the latest state of a budget.
+/// The update that takes one allowed disruption from a PodDisruptionBudget, for the eviction of `pod`.
 struct Charge<'a> {
     writer: Scope<'a>,
     pod: &'a str,
@@ -173,7 +176,7 @@ impl Updater for Charge<'_> {
     }
 }
 
-/// Adds the condition `DisruptionTarget` to a pod that meets the preconditions.
+/// The update that gives an evicted pod the condition `DisruptionTarget`, if it meets the deletion's preconditions.
 struct Mark<'s, 'a> {
     scope: &'s Scope<'a>,
     options: &'s DeleteOptions,

@@ -4,10 +4,10 @@ use coffer_lang::label_selector::LabelSelector;
 use coffer_types::meta::Meta as _;
 use coffer_types::{Status, Value};
 
-/// The limit on the evictions that a budget lists before its controller has confirmed them. It bounds the object's
-/// size.
+/// The limit on the evictions that a PodDisruptionBudget lists before its controller has confirmed them. It bounds the
+/// object's size.
 const MAX_UNCONFIRMED: usize = 2000;
-/// After how many seconds a client should try again while the budget's controller is behind.
+/// After how many seconds a client should retry an eviction while the PodDisruptionBudget's controller is behind.
 const RETRY_SECONDS: i32 = 10;
 const CAUSE: &str = "DisruptionBudget";
 const ALLOWED: &str = "DisruptionAllowed";
@@ -17,7 +17,7 @@ pub(super) fn is_finished(pod: &Value) -> bool {
     matches!(pod.str_at(&["status", "phase"]), "Succeeded" | "Failed") || pod.deletion_timestamp().is_some()
 }
 
-/// The budget that selects the pod. Two budgets cannot be charged atomically, so they are an error.
+/// Returns the PodDisruptionBudget that selects the pod. Two are an error, because they cannot be updated atomically.
 pub(super) fn budget_of<'a>(pod: &Value, budgets: &'a [Value]) -> Result<Option<&'a Value>, Status> {
     let mut selecting = budgets.iter().filter(|budget| {
         LabelSelector::from_object(budget.at(&["spec", "selector"]))
@@ -32,7 +32,7 @@ pub(super) fn budget_of<'a>(pod: &Value, budgets: &'a [Value]) -> Result<Option<
     }
 }
 
-/// Whether the pod is unhealthy, and the budget's policy lets it go without a charge.
+/// Whether the pod is not ready, and the PodDisruptionBudget lets such a pod be evicted without using up a disruption.
 pub(super) fn is_exempt(pod: &Value, budget: &Value) -> bool {
     let is_ready = condition(pod, "Ready", "True").is_some();
     let always = budget.str_at(&["spec", "unhealthyPodEvictionPolicy"]) == "AlwaysAllow";
@@ -63,7 +63,8 @@ pub(super) fn check(budget: &Value) -> Result<(), Status> {
     }
 }
 
-/// The budget after the eviction of `pod`. Its controller does not count a pod in `disruptedPods` as healthy.
+/// Returns the PodDisruptionBudget with one disruption used up for `pod`, or fails if it allows none. Its controller
+/// does not count a pod in `disruptedPods` as healthy.
 pub(super) fn charge(budget: &Value, pod: &str, now: &str) -> Result<Value, Status> {
     check(budget)?;
     let left = count(budget, "disruptionsAllowed") - 1;
@@ -94,7 +95,7 @@ pub(super) fn mark_disrupted(pod: &mut Value, now: &str) {
     set_condition(pod, disrupted, now);
 }
 
-/// The 429 that makes a client try again later.
+/// Returns the 429 that makes a client retry an eviction later, when the PodDisruptionBudget is up to date.
 pub(super) fn still_processing(budget: &Value) -> Status {
     violation(format!("The disruption budget {} is still being processed by the server.", budget.name()))
         .retry_after(RETRY_SECONDS)

@@ -4,7 +4,7 @@
 use prost::encoding::{WireType, encode_key, encode_varint};
 use serde_json::Value;
 
-/// How a JSON member is encoded as a protobuf field.
+/// How a member of the OpenAPI v2 document is encoded as a protobuf field.
 #[derive(Clone, Copy)]
 enum Shape {
     Text,
@@ -21,7 +21,7 @@ enum Shape {
     List(&'static Message),
     /// A JSON object, as a wrapper message whose repeated field 1 has the pairs of name and message.
     Named(&'static Message),
-    /// Like [`Shape::Named`], with the pairs in the field of this number.
+    /// A JSON object, as a wrapper message whose repeated field of this number has the pairs of name and message.
     NamedAs(u32, &'static Message),
     /// A message nested in `oneof` wrappers with these field numbers, the outermost first.
     Within(&'static [u32], &'static Message),
@@ -176,6 +176,7 @@ impl Message {
 }
 
 impl Shape {
+    /// Appends the JSON `value` to `out` as the protobuf field `number`, in the encoding that this shape prescribes.
     fn write(self, number: u32, value: &Value, out: &mut Vec<u8>) {
         match self {
             Self::Text => put(number, value.as_str().unwrap_or_default().as_bytes(), out),
@@ -190,6 +191,7 @@ impl Shape {
                     put(number, text.as_bytes(), out);
                 }
             }
+            // A schema's `type` is a string or a list of strings, inside a wrapper message.
             Self::Types => nested(number, out, |out| match value.as_str() {
                 Some(text) => put(1, text.as_bytes(), out),
                 None => Self::Texts.write(1, value, out),
@@ -199,12 +201,14 @@ impl Shape {
             Self::List(message) => {
                 items(value).for_each(|value| nested(number, out, |out| message.write(value, out)))
             }
+            // A JSON object becomes a wrapper with one pair of name and message for each member.
             Self::Named(message) => Self::NamedAs(1, message).write(number, value, out),
             Self::NamedAs(inner, message) => nested(number, out, |out| {
                 for (name, value) in value.as_object().into_iter().flatten() {
                     put_named(inner, name, out, |out| nested(2, out, |out| message.write(value, out)));
                 }
             }),
+            // The message is nested in one `oneof` wrapper for each field number in the list.
             Self::Within(&[], message) => nested(number, out, |out| message.write(value, out)),
             Self::Within([first, rest @ ..], message) => {
                 nested(number, out, |out| Self::Within(rest, message).write(*first, value, out));

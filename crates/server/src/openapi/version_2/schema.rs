@@ -7,7 +7,7 @@ use serde_json::{Map, Value, json};
 
 use super::super::schemas::{INT_OR_STRING, QUANTITY};
 
-/// Converts the top-level schema with this name.
+/// Converts the named top-level schema from OpenAPI v3 to v2.
 pub(super) fn definition(name: &str, mut schema: Value) -> Value {
     match name {
         INT_OR_STRING => json!({ "type": "string", "format": "int-or-string" }),
@@ -37,8 +37,9 @@ fn nullable(schema: &Value) -> bool {
     schema.get("nullable") == Some(&Value::Bool(true))
 }
 
-/// Converts a schema and its nested schemas in place.
+/// Converts a schema and its nested schemas from OpenAPI v3 to v2, in place.
 pub(super) fn convert(schema: &mut Value) {
+    // An open schema has `x-kubernetes-preserve-unknown-fields`, so it must accept any field.
     let open = keeps_unknown(schema);
     let Value::Object(members) = schema else { return };
 

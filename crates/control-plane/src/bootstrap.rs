@@ -11,7 +11,8 @@ use coffer_server::ports::{GroupResource, Objects};
 
 pub(crate) struct Bootstrap {
     objects: Arc<dyn Objects>,
-    /// Two flags that both must be set: the authorizer knows the stored roles, and the default roles are stored.
+    /// Two flags that both must be set for the check to pass: the authorizer knows the stored roles, and the default
+    /// roles are stored.
     policy: [Arc<AtomicBool>; 2],
     /// Whether the check has passed once. It then always passes, so that deleting a namespace does not make the server
     /// unhealthy.

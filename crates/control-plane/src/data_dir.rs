@@ -25,8 +25,8 @@ use crate::error::{Error, ErrorKind};
 use crate::store::{self, EtcdSettings};
 use crate::{certificate, ec_key};
 
-/// Resources that a generated configuration encrypts. Fake stores and generators contain their values,
-/// and a GeneratorState can identify a live credential.
+/// The resources that the encryption configuration of a new data directory encrypts. Fake stores and generators contain
+/// their values, and a GeneratorState can identify a live credential.
 const ENCRYPTED: [&str; 6] = [
     "secrets",
     "secretstores.external-secrets.io",
@@ -55,7 +55,7 @@ const GITIGNORE: &str = "\
 /// How often a running server checks whether its certificates need renewal.
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(3600);
 
-/// A data directory, locked against other processes.
+/// The directory in which `coffer up` keeps its store, keys and certificates, locked against other processes.
 #[derive(Clone)]
 #[non_exhaustive]
 pub struct DataDir {

@@ -35,13 +35,13 @@ impl EncryptionSettings {
     }
 }
 
-/// The encryption that a server starts with, and the file from which it is reloaded.
+/// The loaded encryption configuration that a server starts with, and the file from which it is reloaded.
 #[non_exhaustive]
 pub struct Configured {
     pub(crate) encryption: Arc<Encryption>,
     /// The configuration file, or `None` if the server encrypts nothing.
     pub(crate) watched: Option<Watched>,
-    /// The metrics of the plugins and of the server.
+    /// The metrics registry that the KMS plugins and the server share.
     pub metrics: Arc<Registry>,
 }
 
@@ -93,8 +93,9 @@ impl Watched {
         self.loader.file().to_owned()
     }
 
-    /// Builds the task that applies each accepted change of the file to `storage`, and reports a change that is not
-    /// applied.
+    /// Builds the task that applies each accepted change of the encryption configuration to `storage`, and reports a
+    /// change that is not applied. `guard` rejects a file whose key for new writes differs from the key of that name
+    /// under which Secrets are stored.
     pub(crate) fn reloader(
         self,
         encryption: Arc<Encryption>,

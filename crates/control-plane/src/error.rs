@@ -27,7 +27,8 @@ pub enum ErrorKind {
     Security,
     /// The serving certificate or its key is invalid.
     InvalidCertificate,
-    /// The caches were not filled in time.
+    /// The server did not become ready in time: its watch caches were not filled, or the default roles or namespaces
+    /// are missing.
     NotReady,
 
     /// A file is where the data directory should be.
@@ -57,9 +58,9 @@ pub enum ErrorKind {
     EtcdUntrusted,
     /// The connection to etcd failed for another reason, such as a wrong scheme or a rejected client certificate.
     EtcdConnection,
-    /// The URLs of a per-resource etcd are invalid.
+    /// The URLs of an etcd that stores only certain resources (`--etcd-servers-overrides`) are invalid.
     InvalidOverride,
-    /// A per-resource etcd cannot be reached.
+    /// An etcd that stores only certain resources (`--etcd-servers-overrides`) cannot be reached.
     OverrideUnreachable,
     /// A request to the store failed.
     StoreRequest,
@@ -70,7 +71,7 @@ pub enum ErrorKind {
     PluginUnhealthy,
     /// The store contains Secrets that no configured key decrypts.
     ForeignSecrets,
-    /// Stored Secrets use another key with the write key's name.
+    /// Stored Secrets were encrypted with a key that has the same name as the key for new writes, but differs from it.
     KeyConflict,
 }
 
@@ -86,7 +87,7 @@ pub enum InputFile {
     EtcdKey,
     /// The encryption configuration of a server.
     ServerKeys,
-    /// The encryption configuration of [`crate::encryption::readers`].
+    /// The encryption configuration of a command that only decrypts, as [`crate::encryption::readers`] loads it.
     ReaderKeys,
 }
 

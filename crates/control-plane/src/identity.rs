@@ -15,11 +15,12 @@ use tokio_util::sync::CancellationToken;
 
 use crate::ControlPlane;
 
-/// How long the shutdown waits for the release of the Lease. If the store does not respond, the Lease expires by
-/// itself.
+/// How long the shutdown waits for the release of the server's identity Lease. If the store does not respond, the Lease
+/// expires by itself.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// A background task that keeps the server's identity Lease, from which the key manager learns that the server exists.
+/// A background task that keeps a Lease for this server, from which the rotation of encryption keys learns that the
+/// server exists.
 #[non_exhaustive]
 pub struct Announcement {
     stop: CancellationToken,
@@ -27,7 +28,8 @@ pub struct Announcement {
 }
 
 impl Announcement {
-    /// Starts keeping the Lease under the name `holder`, as soon as the CRD of key rotation is installed.
+    /// Starts keeping the Lease under the name `holder`, as soon as the CRD for the rotation of encryption keys is
+    /// installed.
     ///
     /// It does not wait for readiness, because a server that lacks a key takes requests too.
     pub fn start(control_plane: &ControlPlane, holder: String) -> Self {
@@ -88,7 +90,8 @@ async fn rotation_installed(objects: &dyn Objects, clock: &dyn Clock) {
     }
 }
 
-/// Sets the metric `process_start_time_seconds`, by which key agents distinguish servers and notice restarts.
+/// Sets the metric `process_start_time_seconds`, by which the agents that rotate encryption keys distinguish servers
+/// and notice restarts.
 pub(crate) fn publish_start(metrics: &Registry, clock: &Arc<dyn Clock>) {
     let help = "Start time of the process since unix epoch in seconds.";
     let started = clock.now().as_microsecond() as f64 / 1e6;

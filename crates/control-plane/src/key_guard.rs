@@ -15,13 +15,15 @@ use coffer_types::time::Clock;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-/// How often a key conflict is checked again. A conflict ends when the conflicting Secrets are gone.
+/// How often a server checks again whether stored Secrets use a different key under the name of its key for new writes.
+/// The conflict ends when those Secrets are gone.
 const RECHECK: Duration = Duration::from_secs(5);
 
-/// Blocks writes of Secrets while stored Secrets use another key with the name of the current write key.
+/// Blocks writes of Secrets while stored Secrets use a different key under the name of the key for new writes.
+/// Otherwise servers that share the store could not read each other's Secrets.
 pub(crate) struct Guard {
     current: Mutex<Arc<KeyGuard>>,
-    /// Notified each time that [`Self::run`] finds no conflict.
+    /// Notified each time that [`Self::run`] finds that Secrets may be written.
     clear: Notify,
     kv: Arc<dyn Kv>,
     prefix: String,
@@ -48,8 +50,8 @@ impl Guard {
         (Arc::new(guard), by_resource(transformers, secrets))
     }
 
-    /// Builds the check that rejects a reloaded configuration if `other` rejects it, or if its write key is in
-    /// conflict.
+    /// Builds the check that rejects a reloaded encryption configuration if `other` rejects it, or if stored Secrets
+    /// use a different key under the name of its key for new writes.
     pub(crate) fn vet(self: Arc<Self>, other: Option<Vet>) -> Vet {
         Box::new(move |next| {
             let guard = self.clone();
@@ -63,14 +65,16 @@ impl Guard {
         })
     }
 
-    /// Switches to the write key of a reloaded configuration, and returns the guarded transformers for the storage.
+    /// Starts guarding the key with which a reloaded configuration encrypts new Secrets, and returns the transformers
+    /// for the storage.
     pub(crate) fn replace(&self, transformers: Arc<Transformers>) -> coffer_store::Transformers {
         let secrets = Arc::new(KeyGuard::new(transformers.transformer_for("", "secrets")));
         *self.current.lock() = secrets.clone();
         by_resource(transformers, secrets)
     }
 
-    /// Checks the key at startup and whenever it is in conflict. Never returns.
+    /// Compares the key for new writes with the stored Secrets at startup, and again for as long as they use a
+    /// different key of the same name. Never returns.
     pub(crate) async fn run(self: Arc<Self>) {
         let mut logged = None;
         loop {
@@ -97,7 +101,7 @@ impl Guard {
         self.current.lock().clone()
     }
 
-    /// Compares `key` with the stored Secrets. The error describes the conflict, or why the check failed.
+    /// Fails if stored Secrets use a different key under the name of `key`, or if that cannot be checked.
     async fn verify(&self, key: &KeyGuard) -> Result<(), String> {
         key.check(&*self.kv, &self.prefix).await.map_err(|error| error.to_string())?.map_or(Ok(()), Err)
     }

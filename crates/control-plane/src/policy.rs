@@ -11,8 +11,8 @@ use coffer_store::clusters::Clusters;
 use coffer_store::health::{DEFAULT_TIMEOUT, HealthCheck as StoreCheck};
 use coffer_types::time::Clock;
 
-/// Builds the request policy from the authenticators, authorizers and admission of `security`. The caller adds the
-/// other parts.
+/// Collects the authenticator, authorizer, admission plugins and token endpoints of `security`, from which a server is
+/// built. The caller adds health checks, the kubelet client and the audit log.
 pub(crate) fn policy(security: &Security) -> Policy {
     Policy {
         authenticator: security.authn.clone(),

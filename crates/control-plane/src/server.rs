@@ -40,7 +40,8 @@ use crate::takeover::Survey;
 /// How long the server may take until every cache is filled.
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
 const READY_POLL: Duration = Duration::from_millis(2);
-/// How often a waiting controller checks whether unreadable CRDs have become readable.
+/// How often the garbage collector and the namespace controller, which wait for all CRDs, check whether unreadable ones
+/// have become readable.
 const DEFINITIONS_POLL: Duration = Duration::from_secs(1);
 
 /// The stores, keys and settings with which [`ControlPlane::start`] starts an API server.
@@ -120,13 +121,14 @@ pub struct ControlPlane {
 }
 
 impl ControlPlane {
-    /// Opens the stored resources and starts the controllers. It does not listen yet.
+    /// Builds an API server on its stores, and starts its controllers and background tasks. It does not listen yet.
     pub fn start(options: ServerOptions) -> Result<Self, Error> {
         let ServerOptions { clusters, prefix, security, mut access, clock, random, .. } = options;
         let settings = options.storage;
         let selection = options.controllers;
 
-        // Open the storage, behind the guard of the write key.
+        // Open the storage. The guard blocks writes of Secrets while stored ones use a different key under the name of
+        // the key for new writes.
         let Configured { encryption, watched, metrics } = options.encryption;
         let (guard, transformers) =
             key_guard::Guard::new(&clusters, &prefix, encryption.current().transformers(), &clock);
@@ -172,6 +174,7 @@ impl ControlPlane {
         if watched.is_some() {
             policy.health_checks.push(guard.clone());
         }
+        // `policy_fed` is set once the RBAC authorizer has read the stored roles and bindings.
         let policy_fed = Arc::new(AtomicBool::new(false));
         let bootstrap =
             Arc::new(Bootstrap::new(objects.clone(), [policy_fed.clone(), security.policy_ready]));
@@ -182,6 +185,7 @@ impl ControlPlane {
         policy.health_checks.extend(options.health_checks);
         let server = foundation.build_with(policy, options.serving);
 
+        // Each server keeps a key under `masterleases`, from which the endpoints of the Service `kubernetes` follow.
         let leases = clusters.of(StoredResource::of("", "masterleases")).clone();
         let reconciler = |address| Reconciler::new(address, leases, &prefix, objects.clone(), clock.clone());
         let endpoints = options.endpoint.map(reconciler).transpose().map_err(invalid_prefix)?;
@@ -200,6 +204,7 @@ impl ControlPlane {
         spawn_controllers(&mut tasks, selected, &server, &objects, &clock);
 
         let runs_controllers = !selection.is_empty();
+        // The survey later reports what the stored cluster uses and this server does not support.
         let survey =
             Survey { objects: objects.clone(), storage: storage.clone(), clusters, prefix, runs_controllers };
         tasks.spawn(storage.maintain(settings.compaction_interval, stop.clone()));
@@ -265,7 +270,8 @@ impl ControlPlane {
     }
 }
 
-/// Adapts `access` to the kind of store, and to the controllers that run in this server.
+/// Adapts the server's settings: deleted namespaces wait for other servers if the store is etcd, Coffer's own roles are
+/// omitted if no optional controller runs, and old tokens are cleaned up only if that controller runs.
 fn adjust_access(access: &mut Access, clusters: &Clusters, selection: &Selection) {
     if clusters.all().iter().any(|kv| kv.embedded().is_none()) {
         access.share_store();

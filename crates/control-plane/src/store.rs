@@ -47,7 +47,7 @@ pub struct StorageSettings {
     pub writing: Writing,
     /// The interval between compactions; zero disables them.
     pub compaction_interval: Duration,
-    /// For how long new Events reuse a lease.
+    /// For how long new Events share one etcd lease for their expiry, instead of each getting its own.
     pub lease_reuse: Duration,
     /// The timeout of the health check; zero means the default.
     pub health_timeout: Duration,
@@ -83,7 +83,8 @@ pub async fn open(
     connect(etcd, &etcd.servers, clock).await
 }
 
-/// Like [`open`], and also connects to the per-resource etcd clusters of `overrides`, with the same certificates.
+/// Opens the main store as [`open`] does, and also connects to the etcd clusters that `overrides` name for certain
+/// resources, with the same certificates.
 pub async fn open_all(
     etcd: &EtcdSettings,
     overrides: &[Override],
@@ -174,7 +175,7 @@ fn connect_kind(error: &ConnectError) -> ErrorKind {
     }
 }
 
-/// Checks, before anything is written, that the keys from `file` belong to the stored Secrets.
+/// Checks, before anything is written, that the encryption keys from `file` belong to the stored Secrets.
 ///
 /// Fails if none of the keys decrypts the stored Secrets, or if they use another key with the write key's name.
 pub(crate) async fn check_stored_secrets(

@@ -15,10 +15,10 @@ use coffer_types::Value;
 use coffer_types::meta::Meta as _;
 use coffer_types::status::qualified;
 
-/// The limit on object names in one finding. The rest are only counted.
+/// The limit on object names in one warning about an unsupported feature. The rest are only counted.
 const MAX_NAMES: usize = 10;
-/// The limit on requests to one store. Each request skips a whole resource, so only another program's keys can exhaust
-/// it.
+/// The limit on requests when a store is searched for the resources that it holds. Each request skips a whole resource,
+/// so only another program's keys can exhaust it.
 const MAX_REQUESTS: usize = 5000;
 
 /// A rule that recognizes stored objects which have no effect on this server, with the consequence to report.
@@ -81,7 +81,8 @@ pub(crate) struct Survey {
 }
 
 impl Survey {
-    /// Runs all checks. Returns one sentence for each finding, and for each check that could not be completed.
+    /// Returns one warning for each feature that the stored cluster uses and this server does not support, and for each
+    /// check that could not be completed.
     pub(crate) async fn findings(&self) -> Vec<String> {
         let mut findings = Vec::new();
         for rule in &UNSUPPORTED {
@@ -145,7 +146,8 @@ impl Survey {
     }
 }
 
-/// Formats the result of one check, or returns `None` if it found nothing. `subject` is used only if the check failed.
+/// Formats a warning from the `names` of the objects that use an unsupported feature, or returns `None` if there are
+/// none. `subject` is used only if the check failed.
 fn finding(subject: &str, consequence: &str, names: Result<Vec<String>, String>) -> Option<String> {
     let names = match names {
         Ok(names) if names.is_empty() => return None,

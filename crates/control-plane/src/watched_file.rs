@@ -23,8 +23,8 @@ use notify::{EventKind, RecommendedWatcher, RecursiveMode, Watcher};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-/// The size limit of the file. No configuration is larger, and it keeps a device or a log that was named by mistake
-/// from being read to its end.
+/// The size limit of a watched file. No configuration is larger, and it keeps a device or a log that was named by
+/// mistake from being read to its end.
 const MAX_BYTES: u64 = 4 << 20;
 /// The limit on symlinks that are followed to resolve one path, as in the kernel.
 const MAX_SYMLINKS: usize = 40;

@@ -30,7 +30,8 @@ struct Response {
     config_loaded: bool,
 }
 
-/// Builds the route of [`PATH`]. `watched` is `None` for a server without an encryption configuration.
+/// Builds the endpoint that reports how one Secret is encrypted in the store. `watched` is the encryption configuration
+/// file, if the server has one.
 pub(crate) fn route(
     kv: Arc<dyn Kv>,
     prefix: &str,

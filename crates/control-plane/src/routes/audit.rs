@@ -29,9 +29,9 @@ use tokio::task::JoinHandle;
 /// The path of the endpoint that audits all stored objects.
 pub const PATH: &str = "/coffer/v1/audit";
 
-/// How long an audit may make no progress before it fails.
+/// How long an audit of encryption at rest may make no progress before it fails.
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
-/// The least time between two progress lines.
+/// The least time between two progress lines in the response of an audit of encryption at rest.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 /// The `Retry-After` for a request that arrives while another audit runs. Most audits take less time.
 const RETRY_AFTER_SECONDS: i32 = 5;
@@ -54,7 +54,8 @@ pub enum Line {
     Failed(String),
 }
 
-/// Builds the route of [`PATH`].
+/// Builds the endpoint that audits the encryption of all stored objects for `coffer audit`, and streams its progress
+/// and report.
 pub(crate) fn route(
     clusters: &Clusters,
     prefix: &str,
@@ -75,7 +76,7 @@ pub(crate) fn route(
     Route::streamed(PATH, "application/x-ndjson", Box::new(respond))
 }
 
-/// Starts the audits of one server, one at a time.
+/// Starts the audits of one server's encryption at rest, one at a time.
 struct Audits {
     clusters: Clusters,
     prefix: String,

@@ -18,7 +18,7 @@ use crate::encryption::Watched;
 /// The path of the endpoint that compares the loaded encryption configuration with its file.
 pub const PATH: &str = "/coffer/v1/encryption";
 
-/// Builds the route of [`PATH`], which only a server with an encryption configuration has.
+/// Builds the endpoint that compares the loaded encryption configuration with its file.
 pub(crate) fn route(encryption: Arc<Encryption>, watched: &Watched) -> Route {
     let file = OnDisk::of(watched);
     let respond = move |_| -> BoxFuture<'static, _> {
@@ -34,7 +34,7 @@ pub(crate) fn route(encryption: Arc<Encryption>, watched: &Watched) -> Route {
     Route::new(PATH, "application/json", Box::new(respond))
 }
 
-/// The configuration file that a restart would load.
+/// The encryption configuration file that a restart would load.
 #[derive(Clone)]
 pub(super) struct OnDisk {
     name: String,

@@ -16,7 +16,8 @@ use coffer_types::time::Clock;
 
 use crate::encryption::Watched;
 
-/// Builds all of Coffer's own routes. `watched` is `None` for a server without an encryption configuration.
+/// Builds Coffer's own endpoints below `/coffer/v1`. `watched` is the encryption configuration file, if the server has
+/// one.
 pub(crate) fn all(
     clusters: &Clusters,
     prefix: &str,

@@ -19,7 +19,7 @@ use tokio::runtime::Handle;
 /// The path of the endpoint that explains one stored value.
 pub const INSPECT: &str = "/coffer/v1/inspect";
 
-/// Builds the route of [`INSPECT`].
+/// Builds the endpoint that explains one stored value for `coffer inspect`, without revealing it.
 pub(crate) fn route(clusters: &Clusters, prefix: &str, encryption: &Arc<Encryption>) -> Route {
     let inspector = Arc::new(Inspector {
         clusters: clusters.clone(),

@@ -34,7 +34,7 @@ pub struct Services {
     pub variables: BTreeMap<String, String>,
 }
 
-/// The client of one webhook.
+/// The client of a webhook that evaluates TokenReviews or SubjectAccessReviews.
 pub(crate) struct ReviewClient {
     endpoint: Endpoint,
     kind: &'static str,
@@ -43,7 +43,8 @@ pub(crate) struct ReviewClient {
     random: Arc<dyn Random>,
 }
 
-/// A failed attempt. The message never quotes the response, which may echo a token.
+/// A failed call to an authentication or authorization webhook. The message never quotes the response, which may echo a
+/// token.
 pub(crate) struct ReviewError {
     pub(crate) message: String,
     /// The `result` label in metrics.
@@ -158,12 +159,12 @@ pub(crate) fn string(value: &Json) -> Option<&str> {
     if value.is_null() { Some("") } else { value.as_str() }
 }
 
-/// Like [`string`], for a boolean.
+/// Reads a boolean field as Go does: `null` is false, and any other type yields `None`.
 pub(crate) fn boolean(value: &Json) -> Option<bool> {
     if value.is_null() { Some(false) } else { value.as_bool() }
 }
 
-/// Like [`string`], for a list of strings.
+/// Reads a list of strings as Go does: `null` is the empty list, and any other type yields `None`.
 pub(crate) fn strings(value: &Json) -> Option<Vec<String>> {
     if value.is_null() {
         return Some(Vec::new());

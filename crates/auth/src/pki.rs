@@ -22,9 +22,9 @@ use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::GeneralName;
 use x509_parser::prelude::FromDer as _;
 
-/// The lifetime of the CA's certificate.
+/// The lifetime of a generated CA certificate.
 pub const CA_LIFETIME: Duration = Duration::from_secs(10 * 365 * DAY);
-/// The lifetime of every other certificate.
+/// The lifetime of a generated server or client certificate.
 pub const LIFETIME: Duration = Duration::from_secs(365 * DAY);
 /// A certificate is renewed when its remaining lifetime is less than this.
 pub const RENEW_BEFORE: Duration = Duration::from_secs(30 * DAY);
@@ -108,11 +108,11 @@ impl Client {
 pub struct Wanted {
     /// The server's names and addresses, in addition to the standard ones such as `localhost`.
     pub extra_names: Vec<String>,
-    /// Client certificates.
+    /// The client certificates that must exist.
     pub clients: Vec<Client>,
 }
 
-/// File names and contents. Private keys end in `.key`.
+/// The PEM files of a server's certificates and keys, by file name. Private keys end in `.key`.
 pub type Files = BTreeMap<String, SecretBytes>;
 
 /// Generates or renews the entries of `files` that `wanted` requires. Returns the names of the new ones,
@@ -277,6 +277,7 @@ struct Certificate {
 }
 
 impl Certificate {
+    /// Parses the PEM certificate `file`, and extracts the fields that decide whether it must be renewed.
     fn read(files: &Files, file: &str) -> Result<Self, PkiError> {
         let pem = files.get(file).map(SecretBytes::expose).unwrap_or_default();
         let der = CertificateDer::from_pem_slice(pem).map_err(|error| unreadable(file, error))?;
@@ -309,6 +310,7 @@ impl Certificate {
                 .collect(),
         };
 
+        // The key identifiers reveal whether the current CA has signed a certificate.
         for extension in certificate.iter_extensions() {
             match extension.parsed_extension() {
                 x509_parser::extensions::ParsedExtension::AuthorityKeyIdentifier(identifier) => {
@@ -421,8 +423,8 @@ fn server_params(names: &[SanType]) -> CertificateParams {
     params
 }
 
-/// rcgen keeps one value for each attribute type of a subject. The second group is written under the numeric
-/// OID of the same type, which rcgen treats as a different one.
+/// The most groups that a generated client certificate can have. rcgen keeps one value for each attribute type of a
+/// subject. The second group is written under the numeric OID of the same type, which rcgen treats as a different one.
 const MAX_GROUPS: usize = 2;
 
 fn client_params(client: &Client) -> Result<CertificateParams, PkiError> {

@@ -31,9 +31,9 @@ pub struct UserInfo {
     pub name: String,
     /// UID, or "".
     pub uid: String,
-    /// Groups.
+    /// The groups that the user belongs to.
     pub groups: Vec<String>,
-    /// Extra attributes.
+    /// Further attributes from the authenticator, such as the pod that a token is bound to.
     pub extra: BTreeMap<String, Vec<String>>,
 }
 
@@ -137,17 +137,17 @@ pub struct Attributes {
     pub user: UserInfo,
     /// The Kubernetes verb, such as `get`, `list` or `create`.
     pub verb: String,
-    /// API group.
+    /// The API group of the requested resource, or "" for the core group.
     pub group: String,
-    /// API version.
+    /// The API version of the requested resource.
     pub version: String,
-    /// Resource (plural).
+    /// The plural name of the requested resource.
     pub resource: String,
-    /// Subresource, or "".
+    /// The requested subresource, or "".
     pub subresource: String,
-    /// Namespace, or "".
+    /// The request's namespace, or "".
     pub namespace: String,
-    /// Name, or "".
+    /// The name of the requested object, or "".
     pub name: String,
     /// The node that a `spec.nodeName` field selector pins, or "".
     pub selected_node: String,
@@ -184,13 +184,14 @@ pub trait Authorizer: Send + Sync + 'static {
         self.authorize(attributes).await
     }
 
-    /// Returns a copy that no reload affects; `None` if this authorizer is never reloaded.
+    /// Returns a copy that no reload affects, for a request that needs several consistent decisions. Returns `None` if
+    /// this authorizer is never reloaded.
     fn snapshot(&self) -> Option<Box<dyn Authorizer>> {
         None
     }
 }
 
-/// `CREATE`, `UPDATE`, `DELETE` or `CONNECT`.
+/// The operation that admission is asked to allow: `CREATE`, `UPDATE`, `DELETE` or `CONNECT`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Operation {
     /// A new object.
@@ -229,7 +230,8 @@ pub struct Context<'a> {
     pub options: &'a Value,
     /// The time on the monotonic clock by which the response is due.
     pub deadline: Option<Duration>,
-    /// The state that the first round of mutating admission keeps for the second.
+    /// Tracks which mutating webhooks and policies must be called a second time, because the object changed after their
+    /// first call.
     pub reinvocation: &'a Reinvocation,
     /// Collects the request's audit annotations.
     pub trail: &'a Trail,
@@ -307,7 +309,8 @@ pub trait Admit: Send + Sync + 'static {
     /// starts.
     fn start(self: Arc<Self>, _startup: &Startup) {}
 
-    /// Waits until the plugin has seen every write to a resource that was committed before this call.
+    /// Waits until the plugin has seen every write to a resource that was committed before this call. A changed webhook
+    /// configuration or policy then applies to the writer's next request.
     async fn caught_up(&self, _resource: &GroupResource) {}
 
     /// Accepts or rejects the final object, without changing it.
@@ -339,9 +342,9 @@ pub type AdmissionChain = Vec<Arc<dyn Admit>>;
 /// The API group and plural name that identify a resource. The core group is "".
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct GroupResource {
-    /// API group.
+    /// The API group, or "" for the core group.
     pub group: String,
-    /// Plural.
+    /// The resource's plural name, such as `secrets`.
     pub resource: String,
 }
 
@@ -458,7 +461,8 @@ pub trait Objects: Send + Sync + 'static {
     /// Returns every object in `namespace`, or in all namespaces if that is empty.
     async fn list(&self, resource: &GroupResource, namespace: &str) -> Result<Vec<Value>, Status>;
 
-    /// Like [`Objects::list`], but may read from a cache, which can lack the latest writes.
+    /// Returns every object in `namespace`, or in all namespaces if that is empty, possibly from a cache that lacks the
+    /// latest writes.
     async fn cached(&self, resource: &GroupResource, namespace: &str) -> Result<Vec<Value>, Status> {
         self.list(resource, namespace).await
     }
@@ -498,7 +502,8 @@ pub trait Objects: Send + Sync + 'static {
     /// Returns the OpenAPI schema of one of [`Objects::versions`], with its references inlined.
     fn schema(&self, resource: &ServedResource) -> Option<Value>;
 
-    /// Like [`Objects::get`], but returns the object in the version of `resource`.
+    /// Returns an object in the version of `resource`, or `None` if it does not exist. Without `live`, it may come from
+    /// a cache.
     async fn get_in(
         &self,
         resource: &ServedResource,
@@ -507,8 +512,8 @@ pub trait Objects: Send + Sync + 'static {
         live: bool,
     ) -> Result<Option<Value>, Status>;
 
-    /// Like [`Objects::cached`], but returns only the objects that match `selector`, in the version of
-    /// `resource`.
+    /// Returns the objects in `namespace` that match `selector`, in the version of `resource`. They may come from a
+    /// cache.
     async fn selected(
         &self,
         resource: &ServedResource,

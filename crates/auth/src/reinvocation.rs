@@ -9,16 +9,18 @@ use std::collections::BTreeSet;
 use coffer_types::Value;
 use parking_lot::Mutex;
 
-/// The state that the first round of mutating admission keeps for the second.
+/// Tracks, for one write, which mutating webhooks and policies must be called a second time because the object changed
+/// after their first call.
 #[derive(Default)]
 pub struct Reinvocation {
-    /// The mutating policies.
+    /// Which mutating admission policies must be called again.
     pub policies: Mutators,
-    /// The mutating webhooks.
+    /// Which mutating webhooks must be called again.
     pub webhooks: Mutators,
 }
 
-/// The reinvocation state of one group of mutators: either the policies or the webhooks.
+/// Tracks which members of one group, the mutating policies or the mutating webhooks, must be called a second time for
+/// a write.
 #[derive(Default)]
 pub struct Mutators(Mutex<State>);
 
@@ -26,35 +28,38 @@ pub struct Mutators(Mutex<State>);
 struct State {
     is_second_round: bool,
     needs_second_round: bool,
-    /// The `IfNeeded` mutators that have been called since the object last changed.
+    /// The webhooks or policies with `reinvocationPolicy: IfNeeded` that have been called since the object last
+    /// changed.
     up_to_date: BTreeSet<String>,
-    /// The mutators to call in the second round.
+    /// The webhooks or policies to call in the second pass of mutating admission.
     to_reinvoke: BTreeSet<String>,
-    /// The object after this group's first round. It is kept only if a later change would reinvoke a mutator.
+    /// The object after this group's first pass, to detect later changes by other plugins. It is kept only if such a
+    /// change would cause a second call.
     last_output: Option<Value>,
 }
 
 impl Reinvocation {
-    /// Whether a mutator has changed the object, so that a second round must run.
+    /// Whether a webhook or policy has changed the object, so that mutating admission must run a second time.
     pub fn is_wanted(&self) -> bool {
         self.policies.0.lock().needs_second_round || self.webhooks.0.lock().needs_second_round
     }
 
-    /// Starts the second round.
+    /// Records that mutating admission now runs for the second time, in which only some webhooks and policies are
+    /// called.
     pub fn begin_second(&self) {
         self.policies.0.lock().is_second_round = true;
         self.webhooks.0.lock().is_second_round = true;
     }
 
-    /// Whether the second round has started.
+    /// Whether mutating admission is running for the second time for this write.
     pub fn is_second(&self) -> bool {
         self.webhooks.0.lock().is_second_round
     }
 }
 
 impl Mutators {
-    /// Starts this group's turn in a round. If other plugins have changed `object` since the group's first
-    /// turn, its `IfNeeded` mutators are reinvoked.
+    /// Call this before the group's webhooks or policies run. In the second pass of mutating admission, it selects the
+    /// `IfNeeded` ones for another call if other plugins have changed `object` since the first.
     pub fn begin(&self, object: Option<&Value>) {
         let mut state = self.0.lock();
         let may_reinvoke = state.is_second_round && !state.up_to_date.is_empty();
@@ -63,13 +68,14 @@ impl Mutators {
         }
     }
 
-    /// Whether the mutator `key` must be called in the current round.
+    /// Whether the webhook or policy `key` must be called: always in the first pass of mutating admission, and in the
+    /// second only if it was selected for reinvocation.
     pub fn asks(&self, key: &str) -> bool {
         let state = self.0.lock();
         !state.is_second_round || state.to_reinvoke.contains(key)
     }
 
-    /// Records a call of the mutator `key`: whether its `reinvocationPolicy` is `IfNeeded`, and whether it
+    /// Records a call of the webhook or policy `key`: whether its `reinvocationPolicy` is `IfNeeded`, and whether it
     /// changed the object.
     pub fn answered(&self, key: &str, if_needed: bool, changed: bool) {
         if changed {
@@ -80,15 +86,16 @@ impl Mutators {
         }
     }
 
-    /// Records a change of the object, which requires a second round for the `IfNeeded` mutators called so
-    /// far.
+    /// Records a change of the object, after which the `IfNeeded` webhooks or policies called so far must be called
+    /// again.
     pub fn changed(&self) {
         let mut state = self.0.lock();
         state.reinvoke_all();
         state.needs_second_round = true;
     }
 
-    /// Ends this group's turn in a round, with the `object` that its mutators produced.
+    /// Call this after the group's webhooks or policies have run, with the `object` that they produced, so that later
+    /// changes by other plugins can be detected.
     pub fn end(&self, object: Option<&Value>) {
         let mut state = self.0.lock();
         state.last_output =

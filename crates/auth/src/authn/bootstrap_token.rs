@@ -21,13 +21,13 @@ const DEFAULT_GROUP: &str = "system:bootstrappers";
 /// The maximum length of a group name between the prefix `system:bootstrappers:` and its last character.
 const MAX_GROUP_BODY: usize = 255;
 
-/// Authenticates bootstrap tokens.
+/// Authenticates bootstrap tokens, with which new machines join a cluster. Each is stored as a Secret in `kube-system`.
 pub struct BootstrapTokens {
     /// Reads the Secrets that hold the tokens.
     pub objects: Arc<dyn Objects>,
     /// The clock that decides whether a token has expired.
     pub clock: Arc<dyn Clock>,
-    /// Audiences of this server.
+    /// The audiences of this server, for which every bootstrap token is valid.
     pub api_audiences: Vec<String>,
 }
 

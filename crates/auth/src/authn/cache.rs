@@ -14,11 +14,11 @@ use super::{Identified, TokenAuthenticator, TokenUser};
 
 /// How long a successful authentication is cached by default. Errors are never cached.
 pub(super) const SUCCESS_TTL: Duration = Duration::from_secs(10);
-/// The capacity of the cache. A full cache drops expired entries and unknown tokens, and if that frees
-/// nothing, all entries.
+/// The capacity of the token cache. A full cache drops expired entries and unknown tokens, and if that frees nothing,
+/// all entries.
 pub(super) const MAX_ENTRIES: usize = 4096;
 
-/// A cache over other authenticators. It holds no tokens, only keyed hashes of them.
+/// Caches the results of a token authenticator for a short time. It holds no tokens, only keyed hashes of them.
 pub struct TokenCache {
     inner: Arc<dyn TokenAuthenticator>,
     clock: Arc<dyn Clock>,

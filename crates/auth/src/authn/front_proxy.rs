@@ -8,7 +8,8 @@ use http::{HeaderMap, HeaderValue};
 use super::X509;
 use crate::ports::{Credentials, UserInfo};
 
-/// The `--requestheader-*` flags.
+/// An authenticating proxy, as the `--requestheader-*` flags describe it. It presents a client certificate, and names
+/// the user in request headers.
 #[derive(Clone)]
 pub struct FrontProxy {
     /// Verifies the proxy's certificate.
@@ -27,7 +28,8 @@ pub struct FrontProxy {
 }
 
 impl FrontProxy {
-    /// Rejects settings under which every holder of a client certificate could name any user.
+    /// Fails if the CA bundles of `clients` and `proxies` overlap while any common name may act as the proxy. Every
+    /// holder of a client certificate could then name any user.
     pub fn check_separate_from(&self, clients: &[u8], proxies: &[u8]) -> Result<(), String> {
         let clients = X509::certificates(clients);
         let shares_a_ca = || X509::certificates(proxies).iter().any(|ca| clients.contains(ca));

@@ -110,7 +110,8 @@ pub trait TokenAuthenticator: Send + Sync + 'static {
         None
     }
 
-    /// Like [`TokenAuthenticator::authenticate`], with the name of the authenticator.
+    /// Returns the token's user as [`TokenAuthenticator::authenticate`] does, with the name of the authenticator that
+    /// accepted it, for logs.
     async fn identify(
         &self,
         token: &str,
@@ -249,6 +250,8 @@ impl Authenticator for Authn {
         Ok(self.identify(credentials, "").await?.0)
     }
 
+    /// Identifies the user by a proxy's headers or a client certificate, and then by a bearer token. The first success
+    /// wins. A request without credentials is anonymous if `path` allows that.
     async fn identify(
         &self,
         credentials: Credentials<'_>,
@@ -260,6 +263,7 @@ impl Authenticator for Authn {
             return Ok((authenticated(user, AuthenticationSource::ClientCertificate, warnings), name));
         }
 
+        // A token can be in the `Authorization` header, or in a WebSocket subprotocol.
         let mut tokens = Vec::new();
         match bearer(credentials.headers) {
             Bearer::Token(token) => tokens.push(token.to_owned()),
@@ -281,6 +285,7 @@ impl Authenticator for Authn {
             }
         }
 
+        // Credentials that were rejected never fall back to anonymous access.
         if !errors.is_empty() {
             return Err(Status::unauthorized().with_internal(aggregate(&errors)));
         }
@@ -335,7 +340,7 @@ fn bearer(headers: &HeaderMap) -> Bearer<'_> {
     }
 }
 
-/// The token that a browser sends as a WebSocket subprotocol.
+/// Returns the bearer token that a browser sends as a WebSocket subprotocol, because it cannot set headers.
 fn websocket_token(headers: &HeaderMap) -> Result<Option<String>, &'static str> {
     const PREFIX: &str = "base64url.bearer.authorization.k8s.io.";
     let header_lists = |name: http::header::HeaderName, word: &str| {
@@ -372,6 +377,7 @@ fn websocket_token(headers: &HeaderMap) -> Result<Option<String>, &'static str> 
         }
     }
 
+    // The server must echo one subprotocol in its response, and that must not be the token.
     if token.is_some() && !has_other_protocol {
         return Err("missing additional subprotocol");
     }

@@ -1,4 +1,4 @@
-//! The static token file: `token,user,uid[,"group1,group2"]`, read once at start.
+//! The static token file: `token,user,uid[,"group1,group2"]`.
 
 use std::collections::HashMap;
 

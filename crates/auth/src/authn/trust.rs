@@ -10,10 +10,11 @@ use super::{FrontProxy, X509};
 use crate::ports::{GroupResource, Objects};
 
 const NAME: &str = "extension-apiserver-authentication";
-/// An expired CA stays published this long, because clocks differ.
+/// An expired client CA stays in the ConfigMap `extension-apiserver-authentication` this long, because clocks differ.
 const GRACE_SECONDS: i64 = 5 * 60;
 
-/// Merges this server's settings into the ConfigMap, keeping those of the cluster's other servers.
+/// Publishes this server's client CAs and proxy headers in the ConfigMap `extension-apiserver-authentication`, with
+/// which other components authenticate their own clients. The entries of the cluster's other servers are kept.
 pub async fn publish(
     objects: &dyn Objects,
     clients: Option<&X509>,

@@ -12,7 +12,8 @@ use crate::ports::UserInfo;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The webhook of `--authentication-token-webhook-config-file`. It does not cache.
+/// Authenticates tokens by sending TokenReviews to the webhook of `--authentication-token-webhook-config-file`. It does
+/// not cache.
 pub struct TokenWebhook {
     client: ReviewClient,
     api_audiences: Vec<String>,
@@ -26,7 +27,7 @@ struct ReviewStatus {
 }
 
 impl TokenWebhook {
-    /// Loads the kubeconfig. A response without audiences is valid for `api_audiences`.
+    /// Creates the webhook's client from its kubeconfig. A response without audiences is valid for `api_audiences`.
     pub async fn load(
         kubeconfig: &Path,
         version: &str,

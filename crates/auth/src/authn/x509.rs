@@ -44,7 +44,7 @@ pub enum CertificateError {
     Uid(String),
 }
 
-/// The maximum number of cached chains. A full cache is cleared.
+/// The maximum number of verified client certificate chains that are cached. A full cache is cleared.
 pub(super) const MAX_CHAINS: usize = 1024;
 
 /// Verifies client certificates against a CA.

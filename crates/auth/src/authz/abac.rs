@@ -11,11 +11,11 @@ const V1BETA1: &str = "abac.authorization.kubernetes.io/v1beta1";
 const V0: &str = "abac.authorization.kubernetes.io/v0";
 const READ_VERBS: [&str; 3] = ["get", "list", "watch"];
 
-/// The rules of a policy file.
+/// The rules of an ABAC policy file (`--authorization-policy-file`).
 #[derive(Debug)]
 pub struct Abac(Vec<Policy>);
 
-/// One line of a policy file.
+/// One rule of an ABAC policy file, which is one line of JSON.
 #[derive(Debug)]
 struct Policy {
     user: String,
@@ -87,7 +87,7 @@ impl Policy {
         })
     }
 
-    /// In an unversioned rule, an absent field matches everything.
+    /// Fills in the wildcards of an ABAC rule in the old, unversioned format, where an absent field matches everything.
     fn with_unversioned_defaults(self) -> Self {
         let or_any = |value: String| if value.is_empty() { "*".to_owned() } else { value };
         Self {

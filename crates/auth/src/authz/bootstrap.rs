@@ -19,7 +19,7 @@ const LABEL_PREFIX: &str = "rbac.authorization.k8s.io/";
 const AUTO_UPDATE: &str = "rbac.authorization.kubernetes.io/autoupdate";
 const BOOTSTRAPPING: (&str, &str) = ("kubernetes.io/bootstrapping", "rbac-defaults");
 
-/// Returns every bootstrap role and binding, in the order of `bootstrap_roles.txt`.
+/// Returns the default roles and bindings that every cluster has, in the order of `bootstrap_roles.txt`.
 ///
 /// # Errors
 /// The offending line, if the table is malformed. A test checks that it is not.
@@ -49,7 +49,7 @@ pub(crate) fn parse(table: &str) -> Result<Vec<Value>, String> {
     Ok(objects)
 }
 
-/// Parses a rule of the form `VERBS GROUPS RESOURCES [NAMES]` or `VERBS url PATHS`.
+/// Parses an RBAC rule of `bootstrap_roles.txt`, in the form `VERBS GROUPS RESOURCES [NAMES]` or `VERBS url PATHS`.
 pub(crate) fn parse_rule(line: &str) -> Option<Rule> {
     let mut words = line.split(' ');
     let list = |word: &str| word.split(',').map(str::to_owned).collect::<Vec<_>>();
@@ -72,7 +72,7 @@ pub(crate) fn parse_rule(line: &str) -> Option<Rule> {
     })
 }
 
-/// Parses the line that starts a role or a binding.
+/// Parses the line of `bootstrap_roles.txt` that starts a role or a binding.
 fn parse_header(line: &str) -> Option<Value> {
     let mut words = line.split(' ');
     let kind = words.next()?;
@@ -98,8 +98,8 @@ fn parse_header(line: &str) -> Option<Value> {
     Some(object)
 }
 
-/// Applies the remaining words of a role's line: `+LABEL` labels the role, and `<LABEL` aggregates the roles
-/// with that label into it.
+/// Applies the remaining words of a role's line in `bootstrap_roles.txt`: `+LABEL` labels the role, and `<LABEL`
+/// aggregates the roles with that label into it.
 fn add_aggregation<'a>(role: &mut Value, words: impl Iterator<Item = &'a str>) -> Option<()> {
     let mut selectors = Vec::new();
     for word in words {
@@ -118,7 +118,8 @@ fn add_aggregation<'a>(role: &mut Value, words: impl Iterator<Item = &'a str>) -
     Some(())
 }
 
-/// Applies the remaining words of a binding's line: the role's kind and name, and then the subjects.
+/// Applies the remaining words of a binding's line in `bootstrap_roles.txt`: the role's kind and name, and then the
+/// subjects.
 fn add_role_and_subjects<'a>(binding: &mut Value, mut words: impl Iterator<Item = &'a str>) -> Option<()> {
     let role_kind = words.next()?;
     let role = words.next()?;
@@ -143,7 +144,7 @@ fn parse_subject(word: &str) -> Option<Value> {
     })
 }
 
-/// The write that brings a stored bootstrap role or binding up to date.
+/// The write that brings one of the default roles or bindings up to date when the server starts.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Reconciliation {
     /// The object is up to date, or has opted out with `autoupdate: "false"`.

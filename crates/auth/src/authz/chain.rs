@@ -33,7 +33,7 @@ enum Step {
 }
 
 impl Authorizers {
-    /// Loads the kubeconfig of each webhook. Sends no request.
+    /// Builds the configured authorizers in order, and loads the kubeconfig of each webhook. Sends no request.
     pub async fn load(
         config: &AuthorizationConfiguration,
         abac: Option<&Arc<Abac>>,
@@ -79,7 +79,8 @@ impl Link {
     }
 }
 
-/// The authorizers of the configured modes, in order.
+/// The server's authorizer, which consults the configured ones in order until one has an opinion. Members of
+/// `system:masters` are always allowed.
 pub struct Chain {
     current: Arc<ArcSwap<Authorizers>>,
     rbac: Arc<Rbac>,
@@ -87,7 +88,8 @@ pub struct Chain {
 }
 
 impl Chain {
-    /// A fixed chain without metrics. `rbac` is used by [`Mode::Rbac`] only, `node` by [`Mode::Node`].
+    /// Creates a chain of `modes` that is never reloaded and exports no metrics. `rbac` is used only by [`Mode::Rbac`],
+    /// and `node` only by [`Mode::Node`].
     pub fn new(modes: Vec<Mode>, rbac: Arc<Rbac>, node: Arc<NodeAuthorizer>) -> Self {
         let links = modes.into_iter().map(|mode| {
             let entry = match mode {
@@ -101,7 +103,8 @@ impl Chain {
         Self::reloadable(Arc::new(ArcSwap::from_pointee(Authorizers(links.collect()))), rbac, node)
     }
 
-    /// A chain that reads `current` at the start of each decision.
+    /// Creates a chain that reads `current` at the start of each decision, so that a reload can replace the
+    /// authorizers.
     pub fn reloadable(
         current: Arc<ArcSwap<Authorizers>>,
         rbac: Arc<Rbac>,

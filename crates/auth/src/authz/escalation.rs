@@ -68,6 +68,8 @@ async fn check_role(
     Ok(())
 }
 
+/// Rejects the write of a binding unless the writer has the verb `bind` on its role, or already holds all of the role's
+/// rules. An update of only finalizers and owner references passes.
 async fn check_binding(
     rbac: &Rbac,
     authorizer: &dyn Authorizer,

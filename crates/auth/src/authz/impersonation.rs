@@ -19,7 +19,8 @@ use crate::ports::{Attributes, Authorizer, Decision, UserInfo};
 
 const AUTHENTICATION_GROUP: &str = "authentication.k8s.io";
 const NODE_NAME_EXTRA: &str = "authentication.kubernetes.io/node-name";
-/// With at least this many groups or extra values, one check of `*` is tried before checking each.
+/// When at least this many groups or extra values are impersonated, one permission check of `*` is tried before
+/// checking each.
 const WILDCARD_THRESHOLD: usize = 4;
 
 /// Returns the user that the `Impersonate-*` headers name, or `None` if there are no such headers.
@@ -99,7 +100,8 @@ pub async fn authorize(
     legacy.run(wanted).await.map_err(|error| first_error.unwrap_or(error))
 }
 
-/// Authorizes one `mode` of constrained impersonation: first the request, and then the identity.
+/// Authorizes one `mode` of Kubernetes' constrained impersonation. The requestor needs `impersonate-on:MODE:VERB` on
+/// the request, and `impersonate:MODE` on the `wanted` identity.
 async fn constrained(
     authorizer: &dyn Authorizer,
     mode: &str,
@@ -149,7 +151,8 @@ impl IdentityCheck<'_> {
         self.form != Form::Legacy
     }
 
-    /// Returns the user that the request runs as, including the groups that the identity implies.
+    /// Checks that the requestor may impersonate each part of `wanted`. Returns the user that the request runs as,
+    /// including the groups that the identity implies.
     async fn run(&self, wanted: &UserInfo) -> Result<UserInfo, Status> {
         let mut user = wanted.clone();
         self.check_username(wanted, &mut user).await?;
@@ -292,7 +295,7 @@ fn percent_decode(text: &str) -> String {
     coffer_types::go::url::path_unescape(text).unwrap_or_else(|| text.to_owned())
 }
 
-/// Go's `%#v` of the wanted user, which upstream's 400 shows.
+/// Formats the user to impersonate as Go's `%#v` does, because upstream's 400 shows it so.
 fn go_default_info(user: &UserInfo) -> String {
     let list = |items: &[String]| {
         let items: Vec<String> = items.iter().map(|item| quote(item)).collect();

@@ -227,7 +227,8 @@ impl NodeAuthorizer {
         no_opinion(&format!("no relationship found between node '{node}' and this object"))
     }
 
-    /// Searches the namespace's stored pods, which may include a pod that the graph has not received yet.
+    /// Whether a stored pod on `node` refers to `object`. This finds a new pod that the authorizer's index has not
+    /// received yet.
     async fn is_related_in_store(&self, node: &str, object: &ObjectKey) -> bool {
         let pods = self.objects.list(&GroupResource::new("", "pods"), &object.1).await.unwrap_or_default();
         pods.iter()

@@ -68,7 +68,7 @@ enum Principal {
     Group(String),
 }
 
-/// One of the four kinds that make up the policy.
+/// One of the four RBAC kinds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PolicyKind {
     /// ClusterRoles.
@@ -82,7 +82,7 @@ pub enum PolicyKind {
 }
 
 impl PolicyKind {
-    /// All four.
+    /// All four RBAC kinds.
     pub const ALL: [Self; 4] = [Self::ClusterRole, Self::Role, Self::ClusterRoleBinding, Self::RoleBinding];
 
     /// The `kind` of one object.

@@ -121,7 +121,7 @@ impl Rule {
         parts
     }
 
-    /// Whether everything that `part` (from [`Rule::breakdown`]) allows is allowed by this rule.
+    /// Whether this rule allows everything that `part` allows. `part` is a single permission from [`Rule::breakdown`].
     fn covers_part(&self, part: &Self) -> bool {
         let all = |own: &[String], wanted: &[String]| wanted.iter().all(|item| own.contains(item));
         let star_or_all =

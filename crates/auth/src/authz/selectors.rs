@@ -4,7 +4,7 @@ use coffer_lang::field_selector::FieldSelector;
 use coffer_lang::label_selector::{LabelSelector, Operator};
 use coffer_types::Value;
 
-/// The selectors of a list, watch or deletecollection.
+/// The field and label selectors of a list, watch or deletecollection, as authorizers see them.
 ///
 /// A requirement that cannot be expressed is dropped, which makes the request look broader than it is.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]

@@ -3,10 +3,10 @@
 use coffer_types::time::Timestamp;
 use serde_json::{Map, Value as Json, json};
 
-/// The lifetime that the default projected token of a pod requests. Only a token with exactly this lifetime
-/// is extended.
+/// The lifetime that the default projected token of a pod requests. Only a token with exactly this lifetime is extended
+/// to a year, for clients that never reload it.
 pub const WARN_ONLY_SECONDS: i64 = 60 * 60 + 7;
-/// Lifetime of an extended token: a year.
+/// The lifetime to which a pod's default projected token is extended, for clients that never reload it: a year.
 pub const EXTENDED_SECONDS: i64 = 24 * 365 * 60 * 60;
 /// The tolerated clock skew between the issuer and the verifier.
 pub const LEEWAY_SECONDS: i64 = 60;
@@ -14,9 +14,9 @@ pub const LEEWAY_SECONDS: i64 = 60;
 /// Name and UID of an object that a token is bound to. `uid` is "" when unknown.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Bound {
-    /// Name.
+    /// The name of the object that the token is bound to.
     pub name: String,
-    /// UID.
+    /// The object's UID, or "" if it is unknown.
     pub uid: String,
 }
 
@@ -33,7 +33,8 @@ pub struct Private {
     pub secret: Option<Bound>,
     /// The node of `pod`, or without a pod, the node that the token is bound to.
     pub node: Option<Bound>,
-    /// For an extended token, the Unix time by which its client should have replaced it.
+    /// For a token that was issued for longer than requested, the Unix time by which its client should have replaced
+    /// it.
     pub warn_after: Option<i64>,
 }
 

@@ -22,11 +22,12 @@ use super::{INVALID_SINCE, LAST_USED};
 use crate::pod_references::secret_references;
 use crate::ports::{Change, Deletion, GroupResource, Interest, Objects};
 
-/// The ConfigMap in `kube-system` with the date on which tracking began.
+/// The ConfigMap in `kube-system` with the date on which the cluster began to track the use of ServiceAccount token
+/// Secrets.
 const TRACKING: &str = "kube-apiserver-legacy-service-account-token-tracking";
 const SECRET_TYPE: &str = "kubernetes.io/service-account-token";
 
-/// Invalidates unused generated tokens, and later deletes them.
+/// Invalidates the unused ServiceAccount token Secrets that Kubernetes generated before 1.24, and later deletes them.
 pub struct LegacyTokenCleaner {
     /// The stored objects.
     pub objects: Arc<dyn Objects>,
@@ -43,7 +44,8 @@ enum Step {
 }
 
 impl LegacyTokenCleaner {
-    /// Examines every token Secret once.
+    /// Examines every ServiceAccount token Secret once, and invalidates or deletes the generated ones that have been
+    /// unused for long enough.
     pub async fn sweep(&self) -> Result<(), Status> {
         let now = self.clock.now();
         let tracked_since = self.tracked_since(day(now)).await?;
@@ -120,8 +122,8 @@ impl LegacyTokenCleaner {
     }
 }
 
-/// Returns the step that the Secret's dates call for. An unreadable date of creation or last use calls for
-/// none.
+/// Returns whether a token Secret that has been unused since `cutoff` is due to be invalidated or deleted. An
+/// unreadable date of creation or last use calls for neither.
 fn due_step(secret: &Value, cutoff: Timestamp) -> Option<Step> {
     let created: Timestamp = secret.str_at(&["metadata", "creationTimestamp"]).parse().ok()?;
     let used = secret.label(LAST_USED).map_or(Some(Date::MIN), date)?;

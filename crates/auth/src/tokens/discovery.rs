@@ -2,15 +2,15 @@
 
 use super::jws::{KeyError, PublicKey};
 
-/// Path of the provider document.
+/// The path of the OpenID provider document, which describes the issuer of service account tokens.
 pub const CONFIGURATION_PATH: &str = "/.well-known/openid-configuration";
-/// Path of the key set.
+/// The path of the public keys that verify service account tokens, as a JSON Web Key Set.
 pub const JWKS_PATH: &str = "/openid/v1/jwks";
-/// `Content-Type` of the provider document.
+/// The `Content-Type` of the OpenID provider document.
 pub const CONFIGURATION_CONTENT_TYPE: &str = "application/json";
-/// `Content-Type` of the key set.
+/// The `Content-Type` of the JSON Web Key Set that verifies service account tokens.
 pub const JWKS_CONTENT_TYPE: &str = "application/jwk-set+json";
-/// The `Cache-Control` header of both documents.
+/// The `Cache-Control` header of the OpenID provider document and of its key set.
 pub const CACHE_CONTROL: &str = "public, max-age=3600";
 
 /// The JSON bodies of the OpenID provider document and the key set.
@@ -22,7 +22,8 @@ pub struct Documents {
     pub jwks: String,
 }
 
-/// Builds both documents. `external_address` is the host and port at which clients reach the server.
+/// Builds the OpenID provider document and the key set, with which other services verify service account tokens.
+/// `external_address` is the host and port at which clients reach the server.
 ///
 /// # Errors
 /// Upstream's message, if `issuer` is not an HTTPS URL without query and fragment. The documents are then not
@@ -31,7 +32,8 @@ pub fn documents(issuer: &str, external_address: &str, keys: &[PublicKey]) -> Re
     documents_with_uri(issuer, &format!("https://{external_address}{JWKS_PATH}"), keys)
 }
 
-/// Like [`documents`], for a key set that is published at `jwks_uri`.
+/// Builds the OpenID provider document and the key set as [`documents`] does, but announces `jwks_uri` as the key set's
+/// URL.
 pub fn documents_with_uri(issuer: &str, jwks_uri: &str, keys: &[PublicKey]) -> Result<Documents, String> {
     if issuer.is_empty() {
         return Err("empty issuer URL".to_owned());

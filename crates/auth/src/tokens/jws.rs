@@ -314,7 +314,7 @@ impl SigningKey {
         Ok(Self { key_pair: Arc::new(KeyPair::Ecdsa(pair)), public })
     }
 
-    /// The public half.
+    /// The public key that verifies this key's signatures.
     pub fn public(&self) -> &PublicKey {
         &self.public
     }

@@ -28,7 +28,7 @@ use crate::authn::{
 };
 use crate::ports::{AuthenticationSource, GroupResource, Objects, UserInfo};
 
-/// Issuer of the tokens that live in Secrets.
+/// The `iss` claim of legacy service account tokens, which are stored in Secrets and never expire.
 pub const LEGACY_ISSUER: &str = "kubernetes/serviceaccount";
 
 const POD_NAME: &str = "authentication.kubernetes.io/pod-name";
@@ -337,8 +337,8 @@ impl LegacyVerifier {
 }
 
 impl Verifier {
-    /// Labels the Secret with today's date, at most once a day. A failure is logged and does not fail the
-    /// request.
+    /// Labels a legacy token's Secret with today's date as its last use, so that it is not cleaned up as unused. It
+    /// writes at most once a day. A failure is logged and does not fail the request.
     async fn record_use(&self, secret: &Value) {
         let now = self.clock.now();
         let date = |time: Timestamp| time.strftime("%Y-%m-%d").to_string();

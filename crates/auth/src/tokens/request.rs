@@ -19,9 +19,9 @@ const GROUP: &str = "authentication.k8s.io";
 const KIND: &str = "TokenRequest";
 /// The lifetime of a token whose request names none.
 const DEFAULT_SECONDS: i64 = 60 * 60;
-/// The shortest lifetime that may be requested.
+/// The shortest lifetime that a TokenRequest may ask for.
 const MINIMUM_SECONDS: i64 = 10 * 60;
-/// The longest lifetime that may be requested.
+/// The longest lifetime that a TokenRequest may ask for.
 const MAXIMUM_SECONDS: i64 = 1 << 32;
 
 /// Issues service account tokens in response to TokenRequests.
@@ -45,6 +45,8 @@ pub struct TokenRequests {
 
 #[async_trait]
 impl CreateOnly for TokenRequests {
+    /// Issues a token for the ServiceAccount in the request's path, and returns the TokenRequest with the token in its
+    /// status.
     async fn create(&self, attributes: &Attributes, object: Value, _dry_run: bool) -> Result<Value, Status> {
         let Attributes { namespace, name, .. } = attributes;
         check_names(&object, namespace, name)?;
@@ -57,6 +59,7 @@ impl CreateOnly for TokenRequests {
         let seconds =
             response.at(&["spec", "expirationSeconds"]).and_then(Value::as_i64).unwrap_or(DEFAULT_SECONDS);
 
+        // The `kubernetes.io` claim names the account, and the pod, node or Secret that the token is bound to.
         let mut private = Private {
             namespace: namespace.clone(),
             service_account: Bound { name: name.clone(), uid: account.uid().to_owned() },
@@ -65,6 +68,8 @@ impl CreateOnly for TokenRequests {
         self.bind(&response, name, &mut private).await?;
 
         let audiences = strings(&response, &["spec", "audiences"]);
+        // A pod's default projected token, recognized by its exact lifetime, may be extended for clients that never
+        // reload it. The response still reports the requested expiry.
         let mut lifetime = seconds;
         let only_for_this_server = audiences.iter().all(|audience| self.api_audiences.contains(audience));
         let is_default_pod_token =
@@ -154,8 +159,8 @@ impl TokenRequests {
         object
     }
 
-    /// Looks up the object in the request's `boundObjectRef`, if there is one, and records it in the
-    /// `private` claims.
+    /// Looks up the pod, node or Secret in a TokenRequest's `boundObjectRef`, if there is one, and records it in
+    /// `private`, the token's `kubernetes.io` claim. The token is then valid only while that object exists.
     async fn bind(&self, request: &Value, account: &str, private: &mut Private) -> Result<(), Status> {
         let Some(reference) =
             request.at(&["spec", "boundObjectRef"]).filter(|reference| !reference.is_null())

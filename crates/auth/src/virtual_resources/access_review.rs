@@ -115,8 +115,8 @@ impl CreateOnly for SelfSubjectRulesReviews {
     }
 }
 
-/// Rejects the review if there are `causes`. Otherwise, authorizes its request for `user` and writes the
-/// decision to its status.
+/// Rejects an access review if it has validation errors, the `causes`. Otherwise, authorizes its request for `user` and
+/// writes the decision to its status.
 async fn evaluate(
     authorizer: &dyn Authorizer,
     kind: &str,
@@ -261,7 +261,8 @@ fn subject_causes(object: &Value) -> Option<FieldError> {
     })
 }
 
-/// Validates that the metadata is empty. A local review passes its `namespace`, which is then permitted.
+/// Validates that an access review's metadata is empty. A LocalSubjectAccessReview passes its `namespace`, which is
+/// then permitted.
 fn metadata_causes(object: &Value, namespace: &str) -> Option<FieldError> {
     let members = object.get("metadata").and_then(Value::as_object)?;
     let extra: Map = members

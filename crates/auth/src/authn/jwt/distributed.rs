@@ -16,7 +16,8 @@ use crate::tokens::jws::Jws;
 
 const MAX_ISSUERS: NonZeroUsize = NonZeroUsize::new(64).expect("not zero");
 
-/// Fetches and verifies the distributed claims in the tokens of one issuer.
+/// Fetches and verifies OpenID Connect's distributed claims for one issuer: claims that a token does not contain, but
+/// names an endpoint for.
 pub(super) struct ClaimSources {
     fetcher: Fetcher,
     /// The signing keys by issuer URL. An endpoint's JWT may have another issuer than the user's token.

@@ -14,12 +14,12 @@ use serde_json::Value as Json;
 use crate::outbound::Services;
 use crate::tokens::jws::{Jws, PublicKey};
 
-/// The least time between two fetches, so that forged tokens cannot flood the issuer.
+/// The least time between two fetches of a JWT issuer's keys, so that forged tokens cannot flood the issuer.
 const FETCH_INTERVAL: Duration = Duration::from_secs(1);
 const DOCUMENT_LIMIT: usize = 1024 * 1024;
 const MAX_REDIRECTS: usize = 10;
 
-/// Sends GET requests over HTTPS with an issuer's trust settings.
+/// Sends GET requests over HTTPS, trusting the CA that is configured for a JWT issuer.
 #[derive(Clone)]
 pub(super) struct Fetcher {
     transport: Arc<dyn Transport>,
@@ -74,7 +74,7 @@ impl Fetcher {
     }
 }
 
-/// The keys of one issuer. They are fetched again when none of them verifies a token.
+/// The public keys of one JWT issuer. They are fetched again when none of them verifies a token.
 pub(super) struct KeySet {
     issuer: String,
     discovery_url: String,
@@ -87,7 +87,7 @@ pub(super) struct KeySet {
 #[derive(Default)]
 struct LastFetch {
     started: Option<Duration>,
-    /// `None` if the request that drove the fetch was cancelled.
+    /// The result of the last fetch of the keys, or `None` if the request that drove it was cancelled.
     result: Option<Result<(), String>>,
 }
 
@@ -112,7 +112,8 @@ impl KeySet {
         if self.verifies(token) { Ok(()) } else { Err("failed to verify id token signature".to_owned()) }
     }
 
-    /// Returns the result of a fetch that started after this call. A failure keeps the previous keys.
+    /// Fetches the issuer's keys again, or shares the result of a concurrent fetch that started after this call. A
+    /// failure keeps the previous keys.
     pub(super) async fn refresh(&self) -> Result<(), String> {
         let clock = &self.fetcher.clock;
         let called = clock.monotonic();

@@ -26,7 +26,7 @@ use crate::tokens::jws::Jws;
 const LATENCY_BUCKETS_SECONDS: &[f64] =
     &[0.001, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0];
 
-/// The issuers of one configuration. Their keys are fetched on demand.
+/// The OpenID Connect issuers whose JWTs the server accepts. Their keys are fetched on demand.
 pub struct JwtIssuers {
     issuers: Vec<Issuer>,
     api_audiences: Vec<String>,
@@ -41,7 +41,7 @@ struct Issuer {
 }
 
 impl JwtIssuers {
-    /// Creates the clients. Sends no request.
+    /// Creates a client for each configured issuer. Sends no request.
     pub fn new(
         configs: &[JwtAuthenticator],
         api_audiences: Vec<String>,

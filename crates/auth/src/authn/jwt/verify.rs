@@ -9,7 +9,7 @@ use super::keys::KeySet;
 use crate::outbound::strings;
 use crate::tokens::jws::Jws;
 
-/// The tolerated clock skew for `nbf`, in seconds. There is none for `exp`.
+/// The tolerated clock skew for a JWT's `nbf` (not before) claim, in seconds. There is none for `exp`.
 const LEEWAY: i64 = 60;
 
 /// The `iss` claim, before verification.
@@ -21,7 +21,7 @@ pub(super) fn claimed_issuer<'t>(token: &'t Jws<'_>) -> &'t str {
     }
 }
 
-/// Returns the claims of a valid token, as an object.
+/// Checks a JWT's algorithm, signature, audience and lifetime, and returns its claims as an object.
 pub(super) async fn verify(
     token: Jws<'_>,
     config: &Issuer,

@@ -24,7 +24,7 @@ use crate::ports::{Attributes, Decision};
 const CACHE_SIZE: NonZeroUsize = NonZeroUsize::new(8192).expect("not zero");
 const CONTRADICTION: &str = "webhook subject access review returned both allow and deny response";
 
-/// A decision and its evaluation error.
+/// A webhook's authorization decision, and the error that occurred while evaluating it, if any.
 type Outcome = (Decision, Option<String>);
 
 pub(super) struct WebhookAuthorizer {

@@ -8,10 +8,12 @@ use serde_json::Value as Json;
 use crate::authz::selectors::{Requirement, Selectors};
 use crate::ports::Attributes;
 
-/// Larger requests are not cached, because the client chooses their size.
+/// A webhook's decision is not cached if the request's attributes have this many bytes, because the client chooses
+/// their size.
 const MAX_CACHED_ATTRIBUTES: usize = 10_000;
 
-/// The value of `request` in match conditions. Empty fields are present.
+/// Builds a request's SubjectAccessReview spec, which a webhook's CEL match conditions see as `request`. Empty fields
+/// are present.
 pub(super) fn condition_input(attributes: &Attributes, selectors: &Selectors) -> Value {
     let user = &attributes.user;
     let extra = user.extra.iter().map(|(key, values)| (key.clone(), list(values)));
@@ -41,7 +43,7 @@ pub(super) fn condition_input(attributes: &Attributes, selectors: &Selectors) ->
     spec
 }
 
-/// Converts the result of [`condition_input`] to the JSON that is sent to a webhook of API `version`.
+/// Converts a SubjectAccessReview spec from [`condition_input`] to the JSON that is sent to a webhook of API `version`.
 pub(super) fn wire(mut spec: Value, version: &str) -> Json {
     if version == "v1beta1"
         && let Some(groups) = spec.remove(&["groups"])
@@ -51,7 +53,8 @@ pub(super) fn wire(mut spec: Value, version: &str) -> Json {
     without_empty_fields(&spec)
 }
 
-/// Returns a digest of everything in [`condition_input`], or `None` if the request is too large to cache.
+/// Returns the key under which a webhook's decision is cached: a digest of everything that the webhook is sent. Returns
+/// `None` if the request is too large to cache.
 pub(super) fn cache_key(attributes: &Attributes, selectors: &Selectors) -> Option<[u8; 32]> {
     let Attributes { user, resource_request, path, .. } = attributes;
     let fields = resource_fields(attributes).map(|(_, value)| value);
@@ -66,7 +69,8 @@ pub(super) fn cache_key(attributes: &Attributes, selectors: &Selectors) -> Optio
     aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, &encoded.0).as_ref().try_into().ok()
 }
 
-/// Collects the input of a hash. `Hash` is prefix-free, so different values give different bytes.
+/// A `Hasher` that only collects its input, from which a SHA-256 cache key is then computed. `Hash` is prefix-free, so
+/// different values give different bytes.
 struct Encoded(Vec<u8>);
 
 impl Hasher for Encoded {

@@ -23,13 +23,14 @@ use crate::{claims, placement, quota};
 const QUOTAS: Resource = Resource::namespaced("", "v1", "resourcequotas", "ResourceQuota");
 const LIMIT_RANGES: Resource = Resource::namespaced("", "v1", "limitranges", "LimitRange");
 
-/// The checks that could not be run, each with the reason. It is displayed as the end of a message.
+/// The checks before a restart that could not be run, each with the reason. It is displayed as the end of a message.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Skipped {
     checks: Vec<&'static str>,
     /// Whether the dry run of a pod is among the skipped checks.
     lacks_dry_run: bool,
-    /// The stale inputs whose predecessor may have been immutable.
+    /// The Secrets and ConfigMaps that were deleted and created again, and may have been immutable before. If one was,
+    /// a node can still give its earlier values to new pods.
     pub(crate) recreated: BTreeSet<Input>,
 }
 
@@ -87,6 +88,7 @@ async fn refusal(
         return Ok(Some(why));
     }
 
+    // The strategy `Recreate` starts no pod until every old one is gone, so a single stuck pod means an outage.
     let adds_replica_set = controller.resource == DEPLOYMENTS && method == Method::Template;
     let recreates =
         adds_replica_set && workload.as_ref().is_some_and(|it| it.spec["strategy"]["type"] == "Recreate");
@@ -111,6 +113,7 @@ async fn refusal(
         }
     }
 
+    // Test a pod of the present template, and then whether the quotas have room for all new pods.
     if let Some(why) = pod_refusal(api, member, &mut pod, Revision::Template, skipped).await? {
         return Ok(Some(why));
     }
@@ -128,7 +131,8 @@ async fn read_workload(api: &Api, controller: &Controller) -> Result<Option<Obje
     Ok(found)
 }
 
-/// The name of a pod for whose end the strategy `Recreate` would wait in vain.
+/// The name of an old pod that will not terminate, so that a Deployment with the strategy `Recreate` would never start
+/// new ones. If Coffer may not list nodes, it adds the check to `skipped`.
 async fn stuck_pod<'a>(
     api: &Api,
     member: &Member<'a>,
@@ -167,6 +171,7 @@ async fn shortage(
 ) -> Result<Option<String>, ApiError> {
     // A dry run has already been tested against the LimitRanges, even if a quota has then rejected it.
     let lacks_dry_run = skipped.lacks_dry_run;
+    // Lists one resource. If that is forbidden, it notes `check` as skipped and returns `None`.
     let mut read = async |resource: Resource, check: &'static str| {
         let path = resource.path(&member.controller.key().namespace, "", "");
         let mut all = Vec::new();
@@ -187,6 +192,7 @@ async fn shortage(
         return Ok(None);
     }
 
+    // `old` has the specs of the live pods, whose share of the quotas the restart frees.
     let old = claims::specs(api, member).await?;
     let specs = template.map_or_else(|| Vec::from_iter(&old), |it| vec![it]);
     if lacks_dry_run && let Some(resource) = specs.iter().find_map(|it| quota::out_of_range(it, &ranges)) {
@@ -258,7 +264,7 @@ async fn rival(
 enum Revision {
     /// The workload's present template.
     Template,
-    /// The spec of a live pod, which a pause or a partition keeps from the present template.
+    /// The spec of a live pod, which a paused or partitioned rollout keeps from the present template.
     Earlier,
 }
 
@@ -272,6 +278,7 @@ async fn pod_refusal(
     skipped: &mut Skipped,
 ) -> Result<Option<String>, ApiError> {
     let controller = member.controller;
+    // Check the nodes first, because a dry run does not involve the scheduler.
     match placement::refusal(api, member, &pod["spec"]).await {
         Ok(Some(why)) => return Ok(Some(why)),
         Ok(None) => {}
@@ -296,6 +303,7 @@ async fn pod_refusal(
 
     match classify(&error) {
         DryRunFailure::QuotaExceeded => {
+            // The dry run counts the old pods too, so check whether the new ones fit once those are gone.
             let message = without_values(&error.message);
             match quota::has_room(&error.message, &claims::specs(api, member).await?, controller.wanted) {
                 Some(fits) => Ok((!fits).then_some(message)),
@@ -376,7 +384,7 @@ fn pod_from_template(controller: &Controller, workload: &Object) -> Json {
             "labels": template["metadata"]["labels"], "annotations": template["metadata"]["annotations"]}})
 }
 
-/// What the failure of a dry run means.
+/// What it means for a planned restart that the dry run of creating a new pod has failed.
 #[derive(Debug, PartialEq, Eq)]
 enum DryRunFailure {
     /// The pod exceeds a quota, which the old pods may free enough of.

@@ -57,6 +57,7 @@ impl Planner<'_> {
         groups.into_iter().map(|(workload, holders)| self.decision(workload, &holders)).collect()
     }
 
+    /// Derives the advice for one `workload` from `holders`, which are its pods' uses of the traced objects.
     fn decision<'p>(&self, workload: &'p ObjectRef, holders: &[&Holder<'p>]) -> Decision<'p> {
         let decision = |action, message: &str| Decision {
             workload,
@@ -105,8 +106,8 @@ impl Planner<'_> {
         }
     }
 
-    /// For a workload with these `stale` uses, returns the action, what prevents a rolling restart, and the command
-    /// to run.
+    /// Decides how to fix a workload whose pods have these `stale` uses of a Secret or ConfigMap. Returns the action,
+    /// what prevents a rolling restart, and the command to run.
     fn remedy(
         &self,
         workload: &ObjectRef,
@@ -147,8 +148,8 @@ impl Planner<'_> {
     }
 }
 
-/// The `coffer restart` command for a whole change of `inputs`, with the further `flags`. It names no workload, so
-/// that running it again cannot skip a workload that has failed.
+/// The `coffer restart` command line to suggest after the Secrets and ConfigMaps `inputs` have changed, with the
+/// further `flags`. It names no workload, so that running it again cannot skip a workload that has failed.
 pub fn command(options: &Options, namespace: &str, inputs: &BTreeSet<Input>, flags: &[String]) -> String {
     let inputs = Vec::from_iter(inputs.iter().map(Input::to_string));
     let evidence =
@@ -168,8 +169,8 @@ pub fn crash<'a>(mut pods: impl Iterator<Item = &'a Pod>, now: i64) -> Option<St
     })
 }
 
-/// The warning to append to the message of a StatefulSet's failed restart, if its controller could still give the
-/// value to another pod. Otherwise it is "".
+/// The warning to append to the message of a StatefulSet's failed restart, if a scale-down would make its controller
+/// give the failing value to another pod. Otherwise it is "".
 pub(crate) fn hazard(member: &Member<'_>) -> &'static str {
     let controller = member.controller;
     let is_next = |pod: &Pod| pod.restarted_at != controller.restarted_at && !pod.health.is_down();

@@ -14,10 +14,10 @@ use crate::member::Member;
 use crate::record::{Attempt, Record, Restart, State, Values, time};
 
 pub(crate) const ANNOTATION: &str = RESTART_ANNOTATION;
-/// The number of changed keys of one object after which no more are added to the annotation.
+/// The most changed keys of one Secret or ConfigMap after which no more are added to a workload's restart annotation.
 const MAX_KEYS: usize = 16;
 
-/// The parsed content of a workload's restart annotation.
+/// The parsed annotation `coffer.dev/restart` of a workload. It lets a restart continue without the namespace's record.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Annotation {
@@ -26,7 +26,7 @@ pub(crate) struct Annotation {
     /// The changes that the workload's pods lack, by object.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pending: BTreeMap<Input, Pending>,
-    /// The failures for which the command of an earlier release has left it alone.
+    /// Other workloads' failures that made `coffer restart` skip this one. Only earlier releases of Coffer wrote them.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     holds: BTreeMap<Input, Failure>,
 }
@@ -49,10 +49,11 @@ struct Pending {
     keys: BTreeSet<String>,
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     earlier: BTreeSet<String>,
-    /// The failure for which the controller of an earlier release has left it alone.
+    /// Another workload's failure that made the restart controller skip this one. Only earlier releases of Coffer wrote
+    /// it.
     #[serde(skip_serializing_if = "Option::is_none")]
     halt: Option<Failure>,
-    /// Like `halt`, for another workload's restart that was abandoned without a result.
+    /// Another workload's restart that was abandoned without a result. Only earlier releases of Coffer wrote it.
     #[serde(skip_serializing_if = "Option::is_none")]
     relapse: Option<Failure>,
 }
@@ -67,11 +68,11 @@ struct Failure {
     #[serde(with = "time")]
     started: i64,
     keys: BTreeSet<String>,
-    /// The keys whose values have failed under another name.
+    /// The keys whose values the failed workload had received from another key or object.
     twins: Map<String, Json>,
     implied: BTreeSet<String>,
     reason: String,
-    /// Whether the workload could still succeed.
+    /// Whether the failed workload could still succeed, so that the failure was not final.
     provisional: bool,
 }
 
@@ -86,7 +87,7 @@ impl Annotation {
         serde_json::to_string(self).ok().filter(|_| *self != Self::default())
     }
 
-    /// The objects that it names, with repetitions.
+    /// The Secrets and ConfigMaps that the annotation names, with repetitions.
     pub(crate) fn into_inputs(self) -> impl Iterator<Item = Input> {
         let attempted = self.attempt.into_iter().flat_map(|it| it.restart.inputs);
         self.pending.into_keys().chain(self.holds.into_keys()).chain(attempted)
@@ -96,8 +97,8 @@ impl Annotation {
         self.into_inputs().next().is_some()
     }
 
-    /// The annotation that a workload should have after a round that has produced `record`. If the record
-    /// `is_stored`, the annotation need not repeat the changes of the objects in it.
+    /// The restart annotation that the workload `member` should have once the namespace's record is `record`. If that
+    /// `is_stored` in its Secret, the annotation need not repeat the changes that it has.
     pub(crate) fn after(member: &Member<'_>, record: &Record, is_stored: bool) -> Self {
         let mut next = Self::of(member.controller);
         let attempt = record.attempts.iter().rfind(|it| it.is_of(&member.name) && it.restart.is_some());
@@ -115,7 +116,8 @@ impl Annotation {
         next
     }
 
-    /// Adds the changes that the workload lacks, for a controller whose record does not outlast it.
+    /// Adds the changed keys that the workload's pods lack. The restart controller does this if it cannot save its
+    /// record, so that the changes are still known after the controller itself restarts.
     pub(crate) fn add_changes(&mut self, member: &Member<'_>) {
         for read in member.reads.iter().filter(|it| it.lacks() && member.stale.contains(it.input)) {
             let pending = self.pending.entry(read.input.clone()).or_default();
@@ -126,7 +128,7 @@ impl Annotation {
         }
     }
 
-    /// Adds the pending changes to `record`, which may not have seen them.
+    /// Copies the annotation's undelivered changes into `record`, which may have been created after they happened.
     pub(crate) fn import_changes(&self, record: &mut Record) {
         for (input, pending) in &self.pending {
             for key in pending.keys.union(&pending.earlier) {

@@ -26,7 +26,7 @@ pub(crate) async fn check(api: &Api, member: &Member<'_>) -> Result<(), (Hindran
     }
 }
 
-/// Reads the specs of the workload's live pods, which an inventory does not keep.
+/// Reads the specs of the workload's pods that are not terminating. The cached form of a pod does not have its spec.
 pub(crate) async fn specs(api: &Api, member: &Member<'_>) -> Result<Vec<Json>, ApiError> {
     Ok(live_pods(api, member).await?.into_iter().map(|pod| pod.spec).collect())
 }
@@ -48,7 +48,8 @@ pub(crate) async fn live_pods(api: &Api, member: &Member<'_>) -> Result<Vec<Obje
     Ok(pods)
 }
 
-/// Describes the first claim of the template or of a live pod that is missing or being deleted.
+/// Describes the first PersistentVolumeClaim of the workload that is missing or being deleted, and so makes a restart
+/// unsafe.
 async fn loss(api: &Api, member: &Member<'_>) -> Result<Option<String>, ApiError> {
     let controller = member.controller;
     let namespace = controller.key().namespace;

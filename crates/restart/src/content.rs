@@ -12,7 +12,7 @@ const ALL_AT_ONCE: &str = "coffer.dev/restart-all-at-once";
 /// The length from which a value is compared across namespaces. A shorter one recurs by accident, and can be
 /// guessed.
 const DISTINCTIVE_BYTES: usize = 12;
-/// The most credentials that are extracted from one value.
+/// The most embedded credentials, such as the password of a URL, that are tracked for one value of a Secret.
 const MAX_PARTS: usize = 8;
 const MAX_LINE_BYTES: usize = 1024;
 
@@ -20,7 +20,7 @@ const MAX_LINE_BYTES: usize = 1024;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Digest {
     pub bytes: [u8; 16],
-    /// Whether it is compared with the values of other namespaces.
+    /// Whether the value is long enough to be compared with the values of other namespaces.
     pub(crate) is_distinctive: bool,
 }
 
@@ -59,7 +59,7 @@ pub struct Content {
     pub(crate) marks: Marks,
 }
 
-/// One key of a [`Content`].
+/// One key of a Secret or ConfigMap, with digests in place of its value.
 #[derive(Clone)]
 pub struct Entry {
     pub key: Box<str>,
@@ -109,7 +109,7 @@ impl Content {
         self.entries.binary_search_by(|it| (*it.key).cmp(key)).ok().map(|index| &self.entries[index])
     }
 
-    /// Whether a write from `self` to `other` can change a decision.
+    /// Whether `other`, a later version of the object, differs in a value or a setting that matters for restarts.
     pub fn differs(&self, other: &Self) -> bool {
         let settings = |it: &Self| (it.created, it.is_immutable, it.is_all_at_once, it.is_cut_over, it.marks);
         let [own, others] = [self, other].map(|it| it.entries.iter().map(|it| (&it.key, &it.digests)));

@@ -12,12 +12,12 @@ use crate::content::Digest;
 use crate::phase::Phase;
 use crate::record::Values;
 
-/// The status of one workload in one round, and the facts that order it among the others.
+/// What is to happen to one workload now, and the facts that order its restart among the others.
 #[derive(Clone)]
 pub(crate) struct Decision {
     pub(crate) workload: ObjectRef,
     pub(crate) status: Status,
-    /// The objects that it is restarted for, or is trying.
+    /// The Secrets and ConfigMaps that the workload is restarted for, or whose new values its pods are trying.
     pub(crate) inputs: BTreeSet<Input>,
     /// Why it needs a restart.
     pub(crate) reason: String,
@@ -25,7 +25,7 @@ pub(crate) struct Decision {
     pub(crate) is_selected: bool,
     /// Whether it has failed or been rolled back, and a value can be the cause.
     pub(crate) has_failed: bool,
-    /// Whether its restart follows a failure.
+    /// Whether the restart delivers a correction to a workload that has failed with an earlier value.
     pub(crate) is_repair: bool,
     /// Whether it is stale for a Secret whose earlier login the server rejects.
     pub(crate) is_cut_over: bool,
@@ -36,14 +36,15 @@ pub(crate) struct Decision {
     pub(crate) untried: Values,
     /// The digests of those untried values that are compared across namespaces.
     pub(crate) digests: BTreeSet<Digest>,
-    /// Whether it can try those values for other workloads without downtime.
+    /// Whether the workload can restart without downtime, and so can test new values before one that cannot.
     pub(crate) is_canary: bool,
 }
 
 /// The order of restarts. The lowest goes first, and the fields count in this order.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Rank {
-    /// False for a repair that risks no downtime, so that a second bad value reaches no second workload.
+    /// Whether the restart can wait for others. The repair of a failed workload cannot, unless it risks downtime. It
+    /// goes first, so that a second bad value reaches no second workload.
     pub(crate) can_wait: bool,
     pub(crate) wave: i32,
     /// Whether it would stop all its pods for a value that has worked nowhere.
@@ -54,21 +55,21 @@ pub(crate) struct Rank {
     pub(crate) restarted: Option<i64>,
 }
 
-/// What happens to a workload in this round. The strings are messages for people.
+/// Where a workload's restart stands, or what is to be done for it now. The strings are messages for people.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Status {
     /// It needs no restart.
     Idle,
-    /// Its restart begins in this round.
+    /// Its restart is to begin now, by this method.
     Start(Method),
-    /// This pod is evicted in this round.
+    /// Its restart proceeds by evictions, and `pod` is to be evicted now.
     Evict {
         pod: String,
         progress: String,
     },
     /// Its pods are being replaced, or are in their probation.
     Rolling(String),
-    /// It is rolling, but held up by something that no value can have caused.
+    /// Its restart makes no progress, for a reason that no value can have caused, such as a missing image.
     Stalled(String),
     Waiting(Wait),
     /// It would get a value with which another workload has not worked.
@@ -96,11 +97,11 @@ pub(crate) enum Wait {
     Window(i64),
     /// A disruption budget allows no eviction.
     Budget,
-    /// A request has failed with this message, and is repeated in the next round.
+    /// A request has failed with this message, and will be repeated.
     Retry(String),
     /// That workload is being restarted, or is about to be.
     Turn(ObjectRef),
-    /// That workload is in trouble with the object, and is somebody else's to restart.
+    /// That workload's pods are failing with this Secret or ConfigMap, and this caller does not restart it.
     Trouble(ObjectRef, Input),
     /// That workload is in a lower wave, and has not finished.
     Wave(ObjectRef),
@@ -111,7 +112,7 @@ pub(crate) enum Wait {
 /// Why a workload cannot be restarted until somebody acts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Hindrance {
-    /// Only evictions replace its pods.
+    /// Its controller would not replace its pods, as with `OnDelete`, and evictions are not allowed.
     NeedsEviction,
     /// Its restart was undone, so only evictions would replace its pods.
     Reverted,
@@ -121,7 +122,7 @@ pub(crate) enum Hindrance {
     Blocked,
     /// Coffer cannot determine whether new pods could start.
     Unknown,
-    /// Like `Unknown`, because of a failed request that may succeed in the next round.
+    /// Coffer cannot determine whether new pods could start, because a request has failed that may succeed later.
     Unanswered,
     /// The API server rejected the write, or the restart had no effect.
     Rejected,
@@ -135,7 +136,7 @@ impl Hindrance {
 }
 
 impl Status {
-    /// Whether the status requires a write in this round: a patch or an eviction.
+    /// Whether the status requires a write now: a patch of the workload or an eviction.
     pub(crate) fn is_action(&self) -> bool {
         matches!(self, Self::Start(_) | Self::Evict { .. })
     }
@@ -144,7 +145,8 @@ impl Status {
         self.is_action() || matches!(self, Self::Rolling(_))
     }
 
-    /// The objects that a command has to name to lift its halt.
+    /// For a workload that another one's failure has halted, the Secrets and ConfigMaps that `coffer restart --exclude`
+    /// has to name so that it continues.
     pub(crate) fn halted_inputs(&self) -> Vec<&Input> {
         let Self::Halted { input, further, .. } = self else { return Vec::new() };
         [input].into_iter().chain(further).filter(|it| it.kind != InputKind::ProviderClass).collect()
@@ -189,6 +191,7 @@ impl Decision {
 
     /// The message for the workload's status.
     pub(crate) fn describe(&self) -> String {
+        // `other` is the workload that this one waits for or is halted by.
         let other = self.status.awaited().map(|it| self.name_of(it)).unwrap_or_default();
         match &self.status {
             Status::Idle => "done".to_owned(),

@@ -30,28 +30,30 @@ use crate::requirements::{self, Startable};
 use crate::store::{Store, Stored};
 use crate::unverified;
 
-/// The result of a round in one namespace.
+/// The result of one pass over a namespace, which decides on each workload and starts the restarts that are due.
 pub(crate) struct Round {
     pub(crate) plan: Plan,
     /// The workloads that were restarted or lost a pod, or would in a dry run, with the checks that could not be run.
     pub(crate) moved: BTreeMap<String, Skipped>,
-    /// Whether a write has failed that the next round should repeat.
+    /// Whether a write to a workload or to the record has failed, so that another pass is needed.
     pub(crate) is_unfinished: bool,
     /// Whether all workloads restart at once, so that a failure protects no other.
     pub(crate) is_all_at_once: bool,
 }
 
-/// Runs the rounds of a command or of the controller, and keeps what one round passes on to the next.
+/// Decides on restarts and carries them out, for a command or the controller. It works in *rounds*, each one pass over
+/// a namespace, and keeps what one round passes on to the next.
 pub(crate) struct Engine {
     api: Api,
     clock: Arc<dyn Clock>,
     pub(crate) policy: Policy,
     pub(crate) store: Store,
-    /// The namespaces that see each other's plans. For any other, a shared value would confirm a guess.
+    /// The namespaces whose restarts wait for each other if they share a value. Other namespaces are kept apart,
+    /// because such a wait would let a tenant confirm a guess of another's value.
     pub(crate) trusted_namespaces: TrustedNamespaces,
-    /// What the other namespaces need of each one's last plan.
+    /// The latest decisions and attempts of each namespace, which the decisions in other namespaces take into account.
     pub(crate) plans: BTreeMap<String, Plan>,
-    /// The failed checks and writes of each namespace's last round.
+    /// The status of each workload whose check or write has just failed, by namespace and `KIND/NAME`.
     refusals: BTreeMap<String, BTreeMap<String, Status>>,
     /// When the last restart began, by the monotonic clock.
     last_start: Option<Duration>,
@@ -76,7 +78,8 @@ impl Engine {
         }
     }
 
-    /// Lets the namespaces of one round know of each other before any of them acts.
+    /// Makes a preliminary decision for each namespace without restarting anything, so that the first one to act
+    /// already knows which values the others have tried or failed with.
     pub(crate) fn introduce(&mut self, snapshots: &[Snapshot<'_>]) {
         for snapshot in snapshots.iter().filter(|_| 1 < snapshots.len()) {
             self.publish(self.decide(&snapshot.observed.record, snapshot, false));
@@ -104,7 +107,8 @@ impl Engine {
         }
     }
 
-    /// Records a failed request, and returns whether that has lasted.
+    /// Records that a request for the workload `member` has failed, and returns whether its requests have been failing
+    /// for a while.
     fn note_failure(&self, member: &Member<'_>, cause: Cause, error: &str) -> bool {
         let Some(outages) = &self.outages else { return false };
         outages.failed_with(&subject(member), cause, error);
@@ -140,7 +144,8 @@ impl Engine {
         decide(record, snapshot, &context, &self.policy)
     }
 
-    /// Gives a workload this `status` instead of an action in the next decision.
+    /// Notes that a check or a write for a workload has failed, so that the next decision gives it `status` instead of
+    /// restarting it.
     fn refuse(&mut self, member: &Member<'_>, status: Status) {
         self.refusals
             .entry(member.controller.key().namespace)
@@ -152,6 +157,7 @@ impl Engine {
     /// could not be saved, and that nothing was restarted.
     pub(crate) async fn advance(&mut self, snapshot: &Snapshot<'_>) -> Result<Round, ApiError> {
         let mut stored = snapshot.observed.stored.clone();
+        // `proofs` has an entry for each workload that is to be restarted or lose a pod, and has passed the checks.
         let (mut plan, proofs) = self.checked_plan(snapshot).await;
         let mut moved = BTreeMap::new();
         let mut is_unfinished = false;
@@ -168,6 +174,7 @@ impl Engine {
         self.publish(plan.clone());
 
         for (index, member) in snapshot.members.iter().enumerate() {
+            // If the record could not be saved, the workload's annotation has to keep the pending changes.
             let mut annotation = Annotation::after(member, &plan.record, stored.refusal.is_none());
             if stored.refusal.is_some() && self.policy.asked_at.is_none() {
                 annotation.add_changes(member);
@@ -192,6 +199,7 @@ impl Engine {
             }
         }
 
+        // Stop tracking the failed requests that are no longer retried, and save what the writes have changed.
         let members = snapshot.members.iter().zip(&plan.decisions);
         let retried = members.filter(|(member, decision)| is_retried(member, decision, &plan.record));
         self.forget_outages(&plan.namespace, &retried.map(|(member, _)| subject(member)).collect());
@@ -216,8 +224,9 @@ impl Engine {
         self.store.save(&plan.namespace, stored, &plan.record).await
     }
 
-    /// Decides, and checks each action, until a plan's actions have all passed. It returns that plan with the proof
-    /// for each action, by the index of the member.
+    /// Decides on the namespace's restarts, and checks that each is safe. After a failed check it decides again, so
+    /// that another workload can go first. Returns the final plan, and the passed checks by the index of their
+    /// workload.
     async fn checked_plan<'a>(&mut self, snapshot: &Snapshot<'a>) -> (Plan, BTreeMap<usize, Startable<'a>>) {
         // A workload whose write was rejected must not take every turn, so it is tried again only when nobody else is due.
         let mut rejected = self.refusals.remove(&snapshot.observed.namespace).unwrap_or_default();
@@ -285,7 +294,8 @@ impl Engine {
         Ok(proof)
     }
 
-    /// Starts a restart or evicts a pod, and notes that in the workload's attempt.
+    /// Carries out the `decision` on a workload: starts its restart or evicts a pod, and notes that in its attempt.
+    /// `proof` shows that the workload has passed the checks before a restart.
     async fn act(
         &mut self,
         proof: &Startable<'_>,
@@ -300,10 +310,12 @@ impl Engine {
         };
 
         let started = attempts[index].started;
+        // The patch also marks the objects of which a node may give new pods cached, earlier values.
         let mut patch = unverified::patch(member, &proof.skipped.recreated);
         match &decision.status {
             Status::Evict { pod, .. } => {
                 self.evict(proof, member, pod, false).await?;
+                // The evicted pod's successor gets the whole deadline, counted from now.
                 let resumed = (member.now - started).try_into().ok();
                 attempts[index].restart.iter_mut().for_each(|it| it.resumed = resumed);
                 return Ok(());
@@ -407,7 +419,7 @@ fn subject(member: &Member<'_>) -> String {
     format!("{}/{}", member.controller.key().namespace, member.name)
 }
 
-/// Whether a request that has failed for `member` is still due.
+/// Whether a failed request for the workload `member` will be repeated, so that its failures are still tracked.
 fn is_retried(member: &Member<'_>, decision: &Decision, record: &Record) -> bool {
     match decision.status {
         Status::Waiting(Wait::Retry(_) | Wait::Delay(_) | Wait::Turn(_))
@@ -416,7 +428,7 @@ fn is_retried(member: &Member<'_>, decision: &Decision, record: &Record) -> bool
     }
 }
 
-/// Records why a write has failed, which a report cannot work out.
+/// Stores in `record` why the write for a workload's restart has failed, so that `coffer restart --status` can show it.
 fn note_obstacle(record: &mut Record, member: &Member<'_>, decision: &Decision) {
     for input in &decision.inputs {
         if let Some(queued) = record.queues.get_mut(input).and_then(|it| it.get_mut(&member.name)) {

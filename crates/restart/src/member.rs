@@ -14,7 +14,7 @@ use crate::reads::{self, Read};
 use crate::record::{Attempt, Record, Values};
 use crate::symptoms;
 
-/// One workload in a round, with its pods and the reasons to restart it.
+/// A workload with its pods, the values that they have, and the reasons to restart it.
 pub(crate) struct Member<'a> {
     /// `KIND/NAME`.
     pub(crate) name: String,
@@ -24,15 +24,16 @@ pub(crate) struct Member<'a> {
     /// The version of each key in each container of its pods that are not terminating.
     pub(crate) reads: Vec<Read<'a>>,
     pub(crate) now: i64,
-    /// The objects that this command or controller restarts it for.
+    /// The Secrets and ConfigMaps whose changes make this command or controller restart the workload.
     pub(crate) triggers: BTreeSet<Input>,
-    /// The triggers for which a pod needs a restart.
+    /// The Secrets and ConfigMaps of which a pod has an old value, so that it needs a restart.
     pub(crate) stale: BTreeSet<Input>,
     /// The names of the pods that need a restart.
     pub(crate) stale_pods: BTreeSet<&'a str>,
     /// Why one of those pods needs a restart, for messages.
     pub(crate) reason: String,
-    /// The inputs whose predecessor its pods may have, without the ones that a command has verified.
+    /// The Secrets and ConfigMaps that were created again, so that its pods may have earlier values from a node's
+    /// cache. Those that a command has verified are left out.
     pub(crate) unverified: BTreeSet<Input>,
 }
 
@@ -54,8 +55,8 @@ impl<'a> Member<'a> {
         }
     }
 
-    /// Makes `input` a reason to restart the workload. Each pod that keeps a read of it for which `is_stale` holds
-    /// is noted as stale.
+    /// Makes changes of the Secret or ConfigMap `input` a reason to restart the workload. A pod is noted as stale if
+    /// `is_stale` accepts one of its keys that only a restart would update.
     pub(crate) fn select(&mut self, input: &Input, is_stale: impl Fn(&Read<'_>) -> bool) {
         self.triggers.insert(input.clone());
         for read in self.reads.iter().filter(|it| it.input == input && it.is_kept && is_stale(it)) {
@@ -79,7 +80,7 @@ impl<'a> Member<'a> {
         self.stale_pods.insert(&pod.name);
     }
 
-    /// The uses in its template and in its pods, with repetitions.
+    /// The uses of Secrets and ConfigMaps in the workload's template and in its pods, with repetitions.
     pub(crate) fn uses(&self) -> impl Iterator<Item = &'a Use> {
         self.controller.uses.iter().flatten().chain(self.pods.iter().flat_map(|pod| &pod.uses))
     }
@@ -93,7 +94,7 @@ impl<'a> Member<'a> {
         self.pods.iter().copied().filter(|pod| !pod.terminating)
     }
 
-    /// The reads that lack, or may lack, the present value of their key.
+    /// The keys, one for each container, of which that container lacks or may lack the present value.
     pub(crate) fn lacking(&self) -> impl Iterator<Item = &Read<'a>> {
         self.reads.iter().filter(|it| it.may_lack())
     }
@@ -109,7 +110,7 @@ impl<'a> Member<'a> {
         lacking.chain(self.stale_pods.iter().copied()).collect()
     }
 
-    /// The reads of the pods that have stayed ready for the probation.
+    /// The key versions in the pods that have stayed ready for the `probation`, and so show that their values work.
     pub(crate) fn working(&self, probation: Duration) -> impl Iterator<Item = &Read<'a>> {
         self.reads.iter().filter(move |it| symptoms::unproven(it.pod, probation, self.now).is_none())
     }

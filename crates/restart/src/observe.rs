@@ -19,7 +19,7 @@ use crate::store::Stored;
 /// Seconds for which the API server may still have the versions before a write.
 const RECENT: i64 = 600;
 
-/// What a round has read in one namespace.
+/// What has been read in one namespace to decide on its restarts: the record, Secrets, ConfigMaps, workloads and pods.
 ///
 /// The record is read before the objects, so that an older version of an object is never saved over a newer one.
 pub(crate) struct Observation {
@@ -47,12 +47,14 @@ impl Observation {
         Self { namespace, stored, record, contents: BTreeMap::new(), inventory: Inventory::default() }
     }
 
-    /// Whether the object is new to the record, and the API server may still show what its last write has changed.
+    /// Whether the earlier versions of a Secret or ConfigMap should be read, to learn which keys its last write has
+    /// changed. That is so if it is new to the record and was written recently.
     pub(crate) fn needs_history(&self, input: &Input, content: &Content, now: i64) -> bool {
         !self.record.inputs.contains_key(input) && content.created.max(now - RECENT) < content.written
     }
 
-    /// Reads and notes an object. A lasting error is left to the check before a restart, which reports it.
+    /// Reads the Secret or ConfigMap `input`, and notes its values in the record. Returns `None` if it is absent, or
+    /// after a lasting error, which the check before a restart reports.
     pub(crate) async fn read(
         &mut self,
         client: &Client,
@@ -100,8 +102,8 @@ impl Observation {
         self.contents.insert(input.clone(), content);
     }
 
-    /// Reads the objects that are still missing once the inventory is there: those that a restart for `causes`
-    /// would also deliver, and those that the attempts and annotations name.
+    /// Reads further Secrets and ConfigMaps once the workloads are known: the others that a restart for `causes` would
+    /// also deliver, and those that the attempts and annotations name.
     pub(crate) async fn complete(&mut self, client: &Client, causes: &BTreeSet<Input>) -> Result<(), Error> {
         let mut inputs = BTreeSet::from_iter(self.record.attempts.iter().flat_map(|it| it.inputs()).cloned());
         let mut optional = BTreeSet::new();

@@ -25,7 +25,8 @@ const BACK_OFF: (i64, i64) = (10, 300);
 const CYCLE: i64 = 900;
 const DAY: i64 = 86_400;
 
-/// Whether `pod` was already failing when a value `changed`, by the table of this module.
+/// Whether `pod` was already failing at the Unix time at which a value `changed`, so that the new value is not to
+/// blame. It is estimated from the pod's readiness and its containers' restarts, by the table of this module.
 pub(crate) fn was_failing(pod: &Pod, changed: i64, now: i64) -> bool {
     let unready = pod.readiness_changed.filter(|_| pod.health.is_unready());
     let was_looping = |exit: &Exit| {

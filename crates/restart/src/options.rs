@@ -30,13 +30,14 @@ pub struct Options {
     pub kubelet_sync_period: Duration,
     /// The names of the Secrets that are known to have existed. If one is absent, pods may still have its values.
     pub awaited: Vec<String>,
-    /// Whether a rotation has requested the restarts. A workload that was broken before it then does not count.
+    /// Whether a rotation has requested the restarts. If so, the failure of a workload that was already broken before
+    /// the rotation holds back no other.
     pub is_rotation: bool,
     /// Flags that suggested commands need to reach the same cluster, such as `--context`.
     pub connection_flags: Vec<String>,
     /// A listener that is called for each restart that a command begins.
     pub on_restart: Option<RestartListener>,
-    /// What earlier traces have learned about the kubelets' caches.
+    /// The nodes that earlier traces have found may still cache a deleted, immutable version of a Secret or ConfigMap.
     #[doc(hidden)]
     pub node_caches: Arc<NodeCaches>,
     /// Receives every file and environment that is read from a container.

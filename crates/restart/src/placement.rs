@@ -68,7 +68,8 @@ pub(crate) async fn refusal(api: &Api, member: &Member<'_>, spec: &Json) -> Resu
     Ok(why.map(|why| format!("its node {own} {why}, and no other node can take its pod")))
 }
 
-/// What keeps a pod with this `spec` and the `added` tolerations from `node`. A rule that is not known keeps none.
+/// Why the scheduler would not put a pod with this `spec` and the `added` tolerations on `node`: a cordon, a taint or
+/// missing labels. A rule that Coffer does not know counts as met.
 fn obstacle(node: &Object, spec: &Json, added: &[Json]) -> Option<&'static str> {
     let is_tolerated = |taint: &Json| {
         items(&spec["tolerations"]).iter().chain(added).any(|it| {
@@ -83,6 +84,7 @@ fn obstacle(node: &Object, spec: &Json, added: &[Json]) -> Option<&'static str> 
             && !is_tolerated(taint)
     };
 
+    // Evaluate the node selector and the required node affinity.
     let labels = &node.metadata.labels;
     let holds = |rule: &Json| {
         let value = labels.get(string(&rule["key"]));

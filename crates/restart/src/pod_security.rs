@@ -48,7 +48,8 @@ impl Policy {
         Some(Self { level, minor })
     }
 
-    /// The enforced policy and the one that warns, if the labels enforce any.
+    /// Parses a namespace's Pod Security `labels` into the policy that is enforced and the one that causes warnings.
+    /// Returns `None` if they enforce none.
     fn of(labels: &Json) -> Option<(Self, Self)> {
         let label = |name: &str| labels[format!("{LABEL}{name}")].as_str();
         let level = label("enforce")?;

@@ -33,8 +33,8 @@ pub(crate) enum Progress<'a> {
     Rolling(String, Option<&'a Pod>),
 }
 
-/// How far a `restart` that began at `started` has come, by the table of this module. Without a `probation`, the
-/// pods only have to become available.
+/// How far a `restart` of the workload `member` has come since it began at the Unix time `started`: complete, reverted,
+/// failed or still rolling. Without a `probation`, the new pods only have to become available.
 pub(crate) fn of<'a>(
     member: &Member<'a>,
     started: i64,
@@ -46,6 +46,7 @@ pub(crate) fn of<'a>(
     let now = member.now;
     let outdated = member.outdated(&restart.inputs);
     let by_template = restart.method == Method::Template;
+    // A pod is behind if it has an old value and this restart has not replaced it yet.
     let is_behind = |pod: &Pod| {
         outdated.contains(pod.name.as_str())
             && (pod.created < started || (by_template && pod.restarted_at != controller.restarted_at))
@@ -75,6 +76,7 @@ pub(crate) fn of<'a>(
         return Progress::Rolling(why, None);
     }
 
+    // The restart was undone if the workload no longer has its timestamp, as after a rollback.
     let is_undone = restart.method == controller.method && controller.restarted_at < Some(started);
     if is_undone && 0 < behind && symptom.is_none() && (controller.is_updated || !by_template) {
         return Progress::Reverted;
@@ -95,6 +97,7 @@ pub(crate) fn of<'a>(
     let may_replace = symptom.is_none()
         && (controller.wanted <= member.pods.len() || controller.resource == STATEFUL_SETS)
         && member.pods.iter().all(|pod| !pod.terminating);
+    // An old pod that is down is evicted first. A StatefulSet's controller would otherwise wait for it.
     let broken =
         member.live().filter(|pod| may_replace && is_broken(pod, started)).min_by_key(|pod| ordinal(pod));
 
@@ -124,14 +127,15 @@ pub(crate) fn of<'a>(
         }
     }
 
+    // The restart fails if its controller has given up, or if no pod was created within the deadline.
     if Some(started) <= controller.stalled_at || controller.deadline < idle_time(member, started, restart) {
         return Progress::Failed(format!("no progress within {}: {state}", span(controller.deadline)));
     }
     Progress::Rolling(state, None)
 }
 
-/// The verdict on a pod that is not healthy, and its symptom. A pod without a readiness probe is in doubt at first only
-/// if the restart has a `probation`.
+/// The verdict on a pod that is not healthy, and its symptom. If the restart has a `probation`, a pod without a
+/// readiness probe is unknown for its first seconds.
 fn trouble(pod: &Pod, probation: Option<Duration>, now: i64) -> Option<(Verdict, String)> {
     pod.health.trouble(now, probation.map_or(Duration::ZERO, |_| health::PROBATION))
 }
@@ -184,7 +188,7 @@ fn is_broken(pod: &Pod, started: i64) -> bool {
     pod.created < started && pod.health.is_down()
 }
 
-/// The seconds since the attempt has last moved.
+/// The seconds since a restart last made progress: its start, its last eviction or the creation of a pod.
 fn idle_time(member: &Member<'_>, started: i64, restart: &Restart) -> i64 {
     let resumed = started + i64::from(restart.resumed.unwrap_or_default());
     member.now - member.pods.iter().map(|pod| pod.created).fold(resumed, i64::max)

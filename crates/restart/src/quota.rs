@@ -65,8 +65,9 @@ pub(crate) fn awaited<'q>(replica_set: &Object, quotas: &'q [Object], old: &[Jso
     unscoped.map(|it| it.metadata.name.as_str()).find(|it| is_short && is_freed && *it == name)
 }
 
-/// The name of the quota for which a StatefulSet or DaemonSet is waiting. Unlike in [`awaited`], the status shows
-/// no error, so it is computed from `new`, the spec of the workload's next pod.
+/// The name of the quota that keeps a StatefulSet or DaemonSet from creating its next pod, whose spec is `new`. It
+/// counts only if the pods with the specs `old` hold what is missing. These kinds show no error in their status, so it
+/// is computed.
 pub(crate) fn needed<'q>(
     kind: &str,
     workload: &Object,
@@ -139,6 +140,7 @@ pub(crate) fn out_of_range(spec: &Json, ranges: &[Object]) -> Option<String> {
     // Only a quota counts a pod's overhead.
     spec.as_object_mut().and_then(|it| it.remove("overhead"));
     let containers = || CONTAINERS.iter().flat_map(|list| items(&spec[*list]));
+    // `own` returns a container's request and limit of one resource, and `total` those of the whole pod.
     let own = |container: &Json, name: &str| FIELDS.map(|it| amount(&container["resources"][it][name]));
     let total = |name: &str| {
         FIELDS.map(|it| Some(usage(&spec, &format!("{it}.{name}"))).filter(|it| Quantity::of(0) < *it))

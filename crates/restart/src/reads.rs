@@ -18,7 +18,7 @@ use crate::symptoms;
 /// Seconds by which the files of a volume can lag behind their object, with the kubelet's default sync period.
 pub(crate) const VOLUME_LAG: i64 = 120;
 
-/// Which versions of one key one container can have.
+/// One container's use of one key of a Secret or ConfigMap, with the range of versions that it can have received.
 pub(crate) struct Read<'a> {
     pub(crate) pod: &'a Pod,
     pub(crate) input: &'a Input,
@@ -41,8 +41,8 @@ pub(crate) struct Read<'a> {
     pub(crate) is_updated: bool,
 }
 
-/// The reads by `pod` of the objects on record. `named` has the objects that its workload's annotations name, which
-/// every container is presumed to read through the API.
+/// Works out which versions `pod` can have of each key in `record`, with one entry for each use and key. `named` has
+/// the objects that its workload's annotations name, which every container is presumed to read through the API.
 pub(crate) fn of<'a>(pod: &'a Pod, named: &[&Input], record: &'a Record, now: i64) -> Vec<Read<'a>> {
     let containers = pod.containers.iter().filter(|(_, run)| !matches!(run, Run::Initialized(_)));
     let implied =
@@ -55,6 +55,7 @@ pub(crate) fn of<'a>(pod: &'a Pod, named: &[&Input], record: &'a Record, now: i6
     for (usage, is_stated) in stated.chain(implied.iter().map(|it| (it, false))) {
         let Some((input, history)) = record.inputs.get_key_value(&usage.input()) else { continue };
 
+        // `at` is the container's start. What it read then can be up to `margin` seconds older.
         let run = pod.run(&usage.container).unwrap_or(Run::Stopped);
         let exit = pod.health.exits.iter().find(|it| it.container == usage.container);
         let at = match run {
@@ -64,6 +65,7 @@ pub(crate) fn of<'a>(pod: &'a Pod, named: &[&Input], record: &'a Record, now: i6
         let at = at.max(pod.created);
         let margin = if usage.kind == UseKind::Environment { START_MARGIN } else { VOLUME_LAG };
 
+        // Later sources in the spec can override a variable or a file, so gather their key names.
         let overrides = OtherKeys::from_iter(usage.layers().filter_map(|(other, _)| {
             let keys = record.inputs.get(&other)?.keys_since(pod.created);
             Some(((other.kind.resource().plural, other.name), keys))
@@ -73,6 +75,7 @@ pub(crate) fn of<'a>(pod: &'a Pod, named: &[&Input], record: &'a Record, now: i6
 
         for (key, versions) in history.keys.iter().filter(|(key, _)| used.contains(*key)) {
             let Some(present) = versions.last() else { continue };
+            // The newest version that was written early enough to have reached the container for certain.
             let certain = versions.iter().rfind(|it| it.since < pod.created || it.since + margin <= at);
             let has_started = run != Run::Stopped || pod.health.has_images();
             reads.push(Read {
@@ -141,7 +144,7 @@ impl Read<'_> {
         self.versions.iter().find(|it| self.at.max(time) < it.since).unwrap_or(self.present).since
     }
 
-    /// The message that says why this read is a reason for a restart.
+    /// The message that says why the container's version of this key is stale, and so a reason for a restart.
     pub(crate) fn describe(&self) -> String {
         let Self { key, at, .. } = self;
         let Input { kind, name, .. } = self.input;

@@ -43,7 +43,7 @@ pub enum Action {
     NotNeeded,
     /// It may or may not hold a stale key.
     Unknown,
-    /// It is stale, but cannot be rolled.
+    /// It is stale, but no rolling restart would replace its pods, so a person has to act.
     Manual,
     /// New pods would not start, or the rollout ended before its turn.
     Blocked,

@@ -58,8 +58,9 @@ pub(crate) async fn check<'a>(
     Ok(Startable { controller, skipped })
 }
 
-/// Checks that the objects and keys which new pods require exist, and that no node would serve an immutable
-/// predecessor instead. Returns the stale inputs for which the latter is unknown.
+/// Checks that the Secrets, ConfigMaps and keys which the workload's new pods require exist. It also fails if one was
+/// immutable and has been created again, because nodes would serve the cached earlier one. Returns the objects for
+/// which that cannot be ruled out.
 async fn check_inputs(
     client: &Client,
     member: &Member<'_>,
@@ -109,18 +110,19 @@ async fn check_inputs(
     Ok(recreated)
 }
 
-/// What the older pods of a workload have left in their nodes' caches under the name of an object.
+/// Whether nodes may still cache a deleted Secret or ConfigMap of the same name, and give its values to new pods.
 enum Predecessor {
-    /// No node has an immutable predecessor, as far as the evidence shows.
+    /// No node caches an earlier, immutable object, as far as the evidence shows.
     Harmless,
-    /// An immutable predecessor, which a kubelet stops watching. A restart would seem to work without having
-    /// delivered the new value.
+    /// The earlier object was immutable, so the kubelet has stopped watching it. A restart would seem to work without
+    /// having delivered the new value.
     Immutable,
-    /// A pod has run with a predecessor that the history no longer shows.
+    /// A pod has run with an earlier object of that name, and the history no longer shows whether that was immutable.
     Unknown,
 }
 
-/// Finds out whether pods that are older than `object` may have left an immutable predecessor on their nodes.
+/// Finds out whether `object` replaces an immutable one of the same name, which the nodes of older pods may still
+/// cache.
 async fn predecessor(
     client: &Client,
     input: &Input,
@@ -162,8 +164,8 @@ fn has_waited(pod: &Pod, input: &Input, created: i64) -> bool {
         && uses.all(|it| it.kind == UseKind::Environment && starts_later(&it.container))
 }
 
-/// The inputs that new pods of the workload use, each with the keys that must exist. An optional input has `None`,
-/// and only has to be readable if it exists.
+/// The Secrets and ConfigMaps that new pods of the workload use, each with the keys that must exist. An optional one
+/// has `None`, and only has to be readable if it exists.
 ///
 /// Unless `method` changes the template, a pod can come back with its own spec, so the pods' uses count too. Pull
 /// credentials do not, because the kubelet ignores an absent one.

@@ -57,7 +57,8 @@ pub struct WorkloadStatus {
     pub message: String,
 }
 
-/// The changes that are under way in a namespace, or in all for "". It writes nothing.
+/// The changes of Secrets and ConfigMaps whose restarts are unfinished, in a namespace or in all for "". It writes
+/// nothing.
 ///
 /// # Errors
 /// If a record is invalid, or the records, pods or workloads cannot be read.
@@ -122,7 +123,8 @@ async fn namespaces(client: &Client, namespace: &str, options: &Options) -> Resu
     Ok(found)
 }
 
-/// Builds the snapshot, and selects the workloads and inputs that the last command or controller had queued.
+/// Pairs each workload with its pods, and selects the changes that the last command or controller was restarting it
+/// for.
 fn select(observed: &Observation) -> Snapshot<'_> {
     let mut snapshot = observed.snapshot();
     let record = &observed.record;

@@ -50,7 +50,8 @@ pub struct Stored {
     pub version: Option<String>,
     /// Why the record is kept only in memory, if it is.
     pub(crate) refusal: Option<String>,
-    /// Whether a Secret of that name is or may be somebody else's.
+    /// Whether a Secret with the record's name exists that is not a record, or may not be read. It is never
+    /// overwritten.
     is_foreign: bool,
 }
 
@@ -115,8 +116,8 @@ impl Store {
         self.unsaved.remove(namespace);
     }
 
-    /// Writes `record` and updates `stored`, unless the two are equal. If the write is denied or rejected, the
-    /// record is kept in memory. After an error, the round has to begin again.
+    /// Writes `record` and updates `stored`, unless the two are equal. If the write is denied or rejected, the record
+    /// is kept in memory. After an error, the caller has to load the record and decide again.
     pub(crate) async fn save(
         &mut self,
         namespace: &str,

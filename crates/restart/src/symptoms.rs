@@ -8,7 +8,7 @@ use coffer_inventory::verdict::Verdict;
 
 /// Seconds for which a new pod may fail, as many do until a dependency or a sidecar is up.
 pub(crate) const GRACE: i64 = 30;
-/// Seconds after which a new pod that is not ready is in trouble.
+/// Seconds after which a new pod that is not ready counts as having trouble that a value may have caused.
 pub(crate) const SLOW: i64 = 10;
 /// Seconds after which a pod that is not ready no longer passes for one that is starting.
 pub(crate) const START_UP: i64 = 120;

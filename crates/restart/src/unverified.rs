@@ -14,8 +14,8 @@ use serde_json::{Value as Json, json};
 
 use crate::member::Member;
 
-/// The patch that sets a workload's annotation to the unverified inputs of `member` and the `added` ones. It is
-/// empty if that changes nothing.
+/// The patch for the workload's annotation `coffer.dev/unverified`, which lists the Secrets and ConfigMaps of which its
+/// pods may have earlier values from a node's cache. It adds `added`, and is empty if nothing changes.
 pub(crate) fn patch(member: &Member<'_>, added: &BTreeSet<Input>) -> Json {
     let inputs = &member.unverified | added;
     if inputs == member.controller.unverified {
@@ -25,8 +25,8 @@ pub(crate) fn patch(member: &Member<'_>, added: &BTreeSet<Input>) -> Json {
     json!({"metadata": {"annotations": {ANNOTATION: (!text.is_empty()).then_some(text)}}})
 }
 
-/// The inputs that stay unverified: those that the workload still uses, unless an exec or a node's report has shown
-/// their present values in all its pods.
+/// The Secrets and ConfigMaps of which the workload's pods may still have earlier values from a node's cache. One is
+/// dropped once it is unused, or an exec or a node's report has shown its present values in all pods.
 pub(crate) fn remaining(member: &Member<'_>, holders: &[Holder<'_>]) -> BTreeSet<Input> {
     let is_verified = |input: &Input| {
         let own = holders.iter().filter(|it| {
@@ -46,7 +46,8 @@ pub(crate) fn remaining(member: &Member<'_>, holders: &[Holder<'_>]) -> BTreeSet
     member.unverified.iter().filter(|it| member.has_use_of(it) && !is_verified(it)).cloned().collect()
 }
 
-/// The message for a workload that was restarted while `input` is unverified.
+/// The message for a workload that was restarted, but whose new pods may have earlier values of `input` from a node's
+/// cache.
 pub(crate) fn describe(input: &Input) -> String {
     format!(
         "it was restarted, but {input} was created again, and new pods can get the earlier values if it was immutable \

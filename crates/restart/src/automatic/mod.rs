@@ -36,18 +36,20 @@ use crate::options::{Options, PROBATION};
 use crate::reads::VOLUME_LAG;
 use crate::record::Record;
 
-/// The pause between two rounds while a rollout moves.
+/// The time until a namespace is reconciled again while a rollout in it is making progress.
 const POLL: Duration = Duration::from_secs(2);
-/// The pause after a failed request.
+/// The time until a namespace is reconciled again after a failed request.
 const RETRY: Duration = Duration::from_secs(5);
-/// The longest pause between two rounds of a namespace that waits for anything else.
+/// The longest time until a namespace is reconciled again while a restart in it waits for something slow, such as a
+/// person or a restart window.
 const REST: Duration = Duration::from_secs(30);
-/// The time limit for observing a namespace, and that for acting on it, so that a request without a response cannot
-/// block the controller.
+/// The time limit for reading a namespace's objects, and again for restarting its workloads, so that a request without
+/// a response cannot block the controller.
 const ROUND_LIMIT: Duration = Duration::from_secs(120);
-/// How long rounds may begin after one read has shown that the cluster is no Standby.
+/// How long the controller relies on one check that this cluster is not a disaster-recovery Standby, where it must
+/// restart nothing.
 const SITE_MAX_AGE: Duration = Duration::from_secs(2);
-/// The number of namespaces that are observed at once.
+/// The number of namespaces whose workloads and Secrets the controller reads at once.
 const CONCURRENT: usize = 8;
 
 /// The controller's scope and limits.
@@ -57,7 +59,7 @@ pub struct Settings {
     pub namespace: String,
     /// Whether workloads without Reloader's annotations are restarted too.
     pub unannotated: bool,
-    /// How long changes are collected, from the first one.
+    /// How long a restart waits after the first change of a Secret or ConfigMap, so that it also covers further ones.
     pub delay: Duration,
     /// The minimum time between any two restarts.
     pub interval: Duration,
@@ -65,7 +67,7 @@ pub struct Settings {
     pub cooldown: Duration,
 }
 
-/// Further settings for [`run_with`].
+/// The optional settings of the restart controller, which [`run_with`] takes besides [`Settings`].
 #[derive(Clone)]
 #[non_exhaustive]
 pub struct Controls {
@@ -73,7 +75,7 @@ pub struct Controls {
     pub config_maps: bool,
     /// Whether new versions in the mounts of the Secrets Store CSI driver cause restarts too.
     pub csi: bool,
-    /// Whether pods are evicted where their controller does not replace them.
+    /// Whether pods are evicted if their workload would not replace them, as when its update strategy is `OnDelete`.
     pub evict: bool,
     /// The number of workloads of one change that may roll at once, or 0 for all.
     pub max_parallel: usize,
@@ -83,9 +85,10 @@ pub struct Controls {
     pub namespace_selector: Option<LabelSelector>,
     /// The namespaces in which nothing is restarted.
     pub ignored_namespaces: BTreeSet<String>,
-    /// The namespaces whose values are compared with each other's.
+    /// The namespaces whose values are compared with each other's, so that a value which fails in one is not rolled out
+    /// in another.
     pub trusted_namespaces: TrustedNamespaces,
-    /// Selects Secrets and ConfigMaps by their labels.
+    /// Limits the Secrets and ConfigMaps that cause restarts to those with matching labels.
     pub input_selector: Option<LabelSelector>,
     /// Receives the metrics.
     pub metrics: Arc<Registry>,
@@ -134,6 +137,8 @@ pub fn run_with(
         let clock = options.clock.clone();
         let (recorder, writer) = events::channel("coffer-restart", api.clone(), clock.clone());
 
+        // The engine decides and performs the restarts. `Restarter` watches the cluster and schedules the engine's
+        // work.
         let policy = Policy {
             keeps_windows: true,
             evict: controls.evict,
@@ -162,12 +167,13 @@ pub fn run_with(
             settings,
             controls,
         };
+        // `writer` sends the Kubernetes events that `recorder` queues.
         let work = async { tokio::join!(watches::run(&restarter), restarter.repeat_rounds(engine)) };
         tokio::join!(writer.run(stop.clone()), stop.run_until_cancelled(work));
     })
 }
 
-/// The state that the controller's watches and its loop of rounds share.
+/// The state that the restart controller's watches share with its loop, which reconciles one namespace per *round*.
 struct Restarter {
     api: Api,
     options: Options,
@@ -178,11 +184,12 @@ struct Restarter {
     /// The failures of the watch of Argo Rollouts. They are only logged, because a role without Rollouts is no
     /// fault.
     rollout_outages: Outages,
-    /// The failures of rounds, by namespace. Failures to read the site's role are under [`Site::MARKER`].
+    /// Tracks the namespaces that keep failing to reconcile. Failures to read whether the cluster is a Standby are
+    /// under [`Site::MARKER`].
     round_outages: Outages,
     /// What the watches know, by namespace.
     caches: Mutex<BTreeMap<String, Cache>>,
-    /// The next round of each namespace that needs one, by the monotonic clock.
+    /// When each namespace with pending work is reconciled next, by the monotonic clock.
     due: Mutex<BTreeMap<String, Duration>>,
     wake: Notify,
     /// Is cancelled once the watches have finished their first lists.
@@ -190,14 +197,15 @@ struct Restarter {
 }
 
 impl Restarter {
-    /// Schedules a round of `namespace` after `pause`, unless one is due earlier.
+    /// Schedules `namespace` to be reconciled after `pause`, unless it is due earlier.
     fn schedule(&self, namespace: &str, pause: Duration) {
         let time = self.options.clock.monotonic() + pause;
         self.due.lock().entry(namespace.to_owned()).and_modify(|it| *it = time.min(*it)).or_insert(time);
         self.wake.notify_one();
     }
 
-    /// Takes the namespaces that have been due for longest. If none is due, the error is the time to wait.
+    /// Removes and returns the namespaces that have waited longest to be reconciled. If none is due, the error is the
+    /// time to wait.
     fn take_due(&self) -> Result<Vec<String>, Duration> {
         let mut due = self.due.lock();
         let now = self.options.clock.monotonic();
@@ -212,7 +220,8 @@ impl Restarter {
         }
     }
 
-    /// Waits for the first lists, and then runs the rounds of the namespaces that are due, for ever.
+    /// The controller's main loop. It waits for the watches' first lists, and then reconciles each namespace that is
+    /// due.
     async fn repeat_rounds(&self, mut engine: Engine) {
         self.listed.cancelled().await;
         // The attempts of an earlier leader hold other namespaces from the first round on.
@@ -234,8 +243,8 @@ impl Restarter {
         }
     }
 
-    /// Runs a round of the namespaces `first`, unless this cluster is or may be a Standby. Rounds that are due
-    /// right afterwards, as after a start, reuse that check.
+    /// Reconciles the namespaces `first`, unless this cluster is or may be a disaster-recovery Standby. Namespaces that
+    /// are due right afterwards, as after a start, reuse that check.
     async fn rounds_if_active(&self, engine: &mut Engine, first: &[String]) {
         let clock = &*self.options.clock;
         let end = clock.monotonic() + SITE_MAX_AGE;
@@ -266,7 +275,7 @@ impl Restarter {
         }
     }
 
-    /// Observes the `namespaces` concurrently, and then decides and acts in one after another.
+    /// Reconciles the `namespaces`: reads their state concurrently, and then restarts workloads in one after another.
     async fn round(&self, engine: &mut Engine, namespaces: &[String]) {
         let observers =
             Vec::from_iter(namespaces.iter().map(|it| self.limited(self.observe(&engine.store, it))));
@@ -307,7 +316,8 @@ impl Restarter {
         }
     }
 
-    /// Schedules a round of each other namespace in which a workload waits for one of `namespace`.
+    /// Schedules each other namespace in which a workload waits for the restart of one in `namespace`, because that
+    /// restart may have ended.
     fn wake_those_waiting(&self, engine: &Engine, namespace: &str) {
         let waits =
             |it: &Decision| it.status.awaited().is_some_and(|by| by.namespace.as_deref() == Some(namespace));
@@ -318,7 +328,7 @@ impl Restarter {
         }
     }
 
-    /// Records the `error` of a round, and schedules the next one.
+    /// Records the `error` with which reconciling `namespace` has failed, and schedules another try.
     fn retry(&self, engine: &mut Engine, namespace: &str, error: &ApiError) {
         if error.is_conflict() {
             return self.schedule(namespace, POLL);
@@ -334,7 +344,7 @@ impl Restarter {
     }
 }
 
-/// The pause until the namespace's next round, or `None` if only an event of a watch can make one necessary.
+/// The time until the namespace has to be reconciled again, or `None` if only a watch event can make that necessary.
 fn next_round(snapshot: &Snapshot<'_>, round: &Round) -> Option<Duration> {
     let pauses = round.plan.decisions.iter().filter_map(|it| match &it.status {
         Status::Idle => None,

@@ -83,6 +83,7 @@ pub(super) struct Notices {
 }
 
 impl Notices {
+    /// Registers the metrics of automatic restarts in `registry`.
     pub(super) fn new(recorder: Recorder, listener: Option<Listener>, registry: &Registry) -> Self {
         Self {
             recorder,
@@ -150,13 +151,14 @@ impl Notices {
         }
     }
 
-    /// Updates the metrics after a `round`, and reports each workload that has news. `refusal` says why the record
-    /// could not be saved.
+    /// Reports the result of reconciling one namespace: updates the metrics, and emits an event, a log line and a
+    /// notice for each workload whose state is new. `refusal` says why the restart record could not be saved.
     pub(super) fn publish(&self, snapshot: &Snapshot<'_>, round: &Round, refusal: Option<&str>) {
         let namespace = round.plan.namespace.as_str();
         let decisions = &round.plan.decisions;
         self.export(round, refusal);
 
+        // `earlier` has the reason that was last reported for each workload, so that repetitions are dropped.
         let earlier = self.reported.lock().remove(namespace).unwrap_or_default();
         let mut reported = BTreeMap::new();
         let mut is_halt_reported =
@@ -205,7 +207,7 @@ impl Notices {
         }
     }
 
-    /// Replaces the gauges of the round's namespace, and counts its restarts.
+    /// Replaces the gauges of the namespace that `round` has reconciled, and counts the restarts that it has begun.
     fn export(&self, round: &Round, refusal: Option<&str>) {
         let namespace = round.plan.namespace.as_str();
         if let Some(why) = refusal.filter(|_| self.unrecorded.value(&[namespace]) == 0.0) {
@@ -234,21 +236,25 @@ impl Notices {
     }
 }
 
-/// The reason and the message of the event that a `decision` deserves, if any.
+/// The reason and the message of the Kubernetes event to emit for the `decision` on a workload. Returns `None` for
+/// routine states, such as a rollout in progress or a short wait.
 fn news(member: &Member<'_>, decision: &Decision, round: &Round) -> Option<(Reason, String)> {
     let text = decision.describe();
     let plan = &round.plan;
+    // Whether any workload of the namespace is restarting or about to.
     let is_moving = || {
         plan.decisions
             .iter()
             .any(|it| it.status.is_moving() || matches!(it.status, Status::Waiting(Wait::Delay(_))))
     };
+    // Whether a pod that has the new values has been unready for longer than a normal start.
     let is_slow = || {
         let running = plan.record.attempts.iter().filter(|it| it.is_of(&member.name) && it.is_running());
         running.filter_map(|it| member.trouble(it)).any(|(pod, _)| {
             pod.health.is_down() && pod.steady_since().unwrap_or(pod.created) + START_UP <= member.now
         })
     };
+    // Whether a failure keeps the change from other workloads. It may not if all restart at once.
     let halts =
         !round.is_all_at_once || plan.decisions.iter().any(|it| matches!(it.status, Status::Halted { .. }));
 

@@ -21,17 +21,18 @@ use crate::observe::{Observation, Snapshot};
 use crate::record::Record;
 use crate::store::{Store, Stored};
 
-/// The most workloads that are read with selectors. For more, the whole namespace is listed.
+/// The most workloads that are read one by one, each with its pods. For more, the whole namespace is listed.
 const FEW: usize = 3;
 
-/// What a round takes from the cache of its namespace.
+/// A copy of what the watches have cached about one namespace, taken when the namespace is reconciled.
 #[derive(Default)]
 struct Cached {
     workloads: Vec<Arc<Controller>>,
     /// The objects that a workload may be restarted for, each with its content if the watch has kept that.
     wanted: BTreeMap<Input, Option<Arc<Content>>>,
     rotations: BTreeMap<Input, [Arc<Content>; 2]>,
-    /// In the first round only, what the watch's list has shown: the record's Secret, or its absence.
+    /// The Secret with the restart record as the watch first listed it, or `Some(None)` if there was none. It is set
+    /// only the first time that the namespace is reconciled, and saves a request.
     record: Option<Option<Box<Secret>>>,
 }
 
@@ -46,8 +47,9 @@ impl Restarter {
         }
     }
 
-    /// Whether and why the controller restarts a workload for `input`, by its annotations and the controller's
-    /// settings. Without the input's `marks`, its own annotations are assumed to allow a restart.
+    /// Whether and why a change of the Secret or ConfigMap `input` restarts a workload, by the workload's Reloader
+    /// annotations and the controller's settings. `marks` are the input's own Reloader annotations; without them, it is
+    /// assumed to allow a restart.
     pub(super) fn choice(&self, controller: &Controller, input: &Input, marks: Option<Marks>) -> Choice {
         if !(self.kinds().contains(&input.kind) && controller.may_read(input)) {
             return Choice::Excluded;
@@ -60,7 +62,8 @@ impl Restarter {
         }
     }
 
-    /// Reduces `object` to its content, and marks it as ignored if the input selector leaves it out.
+    /// Reduces a Secret or ConfigMap to digests of its values. If the label selector of the settings leaves it out, it
+    /// is marked as causing no restarts.
     pub(super) fn content(&self, object: &Secret) -> Content {
         let mut content = Content::new(object);
         content.marks.is_ignored |= self.controls.input_selector.as_ref().is_some_and(|selector| {
@@ -69,7 +72,7 @@ impl Restarter {
         content
     }
 
-    /// Copies what a round needs from the cache of `namespace`.
+    /// Copies what is needed to reconcile `namespace` out of the watches' cache.
     fn cached(&self, namespace: &str) -> Cached {
         let mut caches = self.caches.lock();
         let Some(cache) = caches.get_mut(namespace) else { return Cached::default() };
@@ -96,13 +99,14 @@ impl Restarter {
         }
     }
 
-    /// Reads the record, the objects, the workloads and the pods of `namespace` for one round. Returns `None` if
-    /// the namespace is not selected, or has neither workloads nor a record.
+    /// Reads what is needed to decide on restarts in `namespace`: its restart record, Secrets, ConfigMaps, workloads
+    /// and pods. Returns `None` if the namespace is not selected, or has neither workloads nor a record.
     pub(super) async fn observe(
         &self,
         store: &Store,
         namespace: &str,
     ) -> Result<Option<Observation>, ApiError> {
+        // `wanted` has the objects that can cause a restart, and `rotations` the version changes in CSI mounts.
         let Cached { workloads, wanted, rotations, record } = self.cached(namespace);
         if !self.selects(namespace).await? {
             return Ok(None);
@@ -144,8 +148,8 @@ impl Restarter {
         Ok(Some(observed))
     }
 
-    /// Notes the present version of `input` in the observation. It uses the `cached` content unless that differs
-    /// from the record, or the object's history is needed, and otherwise reads the object.
+    /// Adds the present version of the Secret or ConfigMap `input` to `observed`. It uses the `cached` content unless
+    /// that differs from the record, or the object's history is needed, and otherwise reads the object.
     async fn note(
         &self,
         observed: &mut Observation,
@@ -212,8 +216,8 @@ impl Restarter {
         Inventory::read_lists(self.api.client(), clock, namespace, &lists, &InputKind::WITH_CLASSES).await
     }
 
-    /// Builds the snapshot, and selects for each workload the inputs that it is restarted for. Only a change that
-    /// the record shows makes a pod stale.
+    /// Pairs each workload with its pods, and marks the Secrets and ConfigMaps whose changes restart it. Only a change
+    /// that the record shows makes a pod stale.
     pub(super) fn select<'a>(&self, observed: &'a Observation) -> Snapshot<'a> {
         let mut snapshot = observed.snapshot();
         for member in &mut snapshot.members {
@@ -243,8 +247,9 @@ fn note_rotation(record: &mut Record, class: &Input, [old, new]: [&Content; 2], 
     }
 }
 
-/// The workloads that read an `unfinished` object or have an attempt, and those that share any object with them. Each
-/// can fail on a value that a restart would deliver, or show that it works.
+/// The workloads whose pods have to be read: those that use an object with an `unfinished` change or have an attempt,
+/// and those that share any object with them. Each can fail on a value that a restart would deliver, or show that it
+/// works.
 fn concerned<'a>(
     workloads: &'a [Arc<Controller>],
     record: &Record,

@@ -25,7 +25,7 @@ use crate::annotation::Annotation;
 use crate::content::Content;
 use crate::store::RECORD;
 
-/// The delay between an event of a workload and the round that it causes, in which further events are collected.
+/// The delay between a watch event of a workload and reconciling its namespace, in which further events are collected.
 const WAKE: Duration = Duration::from_secs(1);
 
 /// What the watches know about one namespace.
@@ -37,7 +37,8 @@ pub(super) struct Cache {
     pub(super) objects: BTreeMap<Input, Option<Arc<Content>>>,
     /// The last rotation of each SecretProviderClass: the versions in one mount before and after.
     pub(super) rotations: BTreeMap<Input, [Arc<Content>; 2]>,
-    /// The record's Secret from the first list, which saves the first round a request.
+    /// The Secret with the restart record, from the watch's first list. It saves a request when the namespace is first
+    /// reconciled.
     pub(super) listed_record: Option<Box<Secret>>,
     pub(super) has_had_round: bool,
 }
@@ -49,7 +50,8 @@ struct Mount {
     versions: Arc<Content>,
 }
 
-/// Runs all watches for ever. Inputs are listed after the workloads, so that it is known which ones are needed.
+/// Runs all watches for ever. Secrets and ConfigMaps are listed after the workloads, so that it is known which ones are
+/// needed.
 pub(super) async fn run(restarter: &Restarter) {
     let kinds = restarter.kinds();
     let listed = kinds::CONTROLLERS.map(|_| CancellationToken::new());
@@ -84,7 +86,8 @@ impl Restarter {
         }
     }
 
-    /// Exports each new phase of a watch, and cancels `listed` once the controller need not wait for its first list.
+    /// Returns the callback for the state changes of the watch of `resource`. It exports each state as a metric, and
+    /// cancels `listed` once the controller need not wait for the watch's first list.
     fn reporter(&self, resource: Resource, listed: &CancellationToken) -> impl Fn(Phase) {
         let last = Mutex::new(Phase::Listing);
         self.notices.watch(resource.plural, Phase::Listing);
@@ -122,12 +125,13 @@ impl Restarter {
         }
     }
 
-    /// Whether a workload may be restarted for `input`.
+    /// Whether a change of the Secret or ConfigMap `input` can restart any workload in `cache`.
     fn is_wanted(&self, cache: &Cache, input: &Input) -> bool {
         cache.workloads.values().any(|it| self.choice(it, input, None) != Choice::Excluded)
     }
 
-    /// Keeps the workloads of one kind in the cache, and schedules a round when a change of one can matter.
+    /// Watches the workloads of one kind into the cache, and schedules their namespace when a change can affect
+    /// restarts.
     fn watch_workloads<'a>(&'a self, resource: Resource, listed: &'a CancellationToken) -> BoxFuture<'a, ()> {
         let reduce =
             move |it: DynamicObject| Controller::new(resource, &Object::from(it), &InputKind::WITH_CLASSES);
@@ -162,9 +166,10 @@ impl Restarter {
         ))
     }
 
-    /// Keeps the Secrets or the ConfigMaps in the cache, and schedules a round when a wanted one or the record
-    /// changes.
+    /// Watches the Secrets or the ConfigMaps into the cache. It schedules a namespace to be reconciled when its restart
+    /// record changes, or an object that can restart a workload.
     fn watch_inputs<'a>(&'a self, kind: InputKind, listed: &'a CancellationToken) -> BoxFuture<'a, ()> {
+        // Keep digests only of the objects that can restart a workload, and the whole record only until its first use.
         let reduce = move |object: DynamicObject| {
             let input = Input::new(kind, object.metadata.name.clone()?);
             let namespace = object.metadata.namespace.clone()?;
@@ -185,7 +190,7 @@ impl Restarter {
             let new = new.as_deref().cloned();
             self.cache(&key.namespace, |cache| {
                 if is_record(&input) {
-                    // A command may have ended a halt.
+                    // `coffer restart` may have changed the record, so that a failure no longer blocks other workloads.
                     let is_waiting = self.due.lock().contains_key(&key.namespace);
                     cache.listed_record.take_if(|_| new.is_none());
                     if is_waiting || new.is_none() || !cache.has_had_round {
@@ -213,7 +218,7 @@ impl Restarter {
         ))
     }
 
-    /// Watches the CSI driver's status of each pod, and schedules a round when a mount gets new versions.
+    /// Watches the CSI driver's status of each pod, and schedules its namespace when a mount gets new versions.
     fn watch_mounts<'a>(&'a self, listed: &'a CancellationToken) -> BoxFuture<'a, ()> {
         let changed = |Change { key, old, new }: Change<'_, Mount>| {
             let Some((old, new)) = old.zip(new).filter(|(old, new)| old.uid == new.uid) else { return };

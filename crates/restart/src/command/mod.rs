@@ -34,9 +34,9 @@ use crate::report::Report;
 use crate::store::Store;
 use crate::unverified;
 
-/// The shortest pause between two rounds.
+/// The shortest time between two checks of a rollout's progress.
 const PAUSE: Duration = Duration::from_secs(1);
-/// The number of further rounds that repeat a failed write after the rollout is over.
+/// How often a rollout that is otherwise over retries a failed write of its record or of a workload's annotation.
 const REWRITES: u32 = 3;
 /// The time for which requests may fail, or a disruption budget may deny evictions, before the rollout gives up.
 const HINDRANCE_TIMEOUT: Duration = Duration::from_secs(300);
@@ -49,27 +49,27 @@ pub struct Request {
     pub namespace: String,
     /// The Secrets and ConfigMaps. With `None`, every Secret that a selected workload uses.
     pub inputs: Option<Vec<Input>>,
-    /// The names of the ExternalSecrets through which the caller has named inputs. Each that is not ready is a
+    /// The ExternalSecrets that the caller has named in place of their Secrets. Each that is not ready is reported as a
     /// problem.
     pub external_secrets: Vec<String>,
     /// Selects workloads by their labels.
     pub selector: Option<LabelSelector>,
     /// The workloads to leave alone. Each has to exist, or to have left a failure on record.
     pub excluded: Vec<Target>,
-    /// Whether pods are evicted where their controller does not replace them.
+    /// Whether pods are evicted if their workload would not replace them, as when its update strategy is `OnDelete`.
     pub evict: bool,
     /// The number of workloads that may roll at once, or 0 for all.
     pub max_parallel: usize,
     /// How long the first pod with a new value has to stay ready.
     pub probation: Duration,
-    /// Whether the last restarts are awaited too.
+    /// Whether [`roll`] also waits for the last restarts to finish, instead of returning once they have begun.
     pub wait: bool,
     /// The time limit of the whole rollout. Each workload has its own deadline in any case.
     pub timeout: Option<Duration>,
     /// Whether nothing is written.
     pub dry_run: bool,
-    /// When the rollout was requested, which defaults to now. With an earlier time, it continues that request, and
-    /// repeats no restart that was reverted since.
+    /// When the rollout was requested, which defaults to now. A caller that resumes a rollout passes the original time,
+    /// so that a restart which somebody has reverted since is not repeated.
     pub asked_at: Option<Timestamp>,
     /// Whether a workload outside its restart window is left for a later rollout.
     ///
@@ -106,10 +106,11 @@ pub struct Reports {
     /// One report for each namespace, sorted by name. A problem that prevented the rollout is reported for the
     /// request's namespace.
     pub items: Vec<Report>,
-    /// Whether a workload has not worked with a value. A refused write or a wrong image is no such failure.
+    /// Whether a workload's pods have failed with a new value. A rejected write or a wrong image is no such failure.
     #[serde(skip)]
     pub has_failed: bool,
-    /// The workloads whose failure has kept others from their restart. In one namespace, they can be excluded.
+    /// The workloads whose failure has kept others from their restart. For a request in one namespace, the caller can
+    /// add them to [`Request::excluded`] and try again.
     #[serde(skip)]
     pub culprits: Vec<Target>,
     /// Describes the first workload that is blocked or halted. A closed restart window does not count.
@@ -163,10 +164,10 @@ struct Command<'a> {
     options: &'a Options,
 }
 
-/// The inputs of each namespace.
+/// The Secrets and ConfigMaps for which a command restarts workloads, by namespace.
 type Scope = BTreeMap<String, BTreeSet<Input>>;
 
-/// What one round has read in one namespace.
+/// What a restart command has read in one namespace, before it decides on the next step.
 struct Evidence {
     observed: Observation,
     /// The objects that the command names.
@@ -188,8 +189,8 @@ impl Command<'_> {
         self.request.excluded.iter().any(|it| it.is(workload))
     }
 
-    /// Resolves the request to the inputs of each namespace. It also returns the excluded workloads that do not
-    /// exist. The error is the problem to report.
+    /// Resolves the request to the Secrets and ConfigMaps of each namespace. It also returns the excluded workloads
+    /// that do not exist. The error is the problem to report.
     async fn scope(&self) -> Result<(Scope, Vec<&Target>), String> {
         let Request { namespace, inputs, excluded, selector, .. } = self.request;
         let named = inputs.as_ref().filter(|_| !namespace.is_empty());
@@ -242,8 +243,9 @@ impl Command<'_> {
         }
     }
 
-    /// Repeats rounds until the rollout is over, has been hindered for too long, or times out. `absent` has the
-    /// excluded workloads that do not exist.
+    /// Runs the rollout in rounds, each of which reads the cluster and starts the restarts that are due. It ends when
+    /// nothing is left to do, nothing has moved for too long, or it times out. `absent` has the excluded workloads that
+    /// do not exist.
     async fn run(
         &self,
         mut scope: Scope,
@@ -261,6 +263,7 @@ impl Command<'_> {
         let now = first.iter().map(|it| it.observed.inventory.now).min().unwrap_or_default();
         engine.policy.asked_at = Some(request.asked_at.unwrap_or(now).as_second());
 
+        // `tally` collects the results of the rounds for the report. The loop breaks with the reason for giving up.
         let mut tally = Tally::new(request, self.options);
         let mut evidence = Ok(first);
         let mut round_began = begun;
@@ -271,6 +274,7 @@ impl Command<'_> {
                 Ok(evidence) => self.round(&mut engine, &evidence, &mut tally).await,
                 Err(error) => Err(error),
             };
+            // Once nothing can move any more, finish, after a few more rounds if a write has failed.
             if let Ok(is_unfinished) = result
                 && (request.dry_run || !tally.continues())
             {
@@ -337,8 +341,8 @@ impl Command<'_> {
         Some(Reports::refusal(&self.request.namespace, problem))
     }
 
-    /// Reads what a round needs in each namespace of `scope`. The inputs are read before the inventory, so that its
-    /// time is later than their changes.
+    /// Reads the restart record, the requested Secrets and ConfigMaps, and the workloads and pods of each namespace in
+    /// `scope`. The pods are read last, so that the time of their list is later than every change that was seen.
     async fn gather(&self, store: &Store, scope: &Scope) -> Result<Vec<Evidence>, Error> {
         let mut all = Vec::new();
         for (namespace, inputs) in scope {
@@ -395,8 +399,8 @@ impl Command<'_> {
         Ok(problems)
     }
 
-    /// Decides and acts once in each namespace, and adds the results to `tally`. Returns whether a write has failed
-    /// that another round should repeat.
+    /// Starts or continues the restarts that are due in each namespace, and adds the results to `tally`. Returns
+    /// whether a write has failed that the next call should repeat.
     async fn round(
         &self,
         engine: &mut Engine,

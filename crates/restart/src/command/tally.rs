@@ -21,7 +21,7 @@ use crate::report::{Action, Report, Step};
 use crate::symptoms::START_UP;
 use crate::unverified;
 
-/// The seconds for which a wait continues after the grace period of an old pod has ended.
+/// The seconds for which `--wait` still waits for an old pod to go away after its grace period has ended.
 const TERMINATION: i64 = 60;
 
 /// What a trace finds in one namespace.
@@ -30,7 +30,7 @@ pub(super) struct Findings<'a> {
     pub(super) problems: Vec<String>,
 }
 
-/// One namespace after its last round.
+/// Where a restart command stands in one namespace, as of its latest decisions.
 #[derive(Default)]
 struct Outcome {
     /// The report's step for each workload, as it stands if the rollout ends now.
@@ -40,7 +40,7 @@ struct Outcome {
     problems: Vec<String>,
 }
 
-/// What a command's rounds have decided so far, in all namespaces.
+/// Collects the decisions of a restart command in all namespaces, for its progress lines and its final report.
 pub(super) struct Tally<'a> {
     request: &'a Request,
     options: &'a Options,
@@ -49,7 +49,7 @@ pub(super) struct Tally<'a> {
     started: BTreeMap<ObjectRef, String>,
     /// The last line of progress about each workload.
     shown: BTreeMap<ObjectRef, String>,
-    /// Why the last round has failed.
+    /// Why the latest try to read the cluster or save a record has failed, if it has.
     error: Option<String>,
     /// Why a record could not be saved.
     refusal: Option<String>,
@@ -68,8 +68,8 @@ impl<'a> Tally<'a> {
         }
     }
 
-    /// Replaces the outcome of a namespace with that of its latest `round`. `refusal` says why its record could not
-    /// be saved.
+    /// Replaces the report of a namespace with the decisions of its latest `round`, which is one pass over its
+    /// workloads. `refusal` says why its restart record could not be saved.
     pub(super) fn add(
         &mut self,
         snapshot: &Snapshot<'_>,
@@ -86,6 +86,7 @@ impl<'a> Tally<'a> {
         let mut outcome = Outcome { steps, decisions: Vec::new(), problems };
 
         for (member, mut decision) in snapshot.members.iter().zip(round.plan.decisions) {
+            // A workload without triggers is not restarted by this command.
             if member.triggers.is_empty() {
                 continue;
             }
@@ -94,11 +95,13 @@ impl<'a> Tally<'a> {
                 decision = Decision { status, has_failed: false, has_work: false, ..decision };
             }
 
+            // A workload is in `moved` if this round has restarted it, with the checks that had to be skipped.
             let skipped = round.moved.get(&member.name);
             if let Some(skipped) = skipped {
                 self.note_start(member, &decision, skipped);
             }
 
+            // Find a Secret or ConfigMap that was created again, so that a node may still serve its earlier values.
             let marked = skipped.into_iter().flat_map(|it| &it.recreated).chain(&member.unverified);
             let doubted = marked.into_iter().find(|it| member.triggers.contains(it));
             if let Some((action, message)) = self.action(member, &decision, doubted) {
@@ -134,7 +137,7 @@ impl<'a> Tally<'a> {
         }
     }
 
-    /// The status of a workload that needs no restart, if a wait still has to see an old pod end or a new one start.
+    /// The status of a workload that needs no restart, if `--wait` still has to see an old pod end or a new one start.
     /// That delays no other workload.
     fn awaited(&self, member: &Member<'_>, holders: &[Holder<'_>]) -> Option<Status> {
         if !self.request.wait {
@@ -158,7 +161,8 @@ impl<'a> Tally<'a> {
     }
 
     /// The action and the message that the report shows for a workload, or `None` to keep the advice of a trace.
-    /// `doubted` is an input of which new pods may have a node's cached predecessor.
+    /// `doubted` is a Secret or ConfigMap that was created again, so that nodes may give new pods its cached earlier
+    /// values.
     fn action(
         &self,
         member: &Member<'_>,
@@ -167,9 +171,11 @@ impl<'a> Tally<'a> {
     ) -> Option<(Action, String)> {
         let Request { wait, dry_run, .. } = self.request;
         let status = &decision.status;
+        // `started` has the reason for the restart, if this command has begun one.
         let started = self.started.get(&decision.workload).cloned();
         let text = decision.describe();
 
+        // Without `--wait`, a rollout that needs nothing more from Coffer counts as done.
         let is_left_rolling = is_rolling(status) && !(*wait || decision.has_work);
         let is_done =
             (is_left_rolling && !dry_run) || (*status == Status::Idle && member.live().next().is_some());
@@ -247,7 +253,8 @@ impl<'a> Tally<'a> {
                 && self.any(|it| matches!(it, Status::Waiting(Wait::Retry(_) | Wait::Budget))))
     }
 
-    /// Whether another round can move anything. A failure on a value ends the rollout at once.
+    /// Whether the command should keep running, because a restart can still begin or has to be awaited. A workload that
+    /// fails with a new value ends the rollout at once.
     pub(super) fn continues(&self) -> bool {
         let is_awaited = self.request.wait || self.any(|it| it.awaited().is_some());
         let goes_on = |it: &Decision| match &it.status {
@@ -259,7 +266,8 @@ impl<'a> Tally<'a> {
             || (self.decisions().all(|it| !it.has_failed) && self.decisions().any(goes_on))
     }
 
-    /// Reports the `error` of the last round, or the workloads that have moved since the last call.
+    /// Passes a line to `progress` for a new `error`, and for each workload whose state has changed since the last
+    /// call.
     pub(super) fn show(&mut self, error: Option<String>, progress: &mut dyn FnMut(&str)) {
         if let Some(error) = error.as_ref().filter(|_| error != self.error) {
             progress(&format!("retrying: {error}"));
@@ -303,6 +311,7 @@ impl<'a> Tally<'a> {
             self.show(None, progress);
         }
 
+        // The culprits are the workloads that have failed with a value, or that keep others from their restart.
         let mut culprits =
             BTreeSet::from_iter(self.decisions().filter(|it| it.has_failed).map(|it| it.workload.clone()));
         let hindered = self.decisions().find(|it| it.phase().needs_person());
@@ -374,13 +383,15 @@ fn is_rolling(status: &Status) -> bool {
     status.is_moving() || matches!(status, Status::Stalled(_))
 }
 
-/// The workload's pods that use an input of the command, each with that input. A pod can appear several times.
+/// The workload's pods that use a Secret or ConfigMap of the command, each with that object. A pod can appear several
+/// times.
 fn users<'m>(member: &'m Member<'_>) -> impl Iterator<Item = (&'m Pod, &'m Input)> {
     let reads = member.reads.iter().filter(|it| member.triggers.contains(it.input));
     reads.filter(|it| member.has_use_of(it.input)).map(|it| (it.pod, it.input))
 }
 
-/// If none of the pods that use the command's inputs is serving, describes the trouble of one.
+/// If none of the workload's pods that use the command's Secrets or ConfigMaps is serving, describes the trouble of
+/// one.
 fn outage(member: &Member<'_>) -> Option<String> {
     let (pod, input) = users(member).next().filter(|_| users(member).all(|it| it.0.health.is_down()))?;
     let (_, symptom) = pod.health.trouble(member.now, Duration::ZERO)?;

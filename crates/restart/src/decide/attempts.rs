@@ -21,13 +21,14 @@ use crate::reads::Read;
 use crate::record::{Attempt, MEMORY, Restart, State, Time, Value, Values, find_same};
 use crate::symptoms::{self, GRACE};
 
-/// The seconds that a process has between saving an attempt and patching its workload. After that, it is presumed
-/// to have been killed.
+/// The seconds that a process has between recording a restart and patching its workload. After that, it is presumed to
+/// have been killed, and the attempt is dropped.
 const PATCH_TIME: i64 = 15;
 /// The most ended attempts that a record keeps once none of their values is present.
 const MAX_EXPIRING: usize = 64;
 
-/// Brings the record's attempts up to date with what the snapshot shows, and returns them.
+/// Brings the record's attempts up to date with the present workloads and pods, and returns them. An attempt tracks one
+/// workload that has been given new values, until it works or fails with them.
 pub(super) fn update(facts: &Facts<'_>) -> Vec<Attempt> {
     let members = &facts.snapshot.members;
     let mut attempts = facts.record.attempts.clone();
@@ -43,6 +44,7 @@ pub(super) fn update(facts: &Facts<'_>) -> Vec<Attempt> {
     }
     copy_from_other_namespaces(facts, &mut attempts);
 
+    // Split off what the command excludes, so that it no longer holds back other workloads.
     let lifted = Vec::from_iter(attempts.iter_mut().filter_map(|it| exclude(facts, it)));
     attempts.splice(..0, lifted);
 
@@ -52,6 +54,7 @@ pub(super) fn update(facts: &Facts<'_>) -> Vec<Attempt> {
         let object = attempt.object(facts.namespace);
         let is_observed =
             attempt.namespace.is_none() && !facts.snapshot.observed.unlisted().any(|it| it == object.kind);
+        // Only an attempt whose workload could be listed here is updated. It ends if that is gone or has no replicas.
         if is_observed {
             let member = facts.snapshot.member(&attempt.workload).filter(|it| 0 < it.controller.wanted);
             if member.is_none() || restarted.contains(&attempt.workload) {
@@ -108,8 +111,8 @@ fn exclude(facts: &Facts<'_>, attempt: &mut Attempt) -> Option<Attempt> {
     (!values.is_empty()).then(|| Attempt { values, restart: None, is_ignored: true, ..attempt.clone() })
 }
 
-/// Creates the attempt for a restart of `member` for `inputs` that begins now. Unless it `is_repair`, the attempt
-/// of a workload that was already failing holds back no other.
+/// Creates the attempt for a restart of the workload `member` that begins now, because `inputs` have changed. If the
+/// workload was already failing, the attempt holds back no other, unless the restart `is_repair` of an earlier failure.
 pub(super) fn open(
     facts: &Facts<'_>,
     member: &Member<'_>,
@@ -147,7 +150,8 @@ fn was_broken(member: &Member<'_>, inputs: &BTreeSet<Input>) -> bool {
     })
 }
 
-/// The inputs of those `values` that the pod spec does not show to reach a container.
+/// The Secrets and ConfigMaps of those `values` that the workload is only presumed to receive, because its pod spec
+/// does not show that they reach a container.
 fn implied(member: &Member<'_>, values: &Values) -> BTreeSet<Input> {
     let is_received = |value: &Value| member.reads.iter().any(|it| it.is_received && it.is_of(value));
     values.iter().filter(|it| !is_received(it)).map(|it| it.input.clone()).collect()
@@ -192,8 +196,8 @@ fn import_failures(facts: &Facts<'_>, member: &Member<'_>, attempts: &mut Vec<At
     }
 }
 
-/// Adds an attempt for a restart that is not on record: one in the workload's annotation, or a `kubectl rollout
-/// restart`.
+/// Adds an attempt for a restart of the workload `member` that the record lacks, so that other workloads wait for its
+/// result too. Such a restart is in the workload's annotation, or comes from `kubectl rollout restart`.
 fn adopt_restart(facts: &Facts<'_>, member: &Member<'_>, attempts: &mut Vec<Attempt>) {
     let controller = member.controller;
     let own = attempts.iter().rfind(|it| it.is_of(&member.name) && it.restart.is_some());
@@ -220,6 +224,7 @@ fn adopt_restart(facts: &Facts<'_>, member: &Member<'_>, attempts: &mut Vec<Atte
     let found = by_hand.into_iter().chain(annotated).filter(|it| known < Some(it.0) && it.0 <= facts.now);
     let Some((started, restart)) = found.max_by_key(|it| it.0) else { return };
 
+    // The attempt has the values from the time of the restart, except those that have worked and that no pod lacks.
     let mut values: Values =
         restart.inputs.iter().flat_map(|it| values_at(facts.record, it, started)).collect();
     values.retain(|value| {
@@ -239,14 +244,16 @@ fn adopt_restart(facts: &Facts<'_>, member: &Member<'_>, attempts: &mut Vec<Atte
     });
 }
 
-/// Opens an unplanned attempt for the untried values that have reached the workload's pods without a restart, as
-/// after a drain or a release.
+/// Opens an attempt for new values that have reached the pods of `member` without a restart by Coffer, as after a drain
+/// or a release. Other workloads then wait to see whether those values work.
 fn note_deliveries(facts: &Facts<'_>, member: &Member<'_>, attempts: &mut Vec<Attempt>) {
     let own = || attempts.iter().filter(|it| it.is_of(&member.name) && it.state != State::Abandoned);
+    // The workload's attempts whose pods are failing now.
     let troubled = Vec::from_iter(own().filter(|it| it.trouble.is_some() && member.trouble(it).is_some()));
 
     let mut values = Values::new();
     let mut started = facts.now;
+    // Collect the values of the pods that have not yet stayed ready for the probation.
     for read in member.reads.iter().filter(|it| it.is_received) {
         if symptoms::unproven(read.pod, facts.policy.probation, facts.now).is_none() {
             continue;
@@ -265,6 +272,7 @@ fn note_deliveries(facts: &Facts<'_>, member: &Member<'_>, attempts: &mut Vec<At
             continue;
         }
 
+        // A value matters if it has worked nowhere yet, and another pod lacks it or the command waits for it.
         let is_awaited = facts.policy.awaits_all && member.triggers.contains(read.input);
         for value in read.present_values().filter(|it| read.may_have(it) && !facts.tried.contains(it)) {
             let matters = is_awaited || find_same(&facts.lacked, &value).is_some();
@@ -332,13 +340,13 @@ fn end(attempt: &mut Attempt) {
     attempt.state = if attempt.trouble.is_some() { State::Failed } else { State::Abandoned };
 }
 
-/// The values of `attempt` that `reads` show the workload to have.
+/// The values of `attempt` that the workload's containers have, according to their `reads`.
 fn received<'r>(attempt: &Attempt, reads: impl Iterator<Item = &'r Read<'r>>) -> Values {
     let reads = reads.filter(|it| it.is_received || attempt.implied.contains(it.input));
     reads.flat_map(|read| attempt.values.iter().filter(|it| read.may_have(it))).cloned().collect()
 }
 
-/// Updates the state of `attempt` from its workload's pods, and removes the values that have worked.
+/// Updates the state of `attempt` from the pods of its workload `member`, and removes the values that have worked.
 fn follow(facts: &Facts<'_>, member: &Member<'_>, attempt: &mut Attempt) {
     let trouble = member.trouble(attempt);
     let started = attempt.started;
@@ -351,8 +359,10 @@ fn follow(facts: &Facts<'_>, member: &Member<'_>, attempt: &mut Attempt) {
         return end(attempt);
     }
 
+    // A value is proven once a pod that has it has stayed ready for the probation, while no pod fails with it.
     let is_proof = |read: &&Read<'_>| trouble.is_none() && (attempt.is_unplanned || started <= read.at);
     let proven = received(attempt, member.working(facts.policy.probation).filter(is_proof));
+    // There is no progress if the pods got the values without a restart, or if the restart has ended.
     match (progress(facts, member, attempt), trouble) {
         (Some(progress), trouble) => {
             if !proven.is_empty() && proven == attempt.values {
@@ -400,6 +410,7 @@ fn follow_restart(
     } else if member.working(facts.policy.probation).any(|it| started <= it.pod.created) {
         restart.wanted = None;
     }
+    // A scale-down that removed the first new pod counts as trouble, because that pod may have been failing.
     if let Progress::Failed(why) = &progress
         && progress::has_lost_successor(member, started, restart)
     {
@@ -427,8 +438,8 @@ fn follow_restart(
     };
 }
 
-/// Drops the attempts that have nothing left to say. One that has ended is kept for [`MEMORY`] after its last value
-/// has disappeared, in case that returns.
+/// Drops the attempts that have neither a restart nor unproven values. One that has ended is kept for [`MEMORY`] after
+/// its last value has disappeared, in case that returns.
 fn expire(facts: &Facts<'_>, attempts: &mut Vec<Attempt>) {
     attempts.retain(|it| it.restart.is_some() || !it.values.is_empty());
 

@@ -26,14 +26,14 @@ use crate::symptoms;
 /// How a command differs from the controller, apart from the workloads that it selects.
 #[derive(Clone, Default)]
 pub(crate) struct Policy {
-    /// The start of the command, or `None` for the controller. All that a command selects is one change, and it
-    /// retries the restarts that were reverted before this time.
+    /// When `coffer restart` or the rotation began, in Unix seconds, or `None` for the restart controller. A command
+    /// treats all its workloads as one change, and retries the restarts that were reverted before this time.
     pub(crate) asked_at: Option<i64>,
-    /// The workloads whose attempts no longer hold others.
+    /// The workloads that the user has excluded, so that their failed or running restarts hold back no others.
     pub(crate) excluded: Vec<Target>,
     /// Whether a workload is restarted only within its restart window.
     pub(crate) keeps_windows: bool,
-    /// Whether the pods that have a change must work even if no other pod lacks it.
+    /// Whether pods that already have a new value must be seen to work with it, even if no other pod lacks it.
     pub(crate) awaits_all: bool,
     /// Whether the restarts deliver the values of a rotation.
     pub(crate) is_rotation: bool,
@@ -43,7 +43,7 @@ pub(crate) struct Policy {
     /// The number of workloads of one change that may roll at once, or 0 for all.
     pub(crate) max_parallel: usize,
     pub(crate) probation: Duration,
-    /// How long changes are collected, from the first one.
+    /// How long a restart waits after the first change of a Secret or ConfigMap, so that it also covers further ones.
     pub(crate) delay: Duration,
     /// The minimum time between two restarts of one workload.
     pub(crate) cooldown: Duration,
@@ -52,20 +52,21 @@ pub(crate) struct Policy {
 }
 
 impl Policy {
-    /// Whether a rotation's earlier values have ended or are about to. Only such a rotation ignores restart windows.
+    /// Whether the restarts are for a rotation whose earlier values have stopped working or are about to. Only such a
+    /// rotation ignores restart windows.
     fn is_urgent_rotation(&self) -> bool {
         self.is_rotation && !self.keeps_windows
     }
 }
 
-/// What the engine knows besides the snapshot.
+/// What a decision on one namespace's restarts depends on, besides the state of that namespace.
 #[derive(Default)]
 pub(crate) struct Context<'a> {
-    /// The last plans of the other namespaces.
+    /// The latest decisions and attempts of the other namespaces, whose workloads may get the same values.
     pub(crate) others: Vec<&'a Plan>,
     /// The workloads whose check or write has failed, each with the status that it gets instead of another action.
     pub(crate) refusals: BTreeMap<String, Status>,
-    /// Whether the interval since the last restart has passed.
+    /// Whether another restart may begin, because the minimum interval since the last one has passed.
     pub(crate) has_turn: bool,
 }
 
@@ -75,13 +76,13 @@ pub(crate) struct Plan {
     pub(crate) namespace: String,
     /// The updated record. It has to be saved before any decision is carried out.
     pub(crate) record: Record,
-    /// One decision for each member of the snapshot, in the same order.
+    /// One decision for each workload of the namespace, in the order of [`Snapshot::members`].
     pub(crate) decisions: Vec<Decision>,
     /// The digests of the present values that work in this namespace. Other namespaces need not try them.
     pub(crate) working: BTreeSet<Digest>,
 }
 
-/// What all three steps know.
+/// The data that the steps of [`decide`] share while they decide on the restarts of one namespace.
 struct Facts<'a> {
     snapshot: &'a Snapshot<'a>,
     record: &'a Record,
@@ -134,7 +135,8 @@ pub(crate) fn decide(
 }
 
 impl Plan {
-    /// The pause until the next round, if a cut-over only waits for the next second to begin.
+    /// A short time after which to decide again, if a cut-over's restart only waits for the next second to begin. The
+    /// old credential no longer works then, so the usual polling interval would prolong an outage.
     pub(crate) fn hurry(&self) -> Option<Duration> {
         let is_due = |it: &Decision| it.is_cut_over && matches!(it.status, Status::Waiting(Wait::Delay(_)));
         self.decisions.iter().any(is_due).then_some(Duration::from_millis(100))
@@ -153,7 +155,8 @@ impl Facts<'_> {
                 .is_some_and(|it| it.is_all_at_once || it.is_cut_over)
     }
 
-    /// Whether the earlier values of one of `inputs` no longer work, so that no pause protects anybody.
+    /// Whether a server already rejects the earlier values of one of `inputs`, so that delaying a restart protects
+    /// nobody.
     fn is_cut_over(&self, inputs: &BTreeSet<Input>) -> bool {
         inputs.iter().any(|it| self.snapshot.observed.contents.get(it).is_some_and(|it| it.is_cut_over))
     }
@@ -194,7 +197,8 @@ fn note_broken(record: &mut Record, member: &Member<'_>, policy: &Policy) {
     }
 }
 
-/// Notes which changes are unfinished, for the next controller and for reports.
+/// Stores in `record` which changes have not reached all workloads, and where each workload stands. A later controller
+/// and `coffer restart --status` read that.
 fn note_progress(record: &mut Record, snapshot: &Snapshot<'_>, decisions: &[Decision], policy: &Policy) {
     for (member, decision) in snapshot.members.iter().zip(decisions) {
         update_queues(record, member, decision, policy);
@@ -221,7 +225,7 @@ fn note_progress(record: &mut Record, snapshot: &Snapshot<'_>, decisions: &[Deci
     }
 }
 
-/// Writes the phase of one workload into the queue of each change that it is part of.
+/// Writes the phase of one workload into `record`, under each changed Secret or ConfigMap that it is restarted for.
 fn update_queues(record: &mut Record, member: &Member<'_>, decision: &Decision, policy: &Policy) {
     let inputs = BTreeSet::from_iter(decision.inputs.iter().filter(|_| decision.status != Status::Idle));
 

@@ -30,7 +30,7 @@ const MAX_SKEW: i64 = 60;
 struct Need<'a> {
     facts: &'a Facts<'a>,
     member: &'a Member<'a>,
-    /// The workload's attempts.
+    /// The workload's own attempts, which are its trials of new values that have not succeeded yet.
     own: Vec<&'a Attempt>,
     /// The objects for which it needs a restart.
     causes: BTreeSet<Input>,
@@ -84,8 +84,9 @@ impl<'a> Need<'a> {
         self.causes.insert(read.input.clone());
     }
 
-    /// Makes a rolling workload try the `untried` values that a workload with downtime is about to get (invariant
-    /// 4). It applies to writes from before the record, which otherwise cause no restart.
+    /// Adds a reason to restart this workload, if it can roll without downtime and so test the `untried` values before
+    /// a workload that would stop all its pods gets them. It applies to writes from before the record, which otherwise
+    /// cause no restart.
     fn volunteer(&mut self, untried: &Values) {
         let member = self.member;
         let controller = member.controller;
@@ -118,7 +119,7 @@ impl<'a> Need<'a> {
         attempt.values.iter().any(|it| self.facts.record.is_present(it))
     }
 
-    /// Decides the workload's status, and gathers what `order` needs to rank it among the others.
+    /// Decides what the workload needs, regardless of the others, and gathers the facts by which restarts are ordered.
     fn decision(&self) -> Decision {
         let Self { facts, member, .. } = *self;
         let restart = self.own.iter().copied().rfind(|it| it.restart.is_some());
@@ -143,6 +144,7 @@ impl<'a> Need<'a> {
             false => has_failure && restart.is_some_and(Attempt::is_running),
         };
 
+        // A restart is risky if it stops all pods for values with which no pod has worked yet.
         let untried = &member.lacked() - &facts.tried;
         let is_risky = member.risks_downtime() && !untried.is_empty();
 
@@ -215,19 +217,23 @@ impl<'a> Need<'a> {
         (status, None)
     }
 
-    /// The status of a workload whose `attempt` has a restart that has not ended.
+    /// The status of a workload whose `attempt` has a restart that has not ended. The workload keeps rolling, is stuck
+    /// or has failed, or is due for another restart.
     fn during_restart(&self, attempt: &Attempt) -> Status {
         let Self { facts: Facts { policy, .. }, member, .. } = *self;
         let progress =
             attempts::progress(self.facts, member, attempt).filter(|_| attempt.state != State::Starting);
         let Some(progress) = progress else { return Status::Rolling("restarting".to_owned()) };
 
+        // Another restart needs a stale pod, and either a value or a command that is newer than this restart.
         let is_due = !self.causes.is_empty();
         let has_newer = self.has_newer_value(attempt);
         let is_asked_again = is_due && Some(attempt.started) < policy.asked_at;
+        // A restart by evictions is repeated by evictions.
         let evictions =
             attempt.restart.as_ref().map(|it| it.method).filter(|it| *it == Method::Eviction && policy.evict);
 
+        // `Rolling` has a pod if that can be evicted now. Only a caller that is responsible for the attempt evicts it.
         match progress {
             Progress::Complete | Progress::Reverted if has_newer || is_asked_again => self.due(None),
             Progress::Complete => {
@@ -290,18 +296,20 @@ impl<'a> Need<'a> {
         self.member.lacking().filter(|it| self.causes.contains(it.input))
     }
 
-    /// The status of a workload that needs a restart: it starts, waits for a time, or is stuck. It chooses the
-    /// method of the restart unless `method` is given.
+    /// The status of a workload that needs a restart: it starts, waits for a time, or is stuck until a person acts. It
+    /// chooses the method of the restart unless `method` is given.
     fn due(&self, method: Option<Method>) -> Status {
         let Self { facts: Facts { policy, now, .. }, member, reason, is_urgent, .. } = self;
         let controller = member.controller;
+        // Evicting a workload's only pod causes downtime, which an annotation has to accept.
         if controller.would_lose_only_pod() || (controller.keeps_only_pod && method == Some(Method::Eviction))
         {
             let obstacle = controller.obstacle.map(|it| format!("{}; ", it.text())).unwrap_or_default();
             return Status::Stuck(Hindrance::OnlyPod, format!("{reason}; {obstacle}{ONLY_POD}"));
         }
 
-        // The unavailable pod of a repair is the one that a rolling update replaces first.
+        // An obstacle, such as `OnDelete`, leaves only evictions. An unavailable pod is none if this restart corrects
+        // its value, because a rolling update replaces that pod first.
         let method = match controller.obstacle.filter(|it| !(*is_urgent && *it == Obstacle::Degraded)) {
             None => method.unwrap_or(controller.method),
             Some(obstacle) if policy.evict && (policy.asked_at.is_some() || obstacle != Obstacle::Paused) => {
@@ -323,6 +331,7 @@ impl<'a> Need<'a> {
             );
         }
 
+        // The start of the next restart window, if it is closed. A correction and a cut-over do not wait for it.
         let window = if policy.keeps_windows && !is_urgent && !self.is_cut_over() {
             controller.schedule.closed_until(*now)
         } else {
@@ -338,7 +347,8 @@ impl<'a> Need<'a> {
         }
     }
 
-    /// The cooldown or delay that has to pass before a restart by `method`, if any.
+    /// The wait that has to pass before a restart by `method`, if any: the cooldown after the workload's last restart,
+    /// or the delay in which further changes are collected.
     fn pause(&self, method: Method) -> Option<Wait> {
         let Self { facts: &Facts { policy, now, .. }, member, .. } = *self;
         let last = match method {

@@ -24,7 +24,7 @@ use crate::record::{Attempt, State, Value, Values, find_same};
 /// The most seconds of a rolling workload's cooldown that a workload with downtime waits for.
 const MAX_COOLDOWN_WAIT: i64 = 300;
 
-/// One workload that is due, among the others.
+/// A workload that is due for a restart, with the facts about other workloads that decide whether it has to wait.
 struct Candidate<'a> {
     facts: &'a Facts<'a>,
     attempts: &'a [Attempt],
@@ -35,8 +35,8 @@ struct Candidate<'a> {
     lacked: Values,
 }
 
-/// Replaces the status of each due workload that has to wait for another, and opens an attempt for each that may
-/// start.
+/// Orders the restarts that are due. A workload that has to wait for another gets a waiting or halted status, and each
+/// that may start gets a new attempt.
 pub(super) fn apply(facts: &Facts<'_>, attempts: &mut Vec<Attempt>, decisions: &mut [Decision]) {
     let is_due = |it: &Decision| it.status.is_action() || matches!(it.status, Status::Waiting(_));
     let mut queue = Vec::from_iter((0..decisions.len()).filter(|index| is_due(&decisions[*index])));
@@ -89,7 +89,8 @@ fn is_next(decision: &Decision) -> bool {
 }
 
 impl Candidate<'_> {
-    /// The status that holds this workload back, or `None` if it may proceed. See the table of this module.
+    /// The status that holds this workload back, or `None` if it may restart. It is halted if another workload has
+    /// failed with a value that it would get, and waits for lower waves and for other restarts of the same change.
     fn hold(&self) -> Option<Status> {
         self.failure().or_else(|| match self.own.status {
             Status::Evict { .. } | Status::Waiting(Wait::Window(_)) => None,
@@ -108,7 +109,7 @@ impl Candidate<'_> {
         self.own.inputs.iter().any(|it| self.facts.is_all_at_once(it))
     }
 
-    /// Whether its restart would stop all its pods for an untried value, and is not an urgent repair.
+    /// Whether its restart would stop all its pods for a value that has worked nowhere, and is not an urgent repair.
     fn is_risky(&self) -> bool {
         self.own.rank.is_risky && self.own.rank.can_wait
     }
@@ -132,13 +133,15 @@ impl Candidate<'_> {
         }
     }
 
-    /// The object through which it would get one of `values` that has worked nowhere.
+    /// The Secret or ConfigMap through which a restart would give this workload one of `values` that no pod has worked
+    /// with yet.
     fn untried_among(&self, values: &Values) -> Option<&Input> {
         let mut inputs = values.iter().filter_map(|it| find_same(&self.own.untried, it)).map(|it| &it.input);
         inputs.find(|it| !self.facts.is_all_at_once(it))
     }
 
-    /// The attempts of other workloads that concern this one, each with an object through which it does.
+    /// The attempts of other workloads with values that this one would get too, each with the Secret or ConfigMap
+    /// through which it would.
     fn obstacles(&self) -> impl Iterator<Item = (&Attempt, &Input)> {
         // A value on which this workload is failing too is no obstacle. Otherwise two workloads that are failing
         // together could never try the correction of one of two keys.
@@ -175,7 +178,8 @@ impl Candidate<'_> {
         Status::Halted { by, input: input.clone(), further, trouble: attempt.trouble.clone() }
     }
 
-    /// The halt that another workload's failure causes, if any.
+    /// The status `Halted`, if another workload has failed with a value that this one would get, or in the same
+    /// command.
     fn failure(&self) -> Option<Status> {
         if let Some((attempt, input)) = self.obstacles().find(|(it, _)| it.halts()) {
             return Some(self.halted(attempt, input));
@@ -221,8 +225,9 @@ impl Candidate<'_> {
         )
     }
 
-    /// Whether an urgent rotation supersedes both `attempt` and one of this workload, and this workload is ahead.
-    /// Each would otherwise wait for the other's probation.
+    /// Whether this workload may restart without waiting for another workload's `attempt`. That is so if an urgent
+    /// rotation has replaced the values that both are trying, and this one is first in order. Each would otherwise wait
+    /// for the other's probation.
     fn overtakes(&self, attempt: &Attempt) -> bool {
         let workload = attempt.object(self.facts.namespace);
         let is_due_later =
@@ -260,8 +265,8 @@ impl Candidate<'_> {
         self.trouble().or_else(|| Some(Wait::Turn(first.clone())))
     }
 
-    /// If this workload risks downtime, the wait for a rolling workload that can try the values first. It never
-    /// waits for one that a window, a person or this very workload holds up.
+    /// If this workload's restart would stop all its pods, the wait for another that can try the new values without
+    /// downtime. It never waits for one that a restart window, a person or this very workload holds up.
     fn canary(&self) -> Option<Wait> {
         let moves_soon = |other: &Decision| match &other.status {
             Status::Waiting(Wait::Cooldown(end)) => *end <= self.facts.now + MAX_COOLDOWN_WAIT,
@@ -279,8 +284,9 @@ impl Candidate<'_> {
             .map(|it| Wait::RollingFirst(it.workload.clone()))
     }
 
-    /// If this workload risks downtime, the halt for an untried value that another workload has abandoned, or with
-    /// which it has failed itself. Only a command repeats the workload's own failure.
+    /// If this workload's restart would stop all its pods, the status `Halted` for a doubtful value: one whose trial
+    /// another workload has ended without a result, or with which this one has failed. Only a command repeats the
+    /// workload's own failure.
     fn abandonment(&self) -> Option<Status> {
         let counts = |it: &&Attempt| match it.is_of(&self.member.name) {
             true => it.halts() && self.facts.policy.asked_at.is_none(),

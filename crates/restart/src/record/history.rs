@@ -15,7 +15,8 @@ use crate::phase::Phase;
 /// The number of versions of one key that are kept.
 const MAX_VERSIONS: usize = 8;
 
-/// What is known about one object. It outlasts a deletion, so that a successor is compared with it.
+/// The values that each key of one Secret or ConfigMap has had, as fingerprints. It outlasts a deletion, so that a new
+/// object of that name is compared with it.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct History {
@@ -33,7 +34,7 @@ pub struct History {
     /// The object's creation time, if it is immutable.
     #[serde(skip_serializing_if = "Option::is_none")]
     immutable: Option<Time>,
-    /// When an immutable version was last replaced.
+    /// When the object was last created again after it had been immutable. Nodes may still cache the earlier one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) replaced: Option<Time>,
     /// When it was found to be deleted.
@@ -90,7 +91,8 @@ impl History {
 }
 
 impl Record {
-    /// Notes the next version of an object. A change that its metadata does not date, such as a removal, is dated `now`.
+    /// Adds a version of the Secret or ConfigMap `input` to its history, with an entry for each key whose value has
+    /// changed. A change that its metadata does not date, such as a removal, is dated `now`.
     pub fn note(&mut self, input: &Input, content: &Content, now: i64) {
         let is_first = !self.inputs.contains_key(input);
         let new = || History { since: content.written, ..History::default() };
@@ -127,6 +129,7 @@ impl Record {
             }
         }
 
+        // Note the replacement of an immutable object, because nodes may still serve the earlier one.
         if history.immutable.is_some_and(|it| it.0 != content.created) {
             history.replaced = Some(Time(content.created));
         }
@@ -196,13 +199,14 @@ impl Record {
         })
     }
 
-    /// Replaces the periods in `timeline` with the recorded ones, for each key of `object` whose present value is
-    /// on record and which the record dates better.
+    /// Improves the change times in a trace's `timeline` with those on record. It does so for each key of `object`
+    /// whose present value is on record and which the record dates better.
     pub fn date(&self, object: &Secret, timeline: &mut Timeline) {
         self.date_content(&Input::new(object.kind, object.key().name), &Content::new(object), timeline);
     }
 
-    /// Like [`Self::date`], for a caller that keeps only the object's `content`.
+    /// Improves the change times in a trace's `timeline` with those on record, as [`Self::date`] does, for a caller
+    /// that keeps only the digests of the object's values.
     pub fn date_content(&self, input: &Input, content: &Content, timeline: &mut Timeline) {
         for (key, versions) in self.confirmed(input, content) {
             let known = Vec::from_iter(versions.iter().rev().take_while(|it| !it.fingerprints.is_empty()));

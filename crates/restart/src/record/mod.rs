@@ -28,7 +28,8 @@ pub struct Record {
     pub inputs: BTreeMap<Input, History>,
     /// The attempts, in the order in which they were opened.
     pub(crate) attempts: Vec<Attempt>,
-    /// The workloads of each unfinished change, as of the last round. No decision depends on it.
+    /// For each Secret or ConfigMap with an unfinished change, where each of its workloads last stood. No decision
+    /// depends on it.
     pub(crate) queues: BTreeMap<Input, BTreeMap<String, Queued>>,
     /// The probation of the last restart of an unfinished change, in seconds. Only reports use it.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -46,7 +47,7 @@ impl Key {
     }
 }
 
-/// The identity of a value within one record.
+/// A keyed hash of a value, by which a restart record recognizes that value without containing it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(into = "String", try_from = "String")]
 pub struct Fingerprint(u64);
@@ -91,13 +92,14 @@ pub(crate) struct Attempt {
     pub started: i64,
     pub state: State,
     pub values: Values,
-    /// The inputs of those values that the pod spec does not show to reach a container.
+    /// The Secrets and ConfigMaps that the workload is only presumed to receive, because its pod spec does not show
+    /// that they reach a container.
     pub implied: BTreeSet<Input>,
-    /// The first symptom that the values can have caused.
+    /// Describes the first failure of a pod that the attempt's values can have caused.
     pub trouble: Option<String>,
     /// The restart that delivers them, until it has ended.
     pub restart: Option<Restart>,
-    /// Whether a pod got them without a restart, as after a drain or a release.
+    /// Whether a pod got the values without a restart by Coffer, as after a drain or a release.
     pub(crate) is_unplanned: bool,
     /// Whether the attempt holds back no other workload, because its own was failing before or has been excluded.
     pub(crate) is_ignored: bool,
@@ -124,10 +126,11 @@ pub enum State {
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Restart {
     pub(crate) method: Method,
-    /// The seconds from its start to its last eviction, whose successor gets the whole deadline.
+    /// The seconds from the restart's start to its last eviction. The deadline counts from that eviction.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) resumed: Option<u32>,
-    /// For evictions, the number of pods that were wanted at the start. It is cleared once a new pod has worked.
+    /// For a restart by evictions, the workload's number of replicas at the start, which reveals a later scale-down. It
+    /// is cleared once a new pod has worked.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub wanted: Option<usize>,
     /// The objects whose changes have caused it.
@@ -135,14 +138,15 @@ pub(crate) struct Restart {
     pub inputs: BTreeSet<Input>,
 }
 
-/// Where one workload of an unfinished change stood in the last round.
+/// Where one workload last stood in the rollout of a changed Secret or ConfigMap, for `coffer restart --status`.
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Queued {
     pub phase: Phase,
     /// Why the workload is waiting or blocked, if a reader cannot work that out because it depends on a check or on
     /// the restarter's flags.
     pub obstacle: Option<String>,
-    /// Whether only a command has queued it, so that nobody may be left to deliver the next change.
+    /// Whether only a command, and not the controller, has added this entry, so that nobody may be left to deliver the
+    /// next change.
     #[serde(default, rename = "isAsked", skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_asked: bool,
 }
@@ -158,7 +162,7 @@ impl Attempt {
         ObjectRef::new(kind, self.namespace.as_deref().unwrap_or(namespace), name)
     }
 
-    /// The objects that it is for or has values of, with repetitions.
+    /// The Secrets and ConfigMaps whose change caused the attempt or whose values it delivers, with repetitions.
     pub(crate) fn inputs(&self) -> impl Iterator<Item = &Input> {
         self.restart.iter().flat_map(|it| &it.inputs).chain(self.values.iter().map(|it| &it.input))
     }
@@ -185,18 +189,19 @@ impl Record {
         versions.and_then(|it| it.last()).is_some_and(|it| it.fingerprints.contains(&value.fingerprint))
     }
 
-    /// The objects whose pods have to be examined, with repetitions.
+    /// The Secrets and ConfigMaps with a change that may not have reached all pods, or not worked there, with
+    /// repetitions.
     pub(crate) fn unfinished(&self) -> impl Iterator<Item = &Input> {
         let changed = self.inputs.iter().filter(|(_, it)| it.is_undelivered).map(|(input, _)| input);
         changed.chain(self.queues.keys()).chain(self.attempts.iter().flat_map(Attempt::inputs))
     }
 
-    /// Whether a change was under way in the last round.
+    /// Whether a change had not yet reached all its workloads when the record was last updated.
     pub fn is_active(&self) -> bool {
         !self.queues.is_empty()
     }
 
-    /// Where a workload stood in the last round, if it is part of an unfinished change of `input`.
+    /// Where `workload` last stood in the rollout of a change of `input`, or `None` if it is part of no such rollout.
     pub fn phase(&self, input: &Input, workload: &str) -> Option<Phase> {
         Some(self.queues.get(input)?.get(workload)?.phase)
     }

@@ -11,7 +11,7 @@ use coffer_trace::{Finding, Outlook, Part, Severity, Trace, TracedCopy, Waived, 
 struct Hold<'a> {
     finding: &'a Finding,
     outlook: Outlook,
-    /// The acknowledgement that would end the hold.
+    /// The acknowledgement with which a person can let the rotation continue despite this finding.
     waiver: Option<&'a Waiver>,
     /// The copy that it is about.
     copy: Option<&'a TracedCopy>,
@@ -29,8 +29,9 @@ fn holds(trace: &Trace) -> Vec<Hold<'_>> {
     holds
 }
 
-/// The message and the outlook of the hold that is least likely to end by itself, if there is any hold. While a
-/// deployment tool `may_render` the new value, every hold in another object is expected to end.
+/// The message of the finding that blocks a revocation and is least likely to end by itself, with that prospect.
+/// `may_render` says that a deployment tool may still write the new value into other objects, so that findings in those
+/// are expected to end.
 pub(crate) fn obstacle(trace: &Trace, may_render: bool) -> Option<(String, Outlook)> {
     let mut holds = holds(trace);
     for hold in holds.iter_mut().filter(|it| may_render && it.finding.part == Part::Elsewhere) {
@@ -46,8 +47,8 @@ pub(crate) fn obstacle(trace: &Trace, may_render: bool) -> Option<(String, Outlo
     Some((printable(&obstacle), worst.outlook))
 }
 
-/// The advice on how a person can make the operator waive a hold. A deleted Secret has no annotation for that, and
-/// its holders get no new value.
+/// The advice on how a person can make a rotation stop waiting for a holder or a failed list. A deleted Secret has no
+/// annotation for that, and its holders get no new value.
 fn advice(Waiver { name, subject, .. }: &Waiver, trace: &Trace) -> String {
     if trace.life.secret.is_some() {
         format!(
@@ -62,13 +63,14 @@ fn advice(Waiver { name, subject, .. }: &Waiver, trace: &Trace) -> String {
     }
 }
 
-/// The failed lists of `trace` that would hold a rotation. Each item is the name of the acknowledgement that waives
-/// the list, and the message with the cause.
+/// The list requests of `trace` that have failed, so that a rotation could miss a holder and would wait. Each item is
+/// the name under which a person can acknowledge the gap, and the message with the cause.
 pub fn unsearched(trace: &Trace) -> impl Iterator<Item = (&str, &str)> {
     failed_lists(trace).map(|(waiver, cause)| (waiver.name.as_str(), cause))
 }
 
-/// Like [`unsearched`], with the whole [`Waiver`] instead of its name.
+/// The list requests of `trace` that have failed, so that a rotation could miss a holder and would wait. Each item is
+/// the acknowledgement that accepts the gap, and the message with the cause.
 pub fn failed_lists(trace: &Trace) -> impl Iterator<Item = (&Waiver, &str)> {
     trace.details.iter().zip(&trace.life.findings).filter_map(|(detail, finding)| {
         let waiver = detail.waiver.as_ref().filter(|it| it.subject != Waived::Holder)?;

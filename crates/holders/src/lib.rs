@@ -45,7 +45,7 @@ pub struct Tracer {
     passes: Passes,
     /// The kubelets' `syncFrequency`.
     pub kubelet_sync_period: Duration,
-    /// The holders that no rotation waits for.
+    /// The holders that an administrator has acknowledged, so that no rotation waits for them.
     pub acknowledged: Vec<Acknowledgement>,
     /// The table of the special cases in which objects refer to Secrets.
     pub reference_table: Arc<ReferenceTable>,
@@ -53,7 +53,7 @@ pub struct Tracer {
     pub searched_namespaces: Vec<String>,
     /// The namespaces whose values are searched for in other namespaces too.
     pub trusted_namespaces: TrustedNamespaces,
-    /// The settings of restarts, without a namespace and inputs.
+    /// The settings for the restarts of a rotation. The namespace and the Secret are filled in for each rollout.
     pub request: Request,
 }
 
@@ -73,7 +73,8 @@ impl Tracer {
         }
     }
 
-    /// The options of a search on behalf of `namespace`.
+    /// The options for tracing a Secret of `namespace`. Unless that namespace is trusted, the search for its values is
+    /// confined to it.
     fn options_in(&self, namespace: &str) -> Options {
         let mut options = self.options();
         options.isolation = (!self.trusted_namespaces.contains(namespace)).then(|| Isolation::new(namespace));
@@ -142,7 +143,7 @@ impl Holders for Tracer {
     }
 }
 
-/// The searches and the restarts for one rotation's inquiry.
+/// Searches for the holders of one rotation's earlier values and restarts them, when the operator asks.
 struct RotationInspection {
     clock: Arc<dyn Clock>,
     search: Search,

@@ -19,7 +19,7 @@ pub fn holders(trace: &Trace, counts: fn(Verdict) -> bool) -> Vec<String> {
     Vec::from_iter(BTreeSet::from_iter(all))
 }
 
-/// The Secrets and ConfigMaps among the copies whose verdict `counts`.
+/// The Secrets and ConfigMaps that `trace` has found to be copies, and whose verdict `counts` accepts.
 pub(crate) fn copies(trace: &Trace, counts: fn(Verdict) -> bool) -> impl Iterator<Item = &ObjectRef> {
     let chosen = trace.copies.iter().filter(move |it| counts(it.verdict));
     chosen.map(|it| &it.object).filter(|it| input(it).is_some())
@@ -32,7 +32,8 @@ pub(crate) fn input(object: &ObjectRef) -> Option<Input> {
     Some(Input::new(kind, &object.name))
 }
 
-/// The name of `object` in a record of the namespace `home`.
+/// Formats `object` as `KIND/NAME` for a rotation's record, preceded by `NAMESPACE:` unless it is in the namespace
+/// `home`.
 pub(crate) fn name(object: &ObjectRef, home: &str) -> String {
     qualified(&object.to_string(), object.namespace.as_deref().unwrap_or_default(), home)
 }

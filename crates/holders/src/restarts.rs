@@ -13,8 +13,8 @@ use kube::Client;
 use crate::Tracer;
 use crate::trouble::Trouble;
 
-/// The number of failed workloads that an urgent rollout skips. If more fail, the cause is taken to be the new
-/// value.
+/// The number of failed workloads that the rollout of an urgent rotation skips. If more fail, the cause is taken to be
+/// the new value.
 const URGENT_TOLERANCE: usize = 2;
 
 /// Restarts the consumers of one rotation's Secret and of its copies.
@@ -23,7 +23,7 @@ pub(crate) struct Restarts {
     secret: ObjectKey,
     pub(crate) copies: Vec<ObjectKey>,
     pub(crate) options: Options,
-    /// The settings of each rollout, without a namespace and inputs.
+    /// The settings of each rollout. The namespace and the Secret are filled in for each one.
     request: Request,
     /// The number of failed workloads that a rollout skips.
     tolerance: usize,
@@ -144,8 +144,8 @@ impl Restarts {
         self.roll(secret, &mut |_| {}).await
     }
 
-    /// Runs one rollout for `secret`. As long as the tolerance allows, it excludes the workloads that have failed
-    /// and continues with the others.
+    /// Restarts the stale consumers of `secret`. In an urgent rotation, it excludes up to [`URGENT_TOLERANCE`]
+    /// workloads that have failed, and continues with the others.
     async fn roll(&self, secret: &ObjectKey, progress: &mut (dyn FnMut(&str) + Send)) -> Attempt {
         let mut request = self.request.clone();
         request.namespace.clone_from(&secret.namespace);

@@ -17,7 +17,8 @@ use coffer_types::time::{SignedDuration, Timestamp};
 use crate::trouble::Trouble;
 use crate::{Tracer, findings, names, searching};
 
-/// How long a deployment tool may take to render a new value before the rotation counts as stuck.
+/// How long a deployment tool may take to write a new value into the objects that it generates, before the rotation
+/// counts as stuck.
 const RENDERING: SignedDuration = SignedDuration::from_hours(1);
 
 /// The search for one rotation's holders, with what its earlier runs have found.
@@ -27,7 +28,8 @@ pub(crate) struct Search {
     since: Timestamp,
     /// The options of each trace. They cache the copies that earlier traces have found.
     options: Options,
-    /// The copies that `options` do not have: a renamed target, and those that an earlier process has found.
+    /// Further copies of the Secret whose pods have to be checked: a renamed target, and those that an earlier operator
+    /// process has found.
     known: Vec<ObjectRef>,
     pub(crate) stale_reads: Option<Vec<RangeInclusive<i64>>>,
     /// The stale copies that the last successful trace has found.
@@ -102,8 +104,8 @@ impl Search {
         if trace.is_untried { Sighting::Untried } else { Sighting::Nobody { is_in_use: trace.is_in_use } }
     }
 
-    /// The result of a search that has met `obstacle`. It names the known copies, and whatever is not current in
-    /// `trace`.
+    /// Builds the result of a search that has found a reason not to revoke yet, which `obstacle` describes. It names
+    /// the known copies, and whatever is not current in `trace`.
     fn held(&mut self, obstacle: String, outlook: Outlook, trace: &Trace) -> Sighting {
         let is_behind = |verdict| verdict != Verdict::Current;
         let copies = names::copies(trace, is_behind).chain(&self.known);

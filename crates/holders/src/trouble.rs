@@ -7,12 +7,13 @@ use coffer_trace::Outlook;
 /// The time after which an obstacle that might have passed by itself needs a person.
 const LASTING: Duration = Duration::from_secs(120);
 
-/// Since when every attempt has met an obstacle that is not known to pass, by the monotonic clock.
+/// Since when, by the monotonic clock, a rotation's search or restart has been blocked by something that is not known
+/// to end by itself.
 #[derive(Default)]
 pub(crate) struct Trouble(Option<Duration>);
 
 impl Trouble {
-    /// Notes the `outlook` of one more attempt, and returns whether a person is needed by `now`.
+    /// Notes the `outlook` of the latest search or restart, and returns whether the rotation needs a person by `now`.
     pub(crate) fn is_stuck(&mut self, outlook: Outlook, now: Duration) -> bool {
         self.0 = self.0.or(Some(now)).filter(|_| outlook != Outlook::Passing);
         outlook == Outlook::NeedsPerson || self.0.is_some_and(|since| since + LASTING <= now)

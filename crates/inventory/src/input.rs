@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::kinds;
 
-/// The kind of an [`Input`].
+/// The kind of an object from which pods get variables or files.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
 #[non_exhaustive]
 pub enum InputKind {

@@ -52,10 +52,10 @@ pub const SCOPES: [Resource; 2] = [NAMESPACES, SERVICE_ACCOUNTS];
 /// The kinds whose mount options and parameters can have the password of a file server.
 pub const STORAGE: [Resource; 2] = [VOLUMES, STORAGE_CLASSES];
 
-/// The kinds that show whether a kubelet still updates files.
+/// The kinds that show whether a kubelet still updates mounted files: nodes, and events about failed mounts.
 pub const HEALTH: &[Resource] = &[NODES, EVENTS];
 
-/// The other kinds that name Secrets.
+/// The kinds, besides pods and the workloads in [`WORKLOADS`], whose objects can name a Secret.
 const REFERRERS: &[Resource] = &[
     JOBS,
     CRON_JOBS,

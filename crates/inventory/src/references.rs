@@ -96,7 +96,7 @@ pub enum Usage {
     Field(String),
 }
 
-/// A use as a pod template states it.
+/// A use of a Secret or ConfigMap as a workload's pod template states it. Running pods may differ.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Stated {
     pub kind: UseKind,
@@ -145,10 +145,12 @@ pub struct Destination {
 }
 
 impl Push {
+    /// Reads from a PushSecret's spec and status what it has pushed, from which Secrets, and to where.
     fn new(object: &Object) -> Self {
         let status: push_secret::Status = eso::decode_partly(&object.status);
         let entries = status.synced_push_secrets.values().flat_map(BTreeMap::values);
-        // Each record is paired with whether its address is no longer written.
+        // Coffer's receipts in the status name the Secret and version behind each pushed value. Each is paired with
+        // whether the PushSecret has stopped writing to its address.
         let records = entries.filter_map(|entry| entry.metadata.as_ref()).flat_map(|metadata| {
             let left = items(&metadata[push_secret::SHELF]).iter().map(|it| (&it["receipt"], true));
             items(&metadata[push_secret::RECORDS]).iter().map(|it| (it, it["stale"] == true)).chain(left)
@@ -228,7 +230,7 @@ impl fmt::Display for Usage {
     }
 }
 
-/// One mention of a Secret or, in a pod template, of a ConfigMap.
+/// A reference to a Secret from an object other than a pod. In a pod template, it can also be to a ConfigMap.
 #[derive(Clone)]
 pub(crate) struct Mention {
     pub kind: InputKind,

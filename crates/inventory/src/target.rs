@@ -29,7 +29,8 @@ const RESOURCES: [(Resource, &str); 11] = [
     (kinds::CRON_JOBS, "cj"),
 ];
 
-/// A Secret, a ConfigMap, or an object that writes or uses Secrets.
+/// An object that a command line names, such as `deploy/web`: a Secret, a ConfigMap, or one that writes or uses
+/// Secrets.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Target {
     resource: Resource,

@@ -86,7 +86,8 @@ impl Watch<'_> {
         self.run_with_origin(keep, move |change: Change<'_, T>, _| changed(change), report).await;
     }
 
-    /// Like [`Self::run`]. `changed` also learns whether the change is an event, and not the result of a list.
+    /// Watches the resource for ever, with the callbacks of [`Self::run`]. The second argument of `changed` is true if
+    /// the change comes from a watch event, and false if a list has revealed it.
     pub async fn run_with_origin<K: Watchable, T>(
         self,
         keep: impl Fn(K) -> Option<Kept<T>>,
@@ -136,6 +137,7 @@ impl Watch<'_> {
         while let Some(update) = progress.next(&mut updates).await {
             let follows_list =
                 std::mem::replace(&mut has_just_listed, matches!(update, Update::Event(Event::InitDone)));
+            // A 403 right after a list means that the caller may list but not watch. It then polls, if that is allowed.
             match update {
                 Update::Event(event) => apply(event),
                 Update::Current => self.outages.succeeded(version.plural),
@@ -170,7 +172,7 @@ impl Watch<'_> {
     }
 }
 
-/// Reports the phases of a watch, without its short interruptions.
+/// Reports the state of a watch, and hides interruptions that are shorter than [`GRACE`].
 struct Progress<'a> {
     clock: &'a dyn Clock,
     report: &'a (dyn Fn(Phase) + Sync),

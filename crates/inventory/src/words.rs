@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::Serialize;
 
-/// Words that can follow "secret" without changing what is meant.
+/// Words that can follow "secret" in the name of a field that refers to a Secret, as in `secretName`.
 const POINTERS: [&str; 7] = ["name", "names", "ref", "refs", "reference", "references", "selector"];
 
 /// Splits camelCase, snake_case, kebab-case or prose into lower-case words.

@@ -33,12 +33,12 @@ pub struct Inventory {
     /// The API server's time before the lists were read.
     pub now: Timestamp,
     pub pods: Vec<Pod>,
-    /// The kinds of input whose uses are recorded for pods and for the templates of controllers. If it is empty,
-    /// only the uses of Secrets by pods are recorded.
+    /// The kinds, such as Secret and ConfigMap, whose uses are recorded for pods and for the templates of workloads. If
+    /// it is empty, only the uses of Secrets by pods are recorded.
     inputs: &'static [InputKind],
     /// The only namespaces that are listed. If it is empty, all are.
     limit: Vec<String>,
-    /// The pods that use each input, as indexes into `pods`.
+    /// The pods that use each Secret or ConfigMap, as indexes into `pods`.
     users: HashMap<(InputKind, ObjectKey), BTreeSet<usize>>,
     /// The pods of each workload, as indexes into `pods`. The pods of a Job are also listed under its CronJob.
     members: HashMap<ObjectRef, Vec<usize>>,
@@ -52,7 +52,8 @@ pub struct Inventory {
     pub config_map_writers: HashMap<ObjectKey, ObjectRef>,
     pub stores: HashMap<ObjectRef, Store>,
     pub controllers: HashMap<ObjectRef, Controller>,
-    /// For each workload, the inputs of which a restart may have delivered a node's cached predecessor.
+    /// For each workload, the Secrets and ConfigMaps that were created again, so that its restarted pods may have
+    /// earlier values from a node's cache.
     pub unverified: HashMap<ObjectRef, BTreeSet<Input>>,
     /// The Secrets whose new values each workload does not need.
     ignored_secrets: HashMap<ObjectRef, Vec<String>>,
@@ -63,8 +64,8 @@ pub struct Inventory {
     pub(crate) failed_mounts: HashMap<(String, String), i64>,
     /// For each deleted Secret, the Unix time by which it was gone. Only a watch can know it.
     pub deletions: HashMap<ObjectKey, i64>,
-    /// For each Secret, the nodes whose kubelet may still cache an immutable predecessor, because their pods have
-    /// used the name without a break. Only a watch can know them.
+    /// For each Secret, the nodes whose kubelet may still cache a deleted, immutable Secret of that name, because their
+    /// pods have used the name without a break. Only a watch can know them.
     pub frozen_nodes: HashMap<ObjectKey, BTreeSet<String>>,
     /// Whether a changed key is taken to reach a container although a later object in `envFrom` could have its name.
     /// That is rare, and the monitor would otherwise never alert for a container that imports several objects.
@@ -90,7 +91,8 @@ impl Inventory {
         Self { inputs: &InputKind::ALL, ..Self::default() }
     }
 
-    /// Like [`Self::with_all_uses`], and it also records the uses of SecretProviderClasses.
+    /// An empty inventory that will record the uses of Secrets, ConfigMaps and SecretProviderClasses, by pods and by
+    /// controllers' templates.
     pub fn with_classes() -> Self {
         Self { inputs: &InputKind::WITH_CLASSES, ..Self::default() }
     }
@@ -127,7 +129,8 @@ impl Inventory {
         Ok(inventory)
     }
 
-    /// Lists `resources` into this inventory, which must be empty, as [`Self::read`] does.
+    /// Lists `resources` for the Secrets of `namespace`, or of all if it is "", into this empty inventory. Failures are
+    /// in `searched`.
     pub async fn fill(
         self,
         client: &Client,
@@ -286,7 +289,8 @@ impl Inventory {
         self.references_to(InputKind::Secret, key, secret)
     }
 
-    /// Like [`Self::references`], for an input of any `kind`.
+    /// The objects other than pods that refer to the Secret or ConfigMap `key`, sorted. `secret` is `None` if it does
+    /// not exist.
     pub fn references_to(
         &self,
         kind: InputKind,

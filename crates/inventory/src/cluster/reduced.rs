@@ -59,12 +59,14 @@ pub enum Role {
     ReplicaSet(Box<(ObjectRef, Option<ObjectRef>)>),
     /// The target Secret of an ExternalSecret, and that ExternalSecret.
     External(ObjectKey, Box<External>),
-    /// A workload, and the inputs that its [`unverified`] annotation names.
+    /// A workload, and the Secrets and ConfigMaps of which its pods may have earlier values from a node's cache,
+    /// according to its [`unverified`] annotation.
     Unverified(Box<(ObjectRef, BTreeSet<Input>)>),
     None,
 }
 
-/// A subject that links objects: the verdicts on one object depend on it, and other objects describe it.
+/// Something that one object describes and that the verdicts on another depend on, such as the readiness of a pod's
+/// node.
 ///
 /// A watch uses these links to find the Secrets whose verdicts an event can change.
 #[derive(Hash)]
@@ -137,7 +139,7 @@ impl Reduced {
         if let Role::Pod(pod) = &self.role { Some(pod) } else { None }
     }
 
-    /// A copy without the mentions of other Secrets.
+    /// A copy of the object without its references to Secrets other than `secret`.
     pub(crate) fn about(&self, secret: &ObjectKey) -> Self {
         let may_select = |it: &Mention| it.secret.name.is_empty() && it.secret.namespace == secret.namespace;
         let mentions = self.mentions.iter().filter(|it| it.secret == *secret || may_select(it));
@@ -169,7 +171,7 @@ impl Reduced {
         self.mentions.iter().any(|it| it.secret.name.is_empty() && it.selects(labels))
     }
 
-    /// The contexts whose change can alter the verdicts on this object.
+    /// The facts about other objects, such as a node's readiness, whose change can alter the verdicts on this object.
     pub fn depends_on(&self) -> Vec<Context<'_>> {
         match &self.role {
             Role::Pod(pod) if !pod.uses.is_empty() => {
@@ -187,13 +189,14 @@ impl Reduced {
         }
     }
 
-    /// For an Argo Rollout that borrows a template, the context through which its pods affect the verdicts on the
-    /// workload that lends it.
+    /// For an Argo Rollout that takes its template from another workload, the link to that workload, whose verdicts
+    /// depend on the Rollout's pods.
     pub fn relays(&self) -> Option<Context<'_>> {
         Some(Context::Borrowers(&self.loan.as_ref()?.lender))
     }
 
-    /// The context about which this object has information, if any.
+    /// The fact that this object supplies to the verdicts on others, if any. For example, a Node supplies its
+    /// readiness.
     pub fn describes(&self) -> Option<Context<'_>> {
         match &self.role {
             Role::Node { name, .. } => Some(Context::Node(name)),

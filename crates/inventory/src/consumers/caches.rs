@@ -13,13 +13,14 @@ use crate::kinds;
 use crate::pod::{Pod, Run};
 use crate::secret::Subject;
 
-/// For each Secret or ConfigMap that a wait has traced, the nodes that may still serve an immutable predecessor.
+/// For each Secret or ConfigMap that is traced repeatedly, the nodes that may still serve a deleted, immutable object
+/// of that name. A kubelet keeps its copy until none of its pods uses the name.
 #[derive(Default)]
 pub struct NodeCaches(Mutex<HashMap<(InputKind, ObjectKey), Caches>>);
 
 impl NodeCaches {
-    /// Updates the nodes of `subject` from one attempt's `inventory`. It does nothing unless all pods were listed,
-    /// because a node would otherwise seem to have none.
+    /// Updates which nodes may cache an earlier, immutable version of `subject`, from the pods in `inventory`. It does
+    /// nothing unless all pods were listed, because a node would otherwise seem to have none.
     pub fn note(&self, subject: &Subject, inventory: &Inventory) {
         if !inventory.searched.is_empty() && inventory.failure(&kinds::PODS).is_none() {
             let users = inventory.users_of(subject.kind, &subject.key);
@@ -27,7 +28,7 @@ impl NodeCaches {
         }
     }
 
-    /// The nodes that may still serve an immutable predecessor.
+    /// The nodes that may still give new pods a deleted, immutable object with the name `key`.
     pub fn frozen_nodes(&self, kind: InputKind, key: &ObjectKey) -> BTreeSet<String> {
         self.0.lock().get(&(kind, key.clone())).map(|it| it.nodes.clone()).unwrap_or_default()
     }
@@ -36,7 +37,7 @@ impl NodeCaches {
 /// The nodes that may cache an immutable predecessor of one Secret or ConfigMap.
 #[derive(Default)]
 struct Caches {
-    /// The object's creation time as of the last attempt, if it was immutable.
+    /// The object's creation time as of the last trace, if it was immutable. A change shows that it was replaced.
     immutable: Option<i64>,
     nodes: BTreeSet<String>,
 }

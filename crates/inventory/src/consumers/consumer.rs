@@ -4,7 +4,7 @@ use serde::Serialize;
 
 use crate::verdict::{Evidence, State, Verdict};
 
-/// One use by a pod.
+/// One use of a Secret or ConfigMap by a pod, and whether it has the current value, as reports show it.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Consumer {

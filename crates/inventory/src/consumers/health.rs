@@ -39,8 +39,8 @@ impl<'a> Holder<'a> {
         worst.filter(|_| self.consumer.state != State::Silent)
     }
 
-    /// Lowers a current verdict to unknown if a restart has marked the input as unverified on the workload, and the
-    /// verdict is only inferred from times.
+    /// Lowers a current verdict to unknown if it is only inferred from times, and the workload's annotation
+    /// `coffer.dev/unverified` says that a node may have served earlier values from its cache.
     pub fn with_mark(mut self, inventory: &Inventory) -> Self {
         let is_marked =
             inventory.unverified.get(&self.pod.workload).is_some_and(|it| it.contains(&self.input));

@@ -34,13 +34,13 @@ const CONCURRENT: usize = 8;
 /// Seconds for which a FailedMount event counts. The kubelet repeats it at least every five minutes.
 const MOUNT_FAILURE_AGE: i64 = 600;
 
-/// One use by a pod: its entry in the report, and the typed values that the entry's strings come from.
+/// One use of a Secret or ConfigMap by a pod: its entry in the report, and the typed values behind that entry.
 pub struct Holder<'a> {
     pub pod: &'a Pod,
     pub kind: UseKind,
     pub input: Input,
     pub consumer: Consumer,
-    /// Whether a cached immutable predecessor may be the cause, if the use is stale.
+    /// Whether the use, if it is stale, may be so because its node caches a deleted, immutable object of the same name.
     pub may_be_cached: bool,
 }
 
@@ -95,7 +95,7 @@ pub struct Evaluator<'a, 's> {
     keys: Vec<&'s str>,
     /// Each use of the Secret, with its pod.
     pub uses: Vec<(&'a Pod, &'a Use)>,
-    /// The nodes that may cache a predecessor of an immutable Secret: a kubelet stops watching those.
+    /// The nodes that may still cache a deleted, immutable Secret of this name, because a kubelet stops watching those.
     frozen: BTreeSet<&'a str>,
 }
 
@@ -110,7 +110,8 @@ impl<'a, 's> Evaluator<'a, 's> {
         Self::of(InputKind::Secret, inventory, settings, key, secret)
     }
 
-    /// Like [`Self::new`], for an input of any `kind`.
+    /// An evaluator for the Secret or ConfigMap `key`. `secret` is its timeline, or `None` if it is absent or
+    /// unreadable.
     pub fn of(
         kind: InputKind,
         inventory: &'a Inventory,
@@ -147,7 +148,7 @@ impl<'a, 's> Evaluator<'a, 's> {
         }
     }
 
-    /// One holder for each of `self.uses`, verified through exec if the settings say so.
+    /// Evaluates each use of the Secret by a pod, and verifies it through exec if the settings say so.
     pub async fn all(&mut self, client: &Client, secret: Option<&Secret>) -> Vec<Holder<'a>> {
         if self.secret.is_none() && !self.unreadable {
             let optional =
@@ -182,7 +183,7 @@ impl<'a, 's> Evaluator<'a, 's> {
         self.holder(pod, usage, self.find(pod, usage))
     }
 
-    /// The holder of the use with this `index`, verified through exec if the settings say so.
+    /// Evaluates `self.uses[index]`, and verifies it through exec if the settings say so.
     pub async fn verified(&self, client: &Client, secret: Option<&Secret>, index: usize) -> Holder<'a> {
         let (pod, usage) = self.uses[index];
         let inferred = self.find(pod, usage);
@@ -336,7 +337,8 @@ impl<'a, 's> Evaluator<'a, 's> {
             return finding;
         }
 
-        // A lost node, or one that caches a predecessor, casts doubt on any better finding.
+        // A lost node, or one that may cache a deleted, immutable Secret of this name, casts doubt on any better
+        // finding.
         let kind = self.kind;
         match &pod.silence {
             Some(why) if reported.is_some() || !finding.certain => {
@@ -430,7 +432,7 @@ impl<'a, 's> Evaluator<'a, 's> {
         Finding::certain(state, Evidence::NodeReport, message)
     }
 
-    /// Describes a read of the pod's volume that would take place now.
+    /// The times that decide which values the pod's volume has now, including how far the kubelet can lag behind.
     fn present(&self, pod: &Pod, usage: &Use) -> Read {
         // The kubelet adds up to half a period of jitter, and then has to do the work.
         let lag = self.settings.kubelet_sync_period.as_secs().saturating_mul(2);
@@ -446,6 +448,8 @@ impl<'a, 's> Evaluator<'a, 's> {
 
     /// The finding from comparing the times of the pod and its container with those at which the used keys changed.
     fn by_time(&self, pod: &Pod, usage: &Use, secret: &Timeline) -> Finding {
+        // `present` is a read that takes place now, and `start` one at a container's start. `fixed` evaluates a value
+        // that is read once, and `following` one that the kubelet updates. The worst of the used keys decides.
         let present = self.present(pod, usage);
         let volume_lag = present.volume_lag.filter(|_| usage.kind != UseKind::Environment);
         let start = |at| Read { at, volume_lag, ..present };

@@ -22,7 +22,7 @@ pub struct Settings<'a> {
     pub kubelet_sync_period: Duration,
     /// The names of the Secrets that are known to have existed. If one is absent, pods may still have its values.
     pub awaited: &'a [String],
-    /// What earlier attempts of the same wait have learned about the kubelets' caches.
+    /// The nodes that earlier traces have found may still cache a deleted, immutable version of a Secret or ConfigMap.
     pub node_caches: &'a NodeCaches,
     /// Receives every file and environment that is read from a container.
     pub observer: Option<&'a dyn ContentObserver>,

@@ -25,7 +25,7 @@ const ROUNDING: i64 = 2;
 pub struct Read {
     /// The creation of the pod. The kubelet reads nothing for a pod before it exists.
     pub(crate) pod_created: i64,
-    /// See [`Pod::birth`](crate::pod::Pod::birth).
+    /// The resource version of the pod's creation, if it is known and can be compared with the Secret's.
     pub(crate) pod_birth: Option<u64>,
     /// When the pod first ran, if that is known.
     pub(crate) pod_started: Option<i64>,
@@ -65,6 +65,7 @@ impl Read {
 
     /// The verdict on a key that was read once, when the container started.
     pub(super) fn fixed(&self, key: &str, secret: &Timeline) -> Finding {
+        // Each period is a time in which the key had one value, newest first. `changed` is the start of the newest.
         let Some((changed, periods)) = dated(key, secret) else { return undated(key, secret) };
         let evidence = periods[0].evidence;
         if self.follows(changed, secret) {
@@ -78,6 +79,7 @@ impl Read {
                 && pair[1].since.is_some_and(|start| self.follows(start, secret))
         });
 
+        // The messages name the last change as precisely as the evidence allows.
         let event = match evidence {
             _ if secret.kind == InputKind::ProviderClass => format!("{key} got a new version"),
             _ if !secret.keys.contains(key) => format!("key {key} was removed"),

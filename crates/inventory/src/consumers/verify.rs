@@ -82,7 +82,8 @@ pub struct Container<'a> {
 }
 
 impl Container<'_> {
-    /// Compares what the container has for `keys` with `secret`. The error says why it could not be read.
+    /// Reads the variables or files of the use `stated` in the container, and compares them with `secret`. `keys` are
+    /// those that the Secret has or had. The error says why the container could not be read.
     pub(super) async fn compare(
         &self,
         stated: &Use,
@@ -104,6 +105,7 @@ impl Container<'_> {
             }
         }
 
+        // `bindings` maps each variable or file path to the key whose value it should have.
         let bindings = usage.bindings(keys, &self.other_keys(stated).await?);
         if bindings.is_empty() && stated.is_expression {
             return Err("subPathExpr selects none of the keys".to_owned());

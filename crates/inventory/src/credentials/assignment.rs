@@ -10,7 +10,7 @@ pub(crate) const QUOTES: [u8; 2] = *b"\"'";
 /// The two ways in which a shell script writes a single quote inside single quotes.
 pub const SHELL_QUOTES: [&[u8]; 2] = [br#"'"'"'"#, br"'\''"];
 
-/// A text, split at a `=` or `:`.
+/// A text that may be `NAME=VALUE` or `NAME: VALUE`, split at the `=` or `:`.
 #[derive(Clone, Copy)]
 pub struct Assignment<'a> {
     pub before: &'a [u8],

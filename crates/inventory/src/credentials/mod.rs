@@ -37,7 +37,7 @@ pub enum Clue {
     User,
     /// It is assigned to this name.
     Name(String),
-    /// It follows this word. The text may as well be a table with other credentials.
+    /// It follows this word, such as `password` in `.netrc`. The text may as well be a table with other credentials.
     Directive(&'static str),
     /// It is the whole text without its quotes.
     Quotes,
@@ -103,7 +103,7 @@ fn basic_headers(text: &[u8]) -> impl Iterator<Item = (Clue, SecretBytes)> {
     })
 }
 
-/// One line of each private key in PEM. See [`key_line`].
+/// One line of each PEM private key in `text`, by which a copy of that key can be found.
 fn private_keys(text: &[u8]) -> impl Iterator<Item = (Clue, SecretBytes)> {
     let is_in_begin_line = |at: &usize| {
         let label = &text[at.saturating_sub(MAX_NAME_BYTES)..*at];

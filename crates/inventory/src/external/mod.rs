@@ -37,7 +37,8 @@ pub struct External {
     /// The resolver's validated form of the object, for comparisons. Of the labels and annotations, it keeps only
     /// the list of optional entries.
     pub checked: ExternalSecret,
-    /// Like `checked`, but reading the newest version of every entry. It is `None` unless an entry pins a version.
+    /// The validated ExternalSecret with its version pins removed, so that it reads the newest version of every entry.
+    /// It is `None` unless an entry pins a version.
     pub unpinned: Option<Box<ExternalSecret>>,
 }
 
@@ -77,7 +78,7 @@ impl Store {
         }
     }
 
-    /// See [`registry::locate`].
+    /// Where the remote `key` is in this store, as [`registry::locate`] derives it from the provider's settings.
     pub fn locate(&self, key: &str) -> Option<String> {
         registry::locate(&self.provider.0, &self.provider.1, key)
     }
@@ -132,6 +133,7 @@ impl External {
             Err(_) => &salvaged(object),
         };
         let policy = CreationPolicy::parse(&spec.target.creation_policy);
+        // `target.manifest` can make the target another kind than Secret.
         let is_generic = spec.target.manifest.as_ref().is_some_and(|it| !matches!(&*it.kind, "" | "Secret"));
         if policy == Some(CreationPolicy::None) || is_generic {
             return None;
@@ -145,10 +147,12 @@ impl External {
         let refresh_interval = spec.refresh_interval.clone().unwrap_or_default();
         let target = ObjectKey::new(&metadata.namespace, target_of(object, spec));
 
+        // `checked` is the validated form for comparisons with the store, and `unpinned` the same without version pins.
         let unpinned = entries.iter().any(|it| it.pinned).then(|| checked(object, Ok(without_pins(spec))));
         let unpinned = unpinned.flatten().map(Box::new);
         let checked = checked(object, decoded)?;
 
+        // The report's entry starts with what the ExternalSecret's own status says.
         let status = &checked.status;
         let ready = Condition::ready(&status.conditions).cloned().unwrap_or_default();
         let reference = object.reference(kinds::EXTERNAL_SECRETS.kind);
@@ -281,6 +285,8 @@ fn entries(
     versions: &BTreeMap<String, String>,
     default_store: Option<&ObjectRef>,
 ) -> Vec<Entry> {
+    // Builds one entry. `key` is the Secret's key, or "" for `dataFrom`. The value comes from the entry's generator,
+    // its own store or the default store.
     let entry = |position, key: &str, remote: &RemoteRef, find: Option<&Find>, source: Option<&SourceRef>| {
         let generator = source.and_then(|source| source.generator_ref.as_ref());
         let generator = generator.and_then(|it| origin(namespace, &it.kind, &it.name));

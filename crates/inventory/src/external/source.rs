@@ -81,8 +81,8 @@ pub struct Entry {
     #[doc(hidden)]
     #[serde(skip)]
     pub pinned: bool,
-    /// For an entry that pins a version, whether the Secret would be the same without the pins. Only a wait sets
-    /// it.
+    /// For an entry that pins a version, whether the Secret would be the same without the pins. Only a trace that waits
+    /// for the Secret to become current sets it.
     #[doc(hidden)]
     #[serde(skip)]
     pub newest: Option<Verdict>,

@@ -43,7 +43,8 @@ pub async fn each<T: DeserializeOwned>(
     Pages::new(client, path.to_owned()).read_ahead(&mut visit).await
 }
 
-/// Like [`each`], with one object in memory instead of two pages. The server cannot work ahead meanwhile.
+/// Passes every object of `pages` to `visit`, with only one object in memory. Unlike with [`each`], the server cannot
+/// prepare the next page meanwhile.
 async fn streamed<T: DeserializeOwned>(
     mut pages: Pages,
     visit: &mut (dyn FnMut(T) + Send),

@@ -14,7 +14,7 @@ use crate::verdict::Verdict;
 /// The seconds that a container has to run so that its exit is no part of a crash loop. The kubelet resets its
 /// back-off then.
 pub const LONG_RUN: i64 = 600;
-/// Seconds by which a restarted container has to outlast its failed run.
+/// Seconds by which a restarted container has to run longer than its failed run did, to count as recovered.
 const RECOVERY: i64 = 60;
 /// The waiting reason of Coffer's node when it only delivers Secrets. No container is meant to run there.
 const NO_RUNTIME: &str = "NoContainerRuntime";
@@ -260,8 +260,8 @@ impl fmt::Display for Symptom {
     }
 }
 
-/// How long a container without a readiness probe must have run during a wait: time
-/// for a program to crash on a value that it cannot use.
+/// How long a container without a readiness probe must have run before it counts as working. That gives a program time
+/// to crash on a value that it cannot use.
 pub const PROBATION: Duration = Duration::from_secs(10);
 
 #[cfg(test)]

@@ -73,6 +73,7 @@ impl Pod {
         let status = PodStatus::of(object);
 
         let workload = object.controller().unwrap_or_else(|| object.reference(PODS.kind));
+        // A Deployment names its ReplicaSets `NAME-HASH`.
         let deployment = filled(&metadata.labels["pod-template-hash"])
             .filter(|_| workload.kind == REPLICA_SETS.kind)
             .and_then(|hash| workload.name.strip_suffix(hash)?.strip_suffix('-'));
@@ -81,7 +82,8 @@ impl Pod {
         let lost = status.ready.status == "False"
             && status.containers_ready.holds()
             && status.ready.reason != "ReadinessGatesNotReady";
-        // Annotations are copied with manifests. Only a node sets the condition.
+        // Coffer's node reports the versions that it has delivered in an annotation. That counts only together with the
+        // node's condition, because annotations are copied with manifests.
         let reporting = Condition::of(object, report::CONDITION);
         let report = filled(&metadata.annotations[report::ANNOTATION]).filter(|_| reporting.is_present);
 
@@ -154,7 +156,8 @@ impl Pod {
         starts.chain(self.readiness_changed).max()
     }
 
-    /// The pod's uses of one input. A volume that is mounted only through subPaths is represented by those mounts.
+    /// The pod's uses of one Secret or ConfigMap. A volume that is mounted only through subPaths is represented by
+    /// those mounts.
     pub fn uses_of(&self, kind: InputKind, name: &str) -> Vec<&Use> {
         let represented = |it: &Use| it.is_only_in_sub_paths(&self.uses) && self.reported(it).is_none();
         self.uses.iter().filter(|usage| usage.is_of(kind, name) && !represented(usage)).collect()

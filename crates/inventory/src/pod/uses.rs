@@ -140,7 +140,8 @@ impl Use {
         !self.container.is_empty()
     }
 
-    /// The use by a container that reads all of an input when it starts, by means that the pod spec does not show.
+    /// The use by a container that is presumed to read a whole Secret or ConfigMap when it starts, by means that the
+    /// pod spec does not show, such as the API.
     pub fn implicit(Input { kind, name }: &Input, container: &str) -> Self {
         Self {
             secret: name.clone(),
@@ -238,7 +239,8 @@ impl Use {
         self.later_parts().filter(|part| part.key.is_none()).filter_map(|part| part.from.clone()).collect()
     }
 
-    /// The other objects whose key names [`Self::delivers`] depends on, each with whether it is optional.
+    /// The other Secrets and ConfigMaps whose keys can override this use's variables or files, each with whether it is
+    /// optional. [`Self::delivers`] needs their key names.
     pub fn layers(&self) -> impl Iterator<Item = (Input, bool)> {
         let overlaps = |part: &Part| {
             let mut own = self.parts.iter().filter(|it| self.owns(it));
@@ -324,12 +326,13 @@ pub fn of(spec: &Json) -> Vec<Use> {
     of_template(spec, &[InputKind::Secret])
 }
 
-/// Every use of an input of these `kinds` in a pod template, whose containers have no state.
+/// Every use of an object of these `kinds`, such as Secret and ConfigMap, in a pod template.
 pub(crate) fn of_template(spec: &Json, kinds: &[InputKind]) -> Vec<Use> {
     of_kinds(&PodSpec::of(spec), kinds, &|_| None)
 }
 
-/// Every use of an input of these `kinds` in a pod. `run` returns the state of the container with a name.
+/// Every use of an object of these `kinds`, such as Secret and ConfigMap, in a pod. `run` returns the state of the
+/// container with a name.
 pub(super) fn of_kinds(
     spec: &PodSpec<'_>,
     kinds: &[InputKind],
@@ -402,7 +405,7 @@ fn files(volume: &Volume<'_>) -> Vec<Part> {
 }
 
 /// Adds the uses of one volume: its driver's credentials, each subPath mount, and the mounts of the whole volume.
-/// `containers` must be sorted with the longest-running first.
+/// `base` says which kind of object is looked for. `containers` must be sorted with the longest-running first.
 fn volume_uses(
     base: &Use,
     volume: &Volume<'_>,
@@ -418,6 +421,8 @@ fn volume_uses(
         );
     }
 
+    // Each subPath mount is a use of its own. Of the whole mounts, the first becomes `whole`, or `initialized` if it is
+    // in an init container that has finished.
     let parts = files(volume);
     let mut mounts = Vec::new();
     let mut whole = None;

@@ -109,8 +109,9 @@ impl Companion {
     }
 }
 
-/// The earliest expiry in an object's own annotations, in Unix seconds. A target leaves out the leases and terms
-/// that can still be extended, because its companion has their present expiry.
+/// The earliest expiry of a credential that the annotations of a Secret or its companion state, in Unix seconds. For a
+/// Secret with a companion, it leaves out the credentials that can still be renewed, because the companion has their
+/// present expiry.
 pub(crate) fn stated_expiry(metadata: &ObjectMeta) -> Option<i64> {
     let own = Credentials::all(metadata).flat_map(|record| {
         let has_companion = !record.companion.is_empty();

@@ -103,7 +103,7 @@ pub struct Outline {
     pub credential_expiry: Option<i64>,
     /// `KIND/NAME` of the object that manages the Secret, or "".
     pub owner: String,
-    /// See [`Secret::written`].
+    /// The Unix time of the Secret's last write, according to its `managedFields`.
     pub written: Option<i64>,
 }
 
@@ -136,7 +136,8 @@ impl Outline {
 /// The object that manages a Secret.
 pub struct Owner {
     pub object: ObjectRef,
-    /// Whether it may take the value from elsewhere.
+    /// Whether the owner may get the value from a source outside the Secret. That is presumed of every custom resource
+    /// but cert-manager's.
     pub has_source: bool,
     /// Its API group and version, if it is a custom resource.
     pub custom_api: Option<(String, String)>,
@@ -485,7 +486,8 @@ impl Timeline {
         self.is_complete || self.periods.get(key).is_some_and(|it| 1 < it.len())
     }
 
-    /// The `earlier` observed changes, as keys with times, that this timeline no longer shows.
+    /// Of the `earlier` changes that a watch has seen, as keys with times, returns those that this timeline no longer
+    /// shows.
     ///
     /// A key can pass to a field manager with an older time, and the entry that dated its change then disappears.
     pub fn forgotten<'a>(&self, earlier: impl Iterator<Item = (&'a String, i64)>) -> Vec<(&'a String, i64)> {
@@ -506,19 +508,22 @@ impl Timeline {
     }
 }
 
-/// The periods of `key`, newest first. `versions` has each version with the change times of its keys, newest first.
+/// Divides the history of `key` into periods in which it had one value, newest first. `versions` has each version of
+/// the Secret with the change times of its keys, newest first.
 fn periods(key: &str, versions: &[(&Secret, BTreeMap<String, key_changes::Change>)]) -> Vec<Period> {
     let mut periods: Vec<Period> = Vec::with_capacity(versions.len());
     let mut previous: Option<&Secret> = None;
     for (version, changes) in versions.iter().rev() {
         let value = version.data.get(key);
         let change = changes.get(key);
+        // The latest time at which the key can have changed, according to this version's metadata.
         let bound = change.map(|change| change.time.as_second());
         // If any time moved in this write, it dates the whole write, including removals.
         let written =
             version.written().filter(|now| previous.and_then(Secret::written).is_some_and(|old| old < *now));
         let since = written.or(bound);
 
+        // An unchanged value extends the last period, and a new one starts another.
         match periods.last_mut() {
             Some(period) if previous.is_some_and(|previous| previous.data.get(key) == value) => {
                 period.since = period.since.or(since);

@@ -31,7 +31,7 @@ impl Subject {
         Self::read_again(client, key, None).await
     }
 
-    /// Like [`Self::read`]. It skips the versions that `recent` knows to be unreadable.
+    /// Reads the Secret `key` and its history, but skips the versions that `recent` knows to be unreadable.
     pub async fn read_again(
         client: &Client,
         key: ObjectKey,
@@ -40,7 +40,8 @@ impl Subject {
         Self::read_as(client, InputKind::Secret, key, recent).await
     }
 
-    /// Like [`Self::read_again`], for an input of any `kind`.
+    /// Reads the Secret or ConfigMap `key` and its history, but skips the versions that `recent` knows to be
+    /// unreadable.
     pub async fn read_as(
         client: &Client,
         kind: InputKind,

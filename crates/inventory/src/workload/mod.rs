@@ -74,7 +74,8 @@ pub struct Controller {
     pub labels: BTreeMap<String, String>,
     /// A label selector that matches all of its pods.
     pub selector: String,
-    /// The uses of inputs in its pod template. It is `None` for an Argo Rollout that borrows another's template.
+    /// The uses of Secrets and ConfigMaps in its pod template. It is `None` for an Argo Rollout that takes its template
+    /// from another workload.
     pub uses: Option<Vec<Use>>,
     /// The PersistentVolumeClaims that its template names.
     pub claims: Vec<String>,
@@ -124,6 +125,7 @@ impl Controller {
         let template = object.template();
         let template_annotations = &template["metadata"]["annotations"];
 
+        // An Argo Rollout restarts through `spec.restartAt`, unless its Reloader annotations ask for a new revision.
         let policy = Policy::new(&metadata.annotations, template_annotations);
         let changes_template = resource != ROLLOUTS || policy.rolls_template() && template.is_object();
         let (method, restarted_at) = if changes_template {
@@ -200,7 +202,7 @@ impl Controller {
         ObjectKey::new(self.object.namespace.clone().unwrap_or_default(), &self.object.name)
     }
 
-    /// Whether its pod template uses `input`. A workload without a template may use any input.
+    /// Whether its pod template uses the Secret or ConfigMap `input`. A workload without a template may use any.
     pub fn may_use(&self, input: &Input) -> bool {
         self.uses.as_ref().is_none_or(|all| all.iter().any(|it| it.is_of(input.kind, &input.name)))
     }
@@ -224,7 +226,7 @@ impl Controller {
     }
 }
 
-/// How the pods are replaced.
+/// How a restart replaces a workload's pods.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Method {

@@ -23,7 +23,7 @@ const MAX_PATTERNS: usize = 256;
 /// The compiled size above which a name pattern is ignored.
 const MAX_PATTERN_BYTES: usize = 256 * 1024;
 
-/// The annotations that concern one kind of input.
+/// The names of Reloader's annotations for one kind of object, such as Secrets.
 struct Names {
     auto: &'static str,
     reload: &'static str,
@@ -47,16 +47,16 @@ const CLASSES: Names = Names {
     exclude: "secretproviderclasses.exclude.reloader.stakater.com/reload",
 };
 
-/// What a workload's annotations say about one input.
+/// Whether a workload's Reloader annotations ask for a restart when a certain Secret or ConfigMap changes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Choice {
-    /// The workload is never restarted for the input.
+    /// The workload is never restarted for the object.
     Excluded,
-    /// The annotations say nothing about the input.
+    /// The annotations neither ask for a restart nor rule it out.
     Unstated,
-    /// The workload is restarted if its pod spec uses the input.
+    /// The workload is restarted if its pod spec uses the object.
     IfUsed,
-    /// The workload is restarted whether or not its pod spec uses the input.
+    /// An annotation names the object, so the workload is restarted even if its pod spec does not use it.
     Named,
 }
 
@@ -113,8 +113,8 @@ impl Policy {
         (&self.own, &self.template) == (&other.own, &other.template)
     }
 
-    /// What the annotations say about restarts for an input. `object` has the input's own marks. Without it, they
-    /// are assumed to allow a restart.
+    /// Whether the annotations ask for a restart when this Secret or ConfigMap changes. `object` has its own Reloader
+    /// annotations. Without them, it is assumed to allow a restart.
     pub fn choice(&self, Input { kind, name }: &Input, object: Option<Marks>) -> Choice {
         let (names, patterns) = match kind {
             InputKind::Secret => (SECRETS, &self.patterns[0]),

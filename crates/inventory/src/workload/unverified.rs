@@ -8,7 +8,8 @@ use crate::object::{Object, string};
 /// The workload annotation that lists the unverified inputs, separated by commas.
 pub const ANNOTATION: &str = "coffer.dev/unverified";
 
-/// The inputs that the annotation of a workload names.
+/// The Secrets and ConfigMaps of which a workload's pods may have earlier values from a node's cache, according to its
+/// [`ANNOTATION`].
 pub fn inputs(workload: &Object) -> BTreeSet<Input> {
     read(&workload.metadata.annotations)
 }

@@ -30,7 +30,8 @@ use crate::{Config, Error, ErrorKind, Resolver, managed, render};
 const TIMEOUT: Duration = Duration::from_secs(20);
 /// The time for logging out of the stores.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
-/// The least and the most time by which a sync may be late. Within these bounds, it gets one more interval.
+/// The least and the most time by which a refresh may be late before it counts as overdue. Within these bounds, it gets
+/// one more interval.
 const GRACE: (Duration, Duration) = (Duration::from_secs(15), Duration::from_secs(300));
 
 /// How a Secret differs from its source.
@@ -51,7 +52,7 @@ pub struct Comparison {
     /// The absent entries as strings. Each starts with its path, such as `spec.data[0]`.
     #[deprecated(note = "use `absent_entries`")]
     pub absent: Vec<String>,
-    /// Whether the absent entries make a sync fail. Nothing was compared then.
+    /// Whether the entries that their store lacks make a sync fail. Nothing was compared then.
     pub blocked: bool,
     /// The current version of each remote key, where the store has versions.
     pub versions: BTreeMap<String, String>,
@@ -151,7 +152,8 @@ pub fn lacks_named_key(owner: &ExternalSecret, data: &SecretMap) -> bool {
     spec.target.deletion == DeletionPolicy::Retain && named.any(|key| !data.contains_key(key))
 }
 
-/// Whether a Secret's data differs from what an operator last wrote. `None` if no operator marked it.
+/// Whether a Secret's data differs from what an operator last wrote. `None` if it has no annotation with the hash of
+/// that.
 pub fn is_edited(metadata: &ObjectMeta, data: &SecretMap) -> Option<bool> {
     let written = metadata.annotations.as_ref()?.get(HASH_ANNOTATION)?;
     let actual = hash::data_hash(data);
@@ -193,6 +195,7 @@ async fn compare(
         found.templated.clone_from(&fetched.data);
     }
 
+    // No generator runs here, so a template that may use generated values cannot be rendered.
     if template.is_some() && spec.has_generators() {
         found.incomparable.extend(secret.data.keys().filter(|_| spec.reads_stores()).cloned());
         return Ok(found);
@@ -213,6 +216,7 @@ async fn compare(
         }
     }
 
+    // Find the keys that a sync would remove. Generated keys are missing from `wanted` too, and do not count.
     if spec.has_generators() {
         let mixed = MixedKeys::of(object, spec, secret, &wanted, is_partial);
         found.differing.retain(|key| mixed.is_stored(key));

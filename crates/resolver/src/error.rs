@@ -30,7 +30,7 @@ pub enum ErrorKind {
     Conversion,
     /// A template is invalid, lacks a source, or failed.
     Template,
-    /// The work exceeded its budget.
+    /// The work exceeded the limits on computation or memory that protect other tenants.
     Limit,
     /// A request to the API server failed.
     Api,
@@ -90,8 +90,8 @@ impl Error {
         self.0.absence.as_ref()
     }
 
-    /// Creates the error for work that ran under `meter`. Its kind is `Limit` instead of `kind` if the budget ran
-    /// out.
+    /// Creates the error for a failed template or rewrite. Its kind is `Limit` instead of `kind` if `meter` shows that
+    /// the work has exceeded its limit on computation or memory.
     pub(crate) fn of_work(kind: ErrorKind, meter: &Meter, message: String) -> Self {
         Self::new(if meter.exceeded().is_some() { ErrorKind::Limit } else { kind }, message)
     }

@@ -37,8 +37,8 @@ impl Owned {
         Self::of_managers(secret, |name| name == manager)
     }
 
-    /// Like [`Self::of`], without the fields that another manager shares, or that a manifest applied with kubectl
-    /// declares with the same value.
+    /// Returns the fields of `secret` that only `owner` has written, so that it may remove them. Left out are those
+    /// that another manager shares, or that a manifest applied with kubectl declares with the same value.
     pub fn exclusively(owner: &ExternalSecret, secret: &Secret) -> Self {
         let manager = field_manager(owner, Some(secret));
         let mut own = Self::of(owner, secret);

@@ -8,7 +8,7 @@ use coffer_model::secret::{Secret, SecretMap};
 use crate::managed;
 use crate::spec::{ExternalSecret, FromEntry, Spec};
 
-/// The keys of a Secret that a comparison with the stored values alone would misjudge.
+/// For a Secret with both generated and stored values, the keys that a comparison with the stores alone would misjudge.
 #[derive(Default)]
 #[non_exhaustive]
 pub struct MixedKeys {
@@ -33,11 +33,13 @@ impl MixedKeys {
         // A later entry of `dataFrom` overrides an earlier one, and `data` overrides them all.
         let first_store = spec.data_from.iter().position(FromEntry::reads_store);
         let last_store = spec.data_from.iter().rposition(FromEntry::reads_store);
+        // A key is contested if the Secret's value differs from the stores', and a generator could have overridden it.
         let is_contested = |key: &String| {
             stored.get(key).is_some_and(|value| secret.data.get(key).is_some_and(|held| held != value))
                 && spec.data.iter().all(|entry| *entry.secret_key != **key)
         };
 
+        // `unstored` has the keys that this ExternalSecret wrote, and that the stores do not return.
         let mut unstored = managed::own_keys(owner, spec, secret);
         unstored.retain(|key| !stored.contains_key(key));
         let has_unstored = !unstored.is_empty();

@@ -38,7 +38,7 @@ pub struct Config {
     pub requires_ready_stores: bool,
     /// Whether a store may log in with the token of the pod that this process runs in.
     pub pod_token: bool,
-    /// The namespaces whose stores and generators may use that token, and the identity in `ambient`.
+    /// The namespaces whose stores and generators may use the pod's token, and the cloud identity in `ambient`.
     pub trusted_namespaces: TrustedNamespaces,
     /// Decides whether a store may be written. It runs whenever a writer is obtained.
     pub write_check: Option<Arc<dyn WriteCheck>>,
@@ -70,7 +70,7 @@ pub struct Resolver {
     pub connections: Connections,
     /// Renders templates.
     pub engine: Engine,
-    /// Gives each computation its budget.
+    /// Limits the computation and memory of each refresh, so that one tenant cannot starve the others.
     pub pool: Arc<Pool>,
     pub(crate) api: Api,
     pub(crate) lookup: Arc<dyn Lookup>,
@@ -97,8 +97,8 @@ impl Resolver {
         }
     }
 
-    /// Returns a task that drops shared values as they become too old. It never ends, and a long-lived process must
-    /// run it.
+    /// Returns a task that evicts the cached results of store reads as they become too old. It never ends, and a
+    /// long-lived process must run it.
     pub fn expire_reads(&self) -> impl Future<Output = ()> + Send + use<> {
         self.reads.clone().expire()
     }

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-/// The namespaces of `--trusted-namespaces`. Every other namespace is isolated. `*` stands for all, which is the
-/// default.
+/// The namespaces of `--trusted-namespaces`, which may use the operator's own identity, and whose values are searched
+/// for in other namespaces. Every other namespace is isolated. `*` stands for all, which is the default.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TrustedNamespaces(BTreeSet<String>);
 

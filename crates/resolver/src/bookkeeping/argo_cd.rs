@@ -10,7 +10,7 @@ use super::is_claiming_label;
 pub(super) const TRACKING_ID: &str = "argocd.argoproj.io/tracking-id";
 pub(super) const SYNC_OPTIONS: &str = "argocd.argoproj.io/sync-options";
 pub(super) const COMPARE_OPTIONS: &str = "argocd.argoproj.io/compare-options";
-/// The tracking label that Argo CD's chart configures.
+/// The label by which Argo CD recognizes the objects of an Application, as its Helm chart configures it.
 const OWN_LABEL: &str = "argocd.argoproj.io/instance";
 const DEFAULT_LABEL: &str = "app.kubernetes.io/instance";
 pub(super) const USUAL_LABELS: [&str; 2] = [OWN_LABEL, DEFAULT_LABEL];
@@ -43,12 +43,14 @@ pub(super) fn tracking_labels<'a>(
     if is_of_other_tool { vec![OWN_LABEL] } else { USUAL_LABELS.to_vec() }
 }
 
-/// Whether a tracking ID was copied from an ExternalSecret, of whatever name.
+/// Whether Argo CD's tracking annotation `id` names an ExternalSecret, so that a Secret which has it has only inherited
+/// it.
 pub(super) fn is_of_external_secret(id: &str) -> bool {
     id.contains(":external-secrets.io/ExternalSecret:")
 }
 
-/// Keeps only the sync options that restrict a deletion. `Replace=true` would wipe the keys of a Secret that is in Git.
+/// Reduces Argo CD's sync options in `annotations` to those that restrict a deletion, before a Secret inherits them.
+/// `Replace=true` would wipe the keys of a Secret that is in Git.
 pub(super) fn keep_restrictions(annotations: &mut Labels) {
     let Some(list) = annotations.remove(SYNC_OPTIONS) else { return };
     let kept =

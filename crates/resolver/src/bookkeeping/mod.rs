@@ -38,7 +38,8 @@ pub fn is_recreated(annotations: &Labels) -> bool {
     signs.any(|(name, text)| annotations.get(*name).is_some_and(|value| value.contains(text)))
 }
 
-/// Removes the annotations that must not pass to an object without an owner, because a tool would claim it.
+/// Removes the annotations by which a deployment tool recognizes its own objects. A Secret without an owner must not
+/// inherit them, or the tool may delete it as one that has left Git.
 pub(crate) fn remove_claims(annotations: &mut Labels) {
     annotations.retain(|name, _| !is_claiming_annotation(name));
     argo_cd::keep_restrictions(annotations);

@@ -11,12 +11,13 @@ use crate::spec::{ExternalSecret, plain};
 
 /// The field manager of generic targets, and of writes that change no value.
 const SHARED_MANAGER: &str = "external-secrets";
-/// The marks of `kubectl apply`. Nearly every target that ESO wrote has one, so they are only removed with the next
-/// change of a value. A switch from ESO then writes to few Secrets.
+/// The label and the annotation by which `kubectl apply` tracks objects. Nearly every target that ESO wrote has
+/// inherited one, so they are only removed with the next change of a value. A switch from ESO then writes to few
+/// Secrets.
 const KUBECTL_MARKS: [&str; 2] = [APPLY_SET, LAST_APPLIED];
 
-/// Whether a deployment tool's marks may have passed from `owner` to its target. If not, the caller need not read the
-/// target.
+/// Whether the target of `owner` may have inherited labels or annotations by which a deployment tool, such as Argo CD
+/// or Flux, would treat it as its own. If not, the caller need not read the target.
 pub fn may_need_correction(owner: &ExternalSecret) -> bool {
     let tracking = tracking_labels(owner);
     let templated = template(owner).into_iter().flat_map(|it| it.metadata.labels.keys());
@@ -26,10 +27,10 @@ pub fn may_need_correction(owner: &ExternalSecret) -> bool {
     labels.chain(annotations).any(|it| !KUBECTL_MARKS.contains(&it.as_str()))
 }
 
-/// Corrects the `wanted` metadata of a target without an owner reference, given its `present` metadata.
+/// Keeps deployment tools, such as Argo CD or Flux, from deleting a target that has no owner reference.
 ///
-/// The target loses the tool marks that it has inherited from `owner`, and keeps those that a tool has put on the
-/// target itself. Marks that the template sets were requested, so they stay.
+/// It removes from the `wanted` metadata the tools' tracking labels and annotations that the target has inherited from
+/// `owner`. Those stay that the template sets, or that a tool has put on the target itself, according to `present`.
 pub fn correct(owner: &ExternalSecret, present: &ObjectMeta, wanted: &mut ObjectMeta) {
     // A Secret that another ExternalSecret owns inherits that one's marks, and would get them again.
     if wanted.owner_references.iter().flatten().any(|it| it.kind == "ExternalSecret" && it.uid != owner.uid) {
@@ -135,7 +136,7 @@ impl<'a> Target<'a> {
     }
 }
 
-/// Returns the `present` entries that are neither `stated` in the template nor marks of kubectl.
+/// Returns the `present` labels or annotations that the template has not `stated`, except those of `kubectl apply`.
 fn unstated<'a>(
     present: Option<&'a Labels>,
     stated: Option<&'a Labels>,

@@ -9,12 +9,13 @@ use crate::spec::{ExternalSecret, Source, Spec};
 use crate::stores::{Freshness, WINDOW};
 use crate::{Error, Resolver};
 
-/// The dates of the values in one target.
+/// When the stores created the values in one target, which shows how old a credential is.
 #[derive(Debug, Default)]
 pub struct VersionDates {
     /// The date of each key that `spec.data` names, unless a template renders that key.
     named: BTreeMap<String, Option<Timestamp>>,
-    /// The date for all other keys: the latest one among their possible inputs. `None` if an input has no date.
+    /// The date for all other keys: the latest among the remote values that they can come from. `None` if one of those
+    /// has no date.
     other: Option<Timestamp>,
 }
 

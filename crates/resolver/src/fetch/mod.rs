@@ -38,12 +38,13 @@ pub struct Fetched {
     pub data: SecretMap,
     /// The entries that are not optional, and were left out because their store does not have them.
     pub absent: Vec<EntryPath>,
-    /// All entries that gave no value: `absent`, the absent optional ones, and [`ReadStores::empty_entries`].
+    /// All entries that gave no value: the absent ones, optional or not, and those in [`ReadStores::empty_entries`].
     pub skipped: Skipped,
     /// The `dataFrom` entries whose result was empty. Unless the deletion policy is `Retain`, only generators are
     /// listed.
     pub unmatched: Unmatched,
-    /// The stores that were read. None is recorded if the deletion policy is `Retain`.
+    /// The stores that were read, so that an edit of a store is not taken for a deletion of its values. None is
+    /// recorded if the deletion policy is `Retain`.
     pub stores: ReadStores,
     /// The version of each remote key.
     pub versions: SourceVersions,
@@ -61,8 +62,8 @@ pub trait Generate: Send {
 }
 
 impl Resolver {
-    /// Reads everything that `spec` names. Another caller's read is shared if `freshness` allows it.
-    /// Without `generators`, their entries are left out.
+    /// Reads the values of all entries in the `data` and `dataFrom` of `spec`. Another caller's read is shared if
+    /// `freshness` allows it. Without `generators`, their entries are left out.
     ///
     /// # Errors
     /// If an entry fails, or is absent under the deletion policy `Retain` without being optional.
@@ -77,6 +78,7 @@ impl Resolver {
         let mut absent = AbsentEntries { spec, entries: Vec::new(), first: None };
         let mut optional = OptionalReads::new(self, owner, spec);
 
+        // Read all stores first. An entry that its store lacks is collected, and fails only under the policy `Retain`.
         let mut maps = Vec::with_capacity(spec.data_from.len());
         for (index, entry) in spec.data_from.iter().enumerate() {
             let map = optional.read(EntryPath::DataFrom(index), pin!(reader.values(index, entry))).await;
@@ -108,6 +110,7 @@ impl Resolver {
             }
         }
 
+        // Later entries of `dataFrom` override earlier ones, and `data` overrides them all.
         let mut data = SecretMap::new();
         // `append` would rebuild the whole map for each entry.
         data.extend(maps.into_iter().chain([values]).flatten());

@@ -10,7 +10,8 @@ use super::absence::Missing;
 use crate::spec::{ExternalSecret, Spec};
 use crate::{Error, ErrorKind, Resolver};
 
-/// The optional entries of one refresh.
+/// Reads the entries of one refresh, and skips those that the annotation `coffer.dev/optional` names and their store
+/// lacks.
 pub(super) struct OptionalReads<'a> {
     resolver: &'a Resolver,
     owner: &'a ExternalSecret,
@@ -54,7 +55,8 @@ impl<'a> OptionalReads<'a> {
         Ok(None)
     }
 
-    /// The start of an error message, if the store of `entry` cannot show that a key is absent.
+    /// If the provider of `entry` cannot tell a missing key from another failure, the start of an error message that
+    /// says so.
     fn limitation(&self, entry: EntryPath) -> Option<String> {
         let key = entry.store(self.spec)?.key(&self.owner.key.namespace);
         let store = self.resolver.lookup.store(&key)?;

@@ -14,10 +14,12 @@ use super::EntryPath;
 use crate::spec::ExternalSecret;
 use crate::stores::Store;
 
-/// The start of the name of each annotation with a digest of stores.
+/// The start of the name of each annotation in which a target records a digest of its stores' settings, to detect
+/// edits.
 pub const PREFIX: &str = "coffer.dev/stores-";
 
-/// The stores whose missing values a deletion policy would act on.
+/// The stores that one refresh has read. Before a deletion policy acts on a missing value, this shows whether a store
+/// was edited since the last sync, and may only point to another place.
 #[derive(Default)]
 pub struct ReadStores {
     /// A digest of each version of a store that was read.
@@ -27,8 +29,8 @@ pub struct ReadStores {
     has_edited: bool,
     last_created: Option<Timestamp>,
     pub(super) empty_entries: Vec<EntryPath>,
-    /// Whether a generator has returned nothing, and no other check covers that. Edits of a generator are not
-    /// recorded, so its empty result does not prove a deletion.
+    /// Whether a generator has returned nothing, and no other check covers that. Edits of a generator are not recorded,
+    /// so its empty result must not trigger the deletion policy.
     pub(super) has_empty_generator: bool,
 }
 

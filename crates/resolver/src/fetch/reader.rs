@@ -74,7 +74,7 @@ impl<'a> Reader<'a> {
         std::mem::take(&mut self.warnings.lock())
     }
 
-    /// Drops the cached responses, and releases the part of the budget that they took.
+    /// Ends the reads of this refresh: drops the cached responses, and releases the memory budget that they took.
     pub(super) fn end_reads(&self) {
         self.repeated.lock().clear();
         self.budget.end_reads();
@@ -201,7 +201,8 @@ impl<'a> Reader<'a> {
         connection.client.version_date(&remote.remote).await.map_err(Error::of_read)
     }
 
-    /// Selects the property of `remote` from a document, and charges the work to the budget.
+    /// Extracts the property that `remote` names from a remote secret's content, within the refresh's limits on
+    /// computation and memory.
     async fn select<T: Send + 'static>(
         &self,
         connection: &Connection,
@@ -226,7 +227,8 @@ impl<'a> Reader<'a> {
         self.budget.run(work).await?
     }
 
-    /// Returns the document of `remote`, from an earlier entry of this refresh, a shared read, or the store.
+    /// Returns the whole content of the remote secret that `remote` names. It comes from an earlier entry of this
+    /// refresh, another caller's recent read, or the store.
     async fn document(
         &self,
         store: StoreKey,

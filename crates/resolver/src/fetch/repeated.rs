@@ -14,7 +14,8 @@ use coffer_template::limits;
 
 use crate::spec::{Source, Spec};
 
-/// The bytes of documents that a refresh always keeps for its later entries. Any more must fit into its budget.
+/// The bytes of remote secrets that a refresh always caches for its later entries. Any more must fit into its memory
+/// limit.
 const ALWAYS_KEPT: usize = 256 << 10;
 
 pub(super) struct Repeated<'a> {
@@ -44,7 +45,8 @@ impl<'a> Repeated<'a> {
         self.bytes = 0;
     }
 
-    /// Caches a document if several entries read its key, and it fits.
+    /// Caches a remote secret if several entries read it and it fits into memory, so that all their properties come
+    /// from one read.
     pub(super) fn keep(&mut self, location: (StoreKey, RemoteKey), outline: &Arc<Outline>, budget: &Budget) {
         let bytes = self.bytes + outline.document().content.len();
         let fits = || bytes <= ALWAYS_KEPT || bytes <= limits::DATA && budget.try_hold(bytes);

@@ -18,10 +18,10 @@ const KEY_LIMIT: usize = 64 * 1024;
 
 /// The bytes of memory that a merge is assumed to need for each byte of JSON.
 const MERGE_GROWTH: usize = 16;
-/// The steps of the budget that it costs to move one entry to another map.
+/// What moving one entry to another map costs, in the steps by which a refresh's computation is limited.
 const ENTRY_STEPS: usize = 4;
 
-/// Applies all operations in order.
+/// Applies the operations of a `dataFrom` entry's `rewrite` to `map`, in order.
 pub(crate) fn apply(engine: &Engine, rewrites: &[Rewrite], mut map: SecretMap) -> Result<SecretMap, Error> {
     for (index, rewrite) in rewrites.iter().enumerate() {
         map = apply_one(engine, rewrite, map)
@@ -30,7 +30,8 @@ pub(crate) fn apply(engine: &Engine, rewrites: &[Rewrite], mut map: SecretMap) -
     Ok(map)
 }
 
-/// Checks for errors that every input would cause. Merges are skipped, because their errors depend on the input.
+/// Checks `rewrites` for errors that any keys would cause, such as an invalid pattern. Merges are skipped, because
+/// their errors depend on the values.
 pub(crate) fn check(engine: &Engine, rewrites: &[Rewrite]) -> Result<(), Error> {
     for (index, rewrite) in rewrites.iter().enumerate().filter(|(_, it)| !matches!(it, Rewrite::Merge(_))) {
         apply_one(engine, rewrite, SecretMap::new())
@@ -130,6 +131,7 @@ fn merge_values(meter: &Meter, merge: &Merge, mut map: SecretMap) -> Result<Secr
         }
     }
 
+    // Merge the members. `meter` enforces the refresh's limits on memory and computation.
     let mut merged = BTreeMap::new();
     let mut conflicts = Vec::new();
     let mut bytes_read = 0;

@@ -12,13 +12,14 @@ use serde_json::json;
 use super::EntryPath;
 use crate::spec::{ExternalSecret, Source, Spec};
 
-/// The start of the name of each annotation that lists skipped entries.
+/// The start of the name of each annotation in which a target lists the entries that gave no value at its last sync.
 pub const PREFIX: &str = "coffer.dev/absent-";
 
 /// The most entries that a target lists. Any further one counts as newly skipped at each refresh.
 const MAX_LISTED: usize = 1000;
 
-/// The skipped entries of one refresh.
+/// The entries that gave no value in one refresh, and were skipped because they are optional or a deletion policy
+/// allows it.
 #[derive(Default)]
 pub struct Skipped {
     optional: Vec<Entry>,
@@ -31,7 +32,8 @@ struct Entry {
     digest: Option<String>,
 }
 
-/// The skipped entries that a target does not list.
+/// The entries that give no value now, and were not skipped at the target's last sync. Each is new or has vanished from
+/// its store.
 #[derive(Default)]
 #[non_exhaustive]
 pub struct NewlySkipped {

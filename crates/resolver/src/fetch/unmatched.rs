@@ -11,7 +11,7 @@ use serde_json::json;
 
 use crate::spec::{ExternalSecret, FromEntry, Source};
 
-/// The start of the name of each annotation that lists searches without matches.
+/// The start of the name of each annotation in which a target lists the `dataFrom` entries that returned nothing.
 pub const PREFIX: &str = "coffer.dev/unmatched-";
 
 /// The `dataFrom` entries that returned nothing: a digest of what each one reads, by its index.
@@ -51,7 +51,8 @@ impl Unmatched {
     }
 }
 
-/// Several ExternalSecrets can merge into one Secret, so each name has its own annotation.
+/// The name of the annotation that lists the empty entries of `owner`. Several ExternalSecrets can merge into one
+/// Secret, so each has its own.
 fn annotation(owner: &ExternalSecret) -> String {
     format!("{PREFIX}{}", &hash::text_hash(&owner.key.name)[..12])
 }

@@ -59,7 +59,8 @@ impl SourceVersions {
             .collect()
     }
 
-    /// The value of the annotation. `None` if no store reported a version, or if the versions do not fit.
+    /// The value for the ExternalSecret's annotation `coffer.dev/source-versions`: a JSON map from remote key to
+    /// version. `None` if no store reported a version, or if the versions do not fit.
     pub fn annotation(&self) -> Option<String> {
         let known = self.known();
         if known.is_empty() {

@@ -23,7 +23,7 @@ pub use self::consumer::{Consumer, Container, Variable};
 use crate::fetch::rewrite;
 use crate::spec::ExternalSecret;
 
-/// The outputs of a generator whose credentials each have their own name.
+/// Which outputs of a generator contain the user name and the password, if each of its credentials has another name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Outputs {
     /// What messages call the name and the password, such as "key ID" and "secret key".
@@ -82,13 +82,14 @@ impl Acknowledged {
     }
 }
 
-/// Whether `target` records an issued credential. Its consumers have then worked with a changed name.
+/// Whether `target` has already received an issued credential. If so, its consumers have coped with a changed user name
+/// before.
 pub fn has_issued_credential(target: &Secret) -> bool {
     Credentials::all(&target.metadata).any(|it| !it.entries.is_empty())
 }
 
-/// Returns the `consumers` that would get the password of one of the `logins`, but not its name. Finished Jobs and
-/// pods are left out.
+/// Returns the `consumers` that read the password of one of the `logins` but not its user name, and so would fail to
+/// log in once both change. Finished Jobs and pods are left out.
 pub fn password_only_consumers(logins: &[LoginKeys], consumers: &[Consumer]) -> Vec<PasswordOnly> {
     let unfinished = consumers.iter().filter(|it| !it.has_finished());
     unfinished.filter_map(|consumer| logins.iter().find_map(|it| it.password_only(consumer))).collect()
@@ -128,8 +129,9 @@ impl LoginKeys {
         })
     }
 
-    /// Like [`Self::of`] followed by [`Self::in_existing_secret`], for a generator of this `kind` and `spec` and an
-    /// existing `target`.
+    /// Finds the keys of an existing `target` that get the user name and the password from the generator in
+    /// `spec.dataFrom[index]`, which has this `kind` and `spec`. `None` if its user name never changes, or the keys are
+    /// unknown.
     pub fn in_target(
         (object, target): (&ExternalSecret, &Secret),
         index: usize,
@@ -140,7 +142,7 @@ impl LoginKeys {
         Some(keys.in_existing_secret(|key| target.data.contains_key(key)))
     }
 
-    /// Marks the keys with the name that an existing Secret does not have yet, according to `has_key`.
+    /// Notes which keys with the user name an existing Secret does not have yet, according to `has_key`.
     ///
     /// A container that takes the whole Secret gets an added key too, but its program has never used that key.
     #[must_use]
@@ -149,7 +151,8 @@ impl LoginKeys {
         self
     }
 
-    /// The first container of `consumer` that reads the password without the name, unless that is acknowledged.
+    /// The first container of `consumer` that reads the password but not the user name that changes with it, unless an
+    /// annotation allows that.
     pub fn password_only(&self, consumer: &Consumer) -> Option<PasswordOnly> {
         let name = consumer.to_string();
         if consumer.ignores(&self.secret) || self.acknowledged.contains(&name) {

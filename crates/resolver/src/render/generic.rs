@@ -21,7 +21,8 @@ const DATA: &[Step<'_>] = &[Step::Key("data")];
 const SPEC: &[Step<'_>] = &[Step::Key("spec")];
 const SPEC_DATA: &[Step<'_>] = &[Step::Key("spec"), Step::Key("data")];
 
-/// Applies the data or the template of `spec` to `base`, or to a new object of `kind`.
+/// Renders a target of another kind than Secret, which `target.manifest` names. It applies the data or the template of
+/// `spec` to `base`, or to a new object of `kind`.
 pub fn render_generic(
     owner: &ExternalSecret,
     (spec, kind): (&Spec, &Manifest),
@@ -34,7 +35,7 @@ pub fn render_generic(
     Inputs { owner, spec, kind, data, sources, engine }.render(base).map_err(|why| failed(engine, why))
 }
 
-/// Everything that a generic target is rendered from.
+/// Everything needed to render a target of the kind that `target.manifest` names, instead of a Secret.
 struct Inputs<'a> {
     owner: &'a ExternalSecret,
     spec: &'a Spec,

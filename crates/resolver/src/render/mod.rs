@@ -18,7 +18,8 @@ use crate::spec::{ExternalSecret, Spec};
 use crate::{Error, ErrorKind, Resolver};
 
 impl Resolver {
-    /// Like [`content`], within the current budget, and off the async workers if that is expensive.
+    /// Renders the data, labels and annotations of the target from the `fetched` values. The work counts against the
+    /// current limits on computation and memory, and leaves the async workers if it is expensive.
     pub async fn render(
         &self,
         owner: &ExternalSecret,
@@ -30,7 +31,8 @@ impl Resolver {
     }
 }
 
-/// Like [`Resolver::render`], with another engine.
+/// Renders the target's content as [`Resolver::render`] does, but with the given template `engine`, such as one with
+/// another clock.
 pub async fn budgeted(
     owner: &ExternalSecret,
     spec: &Spec,

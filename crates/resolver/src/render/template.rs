@@ -139,7 +139,8 @@ pub(crate) fn text(value: &SecretBytes) -> String {
     String::from_utf8_lossy(value.expose()).into_owned()
 }
 
-/// Renders every part for a Secret. The result does not include `data` itself.
+/// Renders `template` with the fetched values `data` into a Secret's keys, labels and annotations. The result does not
+/// include `data` itself.
 pub fn render_template(
     template: &Template,
     engine: &Engine,
@@ -174,7 +175,7 @@ fn render_parts(
     Ok(rendered)
 }
 
-/// Parses every part without executing it.
+/// Checks the syntax of each Go template in `template` and its `sources`, without executing any.
 pub fn check_syntax(template: &Template, engine: &Engine, sources: &TemplateSources) -> Result<(), Error> {
     let parts = parts(template, sources).map_err(|(_, why)| failed(engine, why))?;
     parts.iter().try_for_each(|part| {
@@ -182,7 +183,8 @@ pub fn check_syntax(template: &Template, engine: &Engine, sources: &TemplateSour
     })
 }
 
-/// Splits `template` into its parts, in ESO's order: a later part overwrites an earlier one.
+/// Lists the Go templates in `template` and its `sources`, in ESO's order: the output of a later one overwrites that of
+/// an earlier one.
 pub(super) fn parts<'a>(
     template: &'a Template,
     sources: &'a TemplateSources,

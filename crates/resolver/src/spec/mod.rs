@@ -99,12 +99,14 @@ pub struct Spec {
     pub data_from: Box<[FromEntry]>,
     /// The times at which a periodic refresh may run.
     pub windows: Option<Box<SyncWindows>>,
-    /// A hash of the spec without the target's name, if it has generators or renders random values.
+    /// A hash of the spec without the target's name, by which an edit is detected. It is set only if the spec has
+    /// generators or renders random values.
     pub digest: Option<Box<str>>,
-    /// Like `digest`, but without the fields that affect no value: the policies, the schedule, and labels and
-    /// annotations without template actions.
+    /// A hash of the parts of the spec that affect generated values, so that other edits need not replace them. It is
+    /// `digest` without the policies, the schedule, and labels and annotations without template actions.
     pub values_digest: Option<Box<str>>,
-    /// Whether the template generates random values and has no periodic refresh. No record can locate such values.
+    /// Whether the template calls a random function and has no periodic refresh, so that its result exists only in the
+    /// target.
     pub renders_random: bool,
     /// The `digest` and `values_digest` to use if a template in a ConfigMap or Secret turns out to render random
     /// values.
@@ -143,8 +145,8 @@ impl Spec {
         self.target.template.as_deref().filter(|_| self.digests_if_random.is_some())
     }
 
-    /// The template, if an edit of its sources brings the next refresh forward. Such an edit never regenerates
-    /// a password or overrides a refresh policy or sync window.
+    /// The template, if it reads ConfigMaps or Secrets whose edit should cause an early refresh. That is never so if it
+    /// would regenerate a password, or override a refresh policy or sync window.
     pub fn followed_template(&self) -> Option<&Template> {
         let follows = self.is_periodic() && self.windows.is_none() && !self.has_generators();
         self.target.template.as_deref().filter(|template| follows && template.sources().next().is_some())
@@ -173,7 +175,7 @@ pub enum CreationPolicy {
     Orphan,
     /// Keys are added to a target that exists.
     Merge,
-    /// Like `Merge`, but a missing target is created.
+    /// Keys are added to the target, which is created if it is missing.
     CreateOrMerge,
     /// Nothing is written.
     None,
@@ -233,7 +235,7 @@ pub struct Target {
     pub immutable: bool,
     /// How its content is rendered.
     pub template: Option<Box<Template>>,
-    /// Its kind, for a generic target.
+    /// The target's kind, if `target.manifest` names one instead of the default Secret.
     pub manifest: Option<Box<Manifest>>,
 }
 
@@ -291,8 +293,9 @@ impl ExternalSecret {
         Self::new(Object::deserialize(object).ok()?, None, None)
     }
 
-    /// `None` when `object` has no name. The parsed spec of `earlier` is shared if its generation is the same.
-    /// Without an `engine`, any mention of a random function in a template counts as a call.
+    /// Builds an ExternalSecret from an API `object`, or returns `None` if that has no name. An invalid spec is kept as
+    /// an error. `earlier` is the cached version, whose parsed spec is reused if the generation is the same. Without an
+    /// `engine`, any mention of a random function in a template counts as a call.
     pub fn new(object: Object, earlier: Option<&Self>, engine: Option<&Engine>) -> Option<Self> {
         let metadata = object.metadata;
         let name = metadata.name.filter(|name| !name.is_empty())?;
@@ -375,7 +378,7 @@ impl ExternalSecret {
         ObjectKey::new(self.key.namespace.clone(), name)
     }
 
-    /// Whether its target is the Secret `key`, and not a generic target of that name.
+    /// Whether its target is the Secret `key`, and not an object of that name which `target.manifest` describes.
     pub fn targets_secret(&self, key: &ObjectKey) -> bool {
         let is_generic = self.spec.as_ref().is_ok_and(|spec| spec.target.manifest.is_some())
             || self.intended.as_ref().is_some_and(|it| it.is_generic);
@@ -398,8 +401,8 @@ impl ExternalSecret {
         (!name.is_empty() && *name != self.target().name).then(|| ObjectKey::new(&self.key.namespace, name))
     }
 
-    /// What `status.syncedResourceVersion` must be for this state to count as synced. Earlier releases left the
-    /// source versions out of the hash; that form still counts.
+    /// The value that `status.syncedResourceVersion` has if the present spec and metadata have been synced. Earlier
+    /// releases left the annotation with the source versions out of the hash; that form still counts.
     pub fn current(&self) -> String {
         let version = self.synced_version(self.source_versions.as_deref());
         let is_earlier_form =
@@ -418,8 +421,8 @@ impl ExternalSecret {
         hash::synced_version(self.generation, &self.labels, &annotations)
     }
 
-    /// The queue lane. ExternalSecrets share one if they depend on the same stores and kinds of generator, so
-    /// an unresponsive store delays only those that use it.
+    /// The key of the ExternalSecret's group in the work queue. ExternalSecrets share a group if they depend on the
+    /// same stores and kinds of generator, so that an unresponsive store delays only those that use it.
     pub fn lane(&self) -> u64 {
         let generators = self.spec.iter().flat_map(|spec| spec.generators());
         let generators: Vec<_> =

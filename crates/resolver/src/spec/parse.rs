@@ -41,11 +41,13 @@ fn checked(raw: declared::Spec, spec: &Json, engine: Option<&Engine>) -> Result<
     };
     raw.sync_windows.as_deref().map(SyncWindows::check).transpose()?;
 
+    // A spec that generates values gets digests, by which the operator recognizes the edits that call for new ones.
     let has_generators =
         raw.data_from.iter().flat_map(|entry| &entry.source_ref).any(|source| source.generator_ref.is_some());
     let is_periodic = refresh == RefreshPolicy::Periodic && !interval.is_zero();
     let renders_random = !is_periodic
         && raw.target.template.as_deref().is_some_and(|template| calls_random_function(template, engine));
+    // Templates in ConfigMaps and Secrets may call random functions too, which only shows once they are read.
     let has_sources =
         raw.target.template.as_deref().is_some_and(|template| template.sources().next().is_some());
 

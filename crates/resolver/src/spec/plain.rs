@@ -16,7 +16,7 @@ pub(crate) fn applies(template: Option<&Template>, is_immutable: bool) -> bool {
     !is_immutable && sources.all(|it| matches!(Section::parse(&it.target), Some(Section::Data)))
 }
 
-/// Whether the name may be that of one of the operator's records.
+/// Whether a label or annotation is in the domain of Coffer or ESO, so that the operator may keep its own state in it.
 fn is_reserved(name: &str) -> bool {
     let is_ours = |domain: &str| domain.ends_with("coffer.dev") || domain.ends_with("external-secrets.io");
     name.split_once('/').is_some_and(|(domain, _)| is_ours(domain))
@@ -29,8 +29,8 @@ fn is_plain(name: &str, text: &str) -> bool {
     !is_reserved(name) && text.chars().all(is_harmless) && !text.contains("@@")
 }
 
-/// Removes the plain labels and annotations from the template of `target`, and the template itself if it then has no
-/// effect.
+/// Removes the labels and annotations without template actions from the template of `target`, and the template itself
+/// if it then has no effect. An edit of those then changes no digest, and regenerates no value.
 pub(super) fn strip(target: &mut Json) {
     let Some(template) = target.get_mut("template").and_then(Json::as_object_mut) else { return };
     let Some(metadata) = template.get_mut("metadata").and_then(Json::as_object_mut) else { return };
@@ -56,8 +56,8 @@ pub(super) fn strip(target: &mut Json) {
 }
 
 impl ExternalSecret {
-    /// Gives `secret` the labels and annotations that [`Spec::values_digest`] leaves out, and removes those that
-    /// `spec` no longer has.
+    /// Updates the labels and annotations of `secret` that depend on no value, and removes those that `spec` no longer
+    /// has. That applies an edit of them without a refresh, which could regenerate a password.
     pub fn relabel(&self, spec: &Spec, secret: &mut Secret) {
         let template = spec.target.template.as_deref();
         if !applies(template, spec.target.immutable) {

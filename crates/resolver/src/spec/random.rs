@@ -55,16 +55,17 @@ impl Resolver {
         calls_random_function(template, None) || self.has_random_text(template, sources).await == Some(true)
     }
 
-    /// Like [`Self::has_random_text`], but reads the texts from the cluster. A failed read gives `None`, and is
-    /// reported later, when the template is rendered.
+    /// Reads the ConfigMaps and Secrets of `template` from the cluster, and returns whether a template in them
+    /// generates a credential. `None` if that is unknown; a failed read is reported later, when the template is
+    /// rendered.
     pub async fn reads_random_text(&self, namespace: &str, template: &Template) -> Option<bool> {
         let sources =
             Budget::current().for_rehearsal().scope(self.template_sources(namespace, Some(template)));
         self.has_random_text(template, &sources.await.ok()?).await
     }
 
-    /// Returns a copy of `object` with [`Spec::renders_random`] set, if its [`Spec::unsearched_template`] generates a
-    /// credential.
+    /// Returns a copy of `object` with [`Spec::renders_random`] set, if a template that it reads from a ConfigMap or
+    /// Secret turns out to generate a credential. Parsing the spec can only examine inline templates.
     pub async fn with_random_texts(&self, object: &ExternalSecret) -> Option<ExternalSecret> {
         let spec = object.spec.as_deref().ok()?;
         let is_random = self.reads_random_text(&object.key.namespace, spec.unsearched_template()?).await?;

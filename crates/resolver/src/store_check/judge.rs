@@ -12,7 +12,7 @@ use coffer_providers::contract::{Cause, Diagnosis, Provider, ProviderError, Reje
 use super::observe::{Event, Object, Response};
 use super::{PROBE_KEY, Status, Step, StepName};
 
-/// How the provider's work ended.
+/// How the provider's try to log in to a store ended, during a store check.
 pub(super) enum Ending {
     InvalidSpec(String),
     /// Creating or validating the client failed.
@@ -53,7 +53,8 @@ impl Attempt<'_> {
     }
 }
 
-/// Whether the store at `address` has not responded yet. Without an address, any server counts.
+/// Whether the check still has to read a test key, because the store at `address` has not responded to any request yet.
+/// Without an address, any server counts.
 pub(super) fn needs_probe(address: Option<&str>, events: &[Event]) -> bool {
     !events.iter().any(|event| match event {
         Event::Request { host, result: Some(Ok(_)), .. } => {
@@ -63,7 +64,8 @@ pub(super) fn needs_probe(address: Option<&str>, events: &[Event]) -> bool {
     })
 }
 
-/// Returns the results of all five steps. At most one has failed or is unknown.
+/// Returns the results of a store check's five steps: spec, credentials, connection, TLS and login. At most one has
+/// failed or is unknown.
 pub(super) fn steps(attempt: &Attempt<'_>) -> Vec<Step> {
     let last = last_step(attempt);
     let names = [StepName::Spec, StepName::Credentials, StepName::Connection, StepName::Tls, StepName::Login];
@@ -125,6 +127,7 @@ fn last_step(attempt: &Attempt<'_>) -> Step {
         Ending::Error(error) | Ending::Probed(Some(error)) => error.clone(),
     };
 
+    // The provider has failed. If it was asking for the machine's cloud identity, that says nothing about the store.
     let message = error.to_string();
     let uses_metadata =
         matches!(attempt.last_action(), Some(Event::Request { host, .. }) if is_metadata(host));
@@ -132,6 +135,7 @@ fn last_step(attempt: &Attempt<'_>) -> Step {
         return no_identity(attempt.ambient_credentials, &message);
     }
 
+    // Otherwise, its last action shows which step failed.
     match attempt.last_action() {
         Some(Event::Request { result: Some(Ok(response)), .. }) => rejected(attempt, &error, *response),
         Some(Event::Request { host, result: Some(Err(failure)), .. }) => {
@@ -277,8 +281,8 @@ fn rejected(attempt: &Attempt<'_>, error: &ProviderError, response: Response) ->
     }
 }
 
-/// Interprets a failed probe for any provider. A server says whether a key exists or may be read only after it has
-/// accepted the credentials.
+/// Interprets the failed read of the check's test key, for any provider. A server says whether a key exists or may be
+/// read only after it has accepted the credentials.
 fn general_diagnosis(rejection: Rejection, error: &ProviderError) -> Option<Diagnosis> {
     match (rejection.cause, error) {
         _ if !rejection.is_probe => None,

@@ -136,10 +136,12 @@ impl observe::Objects for Recording {
     }
 }
 
+/// Logs in to `store` as the operator would, and derives the result of each step from what the provider did.
 async fn check(config: &Config, access: Arc<dyn observe::Objects>, store: &Store) -> Report {
     let key = &store.key;
     let namespace = if key.cluster { &config.namespace } else { &key.namespace };
     let scope = Scope { cluster: key.cluster, store: key.name.clone(), namespace: namespace.clone() };
+    // `log` records each object that the provider reads, and each request that it sends.
     let log = Log::default();
     let mut warnings = Vec::new();
 

@@ -128,7 +128,8 @@ impl Log {
         values.into_iter().fold(text.to_owned(), |text, value| text.replace(value, "[redacted]"))
     }
 
-    /// Appends `event` in place of the one numbered `pending`, and returns its number.
+    /// Appends `event` to the log, and returns its number. If it is the result of an action that was logged at its
+    /// start, `pending` is the number of that entry, which is removed.
     fn record(&self, pending: Option<usize>, event: Event) -> Option<usize> {
         let mut state = self.0.lock();
         if state.frozen {

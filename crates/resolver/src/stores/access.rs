@@ -94,7 +94,7 @@ pub struct Recording {
     read: Mutex<BTreeMap<ObjectKey, String>>,
     /// Whether the connection has used something that no watch covers, such as a ConfigMap or a token.
     pub(crate) unwatched: AtomicBool,
-    /// The namespace whose deleted Secrets may be used with their last known values.
+    /// During a revocation or deletion, the namespace whose deleted Secrets may be used with their last known values.
     cleanup_namespace: Option<String>,
     saved: OnceLock<SavedLogin>,
     deleted: Mutex<Option<Deleted>>,
@@ -102,7 +102,8 @@ pub struct Recording {
     pub(crate) absent: Mutex<bool>,
 }
 
-/// Copies of the objects with which a generator logs in, by their names.
+/// Copies of the Secrets and ConfigMaps with which a generator logs in, by name. They let it revoke a credential after
+/// the originals are deleted.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 #[non_exhaustive]
@@ -113,7 +114,7 @@ pub struct SavedLogin {
     pub config_maps: BTreeMap<String, BTreeMap<String, String>>,
 }
 
-/// What is known of a login that no longer exists in the cluster.
+/// Whether a cleanup could do without a deleted object that it needs to log in.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Deleted {
     /// A cached or saved copy was used in its place.
@@ -135,12 +136,13 @@ impl Recording {
         }
     }
 
-    /// Creates a recording that falls back on the last known values of the deleted Secrets of `namespace`.
+    /// Creates the access for a revocation or deletion in `namespace`. It falls back on the last known values of
+    /// deleted Secrets, because deleting a namespace often removes the login first.
     pub(crate) fn for_cleanup(credentials: Arc<Credentials>, namespace: &str) -> Self {
         Self { cleanup_namespace: Some(namespace.to_owned()), ..Self::new(credentials) }
     }
 
-    /// Lets a cleanup use `saved` in place of the objects that were deleted.
+    /// Lets a revocation log in with the `saved` copies of the Secrets and ConfigMaps that were deleted.
     pub fn fall_back_on(&self, saved: &SavedLogin) {
         self.saved.get_or_init(|| saved.clone());
     }
@@ -149,7 +151,8 @@ impl Recording {
         self.saved.get().filter(|_| self.cleanup_namespace.as_deref() == Some(namespace))
     }
 
-    /// Whether a deleted object in the namespace of a cleanup explains `error`, so that only restoring it can help.
+    /// Whether a revocation or deletion has failed with `error` because an object that it needs to log in was deleted,
+    /// so that only restoring that can help.
     pub fn explains(&self, error: &ProviderError) -> bool {
         let denied = matches!(error, ProviderError::Auth(_));
         self.deleted.lock().is_some_and(|deleted| deleted == Deleted::Lost || denied)

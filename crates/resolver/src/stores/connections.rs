@@ -61,7 +61,8 @@ pub struct Connection {
     writer: Option<Arc<dyn SecretWriter>>,
     /// The login, whose reference count shows whether anybody uses the connection.
     login: Arc<Login>,
-    /// The login that is writing, shared by all connections with the same `number`.
+    /// The number of the login that may write now. A replaced login and its successor share this lock, so that they
+    /// never write at the same time.
     writing: Arc<RwLock<u64>>,
 }
 
@@ -119,14 +120,15 @@ struct StoreState {
     slots: HashMap<Option<String>, SharedSlot>,
     /// How often [`Connections::expire`] was called for the store.
     edits: u64,
-    /// The pauses that the store's throttling has caused. They are keyed like `slots`, so that one tenant's
-    /// throttling stops no other, and they outlive a login.
+    /// How long requests have to wait because the store has throttled them. They are keyed like `slots`, so that one
+    /// tenant's throttling stops no other, and they outlive a login.
     pauses: HashMap<Option<String>, Pauses>,
 }
 
 impl StoreState {
-    /// Connections of an earlier epoch are not reused. A store's arrival starts no epoch, so that its validation shares
-    /// a login with the syncs that the operator's start triggers.
+    /// The number of edits of the store. A connection from before the last one is not reused. The store's first
+    /// appearance does not count, so that its validation shares a login with the syncs that the operator's start
+    /// triggers.
     fn epoch(&self) -> u64 {
         self.edits.saturating_sub(1)
     }
@@ -136,7 +138,8 @@ impl StoreState {
     }
 }
 
-/// A slot that is locked during a login, so that other callers wait for it instead of logging in too.
+/// The cached login to one store, for one namespace or for all. It is locked during a login, so that other callers wait
+/// for it instead of logging in too.
 type SharedSlot = Arc<tokio::sync::Mutex<Slot>>;
 
 #[derive(Default)]
@@ -193,7 +196,8 @@ impl Slot {
         self.current(store).filter(|attempt| attempt.recording.is_current())
     }
 
-    /// The earlier connection or failure, if it still applies.
+    /// The cached connection or login failure, unless the store or its credentials have changed or it is too old. With
+    /// `fresh`, it may only be a few seconds old.
     fn reusable(
         &self,
         store: &Store,
@@ -248,7 +252,8 @@ impl Connections {
         }
     }
 
-    /// Lends the identity of the process only to cluster-wide objects. Call it before the first connection.
+    /// Keeps namespaced stores and generators from using the operator's own identity, so that only cluster-wide ones
+    /// may. Call it before the first connection.
     pub fn withhold_identity(&self) {
         self.withholds_identity.store(true, Ordering::Relaxed);
     }
@@ -298,6 +303,8 @@ impl Connections {
             namespace: namespace.to_owned(),
         };
 
+        // A slot caches one login. A ClusterSecretStore needs one for each namespace if its references resolve in the
+        // caller's namespace, and otherwise shares one.
         let mut shared = !provider.is_referent(spec, &scope);
         let mut slot = self.lock(store, (!shared).then_some(namespace)).await;
         // The references that were resolved override the provider's estimate.
@@ -307,12 +314,14 @@ impl Connections {
             slot = self.lock(store, Some(namespace)).await;
         }
 
+        // `epoch` counts the store's edits, and `pauses` has the waits that its throttling has caused.
         let (epoch, pauses) = self
             .with_state(&store.key, |state| (state.epoch(), state.pauses_of((!shared).then_some(namespace))));
         if let Some(result) = slot.reusable(store, epoch, self.clock.monotonic(), fresh) {
             return result;
         }
 
+        // Log in. `recording` notes which Secrets that reads, so that their change causes a new login.
         let (recording, context) =
             self.context(Recording::new(self.credentials.clone()), scope, store.retry, pauses);
         let clients = provider.open(spec, &context).await;
@@ -378,7 +387,8 @@ impl Connections {
         })
     }
 
-    /// The context of a generator. Its references resolve only in `namespace`.
+    /// Creates the context in which a generator of `namespace` runs, and the record of the Secrets that it reads. Its
+    /// references resolve only in `namespace`.
     pub fn generator_context(&self, namespace: &str) -> (Arc<Recording>, ProviderContext) {
         self.namespace_context(Recording::new(self.credentials.clone()), namespace)
     }

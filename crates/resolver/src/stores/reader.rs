@@ -44,7 +44,7 @@ impl StoreReader {
         Self::connect_with(client, clock, random, store, namespace, ambient).await
     }
 
-    /// Like [`StoreReader::connect`], through the network and environment of `ambient`.
+    /// Connects to `store` as an ExternalSecret of `namespace` would, through the network and environment of `ambient`.
     ///
     /// # Errors
     /// The provider's, or why the store names none.

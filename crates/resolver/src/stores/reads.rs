@@ -19,7 +19,7 @@ use coffer_types::time::{Clock, Timestamp};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-/// How old a value may be that is shared.
+/// How old the result of a store read may be for another caller to reuse it.
 pub const WINDOW: Duration = Duration::from_secs(5);
 /// The longest time for which a value is cached.
 const KEPT: Duration = WINDOW;
@@ -34,7 +34,7 @@ const BACKOFF_MAX: Duration = Duration::from_secs(420);
 /// The time after which a failure is evicted if nobody has repeated the read.
 const FAILURE_KEPT: Duration = Duration::from_secs(900);
 
-/// Which earlier reads a caller accepts.
+/// How recent a cached result of a store read has to be for a caller to accept it.
 #[derive(Debug, Clone, Copy)]
 #[non_exhaustive]
 pub struct Freshness {
@@ -51,7 +51,8 @@ impl Freshness {
         Self { max_age, since: Duration::ZERO, is_requested: false }
     }
 
-    /// Accepts nothing earlier, not even the store's status. Use it for the first attempt after a person's request.
+    /// Accepts no cached result, and ignores that the store's status is not ready. Use it for the first refresh after a
+    /// person's request.
     pub fn requested() -> Self {
         Self { is_requested: true, ..Self::within(Duration::ZERO) }
     }
@@ -67,7 +68,8 @@ impl Freshness {
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) enum ReadKey {
     Key(RemoteKey),
-    /// A provider reports more as absent for an optional entry, so its read is not shared with other entries.
+    /// The read of a key that may be absent. A provider reports more errors as absence for it, so it is not shared with
+    /// the reads of required keys.
     OptionalKey(RemoteKey),
     Find(Find),
 }
@@ -82,7 +84,8 @@ pub(crate) enum ReadResult {
     Absent,
 }
 
-/// The shared reads. The first part of a key is the connection's number.
+/// A short-lived cache of store reads, so that ExternalSecrets which need the same value share one request. The first
+/// part of a key is the connection's number.
 pub(crate) struct Reads {
     clock: Arc<dyn Clock>,
     entries: Mutex<HashMap<(u64, ReadKey), Arc<Entry>>>,
@@ -150,6 +153,7 @@ impl Reads {
         let entry = self.entries.lock().entry((connection, read_key)).or_default().clone();
         let mut state = entry.state.lock().await;
 
+        // A cached value counts while it is young enough, and a cached failure until its back-off has passed.
         if let Some(last) = &state.last {
             let fresh_enough = match &last.result {
                 Ok(_) => called_at.saturating_sub(max_age) <= last.began,
@@ -174,6 +178,7 @@ impl Reads {
             return result;
         }
 
+        // Cache the result, unless the large values already fill their share of memory.
         state.failures = if result.is_err() { state.failures.saturating_add(1) } else { 0 };
         let last = LastRead { began, result: result.clone() };
         let size = last.large_size();

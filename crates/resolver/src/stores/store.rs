@@ -18,7 +18,8 @@ use serde_json::{Map, Value as Json};
 use super::usage::unusable;
 use crate::{Error, ErrorKind};
 
-/// The budget for compiling the namespace patterns of a SecretStore, which any tenant can write and nothing uses.
+/// The limit on computation for compiling the namespace patterns of a SecretStore. It is low, because any tenant can
+/// write them and only a ClusterSecretStore uses them.
 const PATTERN_STEPS: usize = 100_000;
 const PATTERN_MEMORY: usize = 2 << 20;
 

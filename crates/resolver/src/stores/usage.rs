@@ -68,7 +68,8 @@ impl Resolver {
         unusable(format!("{error}; a {kind} has that name, so set kind: {kind} in the reference"))
     }
 
-    /// Like [`Self::usable_store`], for a read, which may also require the store to be ready.
+    /// The store for a read from `namespace`. It has to have this resolver's class and admit the namespace, and also be
+    /// ready if the resolver requires that.
     pub(crate) fn readable_store(&self, key: &StoreKey, namespace: &str) -> Result<Arc<Store>, Error> {
         let store = self.usable_store(key, namespace)?;
         if self.requires_ready_stores && !store.is_ready() {

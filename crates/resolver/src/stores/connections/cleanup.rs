@@ -11,7 +11,7 @@ use super::{Connection, Connections, Login, Writable};
 use crate::stores::access::Recording;
 use crate::stores::store::Store;
 
-/// Why a store cannot be cleaned up.
+/// Why Coffer cannot get a writer to remove a deleted PushSecret's values from a store.
 #[non_exhaustive]
 pub struct NoWriter {
     /// Why the login failed.
@@ -21,18 +21,20 @@ pub struct NoWriter {
 }
 
 impl Connections {
-    /// Like [`Self::generator_context`], for revoking a credential.
+    /// Creates the context in which a generator of `namespace` revokes a credential. If the Secret with its login has
+    /// been deleted, it uses the last known values.
     pub fn cleanup_context(&self, namespace: &str) -> (Arc<Recording>, ProviderContext) {
         self.namespace_context(Recording::for_cleanup(self.credentials.clone(), namespace), namespace)
     }
 
-    /// Reads a Secret into memory for a later cleanup. If that fails, the cleanup reads it.
+    /// Caches the Secret `key`, so that a later revocation or deletion can still log in after that Secret is deleted.
+    /// Errors are ignored.
     pub async fn remember_credential(&self, key: &ObjectKey) {
         drop(self.credentials.read(key).await);
     }
 
-    /// Like [`Self::writer`], for a PushSecret that is being deleted. If the usual login fails, it logs in with the
-    /// last known credentials, on a connection that nobody shares.
+    /// Returns a writer with which a deleted PushSecret removes its values from `store`. If the usual login fails, it
+    /// logs in with the last known credentials, on a connection that nobody shares.
     pub async fn cleanup_writer(&self, store: &Store, namespace: &str) -> Result<Writable, NoWriter> {
         let other = |error| NoWriter { error, lacks_login: false };
         if let Ok(writer) = self.writer(store, namespace).await {

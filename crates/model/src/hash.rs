@@ -71,7 +71,7 @@ pub fn unhashed_field_manager(name: &str) -> String {
     format!("{MANAGER_PREFIX}{name}")
 }
 
-/// The data-hash annotation's value for the `spec` or `data` of a generic target.
+/// Computes the data-hash annotation for a target of another kind than Secret, from its `spec` or `data`.
 pub fn json_hash(content: &Json) -> String {
     text_hash(&go_value(content))
 }
@@ -82,7 +82,8 @@ pub fn digest(value: &impl Hash) -> u64 {
     fingerprint(value, [])
 }
 
-/// Like [`digest`], but covers the keys and secret values of `data` in addition to `context`.
+/// Computes a cheap digest of `context` and of the keys and secret values in `data`, to detect changes. It is neither
+/// stable nor cryptographic, so it must not leave the process.
 pub fn fingerprint<'a>(
     context: &impl Hash,
     data: impl IntoIterator<Item = (&'a String, &'a SecretBytes)>,

@@ -23,8 +23,8 @@ pub struct Object {
     pub spec: Json,
     /// The object's `status`, or null if it has none.
     pub status: Json,
-    /// The decoding limit that `spec` or `status` has exceeded. Such an incomplete object may only be reported and
-    /// deleted.
+    /// Why `spec` or `status` was decoded only in part: it is too deep or too large. Such an incomplete object may only
+    /// be reported and deleted.
     pub problem: Option<Problem>,
 }
 

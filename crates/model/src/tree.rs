@@ -24,10 +24,11 @@ pub const MAP: usize = 640;
 /// The maps of this many outer levels keep their members in spite of the size limit, because they hold the policies
 /// that a deletion needs.
 const COMPLETE_LEVELS: usize = 2;
-/// The member that [`Tree::into_marked`] adds to an incomplete object. Its value describes the [`Problem`].
+/// The member that is added to an object if a part of it was too deep or too large to decode. Its value describes the
+/// [`Problem`].
 const MARK: &str = "coffer.dev/undecodable";
 
-/// Why a part of an object was skipped.
+/// Why a part of an object from the API server was skipped when it was decoded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Problem {

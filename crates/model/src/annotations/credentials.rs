@@ -12,12 +12,12 @@ use super::time;
 use crate::eso::generator::StateStatus;
 use crate::{Object, eso};
 
-/// The start of the name of every [`annotation`].
+/// The start of the name of each annotation in which a target records its expiring or revocable credentials.
 pub const PREFIX: &str = "coffer.dev/credentials-";
 /// The key in [`Credentials::entries`] that stands for all leases that were read from stores.
 pub const STORES: &str = "stores";
-/// The annotation of a GeneratorState that names the destination of its credential. It also has the state's own `uid`,
-/// by which a copy is recognized.
+/// The annotation of a GeneratorState that says where its credential was delivered. It also has the state's own `uid`,
+/// by which a copied or restored state is recognized.
 pub const NOTE: &str = "coffer.dev/credential";
 /// The annotation of a GeneratorState that lists the [`Leftover`]s on its server.
 pub const LEFTOVERS: &str = "coffer.dev/leftovers";
@@ -33,14 +33,16 @@ pub struct Leftover {
     pub name: String,
     /// `KIND/NAME` of the object that the credential was issued for, or "" if that is unknown.
     pub owner: String,
-    /// Whether the operator that issued the credential has stopped marking it as kept on the server.
+    /// Whether no operator has refreshed its note on the credential for so long that no cluster seems to use it any
+    /// more.
     pub overdue: bool,
     /// Whether the credential has open sessions, or `None` if the server does not report that.
     pub has_sessions: Option<bool>,
     /// The date of its last use, if the server records that.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_use: Option<String>,
-    /// Whether this credential and the current one leave the server no slot for a new one.
+    /// Whether the server limits the number of credentials, and this one and the current one leave no room for a new
+    /// one.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub takes_last_slot: bool,
     /// The `spec.state` of a GeneratorState that would revoke it.

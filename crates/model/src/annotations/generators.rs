@@ -9,10 +9,10 @@ pub const IDENTITY: &str = "coffer.dev/identity";
 /// On a Webhook generator: the JSONPath of the lifetime or the expiry in its response.
 pub const EXPIRES: &str = "coffer.dev/expires";
 
-/// The generator kinds that accept [`LOGIN_NAMESPACE`].
+/// The generator kinds whose ClusterGenerator may read its login from one central namespace, with [`LOGIN_NAMESPACE`].
 ///
-/// None of them has a cleanup. A tenant can write the GeneratorStates from which a cleanup starts, so with a central
-/// login it could end the token of another team.
+/// None of them revokes anything. A tenant can write the GeneratorStates from which a revocation starts, so with a
+/// central login it could end the token of another team.
 pub const CENTRAL_LOGIN_KINDS: &[&str] = &[
     "ACRAccessToken",
     "CloudsmithAccessToken",

@@ -14,7 +14,7 @@ use serde_json::Value as Json;
 use crate::hash::MANAGER_PREFIX;
 use crate::secret::Secret;
 
-/// The annotation of a Secret that holds the record.
+/// The annotation in which the operator records when each key of a Secret last changed.
 pub const ANNOTATION: &str = "coffer.dev/key-changes";
 /// The size limit of the record, above which it is left out. All annotations of an object share 256 KiB.
 const MAX_BYTES: usize = 32 * 1024;
@@ -110,12 +110,13 @@ fn recorded(
     Some((index, changes.collect()))
 }
 
-/// Copies the record from `existing` to `wanted`, so that the record alone never makes the two differ.
+/// Copies the annotation with the keys' change times from `existing` to `wanted`, so that it alone never causes a
+/// write.
 pub fn keep(existing: &Secret, wanted: &mut Secret) {
     set(wanted, existing.annotation(ANNOTATION).map(str::to_owned));
 }
 
-/// Updates the record in `wanted` for a write at `now` that replaces `existing`.
+/// Updates the annotation with the keys' change times in `wanted`, for a write at `now` that replaces `existing`.
 pub fn record(existing: &Secret, wanted: &mut Secret, now: Timestamp) {
     let names: Vec<&str> = existing.data.keys().map(String::as_str).collect();
     let mut times: BTreeMap<String, Timestamp> =

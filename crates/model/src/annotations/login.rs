@@ -6,7 +6,8 @@ use super::HASH_ANNOTATION;
 
 /// On an ExternalSecret: the server that has to accept new values before they are delivered.
 pub const CHECK: &str = "coffer.dev/check-login";
-/// On an ExternalSecret: a longer time between its periodic checks and surveys than the operator's, such as `6h`.
+/// On an ExternalSecret: a longer time than the operator's, such as `6h`, between the periodic checks that its
+/// credential still logs in and the searches of the server for leftovers.
 pub const CHECK_INTERVAL: &str = "coffer.dev/check-interval";
 /// On an ExternalSecret: the workloads, as `KIND/NAME` with commas between them, that may read its password without its
 /// user name, because the name reaches them in another way.

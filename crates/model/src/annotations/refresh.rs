@@ -28,10 +28,11 @@ pub struct Record {
     /// The locations of the generated values that appear unchanged in `keys`, by the index of their generator entry.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub generated: BTreeMap<String, Generated>,
-    /// The generator entries whose credentials may have been revoked once the ExternalSecret is deleted.
+    /// The generator entries whose credentials get revoked, so that they may no longer work once the ExternalSecret is
+    /// deleted. Each is identified as in [`Generated::generator`].
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub revocable: BTreeSet<String>,
-    /// Whether a periodic refresh was going to replace the values.
+    /// Whether the ExternalSecret had a periodic refresh, which was going to replace the values.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub rotates: bool,
     /// Whether a later edit of the ExternalSecret has stopped its periodic refresh.

@@ -250,8 +250,7 @@ pub struct Generation {
     /// Whether a workload has failed with these values, or an undo has taken them back.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub failed: bool,
-    /// Whether the generation was replaced while workloads still ran with an earlier one, so that it may never have
-    /// worked.
+    /// Whether the generation was replaced before its rollout had ended, so that it may never have worked.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub interrupted: bool,
     /// Whether these values have passed the login check.
@@ -285,11 +284,12 @@ pub struct Generation {
     /// When the next generation was delivered. Records of earlier releases lack this field.
     #[serde(with = "time::optional", skip_serializing_if = "Option::is_none")]
     pub replaced: Option<Timestamp>,
-    /// Whether the companion keeps these values for an undo until the next rotation, because nothing has tested their
-    /// successor.
+    /// Whether the companion keeps these replaced values until the next rotation, so that an undo can restore them,
+    /// because nothing has tested the new ones.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub spare: bool,
-    /// Whether the generation has a credential that Coffer has not issued, but has recognized and will revoke.
+    /// Whether the generation has a credential that existed before Coffer took over, and that Coffer has recognized and
+    /// will revoke.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_original: bool,
     /// The number of the earlier generation that had the same values, if this one restores them.
@@ -441,8 +441,8 @@ pub struct Rotation {
     /// The value of [`KEEP_FOR`] in seconds. It is recorded so that it still applies after [`RETIRE`] is removed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub keep_for: Option<u64>,
-    /// Whether [`RETIRE`] was removed, and rotations continue only until the credentials from before its removal have
-    /// ended.
+    /// Whether the annotation [`RETIRE`] was removed, and rotations continue only until the credentials from before its
+    /// removal have ended.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub leaving: bool,
     /// The Secrets and ConfigMaps that may still contain an already revoked value, and no longer delay the rotation.
@@ -457,8 +457,8 @@ pub struct Rotation {
     /// Whether the ExternalSecret is paused while its rotation is unfinished.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub paused: bool,
-    /// The message of the Rotation object if that needs a person although no stage is stuck, or "". It serves programs
-    /// that read only this record.
+    /// Why the rotation needs a person although no stage is blocked, as after an unconfirmed revocation, or "". It
+    /// repeats the Rotation object's message for programs that read only this record.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub stalled: String,
     /// The consumers that read the password but not the user name, as of the last issued credential.

@@ -34,7 +34,8 @@ pub struct Revocation {
 pub enum EmergencyObstacle {
     /// The generator cannot log in as the administrator or cannot issue, for this reason.
     Administrator(String),
-    /// The server has no slot for a new credential, because the unrecorded credential of this name occupies it.
+    /// The server limits the number of credentials and has no room for a new one, because of the unrecorded credential
+    /// with this name.
     Leftover(String),
     /// The target has a credential whose GeneratorState, of this name, is missing or is a copy.
     LostRecord(String),

@@ -35,7 +35,8 @@ pub struct Client {
 }
 
 impl Client {
-    /// Whether this client delays a revocation, which it does only for a login that Coffer has issued.
+    /// Whether this client's sessions keep the replaced login from being revoked, which they do only for a login that
+    /// Coffer has issued.
     pub fn holds_revocation(&self) -> bool {
         !self.state.is_empty()
     }

@@ -25,7 +25,8 @@ pub fn decode<T: DeserializeOwned + Default>(spec: &Json) -> Result<T, DecodeErr
     })
 }
 
-/// Like [`decode`], but leaves out each top-level field that cannot be decoded.
+/// Decodes a `spec` or `status` as far as possible, so that an invalid object can still be reported. Each top-level
+/// field that cannot be decoded gets its default.
 pub fn decode_partly<T: DeserializeOwned + Default>(fields: &Json) -> T {
     decode(fields).unwrap_or_else(|_| {
         let members = fields.as_object().into_iter().flatten();

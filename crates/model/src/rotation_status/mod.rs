@@ -138,6 +138,7 @@ impl Status {
     /// Computes the status from a companion's `record`. The caller adds the leftovers and the conditions' transition
     /// times.
     pub fn new(owner: &Owner<'_>, record: &Rotation) -> Self {
+        // A generation is listed until it has ended, and the server has confirmed any revocation.
         let is_unconfirmed =
             |generation: &Generation| generation.states.iter().any(|name| record.unconfirmed.contains(name));
         let may_be_valid =

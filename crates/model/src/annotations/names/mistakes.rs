@@ -99,7 +99,7 @@ impl Entry<'_> {
         Some(self.without_effect("has no effect", format!("did you mean {}?", setting.name)))
     }
 
-    /// Whether the name of `row` may occur on this kind of object.
+    /// Whether the label or annotation that `row` describes may occur on this kind of object.
     ///
     /// Coffer writes its own names on objects of many kinds, so one of them counts as misplaced only on an
     /// ExternalSecret or PushSecret.

@@ -59,7 +59,7 @@ pub struct Name {
     pub kinds: &'static [Kind],
     /// The valid values, for a name that a person sets.
     pub syntax: Option<&'static Syntax>,
-    /// Whether a new value of this annotation requests new generated values.
+    /// Whether changing this annotation on an ExternalSecret makes its generators produce new values.
     pub requests_value: bool,
     /// Where the name occurs, in the manual's Markdown.
     pub location: &'static str,
@@ -67,7 +67,7 @@ pub struct Name {
     pub description: &'static str,
 }
 
-/// Who writes a name.
+/// Who sets a label, annotation or other name under `coffer.dev`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Writer {
@@ -91,7 +91,7 @@ pub enum Form {
     Other(&'static str),
 }
 
-/// The kinds of object that the table distinguishes.
+/// The kinds of object on which Coffer reads its labels and annotations, so that a misplaced one can be reported.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Kind {
@@ -132,12 +132,12 @@ impl Kind {
     }
 }
 
-/// Returns the rows of the labels and annotations that a person sets.
+/// Returns the descriptions of the labels and annotations under `coffer.dev` that a person sets.
 pub fn settings() -> &'static [Name] {
     settings::SETTINGS
 }
 
-/// Finds the table's row for `name`, which has to be spelled exactly.
+/// Finds the description of the label or annotation `name` under `coffer.dev`, which has to be spelled exactly.
 pub fn find(name: &str) -> Option<&'static Name> {
     let mut rows = SECTIONS.iter().flat_map(|section| section.names);
     rows.find(|row| match row.name.strip_suffix("HASH") {
@@ -146,7 +146,8 @@ pub fn find(name: &str) -> Option<&'static Name> {
     })
 }
 
-/// Whether a new value of the annotation `name` requests new generated values, unless a deployment tool has set it.
+/// Whether changing the annotation `name` on an ExternalSecret makes its generators produce new values, unless a
+/// deployment tool has set it.
 ///
 /// Annotations of other domains do, as in the External Secrets Operator. A name that is meant for Coffer does only if
 /// its row says so, which makes a typing mistake harmless.

@@ -33,7 +33,8 @@ const fn on_external_secret(name: &'static str, description: &'static str) -> Na
     Name { kinds: &[Kind::ExternalSecret], ..annotation(name, "ExternalSecret", description) }
 }
 
-/// The records that users read. The other lists are on the contributors' page.
+/// The names that Coffer writes and users may want to read. The other lists of this module are documented for
+/// contributors.
 pub(super) const REPORTS: &[Name] = &[
     label(
         "coffer.dev/internal",

@@ -12,8 +12,8 @@ use crate::eso::windows::next_start;
 /// The smallest `coffer.dev/retire-after`. A shorter deadline would pass before a rollout and the searches for holders
 /// end.
 const MIN_DEADLINE: Duration = Duration::from_secs(60);
-/// The largest `coffer.dev/check-interval`. The operator marks its logins on the server during these checks, and a
-/// login that nobody has marked for a week counts as overdue.
+/// The largest `coffer.dev/check-interval`. During these checks, the operator notes on the server that its logins are
+/// still wanted, and one without such a note for a week counts as overdue.
 pub const MAX_CHECK_INTERVAL: Duration = Duration::from_hours(24);
 const MIN_WINDOW: Duration = Duration::from_secs(60);
 const MAX_WINDOW_BYTES: usize = 256;

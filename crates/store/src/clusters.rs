@@ -12,7 +12,7 @@ use crate::stored_resource::{StoredResource, stored_resource};
 pub struct Clusters {
     /// The first cluster holds every resource that no override names.
     all: Vec<Arc<dyn Kv>>,
-    /// The overrides, each with the index of its cluster in `all`.
+    /// The entries of `--etcd-servers-overrides`, each with the index of its cluster in `all`.
     overrides: Vec<(Override, usize)>,
 }
 
@@ -50,7 +50,8 @@ impl Clusters {
         Self { all: vec![kv], overrides: Vec::new() }
     }
 
-    /// Adds an override. `connect` is called only if no earlier override has the same servers.
+    /// Assigns a resource to other etcd servers, as one entry of `--etcd-servers-overrides` specifies. `connect` is
+    /// called only if no earlier override has the same servers.
     ///
     /// # Errors
     /// The error of `connect`.

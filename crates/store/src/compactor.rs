@@ -16,12 +16,12 @@ use crate::kv::{
     Compare, Kv, KvError, Op, OpResponse, RangeRequest, Revision, SharedValue, Txn, catch_panic,
 };
 
-/// The key through which the servers coordinate. `--etcd-prefix` does not apply to it.
+/// The etcd key through which API servers agree on which of them compacts. `--etcd-prefix` does not apply to it.
 pub const COMPACT_KEY: &[u8] = b"compact_rev_key";
 /// The default of `--etcd-compaction-interval`.
 pub const DEFAULT_INTERVAL: Duration = Duration::from_secs(5 * 60);
 
-/// The task that runs a round of compaction at each interval.
+/// The task that periodically discards the store's old revisions, taking turns with the other API servers.
 pub struct Compactor {
     kv: Arc<dyn Kv>,
     clock: Arc<dyn Clock>,
@@ -31,12 +31,12 @@ pub struct Compactor {
     round: Round,
 }
 
-/// The state that one round keeps for the next.
+/// What a server has learned in one attempt to compact, and needs for the next.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 struct Round {
-    /// The version that the key had after the last round.
+    /// The version of [`COMPACT_KEY`] after the last attempt. If it has changed since, another server has taken a turn.
     version: i64,
-    /// The store's revision at the last round; 0 before the first.
+    /// The store's revision at the last attempt, to which the next one compacts. It is 0 before the first.
     revision: Revision,
 }
 
@@ -52,7 +52,7 @@ impl Compactor {
         Self { kv, clock, interval, compacted, round: Round::default() }
     }
 
-    /// Runs a round at each interval until `stop` is cancelled.
+    /// Tries to compact the store at each interval until `stop` is cancelled.
     pub async fn run(mut self, stop: CancellationToken) {
         if self.interval.is_zero() {
             return;
@@ -69,7 +69,8 @@ impl Compactor {
         }
     }
 
-    /// Runs one round: compacts if no other server has taken a turn since this one's previous round.
+    /// Compacts the store to the revision that it had at the previous call, unless another API server has taken a turn
+    /// since. The servers claim their turns by writing [`COMPACT_KEY`].
     pub async fn round(&mut self) -> Result<(), KvError> {
         let Round { version, revision } = self.round;
         let key = Bytes::from_static(COMPACT_KEY);

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::kv::Revision;
 use coffer_types::validation::field::go_quote;
 
-/// The only version of tokens.
+/// The only format version of a list's `continue` token.
 const VERSION: &str = "meta.k8s.io/v1";
 
 /// The revision in a token that continues at the most recent state instead of the first page's.
@@ -50,7 +50,7 @@ struct Wire {
 }
 
 impl ContinueToken {
-    /// The token for the page after the object with this tail (relative to the listed range).
+    /// Creates the token for the page that follows the key `last`, which is relative to the listed range.
     pub fn after(last: &[u8], revision: Revision) -> Self {
         let mut start = last.to_vec();
         start.push(0);

@@ -108,7 +108,7 @@ impl<'a> Segment<'a> {
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct ObjectKey {
     bytes: Bytes,
-    /// The offset in `bytes` at which the tail starts.
+    /// The offset in `bytes` at which `<namespace>/<name>` or `<name>` starts.
     tail: usize,
 }
 
@@ -123,7 +123,7 @@ impl ObjectKey {
         &self.bytes
     }
 
-    /// The key without the resource's root: `<namespace>/<name>` or `<name>`.
+    /// The key without the resource's prefix: `<namespace>/<name>` or `<name>`.
     pub fn tail(&self) -> &[u8] {
         &self.bytes[self.tail..]
     }
@@ -142,12 +142,12 @@ pub struct KeyRange {
     pub start: Bytes,
     /// The first key past the end.
     pub end: Bytes,
-    /// The length of the resource's root in `start`.
+    /// The length of the resource's prefix, such as `/registry/secrets/`, in `start`.
     tail: usize,
 }
 
 impl KeyRange {
-    /// `start` without the resource's root: "" or `<namespace>/`.
+    /// `start` without the resource's prefix, such as `/registry/secrets/`. It is "" or `<namespace>/`.
     pub fn tail(&self) -> &[u8] {
         &self.start[self.tail..]
     }
@@ -189,8 +189,8 @@ impl KeySpace {
         &self.root
     }
 
-    /// The root without its trailing slash, which is the key that upstream reads to learn the current
-    /// revision.
+    /// The resource's prefix without its trailing slash, such as `/registry/secrets`, which is the key that upstream
+    /// reads to learn the current revision.
     pub fn root_without_slash(&self) -> Bytes {
         Bytes::copy_from_slice(self.root.trim_end_matches('/').as_bytes())
     }
@@ -261,7 +261,7 @@ impl KeySpace {
     }
 }
 
-/// Compares `<namespace>/<name>` with a tail without building it.
+/// Compares `<namespace>/<name>`, or `<name>` if the namespace is empty, with `tail` without allocating.
 pub(crate) fn compare_tail(namespace: &str, name: &str, tail: &[u8]) -> Ordering {
     let namespace = namespace.as_bytes();
     if namespace.is_empty() {
@@ -276,7 +276,7 @@ pub(crate) fn compare_tail(namespace: &str, name: &str, tail: &[u8]) -> Ordering
     })
 }
 
-/// Builds the tail of an object's key: `<namespace>/<name>` or `<name>`.
+/// Builds the end of an object's key: `<namespace>/<name>` or `<name>`.
 pub(crate) fn tail_of(namespace: &str, name: &str) -> Vec<u8> {
     let mut tail = Vec::with_capacity(namespace.len() + name.len() + 1);
     if !namespace.is_empty() {

@@ -16,7 +16,7 @@ pub const WRITES_PER_KEY: u64 = 200_000;
 /// The prefix of a value that is encrypted with AES-GCM. The key's name follows it.
 const AES_GCM: &str = "k8s:enc:aesgcm:v1:";
 
-/// The writes of one key since the start of the process.
+/// The number of values that one AES-GCM key has encrypted since the start of the process.
 #[derive(Debug)]
 pub(crate) struct Writes {
     key: String,
@@ -40,7 +40,7 @@ impl Writes {
     }
 }
 
-/// The counts of all keys. One key may encrypt many resources.
+/// The number of encryptions under each AES-GCM key, by the key's name. One key may encrypt many resources.
 #[derive(Debug, Default)]
 pub(crate) struct KeyWrites(Mutex<BTreeMap<String, Arc<Writes>>>);
 

@@ -81,9 +81,9 @@ pub struct RangeResponse {
 /// One condition on a key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Compare {
-    /// The last change was at this revision; 0 means that the key does not exist.
+    /// The condition that the key was last changed at this revision. With 0, the key must not exist.
     ModRevision(Bytes, Revision),
-    /// The version is this; 0 means that the key does not exist.
+    /// The condition that the key has this version, which counts its writes. With 0, the key must not exist.
     Version(Bytes, i64),
 }
 
@@ -177,7 +177,7 @@ pub struct WatchRequest {
     pub from: Revision,
     /// Whether each event includes the key's previous value.
     pub previous: bool,
-    /// Whether the watch reports its progress while there are no changes.
+    /// Whether the watch reports the store's revision while there are no changes.
     pub progress: bool,
 }
 
@@ -255,8 +255,8 @@ pub trait Kv: Send + Sync + 'static {
     /// Watches a range.
     async fn watch(&self, request: WatchRequest) -> Result<WatchStream, KvError>;
 
-    /// Requests an immediate progress report on each of this client's watches that starts at the key `start`
-    /// and has [`WatchRequest::progress`] set. It does nothing unless the engine [supports
+    /// Requests an immediate report of the revision reached by each of this client's watches that starts at the key
+    /// `start` and has [`WatchRequest::progress`] set. It does nothing unless the engine [supports
     /// that](Self::supports_progress).
     async fn request_progress(&self, start: &Bytes) -> Result<(), KvError>;
 
@@ -275,7 +275,8 @@ pub trait Kv: Send + Sync + 'static {
     /// Bytes that the store takes on disk.
     async fn size(&self) -> Result<u64, KvError>;
 
-    /// Whether progress requests can be trusted (etcd 3.4.31 and later in 3.4, 3.5.13 and later).
+    /// Whether a watch reliably reports, on request, the revision that it has reached. A cache needs that to prove that
+    /// it is current. In etcd it works from 3.4.31 in 3.4, and from 3.5.13.
     fn supports_progress(&self) -> bool;
 
     /// Returns etcd's message for the alarm that currently blocks writes, if there is one. Only the embedded

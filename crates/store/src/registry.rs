@@ -54,8 +54,8 @@ pub struct Attributes {
     /// Selectable fields of a custom resource, under the names that its codec gives them.
     #[deprecated(note = "the server leaves this empty, and uses `PreparedJson::selectable`")]
     pub custom: Box<[(Arc<str>, String)]>,
-    /// Whether the stored encoding or version differs from the served one, so that the bytes cannot be sent as they
-    /// are.
+    /// Whether the object's stored encoding or version differs from the served one, so that the bytes cannot be sent as
+    /// they are.
     pub needs_decoding: bool,
 }
 
@@ -93,7 +93,8 @@ pub struct Findings {
     prepared: OnceLock<Box<PreparedVersion>>,
 }
 
-/// A custom object in one version. Few objects are read in a second version, so the versions form a linked list.
+/// The cached JSON of a custom object in one API version. Few objects are read in a second version, so the versions
+/// form a linked list.
 struct PreparedVersion {
     version: usize,
     json: Option<PreparedJson>,
@@ -106,8 +107,8 @@ impl Findings {
         *self.sound.get_or_init(compute)
     }
 
-    /// Returns the plan for copying the whole object into a protobuf list, or `None` if it cannot be copied. `compute`
-    /// runs only on the first call.
+    /// Returns the object's size in a protobuf list and how to write it there, or `None` if `compute` cannot determine
+    /// that. `compute` runs only on the first call.
     pub fn plan(&self, compute: impl FnOnce() -> Option<Planned>) -> Option<Planned> {
         *self.plan.get_or_init(compute)
     }
@@ -207,7 +208,7 @@ pub struct Event {
 pub struct Frames(OnceLock<Box<[OnceLock<Bytes>; Frames::FORMATS]>>);
 
 impl Frames {
-    /// The limit on the number of wire formats.
+    /// The limit on the number of formats in which one watch event can be encoded for clients.
     pub const FORMATS: usize = 8;
 
     /// Returns the event's encoding in `format`. `encode` runs only on the first call for that format.
@@ -342,8 +343,8 @@ pub trait Registry: Send + Sync + 'static {
     /// Reads one page of the objects that match `request`.
     async fn list(&self, request: ListRequest) -> Result<List, Status>;
 
-    /// Applies `updater` to an object, and retries after each conflict. An unchanged object is written only if its
-    /// stored encryption is stale.
+    /// Applies `updater` to an object, and retries after each conflict. An unchanged object is written only if a write
+    /// would now encrypt it differently, as after a key rotation.
     ///
     /// If the object does not exist, the result is a 404. With `create_missing`, `updater` gets `None` instead, and its
     /// result is created.

@@ -15,7 +15,7 @@ use tokio::sync::oneshot;
 use crate::kv::{Kv, KvError, Op, OpResponse, RangeRequest, RangeResponse, Revision, Txn, catch_panic};
 use crate::limits::MAX_TXN_OPS;
 
-/// The round trips that all readers of a store share.
+/// Queries the store for current revisions on behalf of consistent reads. Concurrent queries share one round trip.
 pub(crate) struct RoundTrips {
     inner: Arc<Inner>,
     /// The key that is read to learn the current revision; it need not exist.

@@ -14,10 +14,10 @@ use tokio::sync::Notify;
 use crate::kv::{Kv, Revision, catch_panic};
 use crate::round_trips::RoundTrips;
 
-/// The interval between progress requests while a read waits for its cache to catch up.
+/// How often the store is requested to report a watch's revision while a read waits for its cache to catch up.
 pub const PROGRESS_PERIOD: Duration = Duration::from_millis(100);
 
-/// Shared by all resources of a store.
+/// The state that all resources in one key-value store share: its client, the clock, and the batched requests to it.
 pub(crate) struct Shared {
     pub(crate) kv: Arc<dyn Kv>,
     pub(crate) clock: Arc<dyn Clock>,
@@ -27,7 +27,8 @@ pub(crate) struct Shared {
 }
 
 impl Shared {
-    /// `probe` is the key that is read to learn the current revision; it need not exist.
+    /// Creates the shared state of `kv`. `probe` is the key that is read to learn the current revision; it need not
+    /// exist.
     pub(crate) fn new(kv: Arc<dyn Kv>, clock: Arc<dyn Clock>, probe: Bytes) -> Self {
         Self {
             round_trips: RoundTrips::new(kv.clone(), probe),
@@ -50,7 +51,8 @@ impl Shared {
     }
 }
 
-/// Requests watch progress reports from the store for as long as any read waits for one.
+/// Requests that the store report the revision that a watch has reached, for as long as a read waits for that watch's
+/// cache. An idle cache has no other way to learn that it is current.
 pub(crate) struct ProgressRequests {
     inner: Arc<ProgressInner>,
 }
@@ -70,7 +72,7 @@ struct ProgressWaiting {
     task_running: bool,
 }
 
-/// Keeps progress requests going for one watch until it is dropped.
+/// Keeps the store reporting the revision that one watch has reached, until it is dropped.
 pub(crate) struct ProgressGuard {
     progress: Arc<ProgressInner>,
     start: Bytes,
@@ -82,9 +84,9 @@ impl ProgressRequests {
         Self { inner: Arc::new(inner) }
     }
 
-    /// Requests progress for the watch that starts at the key `start`, now and then every
-    /// [`PROGRESS_PERIOD`]. Other watches are left alone, because each report makes a cache take its locks
-    /// and wake its readers.
+    /// Requests the revision reached by the watch whose range begins at the key `start`, now and then every
+    /// [`PROGRESS_PERIOD`]. Other watches are left alone, because each report makes a cache take its locks and wake its
+    /// readers.
     pub(crate) fn request(&self, start: Bytes) -> ProgressGuard {
         let must_start_task = {
             let mut waiting = self.inner.waiting.lock();

@@ -21,8 +21,8 @@ use crate::shared::Shared;
 use crate::statistics::{Histogram, LEASE_OBJECTS, Observed, Statistics};
 use crate::stored_resource::StoredResource;
 
-/// Opens the [`Store`] of each resource once, and holds what they share: the key-value stores, the transformers and the
-/// lease settings.
+/// Opens the [`Store`] of each resource once, and holds what they share: the key-value stores, the encryption
+/// configuration and the lease settings.
 pub struct Storage {
     clusters: Clusters,
     /// The state that the resources of one etcd cluster share, in the order of `clusters`.
@@ -117,8 +117,8 @@ impl Storage {
         }
     }
 
-    /// Replaces the transformers of all resources atomically. An object that was unreadable is tried again at its next
-    /// read.
+    /// Replaces the encryption configuration of all resources atomically. An object that was unreadable is tried again
+    /// at its next read.
     pub fn set_transformers(&self, transformers: Transformers) {
         self.in_use.replace(transformers);
         // An idle resource would otherwise keep the old keys in memory.
@@ -166,7 +166,7 @@ impl Storage {
         self.reuse.shared_by.observed()
     }
 
-    /// Counts the shared round trips with which consistent reads have queried the stores.
+    /// Returns how many requests for current revisions were sent to the stores. Concurrent consistent reads share one.
     pub fn round_trips(&self) -> u64 {
         self.shared.iter().map(|shared| shared.round_trips.made()).sum()
     }

@@ -10,7 +10,7 @@ use std::fmt;
 pub struct StoredResource<'k> {
     /// API group; "" for core.
     pub group: &'k str,
-    /// Plural.
+    /// The resource's plural name, such as `secrets`.
     pub resource: &'k str,
 }
 
@@ -64,7 +64,7 @@ const IRREGULAR: [(&str, &str, &str); 5] = [
 /// The prefixes of OpenShift's kube-apiserver and of its own API servers.
 pub const OPENSHIFT_ROOTS: [&str; 2] = ["/kubernetes.io/", "/openshift.io/"];
 
-/// Paths below `/openshift.io/`, none of which contains its group.
+/// The storage path, group and plural name of OpenShift's resources below `/openshift.io/`. No path contains its group.
 const OPENSHIFT: [(&str, &str, &str); 17] = [
     ("brokertemplateinstances/", "template.openshift.io", "brokertemplateinstances"),
     ("buildconfigs/", "build.openshift.io", "buildconfigs"),

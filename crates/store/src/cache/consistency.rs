@@ -9,13 +9,13 @@ use super::Cache;
 use crate::kv::{KvError, RangeRequest, Revision, catch_panic, key_after};
 use crate::statistics::Consistency;
 
-/// How often each cache is checked, as upstream.
+/// How often each watch cache is compared with the store to detect that they have diverged, as upstream.
 pub const CHECK_PERIOD: Duration = Duration::from_secs(5 * 60);
 
-/// The number of keys that one request of a check reads.
+/// The number of keys that one request reads while a watch cache is compared with the store.
 const PAGE: i64 = 10_000;
 
-/// The reason that is reported when a cache is discarded.
+/// The reason that is reported when a watch cache is discarded because it no longer matches the store.
 pub(super) const DIFFERS: &str = "it differs from the store, which may have been restored from a backup";
 
 /// Identifies the content of a cache at one moment, so that a later rebuild is not discarded by mistake.

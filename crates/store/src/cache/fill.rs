@@ -19,18 +19,18 @@ use crate::kv::{
 use crate::registry::objects::Objects;
 use crate::statistics::Operation;
 
-/// The number of objects in the first page of the list that fills a cache.
+/// The number of objects in the first page of the list that fills a watch cache.
 pub const FIRST_PAGE: i64 = 100;
-/// The maximum number of objects in a page, which is upstream's fixed page size.
+/// The maximum number of objects in a page of the list that fills a watch cache. It is upstream's fixed page size.
 pub const PAGE: i64 = 10_000;
-/// The target size in bytes of each page after the first. A cache of small objects thus fills in few round
-/// trips, and one of large objects does not hold thousands of them in memory twice.
+/// The target size in bytes of each page after the first, in the list that fills a watch cache. A cache of small
+/// objects thus fills in few round trips, and one of large objects does not hold thousands of them in memory twice.
 pub const PAGE_BYTES: usize = 2 * 1024 * 1024;
-/// The maximum factor by which a page's limit grows over the previous one.
+/// The maximum factor by which the page size grows from one request to the next while a watch cache is filled.
 const GROWTH: i64 = 4;
-/// How long to wait after a failure.
+/// How long the task that fills a watch cache waits before it retries a failed list or watch.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
-/// The number of objects that are decrypted before the task yields to others.
+/// The number of objects that are decrypted before the task that fills a watch cache yields to others.
 const YIELD_EVERY: usize = 256;
 
 /// Keeps the cache filled until it is closed.

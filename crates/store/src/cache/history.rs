@@ -12,19 +12,21 @@ use crate::kv::Revision;
 use crate::registry::objects::Unreadable;
 use crate::registry::{Event, EventType, Frames, Predicate, Stored};
 
-/// The limit on changes in one watcher's queue. A watcher that falls further behind has to read the history.
+/// The limit on changes in one watcher's queue. A watcher that falls further behind has to read them from the cache's
+/// history of recent changes.
 pub const MAX_QUEUED: usize = 128;
 
 /// The total size of objects at which one watcher's queue accepts no more changes.
 pub const MAX_QUEUED_BYTES: usize = 4 << 20;
 
-/// The limit on the total size of replaced objects in the history. Upstream limits only the number of changes.
+/// The limit on the total size of replaced objects in a watch cache's history of recent changes. Upstream limits only
+/// the number of changes.
 pub const MAX_HISTORY_BYTES: usize = 64 << 20;
-/// The smallest capacity of the history, in changes. [`MAX_HISTORY_BYTES`] can still make it keep fewer.
+/// The smallest capacity of a watch cache's history, in changes. [`MAX_HISTORY_BYTES`] can still make it keep fewer.
 pub const MIN_HISTORY: usize = 100;
-/// The largest capacity of the history, in changes.
+/// The largest capacity of a watch cache's history, in changes.
 pub const MAX_HISTORY: usize = 100 * 1024;
-/// How far back the history should reach.
+/// How far back a watch cache's history of changes should reach, so that clients can resume a broken watch.
 pub const HISTORY_WINDOW: Duration = Duration::from_secs(75);
 /// The most changes that are undone to serve a list at an earlier revision. An older list is read from the store.
 pub const MAX_UNDONE: usize = 10_000;
@@ -84,12 +86,13 @@ impl Change {
         self.former_bytes() + self.current.as_ref().map_or(0, Slot::bytes)
     }
 
-    /// The size of the old object. Unlike the new one, neither the cache nor a later change accounts for it.
+    /// The size of the object before the change, which counts towards [`MAX_HISTORY_BYTES`]. The new object does not,
+    /// because the cache or a later change accounts for it.
     fn former_bytes(&self) -> usize {
         self.previous.as_ref().map_or(0, Slot::bytes)
     }
 
-    /// Returns a copy of this change without its events and their encodings.
+    /// Returns a copy of this change without its cached watch events, which frees their memory in an old change.
     fn without_events(&self) -> Self {
         let previous = self.previous.clone();
         let current = self.current.clone();
@@ -166,7 +169,7 @@ impl Change {
         self.events().unfiltered.clone().map_err(|status| *status)
     }
 
-    /// Returns the event for an object that has entered a watcher's selection.
+    /// Returns the ADDED event for a watcher whose selector matches the object only after this change.
     fn entered(&self) -> Result<Arc<Event>, Status> {
         let events = self.events();
         match (&events.unfiltered, &self.current) {
@@ -177,7 +180,7 @@ impl Change {
         }
     }
 
-    /// Returns the event for an object that has left a watcher's selection.
+    /// Returns the DELETED event for a watcher whose selector matched the object only before this change.
     fn left(&self) -> Result<Arc<Event>, Status> {
         let events = self.events();
         match (&events.unfiltered, &self.previous) {

@@ -24,22 +24,22 @@ pub(crate) struct View {
     pub(crate) revision: Revision,
 }
 
-/// Selects the objects of one page from a [`View`].
+/// The key range, limit and selectors that choose the objects of one list page from a [`View`] of the cache.
 pub(crate) struct Part<'a> {
-    /// The prefix of the listed tails: empty for all objects, or `<namespace>/`.
+    /// The prefix of the listed `<namespace>/<name>` keys: empty for all objects, or `<namespace>/`.
     pub(crate) prefix: &'a [u8],
-    /// The tail at which the page starts. It must not sort before `prefix`.
+    /// The key, as `<namespace>/<name>` or `<name>`, at which the page starts. It must not sort before `prefix`.
     pub(crate) start: &'a [u8],
     /// The maximum number of objects, or 0 for no limit.
     pub(crate) limit: usize,
     pub(crate) predicate: &'a dyn Predicate,
 }
 
-/// The objects that a [`Part`] selects.
+/// One page of a list that is served from the watch cache.
 pub(crate) struct Page {
     pub(crate) items: Vec<Arc<Stored>>,
-    /// If the limit cut the list short, the last object's tail and the number of remaining objects. That
-    /// number is valid only for a list without selectors.
+    /// If the limit cut the list short, the last object's `<namespace>/<name>` and the number of remaining objects.
+    /// That number is valid only for a list without selectors.
     pub(crate) rest: Option<(Vec<u8>, usize)>,
 }
 
@@ -63,9 +63,11 @@ impl Cache {
         Some(View { objects: state.objects.clone(), before, revision })
     }
 
-    /// Returns one page of `view`. Fails if it encounters an object that cannot be read.
+    /// Returns the objects of `view` that `part` selects, as one page of a list. Fails if it encounters an object that
+    /// cannot be decrypted or decoded.
     pub(crate) fn page(&self, view: &View, part: &Part<'_>) -> Result<Page, Status> {
         let everything = part.predicate.is_everything();
+        // Without selectors, the number of matching objects is known in advance.
         let expected = if everything { view.count(part) } else { 0 };
         let wanted = if part.limit == 0 { expected } else { expected.min(part.limit) };
         let mut items: Vec<Arc<Stored>> = Vec::with_capacity(wanted);
@@ -81,6 +83,7 @@ impl Cache {
             }
             let stored = match slot {
                 Slot::Good(stored) => stored.clone(),
+                // The object was unreadable when it was cached, but its encryption key may have been added since.
                 Slot::Corrupt(found) => match self.reopen(found) {
                     Some(stored) => stored,
                     None => {
@@ -107,7 +110,7 @@ impl Cache {
 }
 
 impl View {
-    /// The object with this tail.
+    /// Returns the object whose key ends in `tail`, which is `<namespace>/<name>` or `<name>`.
     pub(crate) fn get(&self, tail: &[u8]) -> Option<&Slot> {
         match self.before.get(tail) {
             Some(before) => before.as_ref(),

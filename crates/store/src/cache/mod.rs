@@ -58,7 +58,7 @@ pub(crate) struct Cache {
     pub(crate) watchers: Mutex<Watchers>,
     /// Notifies waiting reads of the cache's readiness and revision.
     reached: tokio::sync::watch::Sender<Reached>,
-    /// How many objects cannot be read.
+    /// How many cached objects cannot be decrypted or decoded.
     unreadable: AtomicUsize,
     stop: CancellationToken,
 }
@@ -67,8 +67,8 @@ pub(crate) struct Cache {
 pub(crate) struct State {
     /// Whether the cache has been filled and is being kept up to date.
     pub(crate) ready: bool,
-    /// The cache's revision before it was last filled. It exceeds `revision` after the store was restored
-    /// from a backup.
+    /// The cache's revision before it was last filled. It exceeds `revision` after the store was restored from a
+    /// backup, and a watch that resumes at one of the lost revisions is then rejected.
     pub(crate) abandoned: Revision,
     /// How many times the cache has been filled.
     fill_count: u64,
@@ -141,12 +141,12 @@ impl Cache {
         self.state.read().ready
     }
 
-    /// How many objects cannot be read.
+    /// How many cached objects cannot be decrypted or decoded.
     pub(crate) fn unreadable(&self) -> usize {
         self.unreadable.load(Ordering::Relaxed)
     }
 
-    /// Drops the changes that are older than [`HISTORY_WINDOW`], down to [`MIN_HISTORY`].
+    /// Drops the recorded changes that are older than [`HISTORY_WINDOW`], down to [`MIN_HISTORY`].
     pub(crate) fn trim(&self) {
         self.state.write().history.trim(self.clock().monotonic());
     }
@@ -156,8 +156,8 @@ impl Cache {
         self.watchers.lock().len()
     }
 
-    /// Returns the cached object without waiting, if the cache is ready and the object exists and is
-    /// readable.
+    /// Returns the cached object `tail` (`<namespace>/<name>` or `<name>`) without waiting, if the cache is ready and
+    /// the object exists and is readable.
     pub(crate) fn peek(&self, tail: &[u8]) -> Option<Arc<Stored>> {
         let objects = {
             let state = self.state.read();
@@ -214,8 +214,8 @@ impl Cache {
         }
     }
 
-    /// Tries again to read an object that was unreadable when it arrived, because its key may have been added
-    /// since. On success, the cache is updated.
+    /// Tries again to read an object that was unreadable when it arrived, because its encryption key may have been
+    /// added since. On success, the cache is updated.
     pub(crate) fn reopen(&self, unreadable: &Unreadable) -> Option<Arc<Stored>> {
         let stored = self.objects.open(&unreadable.kv).ok()?.stored;
         let mut state = self.state.write();

@@ -12,7 +12,8 @@ use crate::kv::Revision;
 use crate::registry::Stored;
 use crate::registry::objects::Unreadable;
 
-/// The maximum number of objects in a leaf. With 10,000 objects there are about 150 leaves.
+/// The maximum number of objects in a leaf, which is one chunk of the cache's sorted objects. With 10,000 objects there
+/// are about 150 leaves.
 const LEAF_CAPACITY: usize = 128;
 
 /// One object of the cache.
@@ -25,7 +26,8 @@ pub(crate) enum Slot {
 }
 
 impl Slot {
-    /// Compares this object's tail with `tail`, without allocating.
+    /// Compares this object's `<namespace>/<name>`, or `<name>` if it has no namespace, with `tail`, without
+    /// allocating.
     pub(crate) fn compare(&self, tail: &[u8]) -> Ordering {
         match self {
             Self::Good(stored) => compare_tail(&stored.namespace, &stored.name, tail),
@@ -33,7 +35,7 @@ impl Slot {
         }
     }
 
-    /// The object's tail: `<namespace>/<name>` or `<name>`.
+    /// The end of the object's key, by which the cache sorts: `<namespace>/<name>` or `<name>`.
     pub(crate) fn tail(&self) -> Vec<u8> {
         match self {
             Self::Good(stored) => crate::key::tail_of(&stored.namespace, &stored.name),
@@ -58,37 +60,36 @@ impl Slot {
     }
 }
 
-/// The objects at one moment.
+/// The objects of a watch cache at one moment, sorted by key. A clone is cheap, and later changes do not affect it.
 #[derive(Clone, Default)]
 pub(crate) struct Snapshot {
     leaves: Arc<Vec<Leaf>>,
 }
 
-/// A non-empty run of adjacent objects.
+/// A non-empty chunk of a snapshot's sorted objects. A change copies only its own chunk.
 #[derive(Clone)]
 struct Leaf {
-    /// A copy of the first object's tail, so that a search among the leaves touches no object.
+    /// A copy of the first object's `<namespace>/<name>`, so that a search among the leaves touches no object.
     first: Arc<[u8]>,
     slots: Arc<Vec<Slot>>,
 }
 
 impl Leaf {
-    /// # Panics
-    /// When there is no slot.
+    /// Creates a leaf from sorted objects. It panics if there are none.
     fn new(slots: Vec<Slot>) -> Self {
         Self { first: slots[0].tail().into(), slots: Arc::new(slots) }
     }
 }
 
 impl Snapshot {
-    /// Builds a snapshot from objects that are sorted by tail.
+    /// Builds a snapshot from objects that are sorted by key.
     pub(crate) fn from_sorted(slots: Vec<Slot>) -> Self {
         // Three quarters full, so that the first insertions do not split every leaf.
         let leaves = slots.chunks(LEAF_CAPACITY / 4 * 3).map(|leaf| Leaf::new(leaf.to_vec())).collect();
         Self { leaves: Arc::new(leaves) }
     }
 
-    /// The object with this tail.
+    /// Returns the object whose key ends in `tail`, which is `<namespace>/<name>` or `<name>`.
     pub(crate) fn get(&self, tail: &[u8]) -> Option<&Slot> {
         let slots = &*self.leaves.get(self.leaf_of(tail))?.slots;
         let index = slots.binary_search_by(|slot| slot.compare(tail)).ok()?;
@@ -121,7 +122,7 @@ impl Snapshot {
         }
     }
 
-    /// Removes and returns the object with this tail.
+    /// Removes and returns the object whose key ends in `tail`, which is `<namespace>/<name>` or `<name>`.
     pub(crate) fn remove(&mut self, tail: &[u8]) -> Option<Slot> {
         let leaf_index = self.leaf_of(tail);
         let index = self.leaves.get(leaf_index)?.slots.binary_search_by(|slot| slot.compare(tail)).ok()?;
@@ -146,7 +147,7 @@ impl Snapshot {
         self.leaves.iter().map(|leaf| leaf.slots.len()).sum()
     }
 
-    /// Counts the objects whose tail starts with `prefix`, beginning at `start`.
+    /// Counts the objects whose `<namespace>/<name>` starts with `prefix`, beginning at `start`.
     pub(crate) fn count(&self, start: &[u8], prefix: &[u8]) -> usize {
         let from = self.seek(start);
         let to = self.end_of(prefix);
@@ -157,15 +158,15 @@ impl Snapshot {
         within + to.index - from.index
     }
 
-    /// Iterates over the objects whose tail starts with `prefix`, beginning at `start`. It compares cursors
-    /// instead of tails, because reading each object would usually miss the CPU's cache.
+    /// Iterates over the objects whose `<namespace>/<name>` starts with `prefix`, beginning at `start`. It compares
+    /// cursors instead of keys, because reading each object would usually miss the CPU's cache.
     pub(crate) fn below(&self, start: &[u8], prefix: &[u8]) -> impl Iterator<Item = &Slot> {
         let mut cursor = self.seek(start);
         let end = self.end_of(prefix);
         std::iter::from_fn(move || if cursor < end { self.next(&mut cursor) } else { None })
     }
 
-    /// Returns the position after the last object whose tail starts with `prefix`, which is empty or
+    /// Returns the position after the last object whose `<namespace>/<name>` starts with `prefix`, which is empty or
     /// `<namespace>/`.
     fn end_of(&self, prefix: &[u8]) -> Cursor {
         match prefix {
@@ -174,7 +175,7 @@ impl Snapshot {
         }
     }
 
-    /// Returns the position of the first object whose tail does not sort before `start`.
+    /// Returns the position of the first object whose `<namespace>/<name>` does not sort before `start`.
     pub(crate) fn seek(&self, start: &[u8]) -> Cursor {
         let leaf = self.leaf_of(start);
         let index = self
@@ -192,7 +193,7 @@ impl Snapshot {
         Some(slot)
     }
 
-    /// Returns the index of the leaf that holds `tail`, or in which it would be inserted.
+    /// Returns the index of the chunk of objects that holds the key `tail`, or in which it would be inserted.
     fn leaf_of(&self, tail: &[u8]) -> usize {
         self.leaves.partition_point(|leaf| *leaf.first <= *tail).saturating_sub(1)
     }

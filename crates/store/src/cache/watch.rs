@@ -21,7 +21,7 @@ use crate::registry::{Event, EventType, Predicate};
 
 /// How often a watcher gets a bookmark.
 pub const BOOKMARK_PERIOD: Duration = Duration::from_secs(60);
-/// How long before a watch's end it gets its last bookmark.
+/// How long before its request times out a watch gets a last bookmark, so that the client resumes at a recent revision.
 pub const BOOKMARK_BEFORE_END: Duration = Duration::from_secs(2);
 /// The most changes that a watcher which is behind reads from the history at a time.
 const CATCH_UP_BATCH: usize = 512;
@@ -32,7 +32,7 @@ pub(crate) struct Start {
     pub(crate) predicate: Arc<dyn Predicate>,
     /// Whether to send the current objects as ADDED events first.
     pub(crate) initial: bool,
-    /// Whether to send a bookmark that marks the end of those initial events.
+    /// Whether to send a bookmark that marks the end of the initial ADDED events.
     pub(crate) initial_end: bool,
     /// The watch sends only changes after this revision. With `initial`, it starts at the cache's revision instead.
     pub(crate) after: Revision,
@@ -61,7 +61,7 @@ pub(crate) struct Watch {
     sent: Revision,
     /// The changes that were taken from the queue or the history, and are not processed yet.
     batch: VecDeque<Arc<Change>>,
-    /// When `batch` was filled, in monotonic time.
+    /// When the changes in `batch` were taken, in monotonic time, for the metric of the dispatch delay.
     taken: Duration,
     bookmarks: Option<Bookmarks>,
     /// Whether the stream is over, because it has sent an error or the cache has ended it.
@@ -88,6 +88,7 @@ impl Watch {
             return Err(state.not_ready(cache.clock().monotonic()));
         }
 
+        // `position` is the sequence number of the last change in the history that the watch will not send.
         let (initial, revision, position) = if start.initial {
             (Some(state.objects.clone()), state.revision, state.history.next_sequence() - 1)
         } else {
@@ -104,6 +105,7 @@ impl Watch {
         let (id, handle) = watchers.add(start.scope.clone());
         drop(watchers);
 
+        // The initial events begin at the first object of the watched namespace or name.
         let initial = initial.map(|objects| {
             let cursor = match &start.scope {
                 Scope::All => objects.seek(b""),
@@ -232,7 +234,8 @@ impl Watch {
         self.catch_up()
     }
 
-    /// Fills the batch from the history. On reaching its end, the watcher switches back to its queue.
+    /// Fills the batch from the cache's history of changes, for a watcher that is new or has fallen behind. On reaching
+    /// the end of the history, the watcher switches to its queue of live changes.
     fn catch_up(&mut self) -> Refill {
         // No change is dispatched while the watchers are locked, so none is lost between the end of the history and
         // the queue. A change that arrives through both is recognised by its sequence number.

@@ -18,9 +18,9 @@ use crate::kv::Revision;
 pub(crate) enum Scope {
     /// Every object of the resource.
     All,
-    /// The objects whose tail starts with this `<namespace>/`.
+    /// The objects of one namespace, given as `<namespace>/`.
     Namespace(Box<[u8]>),
-    /// The one object with this tail.
+    /// One object, given as `<namespace>/<name>` or `<name>`.
     Object(Box<[u8]>),
 }
 
@@ -75,7 +75,8 @@ impl Queue {
 /// Where a watcher gets its changes from.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Mode {
-    /// The watcher empties its queue, and then catches up from the history.
+    /// The watcher is new, or its queue has overflowed. It empties the queue, and then reads the changes that it has
+    /// missed from the cache's history.
     #[default]
     Behind,
     /// The watcher has caught up, and new changes are added to its queue.
@@ -85,7 +86,8 @@ pub(crate) enum Mode {
 }
 
 impl Handle {
-    /// Queues a change for a live watcher. If the queue is full, the watcher falls behind instead.
+    /// Queues a change for a watcher that has caught up. If the queue is full, the watcher is marked as behind instead,
+    /// and later reads the change from the cache's history.
     fn push(&self, change: &Arc<Change>) {
         let mut queue = self.queue.lock();
         if queue.mode == Mode::Live {
@@ -116,7 +118,7 @@ pub(crate) struct Watchers {
 }
 
 impl Watchers {
-    /// Adds a watcher that begins by reading the history.
+    /// Registers a watcher, and returns its ID and its queue. It first catches up from the cache's history of changes.
     pub(crate) fn add(&mut self, scope: Scope) -> (u64, Arc<Handle>) {
         self.next_id += 1;
         let handle = Arc::new(Handle::default());

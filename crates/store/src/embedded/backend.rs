@@ -15,10 +15,11 @@ use redb::StorageBackend;
 
 use super::disk::Disk;
 
-/// The size of redb's first page, which contains its head.
+/// The size of the redb file's first page. It contains the header through which a commit takes effect.
 const HEAD: usize = 4096;
 
-/// A disk and the head that it held when it was last synced.
+/// A disk, with a copy of the database's first page (its head) as it was last synced. Writing that copy back undoes a
+/// failed commit.
 #[derive(Debug)]
 pub(crate) struct Journal {
     disk: Arc<dyn Disk>,
@@ -26,9 +27,9 @@ pub(crate) struct Journal {
 }
 
 struct Head {
-    /// The head at the last successful sync.
+    /// The database's first page at the last successful sync.
     synced: Vec<u8>,
-    /// The head after the last attempted write.
+    /// The database's first page after the last attempted write.
     written: Vec<u8>,
 }
 
@@ -39,7 +40,7 @@ impl std::fmt::Debug for Head {
 }
 
 impl Journal {
-    /// Wraps `disk`, and records its current head as the last good one.
+    /// Wraps `disk`, and records the database's first page as the one that a rollback restores.
     pub(crate) fn new(disk: Arc<dyn Disk>) -> io::Result<Self> {
         let mut synced = vec![0; HEAD.min(usize::try_from(disk.len()?).unwrap_or(HEAD))];
         disk.read(0, &mut synced)?;
@@ -50,7 +51,7 @@ impl Journal {
         self.disk.len()
     }
 
-    /// Restores the last synced head, so that no write since that sync can take effect.
+    /// Restores the database's first page as it was last synced, so that no write since that sync can take effect.
     pub(crate) fn roll_back(&self) -> io::Result<()> {
         let mut head = self.head.lock();
         if head.written != head.synced {
@@ -77,8 +78,8 @@ impl Journal {
     }
 }
 
-/// The backend for normal operation. It passes every call to the disk, and tracks the head in the
-/// [`Journal`].
+/// The redb backend for normal operation. It passes every call to the disk, and records writes to the first page in the
+/// [`Journal`], so that a failed commit can be rolled back.
 #[derive(Debug)]
 pub(crate) struct JournaledBackend(pub(crate) Arc<Journal>);
 
@@ -118,7 +119,8 @@ impl StorageBackend for JournaledBackend {
     }
 }
 
-/// A backend that reads from the disk but keeps its writes in memory.
+/// A redb backend that reads from the disk but keeps its writes in memory, for a file that must not or cannot be
+/// written.
 #[derive(Debug)]
 pub(crate) struct Overlay {
     disk: Arc<dyn Disk>,

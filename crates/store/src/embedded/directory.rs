@@ -94,7 +94,8 @@ fn not_locked(directory: &Path, mut file: &File, error: TryLockError) -> OpenErr
     }
 }
 
-/// Fails if a later revision than `found` was acknowledged in `directory`.
+/// Fails if the data file, which ends at revision `found`, has lost writes: `directory` records that a later revision
+/// was acknowledged to a client.
 pub(crate) fn check_acknowledged(directory: &Path, found: Revision) -> Result<(), OpenError> {
     match acknowledged(directory) {
         Some(acknowledged) if found < acknowledged => {
@@ -128,7 +129,7 @@ impl Directory {
         Ok(directory)
     }
 
-    /// Records that `revision` is on stable storage.
+    /// Records that `revision` is on stable storage, so that a later start can detect a data file that has lost it.
     pub(crate) fn record_acknowledged(&self, revision: Revision) {
         // A failure, as on a full disk, only leaves an older revision there.
         let _ = self.acknowledged.write_all_at(&revision.to_be_bytes(), 0);

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum OpenError {
-    /// The operator started a second process on the same directory.
+    /// Another process has locked the data directory.
     #[error(
         "the data directory {path} is in use by {}; stop that process or choose another directory",
         holder.map_or_else(|| "another process".to_owned(), |process| format!("process {process}"))

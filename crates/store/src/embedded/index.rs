@@ -10,7 +10,7 @@ use bytes::Bytes;
 
 use crate::kv::{Compare, LeaseId, Revision};
 
-/// Identifies a row: the revision of a change, and the change's position within that revision.
+/// Identifies the database row that stores one change of a key: its revision, and its position within that revision.
 pub(crate) type RowKey = (Revision, u32);
 
 /// The state of a key after one change, without its value.
@@ -78,7 +78,7 @@ impl KeyIndex {
             .filter_map(move |(key, history)| Some((key, live(history, revision)?)))
     }
 
-    /// Whether a condition holds as of a revision.
+    /// Whether a transaction's condition holds as of `revision`.
     pub(crate) fn holds_at(&self, compare: &Compare, revision: Revision) -> bool {
         match compare {
             Compare::ModRevision(key, wanted) => {

@@ -64,7 +64,8 @@ use crate::limits::{MAX_REQUEST_BYTES, REQUEST_OVERHEAD, check_range, check_txn}
 /// The capacity of the writer's queue. Callers wait while it is full.
 const QUEUE_CAPACITY: usize = 4096;
 
-/// A read of at most this many keys runs on the caller's task. A larger one runs on a blocking thread.
+/// A read from the embedded store of at most this many keys runs on the caller's task. A larger one runs on a blocking
+/// thread.
 const READ_INLINE: i64 = 16;
 
 /// The settings of an embedded store.
@@ -74,8 +75,8 @@ pub struct EmbeddedOptions {
     pub clock: Arc<dyn Clock>,
     /// How much of the file may be cached in memory.
     pub cache_bytes: usize,
-    /// The interval between the progress reports of an idle watch that accepts them. With zero, a watch
-    /// reports only on request.
+    /// The interval at which an idle watch reports the revision that it has reached, if it has requested such reports.
+    /// With zero, it reports only on demand.
     pub progress_interval: Duration,
     /// The size of the file that reserves space for deletions on a full disk.
     pub reserve_bytes: u64,
@@ -109,7 +110,7 @@ impl std::fmt::Debug for Embedded {
     }
 }
 
-/// The index, and the range of revisions that can be read from it.
+/// The embedded store's in-memory index of keys, and the range of revisions that can be read from it.
 pub(crate) struct State {
     index: KeyIndex,
     /// The last revision that is on stable storage. The index may hold later ones for the writer.
@@ -125,14 +126,15 @@ pub(crate) struct State {
 pub(crate) struct Shared {
     /// Write-locked only to close, replace or shrink the database. It is `None` while the database is closed.
     database: RwLock<Option<Database>>,
-    /// Increases each time the database is reopened or replaced.
+    /// Increases each time the database is reopened or replaced. If several reads fail together, it is thus reopened
+    /// only once.
     generation: AtomicU64,
     /// The open watches.
     hub: Hub,
     /// Only the writer thread changes the state, and it holds the lock briefly.
     state: RwLock<State>,
     leases: Leases,
-    /// Replaced by a defragmentation.
+    /// The data file, with what is needed to roll back a failed commit. A defragmentation replaces it.
     journal: ArcSwap<Journal>,
     cache_bytes: usize,
     clock: Arc<dyn Clock>,
@@ -162,7 +164,8 @@ pub(crate) enum Command {
     Compact(Revision, Reply<()>),
     /// Checks whether a full disk has space again.
     CheckSpace(Reply<()>),
-    /// Reopens the database after a failed read, if it is still at the generation that the reader saw.
+    /// Reopens the database after a failed read, unless that has happened since the reader saw this
+    /// [`Shared::generation`].
     Reopen(u64, oneshot::Sender<()>),
     /// Rewrites the file without the compacted rows.
     Defragment(Reply<Defragmented>),

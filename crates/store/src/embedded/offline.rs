@@ -15,10 +15,11 @@ use super::snapshot::Export;
 use crate::kv::Revision;
 use crate::snapshot::Record;
 
-/// Page cache for a single pass over a file.
+/// The size of the database's page cache when a file is processed in a single pass, as in a restore.
 pub(super) const CACHE_BYTES: usize = 16 << 20;
 
-/// A verified data file. Any crash recovery happens in memory.
+/// The verified data file of an embedded store that is not running, opened for reading. Any crash recovery happens in
+/// memory.
 pub struct StoreFile {
     database: Database,
     loaded: Loaded,

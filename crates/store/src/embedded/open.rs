@@ -68,7 +68,8 @@ impl Embedded {
         Self::open_disks(disk, None, options).await
     }
 
-    /// Like [`Embedded::open_disk`], with a second disk that reserves space for deletions.
+    /// Opens the store on `disk`, or creates one if the disk is empty. Space is set aside on `reserve`, and released
+    /// when the disk is full so that deletions still work. Needs a running Tokio runtime.
     pub async fn open_disks(
         disk: Arc<dyn Disk>,
         reserve: Option<Arc<dyn Disk>>,
@@ -93,11 +94,14 @@ impl Embedded {
         options: EmbeddedOptions,
     ) -> Self {
         let full = Arc::new(AtomicBool::new(false));
+        // The reserve is disk space that is set aside, so that deletions still work on a full disk.
         let reserve = Reserve::new(reserve, options.reserve_bytes, Arc::clone(&full));
         let (queue, requests) = mpsc::channel(QUEUE_CAPACITY);
 
+        // The hub passes committed changes to the open watches.
         let hub = Hub::default();
         hub.start_at(loaded.start.revision);
+        // Expiry times are not stored, so each lease gets its full TTL again.
         let leases = Leases::default();
         let now = options.clock.monotonic();
         for (id, ttl) in loaded.leases {
@@ -135,7 +139,7 @@ impl Embedded {
     }
 }
 
-/// Unwraps the result of the task that opened the store.
+/// Unwraps the result of the task that opened the store, and reports a panic as a corrupt file.
 fn panic_as_corrupt<T>(
     result: Result<Result<T, OpenError>, tokio::task::JoinError>,
     path: &Path,
@@ -298,6 +302,7 @@ fn load_all(database: &Database) -> Result<Loaded, redb::Error> {
         index.push(&key, entry);
     }
 
+    // These rows were compacted before the store was closed, and the writer has yet to delete them.
     let dead = index.compact(compacted);
     let mut leases = Vec::new();
     for lease in read.open_table(LEASES)?.iter()? {

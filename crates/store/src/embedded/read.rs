@@ -13,9 +13,10 @@ use crate::kv::{
     KeyValue, KvError, KvEvent, Op, OpResponse, RangeRequest, RangeResponse, Revision, Txn, TxnResponse,
 };
 
-/// A chunk of history ends at the first new revision after this many rows.
+/// A watch that has fallen behind reads past changes in chunks. A chunk ends at the first new revision after this many
+/// rows.
 const CHUNK_ROWS: usize = 1000;
-/// A chunk of history also ends at the first new revision after this many bytes.
+/// A chunk of past changes that a watch reads ends at the first new revision after this many bytes, at the latest.
 const CHUNK_BYTES: usize = 4 << 20;
 
 /// The reason that an operation of the engine failed, which determines whether the database must be reopened.
@@ -208,14 +209,15 @@ impl Shared {
         Ok(TxnResponse { revision: visible, succeeded, responses })
     }
 
-    /// Reads one chunk of the changes from revision `from`, for the keys that `wanted` accepts. With
-    /// `previous`, each event includes the key's previous value.
+    /// Reads one chunk of the changes from revision `from`, for a watch that is catching up on the keys that `wanted`
+    /// accepts. With `previous`, each event includes the key's previous value.
     pub(crate) fn history(
         self: &Arc<Self>,
         from: Revision,
         previous: bool,
         wanted: impl Fn(&[u8]) -> bool,
     ) -> Result<History, Fault> {
+        // `visible` is the last revision that is on stable storage.
         let (visible, snapshot) = self.snapshot(|state, begin| {
             if from < state.compacted {
                 return Err(KvError::Compacted(state.compacted).into());

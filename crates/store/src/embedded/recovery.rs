@@ -37,7 +37,8 @@ impl Writer {
         self.health.retry_at = self.shared.clock.monotonic() + DISK_BACKOFF;
     }
 
-    /// Reopens the database after a read failed at `generation`, unless it has been reopened since.
+    /// Reopens the database after a read has failed. `generation` counts the reopenings that the reader had seen, and
+    /// nothing is done if there has been another since.
     pub(crate) fn reopen_for_reader(&mut self, generation: u64) {
         let backing_off = self.is_backing_off();
         if generation == self.shared.generation.load(Ordering::Acquire) && !backing_off {
@@ -105,8 +106,9 @@ impl Writer {
         read_meta(self.shared.database.read().as_ref()?, META_COMMIT).ok()
     }
 
-    /// Recovers from a batch whose commit failed, and replies to its callers. Returns the commands to run
-    /// again, which are those that free space, if the disk was full and the reserve has released some.
+    /// Recovers from a batch whose commit failed, and replies to its callers. Returns the commands to run again, which
+    /// are those that free space, if the disk was full and some of the space that is set aside for deletions has been
+    /// released.
     pub(crate) fn fail(&mut self, batch: Batch, fault: Fault) -> Vec<Command> {
         let (reason, full) = match fault {
             Fault::Disk(reason) => (reason, false),
@@ -121,6 +123,7 @@ impl Writer {
             self.health.failures += 1;
         }
         self.health.reason.clone_from(&reason);
+        // After repeated failures, writes are rejected for a while without trying the disk.
         if 1 < self.health.failures {
             self.back_off();
         }
@@ -133,6 +136,7 @@ impl Writer {
             return Vec::new();
         }
 
+        // Only after a successful rollback is it certain that the writes have had no effect.
         let error = if rolled_back {
             KvError::Refused(reason)
         } else {

@@ -20,18 +20,20 @@ use crate::kv::{Op, Txn};
 /// etcd's message for an exhausted quota.
 pub(crate) const NO_SPACE: &str = "etcdserver: mvcc: database space exceeded";
 
-/// The reserve is allocated in this many chunks when space is scarce.
+/// The disk space that is set aside for deletions is allocated in this many chunks when space is scarce.
 const CHUNKS: u64 = 16;
 
-/// The number of chunks that must be free in addition to the reserve before writes are accepted again.
+/// How much space, in chunks of the reserve file's size, must be free beyond that file before a disk that was full
+/// accepts writes again. [`CHUNKS`] of them make up the file.
 const HEADROOM_CHUNKS: u64 = 4;
 
 /// The interval between checks for free space on a full disk.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The reserve file, and the record of whether the disk is full.
+/// A file that sets disk space aside, so that deletions still work on a full disk, and the record of whether it is
+/// full.
 pub(crate) struct Reserve {
-    /// The reserve file. Without one, deletions fail on a full disk too.
+    /// The file that sets space aside. Without one, deletions fail on a full disk too.
     disk: Option<Arc<dyn Disk>>,
     size: u64,
     /// Whether the disk is full. The health check reads this flag too.
@@ -44,7 +46,7 @@ pub(crate) struct Reserve {
 }
 
 impl Reserve {
-    /// Creates the reserve, and allocates `size` bytes on `disk` or as many as are free.
+    /// Sets aside `size` bytes on `disk`, or as many as are free, for deletions on a full disk.
     pub(crate) fn new(disk: Option<Arc<dyn Disk>>, size: u64, full: Arc<AtomicBool>) -> Self {
         let reserve = Self { disk, size, full, next_check: Duration::ZERO, freed: false };
         if let Err(error) = reserve.allocate(reserve.size) {
@@ -61,7 +63,8 @@ impl Reserve {
         self.full.load(Ordering::Acquire)
     }
 
-    /// Marks the disk as full, and releases a part of the reserve. Returns whether it released any.
+    /// Marks the disk as full, and releases a part of the space that is set aside, so that deletions can commit.
+    /// Returns whether it released any.
     pub(crate) fn release_space(&mut self, now: Duration) -> bool {
         if !self.full.swap(true, Ordering::AcqRel) {
             tracing::error!(
@@ -78,12 +81,13 @@ impl Reserve {
         0 < held && disk.set_len(kept).is_ok()
     }
 
-    /// Records that the last compacted rows have been deleted, which frees their pages.
+    /// Records that the last compacted rows have been deleted. On a full disk, the database file is then shrunk.
     pub(crate) fn note_freed(&mut self) {
         self.freed = self.full();
     }
 
-    /// Whether the database should be shrunk. The call clears the flag.
+    /// Whether the database file should be shrunk, because rows were deleted while the disk was full. The call clears
+    /// the flag.
     pub(crate) fn take_freed(&mut self) -> bool {
         std::mem::take(&mut self.freed)
     }
@@ -93,7 +97,8 @@ impl Reserve {
         self.next_check = Duration::ZERO;
     }
 
-    /// Accepts writes again if the whole reserve and the headroom can be allocated.
+    /// On a full disk, accepts writes again if all the space that is set aside for deletions, and some more, can be
+    /// allocated.
     pub(crate) fn check_space(&mut self, now: Duration) {
         if !self.full() || now < self.next_check {
             return;

@@ -11,7 +11,7 @@ use super::index::{Entry, RowKey};
 use crate::kv::{KeyValue, LeaseId, Revision};
 use crate::snapshot::Record;
 
-/// The current row of every key, and every change since the last compaction.
+/// The table with one row for each key's current value, and for every change since the last compaction.
 pub(crate) const ROWS: TableDefinition<'_, RowKey, &[u8]> = TableDefinition::new("rows");
 
 /// The TTL of each lease, in seconds.
@@ -20,24 +20,24 @@ pub(crate) const LEASES: TableDefinition<'_, LeaseId, u64> = TableDefinition::ne
 /// The store's metadata: the numbers that the `META_*` constants name.
 pub(crate) const META: TableDefinition<'_, &str, i64> = TableDefinition::new("meta");
 
-/// The format of the tables; see [`FORMAT`].
+/// The name of the metadata entry that holds the file's format version, which must not exceed [`FORMAT`].
 pub(crate) const META_FORMAT: &str = "format";
-/// The number of commits so far.
+/// The name of the metadata entry that holds the number of commits so far.
 pub(crate) const META_COMMIT: &str = "commit";
-/// The store's revision.
+/// The name of the metadata entry that holds the store's revision.
 pub(crate) const META_REVISION: &str = "revision";
-/// The revision of the last compaction.
+/// The name of the metadata entry that holds the revision of the last compaction.
 pub(crate) const META_COMPACTED: &str = "compacted";
-/// The ID of the most recently granted lease.
+/// The name of the metadata entry that holds the ID of the most recently granted lease.
 pub(crate) const META_LEASE: &str = "lease";
 
-/// The format that this version writes, and the newest that it reads.
+/// The version of the data file's format that this program writes, and the newest that it reads.
 pub(crate) const FORMAT: i64 = 1;
 
 /// The length of a row's header, which precedes the key.
 const HEADER_LEN: usize = 29;
 
-/// Fills `buffer` with a row.
+/// Encodes one change of a key as a database row, which replaces the content of `buffer`.
 pub(crate) fn encode(buffer: &mut Vec<u8>, entry: &Entry, key: &[u8], value: &[u8]) {
     buffer.clear();
     buffer.push(u8::from(!entry.deleted()));
@@ -50,7 +50,7 @@ pub(crate) fn encode(buffer: &mut Vec<u8>, entry: &Entry, key: &[u8], value: &[u
     buffer.extend_from_slice(value);
 }
 
-/// A decoded row.
+/// A decoded database row, which records one change of one key.
 pub(crate) struct Row {
     /// The key and its metadata, with an empty value for a deletion.
     pub(crate) kv: KeyValue,
@@ -58,7 +58,7 @@ pub(crate) struct Row {
     pub(crate) deleted: bool,
 }
 
-/// Reads a row. Key and value share one copy.
+/// Decodes the database row of one change. The key and the value share one allocation.
 pub(crate) fn decode(row: RowKey, bytes: &[u8]) -> Result<Row, StorageError> {
     let parts = parse_header(bytes).and_then(|header| {
         let value_at = HEADER_LEN.checked_add(header.key_len)?;
@@ -80,7 +80,7 @@ pub(crate) fn decode(row: RowKey, bytes: &[u8]) -> Result<Row, StorageError> {
     })
 }
 
-/// Reads only what the index needs.
+/// Decodes the key and the metadata of a database row, without its value, for the in-memory index.
 pub(crate) fn decode_entry(row: RowKey, bytes: &[u8]) -> Result<(Bytes, Entry), StorageError> {
     let parts = parse_header(bytes).and_then(|header| {
         let key = bytes.get(HEADER_LEN..HEADER_LEN.checked_add(header.key_len)?)?;
@@ -91,7 +91,7 @@ pub(crate) fn decode_entry(row: RowKey, bytes: &[u8]) -> Result<(Bytes, Entry), 
     Ok((Bytes::copy_from_slice(key), entry))
 }
 
-/// Reads a row without copying it.
+/// Decodes the database row of one change into a record that borrows its key and value.
 pub(crate) fn record(row: RowKey, bytes: &[u8]) -> Result<Record<'_>, StorageError> {
     let Header { deleted, created, version, lease, key_len } =
         parse_header(bytes).ok_or_else(|| damaged(row))?;

@@ -66,12 +66,12 @@ impl Embedded {
 
 /// A snapshot that is being written.
 pub(super) struct Export {
-    /// The encoded header and leases, until the first chunk takes them.
+    /// The snapshot's encoded header and leases, until they are sent in its first chunk.
     header: Vec<u8>,
     /// The rows still to send, oldest first. They are sent from the end, because keys that change often are
     /// the most likely to lose their row to a compaction.
     rows: Vec<RowKey>,
-    /// The running checksum, or `None` once the trailer has been sent.
+    /// The running checksum of the snapshot, or `None` once it has been sent at the end.
     hasher: Option<Sha256>,
 }
 
@@ -102,7 +102,8 @@ impl Export {
         Ok(Self { header, rows, hasher: Some(Sha256::new()) })
     }
 
-    /// The next chunk. Rows never change, so `read` may be a later transaction.
+    /// Returns the snapshot's next chunk, or `None` after the last. Rows never change, so `read` may be a later
+    /// transaction than in the previous call.
     pub(super) fn next(&mut self, read: &ReadTransaction) -> Result<Option<Bytes>, redb::Error> {
         let Some(mut hasher) = self.hasher.take() else { return Ok(None) };
         let table = read.open_table(ROWS)?;
@@ -141,7 +142,7 @@ struct Header {
     rows: u64,
 }
 
-/// One lease, with its TTL in seconds, or one row, both encoded and decoded.
+/// One entry of a snapshot file: a lease with its TTL in seconds, or a key's row, both encoded and decoded.
 enum Item<'a> {
     Lease(LeaseId, u64),
     Row(RowKey, &'a [u8], Record<'a>),

@@ -19,9 +19,9 @@ use super::read::{Fault, History};
 use super::{Shared, read_with_recovery};
 use crate::kv::{KvError, KvEvent, Revision, WatchMessage, WatchRequest, WatchStream};
 
-/// A buffer is full when it holds this many revisions.
+/// A watch's buffer is full when it holds this many revisions. The watch then reads later ones from the database.
 const BUFFER_REVISIONS: usize = 1024;
-/// A buffer is also full at this many bytes of keys and values, although watches share those bytes.
+/// A watch's buffer is full, at the latest, at this many bytes of keys and values, although watches share those bytes.
 const BUFFER_BYTES: usize = 4 << 20;
 
 /// The changes of one revision.
@@ -54,7 +54,7 @@ struct Watcher {
     end: Bytes,
     /// Whether events include the key's previous value.
     previous: bool,
-    /// Whether the watch receives progress reports.
+    /// Whether the watch is notified of the store's revision while it has no events.
     progress: bool,
     buffer: Mutex<Buffer>,
     /// Wakes the watch when its buffer has changed.
@@ -91,7 +91,8 @@ impl Watcher {
         }
     }
 
-    /// Buffers the events of one revision that this watch wants, or marks the watch as behind.
+    /// Buffers the events of one revision that this watch wants. If the buffer is full or a previous value is missing,
+    /// the watch is marked to read them from the database instead.
     fn offer(&self, revision: Revision, events: &[KvEvent]) {
         let mut buffer = self.buffer.lock();
         if revision < buffer.from || buffer.behind.is_some() {
@@ -143,8 +144,8 @@ impl Hub {
         self.published.store(revision, Ordering::Release);
     }
 
-    /// Makes each watch that starts at the key `start`, and accepts progress reports, send one once it has no
-    /// more events.
+    /// Makes each watch whose range begins at the key `start` report the store's revision once it has no more events,
+    /// if it accepts such progress reports.
     pub(crate) fn request_progress(&self, start: &[u8]) {
         let watchers = self.watchers.lock();
         for watcher in watchers.all.values().filter(|watcher| watcher.progress && watcher.start == start) {
@@ -207,7 +208,7 @@ enum Stage {
     /// The watch has yet to send [`WatchMessage::Created`] with this revision.
     Created(Revision),
     Running,
-    /// An error was reported.
+    /// The watch has ended with an error, and sends nothing more.
     Ended,
 }
 
@@ -234,6 +235,8 @@ enum Step {
 }
 
 impl Cursor {
+    /// Waits for the watch's next message: its creation, events, or a report of the store's revision while it is idle.
+    /// An error is the last item.
     async fn next(&mut self) -> Option<Result<WatchMessage, KvError>> {
         match self.stage {
             Stage::Created(revision) => {
@@ -253,6 +256,7 @@ impl Cursor {
                     self.stage = Stage::Ended;
                     return Some(Err(KvError::Unavailable("the store was closed".into())));
                 }
+                // The watch has fallen behind, and reads the missed changes from the database.
                 Step::CatchUp(from) => match self.catch_up(from).await {
                     Ok(events) if events.is_empty() => {}
                     Ok(events) => return Some(Ok(WatchMessage::Events(events))),
@@ -261,6 +265,7 @@ impl Cursor {
                         return Some(Err(error));
                     }
                 },
+                // An idle watch reports the store's revision at each interval.
                 Step::Wait if self.watcher.progress && interval != Duration::ZERO => {
                     let now = self.shared.clock.monotonic();
                     let due = *idle_since.get_or_insert(now) + interval;
@@ -300,8 +305,8 @@ impl Cursor {
         Step::Wait
     }
 
-    /// Reads one chunk of the history. After the last chunk, the watch receives changes from the writer
-    /// again.
+    /// Reads one chunk of the changes from revision `from` that this watch has missed. After the last chunk, the watch
+    /// receives changes from the writer again.
     async fn catch_up(&self, from: Revision) -> Result<Vec<KvEvent>, KvError> {
         let shared = Arc::clone(&self.shared);
         let watcher = Arc::clone(&self.watcher);

@@ -17,12 +17,12 @@ use super::watch::Change;
 use super::{Command, Reply, Shared};
 use crate::kv::{KeyValue, KvError, KvEvent, LeaseId, Op, OpResponse, Revision, Txn, TxnResponse};
 
-/// The maximum number of requests in a batch.
+/// The maximum number of requests that the writer thread commits together, with one sync.
 const BATCH_REQUESTS: usize = 1024;
-/// A batch also ends once its keys and values reach this many bytes.
+/// The writer thread adds no more requests to a commit once their keys and values reach this many bytes.
 const BATCH_BYTES: usize = 8 << 20;
 
-/// The maximum number of compacted rows that one batch deletes.
+/// The maximum number of rows that one commit deletes after a compaction has made them obsolete.
 const SWEEP_ROWS: usize = 500;
 
 /// How long writes are rejected without trying the disk after it has failed repeatedly.
@@ -60,8 +60,8 @@ pub(crate) struct Start {
 /// The writer's record of disk failures.
 pub(crate) struct Health {
     pub(crate) disk: DiskState,
-    /// The number of failed batches since the last successful one, except those after which the reserve has released
-    /// space.
+    /// The number of failed commits since the last successful one. It excludes those on a full disk after which space
+    /// was released for a retry.
     pub(crate) failures: u32,
     /// The time on the monotonic clock before which the disk is not tried again.
     pub(crate) retry_at: Duration,
@@ -80,7 +80,7 @@ pub(crate) enum DiskState {
     RollbackFailed,
 }
 
-/// The effects of a batch, which are needed to acknowledge it or to undo it.
+/// The effects of the requests that are committed together, which are needed to acknowledge or to undo them.
 #[derive(Default)]
 pub(crate) struct Batch {
     pub(crate) replies: Vec<PendingReply>,
@@ -106,7 +106,8 @@ impl Batch {
 
 /// A command's result, which is held back until its batch is on stable storage.
 pub(crate) enum PendingReply {
-    /// The last field is the transaction, if it may be retried on a full disk.
+    /// The result of a transaction. The last field is the transaction itself if it adds no data, so that it may be
+    /// retried on a full disk.
     Txn(Reply<TxnResponse>, Result<TxnResponse, KvError>, Option<Txn>),
     Lease(Reply<LeaseId>, Result<LeaseId, KvError>),
     Done(Reply<()>, Result<(), KvError>, Option<Freeing>),
@@ -133,7 +134,8 @@ impl PendingReply {
         }
     }
 
-    /// Rebuilds the command if it may be retried on a full disk, and otherwise returns `self`.
+    /// Rebuilds the command if it frees space, so that it can be retried after a commit has failed on a full disk.
+    /// Otherwise returns `self`.
     pub(crate) fn into_retry(self) -> Result<Command, Self> {
         match self {
             Self::Txn(reply, _, Some(txn)) => Ok(Command::Txn(txn, reply)),
@@ -269,8 +271,8 @@ impl Writer {
         match self.commit(commands, &mut batch) {
             Ok(()) => self.acknowledge(batch),
             Err(fault) => {
-                // On a full disk, the commands that free space are retried. The recursion ends because each
-                // retry uses up a part of the reserve.
+                // On a full disk, the commands that free space are retried. The recursion ends because each retry uses
+                // up a part of the space that is set aside for them.
                 let retry = self.fail(batch, fault);
                 if !retry.is_empty() {
                     self.process(retry);

@@ -24,7 +24,7 @@ pub(super) struct Endpoint {
     pub(super) url: String,
     unary_client: UnaryClient,
     channel: Channel,
-    /// Whether a unary call has succeeded, or the server's version has been requested.
+    /// Whether the server has ever responded to a unary call. Until it has, its version is checked before each use.
     pub(super) known: AtomicBool,
 }
 

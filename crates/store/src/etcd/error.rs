@@ -4,7 +4,8 @@ use tonic::{Code, ConnectError, Status};
 
 use crate::kv::KvError;
 
-/// A learner rejects a call with this message before it executes anything. Its code differs between versions.
+/// A learner, which is an etcd member that cannot vote yet, rejects a call with this message before it executes
+/// anything. Its code differs between versions.
 const LEARNER: &str = "etcdserver: rpc not supported for learner";
 
 /// Whether the member is a learner, which serves almost nothing until it is promoted.

@@ -126,9 +126,10 @@ pub struct EtcdKv {
     endpoints: Vec<Arc<Endpoint>>,
     /// The index of the endpoint to try first: the last one that succeeded, or the one after a failed one.
     preferred: AtomicUsize,
-    /// The open watches that accept progress requests.
+    /// The open watches on which etcd can be requested to report its current revision.
     requesters: Mutex<Vec<Weak<ProgressRequester>>>,
-    /// Cleared once any endpoint is found to run a version with unreliable progress reports.
+    /// Whether etcd's reports of a watch's progress can be trusted. It is cleared once any endpoint is found to run a
+    /// version that can report a revision before its events.
     supports_progress: AtomicBool,
     clock: Arc<dyn Clock>,
     request_timeout: Duration,
@@ -158,7 +159,8 @@ impl EtcdKv {
         Self::connect_with(config, Reconnect::default()).await
     }
 
-    /// Like [`Self::connect`], but waits for etcd and reloads certificates as `reconnect` specifies.
+    /// Connects to etcd, and requests every endpoint's version. `reconnect` says how long to wait for an endpoint to
+    /// respond, and how to reload certificates.
     pub async fn connect_with(config: EtcdConfig, reconnect: Reconnect) -> Result<Self, ConnectError> {
         let endpoints = config
             .endpoints
@@ -219,7 +221,7 @@ impl EtcdKv {
         }
     }
 
-    /// Checks that one server responds, and records whether its version supports progress requests.
+    /// Checks that one server responds, and records whether its version reports the progress of watches reliably.
     async fn check_version(&self, endpoint: &Endpoint) -> Result<(), KvError> {
         let call = endpoint
             .unary::<_, wire::StatusResponse>("/etcdserverpb.Maintenance/Status", wire::StatusRequest {});
@@ -239,8 +241,8 @@ impl EtcdKv {
         Ok(())
     }
 
-    /// Calls the endpoints in turn, starting with the preferred one, until one succeeds or the call must not
-    /// be retried. Returns the result and that endpoint's URL.
+    /// Calls the endpoints in turn, starting with the one that last succeeded or that follows a failed one, until one
+    /// succeeds or the call must not be retried. Returns the result and that endpoint's URL.
     async fn call<T, F>(
         &self,
         retry: Retry,
@@ -255,7 +257,7 @@ impl EtcdKv {
 
         for turn in 0.. {
             if failures.len() == self.endpoints.len() {
-                // Every endpoint has failed. A round with a timeout has taken long enough, and is not
+                // Every endpoint has failed. A pass over them with a timeout has taken long enough, and is not
                 // repeated.
                 if failures.contains(&KvError::Timeout) || !self.wait_before_retry(&mut deadline).await {
                     break;

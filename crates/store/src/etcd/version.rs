@@ -1,7 +1,7 @@
 //! Determines which etcd versions handle progress requests correctly.
 
-/// Whether progress requests can be trusted: 3.4.31 and later in 3.4, and 3.5.13 and later.
-/// Earlier ones report a revision whose events may still be on their way.
+/// Whether this etcd version reliably reports, on request, the revision that a watch has reached: 3.4.31 and later in
+/// 3.4, and 3.5.13 and later. Earlier ones report a revision whose events may still be on their way.
 pub(super) fn supports_progress(version: &str) -> bool {
     // What follows the numbers names a build, such as "-alpha.0" or "+git".
     let numbers = version.split(['-', '+']).next().unwrap_or_default();

@@ -23,7 +23,7 @@ use crate::kv::{self, KvError, KvEvent, RangeRequest, RangeResponse, Revision, W
 /// is full, a progress request is already pending.
 const REQUEST_CAPACITY: usize = 2;
 
-/// Sends progress requests to one watch.
+/// Requests that etcd report the revision that one watch has reached, so that an idle cache learns that it is current.
 pub(super) struct ProgressRequester {
     /// The first key of the watched range.
     start: Bytes,
@@ -99,6 +99,7 @@ pub(super) fn run(
                     }
                     return Some((Ok(WatchMessage::Events(events)), Some((responses, requester, endpoint))));
                 }
+                // A response without events reports the revision that the watch has reached.
                 Ok(Some(response)) if progress && !response.created => {
                     let reached = WatchMessage::Progress(revision(response.header));
                     return Some((Ok(reached), Some((responses, requester, endpoint))));

@@ -102,10 +102,10 @@ pub(crate) struct DeleteRangeResponse {
 /// `etcdserverpb.Compare`, always for equality.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub(crate) struct Compare {
-    /// 0 is equality.
+    /// The comparison operator. It is always 0, which means equality.
     #[prost(int32, tag = "1")]
     pub(crate) result: i32,
-    /// One of the `TARGET_` numbers.
+    /// Which property of the key is compared: [`TARGET_VERSION`] or [`TARGET_MOD`].
     #[prost(int32, tag = "2")]
     pub(crate) target: i32,
     #[prost(bytes = "bytes", tag = "3")]
@@ -117,7 +117,7 @@ pub(crate) struct Compare {
 const TARGET_VERSION: i32 = 0;
 const TARGET_MOD: i32 = 2;
 
-/// The oneof of [`Compare`].
+/// The version or revision that a [`Compare`] expects its key to have.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Oneof)]
 pub(crate) enum CompareTarget {
     #[prost(int64, tag = "4")]
@@ -134,7 +134,7 @@ pub(crate) struct RequestOp {
     pub(crate) request: Option<RequestKind>,
 }
 
-/// The oneof of [`RequestOp`].
+/// One step of an etcd transaction, as the oneof of [`RequestOp`].
 #[derive(Clone, PartialEq, Eq, prost::Oneof)]
 #[prost(skip_debug)]
 pub(crate) enum RequestKind {
@@ -154,7 +154,7 @@ pub(crate) struct ResponseOp {
     pub(crate) response: Option<ResponseKind>,
 }
 
-/// The oneof of [`ResponseOp`].
+/// The result of one step of an etcd transaction, as the oneof of [`ResponseOp`].
 #[derive(Clone, PartialEq, Eq, prost::Oneof)]
 #[prost(skip_debug)]
 pub(crate) enum ResponseKind {
@@ -208,7 +208,7 @@ pub(crate) struct WatchRequest {
     pub(crate) request: Option<WatchKind>,
 }
 
-/// The oneof of [`WatchRequest`].
+/// What a [`WatchRequest`] does: create the watch, or request the revision that it has reached.
 #[derive(Clone, PartialEq, Eq, prost::Oneof)]
 pub(crate) enum WatchKind {
     #[prost(message, tag = "1")]
@@ -258,7 +258,7 @@ pub(crate) struct WatchResponse {
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 #[prost(skip_debug)]
 pub(crate) struct Event {
-    /// 0 is a write and 1 a deletion.
+    /// The event's type: 0 for a write, and 1 for a deletion.
     #[prost(int32, tag = "1")]
     pub(crate) kind: i32,
     #[prost(message, optional, tag = "2")]
@@ -297,7 +297,7 @@ pub(crate) struct LeaseRevokeResponse {}
 /// `etcdserverpb.LeaseKeepAliveResponse`.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub(crate) struct LeaseKeepAliveResponse {
-    /// 0 or less when there is no such lease.
+    /// The renewed lease's TTL in seconds, or 0 or less if there is no such lease.
     #[prost(int64, tag = "3")]
     pub(crate) ttl: i64,
 }

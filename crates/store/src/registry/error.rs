@@ -70,12 +70,12 @@ const REMEDY: &str = "give the server the key that it was written under, or dele
                        verb unsafe-delete-ignore-read-errors is needed";
 
 impl ReadError {
-    /// The error of a GET of the object. `key` is relative to the etcd prefix.
+    /// The API error for a GET of an object that cannot be read. `key` is relative to the etcd prefix.
     pub(crate) fn on_get(&self, key: &str) -> Status {
         Status::internal(format!("{}; {REMEDY}", corrupt(key, self))).with_internal(self.cause())
     }
 
-    /// The error of an update or deletion of the object.
+    /// The API error for an update or deletion of an object that cannot be read.
     pub(crate) fn on_write(&self) -> Status {
         let status = match self {
             Self::Transform(_) => Status::internal(format!("{self}; {REMEDY}")),
@@ -92,12 +92,12 @@ impl ReadError {
         }
     }
 
-    /// The error that ends a watch when the object is added or modified.
+    /// The error that ends a watch when an unreadable object is added or modified.
     pub(crate) fn on_watch(&self) -> Status {
         Status::internal(self)
     }
 
-    /// The error that ends a watch when the object is deleted.
+    /// The error that ends a watch when an unreadable object is deleted.
     pub(crate) fn on_watch_of_deletion(&self) -> Status {
         match self {
             Self::Transform(_) => Status::new(
@@ -194,7 +194,7 @@ pub(crate) fn too_large_resource_version(requested: Revision, current: Revision,
         .retry_after(retry_after)
 }
 
-/// Whether a status is a [`too_large_resource_version`].
+/// Whether `status` is the 504 for a request at a revision that this server has not reached.
 pub(crate) fn is_too_large_resource_version(status: &Status) -> bool {
     status.code == 504
         && status.details.as_ref().is_some_and(|details| {

@@ -15,16 +15,18 @@ pub const MAX_OBJECTS_PER_LEASE: u32 = 1000;
 /// objects.
 pub const REUSE_DURATION: Duration = Duration::from_secs(60);
 
-/// The setting and the metric of lease reuse, which all resources of a server share.
+/// The setting and the metric for sharing one etcd lease among expiring objects, such as Events. A server has one for
+/// all resources.
 pub(crate) struct Reuse {
     /// The longest time for which a lease is given to new objects.
     pub(crate) duration: Duration,
-    /// The number of objects that had requested a lease when it was replaced. A resource's first lease adds
-    /// an observation of 1.
+    /// The histogram of how many objects had requested a lease by the time it was replaced. A resource's first lease
+    /// adds an observation of 1.
     pub(crate) shared_by: Histogram,
 }
 
-/// Provides the leases for one resource's objects, reusing the current one while it fits.
+/// Provides the etcd leases that make one resource's objects expire. Objects that are written at about the same time
+/// share one.
 pub(crate) struct Leases {
     kv: Arc<dyn Kv>,
     clock: Arc<dyn Clock>,

@@ -30,7 +30,7 @@ pub(crate) struct Objects {
 /// A stored value that was decrypted successfully.
 pub(crate) struct Opened {
     pub(crate) stored: Arc<Stored>,
-    /// Whether a write would encrypt it differently now.
+    /// Whether a write would encrypt the value differently now, as after a key rotation.
     pub(crate) stale: bool,
 }
 
@@ -38,13 +38,13 @@ pub(crate) struct Opened {
 pub(crate) struct Unreadable {
     /// The key and the stored value, which is ciphertext or cannot be decoded.
     pub(crate) kv: KeyValue,
-    /// The length of the resource's root in the key.
+    /// The length of the resource's prefix, such as `/registry/secrets/`, in the key.
     tail: usize,
     pub(crate) error: ReadError,
 }
 
 impl Unreadable {
-    /// The key without the resource's root: `<namespace>/<name>` or `<name>`.
+    /// The key without the resource's prefix: `<namespace>/<name>` or `<name>`.
     pub(crate) fn tail(&self) -> &[u8] {
         &self.kv.key[self.tail..]
     }
@@ -67,7 +67,7 @@ impl Objects {
         Self { resource, keys, counts: Counts::default(), codec, encryption }
     }
 
-    /// Switches to the current transformer now, which releases the keys of a replaced one.
+    /// Switches to the current encryption configuration now, which releases the keys of a replaced one.
     pub(crate) fn refresh_transformer(&self) {
         drop(self.encryption.current());
     }
@@ -89,8 +89,8 @@ impl Objects {
         Ok(Opened { stored, stale })
     }
 
-    /// Like [`Objects::open`], but returns an unreadable value for a later retry. Its key and value are
-    /// copied, because as slices they could keep a whole page in memory.
+    /// Decrypts a value for the watch cache. An unreadable one is returned as the error, so that it can be retried
+    /// after the keys are reloaded. It is copied, because a slice could keep a whole list page in memory.
     pub(crate) fn open_or_keep(&self, kv: &KeyValue) -> Result<Arc<Stored>, Arc<Unreadable>> {
         self.open(kv).map(|opened| opened.stored).map_err(|error| {
             let mut kept = kv.clone();

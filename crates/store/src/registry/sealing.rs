@@ -11,10 +11,11 @@ use coffer_crypto::transformer::Transformer;
 
 use crate::key_writes::{KeyWrites, Writes};
 
-/// A function that returns the transformer for a resource, given its group and plural name.
+/// A function that returns the transformer, which encrypts and decrypts stored values, for a resource's group and
+/// plural name.
 pub type Transformers = Box<dyn Fn(&str, &str) -> Arc<dyn Transformer> + Send + Sync>;
 
-/// The current transformers of a server, and the write counts of their keys.
+/// A server's current encryption configuration, and the number of encryptions under each of its AES-GCM keys.
 pub(crate) struct InUse {
     current: ArcSwap<Generation>,
     next_generation: AtomicU64,
@@ -54,16 +55,16 @@ impl InUse {
     }
 }
 
-/// Provides the current transformer of one resource.
+/// Provides the transformer that encrypts and decrypts one resource, and follows reloads of the configuration.
 pub(crate) struct Encryption {
     in_use: Arc<InUse>,
     group: String,
     resource: String,
-    /// The resource's transformer in the generation that was current at the last call.
+    /// The resource's transformer under the encryption configuration that was current at the last call.
     cached: ArcSwap<Resolved>,
 }
 
-/// A resource's transformer in one generation, with the write counter of its key if that is an AES-GCM key.
+/// What encrypts one resource under one configuration, with the write counter of its key if that is an AES-GCM key.
 pub(crate) struct Resolved {
     generation: u64,
     pub(crate) transformer: Arc<dyn Transformer>,
@@ -78,7 +79,7 @@ impl Encryption {
         Self { in_use, group, resource, cached: ArcSwap::from_pointee(cached) }
     }
 
-    /// Returns the resource's transformer in the current generation.
+    /// Returns what encrypts and decrypts the resource under the current configuration.
     pub(crate) fn current(&self) -> Guard<Arc<Resolved>> {
         let current = self.in_use.current.load();
         let cached = self.cached.load();

@@ -84,7 +84,7 @@ impl Store {
         }))
     }
 
-    /// Switches to the current transformer now, which releases the keys of a replaced one.
+    /// Switches to the current encryption configuration now, which releases the keys of a replaced one.
     pub(crate) fn refresh_transformer(&self) {
         self.objects.refresh_transformer();
     }
@@ -94,7 +94,8 @@ impl Store {
         self.cache.close();
     }
 
-    /// Trims the cache's history and compares the cache with the store. A cache that differs is refilled.
+    /// Drops old changes from the watch cache's history, and compares the cache with the store. A cache that differs is
+    /// refilled.
     pub async fn check_cache(&self) -> Consistency {
         self.cache.trim();
         self.cache.check().await
@@ -431,6 +432,8 @@ impl Registry for Store {
         range::get(&self.shared, &self.objects, &key, name, least.unwrap_or(0), None).await
     }
 
+    /// Serves one page of a list from the watch cache if that can provide the requested revision, and otherwise from
+    /// the store.
     async fn list(&self, request: ListRequest) -> Result<List, Status> {
         let range = self.objects.keys.range(&request.namespace)?;
 
@@ -452,6 +455,7 @@ impl Registry for Store {
             ));
         }
 
+        // A token fixes the revision of its list, unless it was issued to continue after a compaction.
         let at = match (token, request.at) {
             (Some(token), _) if token.revision <= LATEST => ListAt::Latest,
             (Some(token), _) => ListAt::Exact(token.revision),
@@ -466,6 +470,7 @@ impl Registry for Store {
                 if let Some(name) = single_name {
                     return self.list_one(&request, name, &at).await;
                 }
+                // The cache serves an earlier revision if its history of changes reaches back that far.
                 match self.cache.view_at(revision) {
                     Some(view) => self.list_view(&request, &range, token, &view),
                     None => self.list_range(&request, &range, token, &at).await,
@@ -536,8 +541,8 @@ impl Store {
     ) -> Result<List, Status> {
         let is_consistent = matches!(at, ListAt::Latest);
         let is_bounded = request.limit != 0 && request.predicate.is_everything();
-        // Without progress notifications, the cache cannot prove that it is current. A bounded list is cheap enough for
-        // the store that it need not wait for the cache to be filled.
+        // Unless the store reports the progress of watches, the cache cannot prove that it is current. A list with a
+        // limit and no selectors is cheap enough for the store that it need not wait for the cache to be filled.
         let bypasses_cache =
             (is_consistent && !self.shared.kv.supports_progress()) || (is_bounded && !self.cache.ready());
 

@@ -79,6 +79,7 @@ impl Store {
         updater: &mut dyn Updater,
     ) -> Result<Arc<Stored>, Status> {
         let key = self.key(namespace, name)?;
+        // The first attempt starts from the cached object. `state.confirmed` says whether it came from the store.
         let mut state = match self.expect_cached(&key) {
             Some(state) => state,
             None if create_missing && self.is_absent(&key).await? => self.state_of(None)?,
@@ -109,6 +110,7 @@ impl Store {
             };
 
             let plain = self.objects.encode(Cow::Owned(object))?;
+            // `stale` means that a write would encrypt the object differently, as after a key rotation.
             if !state.stale && has_same_bytes(&state, &plain) {
                 // Before the write is skipped, the store has to confirm that the cached object is current.
                 if !state.confirmed {
@@ -162,6 +164,7 @@ impl Store {
                 Ok(()) => check.check(&object).await,
                 Err(error) => Err(error),
             };
+            // A rejection of the cached object is final only if the store has the same revision.
             if let Err(error) = allowed {
                 if state.confirmed {
                     return Err(error);

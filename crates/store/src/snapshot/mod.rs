@@ -20,7 +20,7 @@ use crate::kv::Revision;
 use pages::{Elements, HEAD, Meta, Page, PageId};
 use tree::{History, Pages};
 
-/// The size of one read, which is a multiple of every page size.
+/// The size of one read from a snapshot file, which is a multiple of every page size.
 const CHUNK: usize = 1 << 20;
 
 /// Pages that are at most this many bytes apart are fetched with one read.
@@ -32,9 +32,9 @@ const HASH: u64 = 32;
 /// The length of a snapshot without its hash is a multiple of this.
 const SECTOR: u64 = 512;
 
-/// The bucket that holds all records.
+/// The name of the bucket (a table in etcd's bbolt database) that holds every revision of every key.
 const KEYS: &[u8] = b"key";
-/// The bucket that holds etcd's own state.
+/// The name of the bucket (a table in etcd's bbolt database) that holds etcd's own state.
 const META: &[u8] = b"meta";
 /// The key in [`META`] that holds the revision of the last compaction.
 const COMPACTED: &[u8] = b"finishedCompactRev";
@@ -76,13 +76,13 @@ pub enum SnapshotError {
     /// The file could not be read.
     #[error("cannot read the file: {0}")]
     Io(#[from] io::Error),
-    /// Neither of the two meta pages is valid.
+    /// Neither of the two header pages at the start of the file is valid.
     #[error("it is not an etcd snapshot: it has no bbolt header")]
     NotASnapshot,
     /// The file ends before its last page.
     #[error("it is truncated: {expected} bytes of pages are expected, {found} were found")]
     Cut {
-        /// The size that the meta page records.
+        /// The size in bytes that the file's header records.
         expected: u64,
         /// The size of the pages in the file.
         found: u64,
@@ -95,7 +95,7 @@ pub enum SnapshotError {
         /// What is wrong with it.
         what: &'static str,
     },
-    /// The database lacks one of etcd's buckets.
+    /// The database lacks one of etcd's tables, which bbolt calls buckets.
     #[error("it is not an etcd snapshot: it has no bucket \"{0}\"")]
     NoBucket(&'static str),
     /// The hash at the end of the file does not match its content.
@@ -323,7 +323,7 @@ fn content_length(length: u64) -> u64 {
     if has_hash(length) { length - HASH } else { length }
 }
 
-/// The headers of the buckets `key` and `meta`.
+/// The headers of etcd's two bbolt buckets: `key` with the records, and `meta` with its own state.
 #[derive(Default)]
 struct Roots {
     keys: Option<Vec<u8>>,

@@ -5,7 +5,7 @@
 
 use super::SnapshotError;
 
-/// A page begins with its number (8), flags (2), element count (2) and overflow (4).
+/// The size of a bbolt page's header: its number (8 bytes), flags (2), element count (2) and overflow count (4).
 pub(super) const HEADER: usize = 16;
 
 /// The smallest page size that is accepted. Almost every file uses 4 KiB.
@@ -14,7 +14,7 @@ pub(super) const SMALLEST_PAGE: usize = 512;
 /// The largest page size that is accepted.
 const LARGEST_PAGE: usize = 1 << 16;
 
-/// The maximum size of a page with its overflow pages, which is far above etcd's largest value.
+/// The maximum size of a bbolt page with the overflow pages that continue it. It is far above etcd's largest value.
 pub(super) const LONGEST_RUN: u64 = 64 << 20;
 
 const MAGIC: u32 = 0xED0C_DAED;
@@ -27,7 +27,7 @@ const BUCKET_ELEMENT: u32 = 0x01;
 /// The number of a page.
 pub(super) type PageId = u64;
 
-/// The content of one of the two meta pages at the start of the file.
+/// The content of one of the two header pages, which bbolt calls meta pages, at the start of etcd's database file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Meta {
     /// The size of a page in bytes.
@@ -77,7 +77,7 @@ impl Meta {
 /// How many bytes of the file hold both meta pages, whatever the page size.
 pub(super) const HEAD: usize = 2 * LARGEST_PAGE;
 
-/// A page with its overflow.
+/// A page of a bbolt file, with the overflow pages that continue it if its content is larger than one page.
 #[derive(Clone, Copy)]
 pub(super) struct Page<'a> {
     bytes: &'a [u8],
@@ -93,7 +93,8 @@ pub(super) enum Elements<'a> {
 }
 
 impl<'a> Page<'a> {
-    /// Wraps `bytes`, which start with the page header. The page of an inline bucket has the ID 0.
+    /// Wraps `bytes`, which start with the page header. A page that is stored within a small bucket's header has the ID
+    /// 0.
     pub(super) fn new(bytes: &'a [u8], id: PageId) -> Self {
         Self { bytes, id }
     }
@@ -193,8 +194,8 @@ impl<'a> Iterator for LeafElements<'a> {
     }
 }
 
-/// Splits a bucket's header into its root page and the inline page that follows. The inline page is used if
-/// the root is 0.
+/// Splits the header of a bbolt bucket into the ID of its root page and the bytes that follow. If the ID is 0, the
+/// bucket is small, and those bytes are its only page.
 pub(super) fn bucket_root(value: &[u8]) -> Option<(PageId, &[u8])> {
     Some((u64_at(value, 0)?, value.get(HEADER..)?))
 }

@@ -48,7 +48,8 @@ impl std::fmt::Debug for Record<'_> {
 }
 
 impl<'a> Record<'a> {
-    /// Reads the key and value of an element of the bucket `key`.
+    /// Parses one entry of etcd's history from its bbolt key, which is a revision, and its value, an encoded
+    /// `KeyValue`.
     pub(super) fn parse(key: &[u8], value: &'a [u8], page: u64) -> Result<Self, SnapshotError> {
         let damaged = |what| SnapshotError::Damaged { page, what };
         let (revision, sub, deleted) = revision(key).ok_or_else(|| damaged("a revision is malformed"))?;

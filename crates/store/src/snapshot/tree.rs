@@ -65,7 +65,7 @@ impl<'r, R: ReadAt> Pages<'r, R> {
         Self { source, meta, seen: PageSet::empty(meta.end) }
     }
 
-    /// Reads a page with its overflow.
+    /// Reads a page, with the overflow pages that continue it.
     fn read(&mut self, id: PageId) -> Result<Vec<u8>, SnapshotError> {
         self.mark_visited(id)?;
         let offset = id * self.meta.page_size as u64;
@@ -111,7 +111,8 @@ impl<'r, R: ReadAt> Pages<'r, R> {
         Ok(())
     }
 
-    /// Calls `visit` with every element of the bucket whose header is `head`, including an inline bucket.
+    /// Calls `visit` with every element of the bbolt bucket whose header is `head`. A small bucket is stored within
+    /// that header.
     pub(super) fn bucket(&mut self, head: &[u8], visit: Visit<'_>) -> Result<(), SnapshotError> {
         let damaged = |what| SnapshotError::Damaged { page: 0, what };
         let (root, inline) = bucket_root(head).ok_or_else(|| damaged("a bucket's head is cut"))?;

@@ -27,7 +27,7 @@ pub(crate) struct Counts {
     pub(crate) dispatch: Histogram,
     pub(crate) read_waits: Histogram,
     pub(crate) consistency_checks: [Counter; Consistency::ALL.len()],
-    /// Consistent lists, in the order of the fields of [`ConsistentReads`].
+    /// The numbers of lists of the most recent state, by outcome, in the order of the fields of [`ConsistentReads`].
     consistent: [Counter; 4],
 }
 
@@ -85,7 +85,7 @@ impl Default for Counts {
 }
 
 impl Counts {
-    /// Awaits a request to the engine, and records its duration and any failure.
+    /// Awaits a request to the key-value store, and records its duration and any failure.
     pub(crate) async fn request<T>(
         &self,
         clock: &dyn Clock,
@@ -102,7 +102,8 @@ impl Counts {
         result
     }
 
-    /// Counts a finished consistent list. With `fallback`, the store served it because the cache was behind.
+    /// Counts a finished list of the most recent state. With `fallback`, the store served it because the cache was
+    /// behind.
     pub(crate) fn consistent_read(&self, success: bool, fallback: bool) {
         self.consistent[usize::from(fallback) * 2 + usize::from(!success)].add(1);
     }

@@ -27,7 +27,7 @@ pub const DISPATCH_SECONDS: &[f64] =
 /// The histogram bounds for the number of objects that share a lease.
 pub const LEASE_OBJECTS: &[f64] = &[10.0, 50.0, 100.0, 500.0, 1000.0, 2500.0, 5000.0];
 
-/// The kinds of requests that a resource sends to the engine.
+/// The kinds of requests that a resource sends to the key-value store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Operation {
     /// A read of one key.
@@ -62,7 +62,7 @@ impl Operation {
     }
 }
 
-/// The statistics of one kind of request to the engine.
+/// The statistics of one kind of request to the key-value store.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Requests {
     /// The kind of request.
@@ -86,7 +86,7 @@ pub struct Lists {
     pub returned: u64,
 }
 
-/// The number of consistent lists, by outcome.
+/// The number of lists that requested the most recent state, by outcome.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct ConsistentReads {
     /// The lists that the cache served.
@@ -137,17 +137,17 @@ pub struct Statistics {
     pub bytes: usize,
     /// Every change up to this revision is in the cache.
     pub revision: Revision,
-    /// How many changes the history may hold at present.
+    /// How many recent changes the watch cache may keep at present.
     pub capacity: usize,
-    /// How many times the history's capacity has been doubled.
+    /// How many times the watch cache has doubled its capacity for recent changes.
     pub capacity_increases: u64,
-    /// How many times the history's capacity has been halved.
+    /// How many times the watch cache has halved its capacity for recent changes.
     pub capacity_decreases: u64,
-    /// Changes that came from the store.
+    /// The number of changes that the watch cache has received from the store.
     pub received: u64,
     /// The changes that were dispatched to watches.
     pub dispatched: u64,
-    /// Reports of progress that came from the store.
+    /// How many times the store has reported its revision to the watch cache without a change.
     pub progress_reports: u64,
     /// How often the cache was filled, and how many seconds that took.
     pub initializations: Observed,
@@ -159,19 +159,19 @@ pub struct Statistics {
     pub terminated_watchers: u64,
     /// Seconds from a change's arrival until a watch took it.
     pub dispatch: Observed,
-    /// The number of comparisons with the store, by result.
+    /// The number of periodic comparisons of the watch cache with the store, by result.
     pub consistency_checks: [(Consistency, u64); Consistency::ALL.len()],
-    /// The number of consistent lists, by outcome.
+    /// The number of lists that requested the most recent state, by outcome.
     pub consistent_reads: ConsistentReads,
     /// The seconds that reads waited for the cache to catch up. Reads that did not wait are not counted.
     pub read_waits: Observed,
-    /// The requests to the engine, by operation. Operations without requests are omitted.
+    /// The requests to the key-value store, by operation. Operations without requests are omitted.
     pub requests: Vec<Requests>,
     /// The number of times that a decrypted value could not be decoded.
     pub decode_errors: u64,
-    /// The lists that the engine served.
+    /// The lists that the key-value store served, as opposed to the cache.
     pub store_lists: Lists,
-    /// The durations of the lists that the engine served, in seconds.
+    /// The durations of the lists that the key-value store served, in seconds.
     pub store_list_seconds: Observed,
     /// The lists that the cache served.
     pub cache_lists: Lists,

@@ -6,7 +6,8 @@ use std::path::{Path, PathBuf};
 
 use coffer_types::SecretBytes;
 
-/// The file operations of the atomic writer. Each method is one step, before which a test can simulate a crash.
+/// The file operations with which the node writes volumes. Each method is one step, before which a test can simulate a
+/// crash.
 pub trait Files: Send + Sync {
     /// Creates a directory with exactly this mode, whatever the umask. Its parent must exist.
     fn make_dir(&self, path: &Path, mode: u32) -> io::Result<()>;

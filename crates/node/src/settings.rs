@@ -16,7 +16,7 @@ use crate::Runtime;
 use crate::manager::Strategy;
 use crate::pull::Verification;
 
-/// Options of [`crate::run_with`].
+/// The options of a node: its configuration file and its container runtime.
 #[derive(Default)]
 #[non_exhaustive]
 pub struct Settings {

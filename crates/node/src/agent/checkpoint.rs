@@ -13,7 +13,8 @@ use crate::files::{Files, replace_json};
 
 const FILE: &str = "secrets.json";
 
-/// The versions that the volumes of one pod hold.
+/// Which versions of which Secrets one pod's volumes hold. It is stored on the tmpfs, so that it survives a restart of
+/// the node.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(super) struct Checkpoint {
     /// The pod's namespace.

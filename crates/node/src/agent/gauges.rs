@@ -10,7 +10,7 @@ use serde_json::json;
 use super::Agent;
 use super::handle::TokenTimes;
 
-/// How often the gauges are recomputed.
+/// How often the gauges of stale consumers and token ages are recomputed.
 const PERIOD: Duration = Duration::from_secs(1);
 
 impl Agent {
@@ -22,7 +22,7 @@ impl Agent {
         }
     }
 
-    /// Recomputes the gauges from the state that each pod's last round has left.
+    /// Recomputes the gauges of stale consumers and token ages from the result of each pod's last update.
     fn count_once(&self) {
         let now = self.config.clock.now().as_second();
         let mut stale = Counted::default();

@@ -32,7 +32,7 @@ pub(crate) struct PodHandle {
     pub(crate) removed: CancellationToken,
 }
 
-/// The state that a pod's tasks pass to each other.
+/// The state that a pod's two loops pass to each other: one writes its volumes and status, and one runs its containers.
 #[derive(Default)]
 pub(crate) struct Shared {
     pub(crate) pod: Arc<Pod>,
@@ -42,13 +42,13 @@ pub(crate) struct Shared {
     pub(crate) fixed: FixedUses,
     /// The objects whose cached values may be older than the pod, and which must be read from the API server first.
     pub(crate) unconfirmed: BTreeSet<Key>,
-    /// The pod's status as the supervisor has built it from the runtime, once it is known.
+    /// The pod's status as it was built from the container runtime's state, once that is known.
     pub(crate) status: Option<Json>,
     /// The containers that have not exited, once the runtime has been queried.
     pub(crate) running: Option<Vec<RunningContainer>>,
     /// Whether a controller has overwritten the conditions that this node wrote, so that they must be written again.
     pub(super) overwritten: bool,
-    /// The report's stale entries, for the gauges.
+    /// The pod's uses of Secrets that hold an old value, for the gauges.
     pub(super) stale: Vec<Consumer>,
     pub(super) tokens: Option<TokenTimes>,
 }
@@ -70,8 +70,9 @@ impl PodHandle {
         self.shared.lock().pod.clone()
     }
 
-    /// Stores a new version of the pod, and wakes its loops. The delivery loop is not woken by a change of only the
-    /// status or the report, such as the node's own write, unless a controller has overwritten the node's conditions.
+    /// Stores a new version of the pod, and wakes its loops. The loop that writes volumes and the status ignores a
+    /// change of only the status or of the node's own annotation, unless a controller has overwritten the node's
+    /// conditions.
     pub(super) fn update(&self, pod: Pod, removed: bool) {
         let inputs = |pod: &Pod| {
             let mut annotations = pod.annotations().clone();

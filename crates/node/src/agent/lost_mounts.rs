@@ -21,7 +21,8 @@ pub(crate) struct RunningContainer {
     pub(crate) directories: Option<BTreeMap<String, DirectoryId>>,
 }
 
-/// A running container's mount of a directory that the node no longer writes.
+/// A running container's mount of a directory that the node no longer writes. It arises when a volume's directory is
+/// removed and created again, and receives no updates until the container restarts.
 pub(super) struct LostMount {
     container: String,
     volume: String,
@@ -75,7 +76,7 @@ impl LostMount {
         )
     }
 
-    /// Marks the entries of the report that depend on this mount as stale.
+    /// Marks the uses of Secrets that go through this mount as stale, because it no longer receives updates.
     pub(super) fn mark_stale(&self, consumers: &mut [Consumer]) {
         for consumer in consumers.iter_mut().filter(|consumer| self.serves(consumer)) {
             consumer.state = ConsumerState::Stale;
@@ -85,7 +86,7 @@ impl LostMount {
         }
     }
 
-    /// Whether a report entry describes this mount.
+    /// Whether `consumer`, one use of a Secret by the pod, goes through this mount.
     fn serves(&self, consumer: &Consumer) -> bool {
         match consumer.kind {
             ConsumerKind::Volume => self.is_whole && consumer.place == self.volume,

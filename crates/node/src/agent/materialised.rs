@@ -11,9 +11,9 @@ use crate::volume::payload::Payload;
 #[cfg_attr(test, derive(Default))]
 pub(crate) struct Materialised {
     pub(crate) update: Update,
-    /// The report's entry for each Secret in the volume.
+    /// For each Secret in the volume, the version that the volume holds and whether that is current.
     pub(crate) consumers: Vec<Consumer>,
-    /// The paths that come from each Secret. It is empty for a volume with one source, from which all paths come.
+    /// The paths of the files that come from each Secret, by its name. It is empty for a volume with only one source.
     pub(crate) origins: BTreeMap<String, BTreeSet<String>>,
     /// The volume's directory, once some version has been written.
     pub(crate) directory: Option<PathBuf>,
@@ -34,7 +34,7 @@ pub(crate) enum Update {
         message: String,
         /// The earlier files. They are read only if a container mounts the volume by subPath.
         kept: Option<Payload>,
-        /// Whether the API server's response about one of the volume's objects is outstanding.
+        /// Whether the node still waits for the API server's response about one of the volume's Secrets or ConfigMaps.
         awaits_response: bool,
     },
 }
@@ -56,7 +56,8 @@ impl Materialised {
         }
     }
 
-    /// Whether a timer must repeat the update. A volume that awaits a response is updated when that arrives.
+    /// Whether the update has failed and a timer must repeat it. A volume that waits for the API server's response
+    /// about a Secret or ConfigMap needs none, because the response triggers its update.
     pub(super) fn needs_retry(&self) -> bool {
         matches!(self.update, Update::Failed { awaits_response: false, .. })
     }

@@ -56,12 +56,13 @@ use crate::volume::tmpfs::{self, Place};
 const HEARTBEAT: Duration = Duration::from_secs(10);
 /// How long a pod waits after a failed step before it is tried again.
 const RETRY: Duration = Duration::from_secs(10);
-/// The default of the kubelet's `syncFrequency`: the least time between two periodic passes over a pod.
+/// The default of the kubelet's `syncFrequency`: the least time between two periodic updates of a pod, which repair
+/// modified files.
 const DEFAULT_SYNC_FREQUENCY: Duration = Duration::from_secs(60);
 /// How long a node that has volumes from an earlier run waits between attempts to register.
 const REGISTER_RETRY: Duration = Duration::from_secs(5);
 
-/// The node's identity and directories, and everything through which it reaches the outside world.
+/// The node's identity and directories, and its API client, clock and file system, which tests can replace.
 pub struct NodeConfig {
     /// The client for the API server.
     pub client: kube::Client,
@@ -125,6 +126,7 @@ pub fn run_with(
 /// Registers the node and runs its tasks until `stop`, or until one of them ends. It then waits for the pods' tasks.
 async fn serve(mut config: NodeConfig, settings: Settings, stop: CancellationToken) -> Result<(), NodeError> {
     let _stop_on_drop = stop.clone().drop_guard();
+    // Choose the directory for the volumes, which must be in memory.
     let place = match settings.runtime {
         // Each pod gets its own tmpfs.
         Some(_) => Place::Mounted(config.root.clone()),
@@ -133,6 +135,7 @@ async fn serve(mut config: NodeConfig, settings: Settings, stop: CancellationTok
 
     let started = config.started.take();
     let strategy = settings.file.config_map_and_secret_change_detection_strategy;
+    // The manager caches the pods' Secrets and ConfigMaps, and sends the key of each change to `changed`.
     let (manager, changed) = ObjectManager::with_strategy(
         config.client.clone(),
         config.clock.clone(),
@@ -144,6 +147,7 @@ async fn serve(mut config: NodeConfig, settings: Settings, stop: CancellationTok
     let api = coffer_runtime::api::Api::new(config.client.clone());
     let (events, writer) = events::channel(registration::MANAGER, api, config.clock.clone());
     tokio::spawn(writer.run(stop.clone()));
+    // This tracks the failures to write the Node and its Lease.
     let reports = Outages::grouped("heartbeat", config.clock.clone()).exported(&config.metrics);
     let agent = Arc::new(Agent {
         manager,
@@ -167,6 +171,7 @@ async fn serve(mut config: NodeConfig, settings: Settings, stop: CancellationTok
         let _ = started.send(agent.place.clone());
     }
 
+    // These tasks never end by themselves. `count` updates the gauges.
     let background = async {
         tokio::join!(
             agent.heartbeats(),
@@ -241,7 +246,8 @@ impl Agent {
         }
     }
 
-    /// Looks for lost watch events once per period, with one request for an object however many pods use it.
+    /// Periodically compares the cached Secrets and ConfigMaps with the server's versions to detect lost watch events.
+    /// It sends one request for an object, however many pods use it.
     async fn check_watches(&self) {
         let clock = &self.config.clock;
         let mut due = self.next_pass();
@@ -325,8 +331,8 @@ impl Agent {
         self.workers.spawn(self.clone().work(handle));
     }
 
-    /// Returns the monotonic time of the next periodic pass: one period from now, plus up to half a period of jitter,
-    /// which spreads out pods that started together.
+    /// Returns the monotonic time of the next periodic check for lost events or modified files: one period from now,
+    /// plus up to half a period of jitter, which spreads out pods that started together.
     fn next_pass(&self) -> Duration {
         let mut jitter = [0_u8; 1];
         // If no randomness is available, the jitter is zero.

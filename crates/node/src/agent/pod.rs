@@ -22,10 +22,11 @@ use crate::references::{containers, keys};
 use crate::report::{Consumer, ConsumerState, Report};
 use crate::volume::source;
 
-/// The pause after a new pod's first failure. The node authorizer may just not know the pod yet.
+/// The delay before a new pod's first failed update is retried. It is short, because the node authorizer may just not
+/// know the pod yet.
 const FIRST_RETRY: Duration = Duration::from_secs(1);
 
-/// The result of a round for each written volume, by volume name.
+/// The result of updating each Secret, ConfigMap, downward API and projected volume of a pod, by volume name.
 type Volumes = BTreeMap<String, Materialised>;
 
 impl Agent {
@@ -44,7 +45,8 @@ impl Agent {
         objects
     }
 
-    /// Runs one round for a pod. Whatever cannot be completed schedules another round in `state`.
+    /// Updates a pod once: reads its Secrets and ConfigMaps, writes its volumes, and writes its status. Whatever cannot
+    /// be completed schedules another such round in `state`.
     pub(super) async fn sync(&self, handle: &PodHandle, state: &mut PodState, ended: &CancellationToken) {
         let uid = handle.uid.as_str();
         let pod = handle.pod();
@@ -54,6 +56,7 @@ impl Agent {
         let retry_at = now + if state.reported.is_none() { FIRST_RETRY } else { RETRY };
         state.retry_at = objects.needs_retry.then_some(retry_at);
         let stage = waiting_stage(&objects, now, state);
+        // A short wait for the API server's first response is normal, and is not reported.
         if stage == Stage::Quiet {
             return;
         }
@@ -65,6 +68,7 @@ impl Agent {
             return state.schedule_round(now + RETRY);
         }
 
+        // A volume's replaced versions stay briefly for their readers. Those whose time is up are removed now.
         self.remove_retired(state).await;
         let mut volumes = Volumes::new();
         for source in source::written(&pod) {
@@ -74,13 +78,15 @@ impl Agent {
             }
             volumes.insert(source.name, volume);
         }
+        // Record which versions of Secrets the volumes hold, for a restart of the node.
         self.save_checkpoint(uid, state);
         if let Some(due) = state.retired.iter().map(|retired| retired.due).min() {
             state.schedule_round(due);
         }
 
         if self.settings.runtime.is_some() && handle.shared.lock().running.is_none() {
-            // It is unknown which mounts the containers have. The supervisor starts another round when it knows.
+            // It is unknown which mounts the containers have. The loop that runs them triggers another round once it
+            // has queried the runtime.
             return;
         }
         let patch = self.publish(handle, &objects, volumes, state);
@@ -99,7 +105,9 @@ impl Agent {
         }
     }
 
-    /// Passes the round's result to the supervisor and the gauges. Returns the patch of the pod's status.
+    /// Works out which version each of the pod's uses of a Secret holds, and returns the patch that reports this in the
+    /// pod's annotation and status. It also passes `volumes` to the loop that runs containers, and updates the input of
+    /// the gauges.
     fn publish(
         &self,
         handle: &PodHandle,
@@ -108,6 +116,7 @@ impl Agent {
         state: &mut PodState,
     ) -> serde_json::Value {
         let pod = handle.pod();
+        // Collect the uses: environments and subPath mounts, whole volumes, and pull Secrets.
         let mut waiting = BTreeMap::new();
         let mut consumers = match self.settings.runtime {
             Some(_) => held_by_containers(handle, objects, &volumes),
@@ -120,6 +129,7 @@ impl Agent {
         consumers.extend(self.pull_credentials(handle, objects));
         consumers.sort_by(|a, b| a.order().cmp(&b.order()));
 
+        // A running container whose volume directory has been replaced no longer receives updates.
         let running = handle.shared.lock().running.clone().unwrap_or_default();
         let mut lost = Vec::new();
         for mount in lost_mounts::find(&pod, &running, &volumes) {
@@ -136,6 +146,7 @@ impl Agent {
             }
             None => status::without_runtime(&pod, problems, &waiting, &self.place),
         };
+        // If a controller has overwritten the node's conditions, even an unchanged patch must be sent again.
         if std::mem::take(&mut shared.overwritten) {
             state.reported = None;
         }
@@ -152,8 +163,8 @@ impl Agent {
         status::patch(&handle.uid, &Report { consumers }, status)
     }
 
-    /// The report's entries for the pod's pull Secrets.
-    /// A node that pulls images counts one as delivered only if it is well-formed and no pull of the pod is failing.
+    /// Returns the state of each of the pod's pull Secrets, for the node's annotation on the pod. A node that pulls
+    /// images counts one as delivered only if it is well-formed and no pull of the pod is failing.
     fn pull_credentials(&self, handle: &PodHandle, objects: &Objects) -> Vec<Consumer> {
         let pod = handle.pod();
         let mut consumers = uses::pull_credentials(&pod, objects);
@@ -180,7 +191,8 @@ impl Agent {
     }
 }
 
-/// Collects the distinct messages for the pod's condition: those of missing Secrets, of failed volumes, and `others`.
+/// Collects the distinct messages for the pod condition that says whether its Secrets were delivered: those of missing
+/// Secrets, of failed volumes, and `others`.
 fn problems<'a>(
     consumers: &'a [Consumer],
     volumes: &'a Volumes,
@@ -192,8 +204,9 @@ fn problems<'a>(
     messages.filter(|message| !message.is_empty()).cloned().collect()
 }
 
-/// Tracks how long the pod has waited for the first response about one of its objects, and schedules the next round.
-/// If it waits for none, the result is [`Stage::Slow`], in which a round runs in full.
+/// Tracks how long the pod has waited for the API server's first response about a Secret or ConfigMap, schedules its
+/// next update, and returns how to report the delay. If it waits for none, the result is [`Stage::Slow`], in which the
+/// update runs in full.
 fn waiting_stage(objects: &Objects, now: Duration, state: &mut PodState) -> Stage {
     if !objects.awaits_response() {
         state.waiting_since = None;
@@ -207,7 +220,8 @@ fn waiting_stage(objects: &Objects, now: Duration, state: &mut PodState) -> Stag
     stage
 }
 
-/// The report's entries for the environments and subPath mounts of the containers that run or wait to run.
+/// Returns the version of each Secret in the environments and subPath mounts of the containers that run or wait to run,
+/// and whether it is current.
 fn held_by_containers(handle: &PodHandle, objects: &Objects, volumes: &Volumes) -> Vec<Consumer> {
     let mut consumers = Vec::new();
     for container in containers(&handle.pod()) {
@@ -226,8 +240,9 @@ fn held_by_containers(handle: &PodHandle, objects: &Objects, volumes: &Volumes) 
     consumers
 }
 
-/// The report's entries for environments and subPath mounts on a node without a runtime, which assumes that each
-/// container has started as soon as it could. `waiting` receives the reason for each container that could not start.
+/// Returns the version and state of each Secret in environments and subPath mounts on a node without a runtime, which
+/// assumes that each container has started as soon as it could. `waiting` receives the reason for each container that
+/// could not start.
 fn held_without_runtime(
     pod: &Pod,
     objects: &Objects,

@@ -8,25 +8,28 @@
 
 use std::time::Duration;
 
-/// How long a pod waits for a first response before the node reports the delay.
+/// How long a pod waits for the API server's first response about a Secret or ConfigMap before the node reports the
+/// delay.
 const QUIET: Duration = Duration::from_secs(10);
-/// How long the kubelet waits for a pod's volumes.
+/// How long the kubelet waits for a pod's volumes. After that, the node emits `FailedMount` for a pod that still waits
+/// for the API server.
 const MOUNT_DEADLINE: Duration = Duration::from_secs(123);
-/// The longest pause between two rounds of a waiting pod.
+/// The longest time between two updates of a pod that waits for the API server's first response about an object.
 const LONGEST_PAUSE: Duration = Duration::from_secs(300);
 
-/// How the node reports a pod that still waits for the first response about one of its objects.
+/// How the node reports a pod that still waits for the API server's first response about a Secret or ConfigMap.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Stage {
-    /// The round ends early, and reports nothing.
+    /// The wait is still short, so the pod's update ends early and reports nothing.
     Quiet,
-    /// The pod's condition names the slow request.
+    /// The pod's update runs in full, and its condition names any request that is still outstanding.
     Slow,
-    /// A `FailedMount` event is emitted as well.
+    /// The kubelet's deadline for mounts has passed, so a `FailedMount` event is emitted too.
     Overdue,
 }
 
-/// Returns the stage of a pod that has waited this long, and the pause until its next round.
+/// Returns how to report a pod that has waited this long for the API server's first response about an object, and the
+/// delay until the pod's next update.
 pub(super) fn stage(waited: Duration) -> (Stage, Duration) {
     if waited < QUIET {
         (Stage::Quiet, QUIET - waited)

@@ -7,16 +7,18 @@ use std::time::Duration;
 use super::checkpoint::Checkpoint;
 use super::tokens::{IssuedToken, TokenSpec};
 
-/// The private state of one pod's delivery loop. All times are monotonic.
+/// The state that the loop which writes one pod's volumes and status keeps between updates. All times are monotonic.
 #[derive(Default)]
 pub(super) struct PodState {
-    /// When the next round is due for a reason that no watch reports, such as a failed write or an expiring token.
+    /// When the pod's next update is due for a reason that no watch reports, such as a failed write or an expiring
+    /// token.
     pub(super) retry_at: Option<Duration>,
-    /// When the pod began to wait for the first response about one of its objects.
+    /// When the pod began to wait for the API server's first response about one of its Secrets or ConfigMaps.
     pub(super) waiting_since: Option<Duration>,
     /// The versions of the Secrets that each volume's files were written from.
     pub(super) checkpoint: Checkpoint,
-    /// The checkpoint as it was last stored on the tmpfs.
+    /// The versions of the volumes' Secrets as they were last stored on the tmpfs, so that equal ones are not written
+    /// again.
     pub(super) saved_checkpoint: Option<Checkpoint>,
     /// The bytes that the current version of each volume occupies.
     pub(super) sizes: BTreeMap<String, u64>,
@@ -32,7 +34,7 @@ impl PodState {
         self.waiting_since.is_some()
     }
 
-    /// Schedules a round at `at`, unless an earlier one is already scheduled.
+    /// Schedules an update of the pod at `at`, unless an earlier one is already scheduled.
     pub(super) fn schedule_round(&mut self, at: Duration) {
         self.retry_at = Some(self.retry_at.map_or(at, |other| other.min(at)));
     }

@@ -17,15 +17,16 @@ use crate::report::{ANNOTATION, CONDITION, Report};
 use crate::volume::source::Source;
 use crate::volume::tmpfs::Place;
 
-/// Builds the pod condition of type [`CONDITION`], without its time.
-/// It is true, with `reason`, unless there are `problems`.
+/// Builds the pod condition that says whether the pod's Secrets were delivered, without its time. It is true, with
+/// `reason`, unless there are `problems`.
 fn condition(problems: BTreeSet<String>, reason: &str, message: String) -> Json {
     let (status, reason) = if problems.is_empty() { ("True", reason) } else { ("False", "SecretsMissing") };
     let message = problems.into_iter().chain([message]).collect::<Vec<_>>().join("; ");
     json!({"type": CONDITION, "status": status, "reason": reason, "message": message})
 }
 
-/// Adds the condition about Secrets to the status that the supervisor has built.
+/// Adds the condition that says whether Secrets were delivered to a pod `status` that was built from the container
+/// runtime's state.
 pub(super) fn with_runtime(status: Option<Json>, problems: BTreeSet<String>, directory: &Path) -> Json {
     let mut status = status.unwrap_or_else(|| json!({"conditions": []}));
     if let Some(conditions) = status["conditions"].as_array_mut() {
@@ -73,7 +74,8 @@ pub(super) fn without_runtime(
     })
 }
 
-/// Combines a report and a status into a strategic merge patch that applies only to the pod with this UID.
+/// Builds a strategic merge patch that sets a pod's status, and the annotation that reports which version each use of a
+/// Secret holds. It applies only to the pod with this UID.
 pub(super) fn patch(uid: &str, report: &Report, status: Json) -> Json {
     let report = serde_json::to_string(report).unwrap_or_default();
     json!({"metadata": {"uid": uid, "annotations": {ANNOTATION: report}}, "status": status})

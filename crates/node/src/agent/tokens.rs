@@ -16,10 +16,10 @@ use super::Agent;
 const DEFAULT_EXPIRATION: i64 = 3600;
 /// The age at which a token is replaced even if it is valid for much longer.
 const LONGEST_USE: SignedDuration = SignedDuration::from_hours(24);
-/// Refreshes are spread over this many seconds.
+/// The maximum jitter, in seconds, by which a service account token is refreshed early.
 const JITTER_SECONDS: u32 = 10;
 
-/// The token that a projection requests. The volumes of a pod share one token for each distinct value.
+/// The audience and lifetime of a projected service account token. A pod's volumes share a token if these are equal.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct TokenSpec {
     /// The audience, which is empty for the API server's own.

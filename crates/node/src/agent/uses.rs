@@ -18,7 +18,7 @@ use crate::volume::sub_path;
 
 /// What a container would get from one Secret if it started now.
 pub(crate) struct Use {
-    /// The report's entry for this use, with the Secret's newest version.
+    /// The entry for this use in the node's annotation on the pod, with the Secret's newest version.
     consumer: Consumer,
     /// The digest of the values that the container would get, or the reason why it cannot get the newest ones.
     digest: Result<String, String>,
@@ -31,19 +31,22 @@ pub(crate) struct Use {
 struct Received {
     /// The newest resourceVersion of the Secret that is known to have these values.
     version: String,
-    /// The digest of the values. It is unknown if the record was restored from the pod's report, which has no digests.
+    /// The digest of the values. It is unknown if the record was restored from the node's annotation on the pod, which
+    /// has no digests.
     digest: Option<String>,
 }
 
-/// Everything that the containers of a pod got when they started. It is stored only on the pod's tmpfs.
+/// The versions and digests of the Secrets that a pod's containers got as variables or subPath mounts, which are fixed
+/// when a container starts. The digests are stored only on the pod's tmpfs.
 #[derive(Default, Serialize, Deserialize)]
 pub(crate) struct FixedUses(BTreeMap<String, Received>);
 
 impl FixedUses {
-    /// The name of the file in the pod's directory that stores these records.
+    /// The name of the file in the pod's directory that records what its containers got from Secrets at their start.
     pub(crate) const FILE: &str = "uses.json";
 
-    /// Restores the records from the pod's last report, which has the versions but not the digests.
+    /// Restores what the containers got at their start from the node's annotation on the pod, which has the Secrets'
+    /// versions but no digests.
     pub(super) fn of(pod: &Pod) -> Self {
         // A pod that is created from another's manifest has that pod's annotations, but not its status.
         let mut conditions = pod.status.iter().flat_map(|status| status.conditions.iter().flatten());
@@ -60,15 +63,16 @@ impl FixedUses {
         Self(records.collect())
     }
 
-    /// Records that a container starts with this use.
+    /// Records the version and digest of the Secret values with which a container starts.
     pub(crate) fn record(&mut self, Use { consumer, digest, kept_digest }: &Use) {
         let digest = digest.clone().ok().or_else(|| kept_digest.clone());
         let received = Received { version: consumer.resource_version.clone(), digest };
         self.0.insert(identity(consumer), received);
     }
 
-    /// Records a use unless it is incomplete or already recorded, and returns whether it did.
-    /// A node without a runtime treats the first complete value as the one that the container started with.
+    /// Records what a container gets from a Secret, unless a value is missing or there is a record already, and returns
+    /// whether it did. A node without a runtime treats the first complete value as the one that the container started
+    /// with.
     pub(super) fn record_first(&mut self, used: &Use) -> bool {
         let is_first = used.digest.is_ok() && !self.0.contains_key(&identity(&used.consumer));
         if is_first {
@@ -77,7 +81,7 @@ impl FixedUses {
         is_first
     }
 
-    /// Compares what the container holds with what it would get now, and returns the report's entry.
+    /// Compares what the container holds with what it would get now, and returns the use as current, stale or missing.
     /// If the Secret has a new version with the same values, the record advances to that version.
     pub(super) fn compare(&mut self, Use { mut consumer, digest, .. }: Use) -> Consumer {
         let newest = std::mem::take(&mut consumer.resource_version);
@@ -99,13 +103,13 @@ impl FixedUses {
     }
 }
 
-/// The key of a consumer in [`FixedUses`].
+/// The key under which [`FixedUses`] records one use of a Secret: the Secret, container, volume and subPath.
 fn identity(consumer: &Consumer) -> String {
     let (secret, container, volume, sub_path) = consumer.order();
     format!("{secret}/{container}/{volume}/{sub_path}")
 }
 
-/// A report entry in the state `Missing`. `container` is empty for a pull credential.
+/// Describes one use of a Secret, initially in the state `Missing`. `container` is empty for a pull credential.
 fn consumer(kind: ConsumerKind, secret: &str, container: &str, resource_version: String) -> Consumer {
     Consumer {
         secret: secret.to_owned(),
@@ -127,7 +131,7 @@ struct SecretReference<'a> {
     is_required: bool,
 }
 
-/// Returns one use for each Secret in a container's environment.
+/// Returns what a container's environment would get from each of its Secrets if the container started now.
 pub(crate) fn of_environment(container: &Container, objects: &Objects) -> Vec<Use> {
     let mut by_secret: BTreeMap<&String, Vec<SecretReference<'_>>> = BTreeMap::new();
     for source in container.env_from.iter().flatten().filter_map(|source| source.secret_ref.as_ref()) {
@@ -171,7 +175,7 @@ fn digest_of_keys(
     Ok(digest::of_entries(data.filter(|(key, _)| is_selected(key))))
 }
 
-/// Returns one use for each Secret in each volume that a container mounts by subPath.
+/// Returns what a container's subPath mounts would get from each Secret if the container started now.
 ///
 /// A subPath selects files of the payload by name; nothing is looked up in the volume's directory.
 pub(crate) fn of_sub_paths(container: &Container, volumes: &BTreeMap<String, Materialised>) -> Vec<Use> {
@@ -183,7 +187,8 @@ pub(crate) fn of_sub_paths(container: &Container, volumes: &BTreeMap<String, Mat
         // An expression may expand to a Secret's value, so it is reported as written and stands for all files.
         let select = |files| sub_path::select(files, mount, mount.sub_path.as_deref().unwrap_or_default());
         let selected = volume.payload().and_then(select);
-        // With several sources, it is unknown which of the kept files came from which Secret.
+        // With several sources, it is unknown which of the files that a failed update has left in place came from which
+        // Secret.
         let kept = volume.kept().filter(|_| volume.origins.is_empty()).and_then(|files| select(files).ok());
 
         for of_volume in &volume.consumers {
@@ -207,7 +212,8 @@ pub(crate) fn of_sub_paths(container: &Container, volumes: &BTreeMap<String, Mat
     uses
 }
 
-/// The report's entries for the pod's pull Secrets. Each pull reads them again, so one that exists is always current.
+/// Returns the state of each of the pod's pull Secrets. Each pull reads them again, so one that exists is always
+/// current.
 pub(super) fn pull_credentials(pod: &Pod, objects: &Objects) -> Vec<Consumer> {
     let entry = |name: &str| {
         let consumer = consumer(ConsumerKind::PullCredential, name, "", objects.version(name));

@@ -29,7 +29,8 @@ use crate::volume::source::{Source, fs_group};
 use crate::volume::sub_path::{self, clean};
 use crate::volume::tmpfs::{PodTooLarge, RETIRED_VERSIONS, check_pod_size};
 
-/// A file on a tmpfs occupies whole pages. A directory counts as one.
+/// The page size by which a volume's use of the tmpfs is estimated. A file occupies whole pages, and a directory counts
+/// as one.
 const PAGE: u64 = 4096;
 /// How long the directory of an old version stays, so that a reader which has just resolved `..data` still
 /// finds its file.
@@ -60,7 +61,8 @@ enum VolumeError {
 }
 
 impl Agent {
-    /// Brings one volume up to date, and emits a `FailedMount` event if that fails.
+    /// Brings one volume up to date, and emits a `FailedMount` event if that fails. While the API server's response
+    /// about one of its objects is outstanding, the event is held back until `stage` is overdue.
     pub(super) async fn sync_volume(
         &self,
         uid: &str,
@@ -86,12 +88,14 @@ impl Agent {
                     let message = format!("MountVolume.SetUp failed for volume {volume:?} : {error}");
                     self.warn(pod, "FailedMount", message);
                 }
+                // A container that starts meanwhile gets its subPath files from the volume's earlier content.
                 let has_sub_path = mounts.iter().any(|mount| sub_path::of(mount).is_some());
                 let kept = if has_sub_path { read_files(&directory).await.ok() } else { None };
                 Update::Failed { message: error.to_string(), kept, awaits_response }
             }
         };
 
+        // These are the versions of the Secrets that the files were written from, if any were ever written.
         let held = state.checkpoint.volumes.get(volume);
         Materialised {
             consumers: consumers(
@@ -110,7 +114,8 @@ impl Agent {
         }
     }
 
-    /// Computes and writes a volume's files, and records their versions in the checkpoint. It returns the files.
+    /// Computes and writes a volume's files, and records in `state` which versions of Secrets they come from. It
+    /// returns the files.
     async fn update_volume(
         &self,
         pod: &Pod,
@@ -177,6 +182,7 @@ impl Agent {
         state: &mut PodState,
     ) -> Result<bool, VolumeError> {
         let mount_points = self.mount_points(pod, name, volume, payload)?;
+        // Fail if the pod's volumes would exceed their size limit.
         reserve(&mut state.sizes, name, payload)?;
 
         let directory = volume.path.as_path();
@@ -217,7 +223,8 @@ impl Agent {
         volume: &VolumeDirectory,
         payload: &Payload,
     ) -> Result<BTreeSet<PathBuf>, HiddenFile> {
-        // An inherited directory keeps its links, because running containers may have mounted through them.
+        // A directory that Coffer 0.1.1 or earlier created keeps its links, because running containers may have mounted
+        // through them.
         if self.settings.runtime.is_none() || volume.is_inherited() {
             return Ok(BTreeSet::new());
         }
@@ -226,7 +233,8 @@ impl Agent {
         Ok(nested.points())
     }
 
-    /// Removes the directories of old versions whose [`READERS_GRACE`] has passed.
+    /// Removes the directories of replaced volume versions, once their readers have had [`READERS_GRACE`] to open the
+    /// files.
     pub(super) async fn remove_retired(&self, state: &mut PodState) {
         let now = self.config.clock.monotonic();
         let (due, kept): (Vec<_>, Vec<_>) = state.retired.drain(..).partition(|retired| retired.due <= now);
@@ -252,7 +260,8 @@ impl Agent {
         }
     }
 
-    /// Stores the pod's checkpoint on the tmpfs if it has changed. A failure is only logged.
+    /// Stores on the tmpfs which versions of Secrets the pod's volumes hold, if that has changed. A failure is only
+    /// logged.
     pub(super) fn save_checkpoint(&self, uid: &str, state: &mut PodState) {
         let is_saved = state.saved_checkpoint.as_ref() == Some(&state.checkpoint);
         if is_saved || state.checkpoint.volumes.is_empty() {
@@ -265,7 +274,7 @@ impl Agent {
         }
     }
 
-    /// Loads the checkpoint that an earlier run of the node has stored for a pod, or starts an empty one.
+    /// Loads from the tmpfs which versions of Secrets the pod's volumes held in an earlier run of the node, if any.
     pub(super) fn load_checkpoint(&self, uid: &str, pod: &Pod, state: &mut PodState) {
         let found = Checkpoint::read(&*self.config.files, &self.pod_directory(uid));
         state.checkpoint = found.clone().unwrap_or_default();
@@ -302,7 +311,7 @@ async fn read_files(directory: &VolumeDirectory) -> std::io::Result<Payload> {
     blocking(move || directory.read()).await
 }
 
-/// Adds the files that the volume has and `payload` lacks.
+/// Adds the files that the volume has and `payload` lacks, so that a terminating pod keeps those of a deleted Secret.
 async fn with_earlier_files(
     mut payload: Payload,
     directory: &VolumeDirectory,
@@ -315,7 +324,8 @@ async fn with_earlier_files(
     Ok(payload)
 }
 
-/// The report's entry for each Secret in a volume. `held` has the versions that its files were written from.
+/// Returns whether each Secret in a volume is current, stale or missing there. `held` has the versions that the files
+/// were written from, and `failure` the error of the last update.
 fn consumers(
     source: &Source,
     directory: &Path,
@@ -379,7 +389,7 @@ fn origins(source: &Source, objects: &Objects) -> BTreeMap<String, BTreeSet<Stri
     origins
 }
 
-/// The objects and tokens from which one round computes a volume's files.
+/// The Secrets, ConfigMaps and tokens from which a volume's files are computed in one update.
 struct RoundSources<'a> {
     objects: &'a Objects,
     tokens: BTreeMap<TokenSpec, Result<SecretBytes, String>>,

@@ -35,7 +35,7 @@ impl Agent {
             ended.cancel();
         };
 
-        // The delivery loop is awaited and never dropped, so that no file is written after the directory is removed.
+        // `deliver` is awaited and never dropped, so that no file is written after the directory is removed.
         tokio::join!(self.stop.run_until_cancelled(run), self.deliver(&handle, &ended));
 
         self.manager.unregister(&handle.uid);
@@ -58,7 +58,7 @@ impl Agent {
             }
             self.sync(handle, &mut state, ended).boxed().await;
 
-            // A pod that waits for a first response has its own schedule.
+            // A pod that waits for the API server's first response about an object has its own schedule.
             let due = match state.retry_at {
                 Some(retry_at) if state.awaits_response() => retry_at,
                 Some(retry_at) => retry_at.min(periodic_round_at),

@@ -49,7 +49,7 @@ const HEALTH_TIMEOUT: Duration = Duration::from_secs(5);
 pub struct Runtime {
     pub(crate) cri: cri::Client,
     socket: PathBuf,
-    /// Whether the runtime saw a mount of the node when the node connected.
+    /// Whether the runtime could see a test mount of the node at the start. If not, containers would get empty volumes.
     visibility: Visibility,
     puller: Puller,
     server: Server,
@@ -85,6 +85,7 @@ impl Runtime {
         let socket = PathBuf::from(path);
         let cannot_mount = |error| format!("cannot mount a tmpfs in {}: {error}", config.root.display());
         volume::tmpfs::private_directory(&config.root).map_err(cannot_mount)?;
+        // Mount a test tmpfs, to learn whether the node may mount and whether the runtime sees its mounts.
         let probe = storage::mount_probe(config).map_err(cannot_mount)?;
         let visibility = visibility::of(&socket, &probe).await;
         storage::remove_probe(config, &probe).map_err(cannot_mount)?;
@@ -186,8 +187,8 @@ impl Runtime {
         Ok(())
     }
 
-    /// Polls the runtime forever, and wakes the supervisor of each pod whose sandboxes or containers have changed
-    /// state.
+    /// Polls the runtime forever, and wakes the loop that runs the containers of each pod whose sandboxes or containers
+    /// have changed state.
     async fn poll(&self, agent: &Agent) {
         let own_labels = BTreeMap::from([(NODE_LABEL.to_owned(), agent.config.instance.clone())]);
         let mut before = BTreeSet::new();
@@ -209,7 +210,8 @@ impl Runtime {
     }
 }
 
-/// Runs the node-wide tasks of a node that has a runtime.
+/// Polls the container runtime, watches Services and runs the node's HTTPS server. Without a runtime, it returns at
+/// once.
 pub(crate) async fn serve(agent: &Arc<Agent>) {
     if let Some(runtime) = &agent.settings.runtime {
         tokio::join!(runtime.poll(agent), runtime.services.watch(agent), runtime.server.serve(agent));

@@ -48,8 +48,9 @@ pub(super) enum MountError {
 }
 
 impl Supervisor<'_> {
-    /// The identities of the pod's written volumes. It fails if one has gone since it was written, because the runtime
-    /// would mount an empty directory in its place, and copies for subPaths would be written to the disk.
+    /// Returns the device and inode of each volume directory that the node has written for the pod. It fails if one has
+    /// gone since it was written, because the runtime would mount an empty directory in its place, and copies for
+    /// subPaths would be written to the disk.
     pub(super) fn directories(
         &self,
         volumes: &BTreeMap<String, Materialised>,
@@ -99,7 +100,7 @@ impl Supervisor<'_> {
     }
 
     /// Returns the path on the node that the container's mount number `index` binds, after preparing its subPath.
-    /// `written` is the mounted volume, unless that is an emptyDir.
+    /// `written` is the volume if the node writes its files, and `None` for an emptyDir.
     fn host_path(
         &self,
         container: &Container,
@@ -130,6 +131,7 @@ impl Supervisor<'_> {
             return self.bind_sub_path(&slot, &volume, &clean(&path)).map_err(failed);
         };
 
+        // The subPath is a copy of the volume's newest files, or of its earlier ones if the last update has failed.
         let newest = written.payload().or_else(|failure| written.kept().ok_or(failure));
         let files = newest
             .and_then(|files| sub_path::select(files, mount, &path))
@@ -147,7 +149,8 @@ impl Supervisor<'_> {
         }
     }
 
-    /// Writes the files that a subPath selects into the directory for `slot`, and returns the path of that version.
+    /// Copies the files that a subPath selects, so that updates of the volume do not affect them, and returns their
+    /// directory. `slot` names the mount as `CONTAINER/INDEX`.
     fn copy_sub_path(&self, slot: &str, files: &Payload) -> io::Result<PathBuf> {
         let directory = self.directory().join(storage::COPIES).join(slot);
         wipe_and_remove(&directory)?;
@@ -165,7 +168,8 @@ impl Supervisor<'_> {
         Ok(directory.join(DATA))
     }
 
-    /// Bind-mounts `path` of an emptyDir at the mount point for `slot`, and returns that mount point.
+    /// Bind-mounts the subPath `path` of an emptyDir, and returns the mount point. `slot` names the mount as
+    /// `CONTAINER/INDEX`.
     fn bind_sub_path(&self, slot: &str, volume: &Path, path: &Path) -> io::Result<PathBuf> {
         let mounter = &self.agent.config.mounter;
         let source = beneath::open_or_create(volume, path)?;

@@ -14,7 +14,8 @@ use crate::volume::directory::DirectoryId;
 pub(super) const IMAGE: &str = "node.coffer.dev/image";
 /// A container annotation: the number of short runs directly before this run, which sets the restart back-off.
 pub(super) const CRASHES: &str = "node.coffer.dev/crashes";
-/// A container annotation: the [`DirectoryId`] of each written volume when the container was created, as JSON.
+/// A container annotation: the [`DirectoryId`] of each Secret, ConfigMap, downward API or projected volume when the
+/// container was created, as JSON.
 pub(super) const VOLUMES: &str = "node.coffer.dev/volumes";
 
 /// One run of a container.
@@ -26,11 +27,11 @@ pub(super) struct ContainerRun {
     pub(super) name: String,
     /// The number of earlier runs, which the pod's status shows as `restartCount`.
     pub(super) attempt: u32,
-    /// The value of [`IMAGE`].
+    /// The image as the pod's spec named it when the container was created.
     pub(super) image: String,
-    /// The value of [`CRASHES`].
+    /// The number of short runs directly before this one, which sets the restart back-off.
     pub(super) crashes: u32,
-    /// The value of [`VOLUMES`].
+    /// The device and inode of each volume's directory when the container was created, if they were recorded.
     pub(super) directories: Option<BTreeMap<String, DirectoryId>>,
     pub(super) status: ContainerStatus,
     /// Whether the container runs and has passed its startup probe, if it has one.

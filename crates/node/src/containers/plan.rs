@@ -96,7 +96,7 @@ pub(super) fn initializing(spec: &PodSpec, observed: &Observed) -> Option<usize>
     })
 }
 
-/// The containers to start once their back-off has passed.
+/// Returns the containers that should run and do not, which are started once their back-off has passed.
 pub(super) fn due<'a>(spec: &'a PodSpec, observed: &Observed) -> Vec<&'a Container> {
     let mut due: Vec<&Container> = match initializing(spec, observed) {
         Some(index) => vec![&init_containers(spec)[index]],
@@ -115,7 +115,8 @@ pub(super) fn back_off(failures: u32) -> Duration {
     failures.checked_sub(1).map_or(Duration::ZERO, |steps| backoff(FIRST_BACK_OFF, LONGEST_BACK_OFF, steps))
 }
 
-/// The number of short runs before a finished run that count towards its back-off.
+/// Returns the number of earlier crashes that set the back-off after `run` has exited. It is 0 if the run was long, or
+/// if the image has changed since.
 pub(super) fn crashes(run: &ContainerRun, container: &Container) -> u32 {
     let length = Duration::from_nanos(run.status.finished_at.abs_diff(run.status.started_at));
     let ran_long = 0 < run.status.started_at && 2 * LONGEST_BACK_OFF < length;

@@ -80,7 +80,8 @@ pub(super) fn seconds(count: impl Into<i64>) -> Duration {
 }
 
 impl Target {
-    /// Runs the container's probes, and stops it when its startup or liveness probe fails.
+    /// Runs the container's probes, and stops it when its startup or liveness probe fails. It records their results in
+    /// `health`, and wakes the pod's loop when one changes.
     pub(super) async fn watch(self, health: Arc<Health>, grace: Duration) {
         let set = |flag: &AtomicBool, value| {
             if flag.swap(value, Relaxed) != value {

@@ -67,7 +67,7 @@ impl Supervisor<'_> {
             .ok_or_else(|| SandboxError::UnknownRuntimeClass(name.clone()))
     }
 
-    /// The labels that crictl and this node look for.
+    /// The labels of the pod's sandbox and containers, by which crictl and this node find them.
     pub(super) fn labels(&self) -> BTreeMap<String, String> {
         let mut labels = selector(self.agent, &self.handle.uid);
         labels.insert("io.kubernetes.pod.name".to_owned(), self.pod.name_any());

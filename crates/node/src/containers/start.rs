@@ -119,6 +119,7 @@ impl Supervisor<'_> {
         let args = command.split_off(container.command.as_ref().map_or(0, Vec::len));
 
         let volumes = self.handle.shared.lock().volumes.clone().unwrap_or_default();
+        // The container records which directories it mounts, so that the node notices if one is replaced.
         let directories = self.directories(&volumes)?;
         let annotations = [(observed::VOLUMES.to_owned(), serde_json::json!(directories).to_string())].into();
         let mounts = self.mounts(container, &environment, &volumes)?;
@@ -152,7 +153,8 @@ impl Supervisor<'_> {
         Ok(env::resolve(&pod, container, &PodSources { supervisor: self, objects, services })?)
     }
 
-    /// Builds the request that creates a container, and records on the tmpfs which values the container gets.
+    /// Builds the request that creates a container, and records on the tmpfs which versions of Secrets the container
+    /// gets, to detect later when it is stale.
     fn create_request(
         &self,
         container: &Container,
@@ -164,6 +166,7 @@ impl Supervisor<'_> {
         self.warn_about(&config, &security);
 
         let name = &container.name;
+        // The count of short runs is stored on the container, so that its back-off survives a restart of the node.
         let previous = self.observed.latest(name);
         let attempt = previous.map_or(0, |run| run.attempt + 1);
         let crashes = previous.map_or(0, |run| plan::crashes(run, container) + 1);
@@ -190,6 +193,7 @@ impl Supervisor<'_> {
         };
         let sandbox_config = Some(self.sandbox_config()?);
 
+        // `fixed` has what each container got from Secrets at its start.
         let fixed = &mut self.handle.shared.lock().fixed;
         for used in &uses {
             fixed.record(used);

@@ -51,7 +51,7 @@ pub(crate) fn prepare(agent: &Agent, uid: &str, pod: &Pod) -> io::Result<()> {
     let directory = agent.pod_directory(uid);
     mount_once(config, &directory, POD_TMPFS_SIZE)?;
 
-    // The marker keeps later rounds from resetting the modes of emptyDirs that containers already use.
+    // This file keeps later calls from resetting the modes of emptyDirs that containers already use.
     let marker = directory.join("ready");
     if marker.exists() {
         return Ok(());

@@ -22,16 +22,17 @@ use crate::agent::Agent;
 use crate::agent::handle::PodHandle;
 use crate::volume::{beneath, source};
 
-/// The longest time between two rounds of a pod's supervisor.
+/// The longest time between two comparisons of a pod's containers with its spec.
 const PERIOD: Duration = Duration::from_secs(10);
-/// The pause before the next round, after a request to the runtime has failed or a container was stopped.
+/// The delay before a pod's containers are reconciled again, after a request to the runtime has failed or a container
+/// was stopped.
 const RETRY: Duration = Duration::from_secs(2);
 /// The size at which a container's log is rotated: the kubelet's default `containerLogMaxSize`.
 const LOG_LIMIT: u64 = 10 * 1024 * 1024;
 /// How many bytes of a container's termination message are read, as in the kubelet.
 const MESSAGE_LIMIT: u64 = 4096;
 
-/// Runs the containers of one pod. Each round queries the runtime, publishes the status, and acts on what differs
+/// Runs the containers of one pod. It repeatedly queries the runtime, publishes the status, and acts on what differs
 /// from the pod's spec.
 pub(super) struct Supervisor<'a> {
     pub(super) agent: &'a Arc<Agent>,
@@ -49,7 +50,7 @@ pub(super) struct Supervisor<'a> {
     sandbox_at: Duration,
     /// The probes of each running container, by container ID.
     probes: BTreeMap<String, Probes>,
-    /// The time until the next round.
+    /// The time until the pod's containers are reconciled again, unless a change triggers that earlier.
     pause: Duration,
 }
 
@@ -85,7 +86,7 @@ struct FailedStarts {
     count: u32,
     /// The earliest next attempt, in monotonic time.
     retry_at: Duration,
-    /// The image and the versions of the pull Secrets. When they change, the back-off ends.
+    /// The image and the versions of the pull Secrets at the failed start. When they change, the back-off ends.
     inputs: Vec<String>,
 }
 
@@ -120,7 +121,8 @@ pub(crate) async fn supervise(agent: &Arc<Agent>, runtime: &Runtime, handle: &Ar
 }
 
 impl Supervisor<'_> {
-    /// Runs rounds until the pod has ended or is deleted. It returns a failure if the node itself ends the pod.
+    /// Reconciles the pod's containers with its spec until the pod has ended or is deleted. It returns a failure if the
+    /// node itself ends the pod.
     async fn run(&mut self) -> Option<PodFailure> {
         // A deletion does not cancel a request that creates something: the result could appear after the cleanup.
         while !self.handle.deleted.is_cancelled() {
@@ -212,7 +214,8 @@ impl Supervisor<'_> {
         rejection.filter(|_| self.observed.sandbox().is_none()).map(PodFailure::Rejected)
     }
 
-    /// Whether `delay` has not yet passed since `start`. If so, a round is scheduled for then.
+    /// Whether `delay` has not yet passed since `start`. If so, the next reconciliation is scheduled for then at the
+    /// latest.
     fn wait_for(&mut self, start: Timestamp, delay: Duration) -> bool {
         let elapsed = self.agent.config.clock.now().duration_since(start);
         let left = delay.saturating_sub(elapsed.try_into().unwrap_or_default());
@@ -222,7 +225,7 @@ impl Supervisor<'_> {
         !left.is_zero()
     }
 
-    /// Passes the pod's status, if it has changed, to the delivery loop, which writes it to the API server.
+    /// Passes the pod's status, if it has changed, to the loop that writes it to the API server.
     fn publish(&self) {
         let status = Some(self.status(None));
         let mut shared = self.handle.shared.lock();
@@ -267,8 +270,8 @@ impl Supervisor<'_> {
         Ok(())
     }
 
-    /// Whether a run that has not exited has another image than the spec, has lost its sandbox, or is in an
-    /// unknown state.
+    /// Whether a container that has not exited must be stopped, because it has another image than the spec, has lost
+    /// its sandbox, or is in an unknown state.
     fn must_stop(&self, run: &ContainerRun) -> bool {
         let image_changed = self.container(run).image.as_ref() != Some(&run.image);
         let lost_sandbox = self.observed.sandbox() != Some(&run.sandbox);
@@ -293,6 +296,7 @@ impl Supervisor<'_> {
             return self.set_waiting(name, "Failed", error.into());
         }
 
+        // A failed start has its own back-off, which ends when the image or a pull Secret changes.
         let versions =
             crate::references::pull_secrets(&self.pod).into_iter().map(|name| objects.version(name));
         let inputs: Vec<String> = versions.chain(container.image.clone()).collect();
@@ -461,7 +465,8 @@ impl Supervisor<'_> {
         status
     }
 
-    /// Returns the spec of a run's container. It is empty if the pod was deleted while the node was down.
+    /// Returns the entry of the pod's spec for the container `run`. It is empty if the pod was deleted while the node
+    /// was down.
     fn container(&self, run: &ContainerRun) -> Container {
         plan::all(&self.spec)
             .into_iter()

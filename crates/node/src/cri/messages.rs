@@ -31,7 +31,7 @@ macro_rules! messages {
 }
 
 messages! {
-    /// A message whose fields are not needed.
+    /// A CRI request or response of which the node needs no field.
     Empty {}
     /// Any request or response whose first field is an ID, image reference or URL.
     Id {

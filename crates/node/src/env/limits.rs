@@ -17,13 +17,13 @@ const BUDGET: usize = 4 * DEFAULT_ARG_MAX;
 #[derive(Default)]
 pub(crate) struct Budget(usize);
 
-/// An environment or command has grown beyond [`BUDGET`] while it was built.
+/// An environment or command has grown beyond [`BUDGET`] bytes while its `$(NAME)` references were expanded.
 #[derive(Debug, thiserror::Error)]
 #[error("the environment or arguments expand to more than {} MiB, which exceeds ARG_MAX; {ADVICE}", BUDGET >> 20)]
 pub(crate) struct BudgetExceeded;
 
 impl Budget {
-    /// Counts one variable or argument of this size, and the pointer to it.
+    /// Counts one variable or argument of this size, and the pointer to it. Fails if the total exceeds [`BUDGET`].
     pub(super) fn spend(&mut self, bytes: usize) -> Result<(), BudgetExceeded> {
         self.0 += bytes + size_of::<usize>();
         if BUDGET < self.0 {
@@ -32,7 +32,7 @@ impl Budget {
         Ok(())
     }
 
-    /// Expands the references in `text`, and counts the result.
+    /// Expands the `$(NAME)` references in `text`, and counts the result's size towards the limit.
     pub(crate) fn expand<'a>(
         &mut self,
         text: &str,

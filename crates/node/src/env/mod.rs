@@ -118,6 +118,7 @@ pub fn resolve(pod: &Pod, container: &Container, sources: &dyn Sources) -> Resul
     let services = sources.services();
     let mut reader = Reader { sources, cache: BTreeMap::new() };
     let mut environment = Environment::default();
+    // The budget limits the copied bytes, because references such as `$(A)$(A)` multiply them.
     let mut budget = Budget::default();
 
     for source in container.env_from.iter().flatten() {
@@ -255,7 +256,8 @@ pub fn expand<'a>(text: &str, lookup: impl Fn(&str) -> Option<&'a SecretBytes>) 
     expand_within(text, usize::MAX, lookup)
 }
 
-/// Like [`expand`], but it stops as soon as the result is longer than `limit`.
+/// Expands each `$(NAME)` in `text`, and `$$` to `$`. It stops as soon as the result is longer than `limit`, which
+/// bounds the memory that a pod's references can take.
 fn expand_within<'a>(
     text: &str,
     limit: usize,

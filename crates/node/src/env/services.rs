@@ -25,7 +25,7 @@ pub(crate) struct Services(Mutex<Option<Table>>);
 pub(crate) struct ServicesNotListed;
 
 impl Services {
-    /// Keeps the table current until the future is dropped.
+    /// Watches all Services, and keeps their environment variables current until the future is dropped.
     pub(crate) async fn watch(&self, agent: &Agent) {
         let key = |service: &Service| (service.namespace().unwrap_or_default(), service.name_any());
         let mut events =

@@ -20,10 +20,11 @@ use super::{GetError, ObjectManager, REQUEST_TIMEOUT, Typed, Waiting, typed};
 use crate::data_object::DataObject;
 use crate::env::Sources;
 
-/// How long the Cache strategy uses a value, unless the Node has the annotation below.
+/// How long a cached Secret or ConfigMap is used under [`Strategy::Cache`], unless the Node has [`TTL_ANNOTATION`].
 const DEFAULT_TTL: Duration = Duration::from_secs(60);
 const TTL_ANNOTATION: &str = "node.alpha.kubernetes.io/ttl";
-/// How many GET requests one fetch sends at most, if watch events keep overtaking the responses.
+/// The most GET requests for one read of an object. It is repeated if another version is cached while a request is
+/// under way.
 const ATTEMPTS: usize = 3;
 
 /// How the node learns of changes to Secrets and ConfigMaps: `configMapAndSecretChangeDetectionStrategy`.
@@ -46,8 +47,8 @@ impl ObjectManager {
         self.0.state.lock().ttl = seconds.map(|seconds| Duration::from_secs(seconds.max(0).unsigned_abs()));
     }
 
-    /// Registers a pod's references.
-    /// It returns the new ones that were already cached, whose values may be older than the pod.
+    /// Registers the Secrets and ConfigMaps that a pod refers to. It returns those that are new to the pod but were
+    /// already cached, whose values may be older than the pod.
     pub(crate) fn register_new(&self, pod_uid: &str, keys: &BTreeSet<Key>) -> Vec<Key> {
         let state = self.0.state.lock();
         let is_registered =
@@ -63,9 +64,8 @@ impl ObjectManager {
         already_cached
     }
 
-    /// Reads registered objects by the strategy's rules.
-    /// The keys in `unconfirmed` are requested from the API server, and are removed from the set once that
-    /// has succeeded.
+    /// Reads Secrets and ConfigMaps from the cache or the API server, as the change detection [`Strategy`] requires.
+    /// The keys in `unconfirmed` are always requested, and are removed from the set once that has succeeded.
     pub(crate) async fn read(&self, keys: &BTreeSet<Key>, unconfirmed: &mut BTreeSet<Key>) -> Objects {
         let mut objects = Objects::default();
         // After a request without any response, the remaining objects get the same error without a request of
@@ -208,7 +208,7 @@ impl Objects {
         }
     }
 
-    /// Like [`Self::get`], but an object that does not exist is an error with the kubelet's message.
+    /// Returns a Secret or ConfigMap that must exist. If it does not, the error is the kubelet's message.
     pub(crate) fn required(&self, kind: Kind, name: &str) -> Result<Arc<DataObject>, String> {
         self.get(kind, name)?.ok_or_else(|| GetError::NotFound(kind, name.to_owned()).to_string())
     }

@@ -29,7 +29,7 @@ use table::{Action, Event, Key, Kind, Object};
 
 /// How long a GET of an object, or of its version, may take.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
-/// How many versions a periodic check requests at once.
+/// How many objects' versions are requested at once in the periodic check for lost watch events.
 const CONCURRENT_CHECKS: usize = 8;
 
 /// Why the manager cannot provide an object. The messages begin like the kubelet's.
@@ -105,7 +105,7 @@ struct Inner {
 
 #[derive(Default)]
 struct State {
-    /// The node's override of the cache's TTL.
+    /// The TTL of cached objects from the Node's annotation, if it has one.
     ttl: Option<Duration>,
     objects: HashMap<Key, Entry>,
     /// The objects that each pod refers to, by the pod's UID.
@@ -114,7 +114,7 @@ struct State {
 
 /// The cached value of one object, and the state of the requests for it.
 struct Entry {
-    /// The state of the object's state machine in [`table`].
+    /// How many pods refer to the object, and the state of its watch.
     object: Object,
     /// The last known value. It is `None` if the object does not exist, or if the server has not responded yet.
     value: Option<Arc<DataObject>>,
@@ -212,7 +212,8 @@ impl ObjectManager {
         }
     }
 
-    /// Like [`Self::check`], but once for each object of all pods, and it waits for the responses.
+    /// Looks for lost watch events: compares the version of each cached object with the server's, and restarts the
+    /// watch of one that differs. It waits for the responses.
     pub(crate) async fn check_all(&self) {
         let keys: Vec<Key> = self.0.state.lock().objects.keys().cloned().collect();
         let check = |key: Key| async move {
@@ -223,7 +224,8 @@ impl ObjectManager {
         futures::stream::iter(keys).for_each_concurrent(CONCURRENT_CHECKS, check).await;
     }
 
-    /// Marks an object as being checked, if it needs that. Returns the token that ends its watch.
+    /// Marks an object as being compared with the server's version, and returns the token that ends its watch. Returns
+    /// `None` unless objects are watched, this one has had its first response, and no comparison is under way.
     fn begin_check(&self, key: &Key) -> Option<CancellationToken> {
         let mut state = self.0.state.lock();
         let entry = state.objects.get_mut(key)?;
@@ -409,7 +411,7 @@ impl ObjectManager {
         entry.failure = Some(error.message);
     }
 
-    /// The outages of all watches of the node.
+    /// Returns the tracker to which all watches of the node report their failures and recoveries.
     pub(crate) fn outages(&self) -> &Outages {
         &self.0.outages
     }

@@ -79,7 +79,7 @@ pub struct Object {
     pub frozen: bool,
 }
 
-/// An input of the state machine of one object.
+/// Something that happens to a cached Secret or ConfigMap, and that may start or stop its watch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Event {
     /// One more pod refers to the object.
@@ -110,7 +110,8 @@ pub enum Action {
     Forget,
 }
 
-/// Applies an event by the table in this module's documentation, and returns the next state and the actions.
+/// Returns the next state of a Secret's or ConfigMap's watch after `event`, and the actions to carry out. This module's
+/// documentation lists the transitions.
 pub fn step(object: Object, event: Event) -> (Object, Vec<Action>) {
     match (object.references, event) {
         (0, Event::ReferenceAdded) => {

@@ -16,12 +16,14 @@ use crate::volume::mounter::Mounter;
 
 const PREFIX: &str = "coffer-run-";
 
-/// A private directory with one volume for each mounted object. Dropping it wipes and removes the files.
+/// The private directory of one `coffer run`, with a subdirectory for each Secret or ConfigMap that it delivers as
+/// files. Dropping it wipes and removes the files.
 pub struct Directory {
     path: PathBuf,
     /// The lock on the directory, which shows other runs that it is in use.
     _lock: File,
-    /// Each volume's previous version, which readers may still be opening.
+    /// The directory name of each volume's previous version, by volume. It is kept because readers may still be opening
+    /// its files.
     retired: BTreeMap<String, String>,
     /// The number of writes so far, which makes the names of the versions unique.
     writes: u32,

@@ -18,7 +18,8 @@ use crate::manager::{Immutable, ObjectManager, Strategy};
 use crate::volume::payload::{FileProjection, Payload};
 pub use directory::Directory;
 
-/// How often the objects are read again, which repairs lost events and serves a user who may not watch.
+/// How often the Secrets and ConfigMaps of `coffer run` are read again, which repairs lost events and serves a user who
+/// may not watch.
 const POLL: Duration = Duration::from_secs(30);
 
 /// The Secrets and ConfigMaps that a process gets, and in which form.
@@ -35,7 +36,7 @@ pub struct Request {
     pub watch: bool,
 }
 
-/// One version of everything that a process gets.
+/// The variables and files that a process gets from its Secrets and ConfigMaps at one moment.
 #[derive(PartialEq)]
 pub struct Values {
     variables: BTreeMap<String, SecretBytes>,
@@ -53,7 +54,7 @@ impl Values {
     }
 }
 
-/// Keeps the values of a [`Request`] up to date.
+/// Keeps the variables and files that a process gets from Secrets and ConfigMaps up to date.
 pub struct Subscription {
     request: Request,
     keys: BTreeSet<Key>,
@@ -99,7 +100,8 @@ impl Subscription {
         (self.known_values(), missing)
     }
 
-    /// Stores each object's newest version in `known` if it is complete, and otherwise describes what is missing.
+    /// Stores each object's newest version in `known` if it has all requested keys. Returns a message for each missing
+    /// object or key.
     fn update_known(&mut self) -> Vec<String> {
         let mut missing = Vec::new();
         for key in &self.keys {

@@ -15,7 +15,7 @@ use super::reference::{self, LEGACY_REGISTRY, Mismatch};
 use crate::data_object::DataObject;
 use crate::digest::sha256;
 
-/// A login for the repositories that match `key`.
+/// A registry login for the image repositories that match `key`, which is a registry's name or a pattern.
 #[derive(Clone, Default)]
 pub(super) struct Credential {
     key: String,
@@ -165,8 +165,8 @@ pub(super) struct Origin {
     pub(super) credentials: Result<Vec<Credential>, OriginError>,
 }
 
-/// Returns the credentials that match a repository, most specific key first.
-/// For each origin without a match, it adds the reason to `unused`.
+/// Returns the credentials that match a repository, most specific key first. For each Secret, file or plugin without a
+/// match, it adds the reason to `unused`.
 pub(super) fn lookup(origins: Vec<Origin>, repository: &str, unused: &mut Vec<String>) -> Vec<Credential> {
     let check = |credential: &Credential| reference::matches(&credential.key, repository);
     let any_matches = origins

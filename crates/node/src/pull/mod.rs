@@ -22,7 +22,7 @@ pub(crate) use records::Verification;
 use records::{Grant, IntentError, Records};
 
 const PULL_TIMEOUT: Duration = Duration::from_secs(30 * 60);
-/// The limit on the credentials that one pull tries.
+/// The limit on the number of credentials that one image pull tries.
 const MAX_ATTEMPTS: usize = 32;
 
 /// Why a container cannot have its image. Each variant has its own reason in the container's status.
@@ -64,7 +64,7 @@ pub(crate) struct Puller {
     pull_lock: tokio::sync::Mutex<()>,
 }
 
-/// The credentials for one repository.
+/// The registry credentials that a pod may try for one image repository.
 struct Candidates {
     repository: String,
     /// The credentials in the order in which they are tried. Without a match, there is one anonymous credential.
@@ -99,6 +99,7 @@ impl Puller {
             Ok(image.clone())
         };
 
+        // A cached image is used if it needs no credentials, or if one of the pod's credentials has pulled it.
         let cached = self.status(name).await.map_err(inspect_failed)?;
         let cached = cached.as_ref().filter(|_| policy != Some("Always"));
         if let Some(image) = cached
@@ -122,7 +123,8 @@ impl Puller {
         pulled.map_err(|cause| ImageError::Pull { image: name.to_owned(), cause })
     }
 
-    /// Whether the record of a cached image lists one of the pod's credentials.
+    /// Whether one of the pod's credentials has pulled this cached image before, so that the pod may use it without a
+    /// pull.
     fn has_pulled_before(&self, candidates: &Candidates, image: &Image) -> bool {
         let Some(record) = self.records.read(&image.id) else { return false };
         candidates
@@ -141,7 +143,8 @@ impl Puller {
         Ok(response.image)
     }
 
-    /// Whether a cached image needs no credentials.
+    /// Whether every pod may use a cached image: the node's policy exempts it, or it was pulled without a pod's
+    /// credentials.
     async fn is_public(
         &self,
         agent: &Agent,
@@ -149,8 +152,8 @@ impl Puller {
         name: &str,
         repository: &str,
     ) -> Result<bool, PullError> {
-        // The intents are read first, because a pull that ends meanwhile writes its record before it removes
-        // its intent.
+        // An intent is a file that marks a pull in progress. They are read first, because a pull that ends meanwhile
+        // writes its record before it removes its intent.
         let mut has_intent = false;
         for intent in self.records.intents()? {
             has_intent |= self.status(&intent).await?.is_some_and(|other| other.id == image.id);
@@ -196,7 +199,8 @@ impl Puller {
         Candidates { repository, credentials, unused }
     }
 
-    /// Pulls an image with each candidate until one succeeds, and records that credential.
+    /// Pulls an image with each candidate credential until one succeeds, and records that one, so that pods which have
+    /// it may use the cached image.
     async fn pull(
         &self,
         agent: &Agent,
@@ -206,6 +210,7 @@ impl Puller {
     ) -> Result<Image, PullError> {
         let _guard = self.pull_lock.lock().await;
         let id_before = self.status(name).await?.map(|image| image.id);
+        // An intent file marks the pull until it is recorded. One that exists already is from an interrupted pull.
         let was_interrupted = self.records.intents()?.iter().any(|intent| intent == name);
         self.records.begin(name).map_err(PullError::Unrecorded)?;
 

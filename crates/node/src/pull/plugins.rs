@@ -29,7 +29,7 @@ const RESPONSE_LIMIT: u64 = 1024 * 1024;
 /// The lifetime of the service account token that a plugin receives.
 const TOKEN_SECONDS: i64 = 3600;
 
-/// Why a plugin has provided no credentials for an image.
+/// Why a credential provider plugin has provided no credentials for an image.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum PluginError {
     #[error("the pod has no service account")]
@@ -68,7 +68,8 @@ pub struct Plugins {
     providers: Vec<Provider>,
 }
 
-/// Credentials and their expiry in monotonic time, by caller and image scope.
+/// A plugin's cached credentials with their expiry in monotonic time. The key is the caller's identity, and the
+/// repository or registry for which they are valid ("" for all).
 type Cache = BTreeMap<(String, String), (Vec<Credential>, Duration)>;
 
 /// One plugin, as an entry of `providers` configures it.
@@ -177,7 +178,8 @@ impl Plugins {
         Ok(())
     }
 
-    /// Calls the providers that match a repository.
+    /// Calls the credential provider plugins that match an image repository, and returns each one's credentials or
+    /// error.
     pub(super) async fn provide(&self, agent: &Agent, pod: &Pod, repository: &str) -> Vec<Origin> {
         let mut origins = Vec::new();
         for provider in &self.providers {
@@ -244,6 +246,7 @@ impl Provider {
         caller: Caller,
         repository: &str,
     ) -> Result<Vec<Credential>, PluginError> {
+        // The plugin's `cacheKeyType` says whether its response is valid for this image, its registry or all images.
         let scopes = [("Image", repository), ("Registry", reference::registry(repository)), ("Global", "")];
         let key = |scope: &str| (caller.cache_key.clone(), scope.to_owned());
         let mut cache = self.cache.lock().await;

@@ -14,7 +14,8 @@ use crate::data_object::DataObject;
 use crate::digest::sha256;
 
 const API_VERSION: &str = "kubelet.config.k8s.io/v1beta1";
-/// How many Secrets or service accounts a record lists for one repository. The oldest is dropped and must pull again.
+/// How many Secrets or service accounts are recorded as having pulled an image from one repository. The oldest is
+/// dropped and must pull again.
 const MAX_GRANTS: usize = 100;
 
 /// `imagePullCredentialsVerificationPolicy`, which says when a pod needs credentials for an image that is
@@ -71,10 +72,11 @@ fn untagged(image: &str) -> &str {
 /// The pods that may use a cached image without pulling it again.
 #[derive(Clone, Default)]
 pub(super) enum Grant {
-    /// The image was pulled anonymously or with the node's own credentials.
+    /// Every pod may use the image, because it was pulled anonymously or with the node's own credentials.
     #[default]
     AllPods,
-    /// The image was pulled with one Secret or service account. The values are the record's list and the entry for it.
+    /// Only pods with the Secret or service account that pulled the image may use it. The values are the name of the
+    /// list in the image's pull record, and the entry for that list.
     Listed(&'static str, Json),
 }
 
@@ -93,7 +95,8 @@ impl Grant {
         )
     }
 
-    /// Whether a record lists the same object, which may have been rotated, or the same credential.
+    /// Whether an image's pull `record` allows these pods to use it. A Secret or service account matches by its UID,
+    /// even if it was rotated since, or by the hash of its credential.
     pub(super) fn is_in(&self, record: &Json, repository: &str) -> bool {
         let mapping = &record["credentialMapping"][repository];
         let Self::Listed(list, entry) = self else { return mapping["nodePodsAccessible"] == true };
@@ -106,7 +109,7 @@ impl Grant {
     }
 }
 
-/// Why the pulls in progress are unknown. No cached image is used until that is repaired.
+/// Why the files that mark image pulls in progress cannot be read. No cached image is used until that is repaired.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum IntentError {
     #[error("cannot read {}: {cause}", path.display())]
@@ -115,7 +118,8 @@ pub(crate) enum IntentError {
     Damaged(PathBuf),
 }
 
-/// The directory `image_manager`, which has the intents in `pulling` and the records in `pulled`.
+/// The directory `image_manager`. It records the image pulls in progress in `pulling`, and which credentials have
+/// pulled each image in `pulled`.
 pub(super) struct Records(pub(super) PathBuf);
 
 impl Records {
@@ -123,7 +127,8 @@ impl Records {
         self.0.join(kind).join(format!("sha256-{}", sha256(name.as_bytes())))
     }
 
-    /// Reads the record of an image ID. It is `None` only if no file exists; an unreadable file gives `null`.
+    /// Reads which credentials have pulled the image `id`. It is `None` only if no file exists; an unreadable file
+    /// gives `null`.
     pub(super) fn read(&self, id: &str) -> Option<Json> {
         match std::fs::read(self.path("pulled", id)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
@@ -131,7 +136,7 @@ impl Records {
         }
     }
 
-    /// Records that `grant` has pulled the image `id` from a repository.
+    /// Records that the image `id` was pulled from `repository`, and that the pods of `grant` may use it.
     pub(super) fn add(&self, id: &str, repository: &str, grant: &Grant, now: Timestamp) -> io::Result<()> {
         let old = self.read(id).unwrap_or_default();
         let mut mappings = old["credentialMapping"].as_object().cloned().unwrap_or_default();
@@ -183,7 +188,8 @@ impl Records {
         Ok(images)
     }
 
-    /// Writes the intent to pull an image.
+    /// Writes the file that marks a pull as in progress, so that after a crash the image is not mistaken for a
+    /// preloaded one.
     pub(super) fn begin(&self, image: &str) -> io::Result<()> {
         write(
             &self.path("pulling", image),
@@ -191,7 +197,7 @@ impl Records {
         )
     }
 
-    /// Removes the intent to pull an image.
+    /// Removes the file that marks the pull of `image` as in progress.
     pub(super) fn end(&self, image: &str) -> io::Result<()> {
         std::fs::remove_file(self.path("pulling", image))
     }

@@ -54,7 +54,7 @@ pub(super) fn normalize(key: &str) -> String {
     format!("{host}{path}")
 }
 
-/// The first part in which a repository differs from a pattern.
+/// The first part in which an image repository differs from a credential's pattern, to explain why that was not used.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Mismatch {
     Host,

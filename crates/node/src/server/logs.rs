@@ -159,7 +159,7 @@ struct Format {
     timestamps: bool,
     /// The bytes that may still be sent.
     left: usize,
-    /// Whether the last entry was a part of a line.
+    /// Whether the last log entry was only a part of a line, so that the next one gets no timestamp.
     continues: bool,
 }
 

@@ -34,7 +34,8 @@ pub(super) enum StreamError {
     StreamingServer(String),
 }
 
-/// Requests the one-time URL of a stream from the runtime. `kind` is `exec`, `attach` or `portForward`.
+/// Requests the one-time URL at which the container runtime serves a stream. `kind` is `exec`, `attach` or
+/// `portForward`.
 pub(super) async fn url(
     agent: &Agent,
     handle: &PodHandle,
@@ -79,7 +80,8 @@ fn running_id(containers: Vec<ListedContainer>, name: &str) -> Result<String, St
     running.map(|container| container.id).ok_or_else(|| StreamError::ContainerNotRunning(name.to_owned()))
 }
 
-/// Forwards the client's handshake to `url`, and connects both sides only if the runtime accepts it.
+/// Forwards a client's upgrade request for exec, attach or port-forward to the runtime's streaming server at `url`. If
+/// that accepts it, bytes are copied in both directions.
 pub(super) async fn proxy(
     agent: &Agent,
     url: &str,

@@ -17,11 +17,12 @@ use coffer_types::time::Timestamp;
 use super::payload::Payload;
 use crate::files::{Files, tolerate_missing};
 
-/// The link to the current version's directory, through which all readers go.
+/// The name of the link in a volume that points to the directory of its current files. Readers go through it, so
+/// replacing it updates all files at once.
 pub const DATA: &str = "..data";
 /// The temporary link that is renamed to [`DATA`] to switch versions.
 pub const NEW_DATA: &str = "..data_tmp";
-/// The longest path in a payload, in bytes.
+/// The longest path of a file in a volume, in bytes.
 const MAX_PATH: usize = 4096;
 /// The longest element of a path, in bytes.
 const MAX_NAME: usize = 255;
@@ -48,16 +49,17 @@ pub enum WriteError {
 /// The result of a successful write.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Written {
-    /// The volume already had the payload's files.
+    /// The volume already had exactly these files.
     Unchanged,
-    /// `..data` now points to a new directory.
+    /// The files were written to a new directory, to which the volume's `..data` link now points.
     Flipped {
         /// The directory of the old version, for [`AtomicWriter::remove_retired`].
         retired: Option<String>,
     },
 }
 
-/// Writes payloads into one volume's directory. The caller must not run two writers on a directory at once.
+/// Updates all files of one volume at once, as the kubelet does: it writes a new directory, and switches the `..data`
+/// link to it. The caller must not run two writers on a volume at once.
 pub struct AtomicWriter<'a> {
     /// The file system.
     pub files: &'a dyn Files,
@@ -75,8 +77,9 @@ impl AtomicWriter<'_> {
         self.write_around(&BTreeSet::new(), payload, now, suffix)
     }
 
-    /// Like [`Self::write`], for a volume inside which containers have [other mounts](super::nested).
-    /// No link is created at one of the `mount_points`, and the directories above them are real ones that hold links.
+    /// Updates a volume to hold exactly `payload`, where inside that volume containers have [other
+    /// mounts](super::nested). No link is created at one of the `mount_points`, and the directories above them are real
+    /// ones that hold links.
     pub(crate) fn write_around(
         &self,
         mount_points: &BTreeSet<PathBuf>,
@@ -127,7 +130,8 @@ impl AtomicWriter<'_> {
         }
     }
 
-    /// Removes what a crash has left: the temporary link, and versions that are neither current nor retired.
+    /// Removes what a crash has left: the temporary link, and versions that are neither current nor kept for their
+    /// readers.
     fn remove_leftovers(&self, current: Option<&str>) -> Result<(), WriteError> {
         for (name, is_dir) in self.files.list(self.directory).map_err(step_failed("list", self.directory))? {
             let path = self.directory.join(&name);

@@ -10,7 +10,8 @@ use std::path::{Path, PathBuf};
 use coffer_types::SecretBytes;
 use rustix::fs::{Mode, OFlags, ResolveFlags};
 
-/// How often a lookup is tried. A rename anywhere on the machine can interrupt a lookup that passes `..`.
+/// How often the lookup of a path inside a volume is tried. A rename anywhere on the machine can interrupt one that
+/// passes `..`.
 const ATTEMPTS: usize = 16;
 
 /// Opens `path` as an `O_PATH` descriptor, and fails if it leads out of the volume.
@@ -31,7 +32,8 @@ pub(crate) fn pinned(file: &File) -> PathBuf {
     PathBuf::from(format!("/proc/self/fd/{}", file.as_raw_fd()))
 }
 
-/// Opens `path`, creating missing directories with the volume's mode.
+/// Opens `path` inside `volume`, and creates missing directories with the volume's mode. It fails if a link leads out
+/// of the volume.
 pub(crate) fn open_or_create(volume: &Path, path: &Path) -> io::Result<File> {
     let volume = File::open(volume)?;
     let metadata = volume.metadata()?;
@@ -54,7 +56,7 @@ pub(crate) fn open_or_create(volume: &Path, path: &Path) -> io::Result<File> {
     Ok(current)
 }
 
-/// Reads up to `limit` bytes of a regular file.
+/// Reads up to `limit` bytes of the regular file `path` inside `volume`. It fails if a link leads out of the volume.
 pub(crate) fn read(volume: &Path, path: &Path, limit: u64) -> io::Result<SecretBytes> {
     let file = open(&File::open(volume)?, path)?;
     if !file.metadata()?.is_file() {

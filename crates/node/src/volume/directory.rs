@@ -15,7 +15,8 @@ use super::source::Source;
 #[derive(Clone)]
 pub(crate) struct VolumeDirectory {
     pub(crate) path: PathBuf,
-    /// An empty file that exists unless the directory [is inherited](Self::is_inherited).
+    /// An empty file that is created with the directory. Its absence shows that Coffer 0.1.1 or earlier created the
+    /// directory.
     marker: PathBuf,
 }
 
@@ -45,7 +46,8 @@ impl VolumeDirectory {
     /// Creates the directory unless it exists. Every user of a container can enter it, whatever the umask.
     pub(crate) fn create(&self) -> io::Result<()> {
         if !self.path.exists() {
-            // The marker comes first, so that a crash cannot leave a new directory that looks inherited.
+            // The empty file comes first, so that a crash cannot leave a new directory that looks like one of Coffer
+            // 0.1.1.
             fs::create_dir_all(self.marker.with_file_name(""))?;
             fs::write(&self.marker, "")?;
             fs::create_dir_all(&self.path)?;

@@ -13,7 +13,7 @@ use super::payload::Payload;
 use super::sub_path::{self, clean};
 use crate::references::containers;
 
-/// The mounts inside one volume, for each mount of the whole volume.
+/// The mounts that a pod's containers have inside one volume, such as `/app/conf/db` inside `/app`.
 pub(crate) struct NestedMounts(Vec<OuterMount>);
 
 /// One container's mount of the whole volume.
@@ -24,7 +24,8 @@ struct OuterMount {
     points: Vec<PathBuf>,
 }
 
-/// A mount point that would hide a file from a container that has mounted nothing over that file.
+/// One container's mount inside a volume would hide a file of that volume from another mount of it, because they all
+/// share the volume's directory.
 #[derive(Debug, thiserror::Error)]
 #[error(
     "the mount at {} in container {inner_container:?} would hide the file {file:?} of the mount at {} in container \

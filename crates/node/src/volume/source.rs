@@ -76,7 +76,7 @@ pub(crate) fn mounted(pod: &Pod) -> Vec<&Volume> {
     volumes.filter(|volume| names.contains(&volume.name)).collect()
 }
 
-/// The mounted volumes whose files the node writes.
+/// Returns the mounted volumes whose files the node writes: Secret, ConfigMap, downward API and projected volumes.
 pub(crate) fn written(pod: &Pod) -> Vec<Source> {
     mounted(pod).into_iter().filter_map(Source::of).collect()
 }

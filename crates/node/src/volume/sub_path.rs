@@ -13,7 +13,8 @@ pub(crate) fn of(mount: &VolumeMount) -> Option<String> {
     path.or_else(|| mount.sub_path_expr.clone().filter(|expression| !expression.is_empty()))
 }
 
-/// Selects the file at `path` from a payload, or all files below it. The error quotes the mount's unexpanded subPath.
+/// Selects the file at `path` from a volume's files, or all files below it. The error quotes the mount's unexpanded
+/// subPath.
 pub(crate) fn select(payload: &Payload, mount: &VolumeMount, path: &str) -> Result<Payload, String> {
     let prefix = in_version(path);
     let files = payload.iter().filter(|(name, _)| clean(name).starts_with(&prefix));
@@ -26,7 +27,8 @@ pub(crate) fn select(payload: &Payload, mount: &VolumeMount, path: &str) -> Resu
     Ok(files)
 }
 
-/// Converts a path in a written volume to the path in its current version's directory, by removing a leading `..data`.
+/// Converts a path in a volume to the path in the directory that its `..data` link points to, by removing a leading
+/// `..data`.
 pub(crate) fn in_version(path: &str) -> PathBuf {
     let path = clean(path);
     path.strip_prefix(DATA).unwrap_or(&path).to_owned()

@@ -57,7 +57,8 @@ enum NoMemoryCause {
     InUse(String),
 }
 
-/// Containers may use a directory, so a node without a runtime must neither mount over it nor wipe it.
+/// Why a node without a container runtime must neither mount over its root directory nor wipe it: containers from an
+/// earlier run may still use volumes there.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum InUse {
@@ -69,7 +70,8 @@ pub enum InUse {
     Unknown(io::Error),
 }
 
-/// Checks that no pod below `root` has a mount of its own, as each pod on a container runtime does.
+/// Checks that no container may still use a volume below `root`. A node with a runtime mounts a tmpfs for each pod, so
+/// any such mount is an error.
 pub fn check_unused(mounter: &dyn Mounter, root: &Path) -> Result<(), InUse> {
     let pods = root.join(PODS);
     let points = mounter.mount_points_below(&pods).map_err(InUse::Unknown)?;

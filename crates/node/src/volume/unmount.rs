@@ -23,7 +23,7 @@ const ATTEMPTS: u32 = 5;
 /// The pause between the first and the second attempt.
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
 
-/// A mount that stayed busy and was detached. The kernel frees it when its holders release it.
+/// A mount that stayed busy and was detached. The kernel frees it when no process uses it any more.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Detached {
     /// The former mount point.
@@ -57,7 +57,8 @@ enum Next {
     Fail,
 }
 
-/// Chooses the next step by the table in this module's documentation. Attempts are counted from 1.
+/// Chooses the step after an attempt to unmount. A busy mount is retried with a doubling delay, and detached after the
+/// last attempt. Attempts are counted from 1.
 fn next(attempt: u32, outcome: Result<(), io::ErrorKind>) -> Next {
     match outcome {
         Ok(()) => Next::Done,

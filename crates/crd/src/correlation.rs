@@ -10,7 +10,7 @@ use coffer_types::Value;
 
 use super::schema::{Additional, Schema};
 
-/// A new value and the old value that it replaces.
+/// A value in an updated object, and the old value that it replaces. If they are equal, a violated rule is tolerated.
 pub(super) struct Pair<'v> {
     new: &'v Value,
     old: &'v Value,
@@ -63,7 +63,8 @@ impl<'v> Pair<'v> {
     }
 }
 
-/// The pair for the value being validated, if it has an old value, and the pair of its nearest ancestor.
+/// Tracks the old counterpart of the value being validated, so that an unchanged value may keep violating a rule. It
+/// has the new and old value here, if there is an old one, and those of the nearest ancestor that has one.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Correlation<'a, 'v> {
     here: Option<&'a Pair<'v>>,
@@ -71,7 +72,7 @@ pub(super) struct Correlation<'a, 'v> {
 }
 
 impl<'a, 'v> Correlation<'a, 'v> {
-    /// Starts at the pair for a whole object.
+    /// Starts at the root of an object, whose new and old state are in `pair`.
     pub(super) fn root(pair: &'a Pair<'v>) -> Self {
         Self { here: Some(pair), above: None }
     }
@@ -81,17 +82,17 @@ impl<'a, 'v> Correlation<'a, 'v> {
         self.here.or(self.above).is_some_and(Pair::is_unchanged)
     }
 
-    /// Returns the pair for the field `name`, to be passed to [`Self::below`].
+    /// Returns the new and old value of the field `name`, if it has both, to be passed to [`Self::below`].
     pub(super) fn member(&self, name: &str) -> Option<Pair<'v>> {
         self.here?.member(name)
     }
 
-    /// Returns the pair for a list item, to be passed to [`Self::below`].
+    /// Returns a list item and the old item with the same key, if there is one, to be passed to [`Self::below`].
     pub(super) fn item(&self, index: usize) -> Option<Pair<'v>> {
         self.here?.item(index)
     }
 
-    /// Descends to a field or item whose pair is `pair`.
+    /// Descends to a field or item. `pair` has its new and old value, or is `None` if it has no old one.
     pub(super) fn below<'b>(&self, pair: Option<&'b Pair<'v>>) -> Correlation<'b, 'v>
     where
         'a: 'b,
@@ -102,7 +103,7 @@ impl<'a, 'v> Correlation<'a, 'v> {
         }
     }
 
-    /// Whether this is a whole object.
+    /// Whether the value being validated is the root of an updated object.
     pub(super) fn is_root(&self) -> bool {
         self.here.is_some() && self.above.is_none()
     }

@@ -98,7 +98,8 @@ fn flag(value: &Value, name: &str) -> bool {
     value.get(name).and_then(Value::as_bool).unwrap_or(false)
 }
 
-/// Checks that `name` is a DNS label. A kind may have mixed case, which a `message_prefix` indicates.
+/// Checks that `name` is a DNS label. With a `message_prefix`, as for a kind, the name may have mixed case, and the
+/// error starts with that prefix.
 fn check_label(name: &str, message_prefix: &str, path: &Path, errors: &mut FieldErrors) {
     let lowered = if message_prefix.is_empty() { name.to_owned() } else { name.to_lowercase() };
     let problems = is_dns1035_label(&lowered);

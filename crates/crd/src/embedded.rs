@@ -52,7 +52,8 @@ pub(crate) fn key_path(parent: Option<&Path>, name: &str) -> Path {
     parent.map_or_else(|| Path::new(name), |parent| parent.key(name))
 }
 
-/// Returns the members that are objects or arrays. A walk that skips the scalars need not build paths for them.
+/// Returns the members that are objects or arrays. A traversal that skips the scalars need not build error paths for
+/// them.
 pub(crate) fn containers(members: &Map) -> impl Iterator<Item = (&String, &Value)> {
     members.iter().filter(|(_, member)| matches!(member, Value::Object(_) | Value::Array(_)))
 }

@@ -2,7 +2,8 @@
 
 use super::schema::{Additional, Schema};
 
-/// Returns `path` as errors print it, or `None` if it is malformed or names no field of `schema`.
+/// Converts the `fieldPath` of a CEL rule to the form in which errors print it. Returns `None` if it is malformed or
+/// names no field of `schema`.
 pub(super) fn normalize(path: &str, schema: &Schema) -> Option<String> {
     let mut tokens = Tokens(path);
     let mut normalized = String::new();
@@ -19,6 +20,7 @@ pub(super) fn normalize(path: &str, schema: &Schema) -> Option<String> {
         };
 
         let schema = current?;
+        // A key of a map is printed as `[key]`, and a declared property as `.name`.
         if schema.properties.is_empty() {
             current = match &schema.additional {
                 Additional::Absent => return None,

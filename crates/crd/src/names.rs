@@ -22,7 +22,7 @@ pub const ACCEPTED: &str = "NamesAccepted";
 /// The condition that says whether a CRD's resources are served. It never returns to false.
 pub const ESTABLISHED: &str = "Established";
 
-/// The status, reason and message to set on a condition.
+/// The status, reason and message to set on a CRD's `NamesAccepted` or `Established` condition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Verdict {
     /// Whether the condition is true.
@@ -40,7 +40,8 @@ pub fn is_established(definition: &Value) -> bool {
     established.is_some_and(|condition| condition.str_at(&["status"]) == "True")
 }
 
-/// Decides the [`ESTABLISHED`] condition. Returns `None` if the CRD is already established.
+/// Decides whether a CRD becomes `Established`, so that its resources are served. That needs `accepted` names, and no
+/// invalid `caBundle`. Returns `None` if it is already established.
 pub fn establish(definition: &Value, accepted: bool) -> Option<Verdict> {
     let bundle = definition.at(&["spec", "conversion", "webhook", "clientConfig", "caBundle"]);
     let readable = || bundle.is_none_or(|bundle| check_bundle(&Path::new(""), bundle).is_empty());
@@ -69,6 +70,7 @@ pub fn accept<'a>(definition: &Value, all: impl Iterator<Item = &'a Value>) -> (
         }
     };
 
+    // A name that conflicts keeps its previously accepted value.
     let mut names = definition.at(&["status", "acceptedNames"]).cloned().unwrap_or_else(Value::object);
     let mut conflict: Option<(&'static str, String)> = None;
     for (field, used, reason) in
@@ -80,6 +82,7 @@ pub fn accept<'a>(definition: &Value, all: impl Iterator<Item = &'a Value>) -> (
         }
     }
 
+    // The short names are accepted together or not at all.
     let short_names = name_list(definition, "spec", "shortNames");
     let accepted_short_names = name_list(definition, "status", "shortNames");
     if short_names != accepted_short_names {

@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock};
 use coffer_lang::regex::compile;
 use regex::Regex;
 
-/// An expression that is compiled when it is first used.
+/// The regular expression of a schema's `pattern`, which is compiled when it is first used.
 ///
 /// The SecretStore CRD has about 1,800 patterns, but only a few distinct ones, and most are never used.
 #[derive(Debug)]

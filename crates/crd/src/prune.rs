@@ -23,6 +23,8 @@ struct Pruner {
 }
 
 impl Pruner {
+    /// Removes the fields at and below `value` that `schema` does not specify, and records their paths. Without a
+    /// schema, no field is specified.
     fn prune(&mut self, value: &mut Value, schema: Option<&Schema>, is_root: bool) {
         if let Some(schema) = schema.filter(|schema| schema.preserve_unknown) {
             return self.prune_preserving(value, schema, is_root);
@@ -36,6 +38,7 @@ impl Pruner {
                         return true;
                     }
 
+                    // `Some(None)` is a field that a boolean `additionalProperties` allows without a schema.
                     let known = schema.and_then(|schema| match schema.property(name) {
                         Some(property) => Some(Some(property)),
                         None => schema.additional_schema(),

@@ -14,11 +14,11 @@ use coffer_types::Value;
 use super::field_path;
 use super::schema::{Additional, Schema};
 
-/// The functions that only already stored expressions may call. They are new in this Kubernetes version,
-/// so a server that is rolled back could not compile a CRD that uses them.
+/// The CEL functions that a CRD's rule may call only if the stored CRD already has that rule. They are new in this
+/// Kubernetes version, so a server that is rolled back could not compile a CRD that uses them.
 const STORED_ONLY_FUNCTIONS: [&str; 1] = ["includes"];
 
-/// A rule as the CRD spells it, before compilation.
+/// One entry of `x-kubernetes-validations` as the CRD spells it, before its CEL is compiled.
 pub(super) struct RuleText<'t>(pub(super) &'t Value);
 
 impl<'t> RuleText<'t> {
@@ -92,7 +92,8 @@ impl StoredExpressions {
     }
 }
 
-/// Which expressions count as already stored, and may therefore call [`STORED_ONLY_FUNCTIONS`].
+/// Which CEL expressions of a CRD count as already stored. Only those may call [`STORED_ONLY_FUNCTIONS`], which an
+/// older server could not compile.
 #[derive(Clone, Copy)]
 pub(super) enum Known<'s> {
     /// Every expression, as when a stored CRD is compiled in order to serve it.
@@ -121,11 +122,12 @@ impl Known<'_> {
 pub(super) struct Scope {
     declared: Arc<DeclaredType>,
     for_stored: Environments,
-    /// The environments for new expressions, or `None` if all expressions count as stored.
+    /// The environments for expressions that the stored CRD lacks, which may not call [`STORED_ONLY_FUNCTIONS`]. It is
+    /// `None` if all expressions count as stored.
     for_new: Option<Environments>,
 }
 
-/// Two environments that differ in whether `oldSelf` is optional.
+/// Two CEL environments for a CRD's rules: one for rules with `optionalOldSelf`, and one for the others.
 struct Environments {
     plain: Environment,
     optional: Environment,
@@ -193,7 +195,9 @@ pub(super) struct Compiled {
     pub(super) field_path: String,
 }
 
-/// Compiles a rule of `schema`.
+/// Compiles one CEL rule of the schema node `schema`, with its `messageExpression`, and estimates their cost. Errors
+/// are returned in the result. `known` says which expressions the stored CRD already has, which may call newer
+/// functions.
 pub(super) fn compile(rule: &RuleText<'_>, schema: &Schema, scope: &Scope, known: Known<'_>) -> Compiled {
     let mut compiled = Compiled::default();
     let text = rule.rule();
@@ -202,6 +206,7 @@ pub(super) fn compile(rule: &RuleText<'_>, schema: &Schema, scope: &Scope, known
     }
 
     let optional = rule.optional_old_self().unwrap_or(false);
+    // The cost estimate takes the maximum sizes of strings, lists and maps from the schema.
     let sizes = SchemaSizes(&scope.declared);
     let expression = match scope.environment(known.rule(text), optional).check(text) {
         Ok(expression) => expression,

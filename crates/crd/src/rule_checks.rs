@@ -11,25 +11,26 @@ use super::rule::{self, Compiled, Known, RuleText, Scope};
 use super::schema::{Additional, Schema};
 use super::validations::element;
 
-/// The maximum estimated cost of one expression.
+/// The maximum estimated cost of one CEL expression in a CRD.
 const EXPRESSION_COST_LIMIT: u64 = 10_000_000;
-/// The maximum estimated cost of all expressions of a schema.
+/// The maximum estimated cost of all CEL expressions of a CRD's schema.
 const SCHEMA_COST_LIMIT: u64 = 100_000_000;
 /// How many of the most expensive expressions an error about the total cost names.
 const MAX_REPORTED_EXPRESSIONS: usize = 4;
 /// The maximum size of a request in bytes, which also bounds every value in an object.
 const REQUEST_SIZE: u64 = 3 * 1024 * 1024;
 
-/// What an update needs from the stored CRD to validate one schema.
+/// What the check of one schema's CEL rules needs from the stored CRD that an update replaces.
 #[derive(Clone, Copy)]
 pub(super) struct Stored<'s> {
-    /// The expressions of the stored CRD.
+    /// The CEL expressions of the stored CRD, which may call functions that new ones may not.
     pub(super) expressions: &'s rule::StoredExpressions,
     /// Whether the schema is unchanged, which exempts its expressions from [`EXPRESSION_COST_LIMIT`].
     pub(super) unchanged: bool,
 }
 
-/// Checks the rules of a structural schema. Nodes that `schema_errors` refer to are skipped.
+/// Checks that the CEL rules of a structural schema compile and are within the cost limits. Nodes that `schema_errors`
+/// refer to are skipped.
 pub(super) fn check(
     tree: &Value,
     schema: &Schema,
@@ -66,7 +67,7 @@ struct Checks<'c> {
     most_expensive: Vec<(Path, u64)>,
 }
 
-/// What the walk knows about a schema node from its ancestors.
+/// What the check of CEL rules knows about a schema node from its ancestors.
 #[derive(Clone)]
 struct Position {
     declared: Declared,
@@ -89,7 +90,8 @@ enum Declared {
 }
 
 impl Declared {
-    /// Returns the type of a child: what `step` finds in this type, or else a type computed from `tree`.
+    /// Returns the CEL type of a child node: what `step` finds in this type, or else a type computed from the child's
+    /// schema `tree`.
     fn below(
         &self,
         step: impl FnOnce(&DeclaredType) -> Option<Arc<DeclaredType>>,
@@ -108,17 +110,20 @@ impl Declared {
 }
 
 impl Checks<'_> {
-    /// Checks the rules of the node's children, and then its own. `tree` is the JSON that `schema` was parsed from.
+    /// Checks the CEL rules of a schema node's children, and then its own. `tree` is the JSON that `schema` was parsed
+    /// from.
     fn walk(&mut self, tree: &Value, schema: &Schema, path: &Path, mut position: Position) {
         if !rule::has_rules(schema) {
             return;
         }
+        // The CEL type is computed at the outermost node that has a rule, and its children take theirs from it.
         if matches!(position.declared, Declared::Outside) {
             let has_rules = schema.validations.is_some();
             position.declared = Declared::Outside.below(|_| None, tree, position.is_resource, has_rules);
         }
 
         let position = &position;
+        // This is how often a child can occur in one object, which multiplies the cost of its rules.
         let cardinality =
             position.cardinality.zip(max_children(schema)).map(|(here, each)| here.saturating_mul(each));
         let below = |step: &dyn Fn(&DeclaredType) -> Option<Arc<DeclaredType>>,
@@ -145,6 +150,7 @@ impl Checks<'_> {
         }
         if let (Some(items), Some(tree)) = (schema.items.as_deref(), tree.get("items")) {
             let mut position = below(&of_element, tree, items);
+            // Only the items of a `map` list can be matched with old ones, so `oldSelf` is forbidden below any other.
             if position.uncorrelatable.is_none() && schema.list_type.as_deref() != Some("map") {
                 position.uncorrelatable = Some(path.clone());
             }

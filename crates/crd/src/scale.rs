@@ -32,7 +32,7 @@ impl ScalePaths {
         Self { spec: ".spec.replicas".to_owned(), status: ".status.replicas".to_owned(), selector: None }
     }
 
-    /// Returns the field names that lead to the desired number of replicas.
+    /// Returns the field names that lead to the desired number of replicas, such as `spec` and `replicas`.
     pub fn names(&self) -> Vec<String> {
         split(&self.spec).map(str::to_owned).collect()
     }
@@ -96,7 +96,7 @@ impl ScalePaths {
         errors
     }
 
-    /// Returns the columns for a table of Scales, in the form of an entry of `spec.versions`.
+    /// Returns the columns with which `kubectl get` prints a Scale, in the form of an entry of `spec.versions`.
     pub fn columns(&self) -> Value {
         let column = |name: &str, kind: &str, description: &str, path: &str| {
             Value::from([("name", name), ("type", kind), ("description", description), ("jsonPath", path)])

@@ -17,27 +17,27 @@ pub struct Schema {
     pub nullable: bool,
     /// The value that an absent field receives.
     pub default: Option<Value>,
-    /// Fields of an object.
+    /// The schemas of an object's declared fields, by name.
     pub properties: BTreeMap<String, Schema>,
     /// The schema of fields that `properties` does not list.
     pub additional: Additional,
-    /// Items of a list.
+    /// The schema of a list's items.
     pub items: Option<Box<Schema>>,
     /// The names of the required fields.
     pub required: Vec<String>,
-    /// `x-kubernetes-preserve-unknown-fields`.
+    /// Whether fields that the schema does not specify are kept: `x-kubernetes-preserve-unknown-fields`.
     pub preserve_unknown: bool,
-    /// `x-kubernetes-embedded-resource`.
+    /// Whether the value is a whole resource with its own kind and metadata: `x-kubernetes-embedded-resource`.
     pub embedded_resource: bool,
-    /// `x-kubernetes-int-or-string`.
+    /// Whether the value may be an integer or a string: `x-kubernetes-int-or-string`.
     pub int_or_string: bool,
-    /// `x-kubernetes-list-type`.
+    /// The `x-kubernetes-list-type`, which is `atomic`, `set` or `map` in a valid schema.
     pub list_type: Option<String>,
-    /// `x-kubernetes-list-map-keys`.
+    /// The fields that identify an item in a list of type `map`: `x-kubernetes-list-map-keys`.
     pub list_map_keys: Vec<String>,
-    /// `x-kubernetes-map-type`.
+    /// The `x-kubernetes-map-type`, which is `atomic` or `granular` in a valid schema.
     pub map_type: Option<String>,
-    /// `x-kubernetes-validations`, as written.
+    /// The node's CEL rules, as written in `x-kubernetes-validations`.
     pub validations: Option<Value>,
     /// The value constraints, which are boxed because few nodes have any.
     pub(crate) rules: Option<Box<Rules>>,
@@ -46,21 +46,21 @@ pub struct Schema {
     pub(crate) described: bool,
     /// The unsupported keywords that the node uses.
     pub(crate) unsupported: Vec<&'static str>,
-    /// `items` is a list of schemas, which is not supported.
+    /// Whether `items` is a list of schemas, which the CRD's validation rejects.
     pub(crate) list_of_items: bool,
-    /// `x-kubernetes-preserve-unknown-fields` is there and false.
+    /// Whether `x-kubernetes-preserve-unknown-fields` is explicitly false, which the CRD's validation rejects.
     pub(crate) denies_unknown: bool,
 }
 
-/// `additionalProperties`.
+/// The `additionalProperties` of a schema, which describes the fields that `properties` does not list.
 #[derive(Debug, Default)]
 pub enum Additional {
     /// The keyword is absent.
     #[default]
     Absent,
-    /// `true` or `false`.
+    /// The keyword is `true` or `false`, which allows or forbids other fields.
     Flag(bool),
-    /// A schema.
+    /// Every other field must match this schema.
     Schema(Box<Schema>),
 }
 
@@ -121,6 +121,7 @@ impl Schema {
     }
 }
 
+/// Parses one schema node and its children. Equal regular expressions share one entry of `patterns`.
 fn read(tree: &Value, patterns: &mut Patterns) -> Schema {
     let text = |name: &str| tree.str_at(&[name]).to_owned();
     let flag = |name: &str| tree.get(name).and_then(Value::as_bool).unwrap_or(false);

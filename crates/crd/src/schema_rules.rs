@@ -34,6 +34,7 @@ pub(super) fn check_defaults(
         return;
     }
 
+    // A default must survive pruning and satisfy the schema. Only then are its CEL rules evaluated.
     if let Some(default) = &schema.default {
         let at = path.child("default");
         let mut pruned = default.clone();
@@ -71,7 +72,7 @@ pub(super) fn check_defaults(
     }
 }
 
-/// What the walk knows about a schema node from its ancestors.
+/// What the check of a CRD's schema keywords knows about a node from its ancestors.
 #[derive(Debug, Clone)]
 struct Position {
     is_root: bool,
@@ -81,6 +82,8 @@ struct Position {
     no_defaults: Option<String>,
 }
 
+/// Checks the keywords of one schema node, and then of each child. `position` tracks whether the node is within a
+/// resource's metadata, and whether it may have a default.
 fn walk(schema: &Schema, path: &Path, position: Position, errors: &mut FieldErrors) {
     check_keywords(schema, path, &position, errors);
     let child = Position { is_root: false, ..position.clone() };
@@ -163,6 +166,8 @@ fn check_keywords(schema: &Schema, path: &Path, position: &Position, errors: &mu
     }
 }
 
+/// Checks that `x-kubernetes-map-type`, `x-kubernetes-list-type` and `x-kubernetes-list-map-keys` have valid values,
+/// and fit the node's type and items.
 fn check_list_and_map_types(schema: &Schema, path: &Path, errors: &mut FieldErrors) {
     let wrong_type = |expected: &str, detail: &str| match schema.kind.as_str() {
         kind if kind == expected => None,

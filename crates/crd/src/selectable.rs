@@ -5,7 +5,7 @@ use coffer_types::Value;
 use super::go_value;
 use super::schema::{Additional, Schema};
 
-/// One of `selectableFields`.
+/// One of a CRD's `selectableFields`, by which a field selector can filter its custom resources.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SelectableField {
     /// The field's name in a selector, which is its path without the leading dot.

@@ -18,8 +18,8 @@ pub fn validate(object: &Value, old: Option<&Value>, schema: &Schema) -> FieldEr
     errors
 }
 
-/// Like [`validate`] for an update of the status subresource. `schema` is that of `status`, and each error's field
-/// starts with `status`.
+/// Returns every violation of `schema` in an update of the status subresource, except in parts that are unchanged from
+/// `old`. `schema` is that of `status`, and each error's field starts with `status`.
 pub fn validate_status(status: &Value, old: Option<&Value>, schema: &Schema) -> FieldErrors {
     let mut errors = FieldErrors::new();
     check(status, old, schema, "", false, &mut errors);
@@ -64,7 +64,8 @@ fn check(
     }
 }
 
-/// Validates `value` against every keyword of `schema`. Only its children are exempt if they are unchanged.
+/// Validates `value` against every keyword of `schema`. Errors in children that are unchanged from `old` are dropped,
+/// but not those of `value` itself.
 fn check_keywords(
     value: &Value,
     old: Option<&Value>,
@@ -357,7 +358,7 @@ fn check_composed(value: &Value, old: Option<&Value>, rules: &Rules, path: &str,
     }
 }
 
-/// Returns the errors of the alternative that has the fewest.
+/// Returns the errors of the `anyOf` or `oneOf` alternative that has the fewest.
 fn closest(attempts: Vec<FieldErrors>) -> FieldErrors {
     attempts.into_iter().min_by_key(Vec::len).unwrap_or_default()
 }

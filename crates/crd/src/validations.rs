@@ -25,7 +25,7 @@ const MAX_MESSAGE_LEN: usize = 5 * 1024;
 /// How upstream prints an empty field path.
 const NO_FIELD: &str = "<nil>";
 
-/// The compiled rules of one schema node and of its children.
+/// The compiled CEL rules of one schema node and of its children.
 #[derive(Debug)]
 pub struct Validations {
     rules: Vec<Rule>,
@@ -53,7 +53,7 @@ impl std::fmt::Debug for Rule {
     }
 }
 
-/// The result of evaluating the rules against an object.
+/// The result of evaluating a CRD's CEL rules against an object.
 #[derive(Debug, Default)]
 pub struct Said {
     /// The violations, which reject the object.
@@ -114,7 +114,8 @@ impl Validations {
         validator.outcome
     }
 
-    /// Evaluates the rules against the default at `path`, first as an unchanged value and then as a new one.
+    /// Evaluates the CEL rules against a schema's `default` at `path`, first as in an update that leaves it unchanged
+    /// and then as in a creation.
     ///
     /// The cost of the more expensive evaluation is taken from `budget`.
     pub(super) fn validate_default(
@@ -211,11 +212,11 @@ impl FieldPath {
 /// The state of one validation of an object.
 struct Validator {
     outcome: Said,
-    /// The remaining cost budget, which is negative once the validation has been aborted.
+    /// The remaining CEL cost budget, which is negative once the validation has been aborted.
     budget: i64,
 }
 
-/// `self` and `oldSelf` of the rules of a node.
+/// The values of `self` and `oldSelf` for the CEL rules of one schema node.
 struct Variables<'v> {
     new: Result<CelValue<'v>, Error>,
     old: Option<Result<CelValue<'v>, Error>>,
@@ -242,7 +243,8 @@ impl Validator {
         Self { outcome: Said::default(), budget }
     }
 
-    /// Evaluates the rules of `node` against `value`, and then those of its items or fields.
+    /// Evaluates the CEL rules of `node` against `value`, and then those of its items or fields. `correlation` tracks
+    /// whether a value is unchanged in an update, which turns its violations into warnings.
     fn node<'v>(
         &mut self,
         node: &Validations,
@@ -291,7 +293,8 @@ impl Validator {
                     }
 
                     let old = old.and_then(|old| old.get(name));
-                    // The object's own `apiVersion` and `kind` come from the request, so they are never ratcheted.
+                    // The object's own `apiVersion` and `kind` come from the request, so they are never exempt as
+                    // unchanged.
                     if correlation.is_root() && matches!(name.as_str(), "apiVersion" | "kind") {
                         self.node(below, schema, location, member, old, Correlation::default());
                         continue;
@@ -304,7 +307,8 @@ impl Validator {
         }
     }
 
-    /// Evaluates the rules of one node in order, until the budget runs out.
+    /// Evaluates the CEL rules of one schema node against `value` in order, until the cost budget runs out. `old` is
+    /// the value before an update, and `correlation` says whether it is unchanged.
     fn rules<'v>(
         &mut self,
         node: &Validations,
@@ -495,7 +499,8 @@ pub fn has_any(schema: &Schema) -> bool {
     rule::has_rules(schema)
 }
 
-/// Returns the error that says that the CEL rules were skipped, if one of the schema `errors` requires that.
+/// Returns the error that says that the CEL rules were skipped, if the schema `errors` include one after which they
+/// cannot be evaluated safely, such as a wrong type or a missing required field.
 pub fn blocked(errors: &FieldErrors) -> Option<FieldError> {
     let blocks = |error: &FieldError| {
         matches!(

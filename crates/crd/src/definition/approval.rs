@@ -27,7 +27,8 @@ fn approval(definition: &Value) -> Approval<'_> {
     }
 }
 
-/// Requires a valid [`APPROVED`] annotation in a protected group, unless an update leaves its state as it was.
+/// Requires a valid `api-approved.kubernetes.io` annotation on a CRD below `k8s.io` or `kubernetes.io`. An update may
+/// leave it missing or invalid if it was so before.
 pub(super) fn check_approval(new: &Value, old: Option<&Value>, errors: &mut FieldErrors) {
     let group = new.str_at(&["spec", "group"]);
     let protected = ["k8s.io", "kubernetes.io"]

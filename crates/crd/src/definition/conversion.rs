@@ -10,7 +10,8 @@ use coffer_types::validation::webhook::{check_service, check_url};
 use crate::ca_bundle::check_bundle;
 use crate::names::is_established;
 
-/// Which conversion checks apply. An update is exempt from a check that the stored CRD already fails.
+/// Which checks apply to a CRD's conversion webhook. An update is exempt from a check that the stored CRD already
+/// fails.
 #[derive(Clone, Copy)]
 pub(super) struct ConversionRules {
     /// The `caBundle` must contain a certificate.
@@ -61,6 +62,8 @@ fn check_review_versions(versions: &[Value], needs_supported: bool, path: &Path,
     }
 }
 
+/// Checks a CRD's `spec.conversion`: the strategy `Webhook` needs a client configuration and review versions, and any
+/// other must have neither.
 pub(super) fn check_conversion(
     conversion: &Value,
     rules: ConversionRules,

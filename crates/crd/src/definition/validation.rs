@@ -59,6 +59,8 @@ pub fn validate_update(new: &Value, old: &Value) -> FieldErrors {
     errors
 }
 
+/// Checks a CRD's `spec`: its group, scope, versions, names and conversion. In an update, `rules` and `previous` relax
+/// the checks according to the stored CRD.
 fn check_spec(
     definition: &Value,
     spec: &Value,
@@ -83,6 +85,7 @@ fn check_spec(
         let at = versions_path.index(index).child("schema").child("openAPIV3Schema");
         errors.push(FieldError::required(&at, ""));
     }
+    // Fields that are identical in all versions are checked once, under the path `spec`, as upstream does.
     let shared = SharedByVersions::of(versions);
     check_versions(versions, &shared, previous, &versions_path, errors);
 

@@ -49,7 +49,7 @@ pub(super) fn check_versions(
     }
 }
 
-/// Formats a version as Go does, but without the parts that are too long for an error message.
+/// Formats an entry of a CRD's `spec.versions` for an error message, as upstream does but without its long parts.
 fn summary(version: &Value) -> String {
     let text = |name: &str| go_json(version.get(name).unwrap_or(&Value::Null));
     format!(
@@ -62,7 +62,7 @@ fn summary(version: &Value) -> String {
     )
 }
 
-/// The fields that are identical in all versions.
+/// The schema, subresources, printer columns and selectable fields of a CRD, each if it is identical in all versions.
 ///
 /// Upstream moves them up into `spec` before validation, so the paths of their errors name no version.
 pub(super) struct SharedByVersions<'a> {
@@ -118,7 +118,7 @@ impl<'a> SharedByVersions<'a> {
     }
 }
 
-/// What an update needs from the stored CRD, whose existing rules are validated less strictly.
+/// What the validation of a CRD update needs from the stored CRD, whose existing CEL rules are checked less strictly.
 #[derive(Default)]
 pub(super) struct Previous<'a> {
     expressions: rule::StoredExpressions,
@@ -156,7 +156,7 @@ fn has_status(version: &Value) -> bool {
     version.at(&["subresources", "status"]).is_some_and(|status| !status.is_null())
 }
 
-/// Checks the fields of one version, except the `shared` ones, which are checked once for all versions.
+/// Checks the fields of one version of a CRD, except the `shared` ones, which are checked once for all versions.
 fn check_version(
     version: &Value,
     shared: &SharedByVersions<'_>,

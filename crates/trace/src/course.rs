@@ -10,7 +10,8 @@ use parking_lot::Mutex;
 
 use crate::search::options::Options;
 
-/// Tracks every Secret and ConfigMap that the targets of a wait have used since it began.
+/// Tracks every Secret and ConfigMap that the objects named in `coffer trace --wait` have used since the wait began. A
+/// workload may move to a Secret with a new name, and the old one still has to be checked.
 pub struct Course {
     namespace: String,
     tracks: Vec<(Target, Mutex<Track>)>,

@@ -36,8 +36,8 @@ impl fmt::Display for Mount {
     }
 }
 
-/// The names of the SecretProviderClasses that the workloads among `targets` mount. Read them once before a wait,
-/// because a rotation replaces pods.
+/// The names of the SecretProviderClasses that the workloads among `targets` mount. Read them once, before
+/// `coffer trace --wait` starts to poll, because a rotation replaces pods.
 ///
 /// # Errors
 /// If a workload or its pods cannot be read.

@@ -20,7 +20,8 @@ pub fn roll<'a>(
     Box::pin(async move { coffer_restart::roll(client, request, &options.for_restarts(), progress).await })
 }
 
-/// The changes that are under way in a namespace, or in all for "". It writes nothing.
+/// Returns the changes of Secrets and ConfigMaps whose restarts are unfinished, in a namespace or in all for "". It
+/// writes nothing.
 ///
 /// # Errors
 /// If a record is invalid, or the records, pods or workloads cannot be read.
@@ -65,7 +66,7 @@ pub mod automatic {
 
     use crate::search::options::Options;
 
-    /// [`run_with`] with the default controls.
+    /// Runs the controller that restarts stale workloads, with the default controls, until `stop` is cancelled.
     pub fn run(
         client: Client,
         options: Options,

@@ -10,13 +10,13 @@ use crate::evaluate::facts::Traces;
 use crate::output::Overview;
 use crate::report::row::Listing;
 
-/// The pause grows by a second after each attempt, up to this time.
+/// The longest regular pause between two traces of a wait. The pause grows by a second after each.
 const LONGEST_PAUSE: Duration = Duration::from_secs(10);
 
-/// The longest pause after a slow attempt.
+/// The longest pause after a slow trace, which is followed by a pause of twice its duration to spare the API server.
 const LONGEST_REST: Duration = Duration::from_secs(60);
 
-/// The result of one attempt.
+/// The result of one of the traces that [`until_current`] repeats.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Progress {

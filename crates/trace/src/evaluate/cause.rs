@@ -21,7 +21,7 @@ use crate::search::losses::Loss;
 use crate::search::owner::OwnerCondition;
 use crate::search::vacancy::Vacancy;
 
-/// Why something needs attention.
+/// Why a trace reports a finding. `Display` renders the finding's message.
 pub(super) enum Cause<'a> {
     /// A rotation or a restart needs a person.
     StuckChange(&'a UnderWay),
@@ -43,7 +43,7 @@ pub(super) enum Cause<'a> {
         error: &'a str,
     },
     List(ListGap),
-    /// The value in some pods is unknown, or a key that they require is missing.
+    /// It is unknown which value some pods have, or a key that they require is missing.
     Use(Uses<'a>),
     StaleUse(Uses<'a>, Replacement<'a>),
     /// Some pods of one workload do not work.
@@ -66,7 +66,8 @@ pub(super) enum Cause<'a> {
         name: String,
         holder: &'a UncheckedHolder,
     },
-    /// A finished rotation and a wrong file look the same, unless the Secret `has_changed` in its history.
+    /// The old value that the user gave in a file was found nowhere. A finished rotation and a wrong file look the
+    /// same, unless the Secret `has_changed` in its history.
     OldValueNotFound {
         has_changed: bool,
     },
@@ -110,7 +111,8 @@ pub(super) enum SyncCause<'a> {
     PinsAreNotCompared,
 }
 
-/// What is wrong with another manager of the Secret. Without a `writer`, an unknown ExternalSecret has written it.
+/// What is wrong with the Secret's manager, if that is not an ExternalSecret that trace can see. Without a `writer`, an
+/// unknown ExternalSecret has written it.
 pub(super) enum OwnerCause<'a> {
     Fails { owner: &'a ObjectRef, condition: &'a OwnerCondition },
     WriterUnreadable { writer: Option<&'a ObjectRef>, error: &'a str },
@@ -123,7 +125,7 @@ pub(super) enum OwnerCause<'a> {
 pub(super) enum ObjectCause {
     Unreadable,
     AbsentAndOptional,
-    /// A wait has seen its last user move to another Secret.
+    /// The Secret is gone, and `coffer trace --wait` has seen its last user move to another one.
     Departed,
     AbsentAndUnused,
     Absent,
@@ -153,7 +155,7 @@ pub(super) enum AtRestCause<'a> {
     },
 }
 
-/// The pods of one workload that have the same use and the same result.
+/// The pods of one workload that use the Secret in the same way and have the same verdict. They share a finding.
 #[derive(Clone, Copy)]
 pub(super) struct Uses<'a> {
     pub(super) first: &'a Holder<'a>,
@@ -177,6 +179,7 @@ pub(super) enum Replacement<'a> {
 }
 
 impl fmt::Display for Cause<'_> {
+    /// Writes the message of the finding, without the command that fixes it.
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::StuckChange(change) => write!(out, "{}: {}", change.title, change.message),
@@ -228,6 +231,7 @@ impl fmt::Display for Cause<'_> {
 }
 
 impl SyncCause<'_> {
+    /// Writes the message of a finding about the ExternalSecret `external`.
     fn describe(&self, external: &ObjectRef, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::NotReady { why } => write!(out, "{external} is not ready: {why}"),

@@ -60,23 +60,23 @@ pub(crate) struct Facts<'a> {
     /// The keys whose last change has lost all or part of their value.
     pub(crate) losses: BTreeMap<String, Loss>,
     pub(crate) referrers: Vec<Referrer<'a>>,
-    /// The references that were found by a search, rather than known from the API.
+    /// The references that a search of arbitrary fields has found, as opposed to those in fields with a known meaning.
     pub(crate) matches: Vec<Match>,
     pub(crate) acknowledged: Acknowledged,
     pub(crate) unchecked: Vec<UncheckedHolder>,
-    /// See [`Trace::is_rendered`].
+    /// In a rotation, whether a deployment tool such as Flux writes the Secret's values into other objects.
     pub(crate) is_rendered: bool,
-    /// The objects that have an old value only where normally nothing reads it.
+    /// The objects that have an old value only where normally nothing reads it, such as in their status.
     pub(crate) records: Vec<Match>,
     pub(crate) copies: Vec<OtherCopy>,
-    /// The Secret that a controller copies into this one, compared with it.
+    /// If this Secret is copied from another one that is not known to be current, the verdict on that and its reason.
     pub(crate) origin: Option<(Verdict, String)>,
     /// The list requests of the searches for references and copies.
     pub(crate) searched_widely: Vec<Search>,
     pub(crate) searched: Vec<Search>,
-    /// The gaps that were noticed while gathering.
+    /// The parts that could not be checked while the facts were gathered, as phrases for the report.
     pub(crate) not_checked: Vec<String>,
-    /// Whether an old value from a file has been found nowhere.
+    /// Whether an old value from `--old-value-file` has been found nowhere, which may mean that the file is wrong.
     pub(crate) has_unfound_value: bool,
     /// Whether the caller has requested that the values in containers be read, even if none could be.
     pub(crate) verify: bool,
@@ -123,7 +123,7 @@ pub(crate) struct Conclusion {
 pub struct FindingDetail {
     /// What the finding is about.
     pub kind: FindingKind,
-    /// The acknowledgement that lets a wait pass the finding, if there is one.
+    /// What a person can give to `--acknowledge` so that the finding no longer blocks `--wait`, if anything.
     #[serde(skip)]
     pub waiver: Option<Waiver>,
 }
@@ -148,15 +148,15 @@ pub enum FindingKind {
 pub struct Trace {
     /// The kind of the traced object.
     pub kind: InputKind,
-    /// The documented fields of the report.
+    /// The part of the report that the JSON output documents.
     #[serde(flatten)]
     pub life: Life,
     /// Whether a person has to act.
     pub standing: Standing,
-    /// The standing of each item of `life.findings`. That of a warning is current.
+    /// How urgent each item of `life.findings` is. A mere warning has `Current`.
     #[serde(rename = "findingStandings")]
     pub finding_standings: Vec<Standing>,
-    /// The outlook of each item of `life.findings`.
+    /// For each item of `life.findings`, whether it will end without a person.
     #[serde(skip)]
     pub outlooks: Vec<Outlook>,
     /// The typed facts about each item of `life.findings`.
@@ -167,7 +167,7 @@ pub struct Trace {
     /// The unfinished rotations and restarts that concern the traced object.
     #[serde(rename = "underWay")]
     pub under_way: Vec<UnderWay>,
-    /// The times of the consuming pods that have not finished, by name.
+    /// When each unfinished pod that uses the Secret started, ordered by the pod's name.
     pub starts: Vec<PodStart>,
     /// The conditions of `life.owner`, if that is a custom resource other than an ExternalSecret.
     #[serde(rename = "ownerConditions")]
@@ -192,10 +192,11 @@ pub struct Trace {
     /// of them are stale variables, because a file can have been read at any time.
     #[serde(skip)]
     pub stale_reads: Option<Vec<RangeInclusive<i64>>>,
-    /// The typed facts about each item of `life.copies`.
+    /// For each item of `life.copies`, the facts about that copy in a form that needs no parsing.
     #[serde(skip)]
     pub copies: Vec<TracedCopy>,
-    /// Whether a deployment tool writes the Secret's values into other objects. It is set only in a rotation.
+    /// Whether a deployment tool such as Flux writes the Secret's values into other objects. Only a trace for a
+    /// rotation sets it.
     #[serde(skip)]
     pub is_rendered: bool,
     /// The kind of each item of `life.consumers`.
@@ -206,13 +207,13 @@ pub struct Trace {
     /// Whether the Secret has a source whose value was not compared with it.
     #[serde(skip)]
     pub(crate) has_unread_source: bool,
-    /// Whether an old value from a file has been found nowhere.
+    /// Whether an old value from `--old-value-file` has been found nowhere, which may mean that the file is wrong.
     #[serde(skip)]
     pub(super) has_unfound_value: bool,
 }
 
 impl Trace {
-    /// Builds the report on a subject from the gathered `facts` and the `conclusion` that was drawn from them.
+    /// Builds the report on a Secret or ConfigMap from the gathered `facts` and the `conclusion` drawn from them.
     pub(crate) fn new(
         Subject { kind, key, secret, timeline, .. }: &Subject,
         facts: Facts<'_>,
@@ -231,6 +232,7 @@ impl Trace {
             result,
         } = conclusion;
 
+        // Derive what has to borrow the facts, before they are moved into the report.
         let summary = Summary::new(&result, &not_checked).to_string();
         let restarts = Vec::from_iter(facts.decisions.iter().map(|it| facts.restart_of(it.workload)));
         let lines = |severity: Severity| {
@@ -242,6 +244,7 @@ impl Trace {
         let Adoption { is_in_use, is_untried } = Adoption::of(&facts, timeline.as_ref());
 
         let mut sources = facts.sources.into_iter().map(|(_, source)| source);
+        // `Life` is the documented report. The typed facts for which it has no field go beside it.
         #[expect(deprecated, reason = "released fields stay filled")]
         let life = Life {
             namespace: key.namespace.clone(),
@@ -347,8 +350,8 @@ impl Trace {
         consumers.filter(move |(_, found)| **found == kind).map(|(consumer, _)| consumer)
     }
 
-    /// Whether a consumer is unknown or possibly stale, no change is under way, and reading the containers was not
-    /// requested.
+    /// Whether `--verify`, which reads the values in containers, could settle a doubt: a consumer is unknown or
+    /// possibly stale, no change is under way, and it was not requested yet.
     pub fn needs_verification(&self) -> bool {
         let is_open = |it: &Consumer| !it.certain && it.verdict != Verdict::Current && !it.is_unhealthy();
         let is_changing = self.under_way.iter().any(UnderWay::is_unfinished);
@@ -390,7 +393,7 @@ impl Adoption {
     }
 }
 
-/// Converts a bare [`Life`]. The fields that cannot be derived from it stay empty.
+/// Wraps a report that has only the documented fields. The fields that cannot be derived from those stay empty.
 impl From<Life> for Trace {
     fn from(life: Life) -> Self {
         use UseKind::{File, PullCredential, SubPath, VolumeCredential};
@@ -417,8 +420,8 @@ impl From<Life> for Trace {
     }
 }
 
-/// Builds the report's list of workloads, including those without pods. `restarts` has the result of
-/// [`Facts::restart_of`] for each decision.
+/// Builds the report's list of workloads, including the `vacancies`, which lack pods. `restarts` has the state of the
+/// pending restart, if any, for each of the `decisions`.
 fn workloads(
     decisions: Vec<Decision<'_>>,
     restarts: Vec<Option<Standing>>,
@@ -461,7 +464,7 @@ impl Traces {
         Self { verdict, items, csi_mounts: Vec::new() }
     }
 
-    /// Adds the result of [`crate::csi::mounts`], which counts towards the verdict.
+    /// Adds the verdicts on the volumes of the Secrets Store CSI driver, which count towards the overall verdict.
     pub fn add_csi_mounts(&mut self, mounts: Vec<Mount>) {
         self.verdict = mounts.iter().map(|it| it.verdict).fold(self.verdict, Verdict::max);
         self.csi_mounts.extend(mounts);

@@ -106,8 +106,8 @@ impl Problem {
         }
     }
 
-    /// Sets the `fix`. A restart is advised only with `may_restart`, since it could otherwise spread a bad value or
-    /// disturb another restart.
+    /// Sets `fix` to the command that fixes or examines the problem. A restart is advised only with `may_restart`,
+    /// since it could otherwise spread a bad value or disturb another restart.
     pub(crate) fn advise(&mut self, row: &Row, may_restart: bool, options: &Options) {
         let secret = format!("secret/{}", row.name);
         let (kind, name) = self.subject.as_ref().map_or(("", ""), |it| (&*it.kind, &*it.name));

@@ -13,7 +13,7 @@ pub(super) enum Remedy<'a> {
         command: &'a str,
     },
     Describe(&'a ObjectRef),
-    /// The argument is `PLURAL.GROUP/NAME`.
+    /// Run `kubectl describe` on a custom resource, given as `PLURAL.GROUP/NAME`.
     DescribeCustomResource(&'a str),
     DescribePod(&'a str),
     Refresh(&'a External),
@@ -53,7 +53,7 @@ impl Remedy<'_> {
         }
     }
 
-    /// The command or the flag, for a finding about `secret`.
+    /// Returns the command line that carries out this remedy for `secret`, or the `--acknowledge` flag to add.
     pub(super) fn command(&self, secret: &ObjectKey, options: &Options) -> String {
         let line = |program, arguments: &[&str]| options.command(program, &secret.namespace, arguments);
         match self {

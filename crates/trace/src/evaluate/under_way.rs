@@ -38,7 +38,7 @@ pub struct UnderWay {
     pub fix: String,
     #[serde(skip)]
     restarts: Restarts,
-    /// The problem to show in a listing, if the change needs a person.
+    /// The problem to show in the list of all Secrets, if the rotation or restart needs a person.
     #[serde(skip)]
     pub(crate) problem: Option<Problem>,
 }
@@ -48,20 +48,20 @@ pub struct UnderWay {
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub enum ChangeKind {
-    /// The operator is at work on a stage.
+    /// The operator is working on a rotation, and needs no help.
     #[default]
     RotationInProgress,
     /// The rotation is unfinished, and a person has paused the ExternalSecret.
     RotationPaused,
-    /// A stage cannot end until a person acts.
+    /// A rotation cannot finish its present stage until a person acts.
     RotationStuck,
-    /// A person has to act on something that does not block a stage.
+    /// A rotation needs a person for something that does not block its stages.
     RotationStalled,
     /// Workloads are restarting, or wait for their turn.
     RestartInProgress,
     /// A workload cannot be restarted.
     RestartBlocked,
-    /// A workload has failed with the value.
+    /// A workload has failed with the new value, so no other is restarted.
     RestartHalted,
 }
 
@@ -122,10 +122,12 @@ impl UnderWay {
         }
     }
 
-    /// Renders the verdict that the operator has recorded. `None` if the rotation has finished, and needs no person.
+    /// Describes a rotation for a report, from the status that the operator keeps in the companion Secret. Returns
+    /// `None` if the rotation has finished, and needs no person.
     pub(crate) fn rotation(companion: &Companion, options: &Options) -> Option<Self> {
         let Companion { target, owner, rotation, .. } = companion;
         let Rotation { stage, obstacle, stalled, .. } = rotation;
+        // The other states override some fields of this one. `obstacle` is what the rotation waits for.
         let in_progress = Self {
             kind: ChangeKind::RotationInProgress,
             standing: Standing::InProgress,
@@ -147,6 +149,7 @@ impl UnderWay {
                 message: stalled.clone(),
                 ..in_progress
             },
+            // The present stage cannot end until a person acts.
             RotationVerdict::Stuck => {
                 let subject = ObjectRef::new(kinds::EXTERNAL_SECRETS.kind, &target.namespace, owner);
                 let since =
@@ -174,7 +177,7 @@ impl UnderWay {
     }
 }
 
-/// Returns the standing of a workload whose restart is in this `phase`, or `None` if the restart is over.
+/// Returns how urgent a stale workload is whose restart is in this `phase`, or `None` if the restart is over.
 pub(crate) fn standing(phase: Phase) -> Option<Standing> {
     match phase {
         Phase::Done => None,
@@ -194,7 +197,8 @@ pub(crate) fn restart_of(changes: &[UnderWay], workload: &ObjectRef) -> Option<S
     standings.max()
 }
 
-/// Whether a person has to act on one use by a pod. `restart` is the result of [`restart_of`] for its workload.
+/// Returns whether a person has to act on one use of a Secret by a pod. `restart` is the state of the pending restart
+/// of its workload, from [`restart_of`].
 pub(crate) fn standing_of_use(holder: &Holder<'_>, restart: Option<Standing>) -> Standing {
     let consumer = &holder.consumer;
     let is_passing =

@@ -57,6 +57,7 @@ impl Life {
             links.extend(stores.into_iter().map(|it| link(Part::Store, it, external, store(source, it))));
             links.push(link(Part::Sync, external, "", sync(source)));
         }
+        // Without an ExternalSecret, the Secret's owner is shown as its writer if a finding concerns that.
         if self.source.is_none() && self.has(Part::Sync, Severity::Problem) {
             links.push(link(Part::Sync, &self.owner, "", (Verdict::Stale, "failed")));
         } else if self.source.is_none() && self.has(Part::Sync, Severity::Undetermined) {
@@ -66,6 +67,7 @@ impl Life {
         links.push(link(Part::Secret, &format!("Secret/{}", self.name), "", self.secret_status()));
         links.push(link(Part::AtRest, "", "", at_rest(&self.at_rest)));
 
+        // Each workload, and then each pod, gets the state of its most urgent use of the Secret.
         for (part, name) in [(Part::Workload, workload as fn(&Consumer) -> (&str, &str)), (Part::Pod, pod)] {
             let mut worst = BTreeMap::new();
             for consumer in &self.consumers {

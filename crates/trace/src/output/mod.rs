@@ -60,7 +60,7 @@ pub struct Life {
     pub references: Vec<Reference>,
     /// Other locations of the Secret's values.
     pub copies: Vec<ValueCopy>,
-    /// The list requests that the report is based on, with their results.
+    /// The list requests that the report is based on, each with whether it succeeded.
     pub searched: Vec<Search>,
     /// Stale if a finding is a problem, otherwise unknown if one is undetermined.
     pub verdict: Verdict,
@@ -85,7 +85,7 @@ impl Life {
     }
 }
 
-/// Something that needs attention.
+/// Something that needs attention in the report on a Secret.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 pub struct Finding {
     /// The finding's effect on the verdict.
@@ -116,12 +116,12 @@ impl fmt::Display for Finding {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Severity {
-    /// The verdict is stale.
+    /// Something is known to be wrong, which makes the report's verdict stale.
     Problem,
-    /// The verdict is at best unknown.
+    /// A check gave no result, which makes the report's verdict unknown at best.
     #[default]
     Undetermined,
-    /// The verdict is not affected.
+    /// The finding does not affect the report's verdict.
     Warning,
 }
 
@@ -142,7 +142,7 @@ pub enum Part {
     Workload,
     /// A consuming pod.
     Pod,
-    /// References and copies.
+    /// Anything off that way: other objects that name the Secret, and copies of its values.
     Elsewhere,
 }
 
@@ -182,7 +182,7 @@ impl SecretFacts {
     }
 }
 
-/// How the stored copy is encrypted.
+/// How the Secret is encrypted in the API server's storage.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase", tag = "state")]
 pub enum AtRest {
@@ -196,7 +196,7 @@ pub enum AtRest {
         stale: bool,
         /// Whether the server has a key that decrypts the copy.
         readable: bool,
-        /// Whether that key is no longer in the server's configuration file.
+        /// Whether the key is no longer in the server's configuration file, so that a restart would lose it.
         #[serde(rename = "onlyInMemory")]
         only_in_memory: bool,
     },
@@ -211,7 +211,7 @@ pub enum AtRest {
     Plaintext,
     /// The encryption could not be determined.
     Unknown {
-        /// The reason.
+        /// Why the encryption could not be determined, as a phrase for the report.
         why: String,
     },
 }
@@ -258,7 +258,7 @@ pub struct ValueCopy {
     pub namespace: String,
     /// How it was found, such as `sameRemoteKey`, `mirror` or `oldValue`.
     pub kind: &'static str,
-    /// The keys that differ.
+    /// The data keys in which the copy is not up to date.
     pub keys: Vec<String>,
     /// Whether the copy is current.
     pub verdict: Verdict,
@@ -272,7 +272,7 @@ pub struct ValueCopy {
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Overview {
-    /// The worst verdict.
+    /// The worst verdict on any of the Secrets.
     pub verdict: Verdict,
     /// The result in one line.
     pub summary: String,
@@ -306,7 +306,7 @@ pub struct Row {
     pub stale_pods: usize,
     /// The number of its pods that are undetermined or not ready.
     pub unknown_pods: usize,
-    /// The number of references by other objects.
+    /// The number of references to the Secret by objects other than pods.
     pub references: usize,
     /// The state of its sync: `synced`, `failed`, `overdue`, `outdated` or `edited`, or "" without an ExternalSecret.
     pub sync: &'static str,

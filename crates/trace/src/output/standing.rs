@@ -8,7 +8,8 @@ use serde::Serialize;
 
 use super::Severity;
 
-/// A [`Verdict`] as people and alerts need it, from least to most urgent.
+/// How urgently an object needs a person, from least to most. Unlike a [`Verdict`], it distinguishes proven from
+/// presumed staleness, and shows that a change is still being delivered.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]

@@ -15,10 +15,12 @@ pub(crate) const CERTIFICATE_EXPIRED: &str = "the certificate expired";
 /// The end of the finding on a Secret that was deleted after its last user had moved to another one. By this, a diagram
 /// distinguishes it from an absent Secret whose uses are optional.
 pub(crate) const DEPARTED: &str = "is gone, and nothing uses it any more";
-/// What every search for a given value lists as not checked, because no list of references or encodings is complete.
+/// What every search for a value from `--old-value-file` lists as not checked, because no list of references or
+/// encodings is complete.
 pub(crate) const UNRECOGNIZED: &str = "unrecognized references and encodings";
 
-/// Returns the result for one Secret, given its overall `standing` and the standing of each of its `findings`.
+/// Returns the last line of the report on one Secret, such as "Found 2 problems". `standing` is the overall urgency,
+/// and `findings` has that of each finding.
 pub(crate) fn of_one(standing: Standing, findings: &[Standing], is_fully_checked: bool) -> String {
     let number = |noun| count(findings.iter().filter(|it| **it == standing).count(), noun);
     match standing {
@@ -33,7 +35,8 @@ pub(crate) fn of_one(standing: Standing, findings: &[Standing], is_fully_checked
     }
 }
 
-/// The result for several `objects`, such as "3 Secrets": how many have each standing.
+/// Returns the last line of a report on several `objects`, such as "3 Secrets: 1 stale or broken, 0 unknown, 2
+/// current".
 pub(crate) fn of_several(objects: &str, standings: &[Standing]) -> String {
     let parts = Standing::ALL.iter().filter_map(|wanted| {
         match (wanted, standings.iter().filter(|it| *it == wanted).count()) {
@@ -45,12 +48,13 @@ pub(crate) fn of_several(objects: &str, standings: &[Standing]) -> String {
     format!("{objects}: {}", Vec::from_iter(parts).join(", "))
 }
 
-/// The result for a listing of Secrets.
+/// Returns the last line of a list of Secrets, which counts how many are stale, unknown, current and so on.
 pub(crate) fn of_listing(standings: &[Standing]) -> String {
     of_several(&count(standings.len(), "Secret"), standings)
 }
 
-/// Adds a warning to `result` if a given value was found nowhere, so that a wrong file does not look like success.
+/// Adds a warning to a report's last line if the value from `--old-value-file` was found nowhere, so that a wrong file
+/// does not look like success.
 pub(crate) fn qualified(result: String, has_unfound_value: bool) -> String {
     if has_unfound_value { format!("{result}, but {OLD_VALUE_NOT_FOUND}. {CHECK_FILE}") } else { result }
 }

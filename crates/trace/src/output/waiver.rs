@@ -3,13 +3,13 @@
 use coffer_inventory::text;
 use coffer_model::ObjectRef;
 
-/// The kind under which a list that has failed is acknowledged.
+/// The kind in `--acknowledge List/RESOURCE`, by which a person accepts that a resource could not be listed.
 pub(crate) const LIST: &str = "List";
-/// The name that stands for all forbidden lists.
+/// The name in `--acknowledge List/forbidden`, which stands for all resources that the caller may not list.
 pub(crate) const FORBIDDEN: &str = "forbidden";
 const FLAG: &str = "--acknowledge";
 
-/// What a person can acknowledge so that a wait passes a finding.
+/// What a person can give to `--acknowledge` so that a finding no longer blocks `coffer trace --wait`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Waiver {
@@ -19,15 +19,15 @@ pub struct Waiver {
     pub subject: Waived,
 }
 
-/// The subject of a [`Waiver`].
+/// What a person accepts with `--acknowledge`, although trace could not check it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Waived {
     /// An object or a key that may have an old value.
     Holder,
-    /// One list that has failed or is forbidden.
+    /// One resource whose list request has failed or is forbidden.
     List,
-    /// All lists that the caller may not read.
+    /// All resources that the caller may not list.
     ForbiddenLists,
 }
 

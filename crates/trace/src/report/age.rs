@@ -23,7 +23,8 @@ pub struct Age {
     pub basis: Basis,
 }
 
-/// The date of each key that has one.
+/// When each data key of a Secret got its value, in Unix seconds, and how that is known. Keys without evidence are left
+/// out.
 pub(crate) struct KeyDates(BTreeMap<String, (i64, Basis)>);
 
 impl KeyDates {

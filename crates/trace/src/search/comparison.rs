@@ -20,7 +20,8 @@ use kube::Client;
 
 use super::options::Options;
 
-/// Reports on each ExternalSecret that writes the Secret, its owner first.
+/// Compares the Secret with the stores of each ExternalSecret that writes it, and returns a report on each, the
+/// Secret's owner first.
 pub(crate) async fn check<'a>(
     client: &Client,
     options: &Options,
@@ -51,6 +52,7 @@ pub(crate) async fn check<'a>(
             (time, Ok(comparison)) => {
                 source.compared = text::time(time.as_second());
                 apply(&mut source, comparison);
+                // `templated` has the values that the stores feed into the template. An old one can hide in its output.
                 let mut searches = options.value_search.iter().zip(secret);
                 let renders_old_value =
                     searches.any(|(it, secret)| it.is_hidden(&comparison.templated, &secret.data));
@@ -65,7 +67,7 @@ pub(crate) async fn check<'a>(
             source.evidence += &format!("; the last sync reported {absent}");
         }
 
-        // A wait also compares the Secret with the newest versions of the values that the spec pins.
+        // Before a revocation, also compare the Secret with the newest versions of the values that the spec pins.
         if let Some((unpinned, secret)) = external.unpinned.as_deref().zip(secret)
             && options.mode().waits()
             && source.verdict == Verdict::Current
@@ -120,7 +122,7 @@ async fn query(
     Ok(compare::run(config, external, (&secret.metadata, &secret.data)).await?)
 }
 
-/// `None` if the options allow no read of a store.
+/// Returns the configuration for reading stores as the operator does, or `None` if the options allow no such read.
 fn resolver_config(client: &Client, options: &Options) -> Option<Config> {
     let ambient = options.source.clone()?;
     let mut config =

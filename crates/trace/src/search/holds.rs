@@ -32,8 +32,8 @@ impl Finding {
     }
 }
 
-/// Whether an object that a check has found becomes an unchecked holder. In a wait, each of those holds the revocation
-/// unless it [`is_acknowledged`]. A mere report only lists them.
+/// Whether an object that a check has found may have the old value. In a rotation or `--wait`, each such object blocks
+/// the revocation unless it [`is_acknowledged`]. A one-off report only lists them.
 pub(crate) fn is_holder(holds: Holds) -> bool {
     match holds {
         Holds::Nothing | Holds::Passed | Holds::Record => false,
@@ -41,7 +41,8 @@ pub(crate) fn is_holder(holds: Holds) -> bool {
     }
 }
 
-/// Whether a wait passes a holder, for the gravest of its reasons.
+/// Whether a person has excused `holder` from blocking a revocation. The more serious the reason in `holds`, the more
+/// specific the acknowledgement has to be.
 pub(crate) fn is_acknowledged(holder: &ObjectRef, holds: Holds, acknowledged: &Acknowledged) -> bool {
     match holds {
         Holds::OldValue => acknowledged.names(holder),
@@ -57,9 +58,9 @@ pub(crate) fn is_acknowledged(holder: &ObjectRef, holds: Holds, acknowledged: &A
 pub(crate) enum CopyEffect {
     /// The copy and its pods are current.
     Nothing,
-    /// It is stale, so it holds a revocation. No acknowledgement passes it.
+    /// The copy is stale, so it blocks a revocation. No acknowledgement excuses it.
     Holds,
-    /// It may be stale, so it holds a revocation until somebody acknowledges it.
+    /// The copy may be stale, so it blocks a revocation until somebody acknowledges it.
     HoldsUntilAcknowledged,
     /// It is stale, but no program reads it or a person has ignored it.
     Warning,

@@ -44,8 +44,8 @@ impl Loss {
     }
 }
 
-/// Returns what the present version of `subject` has lost, by key. If a person `revokes` a value and the history is
-/// incomplete, any empty credential counts too.
+/// Returns, by key, what the present version of `subject` has lost by mistake rather than replaced, such as an emptied
+/// password. If a person `revokes` a value and the history is incomplete, any empty credential counts too.
 fn find(subject: &Subject, memory: &Memory, revokes: bool) -> BTreeMap<String, Loss> {
     let Some(Versions { present, earlier }) = memory.versions(subject, revokes) else {
         return BTreeMap::new();
@@ -116,7 +116,8 @@ pub(crate) fn has_empty_login(text: &[u8]) -> bool {
     })
 }
 
-/// Returns the losses that get a finding. Unless a person gave an old value, only an emptied key of a Secret does.
+/// Returns the keys whose last change looks like a mistake that deserves a finding, such as an emptied value. Without
+/// `--old-value-file`, only an emptied key of a Secret does.
 pub(crate) fn worth_reporting(
     subject: &Subject,
     options: &Options,

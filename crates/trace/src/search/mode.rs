@@ -4,12 +4,12 @@ use super::options::Options;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Mode {
-    /// Copies are listed, but their consumers and the holders that cannot be checked do not count.
+    /// A one-off report. Copies are listed, but their consumers and the holders that cannot be checked do not count.
     Report { has_given_value: bool },
-    /// The consumers of copies and the unchecked holders count too, and each copy stays tracked from one attempt to
-    /// the next. The operator's rotations revoke after such a wait, with the old values from the companion Secret.
+    /// A trace that is repeated until nobody holds an old value, for a rotation or `--wait`. The consumers of copies
+    /// and the holders that cannot be checked count too, and a copy stays tracked once it was seen.
     Wait,
-    /// A wait after which a person revokes the value that they have given.
+    /// `coffer trace --wait --old-value-file`, after which a person revokes the value in that file.
     Revoke,
 }
 

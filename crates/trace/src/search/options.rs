@@ -20,7 +20,8 @@ use super::holders::table::ReferenceTable;
 use super::holders::unchecked::Acknowledgement;
 use crate::output::AtRest;
 
-/// The Secrets that no target uses any more, each with the names of those that may have replaced it.
+/// The Secrets that the workloads named in `coffer trace --wait` have stopped using, each with the names of those that
+/// may have replaced it.
 pub(crate) type Departed = BTreeMap<ObjectKey, BTreeSet<String>>;
 
 /// A callback that receives the number of Secrets that are done, and their total number.
@@ -34,7 +35,7 @@ pub struct Options {
     pub clock: Arc<dyn Clock>,
     /// The network and environment for reading external stores. With `None`, the source is not checked.
     pub source: Option<Ambient>,
-    /// Comparisons to reuse. With `None`, every trace reads the stores.
+    /// A cache of recent comparisons with stores, for repeated traces. With `None`, every trace reads the stores.
     pub recent_reads: Option<Arc<RecentReads>>,
     /// Whether to read variables and files in the containers, through exec.
     pub verify: bool,
@@ -47,8 +48,8 @@ pub struct Options {
     pub searched_namespaces: Vec<String>,
     /// Keeps the result independent of the values in other namespaces, unless they name the Secret as their source.
     pub isolation: Option<Isolation>,
-    /// Whether a Secret of another namespace needs more than its own claim to count as a copy. Set it for a search
-    /// that knows the earlier values, and so finds a true copy by them.
+    /// Whether a Secret in another namespace counts as a copy only with more evidence than its own annotation or spec.
+    /// Set it for a search that knows the earlier values, and so finds a true copy by them.
     pub doubts_claims: bool,
     /// When a rotation delivered the value, for its own restarts and traces. A workload or an aggregated API that was
     /// broken by then says nothing about the credential, and does not count.
@@ -57,8 +58,8 @@ pub struct Options {
     pub reference_table: Arc<ReferenceTable>,
     /// The holders, copies and lists that do not count towards the verdict while they cannot be evaluated.
     pub acknowledged: Vec<Acknowledgement>,
-    /// Whether an item of the Secret's annotation that has no wildcard also passes an object in which an old value
-    /// was found. Set it if the caller has no flag that fills `acknowledged`.
+    /// Whether an exact name in the Secret's annotation `coffer.dev/acknowledged-holders` also excuses an object in
+    /// which an old value was found. Set it if the caller has no flag that fills `acknowledged`.
     pub annotation_passes_old_values: bool,
     /// The copies that do not count towards the verdict, even if they are stale.
     pub ignored_copies: Vec<Acknowledgement>,
@@ -72,10 +73,10 @@ pub struct Options {
     pub kubelet_sync_period: Duration,
     /// A certificate that expires within this time is reported.
     pub expiry_warning: Duration,
-    /// Stored copies that the caller looked up in a store, with their revisions, by Secret name. `None` if the
-    /// store has none. For other Secrets, the API server is queried.
+    /// The encryption at rest of the Secrets that the caller has read from etcd itself, with their revisions, by name.
+    /// `None` if etcd lacks the Secret. For other Secrets, the API server is queried.
     pub at_rest: BTreeMap<String, Option<(i64, AtRest)>>,
-    /// Whether the API server is queried about the stored copy. Only Coffer's server supports that, and
+    /// Whether the API server is asked how the Secret is encrypted at rest. Only Coffer's server supports that, and
     /// kube-apiserver denies it.
     pub queries_at_rest: bool,
     /// A Secret that was deleted on purpose. Only the holders of its values are findings, and its absence is none.

@@ -50,7 +50,7 @@ impl fmt::Display for OwnerCondition {
     }
 }
 
-/// What was read from an owner.
+/// The conditions of the custom resource that manages a Secret, and how to name it to kubectl.
 pub(crate) struct OwnerStatus {
     /// `PLURAL.GROUP/NAME`, for kubectl.
     pub(crate) argument: String,

@@ -21,17 +21,17 @@ use super::holders::{self, Match, Matches};
 use super::mode::Mode;
 use super::options::Options;
 
-/// The most namespaces that get an inventory each. Every inventory lists some kinds in the whole cluster, so more
-/// namespaces share a single one.
+/// The most namespaces for which the pods and other objects are listed separately. Each such listing also reads some
+/// kinds in the whole cluster, so more namespaces share a single one.
 const MAX_INVENTORIES: usize = 4;
 
-/// A Secret with the options of its trace, which remember what earlier passes have found for it.
+/// One Secret to trace, with the options of its trace. Those remember what earlier searches have found for it.
 pub(crate) struct Case<'a> {
     pub(crate) subject: Subject,
     pub(crate) options: &'a Options,
     /// The copies of the Secret, once the pass has found them.
     pub(crate) copies: Vec<Followed>,
-    /// The histories that could not be read.
+    /// The failed requests for earlier versions of the Secret or of its copies.
     pub(crate) unread: Vec<Search>,
 }
 
@@ -52,12 +52,12 @@ impl<'a> Case<'a> {
     }
 }
 
-/// What one pass has read.
+/// What one search of the cluster has read, for all the Secrets that are traced together.
 pub(crate) struct Pass<'a> {
     pub(crate) cases: Vec<Case<'a>>,
     /// The inventory of each namespace, or one for all namespaces under "".
     inventories: BTreeMap<String, Inventory>,
-    /// The values that were searched for: one item for each case, or none without a search by value.
+    /// The values that were searched for: one item for each traced Secret, or none without a search by value.
     pub(crate) needles: Vec<Needles>,
     /// The built-in objects that contain one of those values.
     pub(crate) scan: Scan,
@@ -66,8 +66,8 @@ pub(crate) struct Pass<'a> {
 }
 
 impl<'a> Pass<'a> {
-    /// Reads the cluster for `cases`, of which the first one's options decide what is searched. Returns `None` if
-    /// there is no case.
+    /// Searches the cluster for the users, copies and references of the Secrets in `cases`. The first one's options
+    /// decide what is searched. Returns `None` if there is no Secret.
     pub(crate) async fn run(client: &Client, cases: Vec<Case<'a>>) -> Option<Self> {
         let options = cases.first()?.options;
         let homes = BTreeSet::from_iter(cases.iter().map(|it| it.subject.key.namespace.clone()));

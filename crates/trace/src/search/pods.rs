@@ -36,7 +36,7 @@ pub(crate) struct PodSearch<'a, 's> {
     /// The objects of the subject's namespace.
     pub(crate) inventory: &'a Inventory,
     pub(crate) subject: &'s Subject,
-    /// The subject's timeline, which the record of restarts may have refined.
+    /// When each key of the Secret or ConfigMap has changed, or `None` if it does not exist.
     pub(crate) timeline: Option<&'s Timeline>,
     /// `KIND/NAME` of the workloads that were failing before the rotation.
     pub(crate) broken: &'s BTreeSet<String>,

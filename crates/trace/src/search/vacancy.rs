@@ -72,8 +72,8 @@ pub(crate) fn find<'a>(
     templates.into_iter().filter_map(vacancy).collect()
 }
 
-/// Whether a pod's `usage` is what its template has `stated`. Admission can have changed it, so an override or the
-/// location of a mount counts only while the workload has pods of another template.
+/// Whether a pod's `usage` of a Secret is what its workload's present template has `stated`. Admission can have changed
+/// it, so an override or the location of a mount counts only while the workload has pods of another template.
 fn follows(usage: &Use, stated: &Usage, timeline: Option<&Timeline>) -> bool {
     let Usage::PodTemplate(stated) = stated else { return false };
     let Stated { kind, place, keys, mounts, later, .. } = &**stated;

@@ -131,7 +131,8 @@ impl<'a> Judge<'a> {
         }
     }
 
-    /// Reports the possible holders and the incomplete lists that nobody has acknowledged.
+    /// Reports the possible holders that trace cannot evaluate and the list requests that were incomplete, unless a
+    /// person has acknowledged them.
     fn unchecked_holders(&self, facts: &'a Facts<'a>, found: &mut Findings<'a>) {
         for holder in facts.unchecked.iter().filter(|it| !it.acknowledged) {
             let name = holder.name(&self.subject.key.namespace);
@@ -146,7 +147,7 @@ impl<'a> Judge<'a> {
         }
     }
 
-    /// The name of `object` in an acknowledgement for the traced Secret.
+    /// Returns the name by which `--acknowledge` refers to `object`, relative to the traced Secret's namespace.
     fn name_of(&self, object: &ObjectRef) -> String {
         let namespace = object.namespace.as_deref().unwrap_or_default();
         unchecked::name(&object.to_string(), namespace, &self.subject.key.namespace)

@@ -44,7 +44,7 @@ struct TypedFinding<'a> {
 
 #[derive(Default)]
 struct Findings<'a> {
-    /// The part to which new findings belong.
+    /// The position between store and pods that is being evaluated. New findings are assigned to it.
     part: Part,
     all: Vec<TypedFinding<'a>>,
     copies: Vec<TracedCopy>,
@@ -53,8 +53,8 @@ struct Findings<'a> {
 }
 
 impl<'a> Findings<'a> {
-    /// Adds a finding without a remedy, with the standing of its severity and an open outlook. The caller may change
-    /// those.
+    /// Adds a finding without a remedy. Its urgency follows from `severity`, and it is left open whether it ends
+    /// without a person. The caller may change all three.
     fn add(&mut self, severity: Severity, cause: Cause<'a>) -> &mut TypedFinding<'a> {
         let standing = severity.into();
         self.all.push_mut(TypedFinding {
@@ -136,8 +136,8 @@ impl<'a> Judge<'a> {
         found
     }
 
-    /// Reports the rotations and restarts that need a person. A wait leaves them out, because the rotation itself may
-    /// be waiting for this trace.
+    /// Reports the rotations and restarts that need a person. A trace that waits for the old value to go out of use
+    /// leaves them out, because the rotation itself may be waiting for that trace.
     fn stuck_changes(&self, facts: &'a Facts<'a>, found: &mut Findings<'a>) {
         if self.options.mode().waits() {
             return;

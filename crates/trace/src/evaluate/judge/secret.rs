@@ -66,8 +66,8 @@ impl<'a> Judge<'a> {
         }
     }
 
-    /// Reports the keys whose value the change has lost. That blocks only a person's revocation, and is otherwise a
-    /// warning.
+    /// Reports the keys whose last change has lost all or part of their value. With `--old-value-file`, where a person
+    /// is about to revoke, that has to be acknowledged. Otherwise it is a warning.
     fn losses(&self, facts: &'a Facts<'a>, found: &mut Findings<'a>) {
         for (key, loss) in &facts.losses {
             let cause = Cause::Loss { key, loss: *loss };

@@ -38,7 +38,8 @@ impl<'a> Judge<'a> {
         }
     }
 
-    /// Reports the value in a `group` of pods, which have the same use and the same result.
+    /// Reports whether a `group` of pods has the current value. They belong to one workload, use the Secret in the same
+    /// way and have the same verdict.
     fn values(&self, group: &[&'a Holder<'a>], facts: &'a Facts<'a>, found: &mut Findings<'a>) {
         let first = group[0];
         let uses = Uses { first, pods: group.len() };

@@ -28,7 +28,7 @@ pub(super) async fn find(client: &Client, options: &Options, subject: &Subject) 
     }
 }
 
-/// What the server says about the stored copy.
+/// The response of Coffer's API server at `/coffer/v1/at-rest`, which says how a Secret is encrypted in storage.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct StoredCopy {

@@ -37,7 +37,7 @@ pub enum Ask {
     Nobody,
 }
 
-/// [`trace`] with the default options and the system clock.
+/// Traces one Secret from its store to its pods: [`trace`] with the default options and the system clock.
 #[deprecated(note = "use `report` with `Options`")]
 pub async fn life(client: &Client, namespace: &str, name: &str, ask: Ask) -> Result<Life, Error> {
     let mut options = Options::new(Arc::new(SystemClock::new()));
@@ -55,7 +55,7 @@ pub async fn trace(client: &Client, namespace: &str, name: &str, options: &Optio
     Ok(report(client, namespace, &[name.to_owned()], options).await?.items.remove(0).life)
 }
 
-/// Like [`trace`] for several Secrets.
+/// Traces the named Secrets, which need not exist, and returns the documented part of each report.
 #[deprecated(note = "use `report`, whose result has the overall verdict")]
 pub fn trace_each<'a>(
     client: &'a Client,
@@ -93,14 +93,14 @@ pub async fn has_users(client: &Client, key: &ObjectKey, clock: &dyn Clock) -> b
     is_used(client, key, clock).await.unwrap_or(true)
 }
 
-/// Like [`has_users`], but `None` if the list has failed.
+/// Whether a pod that has not ended uses the Secret, or `None` if the pods cannot be listed.
 pub async fn is_used(client: &Client, key: &ObjectKey, clock: &dyn Clock) -> Option<bool> {
     let inventory = Inventory::read(client, clock, &key.namespace, &[kinds::PODS]).await;
     let is_used = inventory.users_of(InputKind::Secret, key).iter().any(|pod| !pod.finished);
     inventory.failure(&kinds::PODS).is_none().then_some(is_used)
 }
 
-/// Like [`report`] for Secrets and ConfigMaps. The reports on the Secrets come first.
+/// Traces the Secrets and ConfigMaps in `inputs`, which need not exist. The reports on the Secrets come first.
 ///
 /// # Errors
 /// If the request for one of them fails.

@@ -17,7 +17,8 @@ use crate::search::holders::unchecked::Acknowledged;
 /// The most Secrets that are followed towards the source of a copy.
 const MAX_SUPPLIERS: usize = 32;
 
-/// A Secret from which another one, its recipient, takes values.
+/// A Secret from which another one, its recipient, takes values through a mirroring controller or the `kubernetes`
+/// provider.
 struct Supplier {
     key: ObjectKey,
     /// Describes how the values reach the recipient.
@@ -28,7 +29,8 @@ struct Supplier {
 }
 
 impl Tracer<'_> {
-    /// Compares each Secret that `root` comes from with its own source, and describes the first that is not current.
+    /// Follows the Secrets from which `root` is copied, directly or not, and describes the first that is not current.
+    /// Those that cannot be followed are added to `gaps`, the report's list of what was not checked.
     pub(super) async fn origin(&self, root: &Subject, gaps: &mut Vec<String>) -> Option<(Verdict, String)> {
         let mut pending = self.suppliers(root);
         let mut seen = BTreeSet::from([root.key.clone()]);
@@ -68,6 +70,7 @@ impl Tracer<'_> {
                 return found(Verdict::Unknown, "which does not exist");
             };
 
+            // A mirror must have the values of the Secret that it copies.
             let differing = supplier.differing_keys(&secret.data);
             if !differing.is_empty() {
                 return found(Verdict::Stale, &format!("which differs in {}", text::keys(&differing)));
@@ -76,6 +79,7 @@ impl Tracer<'_> {
                 continue;
             }
 
+            // That Secret must in turn be in sync with its own store. Its pods do not matter here.
             let trace = self.trace_of_other(&subject, &Inventory::default(), Acknowledged::default()).await;
             if let Some(obstacle) = trace.life.obstacle() {
                 return found(trace.life.verdict, &format!("where {obstacle}"));

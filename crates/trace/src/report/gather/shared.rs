@@ -15,17 +15,19 @@ use crate::evaluate::facts::Trace;
 use crate::search::options::Options;
 use crate::search::pass::Case;
 
-/// The most traces in one pass. Each keeps its Secret and its earlier values in memory.
+/// The most traces that share one search of the cluster. Each keeps its Secret and its earlier values in memory.
 const MAX_SHARED: usize = 256;
-/// The most traces in a pass that is limited to some namespaces, where each can need the inventory of another one.
+/// The most traces that share a search of only some namespaces. There, each trace can need its own list of the objects
+/// in another namespace.
 const MAX_LIMITED: usize = 16;
-/// The least and the most time for which a pass waits for further traces. Within these, it waits as long as the last
-/// pass took.
+/// The least and the most time for which a search of the cluster waits for further traces to join it. Within these, it
+/// waits as long as the last search took.
 const GATHERING: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(5));
 
 type Request = ((ObjectKey, Options), oneshot::Sender<Result<Trace, ApiError>>);
 
-/// Runs one pass over the cluster at a time, on a blocking thread, for all traces that are waiting.
+/// Lets concurrent traces share their searches of the cluster (*passes*). It runs one at a time, on a blocking thread,
+/// for all traces that are waiting.
 #[derive(Clone)]
 pub struct Passes(mpsc::UnboundedSender<Request>);
 
@@ -67,7 +69,8 @@ impl Passes {
     }
 }
 
-/// Runs one pass for `requests`, and replies to each. It ends early if no caller waits any more.
+/// Traces the Secrets of all `requests` in one search of the cluster, and replies to each. It ends early if no caller
+/// waits any more.
 async fn serve(client: &Client, requests: Vec<Request>) {
     let (wanted, mut replies): (Vec<_>, Vec<_>) = requests.into_iter().unzip();
     let work = async {

@@ -27,7 +27,7 @@ use crate::search::pass::{Case, Pass};
 use crate::search::pods::PodSearch;
 use crate::search::{comparison, losses, vacancy};
 
-/// Runs one pass over the cluster, and returns one report for each case.
+/// Searches the cluster once for all `cases`, the Secrets to trace, and returns one report for each.
 pub(super) async fn trace_all(client: &Client, cases: Vec<Case<'_>>) -> Vec<Trace> {
     let Some(pass) = Pass::run(client, cases).boxed().await else { return Vec::new() };
 
@@ -52,12 +52,13 @@ pub(super) async fn trace_all(client: &Client, cases: Vec<Case<'_>>) -> Vec<Trac
 pub(super) struct Tracer<'a> {
     pub(super) client: &'a Client,
     pub(super) options: &'a Options,
-    /// The inventory of the traced Secret. It has the ExternalSecrets and stores of all namespaces.
+    /// The objects that were listed for the traced Secret. They include the ExternalSecrets and stores of all
+    /// namespaces.
     pub(super) inventory: &'a Inventory,
 }
 
 impl<'a> Tracer<'a> {
-    /// Gathers all facts about the Secret that has this `index` in the pass.
+    /// Gathers all facts about the Secret `pass.cases[index]`, after `pass` has searched the cluster.
     async fn gather(&self, pass: &Pass<'_>, index: usize) -> Facts<'a> {
         let Self { client, options, inventory } = *self;
         let case = &pass.cases[index];
@@ -92,7 +93,8 @@ impl<'a> Tracer<'a> {
         facts
     }
 
-    /// Gathers the facts about a value's way from its source to the pods and references in the inventory `local`.
+    /// Gathers the facts about a value's way from its source to the pods and other objects that use it, among the
+    /// listed objects in `local`. Copies are not searched for.
     pub(super) async fn delivery<'l>(&self, subject: &Subject, local: &'l Inventory) -> Facts<'l>
     where
         'a: 'l,
@@ -101,6 +103,7 @@ impl<'a> Tracer<'a> {
         let Subject { kind, key, .. } = subject;
         let secret = subject.secret.as_ref();
 
+        // The namespace's record of restarts helps to date the Secret's changes, and shows the pending restarts.
         let mut record = None;
         if secret.is_some() && !local.searched.is_empty() {
             record = Record::read(client, &key.namespace).boxed().await;
@@ -125,6 +128,7 @@ impl<'a> Tracer<'a> {
         }
         self.add_owner_status(&mut facts).await;
 
+        // Decide which value each pod has.
         let search =
             PodSearch { client, options, inventory: local, subject, timeline, broken: &facts.broken };
         let pods = search.run(&facts.referrers).await;
@@ -132,9 +136,11 @@ impl<'a> Tracer<'a> {
         facts.dispensable = pods.is_dispensable && facts.sources.is_empty();
         facts.not_checked.extend(pods.gaps);
 
+        // Find the keys that the last change has damaged, and the workloads that lack pods.
         facts.losses = losses::worth_reporting(subject, options, local, &facts.referrers);
         facts.vacancies = vacancy::find(*kind, &key.name, timeline, local, &facts.referrers);
 
+        // Decide which workloads a restart would help, and note the rotations and restarts that are under way.
         let planner =
             Planner { inventory: local, options: &options.for_restarts(), referrers: &facts.referrers };
         facts.decisions = planner.decide(&facts.holders);
@@ -184,7 +190,8 @@ impl<'a> Tracer<'a> {
         }
     }
 
-    /// Reads the status of restarts only if the record has one of the workloads in a queue for `subject`.
+    /// Adds the unfinished restarts for `subject` to `facts`. Their status is requested only if `record` has one of its
+    /// workloads in a queue.
     async fn add_restart(&self, subject: &Subject, record: &Record, facts: &mut Facts<'_>) {
         let input = Input::new(subject.kind, &subject.key.name);
         let is_queued = |workload: &ObjectRef| record.phase(&input, &workload.to_string()).is_some();
@@ -204,7 +211,7 @@ impl<'a> Tracer<'a> {
         }
     }
 
-    /// The report on another object than the traced Secret: on its source, and on the pods that `local` has.
+    /// Traces a copy or the origin of the traced Secret: its own source, and the pods among the objects in `local`.
     pub(super) async fn trace_of_other(
         &self,
         subject: &Subject,

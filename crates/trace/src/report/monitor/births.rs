@@ -16,7 +16,8 @@ use serde_json::Value as Json;
 pub(super) struct Births {
     /// The revision at which each pod was created, by its UID.
     revisions: HashMap<String, u64>,
-    /// The result of [`are_comparable`], unless a watch has been interrupted since.
+    /// Whether the revisions of pods and Secrets come from one counter. `None` until that has been checked, and again
+    /// after a watch is interrupted.
     pub(super) are_comparable: Option<bool>,
 }
 

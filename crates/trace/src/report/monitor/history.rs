@@ -23,7 +23,8 @@ struct Version {
 }
 
 impl History {
-    /// Adds a write or a deletion that has arrived at `now`.
+    /// Records the keys whose values differ between `old` and `new`, for a write or deletion of the Secret that has
+    /// arrived at `now`.
     pub(super) fn note(&mut self, old: Option<&Watched>, new: Option<&Watched>, now: i64) {
         let time = |secret: &Watched, key: &str| secret.outline.timeline.periods.get(key)?.first()?.since;
 

@@ -11,9 +11,10 @@ use coffer_runtime::api::ObjectKey;
 pub(super) struct Index {
     /// Objects, by the Secrets that they use, write or name.
     by_secret: ObjectsByKey,
-    /// Nodes, events, ReplicaSets and pods, by the context that they describe.
+    /// Nodes, events, ReplicaSets and pods, by the subject on which they give evidence, such as a node or a pod's
+    /// failed mounts.
     describing: ObjectsByKey,
-    /// Pods and workloads, by the contexts that they depend on.
+    /// Pods and workloads, by the subjects in `describing` on which their verdict depends.
     depending: ObjectsByKey,
 }
 

@@ -44,6 +44,7 @@ struct Totals {
 }
 
 impl Families {
+    /// Registers the monitor's metrics.
     pub(super) fn new(registry: &Registry) -> Self {
         Self {
             complete: registry.gauge(
@@ -194,6 +195,7 @@ impl Families {
 
         let shown = || all.iter().map(|(key, status)| (key.namespace.as_str(), key.name.as_str(), *status));
         let is_complete = state.is_complete();
+        // Sets a metric whose third label carries the information, and whose value is 1.
         let labelled = |family: &Family, label: &dyn Fn(&Status) -> Option<&'static str>| {
             replace(
                 family,
@@ -203,6 +205,7 @@ impl Families {
         labelled(&self.secret_verdict, &|status| Some(verdict(status, is_complete)));
         labelled(&self.secret_sync_problem, &|status| status.sync_problem);
 
+        // Sets a metric whose value carries the information.
         let number = |family: &Family, value: fn(&Status) -> Option<i64>| {
             replace(
                 family,

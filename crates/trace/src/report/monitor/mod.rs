@@ -40,11 +40,11 @@ use self::watched::{Key, Watched};
 use crate::search::holders::table::ReferenceTable;
 use crate::search::options::Options;
 
-/// Changes are collected for this time.
+/// How long the monitor collects changes before it evaluates the affected Secrets.
 const TICK: Duration = Duration::from_secs(1);
 /// The pause between two requests for the API server's time, and the limit of each.
 const HEARTBEAT: Duration = Duration::from_secs(15);
-/// The name under which those requests appear among the watches.
+/// The name under which the requests for the API server's time appear among the watches, in metrics and logs.
 const DISCOVERY: &str = "discovery";
 
 /// The monitor's scope and limits.
@@ -55,9 +55,9 @@ pub struct Settings {
     pub namespace: String,
     /// Whether only the metadata of Secrets is requested.
     pub metadata_only: bool,
-    /// The number of Secrets that can have series of their own.
+    /// The most Secrets that get metric series of their own.
     pub max_secrets: usize,
-    /// The number of namespaces that can have series of their own.
+    /// The most namespaces that get metric series of their own. The others are added up under one label.
     pub max_namespaces: usize,
 }
 
@@ -197,7 +197,8 @@ impl Monitor {
         }
     }
 
-    /// Finds out after each list of pods or Secrets whether their revisions can be compared.
+    /// Finds out after each list of pods or Secrets whether their resource versions come from one counter. Only then do
+    /// they show whether a pod was created before a change of its Secret.
     async fn compare_revisions(&self) {
         let clock = &self.options.clock;
         loop {

@@ -29,11 +29,11 @@ use crate::search::options::Options;
 /// After an evaluation, a Secret waits one second before the next for every so many objects that concern it. That
 /// bounds the work for a Secret that all pods share, however often they change.
 pub(super) const OBJECTS_PER_SECOND: usize = 1000;
-/// The seconds after the last write of a restart record for which its queues count. That covers a daily window, but a
-/// command that was interrupted leaves its queue behind for good.
+/// For how many seconds after its last write a namespace's record of restarts is trusted to say which workloads are
+/// queued. That covers a daily restart window. Without a limit, an interrupted command's queue would count for good.
 pub(super) const QUEUE_LIFETIME: i64 = 86_400;
 const AT_ONCE: i64 = i64::MIN;
-/// The watches whose revisions [`Births`] compares.
+/// The resources whose revisions are compared to find out whether a pod was created before a change of its Secret.
 const COMPARED: [&str; 2] = [SECRETS.plural, kinds::PODS.plural];
 
 #[derive(Default)]
@@ -45,7 +45,8 @@ pub(super) struct State {
     has_nodes: bool,
     /// Whether the Secrets have ever been listed.
     has_secrets: bool,
-    /// The lowest revision in the first list of Secrets.
+    /// The lowest revision in the first list of Secrets. No rewrite of all Secrets, as for a new encryption key, is
+    /// later.
     oldest: Option<u64>,
     /// Whether the evaluations have caught up since a watch last changed its phase.
     caught_up: bool,
@@ -96,8 +97,8 @@ impl Entry {
         self.secret = secret;
     }
 
-    /// Returns the Secret's outline with the times that the monitor has seen, and drops the removals that precede all
-    /// its `users`.
+    /// Returns the Secret's description without values, with the times of the changes that the monitor has seen.
+    /// Removals of keys that precede all its `users` no longer matter, and are dropped.
     fn outline(&mut self, users: &[&Pod], oldest_revision: Option<u64>) -> Option<Outline> {
         let mut outline = self.secret.as_ref()?.outline.clone();
         if let Some(time) =
@@ -116,7 +117,7 @@ impl Entry {
     }
 }
 
-/// The nodes that may cache an immutable predecessor of a Secret.
+/// The nodes whose kubelet may still serve the values of an earlier, immutable Secret of the same name.
 #[derive(Default)]
 enum CachingNodes {
     #[default]
@@ -127,7 +128,7 @@ enum CachingNodes {
 }
 
 impl CachingNodes {
-    /// Returns the nodes that may still cache a predecessor.
+    /// Returns the nodes whose kubelet may still serve an earlier, immutable Secret of the name `key`.
     ///
     /// A kubelet drops its copy with the last pod that uses the Secret. A pod that ran with the Secret before an
     /// immutable one was created shows that there was a predecessor, even if the monitor has not seen it.
@@ -210,6 +211,7 @@ impl State {
             }
         }
 
+        // A companion has the state of a rotation, so its change affects the rotated Secret.
         if let Some(companion) = old.as_ref().and_then(|it| it.companion.as_ref()) {
             self.companions.remove(&(companion.target.clone(), key.name.clone()));
             self.schedule_soon(&companion.target);
@@ -219,12 +221,14 @@ impl State {
             self.schedule_soon(&companion.target);
         }
 
+        // This Secret has the state of the namespace's restarts.
         if key.name == RECORD {
             self.schedule_not_current(&key.namespace);
         }
 
         let mut timeline = secret.as_ref().map(|it| it.outline.timeline.clone());
         if let Some(entry) = self.entries.get_mut(key) {
+            // The revisions in the first list help to detect keys that were removed before the monitor started.
             if !self.has_secrets
                 && let Some(listed) = secret.as_ref().and_then(|it| Listed::new(&it.outline))
             {
@@ -235,6 +239,7 @@ impl State {
             timeline.iter_mut().for_each(|it| entry.history.date(it));
         }
 
+        // The mirrors of this Secret, before and after the change, may have fallen behind or caught up.
         let mut mirrors = self.mirrors.followers(key);
         self.mirrors.replace(key, secret.as_ref().and_then(|it| it.mirroring.as_deref()), timeline.as_ref());
         mirrors.extend(self.mirrors.followers(key));
@@ -335,6 +340,7 @@ impl State {
     ) -> Option<(Status, i64)> {
         self.evaluations += 1;
         let objects = self.index.concerning(key);
+        // The more objects concern the Secret, the longer it has to wait for its next evaluation.
         entry.not_before = match i64::try_from(objects.len() / OBJECTS_PER_SECOND) {
             Ok(rest @ 1..) => now + rest,
             _ => AT_ONCE,
@@ -346,12 +352,14 @@ impl State {
         inventory.deletions.extend(entry.deleted.map(|time| (key.clone(), time)));
 
         let mut outline = entry.outline(&inventory.users(key), self.oldest);
+        // A kubelet may still serve an earlier, immutable Secret of this name.
         let nodes = std::mem::take(&mut entry.caching_nodes).among(&inventory, key, outline.as_ref());
         if !nodes.is_empty() {
             entry.caching_nodes = CachingNodes::Nodes(nodes.clone());
             inventory.frozen_nodes.insert(key.clone(), nodes);
         }
 
+        // The companions have the state of the Secret's rotations.
         let mut records = Records::default();
         for (_, name) in self.companions.range((key.clone(), String::new())..).take_while(|it| it.0 == *key) {
             let companion =

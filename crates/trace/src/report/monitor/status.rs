@@ -12,7 +12,8 @@ use crate::report::row::{self, ListedSecret};
 use crate::search::copies::lag::Lag;
 use crate::search::options::Options;
 
-/// The seconds that a forecast covers. Only a sync window can change a status and change it back within them.
+/// How many seconds the monitor looks ahead for a change of a status that time alone causes. It would miss a status
+/// that changes and changes back within them.
 pub(super) const HORIZON: i64 = 300;
 /// The metric label for each element of [`Status::consumers`].
 pub(super) const CONSUMER_STATES: [&str; 6] =
@@ -68,6 +69,7 @@ impl Status {
         (status, due)
     }
 
+    /// Reduces a Secret's row in a listing to the figures that the metrics export.
     fn new(
         listed: ListedSecret,
         inventory: &Inventory,
@@ -90,6 +92,7 @@ impl Status {
         let expiry = secret
             .filter(|it| !it.awaits_renewal(inventory.now, options.expiry_warning))
             .and_then(|it| it.certificate_expiry);
+        // An ExternalSecret once wrote the Secret, and none does now.
         let is_orphaned = row.sync.is_empty()
             && secret.is_some_and(|it| it.was_synced && it.edited.is_some())
             && inventory.failure(&kinds::EXTERNAL_SECRETS).is_none();
@@ -99,6 +102,7 @@ impl Status {
         Self {
             standing,
             metadata_only: secret.is_some_and(|secret| secret.timeline.metadata_only),
+            // In the order of `CONSUMER_STATES`. The row's stale and unknown pods include the more specific states.
             consumers: [
                 row.stale_pods - failing - possible - restarting,
                 possible,

@@ -5,7 +5,8 @@
 use coffer_inventory::pod::Pod;
 use coffer_inventory::secret::Outline;
 
-/// A placeholder for the removed keys, whose names are unknown. No real key has this name.
+/// A placeholder for the keys that may have been removed from a Secret before the monitor started, and whose names are
+/// unknown. No real key has this name.
 pub(super) const KEY: &str = "?";
 
 /// The revision and the last write of a Secret, as they were in the monitor's first list.
@@ -20,7 +21,8 @@ impl Listed {
         Some(Self { revision: secret.timeline.version.parse().ok()?, written: secret.written? })
     }
 
-    /// Returns a time just after the start of the latest of the Secret's `users` that an undated write has followed.
+    /// Returns the time to assume for a removal of keys, which raises a Secret's revision but leaves no timestamp: just
+    /// after the start of the latest of its `users` that such a write has followed.
     ///
     /// A migration to another encryption key is such a write, but to every Secret. So a pod counts only if it is
     /// newer than the `oldest` revision of any Secret.

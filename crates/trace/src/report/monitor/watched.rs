@@ -11,11 +11,12 @@ use kube::api::ObjectMeta;
 use crate::search::copies::lag::Mirroring;
 use crate::search::holders::table::ReferenceTable;
 
-/// The key of the fingerprints. It is random, and neither it nor a fingerprint leaves the process.
+/// The key with which the monitor hashes values, to detect changes without keeping them. It is random, and neither it
+/// nor a hash leaves the process.
 #[derive(Default)]
 pub(super) struct Key(RandomState);
 
-/// The identity of a value under a [`Key`].
+/// A keyed hash of a Secret's value, by which the monitor detects a change without keeping the value.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) struct Fingerprint(u64);
 

@@ -23,7 +23,7 @@ pub(super) struct Draft {
     outline: Outline,
     records: Records,
     dates: KeyDates,
-    /// The indexes of the uses to verify.
+    /// The indexes of the uses by pods whose value is in doubt, and that `--verify` reads in their containers.
     uncertain: Vec<usize>,
     /// The Secret with its values, which is kept only if there are uses to verify.
     secret: Option<Secret>,
@@ -103,7 +103,8 @@ impl Draft {
     }
 }
 
-/// Sends the requests for `drafts`. Returns their rows, and the number of Secrets whose stores could not be read.
+/// Completes the rows that need requests of their own, to containers or stores. Also returns the number of Secrets
+/// whose stores could not be read.
 pub(super) async fn rows(
     drafts: Vec<Draft>,
     client: &Client,

@@ -30,7 +30,8 @@ use crate::search::holders::unchecked::{self, Acknowledged, Gap};
 use crate::search::holders::{self, Matches};
 use crate::search::options::Options;
 
-/// [`listing`], reduced to the fields of an [`Overview`].
+/// Reports on every Secret in `namespace`, or in all if it is empty: [`listing`] with only the fields of an
+/// [`Overview`].
 ///
 /// # Errors
 /// As for [`listing`].
@@ -73,6 +74,7 @@ pub fn listing<'a>(
             if options.mode().waits() {
                 options.copies.date(&key, &mut outline.timeline);
             }
+            // The namespace's record of restarts dates the values more exactly than the metadata does.
             if let Some(record) = restarts.get(&key.namespace) {
                 record.date(&secret, &mut outline.timeline);
                 outline.timeline.merge_earlier_values();
@@ -80,6 +82,7 @@ pub fn listing<'a>(
 
             let mirroring = Mirroring::of(&secret, &options.reference_table);
             mirrors.replace(&key, mirroring.as_deref(), Some(&outline.timeline));
+            // The Secret is not kept, so save what the search for references will need from it.
             let acknowledged = Acknowledged::new(options, &key.namespace, Some(&secret));
             let records = records.remove(&key).unwrap_or_default();
             from_metadata.insert(key, (holders::implied(&secret, &options.reference_table), acknowledged));

@@ -56,7 +56,8 @@ pub struct Listing {
     pub searched: Vec<Search>,
     /// The Secrets that exist or are referenced, by namespace and name.
     pub secrets: Vec<ListedSecret>,
-    /// With [`Options::dates_versions`], the number of Secrets whose stores were not read.
+    /// The number of Secrets whose stores could not be read for the dates of their values. It stays zero without
+    /// [`Options::dates_versions`].
     #[serde(skip)]
     pub unread_stores: usize,
 }
@@ -77,9 +78,9 @@ pub struct ListedSecret {
     pub owner: String,
     /// Whether the Secret or one of its keys is required and does not exist.
     pub missing: bool,
-    /// The number of the stale pods that fail, whatever the value that they hold.
+    /// How many of `row.stale_pods` are failing, whichever value they hold.
     pub failing_pods: usize,
-    /// The number of the unknown pods that are not ready.
+    /// How many of the pods with an unknown verdict (`row.unknown_pods`) are not ready.
     pub unready_pods: usize,
     /// The objects that may hold its value, and that trace cannot evaluate.
     pub unchecked_holders: Vec<UncheckedHolder>,
@@ -89,11 +90,12 @@ pub struct ListedSecret {
     pub under_way: Vec<UnderWay>,
     /// The Secret's latest rotation, even if that has finished.
     pub rotation: Option<Box<ListedRotation>>,
-    /// The number of the stale pods that are only possibly stale.
+    /// How many of `row.stale_pods` are only older than a write that may have changed nothing.
     pub possibly_stale_pods: usize,
-    /// The number of the stale pods that a restart is about to replace.
+    /// How many of `row.stale_pods` a restart is about to replace.
     pub restarting_pods: usize,
-    /// The number of the unknown pods whose files the kubelet is about to update.
+    /// How many of the pods with an unknown verdict (`row.unknown_pods`) only wait for the kubelet to update their
+    /// mounted files, because the Secret has just changed.
     pub updating_pods: usize,
     /// The subject of each item of `row.findings`.
     pub finding_subjects: Vec<FindingSubject>,
@@ -101,7 +103,7 @@ pub struct ListedSecret {
     pub problems: Vec<Problem>,
     /// The age of the Secret's oldest credential, or `None` if no key has a date.
     pub age: Option<Age>,
-    /// `None` unless this crate has built the row.
+    /// Whether a person has to act. It is `None` for a row that was built outside this crate.
     standing: Option<Standing>,
 }
 
@@ -147,19 +149,20 @@ impl ListedRotation {
     }
 }
 
-/// What Coffer's own Secrets say about a listed one.
+/// What is known about a listed Secret apart from the listed objects: from its companions, the record of restarts and
+/// reads in containers.
 #[derive(Default)]
 pub(crate) struct Records {
     pub(crate) under_way: Vec<UnderWay>,
     rotation: Option<ListedRotation>,
-    /// The standing in which the last round of a restart has left each workload. Only the monitor, which sends no
-    /// requests, fills it.
+    /// For each workload that is queued for a restart, whether that is in progress or needs a person. Only the monitor
+    /// fills it, because it does not request the status of restarts.
     pub(crate) queued: BTreeMap<ObjectRef, Standing>,
     /// The first expiry of a lease that is renewed.
     pub(crate) expires: Option<i64>,
     /// When a rotation created the Secret's current values, and how that is known.
     pub(crate) rotated: Option<(i64, Basis)>,
-    /// What the containers have shown, by the index of the use.
+    /// The verdicts that `--verify` has read in containers, by the index of the pod's use of the Secret.
     pub(crate) verified: BTreeMap<usize, Consumer>,
 }
 
@@ -193,7 +196,7 @@ impl From<Overview> for Listing {
     }
 }
 
-/// Evaluates the Secret `key` into a row. `secret` is `None` if it does not exist.
+/// Evaluates the Secret `key` into a row of the list of all Secrets. `secret` is `None` if it does not exist.
 pub(crate) fn row(
     inventory: &Inventory,
     options: &Options,
@@ -224,6 +227,7 @@ pub(crate) fn row(
         ..ListedSecret::default()
     };
 
+    // Each check adds findings, which can only make the verdict worse.
     listed.check_changes(records, options);
     let sync = listed.check_sync(inventory, key, secret);
     listed.row.sync = sync.map_or("", SyncState::name);
@@ -232,8 +236,10 @@ pub(crate) fn row(
     }
 
     let evaluator = Evaluator::new(inventory, options.for_consumers(), key, timeline);
+    // Vacancies are workloads that should have pods with the Secret and lack them.
     let vacancies = vacancy::find(InputKind::Secret, &key.name, timeline, inventory, &references);
     listed.check_missing(references, &evaluator, timeline, sync.is_some());
+    // These pods are from an earlier template of such a workload.
     let behind = BTreeSet::from_iter(vacancies.iter().flat_map(|it| &it.behind).map(|pod| pod.name.as_str()));
     listed.check_pods(&evaluator, behind, records, inventory, options);
     listed.check_vacancies(&vacancies, records);
@@ -265,7 +271,8 @@ impl ListedSecret {
         self.standing.unwrap_or(Standing::of(self.row.verdict, self.row.certain))
     }
 
-    /// Completes the row of an existing Secret after the search for references.
+    /// Notes the possible holders that nobody has acknowledged, or that nothing refers to the Secret. Call it for an
+    /// existing Secret after the search for references.
     pub(crate) fn note_holders(&mut self, inventory: &Inventory, options: &Options) {
         let unacknowledged = self.unchecked_holders.iter().filter(|it| !it.acknowledged);
         if let Some(phrase) = unchecked::phrase(unacknowledged.map(|it| it.name(&self.row.namespace))) {
@@ -359,7 +366,8 @@ impl ListedSecret {
         }
     }
 
-    /// Notes the rotations and restarts under way. One that needs a person makes the row stale, except in a wait.
+    /// Notes the rotations and restarts under way. One that needs a person makes the row stale, unless the trace is
+    /// waiting for the old value to go out of use.
     fn check_changes(&mut self, records: &Records, options: &Options) {
         for change in &records.under_way {
             self.problems.extend(change.problem.clone());
@@ -469,6 +477,7 @@ impl ListedSecret {
             }
         }
 
+        // Without a `timeline`, the Secret does not exist. That is a problem if an ExternalSecret should write it.
         self.missing = !needed.is_empty() || timeline.is_none() && has_writer;
         if let Some((object, what)) = needed.pop_first() {
             let more =
@@ -507,6 +516,7 @@ impl ListedSecret {
                 (external.was_edited(secret), SyncState::Edited, "wrote other data"),
             ];
             match problems.into_iter().find(|(applies, ..)| *applies) {
+                // The operator postpones the delivery, for a `deliveryDelay` or until a rotation ends.
                 Some(_) if [login::WAITING, login::DELAYED].contains(&source.reason.as_str()) => {
                     sync = Some(SyncState::Outdated);
                     let finding = format!("{} waits to deliver", external.object);

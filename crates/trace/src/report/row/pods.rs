@@ -36,8 +36,8 @@ fn holders<'a>(evaluator: &Evaluator<'a, '_>, records: &Records) -> impl Iterato
 }
 
 impl ListedSecret {
-    /// Counts the pods by their worst use, and notes those that are not current. The pods that are `behind` their
-    /// template count as unknown, unless they have a verdict of their own.
+    /// Counts the Secret's pods by their worst use of it, and notes those that are not current. `behind` names the pods
+    /// from an earlier template of their workload. They count as unknown unless they have a worse verdict.
     pub(super) fn check_pods(
         &mut self,
         evaluator: &Evaluator<'_, '_>,
@@ -61,6 +61,7 @@ impl ListedSecret {
                 .into_iter()
                 .map(|it| it.with_mark(inventory).with_health(inventory, options.probation));
             let rated = holders.map(|it| (under_way::standing_of_use(&it, restart), it.consumer));
+            // `standing` says whether a person has to act on the pod's `worst` use.
             let Some((standing, worst)) =
                 rated.max_by_key(|(standing, it)| (it.verdict, *standing, it.certain))
             else {
@@ -85,6 +86,7 @@ impl ListedSecret {
             }
 
             let standing = if is_failing { Standing::Stale } else { standing };
+            // `check_missing` has reported a missing Secret or key already.
             let is_noted = worst.state == State::Missing && self.row.verdict == Verdict::Stale;
             if worst.verdict != Verdict::Current && !is_noted {
                 if is_failing {
@@ -100,6 +102,7 @@ impl ListedSecret {
 
         self.row.pods += behind.len();
         self.row.unknown_pods += behind.len();
+        // Each group becomes one finding, such as "2 pods stale", the most urgent first.
         for ((Reverse(standing), verdict, health), (number, certain)) in groups {
             let certain = certain && verdict == Verdict::Stale;
             let label = health.unwrap_or(standing.label());

@@ -68,7 +68,8 @@ async fn complete(context: &Context<'_>, followed: &Followed) -> OtherCopy {
     copy
 }
 
-/// Lists the objects that may use a copy. The result is empty outside a wait, where the pods of copies do not count.
+/// Lists the objects that may use a copy. The pods of copies count only in a rotation or with `--wait`, so the result
+/// is otherwise empty.
 async fn read_namespace(context: &Context<'_>, copy: &Subject) -> Inventory {
     let options = context.options();
     let is_secret = copy.kind == InputKind::Secret;

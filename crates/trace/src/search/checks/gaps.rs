@@ -39,7 +39,8 @@ pub(super) fn ignored_copies(context: &Context<'_>) -> Found {
     Found::gap_if(!context.options().ignored_copies.is_empty(), "ignored copies and their pods")
 }
 
-/// Reports a gap if the value is in an external store, where any program outside the cluster can read it.
+/// Lists other readers as not checked if the value is in an external store, where any program outside the cluster can
+/// read it.
 pub(super) fn other_readers_of_store(context: &Context<'_>) -> Found {
     let mut entries = context.sources.iter().flat_map(|(_, source)| &source.entries);
     let is_from_store = entries.any(|it| !it.generated);
@@ -51,8 +52,8 @@ pub(super) fn other_readers_of_store(context: &Context<'_>) -> Found {
     Found::gap_if(is_from_store || is_pushed_or_mounted || has_copy_from_store, "other readers of its store")
 }
 
-/// Reports a gap if no earlier version is known, since nothing then shows whether the change has emptied or removed a
-/// key.
+/// Lists it as not checked whether the change has emptied or removed a key, if no earlier version is known that could
+/// show it.
 pub(super) fn no_earlier_version(context: &Context<'_>) -> Found {
     let versions = context.options().copies.versions(context.subject(), true);
     Found::gap_if(versions.is_some_and(|it| it.earlier.is_empty()), "what the change has lost")

@@ -32,8 +32,8 @@ use super::mode::Mode;
 use super::options::Options;
 use super::pass::{Case, Pass};
 
-/// Reports list the reasons for a holder, and the gaps, in this order. The checks that look for old values find
-/// nothing in a wait that knows none.
+/// The checks for holders other than the Secret's own pods. Reports list their results in this order. The checks that
+/// look for old values find nothing if no old value is known.
 #[rustfmt::skip]
 const CHECKS: &[Check] = &[
     // These find objects that may have an old value.
@@ -99,7 +99,7 @@ impl Modes {
 }
 
 enum Run {
-    /// The check only interprets what the pass has read.
+    /// The check only interprets the objects that the search of the cluster has already read.
     Pure(fn(&Context<'_>) -> Found),
     /// The check sends further requests.
     Requests(for<'a> fn(&'a Context<'a>) -> BoxFuture<'a, Found>),
@@ -109,7 +109,7 @@ enum Run {
 pub(crate) struct Context<'a> {
     pub(crate) client: &'a Client,
     pub(crate) pass: &'a Pass<'a>,
-    /// The position of the Secret among the cases of the pass.
+    /// The position of the Secret in `pass.cases`, the Secrets that share this search of the cluster.
     pub(crate) index: usize,
     pub(crate) acknowledged: &'a Acknowledged,
     /// The ExternalSecrets that write the Secret.
@@ -143,7 +143,7 @@ impl<'a> Context<'a> {
         self.pass.inventory(self.case())
     }
 
-    /// The Secret's present and old values. `None` without a search by value.
+    /// The Secret's present and old values, which are searched for in other objects. `None` if no such search runs.
     fn needles(&self) -> Option<&'a Needles> {
         self.pass.needles.get(self.index)
     }
@@ -162,13 +162,15 @@ impl<'a> Context<'a> {
 /// The result of one check.
 #[derive(Default)]
 struct Found {
-    /// The objects whose value trace cannot evaluate, each with how strongly it [`Holds`] a revocation.
+    /// The objects whose value trace cannot evaluate, each with whether and why it blocks a revocation ([`Holds`]).
     holders: Vec<Match>,
     /// Other locations of the values, each with a verdict.
     copies: Vec<OtherCopy>,
-    /// Workloads with an old value or a new doubt. One that is also a copy gets a single entry in the report.
+    /// The workloads that have an old value, or for which the check cannot rule one out. One that is also a copy gets a
+    /// single entry in the report.
     workloads: Vec<OtherCopy>,
-    /// The manifests that kubectl and Helm have kept.
+    /// The Secret's values in manifests that kubectl and Helm have kept: last-applied annotations and release
+    /// revisions.
     manifests: Vec<OtherCopy>,
     /// What was not checked.
     gaps: Vec<String>,
@@ -207,7 +209,8 @@ pub(crate) struct Outcome {
     pub(crate) gaps: Vec<String>,
     /// The lists that the checks have requested.
     pub(crate) lists: Vec<Search>,
-    /// The lists of the searches by name and by value. One that is incomplete holds a wait.
+    /// The list requests of the searches for the Secret's name and values. An incomplete one blocks a rotation or
+    /// `--wait`.
     pub(crate) wide_lists: Vec<Search>,
 }
 
@@ -239,8 +242,9 @@ pub(crate) async fn run(context: &Context<'_>) -> Outcome {
     Outcome { unchecked, records, is_rendered, copies, gaps, lists, wide_lists: wide_lists(context) }
 }
 
-/// Returns the matches of old values in records, such as a status, except in objects that the report names for
-/// another old value. The Secret itself is left out, because its annotation is listed among its copies.
+/// Returns the old values that are where normally nothing reads them, such as in a status, except in objects that the
+/// report names for another old value. The Secret itself is left out, because its annotation is listed among its
+/// copies.
 fn records_among(holders: &[Match], context: &Context<'_>) -> Vec<Match> {
     let own = context.object();
     let with_old_value = holders.iter().filter(|it| it.holds == Holds::OldValue).map(|it| &it.object);

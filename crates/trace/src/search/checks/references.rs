@@ -12,7 +12,7 @@ pub(super) fn in_known_fields(context: &Context<'_>) -> Found {
     Found::holders(unchecked::among(context.referrers))
 }
 
-/// What the module `holders` has found:
+/// Returns the references that the search in `holders` has found. To *hold* is to block a revocation:
 ///
 /// - A field of a custom resource that seems to name the Secret. It holds nothing if the resource writes the Secret,
 ///   like cert-manager's Certificate, or if the field is part of a pod template. A deployment tool that only passes the

@@ -38,7 +38,8 @@ pub(super) fn too_weak_to_search(context: &Context<'_>) -> Found {
     }))
 }
 
-/// Reports a given file with parts that are not searched for alone, since a copy of one such part would be missed.
+/// Reports an `--old-value-file` with parts that are not searched for alone, since a copy of one such part would be
+/// missed.
 pub(super) fn file_with_several_fields(context: &Context<'_>) -> Found {
     if !context.needles().is_some_and(Needles::has_unclear_value) {
         return Found::default();

@@ -50,7 +50,7 @@ impl LastWrite {
     }
 }
 
-/// The search for the old values of one Secret.
+/// The search of running containers for the old values of one Secret.
 pub(crate) struct Containers<'a> {
     pub(crate) options: &'a Options,
     pub(crate) scan: &'a Scan,
@@ -65,7 +65,7 @@ struct Candidate<'a> {
     pod: &'a Pod,
     name: &'a str,
     paths: BTreeSet<String>,
-    /// The worst result of the read that is still acceptable, with the object whose use sets that limit.
+    /// The worst result of the read that is not reported, with the Secret or ConfigMap whose use sets that limit.
     tolerated: (Sighting, ObjectRef),
 }
 
@@ -158,7 +158,8 @@ impl Containers<'_> {
         })
     }
 
-    /// Whether `pod` uses a tracked Secret that it ignores. A read for any other object would find that Secret's values.
+    /// Whether `pod` lists the traced Secret or a copy in `coffer.dev/ignored-secrets`, and so may keep its old values.
+    /// Reading its container for any other object would find those.
     fn may_keep_old_values(&self, pod: &Pod) -> bool {
         pod.uses.iter().any(|it| pod.ignores(it) && self.tracked.contains_key(&it.object(&pod.namespace)))
     }

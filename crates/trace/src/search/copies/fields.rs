@@ -53,8 +53,8 @@ fn values(text: &[u8]) -> BTreeSet<&[u8]> {
     assigned.filter(|it| !it.is_empty()).flat_map(|it| split(it, FIELD_SEPARATORS).chain([it])).collect()
 }
 
-/// Returns the values in `old` that no `current` text has. It is empty unless one of those texts is a later version
-/// of `old`, which means that they share a third of their chunks.
+/// Returns the values in the file `old` that no `current` text has, such as a replaced password. The result is empty
+/// unless one of those texts is a later version of `old`, which means that they share a third of their fields.
 pub(super) fn replaced<'a>(old: &'a [u8], current: &[&[u8]]) -> Vec<&'a [u8]> {
     let before = chunks(old);
     let is_version = |text: &&[u8]| {
@@ -113,7 +113,8 @@ fn changed(assignment: Assignment<'_>, now: &[u8]) -> Vec<SecretBytes> {
     forms
 }
 
-/// Whether `written`, the rest of the line of `assignment`, is `now` and then only further assignments or their end.
+/// Whether an assignment in a file still has the current value `now`: `written`, the rest of its line, is `now` and
+/// then only separators or further assignments.
 fn runs_on(assignment: Assignment<'_>, written: &[u8], now: &[u8]) -> bool {
     let ends = |byte: &u8| b",};& \t".contains(byte);
     let Some(rest) = written.strip_prefix(now.trim_ascii()) else { return false };

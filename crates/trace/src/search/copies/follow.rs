@@ -24,7 +24,7 @@ use super::{CopyKind, OtherCopy, values};
 use crate::search::holders::table::CONTROLLER;
 use crate::search::options::Options;
 
-/// The most copies that a report reads. A wait reads all of them.
+/// The most copies of a Secret that a one-off report reads. A rotation or `--wait` reads all of them.
 const MAX_READ: usize = 20;
 /// The most copies that are read at once.
 const CONCURRENT: usize = 4;
@@ -47,8 +47,8 @@ impl Followed {
         self.copy.has_new_value = secret.is_some_and(|it| values::has_any(&it.data, new_values));
     }
 
-    /// Evaluates a copy that an earlier attempt has found. `declared` has its values from when it last was a declared
-    /// copy.
+    /// Evaluates an object that an earlier trace of the same wait has found to be a copy. `source` has the traced
+    /// Secret's values, and `declared` the copy's from when it last named its origin.
     fn recall(&mut self, source: &SecretMap, declared: Option<&SecretMap>) {
         let secret = self.subject.as_ref().and_then(|it| it.secret.as_ref());
         if self.copy.message.is_empty() {
@@ -62,7 +62,7 @@ impl Followed {
         }
     }
 
-    /// Applies the `links` from a Secret with the values `source` to this copy.
+    /// Checks that this copy has the values that the `links` expect from `source`, and updates its verdict and message.
     fn compare(&mut self, source: &SecretMap, links: &[&Link]) {
         let copy = &mut self.copy;
         if copy.kind == CopyKind::SameValue && links[0].kind != CopyKind::SameValue {
@@ -116,7 +116,8 @@ struct Link {
     arrival: Arrival,
 }
 
-/// The evidence for a [`Link`] apart from the target's own claim, from weakest to strongest.
+/// What supports the claim of a Secret in another namespace to be a copy, from weakest to strongest. Without such
+/// evidence, anybody could block a rotation with an annotation.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Support {
     Nothing,
@@ -190,7 +191,8 @@ pub(crate) struct Follower<'a> {
 }
 
 impl Follower<'_> {
-    /// Returns the copies of `root`, whose values are item `index` of the scan.
+    /// Returns the copies of the traced Secret `root`, including copies of copies. `index` selects its results in the
+    /// scan.
     pub(crate) async fn copies(&self, root: &Subject, index: usize) -> Vec<Followed> {
         let mut found = Found::new();
         let mut links = self.links(root, true, &mut found);
@@ -227,7 +229,7 @@ impl Follower<'_> {
         found
     }
 
-    /// Returns a link to each Secret that reads one of the remote values of `root`.
+    /// Returns a reason to expect the values of `root` in each Secret that reads one of the same remote values.
     fn sibling_links(&self, root: &Subject) -> Vec<Link> {
         // Without a read of the store, only a later refresh shows that a sibling has a value which its template hides.
         let needs_refresh = self.options.mode().waits() && self.options.source.is_none();
@@ -251,8 +253,8 @@ impl Follower<'_> {
         links
     }
 
-    /// Reads the target of each link and compares it with its source, and then does the same for that target's own
-    /// links. `start` has the values and the links of `root`.
+    /// Reads and compares each Secret that is expected to be a copy of `root`, then the copies of those, and adds them
+    /// to `found`. `start` has the values of `root` and the links to its direct copies.
     async fn follow(&self, root: &Subject, index: usize, start: (SecretMap, Vec<Link>), found: &mut Found) {
         let mut pending = vec![start];
         while let Some((data, mut links)) = pending.pop() {
@@ -262,6 +264,7 @@ impl Follower<'_> {
 
             for (key, subject) in self.read(&links, found).await {
                 let is_absent = subject.as_ref().is_ok_and(|it| it.secret.is_none());
+                // A push may have gone to another cluster, so an absent target proves nothing.
                 if is_absent && by_target[&key].iter().all(|it| it.may_be_elsewhere) {
                     continue;
                 }
@@ -291,6 +294,7 @@ impl Follower<'_> {
                 found.insert(copy.object.clone(), Followed { copy, subject: subject.ok() });
             }
 
+            // Compare each target with its source, even if it was read earlier for another link.
             for (target, links) in by_target {
                 if let Some(followed) = found.get_mut(&OtherCopy::secret(CopyKind::SameValue, target).object)
                 {
@@ -351,8 +355,8 @@ impl Follower<'_> {
         has_synced.then_some(Followed { copy, subject: None })
     }
 
-    /// Drops the `links` from `source` that are mere claims of another namespace, and marks those whose values
-    /// isolation hides.
+    /// Drops the `links` to Secrets in other namespaces for which only their own claim says that they copy `source`.
+    /// Also flags the links whose values isolation forbids to compare.
     fn without_mere_claims(&self, source: &Subject, index: usize, mut links: Vec<Link>) -> Vec<Link> {
         links.retain_mut(|link| {
             link.is_isolated =
@@ -370,8 +374,8 @@ impl Follower<'_> {
         links
     }
 
-    /// Returns links to the copies that were seen earlier, no longer have one of the `declared` links, and are hidden
-    /// by isolation.
+    /// For an isolated namespace, returns links to the copies elsewhere that were seen earlier and no longer have one
+    /// of the `declared` links. Their values may not be compared.
     fn known_links(&self, root: &Subject, declared: &[Link]) -> Vec<Link> {
         let known = self.options.isolation.iter().flat_map(|it| &it.known);
         let hidden = known.filter(|key| {
@@ -492,7 +496,7 @@ impl Follower<'_> {
         links
     }
 
-    /// Adds the PushSecrets of `source` to `found`, and returns a link to each Secret that receives one of their
+    /// Adds the PushSecrets of `source` to `found`, and returns a link to each Secret that should receive one of their
     /// pushes. `secret` is the present version of `source`, and `is_root` says whether that is the traced Secret.
     fn push_links(&self, source: &Subject, secret: &Secret, is_root: bool, found: &mut Found) -> Vec<Link> {
         let changed = source.timeline.as_ref().and_then(Timeline::last_change);
@@ -513,6 +517,7 @@ impl Follower<'_> {
                 found.insert(copy.object.clone(), Followed { copy, subject: None });
             }
 
+            // `arrival` below needs the time since which the store has had the change.
             let times = changed.zip(push.refreshed).filter(|_| verdict == Verdict::Current);
             let first_push = times.map(|(changed, latest)| {
                 self.options.copies.first_push(&source.key, changed, referrer.object, latest)
@@ -531,6 +536,7 @@ impl Follower<'_> {
                     let link = self.reader_link(CopyKind::Pushed, source, &reader, key, through);
                     links.push(Link { arrival: Arrival::of_reader(reader.external, first_push), ..link });
                 }
+                // A store of the `kubernetes` provider writes the value straight into another Secret.
                 if let Some(namespace) = remote::secrets_of(self.inventory, &destination.store) {
                     let target = ObjectKey::new(namespace, &destination.key);
                     let link = Link::new(CopyKind::Pushed, target, format!("{through} into it"));

@@ -22,7 +22,7 @@ use super::values::Needles;
 
 /// The seconds that a kubelet adds after a `preStop` hook has used up the grace period.
 const EXTENSION: i64 = 2;
-/// The most watches, of one second each, that one attempt sends.
+/// The most watches, of one second each, that one trace sends to catch up with the events of pods.
 const MAX_WATCHES: usize = 30;
 /// The part of the API server's error that precedes the requested revision and, in parentheses, the oldest available
 /// one.
@@ -36,7 +36,7 @@ struct Event<'a> {
     object: &'a RawValue,
 }
 
-/// A pod that is gone, and may still run.
+/// A pod that was deleted by force, and whose containers may still run.
 struct Lingering {
     pod: Pod,
     literals: SecretMap,
@@ -44,7 +44,8 @@ struct Lingering {
     end: i64,
 }
 
-/// The pods that a wait has seen deleted while their containers may still run.
+/// The pods that were deleted by force and may still run with an old value, as seen in the events of pods during
+/// `coffer trace --wait`.
 #[derive(Default)]
 pub(crate) struct ForcedDeletions {
     /// The revision of the last event that was read, by the path of the watch.
@@ -73,7 +74,7 @@ impl ForcedDeletions {
         everywhere
     }
 
-    /// Whether events had expired before they were read.
+    /// Whether some events of pods had expired before they were read, so that a forced deletion may have been missed.
     pub(crate) fn is_partial(&self) -> bool {
         self.is_partial.load(Relaxed)
     }
@@ -95,6 +96,7 @@ impl ForcedDeletions {
         // The server also ends a watch without an error if its first event expires meanwhile.
         let mut may_expire = false;
         for _ in 0..MAX_WATCHES {
+            // The first watch starts at revision 1. If that is too old, the error may name the oldest available one.
             let start = self.cursors.lock().get(&path).copied().unwrap_or(1);
             let (reached, is_done) = match self.replay(client, &path, start, now).await {
                 Ok(reached) => {
@@ -141,8 +143,8 @@ impl ForcedDeletions {
         Ok(reached)
     }
 
-    /// Describes each workload with a lingering pod whose spec has an old value, or that uses an object which
-    /// `is_tracked`.
+    /// Describes each workload with a force-deleted pod that may still run with an old value: its spec has one, or it
+    /// uses a Secret or copy for which `is_tracked` is true.
     pub(super) fn holders(
         &self,
         needles: &Needles,

@@ -17,7 +17,8 @@ use super::remote;
 use super::scan::Scan;
 use crate::search::options::Options;
 
-/// The settings of a search for an isolated namespace.
+/// Limits a search for copies on behalf of an isolated namespace. That namespace chooses the searched values, so it
+/// must not learn whether other namespaces have them.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct Isolation {
@@ -45,14 +46,15 @@ pub(super) enum Arrival {
 }
 
 impl Arrival {
-    /// Returns the evidence to expect from a direct copy of the latest change of `source`.
+    /// Returns what shows that a direct copy has received the latest change of `source`: the same keys must have
+    /// changed since.
     pub(super) fn of_change(source: Option<&Timeline>) -> Self {
         let since = source.and_then(Timeline::last_change);
         let latest = source.into_iter().flat_map(Timeline::changes).filter(|it| Some(it.1) == since);
         Self::Changed { since, keys: latest.map(|it| it.0.clone()).collect() }
     }
 
-    /// Returns the evidence to expect from a `reader` of a store that has had the change since `pushed`.
+    /// Returns what shows that the ExternalSecret `reader` has received a change that its store has had since `pushed`.
     pub(super) fn of_reader(reader: &External, pushed: Option<i64>) -> Self {
         match pushed.zip(reader.refreshed()) {
             Some((pushed, synced)) if follows_store(reader) => Self::Read { pushed, synced },
@@ -84,7 +86,8 @@ pub(super) fn follows_store(reader: &External) -> bool {
 }
 
 impl Options {
-    /// Whether the result may depend on the values of `object`.
+    /// Whether the search may compare the values of `object`. For an isolated namespace, that is true only of its own
+    /// objects and of those that name one of its Secrets as their source.
     pub(crate) fn may_compare(&self, object: &ObjectRef) -> bool {
         self.isolation.as_ref().is_none_or(|isolation| {
             object.namespace.as_ref() == Some(&isolation.namespace)
@@ -101,7 +104,8 @@ pub(super) fn secret(key: &ObjectKey) -> ObjectRef {
     ObjectRef::new(SECRETS.kind, &key.namespace, &key.name)
 }
 
-/// Removes from `scan` the results that an isolated search for `root`, item `index` of the scan, may not depend on.
+/// For an isolated namespace, removes from `scan` the matches in other namespaces, except in Secrets that name `root`
+/// or a copy as their source. `index` selects the results for `root` in the scan.
 pub(crate) fn restrict(
     scan: &mut Scan,
     index: usize,

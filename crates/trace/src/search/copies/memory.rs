@@ -22,7 +22,7 @@ use super::values::Needles;
 
 type Name = (InputKind, ObjectKey);
 
-/// Each object, with its values at the last time that it was a declared copy.
+/// The copies of a Secret that earlier traces have found, each with its values from when it last named its origin.
 pub(super) type Earlier = BTreeMap<ObjectRef, Option<SecretMap>>;
 
 /// The most versions that are kept of one object. The first ones matter most, because they have the old values.
@@ -36,7 +36,8 @@ pub(crate) struct Versions<'a> {
 }
 
 impl Versions<'_> {
-    /// The first key that had an old value, and that has no current value of any of the traced Secrets.
+    /// Returns the first key of a copy that had an old value and now has no current value of any `traced` Secret, which
+    /// suggests a mistyped replacement.
     pub(crate) fn key_without_successor(&self, traced: &[Needles]) -> Option<&String> {
         let lacking = self.present.iter().find(|(key, now)| {
             let mut earlier = self.earlier.iter().filter_map(|it| it.get(*key));
@@ -47,7 +48,7 @@ impl Versions<'_> {
     }
 }
 
-/// What the earlier attempts of one wait have seen.
+/// What the earlier traces of one rotation or `--wait` have seen, and the cluster may no longer show.
 #[derive(Default)]
 pub(crate) struct Memory {
     /// The copies of each traced Secret.
@@ -64,7 +65,8 @@ pub(crate) struct Memory {
 }
 
 impl Memory {
-    /// Restores in `timeline` the times of change that earlier attempts have seen, and records its present ones.
+    /// Restores in `timeline` the times of change that earlier traces have seen and `managedFields` has lost since, and
+    /// records its present ones.
     pub(crate) fn date(&self, key: &ObjectKey, timeline: &mut Timeline) {
         let mut all = self.changes.lock();
         let known = all.entry((timeline.kind, key.clone())).or_default();
@@ -74,15 +76,15 @@ impl Memory {
         known.extend(timeline.changes().map(|(name, time)| (name.clone(), time)));
     }
 
-    /// Calls [`Self::date`] for each of the `subjects` that exists.
+    /// Restores and records the times of change of each of the `subjects` that exists, with [`Self::date`].
     pub(crate) fn date_all<'a>(&self, subjects: impl IntoIterator<Item = &'a mut Subject>) {
         for Subject { key, timeline, .. } in subjects {
             timeline.iter_mut().for_each(|it| self.date(key, it));
         }
     }
 
-    /// Returns the versions of `subject` from its history and, if a person `revokes` a value, from earlier attempts.
-    /// `None` if it does not exist.
+    /// Returns the versions of `subject` from its history and, if a person `revokes` a value, from earlier traces of
+    /// the same wait. `None` if it does not exist.
     pub(crate) fn versions<'a>(&self, subject: &'a Subject, revokes: bool) -> Option<Versions<'a>> {
         let Secret { data: present, predecessors, .. } = subject.secret.as_ref()?;
         let mut all = self.versions.lock();
@@ -114,8 +116,8 @@ impl Memory {
         self.copies.lock().get(secret).cloned().unwrap_or_default()
     }
 
-    /// Records the `copies` of `secret` for later attempts. Current Secrets are kept too, because their pods or their
-    /// own sources can be behind.
+    /// Records the `copies` of `secret` for later traces of the same wait. Current Secrets are kept too, because their
+    /// pods or their own sources can be behind.
     pub(super) fn remember(&self, secret: &ObjectKey, copies: &[Followed]) {
         let mut all = self.copies.lock();
         let earlier = all.entry(secret.clone()).or_default();

@@ -44,17 +44,18 @@ pub(crate) struct OtherCopy {
     pub(crate) message: String,
     /// The command that removes or examines it.
     pub(crate) fix: Option<String>,
-    /// Whether this very change has raised a doubt about the copy, so that only a deliberate acknowledgement passes
-    /// it.
+    /// Whether this very change has raised a doubt about the copy. Only an acknowledgement that was given for this
+    /// revocation excuses that.
     pub(crate) has_new_doubt: bool,
     has_old_value: bool,
-    /// See [`TracedCopy::has_new_value`].
+    /// In a rotation, whether the copy is a Secret that has one of the changed values.
     has_new_value: bool,
-    /// See [`TracedCopy::last_change`].
+    /// The latest Unix time at which the copy can have received a value, if that is known.
     pub(crate) last_change: Option<i64>,
 }
 
-/// The typed facts about a [`ValueCopy`].
+/// The facts about one copy of a traced value, for callers that would otherwise have to parse the strings of a
+/// [`ValueCopy`].
 #[derive(Debug, Clone, PartialEq)]
 #[non_exhaustive]
 pub struct TracedCopy {
@@ -129,7 +130,8 @@ impl OtherCopy {
         Self { verdict: Verdict::Stale, message, ..Self::new(CopyKind::OldValue, workload) }
     }
 
-    /// A workload about which this rotation has raised a doubt.
+    /// Creates an entry with an unknown verdict for a workload that this change may have broken, or left with an old
+    /// value.
     fn with_new_doubt((object, message): (ObjectRef, String)) -> Self {
         Self { message, has_new_doubt: true, ..Self::new(CopyKind::SameValue, object) }
     }

@@ -11,12 +11,14 @@ use parking_lot::Mutex;
 
 const CUT_SHORT: &str = "a request for the history has failed";
 
-/// The values of the predecessors that a wait has read, by the UID of the Secret that succeeded them.
+/// The values of earlier, deleted Secrets of the same name, which count as old values. They are cached by the UID of
+/// the present Secret.
 #[derive(Default)]
 pub(crate) struct Predecessors(Mutex<HashMap<Option<String>, Vec<SecretMap>>>);
 
 impl Predecessors {
-    /// Fills [`Secret::predecessors`] if the history reaches back to the creation. Returns the request that has failed.
+    /// Sets [`Secret::predecessors`] to the values of earlier, deleted Secrets of the same name, if the history reaches
+    /// back to the creation. Returns the request that has failed, if any.
     pub(crate) async fn fill(&self, client: &Client, subject: &mut Subject) -> Option<Search> {
         let secret = subject.secret.as_mut()?;
         let uid = secret.metadata.uid.clone();

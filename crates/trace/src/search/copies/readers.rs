@@ -20,8 +20,8 @@ use crate::search::holders::{Holds, Match, literals};
 /// Stands for a time that is unknown or has not come.
 const NEVER: i64 = i64::MAX;
 
-/// The first push that a wait has seen after a change, by Secret, time of the change, PushSecret and remote key. Each
-/// later push moves the time in the status, and would make the restarted pods suspect again.
+/// The time of the first push that was seen after a change, by Secret, time of the change, PushSecret and remote key.
+/// Each later push moves the time in the status, and would make the restarted pods suspect again.
 pub(crate) type Pushes = BTreeMap<(ObjectKey, i64, ObjectRef, String), i64>;
 
 /// Collects the workloads that name a remote key, from the SecretProviderClasses and then the pods. It covers every
@@ -31,7 +31,7 @@ pub(crate) struct Readers {
     /// Each spelling of the paths that a Secret comes from or is pushed to, with the workloads that name it and the
     /// creation of their oldest such pod, in Unix seconds.
     paths: HashMap<String, BTreeMap<ObjectRef, i64>>,
-    /// The classes that name some of the paths, with those paths.
+    /// The SecretProviderClasses that name some of the remote `paths`, each with those that it names.
     classes: HashMap<ObjectKey, Vec<String>>,
 }
 

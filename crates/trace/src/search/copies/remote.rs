@@ -34,7 +34,8 @@ fn property(entry: &Entry) -> &str {
     entry.remote.strip_prefix(&entry.path).and_then(|rest| rest.strip_prefix('#')).unwrap_or_default()
 }
 
-/// The entries that read `secret` through the `kubernetes` provider, if their store is for this cluster.
+/// Returns the entries of ExternalSecrets that read `secret` through the `kubernetes` provider, if their store is for
+/// this cluster.
 pub(super) fn through_api<'a>(inventory: &'a Inventory, secret: &ObjectKey) -> Vec<Reader<'a>> {
     readers(inventory, |entry| {
         entry.origin.as_ref().and_then(|store| secrets_of(inventory, store)) == Some(&secret.namespace)
@@ -47,7 +48,7 @@ pub(super) fn secrets_of<'a>(inventory: &'a Inventory, store: &ObjectRef) -> Opt
     inventory.stores.get(store)?.secrets_of.as_ref()
 }
 
-/// The entries that read what was pushed to `destination`.
+/// Returns the entries of ExternalSecrets that read what a PushSecret has pushed to `destination`.
 pub(super) fn after_push<'a>(inventory: &'a Inventory, destination: &Destination) -> Vec<Reader<'a>> {
     let Destination { store, key, property, .. } = destination;
     let remote = if property.is_empty() { key.clone() } else { format!("{key}#{property}") };
@@ -80,7 +81,7 @@ fn reads(entry: &Entry, name: &str) -> bool {
         || entry.find.as_ref().is_some_and(|(_, pattern)| finds(&(String::new(), pattern.clone()), name))
 }
 
-/// The name of a remote value that two entries with a store both read.
+/// Returns the name of the remote value that two entries of ExternalSecrets both read, if any. Both must name a store.
 fn shared_value<'a>(inventory: &Inventory, ours: &'a Entry, theirs: &'a Entry) -> Option<&'a str> {
     let location = |it: &Entry| inventory.stores.get(it.origin.as_ref()?)?.locate(&it.path);
     let name = |it: &'a Entry| it.path.rsplit('/').find(|segment| !segment.is_empty());
@@ -122,7 +123,7 @@ fn shared<'a>(
     }
 }
 
-/// Like [`shared`], for any entry of the Secret `other`.
+/// Returns the name of a remote value that the entry `ours` and any entry of the Secret `other` both read.
 fn shared_with<'a>(
     inventory: &'a Inventory,
     ours: (&ObjectKey, &'a Entry),

@@ -44,8 +44,8 @@ pub(super) enum Objects {
     All,
 }
 
-/// Lazily returns the parts of an object outside its data. They have names and addresses, which a current value can
-/// equal by chance.
+/// Lazily returns the parts of an object outside its data, such as its labels and status. They are searched only for
+/// old values, because a current one can equal a name or address there by chance.
 pub(super) type Rest<'a> = &'a dyn Fn() -> Parts;
 
 /// Lists the built-in objects that can contain a value, and returns the list requests.
@@ -90,6 +90,7 @@ pub(super) async fn each(
             let has_finished =
                 object.has_finished() || matches!(string(&object.status["phase"]), "Succeeded" | "Failed");
 
+            // Decide under which workload the object is reported, or skip it.
             let workload = match (resource.kind, object.controller()) {
                 _ if has_finished && wanted == Objects::Active => return,
                 // A finished pod or Job is reported itself, because its owner's template may no longer have the
@@ -131,6 +132,7 @@ pub(super) async fn each(
         searched.extend(list::everywhere(client, resource.plural, &resource, scope, "", &mut program).await);
     }
 
+    // These kinds have neither data nor pods, but a value can be in their annotations or settings.
     for resource in kinds::ANNOTATED.into_iter().chain(kinds::SCOPES).chain(kinds::STORAGE) {
         let mut annotated = |object: Object| {
             let data = literals(&Json::Null, &object.metadata.annotations);
@@ -142,7 +144,7 @@ pub(super) async fn each(
     searched
 }
 
-/// An object that may hold any value, because a part of it was not searched.
+/// Reports `object` as a possible holder of any value, because its gzipped values are too large to search.
 pub(crate) fn unsearched(object: ObjectRef) -> Match {
     let usage = format!("its gzipped values exceed {}", views::limits());
     Match { object, usage, confidence: Confidence::Possible, holds: Holds::Possibly }
@@ -193,12 +195,13 @@ pub(super) fn literals(pod_spec: &Json, annotations: &Json) -> SecretMap {
     data
 }
 
-/// What one pass over the cluster found.
+/// What one search of the built-in objects for the values of the traced Secrets has found.
 #[derive(Default)]
 pub(crate) struct Scan {
-    /// The objects that contain a value, for each of the searched [`Needles`].
+    /// For each traced Secret, the objects that contain one of its values.
     pub(crate) contained: Vec<BTreeMap<ObjectRef, Contained>>,
-    /// The objects with an old value in a record, each with the index of the [`Needles`] that found it.
+    /// The objects with an old value in their status or last-applied annotation, each with the index of the traced
+    /// Secret.
     records: BTreeSet<(usize, Match)>,
     /// The workloads that may read the store themselves.
     pub(crate) readers: Readers,
@@ -220,7 +223,7 @@ pub(crate) struct Scan {
 
 /// A Helm revision that has an old value, or cannot be searched.
 struct Revision {
-    /// The index of the [`Needles`] that found the value.
+    /// The index of the traced Secret whose old value the revision may have.
     index: usize,
     secret: ObjectKey,
     release: ObjectKey,
@@ -230,7 +233,8 @@ struct Revision {
 }
 
 impl Scan {
-    /// Searches the built-in objects in `scope` for the values in each of the `needles`.
+    /// Searches the built-in objects in `scope`. `needles` has the current and old values of each traced Secret, and
+    /// `readers` collects the pods that read a store themselves.
     pub(crate) async fn read(
         client: &Client,
         scope: &Scope<'_>,
@@ -267,11 +271,13 @@ impl Scan {
                 return;
             }
 
+            // Each value is also searched in its decoded forms. `is_cut` means that it was too large for that.
             let entries = Views::of(&object.data);
             if entries.iter().any(|(_, views)| views.is_cut) {
                 scan.cut.insert(reference());
             }
             let rest = LazyCell::new(rest);
+            // The sieve rules out most traced Secrets cheaply. Only the others are searched for exactly.
             let candidates = sieve.candidates_with(&entries, || &rest);
             let rest = LazyCell::new(|| (Views::of(&rest.settings), Views::of(&rest.records)));
             for index in candidates {
@@ -306,6 +312,7 @@ impl Scan {
             }
         };
 
+        // Keep the pods if their containers will be read, or if a person is about to revoke a value.
         let mut pods = Vec::new();
         let mut ignored_secrets = HashMap::new();
         let mut visit_program = |kind: &str, object: &Object, workload: &ObjectRef| {
@@ -330,7 +337,7 @@ impl Scan {
         Self { searched, readers, pods, ..scan }
     }
 
-    /// Keeps the results for item `index` only for the objects that are `wanted`.
+    /// Keeps the results for the traced Secret with this `index` only for the objects that are `wanted`.
     pub(super) fn retain(&mut self, index: usize, wanted: impl Fn(&ObjectRef) -> bool) {
         self.contained[index].retain(|object, _| wanted(object));
         self.records.retain(|(item, found)| *item != index || wanted(&found.object));
@@ -400,8 +407,8 @@ impl Scan {
         }
     }
 
-    /// The Helm releases that can bring an old value of item `index` back. An upgrade starts from the deployed
-    /// revision, or without one from the newest.
+    /// The Helm releases that can bring back an old value of the traced Secret with this `index`. An upgrade starts
+    /// from the deployed revision, or without one from the newest.
     pub(crate) fn releases(&self, index: usize) -> impl Iterator<Item = Match> {
         let is_base = |it: &&Revision| it.is_deployed || self.newest.get(&it.release) == Some(&it.number);
         self.releases.iter().filter(move |it| it.index == index).filter(is_base).map(|it| Match {
@@ -413,7 +420,7 @@ impl Scan {
         })
     }
 
-    /// The objects that have an old value of item `index` in their status or in kubectl's annotation.
+    /// The objects whose status or last-applied annotation has an old value of the traced Secret with this `index`.
     pub(crate) fn records(&self, index: usize) -> impl Iterator<Item = Match> {
         self.records.iter().filter(move |it| it.0 == index).map(|it| it.1.clone())
     }

@@ -36,7 +36,7 @@ pub(super) struct Views<'a> {
     pub(super) is_cut: bool,
 }
 
-/// The bytes that are left for one object.
+/// How many more bytes may be unpacked and decoded while one object is searched for values.
 struct Budget {
     unpacked: u64,
     nested: usize,
@@ -62,7 +62,8 @@ impl<'a> Views<'a> {
         data.iter().map(|(key, value)| (key.as_str(), Self::within(value.expose(), &mut budget))).collect()
     }
 
-    /// Decodes `plain` layer by layer, as far as the `budget` of its object allows.
+    /// Decodes `plain` layer by layer, so that an encoded value can be found in it, as far as the `budget` of its
+    /// object allows. Each result is a *view*.
     fn within(plain: &'a [u8], budget: &mut Budget) -> Self {
         let mut views = Self { plain, decoded: Vec::new(), is_cut: false };
         let mut streams = Vec::new();

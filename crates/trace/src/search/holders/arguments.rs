@@ -26,6 +26,7 @@ pub(super) fn of<'a>(pod_spec: &'a Json, wanted: &Wanted) -> Vec<Argument<'a>> {
     for container in items(&pod_spec["initContainers"]).iter().chain(items(&pod_spec["containers"])) {
         let line = items(&container["command"]).iter().chain(items(&container["args"]));
         let line: Vec<&str> = line.flat_map(|word| string(word).split_whitespace()).collect();
+        // Accept `--flag=VALUE`, `--flag VALUE`, and kubectl's `secret/NAME` and `secret NAME`.
         let flags = line.iter().enumerate().filter_map(|(at, word)| match word.split_once(['=', '/']) {
             Some((flag @ ("secret" | "secrets"), value)) => Some((flag, value)),
             _ if !word.starts_with('-') && !matches!(*word, "secret" | "secrets") => None,

@@ -18,12 +18,12 @@ use crate::search::copies::manifests::LAST_APPLIED;
 
 /// The members of an object that is only a reference.
 const REFERENCE_MEMBERS: [&str; 4] = ["name", "namespace", "key", "optional"];
-/// The fields below which a reference reaches pods, whose verdicts cover it.
+/// The fields of a custom resource below which a reference to a Secret reaches pods. Those pods get their own verdicts.
 const POD_FIELDS: [&str; 4] = ["containers", "initContainers", "volumes", "imagePullSecrets"];
 
 /// The length at which a field's name is cut off, in bytes.
 const MAX_FIELD: usize = 253;
-/// The most candidates that are kept for one object.
+/// The most possible references to Secrets that are kept for one custom resource.
 const MAX_CANDIDATES: usize = 10_000;
 
 #[derive(Clone)]
@@ -32,7 +32,8 @@ enum Step {
     Item,
 }
 
-/// The structure around a string that equals a wanted name.
+/// The structure around a string in a custom resource that equals the name of a traced Secret. It hints at whether the
+/// string is a reference.
 enum Shape {
     /// It is a field or list item of its own.
     Plain,
@@ -48,7 +49,7 @@ enum Shape {
     Embedded,
 }
 
-/// A string that is the name of a wanted Secret.
+/// A string in a custom resource that equals the name of a traced Secret, and so may refer to it.
 pub(super) struct Candidate<'a> {
     object: ObjectRef,
     /// The Secret's namespace, or "" if it can be any.
@@ -57,7 +58,7 @@ pub(super) struct Candidate<'a> {
     steps: Vec<Step>,
     shape: Shape,
     rule: Option<&'a FieldRule>,
-    /// The role that a rule gives to a field above this one.
+    /// What the object does with the Secret according to the reference table's rule for a field above this one.
     inherited: Role,
 }
 
@@ -145,7 +146,8 @@ impl Walk<'_, '_> {
         }
     }
 
-    /// Adds a candidate for each wanted Secret that `text` may name, directly or through a rule's prefix and suffix.
+    /// Records `text`, the value of `field`, as a possible reference to each traced Secret that it may name: directly,
+    /// or with the prefix and suffix of a rule in the reference table.
     fn string(&mut self, field: &str, text: &str, parent: &Json) {
         let (stated, name) =
             text.split_once('/').map_or((None, text), |(namespace, name)| (Some(namespace), name));
@@ -229,7 +231,7 @@ fn path(steps: &[Step]) -> String {
 }
 
 impl Candidate<'_> {
-    /// Whether the schema can change the result of [`Self::rate`].
+    /// Whether the descriptions in the CRD's schema can help [`Self::rate`] to decide if the string refers to a Secret.
     pub(super) fn needs_schema(&self) -> bool {
         self.rule.is_none()
             && !matches!(self.shape, Shape::Typed { .. } | Shape::Embedded)

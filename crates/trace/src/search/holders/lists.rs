@@ -38,7 +38,8 @@ const OTHER_PODS: &str = "&labelSelector=%21pod-template-hash%2C%21controller-re
 const DEFINITIONS: Resource =
     Resource::cluster("apiextensions.k8s.io", "v1", "customresourcedefinitions", "CustomResourceDefinition");
 
-/// Searches for references to `wanted`, and custom resources for the old `values` of each Secret.
+/// Searches custom resources, container arguments and RBAC rules for references to the `wanted` Secrets, and custom
+/// resources for the old `values` of each Secret.
 pub(crate) fn search<'a>(
     client: &'a Client,
     scope: &'a Scope<'a>,
@@ -63,6 +64,7 @@ pub(crate) fn search<'a>(
 
         let (mut custom, undiscovered) = discover(client, table).await;
         let outages = if undiscovered.is_empty() { BTreeMap::new() } else { outages(client).await };
+        // A kind whose references are known already is listed again only to search it for old values.
         let knows_old_value = values.iter().any(|it| it.needles.knows_old_value());
         custom.retain(|it| knows_old_value || !has_known_references(it));
 
@@ -126,8 +128,8 @@ pub(crate) async fn each_custom(
     searched
 }
 
-/// Whether the inventory has the references of this kind, or of the objects that it creates. Of a Rollout it has
-/// only the pod template.
+/// Whether the references to Secrets in this kind, or in the objects that it creates, are understood without a search.
+/// Of a Rollout, only the pod template is.
 fn has_known_references(resource: &Resource) -> bool {
     resource.group == kinds::ESO
         || kinds::all()
@@ -250,6 +252,7 @@ impl Searcher<'_> {
 
         let mut found = Vec::new();
         let mut visit = |object: Json| {
+            // Collect the strings that equal a Secret's name. They are rated below, once the schema is known.
             if !is_known {
                 found.extend(fields::candidates(&resource, &object, &rules, self.wanted));
                 let has_ended = matches!(string(&object["status"]["phase"]), "Succeeded" | "Completed");
@@ -257,6 +260,7 @@ impl Searcher<'_> {
                     self.note_mentions(&fields::reference(&resource, &object), &Texts::of_custom(&object));
                 }
             }
+            // The sieve selects the traced Secrets whose values the object may contain.
             let parts = LazyCell::new(|| Parts::of(&object));
             for index in self.sieve.candidates(|| &parts) {
                 let values @ OldValues { key, .. } = &self.values[index];

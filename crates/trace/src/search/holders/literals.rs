@@ -18,7 +18,7 @@ use crate::search::copies::values::Needles;
 const STATUS: &str = "status";
 const FAKE_ENTRIES: &str = "/spec/provider/fake/data";
 
-/// What is searched for on behalf of one Secret.
+/// The old values of one Secret that custom resources are searched for, with the context of that search.
 pub(crate) struct OldValues<'a> {
     pub(crate) key: &'a ObjectKey,
     pub(crate) needles: &'a Needles,

@@ -22,8 +22,8 @@ const DELIVERED: [&str; 5] = ["volumes", "volumeMounts", "imagePullSecrets", "va
 #[derive(Default)]
 pub(super) struct Texts<'a> {
     all: Vec<(&'a str, Cow<'a, str>)>,
-    /// Whether the module `fields` rates the strings that are only a name, so that they are skipped here. It can
-    /// distinguish a writer from a reader.
+    /// Whether the strings that are exactly a Secret's name are skipped, because the module `fields` evaluates them.
+    /// That can distinguish a writer of the Secret from a reader.
     are_rated: bool,
 }
 

@@ -38,7 +38,8 @@ pub(crate) struct Match {
     pub(crate) holds: Holds,
 }
 
-/// Whether something other than a pod's variables and files has the value because of a [`Match`], from least to most.
+/// What a reference or value that the search has found means for a revocation, from least to most serious: whether
+/// something other than a pod's variables and files may have the old value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Holds {
     /// The object writes or owns the Secret, or only its pods get the value.
@@ -51,7 +52,7 @@ pub(crate) enum Holds {
     Possibly,
     /// A deployment tool reads it at each run, and writes the values into other objects of this cluster.
     Rendered,
-    /// A running container may have one, because of something that happened since its start.
+    /// A running container may have an old value, because of something that has happened since its start.
     Doubted,
     /// An old value was found.
     OldValue,
@@ -100,7 +101,7 @@ impl Wanted {
     }
 }
 
-/// The result of [`search`].
+/// The references and old values that [`search`] has found for each Secret, and what it could not search.
 #[derive(Default)]
 pub(crate) struct Matches {
     by_secret: BTreeMap<ObjectKey, BTreeSet<Match>>,
@@ -139,7 +140,8 @@ impl Matches {
         }
     }
 
-    /// Returns the matches of the Secret `key` together with the `implied` ones, sorted.
+    /// Returns the objects that seem to refer to the Secret `key`, sorted, including the `implied` ones that its own
+    /// metadata shows.
     ///
     /// `is_used` says whether the inventory has a consumer. If it has none and no other match is a holder, a tool that
     /// passes the name on counts as one, since it may have passed it to a consumer that is not seen.

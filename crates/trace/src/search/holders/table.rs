@@ -13,10 +13,12 @@ use serde::Deserialize;
 
 use super::{Holds, Match};
 
-/// The kind under which a convention's controller is reported.
+/// The kind under which a report names a controller that has no object of its own to name, such as one that finds
+/// Secrets by a label.
 pub(crate) const CONTROLLER: &str = "Controller";
 
-/// What trace cannot derive from the cluster: fields, conventions, mirroring controllers and kinds to skip.
+/// The special cases that trace cannot derive from the cluster: which fields of custom resources name Secrets, which
+/// controllers find or mirror Secrets by convention, and which kinds are not searched.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "camelCase")]
 pub struct ReferenceTable {
@@ -59,7 +61,8 @@ impl FieldRule {
         self.unless.as_ref().is_none_or(|path| path.split('.').fold(object, |it, field| &it[field]).is_null())
     }
 
-    /// Whether the rule's role extends to the names that are guessed at `path`, at or below the rule's field.
+    /// Whether this rule also decides what the object does with a Secret that is named at `path`. Only the rules for
+    /// deployment tools extend to the fields below their own.
     pub(super) fn covers(&self, path: &str) -> bool {
         matches!(self.role, Role::Passes | Role::Renders)
             && path
@@ -157,6 +160,7 @@ impl ReferenceTable {
                 return Err(InvalidTable(problem.to_string()));
             }
 
+            // Convert the YAML to JSON, so that serde can parse it and report the path of an error.
             let mut encoded = Vec::new();
             json::encode_untyped(&document.object, &mut encoded);
             let value: serde_json::Value =
@@ -168,6 +172,7 @@ impl ReferenceTable {
                 serde_path_to_error::deserialize(value).map_err(|error| InvalidTable(error.to_string()))?;
             let more = more.unwrap_or_default();
 
+            // Reject the entries that would match every Secret, or could never match a field.
             if let Some(at) = more.secrets.iter().position(|it| it.label.is_none() && it.name.is_none()) {
                 return Err(InvalidTable(format!("secrets[{at}]: needs `label` or `name`")));
             }

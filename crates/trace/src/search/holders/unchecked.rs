@@ -18,7 +18,8 @@ use crate::output::waiver::{FORBIDDEN, LIST, Waiver};
 use crate::search::holds;
 use crate::search::options::Options;
 
-/// The annotation of a Secret with acknowledgements, separated by commas.
+/// The annotation of a Secret that lists, separated by commas, the objects that a person says do not need its old
+/// value.
 pub(crate) const ANNOTATION: &str = "coffer.dev/acknowledged-holders";
 /// The most holders that a summary line names.
 const NAMED: usize = 3;
@@ -39,18 +40,18 @@ pub struct UncheckedHolder {
     pub usage: String,
     /// How certain it is that the object refers to the Secret or has its value.
     pub confidence: Confidence,
-    /// Whether a flag or an annotation lets a wait pass it.
+    /// Whether a person has acknowledged it with a flag or an annotation, so that it does not block a revocation.
     pub acknowledged: bool,
 }
 
 impl UncheckedHolder {
-    /// Returns the holder's name in an [`Acknowledgement`] for a Secret of `namespace`.
+    /// Returns the name by which a person acknowledges this holder for a Secret of `namespace`.
     pub(crate) fn name(&self, namespace: &str) -> String {
         name(&self.object, &self.namespace, namespace)
     }
 }
 
-/// The name of an object of `namespace` in an [`Acknowledgement`] for a Secret of `home`.
+/// Returns the name by which a person acknowledges an `object` of `namespace` for a Secret of the namespace `home`.
 pub(crate) fn name(object: &str, namespace: &str, home: &str) -> String {
     if namespace.is_empty() || namespace == home {
         object.to_owned()
@@ -85,7 +86,7 @@ impl FromStr for Acknowledgement {
 }
 
 impl Acknowledgement {
-    /// Whether it waives a kind that cannot be searched, rather than a holder.
+    /// Whether it accepts that a resource cannot be listed (`List/RESOURCE`), rather than excusing one holder.
     pub fn is_of_list(&self) -> bool {
         self.kind.eq_ignore_ascii_case(LIST)
     }
@@ -103,7 +104,8 @@ impl Acknowledgement {
     }
 }
 
-/// The acknowledgements that apply to one Secret.
+/// The objects that a person has excused, by flags or by an annotation, from blocking the revocation of one Secret's
+/// old value.
 #[derive(Clone, Default)]
 pub(crate) struct Acknowledged {
     home: String,
@@ -130,16 +132,16 @@ impl Acknowledged {
         self.ignores(object) || self.acknowledged.iter().any(|it| it.covers(object, &self.home))
     }
 
-    /// Whether a deliberate acknowledgement without a wildcard matches `object`. An object with an old value needs
-    /// that, because a wildcard was written without knowing of the value.
+    /// Whether an acknowledgement for this very revocation names `object` without a wildcard. An object with an old
+    /// value needs that, because a wildcard was written without knowing of the value.
     pub(crate) fn names(&self, object: &ObjectRef) -> bool {
         let is_exact = |it: &&Acknowledgement| it.name != "*" && it.namespace.as_deref() != Some("*");
         self.ignores(object)
             || self.deliberate.iter().filter(is_exact).any(|it| it.covers(object, &self.home))
     }
 
-    /// Whether a deliberate acknowledgement matches `object`. A doubt that this change has raised needs that, because
-    /// a standing annotation was written without knowing of it.
+    /// Whether an acknowledgement for this very revocation matches `object`. A doubt that this change has raised needs
+    /// that, because a standing annotation was written without knowing of it.
     pub(crate) fn waives(&self, object: &ObjectRef) -> bool {
         self.ignores(object) || self.deliberate.iter().any(|it| it.covers(object, &self.home))
     }
@@ -148,8 +150,8 @@ impl Acknowledged {
         self.ignored.iter().any(|it| it.covers(copy, &self.home))
     }
 
-    /// Returns a gap for each list of an inventory that has failed, unless a wait has acknowledged it. The list of the
-    /// pods cannot be acknowledged.
+    /// Returns the failed list requests of an `inventory` that make the verdict unknown. While waiting, a person can
+    /// acknowledge any of them except that of the pods.
     pub(crate) fn failures(&self, inventory: &[Search], is_waiting: bool) -> Vec<Gap> {
         let gap = |search: &Search| {
             if is_waiting && search.resource != kinds::PODS.plural {
@@ -161,9 +163,10 @@ impl Acknowledged {
         list::failed(inventory).filter_map(gap).collect()
     }
 
-    /// The other incomplete lists that block a wait: those of the `wide` searches, and the forbidden ones of the
-    /// `inventory`. A few forbidden custom kinds are each named, so that one can be waived alone. Otherwise the
-    /// forbidden lists share a name, because a user of one namespace has many.
+    /// Returns the incomplete list requests that block a rotation or `--wait`, apart from [`Self::failures`]: those of
+    /// the `wide` searches for names and values, and the forbidden ones of the `inventory`. A few forbidden custom
+    /// kinds are each named, so that one can be acknowledged alone. Otherwise the forbidden lists share a name, because
+    /// a user of one namespace has many.
     pub(crate) fn gaps(&self, inventory: &[Search], wide: &[Search]) -> Vec<Gap> {
         let mut gaps = Vec::from_iter(list::failed(wide).filter_map(|it| self.failure(it)));
         let is_custom = |it: &Search| it.resource.contains('.');
@@ -186,7 +189,7 @@ impl Acknowledged {
         gaps
     }
 
-    /// The gap that an incomplete list leaves, or `None` if that list is acknowledged.
+    /// Describes an incomplete list request for the report, or returns `None` if a person has acknowledged it.
     fn failure(&self, search: &Search) -> Option<Gap> {
         if self.covers(&ObjectRef::new(LIST, "", search.resource)) {
             return None;
@@ -227,7 +230,7 @@ impl Acknowledged {
 /// An incomplete list that makes the verdict unknown.
 pub(crate) struct Gap {
     pub(crate) cause: ListGap,
-    /// What lets a wait pass it.
+    /// What a person can acknowledge so that the incomplete list no longer blocks a revocation, if anything.
     pub(crate) waiver: Option<Waiver>,
 }
 

@@ -31,7 +31,8 @@ use crate::search::holders::table::ReferenceTable;
 pub(super) const MIN_BYTES: usize = 8;
 /// A shorter value of only lower-case or only upper-case letters is taken for a word, such as `postgres`.
 const MIN_WORD_BYTES: usize = 16;
-/// Separates a key from the name of a credential inside its value. No key has it.
+/// Separates a key from the name of a credential inside its value, such as the password in a URL. No key of a Secret
+/// contains it.
 const PART: char = ' ';
 /// How forms, YAML, SQL, ODBC, shells and variable expansions write a byte. Undoing these in a text would be ambiguous.
 const ESCAPES: [(u8, &[u8]); 8] = [
@@ -47,14 +48,15 @@ const ESCAPES: [(u8, &[u8]); 8] = [
 const FIELD_SEPARATORS: [u8; 4] = *b" \t:,";
 /// The members in which the commands of AWS and Azure print a secret.
 const WRAPPERS: [&str; 4] = ["SecretString", "SecretBinary", "Value", "value"];
-/// The most values that one file can list.
+/// The most values that a file with values to search for can list.
 const MAX_LINES: usize = 256;
 /// The most values that are kept for one Secret.
 const MAX_REMEMBERED: usize = 1000;
 /// The placeholder in reports for a name that contains a value.
 pub(super) const HIDDEN: &str = "<hidden>";
 
-/// A value that a person gave, in each form that its file can stand for.
+/// A value that a person gave in a file to search for, in each form that the file can stand for, such as unquoted or
+/// decoded.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Value(Vec<Needle>);
 
@@ -113,8 +115,10 @@ impl Value {
 }
 
 impl Needle {
-    /// Returns the forms that the whole text of `file` can stand for, and the values that it lists.
+    /// Parses a file with a value to search for. Returns the forms that its whole text can stand for, and its lines if
+    /// it is a list of values.
     fn from_file(file: &[u8]) -> Result<(Vec<Self>, Vec<Self>), InvalidValue> {
+        // Strip a byte order mark, and decode UTF-16.
         let text = match file {
             [0xef, 0xbb, 0xbf, rest @ ..] => Self::new(rest)?,
             [0xff, 0xfe, rest @ ..] => {
@@ -233,8 +237,8 @@ impl Needle {
         credentials::within(self.0.expose()).into_iter().chain(unquoted)
     }
 
-    /// Returns the distinctive results of [`Self::inner`]. Each has a name that its successor gets in a later version
-    /// of the text.
+    /// Returns the credentials inside the text that are distinctive enough to search for. Each has a name that the
+    /// credential in the same position gets in a later version of the text.
     fn parts(&self) -> Vec<(String, Self)> {
         let mut counts = BTreeMap::<_, usize>::new();
         let numbered = self.inner().map(|(clue, bytes)| {
@@ -270,7 +274,8 @@ impl Needle {
         lines.into_iter().filter(|_| is_list).filter_map(|line| Self::new(line).ok()).collect()
     }
 
-    /// Returns the [`Self::entries`], if there are several and they are not one value in wrapped base64 or PEM.
+    /// Returns the lines that are neither empty nor comments, if there are several and they are not one value in
+    /// wrapped base64 or PEM.
     fn separate_lines(&self) -> Vec<&[u8]> {
         let lines = Vec::from_iter(self.entries());
         let [first, .., last] = lines[..] else { return Vec::new() };
@@ -300,7 +305,7 @@ impl Needle {
         if trimmed.len() < MIN_BYTES { Err(InvalidValue::TooShort) } else { Ok(Self(trimmed)) }
     }
 
-    /// Returns a needle unless the value is too short, or looks like a plain word.
+    /// Prepares a value for the search, unless it would match by chance: it is too short, or looks like a plain word.
     fn distinctive(bytes: &SecretBytes) -> Option<Self> {
         Self::new(bytes.expose()).ok().filter(|Self(value)| {
             let all = |class: fn(&u8) -> bool| value.expose().iter().all(class);
@@ -331,7 +336,8 @@ impl Needle {
         memmem::find(bytes, self.0.expose()).is_some()
     }
 
-    /// Like [`Self::is_in`], but not as a part of `other`. A new password can be an extension of the old one.
+    /// Whether this value occurs in a text or its decoded `views`, other than as a part of `other`. A new password can
+    /// be an extension of the old one.
     fn is_outside(&self, other: Option<&Self>, views: &Views<'_>) -> bool {
         let Some(Self(other)) = other.filter(|it| self.is_in_bytes(it.0.expose())) else {
             return self.is_in(views);
@@ -422,22 +428,22 @@ pub(super) fn has(copy: &[(&str, Views<'_>)], value: &SecretBytes) -> bool {
     }
 }
 
-/// Whether `copy` [`has`] a value of `source`.
+/// Whether `copy` contains any value of `source`. A short value counts only as the whole of one of its values.
 pub(crate) fn has_any(copy: &SecretMap, source: &SecretMap) -> bool {
     let views = Views::of(copy);
     source.values().any(|value| has(&views, value))
 }
 
-/// The settings and the memory of the search by value.
+/// The search of the cluster for copies of a Secret's current and old values.
 ///
 /// It keeps every value that it has seen of a traced Secret until it is dropped, so that a wait still knows the old
 /// value after the API server has compacted its history.
 #[derive(Default)]
 pub struct ValueSearch {
     given: Arc<[Given]>,
-    /// See [`Self::with_issued`].
+    /// The credentials that generators have issued for the traced Secret. Those that it no longer has are old values.
     issued: Vec<SecretMap>,
-    /// See [`Self::ignoring`].
+    /// The secrets, such as revoked passwords, whose presence keeps a text from counting as an old value.
     ignored: Vec<SecretBytes>,
     seen: Mutex<BTreeMap<ObjectKey, Seen>>,
     /// The names of keys that contain a value.
@@ -455,7 +461,7 @@ struct Seen {
 /// An old value from a file.
 struct Given {
     value: Value,
-    /// The results of [`Value::fields`] that are searched for.
+    /// The fields of the file that the Secret has since replaced, and that are searched for on their own.
     fields: Mutex<Vec<Needle>>,
     /// Whether any object, container or version of a traced Secret has had it. Only that shows that the file is right.
     was_found: AtomicBool,
@@ -517,7 +523,8 @@ impl ValueSearch {
         self.given.iter().any(Given::is_unfound)
     }
 
-    /// Whether `inputs` have a value that a person gave, and that the `output` of their template does not show.
+    /// Whether the `inputs` of an ExternalSecret's template have an old value that a person gave, and its `output` does
+    /// not show it. The Secret may then contain that value in a form that no search finds.
     pub(crate) fn is_hidden(&self, inputs: &SecretMap, output: &SecretMap) -> bool {
         let hidden = self.given.iter().filter(|given| {
             let is_in = |data| Views::of(data).iter().any(|(_, views)| given.value.is_in(views));
@@ -566,7 +573,7 @@ impl ValueSearch {
         (taken, all.next().is_some())
     }
 
-    /// Returns the current and old values of `subject` to search for, and keeps them for later attempts.
+    /// Returns the current and old values of `subject` to search for, and keeps them for later traces of the same wait.
     pub(crate) fn needles(&self, subject: &Subject, table: &ReferenceTable) -> Needles {
         let (fields, omits_fields) =
             subject.secret.as_ref().map(|it| self.fields(&it.data)).unwrap_or_default();
@@ -594,6 +601,7 @@ impl ValueSearch {
                 last.clear();
             }
             for (key, bytes) in data.iter().filter(|(_, bytes)| !bytes.is_empty()) {
+                // A value that is public, short or a plain word would match by chance, so it is not searched for.
                 if table.is_public(key) {
                     let has_changed =
                         subject.secret.as_ref().is_some_and(|it| it.data.get(key) != Some(bytes));
@@ -612,6 +620,7 @@ impl ValueSearch {
                     continue;
                 };
 
+                // A credential inside the value, such as the password in a URL, is also searched for alone.
                 let parts = value.parts().into_iter().map(|(name, it)| (format!("{key}{PART}{name}"), it));
                 for pair in parts.chain([(key.clone(), value)]) {
                     if is_current {
@@ -667,7 +676,8 @@ pub(crate) struct Needles {
     names: Arc<Mutex<BTreeSet<String>>>,
     /// Whether a given file has too many changed fields to search for all.
     omits_fields: bool,
-    /// The keys with a value that is short or a word, and the public ones that have changed.
+    /// The keys that are not searched for, which the report lists: those with a short or plain value, and public ones
+    /// such as `host` that have changed.
     pub(crate) ignored: BTreeSet<String>,
 }
 
@@ -685,8 +695,8 @@ impl ContentObserver for ValueSearch {
 }
 
 impl Needles {
-    /// Returns the needles of a deleted Secret without the values that were not rotated: those that it had to the
-    /// end, and that all its `successors` with the same key have too. A value that a person gave stays old.
+    /// Returns the values to search for on behalf of a deleted Secret, without those that were not rotated: it had them
+    /// to the end, and all its `successors` with the same key have them too. A value that a person gave stays old.
     pub(crate) fn inherited_by(&self, successors: &[(&SecretMap, &Self)]) -> Self {
         let is_kept = |name: &str, value: &Needle| {
             let key = name.split(PART).next().unwrap_or(name);
@@ -727,7 +737,8 @@ impl Needles {
         }
     }
 
-    /// Whether a person gave a text in which the value may stand anywhere.
+    /// Whether a person gave a file with several fields, of which any may be the credential and not all are searched
+    /// for.
     pub(crate) fn has_unclear_value(&self) -> bool {
         self.omits_fields || self.given.iter().any(|it| it.value.has_unnamed_fields())
     }
@@ -775,7 +786,8 @@ impl Needles {
         (is_found || !entries[0].1.is_cut).then_some(is_found)
     }
 
-    /// Returns which of the `entries` of one object contain an old value, and which others a current one.
+    /// Returns which of the `entries` of one object contain an old value, and which others a current one. Each entry is
+    /// a key, with its value in all decoded forms.
     pub(super) fn search(&self, entries: &[(&str, Views<'_>)]) -> Contained {
         self.note_given(entries);
         let has = |value: &Needle| entries.iter().any(|(_, views)| value.is_in(views));
@@ -783,6 +795,7 @@ impl Needles {
         let mut found = Contained::default();
         for (name, views) in entries {
             let is_old = |(key, value): &(Option<String>, Needle)| {
+                // `key` is where the Secret had the old value, or `None` if a person gave it. `successor` is there now.
                 let successor = key.as_ref().map(|key| self.current.get(key));
                 // A value that has moved to another key, such as `previous`, belongs in an up-to-date copy, but not
                 // under the key that it has left.

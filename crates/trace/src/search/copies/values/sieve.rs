@@ -40,13 +40,14 @@ impl<'a> Sieve<'a> {
         Self { secrets, automaton: AhoCorasick::new(starts).ok(), owners }
     }
 
-    /// [`Self::candidates_with`] for an object without data.
+    /// Returns the positions of the traced Secrets whose values may be in the `parts` of an object without data, such
+    /// as a custom resource.
     pub(crate) fn candidates<'p>(&self, parts: impl FnOnce() -> &'p Parts) -> BTreeSet<usize> {
         self.candidates_with(&[], parts)
     }
 
-    /// The positions of the Secrets for which a search of the `entries` of one object, or of its other `parts`, can
-    /// have a result.
+    /// Returns the positions of the traced Secrets whose values may be in the data `entries` of one object, or in its
+    /// other `parts`. The remaining Secrets need no exact search there.
     pub(in crate::search::copies) fn candidates_with<'p>(
         &self,
         entries: &[(&str, Views<'_>)],

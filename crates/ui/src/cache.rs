@@ -21,13 +21,14 @@ use crate::{Cause, Reports, Settings, Site, Unavailable};
 const ENTRIES: usize = 16;
 /// The number of reads that run at once.
 const CONCURRENT: usize = 4;
-/// The least time for which a read counts as running, which limits the rate of reads.
+/// The least time for which the read of a report occupies one of the [`CONCURRENT`] slots, which limits the rate of
+/// reads.
 const TURN: Duration = Duration::from_secs(1);
 /// The pause after a read is at least this multiple of its duration.
 const REST: u32 = 4;
 /// The time for which a request waits for the read that it has started.
 const WAIT: Duration = Duration::from_secs(1);
-/// A report is outdated when its successor is this much later than expected.
+/// How much later than expected the next report may be, before the page marks the present one as outdated.
 const GRACE: Duration = Duration::from_secs(10);
 
 /// Which report a page requests. It is the key of the cache.
@@ -60,7 +61,7 @@ pub(crate) struct Snapshot {
     took: Duration,
     /// When the next read may start.
     due: Duration,
-    /// When the next read may start if the document is `superseded`.
+    /// The earliest time of the next read if the document is `superseded`, and so is read before it is `due`.
     rested: Duration,
     /// Whether another report shows a change that makes this document out of date.
     superseded: bool,
@@ -147,7 +148,8 @@ impl Cache {
         Some((entry.clone(), starts))
     }
 
-    /// Reads a report once it has a turn, stores the result in `entry`, and sets the time of the next read.
+    /// Reads a report once one of the concurrent slots is free, stores the result in `entry`, and sets the time of the
+    /// next read.
     async fn update(self: Arc<Self>, subject: Subject, entry: watch::Sender<Snapshot>) {
         let _turn = self.turns.acquire().await;
         let started = self.clock.monotonic();
@@ -160,6 +162,7 @@ impl Cache {
         let result = read(&*self.reports, &subject).await;
         let now = self.clock.monotonic();
         let took = now.saturating_sub(started);
+        // A slow report is read less often, even if something supersedes it.
         let rest = self.refresh.max(took * REST);
 
         let before = entry.borrow().key_state();
@@ -196,6 +199,7 @@ impl Cache {
             audit.send_modify(|snapshot| snapshot.superseded = true);
         }
 
+        // Keep the slot for a minimum time, to limit the rate of reads.
         self.clock.sleep(TURN.saturating_sub(took)).await;
     }
 }

@@ -14,12 +14,14 @@ pub trait Reports: Send + Sync {
     /// The report of `coffer trace secret/NAME`.
     async fn secret(&self, namespace: &str, name: &str) -> Result<Life, Unavailable>;
 
-    /// [`Self::overview`] with ages, owners and the pods' health. The console calls only this one.
+    /// The report of `coffer trace --all` with the ages, owners and pods' health that [`Self::overview`] lacks. The
+    /// console calls only this one.
     async fn listing(&self, namespace: &str) -> Result<Listing, Unavailable> {
         Ok(self.overview(namespace).await?.into())
     }
 
-    /// [`Self::secret`] with the facts that a [`Life`] lacks. The console calls only this one.
+    /// The report of `coffer trace secret/NAME` with the facts that [`Self::secret`] lacks. The console calls only this
+    /// one.
     async fn trace(&self, namespace: &str, name: &str) -> Result<Trace, Unavailable> {
         Ok(self.secret(namespace, name).await?.into())
     }
@@ -36,7 +38,8 @@ pub trait Reports: Send + Sync {
         Err(Unavailable { cause: Cause::Absent, message, hint: String::new() })
     }
 
-    /// Why no operator updates the states in the other reports, if that is known.
+    /// A description of what is wrong with the operator, if anything is known. The states in the other reports may then
+    /// be out of date.
     async fn operator_problem(&self) -> Option<String> {
         None
     }
@@ -78,7 +81,7 @@ pub struct Assessment {
 }
 
 impl Assessment {
-    /// A report on keys or stored data, without notes.
+    /// Wraps a report on keys or stored data, with the verdict that corresponds to `health` and without notes.
     pub fn new(report: serde_json::Value, health: Health) -> Self {
         let verdict = match health {
             Health::Healthy => Verdict::Current,
@@ -100,7 +103,7 @@ pub struct Unavailable {
     pub hint: String,
 }
 
-/// The kind of an [`Unavailable`].
+/// Why the console could not get a report.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Cause {

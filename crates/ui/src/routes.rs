@@ -115,7 +115,7 @@ impl<'a> Query<'a> {
         parsed.map(|_| name.to_owned()).map_err(|_| StatusCode::BAD_REQUEST)
     }
 
-    /// Like [`Self::name`], or "" if the parameter is absent.
+    /// The value of `parameter`, which must be a valid object name, or "" if the parameter is absent.
     fn optional_name(&self, parameter: &str) -> Result<String, StatusCode> {
         if self.get(parameter).is_empty() { Ok(String::new()) } else { self.name(parameter) }
     }

@@ -126,7 +126,7 @@ pub(crate) fn unreachable(url: &str, error: &kube::Error) -> Failure {
     }
 }
 
-/// Like [`unreachable`], for an error of [`coffer_runtime::api::Api`].
+/// Reports that the server at `url` is unreachable or rejected a request of [`coffer_runtime::api::Api`], with a hint.
 pub(crate) fn failed(url: &str, error: &ApiError) -> Failure {
     let (problem, next) = match error.code {
         0 => (format!("cannot reach {url}"), CHECK_SERVER),

@@ -8,7 +8,7 @@ use coffer_server::flags::{self, Flag, Review, Treatment};
 
 use super::go_flags::GoBool as _;
 
-/// The flags that were given and are not honoured.
+/// The flags of kube-apiserver that were given, and that Coffer ignores or rejects.
 #[derive(Debug, Clone)]
 pub(crate) struct Unhonoured {
     pub(crate) review: Review,

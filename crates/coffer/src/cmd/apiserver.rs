@@ -36,6 +36,7 @@ pub(crate) async fn run(flags: &Apiserver) -> Result<Exit, Failure> {
     let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
     let random: Arc<dyn Random> = Arc::new(SystemRandom::new());
 
+    // `review` collects the warnings about flags that have no effect, which are printed after the start.
     let mut review = flags.unhonoured.review.clone();
     let gates = review.feature_gates(&flags.feature_gates);
     let customization = Customization::load(flags, &mut review)?;
@@ -91,9 +92,11 @@ pub(crate) async fn run(flags: &Apiserver) -> Result<Exit, Failure> {
     review.ignored.iter().for_each(|message| say(&format!("coffer: {message}")));
     let server = control_plane.server.clone();
     let serving = tokio::spawn(async move { server.serve(listener, certificate).await });
+    // The announcement is this server's identity Lease, by which others learn that it is running.
     let announcement =
         Announcement::start(&control_plane, format!("{} ({address})", crate::environment::host_name()));
 
+    // This future ends only with an error, so the server otherwise runs until a signal arrives.
     let ready = async {
         control_plane.wait_ready().await?;
         control_plane.publish_endpoint();

@@ -61,7 +61,8 @@ pub(super) struct Outcome {
     /// What is wrong with the server's configuration file, or why that is unknown.
     pub(super) failure: Option<Failure>,
     pub(super) warning: Option<&'static str>,
-    /// The summary of the escrow, if a backup that has one was audited.
+    /// The summary of the escrow, the encrypted copy of the keys that a backup can contain, if such a backup was
+    /// audited.
     escrow: Option<Summary>,
 }
 
@@ -130,6 +131,7 @@ async fn gather(global: &Global, flags: &Audit) -> Result<(Location, Findings), 
     let identities = key_files::identities(&flags.identity, &[flags.store.snapshot.as_deref()])?;
 
     let location = stored::open(global, &flags.store).await?;
+    // With `--identity`, the keys also come from the escrow, their encrypted copy inside the backup.
     if let (Location::File(backup), false) = (&location, flags.identity.is_empty()) {
         let mut collection = Collection::default();
         if !collection.add_escrows(backup, prefix, &identities).map_err(Failure::problem)? {

@@ -132,7 +132,8 @@ async fn save(global: &Global, target: &Target, path: &Path) -> Result<(), Failu
     }
 }
 
-/// Describes which keys a restore of `snapshot` needs, according to the escrow in it.
+/// Describes which keys a restore of `snapshot` needs, according to its escrow, the encrypted copy of the keys inside
+/// it.
 fn needs(snapshot: &Path) -> String {
     match escrow_of(snapshot) {
         Ok(None) => print::escrow::ABSENT.to_owned(),

@@ -26,10 +26,11 @@ use crate::{put, put_secret, say};
 /// The size limit of an input file. It is above etcd's limit on requests, so a larger file is the wrong one.
 const LARGEST_VALUE: u64 = 64 << 20;
 
-/// A value's description, and its plaintext if that is available.
+/// The description of a value from etcd, and its plaintext if that is available.
 type Found = (Explained, Option<SecretBytes>);
 
-/// Describes a stored value. Exits with 1 if it is unreadable or misplaced, and with 4 if it is not recognized.
+/// Describes a value from etcd. Exits with 1 if it is unreadable or under another object's etcd key, and with 4 if it
+/// is not recognized.
 pub(crate) async fn run(global: &Global, flags: &Inspect) -> Result<Exit, Failure> {
     inspect(global, flags).await.map_err(stored::sanitized)
 }
@@ -100,7 +101,7 @@ pub(super) async fn secret(
     Ok(None)
 }
 
-/// The keys and the prefix with which values are explained.
+/// Reads and describes values from etcd, with the etcd prefix and the encryption keys that the flags name.
 struct Reader<'a> {
     root: String,
     config: Option<&'a Path>,

@@ -58,6 +58,7 @@ pub(crate) async fn run(flags: &KmsPlugin) -> Result<Exit, Failure> {
         line += &format!("; probes and metrics at http://{address}");
     }
 
+    // An abstract socket has no file permissions, so only this user's connections are accepted on it.
     let only_uid = socket.is_none().then(|| rustix::process::geteuid().as_raw());
     let serving = tokio::spawn(plugin.serve(listener, only_uid, stop.clone()));
     say(&line);

@@ -51,6 +51,7 @@ pub(crate) async fn run(global: &Global, flags: &Restart) -> Result<Exit, Failur
     request.probation = flags.probation;
     request.wait = flags.wait;
     request.dry_run = flags.dry_run;
+    // A Standby gets its workloads from the Active, so they have to be restarted there.
     if !flags.dry_run {
         require_active(
             Site::read(&Api::new(client.clone()), &*options.clock).await,

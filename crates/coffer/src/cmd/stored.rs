@@ -105,7 +105,7 @@ fn with_etcdctl_variables(flags: &EtcdFlags) -> Result<EtcdFlags, Failure> {
     Ok(etcd)
 }
 
-/// The prefixes to try when nothing is found under `prefix`: OpenShift's, unless the user chose one.
+/// The etcd prefixes to try when nothing is found under `prefix`: OpenShift's, unless the user chose one.
 pub(super) fn other_prefixes(prefix: &str) -> &'static [&'static str] {
     if prefix == "/registry" { &OPENSHIFT_ROOTS } else { &[] }
 }
@@ -211,8 +211,9 @@ pub(super) async fn drift(server: &Server) -> Result<Option<Drift>, Failure> {
     }
 }
 
-/// Fails unless the server has loaded its file: a rotation that has not begun looks like a finished one.
-/// `used` lists the resource, provider and key of stored values.
+/// Fails unless the API server has loaded the present version of its encryption file, since a key rotation that has not
+/// begun looks like a finished one. `drift` compares the two, and `used` lists the resource, provider and key of stored
+/// values.
 pub(super) fn require_loaded(drift: Option<&Drift>, used: &[(&str, &str, &str)]) -> Result<(), Failure> {
     const NOT_LOADED: &str = "the server has not loaded its current encryption configuration";
     let Some(drift) = drift.filter(|drift| !drift.loaded()) else { return Ok(()) };

@@ -139,6 +139,7 @@ impl LocalCluster {
             data.open_store(&(&options.etcd).into(), &options.etcd.etcd_prefix, &clock, &random).await?;
         let recipients = recipients.persist(&data.encryption()).map_err(Failure::problem)?;
 
+        // Load or create the CA, the certificates and the key for service account tokens.
         let files = data.pki(clock.now(), vec![address.ip().to_string()])?;
         let kubeconfig = data.write_kubeconfig(&files, address)?;
         let file = |name: &str| {
@@ -190,6 +191,7 @@ impl LocalCluster {
         let stop_operator = CancellationToken::new();
         operator.spawn(operator::start(operator_parts, stop_operator.clone()));
 
+        // The key manager and its agent rotate the server's encryption keys.
         let keys = Embedded {
             client: client(user("coffer-keys", &["system:masters", "system:authenticated"])),
             store: (kv.clone(), options.etcd.etcd_prefix.clone()),
@@ -287,7 +289,8 @@ fn startup_failure(data: &DataDir, error: Error) -> Failure {
     }
 }
 
-/// Adds the key manager to `tasks`, and the task that keeps the escrow up to date if there is one.
+/// Adds the key manager to `tasks`. If an escrow was requested, an encrypted copy of the keys in the store, it also
+/// adds the task that keeps that up to date.
 async fn start_keys(
     keys: Embedded,
     components: &Arc<readiness::Components>,

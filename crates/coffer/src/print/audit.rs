@@ -161,6 +161,7 @@ fn verdict(report: &Report, configuration: Option<Health>, advice: Option<String
     let stale_count: u64 = report.copies.iter().map(|copies| copies.old_key).sum();
     let problem_count = report.findings.len() as u64;
 
+    // `opened` means that the audit had keys, and so has tried to decrypt each value.
     let _ = match (report.clean, report.opened) {
         _ if configuration == Some(Health::Unknown) => {
             writeln!(

@@ -4,10 +4,11 @@ use coffer_keys::escrow::Summary;
 
 use super::escaped;
 
-/// The notice for a snapshot that was saved without an escrow of its keys.
+/// The notice for a snapshot that was saved without an escrow, the encrypted copy of its keys.
 pub(crate) const ABSENT: &str = "the snapshot has no escrow, so restoring it needs the encryption keys";
 
-/// Describes a snapshot's escrow: whether it has every key, which KMS plugins a restore also needs, and how to test it.
+/// Describes a snapshot's escrow, the encrypted copy of the keys inside it: whether it has every key, which KMS plugins
+/// a restore also needs, and how to test it.
 pub(crate) fn lines(summary: &Summary) -> Vec<String> {
     let recipients = escaped(&summary.recipients.join(", "));
     let mut lines = vec![match summary.missing.as_slice() {

@@ -28,7 +28,8 @@ pub(crate) struct Exported {
     pub(crate) recorded: bool,
 }
 
-/// Prints the exported keys and a summary, and then warns about each key that the export lacks.
+/// Prints the names and fingerprints of the exported keys and a summary, and then warns about each key that the export
+/// lacks.
 pub(crate) fn exported(global: &Global, exported: &Exported) -> Result<(), Failure> {
     let mut rows = vec![vec!["KEY".to_owned(), "CHECK VALUE".to_owned()]];
     rows.extend(exported.keys.iter().map(|key| vec![key.name.clone(), key.check_value.clone()]));
@@ -41,6 +42,7 @@ pub(crate) fn exported(global: &Global, exported: &Exported) -> Result<(), Failu
         None => format!("Would write {content}."),
     };
     let names: String = exported.keys.iter().map(|key| format!("{}\n", key.name)).collect();
+    // If the export itself went to standard output, only the summary is printed, to standard error.
     match exported.file.as_deref() {
         Some("-") => say(&summary),
         _ => by_output(global, exported, &format!("{}\n{summary}\n", columns(&rows, "")), &names)?,

@@ -33,6 +33,7 @@ pub(crate) fn render(explained: &Explained, paint: Paint) -> String {
         explained.parts.iter().map(|part| format!("{} {}", part.name, part.length)).collect();
     rows.push(row("bytes", format!("{}: {}", explained.bytes, parts.join(", "))));
 
+    // `opened` is the result of trying to decrypt and decode the value, or `None` if that was not tried.
     let state = match &explained.opened {
         None if !explained.recognised() => "neither an object nor a known encrypted format".to_owned(),
         None => "not tried: add --config FILE".to_owned(),

@@ -121,6 +121,7 @@ pub(crate) fn notices(plan: &Plan) -> Vec<String> {
              while it stays, each new value is a rotation, so add it to your manifest"
         ));
     }
+    // The operator records leases only while the ExternalSecret has that annotation.
     if !coverage.unrecorded.is_empty() {
         notices.push("of the leases from before the annotation, only the present one is revoked".to_owned());
     }
@@ -139,6 +140,7 @@ pub(crate) fn notices(plan: &Plan) -> Vec<String> {
         ));
     }
 
+    // `restores` is set for an undo, which the next refresh could reverse.
     if coverage.restores.is_some() && coverage.reads_stores {
         notices.push("the store is not changed, so correct it before the next refresh".to_owned());
     }
@@ -161,8 +163,8 @@ pub(crate) struct Display {
 }
 
 impl Display {
-    /// Returns the lines for what has changed since the last call. While the wait `is_early`, a routine obstacle that
-    /// every rotation meets is left out.
+    /// Returns the lines for what has changed in the rotation since the last call. `is_early` says that its stage has
+    /// only just begun, so an obstacle that every rotation meets is left out.
     pub(crate) fn update(&mut self, progress: &Progress, is_early: bool) -> Vec<String> {
         let Progress { rotation, position, .. } = progress;
         let ended = Stage::ALL.into_iter().filter(|it| (self.stage..position.stage).contains(it));
@@ -281,11 +283,12 @@ fn state(rotation: &Rotation, generation: &Generation) -> &'static str {
 pub(crate) struct Notes<'a> {
     /// What the rotation has not replaced or revoked. With `None`, a finished rotation's report has only the table.
     pub(crate) remainder: Option<&'a Remainder>,
-    /// The tests that are missing, if the new values have passed no login check.
+    /// If the new values have passed no login check, which workloads have no readiness probe to test them either.
     pub(crate) untested: Option<&'a Untested>,
     /// The name of a database user, and the SQL statement that disables the password that it had before Coffer.
     pub(crate) ending_of_password: Option<(String, String)>,
-    /// Whether the request has ended with the delivery, and has not waited for the rest.
+    /// Whether the command has returned once the new value was in the Secret, without waiting for the rest of the
+    /// rotation.
     pub(crate) is_delivered: bool,
     /// Whether the request was an emergency, and its credentials are revoked.
     pub(crate) has_revoked_leak: bool,
@@ -293,6 +296,7 @@ pub(crate) struct Notes<'a> {
 
 /// Formats the final report of `coffer rotate`: the generations, the result, and what is left for the user to do.
 pub(crate) fn report(rotation: &Rotation, position: &Position, notes: &Notes<'_>, now: Timestamp) -> String {
+    // `remainder` is what the rotation has not replaced or revoked. It is known only after a success.
     let remainder = notes.remainder;
     let mut text = match (position.stage, remainder) {
         (Stage::Finished, None) => return generations(rotation, now),
@@ -323,6 +327,7 @@ pub(crate) fn report(rotation: &Rotation, position: &Position, notes: &Notes<'_>
         text += &printable(&keys.join(", "));
     }
 
+    // Then say which earlier credentials are still valid, and whether an undo is possible.
     text += &kept_generations(rotation);
 
     let has_result =

@@ -72,6 +72,7 @@ pub(crate) async fn load(
             .map_err(Failure::problem)?;
     }
 
+    // The token file and the CA bundles are watched, so that the server reloads them.
     if let Some(file) =
         load_watched("--token-auth-file", if_regular_file(flags.token_auth_file.as_deref())).await?
     {

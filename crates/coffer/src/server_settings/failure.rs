@@ -5,6 +5,7 @@ use coffer_control_plane::{Error, ErrorKind, InputFile};
 use crate::exit::Failure;
 
 impl From<Error> for Failure {
+    /// Gives an error from the start of the API server or its store an exit code, and advice for the user.
     fn from(error: Error) -> Self {
         let (problem, usage, unreachable) = (Self::problem, Self::usage, Self::unreachable);
         match error.kind() {

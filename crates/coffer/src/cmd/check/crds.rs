@@ -12,7 +12,7 @@ use crate::exit::Failure;
 
 pub(super) const INSTALL: &str =
     "install the CRDs with installCRDs=true in the chart, or start the operator with --install-crds";
-/// No operator starts without these. One that serves a single namespace needs no ClusterSecretStore.
+/// The CRDs without which no operator starts. One that serves a single namespace needs no ClusterSecretStore.
 const REQUIRED: [Resource; 2] = [EXTERNAL_SECRETS, SECRET_STORES];
 /// How many missing CRDs a message names.
 const MAX_NAMED: usize = 4;

@@ -44,8 +44,7 @@ impl Operators {
         Self { leases, deployments: deployments(client).await }
     }
 
-    /// Returns the scopes, such as the namespaces that rotate, that the running operators have announced in
-    /// their Leases.
+    /// Returns what each running operator has announced in its Lease, such as the namespaces in which it rotates.
     pub(super) fn scopes(&self) -> impl Iterator<Item = &Scope> {
         self.leases.iter().flatten().filter_map(|lease| lease.scope.as_ref())
     }

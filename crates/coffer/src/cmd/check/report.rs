@@ -67,7 +67,7 @@ pub(super) enum Part {
 #[serde(rename_all = "camelCase")]
 pub(super) enum Severity {
     Ok,
-    /// Secrets are delivered, or will be without anyone's intervention.
+    /// Something deserves attention, but Secrets are delivered, or will be without anyone's intervention.
     Warning,
     /// The evidence could not be read, or does not exist yet.
     Unknown,

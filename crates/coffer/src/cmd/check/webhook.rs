@@ -19,7 +19,7 @@ const CONFIGURATIONS: Resource = Resource::cluster(
 const CONFIGURATION: &str = "externalsecret-validate";
 const WEBHOOK: &str = "validate.externalsecret.external-secrets.io";
 
-/// The webhook for ExternalSecrets. The same process validates stores.
+/// The result of testing the validating webhook for ExternalSecrets. The same process validates stores.
 pub(super) struct Webhook {
     /// How the API server calls the webhook, or `None` if the webhook is not registered.
     pub(super) client: Result<Option<WebhookClientConfig>, ApiError>,

@@ -80,7 +80,8 @@ async fn serve_console(
     Ok(())
 }
 
-/// Pairs the sites as Active and Standby under one root, and runs the replicator during the steps that need it.
+/// Pairs the sites as Active and Standby with one root secret, from which both derive their keys, and runs the
+/// replicator during the steps that need it.
 async fn pair_and_replicate(narrator: &mut Narrator, site_a: &Site, site_b: &Site) -> Result<(), Failure> {
     site_b.create(&CONFIG_MAPS, &marker(), json!({})).await?;
     let root = rotation::generate(&SystemRandom::new()).map_err(Failure::problem)?;

@@ -29,6 +29,7 @@ const NODE: &str = "coffer";
 pub(crate) async fn run(global: &Global, flags: &Demo) -> Result<Exit, Failure> {
     let mut signals = Signals::listen()?;
     let directory = EmptyDirectory::choose(flags.data_dir.as_deref())?;
+    // With a Vault or OpenBao, the demo rotates a password in it instead of the built-in service's token.
     let vault = match (&flags.vault_addr, &flags.vault_token_file) {
         (Some(address), Some(file)) => Some(Vault::new(address, read_token(file)?)?),
         _ => None,
@@ -55,6 +56,7 @@ pub(crate) async fn run(global: &Global, flags: &Demo) -> Result<Exit, Failure> 
         }
     };
 
+    // The story is the sequence of steps that the demo runs and prints.
     let story = Box::pin(async {
         let mut story = Story { narrator: &mut narrator, client: &cluster.admin, clock: &clock, started };
         match &vault {

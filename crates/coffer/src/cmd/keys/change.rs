@@ -38,7 +38,8 @@ pub(super) async fn plan(cluster: &Cluster<'_>) -> Result<Exit, Failure> {
     rotate(cluster, &Rotate { emergency: false, change }).await
 }
 
-/// Requests a rotation. On a `coffer up` where rotation is not set up yet, it sets that up instead.
+/// Requests a rotation of the encryption key. On a `coffer up` where rotation is not set up yet, it sets that up
+/// instead.
 pub(super) async fn rotate(cluster: &Cluster<'_>, flags: &Rotate) -> Result<Exit, Failure> {
     if cluster.report_if_set_up().await?.is_none() && is_embedded(&cluster.server).await {
         return set_up(cluster, &flags.change).await;
@@ -98,8 +99,8 @@ pub(super) async fn rollback(cluster: &Cluster<'_>, flags: &Rollback) -> Result<
     submit(cluster, &report, Request::Rollback(revision), &flags.change).await
 }
 
-/// Returns the newest of `revisions` that has been the write key. One that was started and never promoted is skipped,
-/// because it may lack approval.
+/// Returns the newest of the key `revisions` that has been the write key, as the default for a rollback. A key that was
+/// created but never used for writes is skipped, because it may lack approval.
 fn last_write_key(
     revisions: impl Iterator<Item = u64>,
     is_recorded: impl Fn(&str, u64) -> bool,
@@ -136,7 +137,8 @@ pub(super) async fn pause(cluster: &Cluster<'_>, flags: &Pause, paused: bool) ->
     print::by_output(cluster.global, &cluster.report().await?, text, "").map(|()| Exit::Done)
 }
 
-/// Returns the manager's report, and fails on a cluster that does not choose its keys: a Standby, or one with a KMS.
+/// Returns the key manager's report before a change of keys. Fails on a cluster that does not choose its keys: a
+/// Standby, or one with a KMS.
 async fn active_report(cluster: &Cluster<'_>) -> Result<Report, Failure> {
     let report = cluster.report().await?;
     if report.kms.is_some() {
@@ -150,7 +152,7 @@ async fn active_report(cluster: &Cluster<'_>) -> Result<Report, Failure> {
     }
 }
 
-/// Submits `request` to the manager, or only previews it in a dry run.
+/// Submits a `request` for a rotation or rollback to the key manager, or only previews it in a dry run.
 async fn submit(
     cluster: &Cluster<'_>,
     report: &Report,
@@ -176,7 +178,8 @@ async fn submit(
     conclude(cluster, &flags.wait, Some(&id), &format!("Requested {} as the write key.", preview.key)).await
 }
 
-/// Returns the ID of an unfinished request that already covers `request`, and that a new one would replace.
+/// Returns the ID of an unfinished request to the key manager that already does what `request` would. Submitting a new
+/// one would replace it.
 fn covering_request(report: &Report, request: Request) -> Option<&str> {
     match (request, report.queued()) {
         (Request::Rotate, Some(Request::Rotate | Request::Emergency)) => report.pending_request.as_deref(),

@@ -17,9 +17,9 @@ use crate::print::keys as print;
 use crate::print::progress::Progress;
 use crate::say;
 
-/// Waiting ends when a problem has lasted this long. A lost Lease clears sooner.
+/// How long `--wait` tolerates a problem of the key manager before it fails. A lost Lease clears sooner.
 const PROBLEM_TIMEOUT: Duration = Duration::from_secs(20);
-/// Waiting ends when the API server or the manager has been absent this long.
+/// How long `--wait` tolerates an absent API server or key manager before it fails.
 const ABSENCE_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A connection to the cluster whose keys a command manages.
@@ -63,7 +63,8 @@ impl<'a> Cluster<'a> {
         self.confirmed(true).await
     }
 
-    /// Reads the manager's report, and fails if rotation is not set up. `always` is passed to [`Report::confirm`].
+    /// Reads the key manager's report and checks that it is not outdated, with [`Report::confirm`], which gets
+    /// `always`. Fails if rotation is not set up.
     async fn confirmed(&self, always: bool) -> Result<Report, Failure> {
         let found = self.report_if_set_up().await?;
         if found.is_none()
@@ -89,7 +90,8 @@ impl<'a> Cluster<'a> {
         Ok(report.health(self.clock.now()).into())
     }
 
-    /// Shows the progress until the manager has finished `request` and all other work.
+    /// Polls and shows the progress until the key manager has finished the `request` with that ID and all other work.
+    /// Fails after `timeout`, or if a problem persists.
     pub(super) async fn wait(
         &self,
         timeout: Option<Duration>,
@@ -105,6 +107,7 @@ impl<'a> Cluster<'a> {
             let now = self.clock.monotonic();
             let trouble = match result {
                 Ok(report) if is_finished(&report, request)? => {
+                    // An idle manager gets a little time for its last checks, so that the result is not unknown.
                     if !is_settling(&report) || PROBLEM_TIMEOUT <= now - *idle_at.get_or_insert(now) {
                         return Ok(report);
                     }
@@ -119,6 +122,7 @@ impl<'a> Cluster<'a> {
                 Err(failure) => return Err(failure),
             };
 
+            // Each kind of trouble is tolerated for its own `limit`, counted from the last poll without any.
             match trouble {
                 Some((failure, limit)) if limit <= now - healthy_at => return Err(failure),
                 Some(_) => {}
@@ -135,7 +139,8 @@ impl<'a> Cluster<'a> {
         }
     }
 
-    /// Waits until the manager has taken up a rollback, which the next request would otherwise replace.
+    /// Waits until the key manager has taken up a queued rollback, if there is one. The next request would otherwise
+    /// replace it.
     pub(super) async fn after_queued_rollback(
         &self,
         mut report: Report,
@@ -198,7 +203,8 @@ fn undetermined(outdated: Option<&str>) -> Failure {
     Failure { exit: Exit::Undetermined, ..Failure::problem(message) }.next(next)
 }
 
-/// Whether an idle manager lacks evidence that usually arrives within seconds.
+/// Whether an idle key manager still lacks a result that usually arrives within seconds, such as that of its audit.
+/// `--wait` then continues briefly.
 fn is_settling(report: &Report) -> bool {
     let reasons = ["AuditPending", "SecretsUnreadable", "ServerUnproven", "StandbyNotReady"];
     report.conditions.iter().any(|condition| reasons.contains(&condition.reason.as_str()))
@@ -223,7 +229,7 @@ pub(super) fn paused() -> Failure {
     Failure::problem("rotation is paused").next("continue with: coffer keys resume")
 }
 
-/// Prints each change of phase, and a bar during the migration.
+/// Prints each change of a key rotation's phase during `--wait`, and a progress bar while objects are re-encrypted.
 #[derive(Default)]
 struct Narrator {
     line: String,

@@ -24,7 +24,8 @@ struct Derived<'a> {
     key: Option<&'a str>,
 }
 
-/// Derives a key from the root and a seed, and prints it, or only its check value with `--check-only`.
+/// Derives an encryption key from the root secret that both sites share and a public seed, and prints it. With
+/// `--check-only`, it prints only the key's check value, a fingerprint that is safe to compare.
 pub(super) fn run(global: &Global, flags: &Derive) -> Result<Exit, Failure> {
     let wrong_flag = |flag: &str, error: &DeriveError| Failure::usage(format!("{flag}: {error}"));
     let algorithm: Algorithm = flags.algorithm.parse().map_err(|error| {
@@ -37,6 +38,7 @@ pub(super) fn run(global: &Global, flags: &Derive) -> Result<Exit, Failure> {
     })?;
 
     let root = super::root::read_file(&flags.root_file)?;
+    // The replication group, the dimension and the revision together identify the key to derive.
     let identity = KeyIdentity { group: &flags.group, dimension: &flags.dimension, revision: flags.revision };
     let bundle = Bundle { identity, seed: &flags.seed, algorithm };
     let key = derive(root.expose(), bundle, profile).map_err(|error| match &error {

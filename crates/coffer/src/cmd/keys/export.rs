@@ -20,13 +20,15 @@ const DEFAULT_CONFIG: &str = "/etc/kubernetes/encryption-provider.conf";
 const CLUSTER_TIMEOUT: Duration = Duration::from_secs(30);
 const NO_RESPONSE: &str = "the API server did not respond in 30 seconds";
 
-/// Writes the export even if it is incomplete, and reports that with the exit code.
+/// Runs `coffer keys export`, which saves the encryption keys that a restore would need. It writes the file even if
+/// keys are missing, and reports that with the exit code.
 pub(super) async fn run(global: &Global, flags: &Export) -> Result<Exit, Failure> {
     let out = flags.out.as_deref().filter(|_| !flags.dry_run);
     out.map_or(Ok(()), require_new)?;
     let protection = protection(flags)?;
 
     let mut collection = read_files(flags)?;
+    // `coverage` says which keys the cluster uses that the collection lacks, and what could not be checked.
     let (api, coverage) = match flags.offline {
         true => (None, Coverage::default()),
         false => read_cluster(global, &mut collection).await,
@@ -57,6 +59,7 @@ pub(super) async fn run(global: &Global, flags: &Export) -> Result<Exit, Failure
             let hint = [&exported.unknown[..], &["name a node's file with --config".to_owned()]].concat();
             Failure::problem(error).next(if empty { hint.join("\n  ") } else { String::new() })
         })?;
+        // Record in the cluster which keys have been exported.
         if let Some(api) = &api {
             record_in_cluster(api, &written, &mut exported).await;
         }

@@ -14,7 +14,7 @@ use crate::print::escaped;
 /// The paths of the files to read keys from, by their format.
 pub(super) struct KeyFiles<'a> {
     pub(super) configs: &'a [PathBuf],
-    /// Configurations whose histories and backups are read too.
+    /// The EncryptionConfigurations of nodes. The key histories and backups next to each are read too.
     pub(super) nodes: &'a [PathBuf],
     pub(super) histories: &'a [PathBuf],
     pub(super) roots: &'a [PathBuf],
@@ -36,7 +36,8 @@ impl KeyFiles<'_> {
     }
 }
 
-/// Reads identity files; `-` is standard input. `backups` are the command's other files that may be `-`.
+/// Reads the files with the private age keys that decrypt an escrow or an export; `-` is standard input. `backups` are
+/// the command's other files that may be `-`.
 pub(in crate::cmd) fn identities(
     files: &[PathBuf],
     backups: &[Option<&Path>],
@@ -56,7 +57,8 @@ pub(in crate::cmd) fn identities(
     Ok(identities)
 }
 
-/// The failure for a backup without an escrow under `prefix`. `advice` applies if the prefix is right.
+/// Builds the failure for a backup that has no escrow, the encrypted copy of its keys, under `prefix`. `advice` applies
+/// if the prefix is right.
 pub(in crate::cmd) fn no_escrow(backup: &Backup, prefix: &str, advice: &str) -> Failure {
     let failure = Failure::problem(format!("the backup has no escrow for the prefix {prefix}"));
     failure.next(other_prefix(backup, prefix).as_deref().unwrap_or(advice))

@@ -25,12 +25,14 @@ pub(super) async fn run(global: &Global, flags: &Migrate) -> Result<Exit, Failur
     let server = client::connect(global).await?;
     // kube-apiserver usually denies this request, so a failure only means that the keys are unknown.
     let drift = stored::drift(&server).await.ok().flatten();
+    // `drift` compares the keys that the server has loaded with those in its configuration file.
     let require_loaded = || stored::require_loaded(drift.as_ref(), &[]);
     if drift.as_ref().is_some_and(|drift| !drift.only_in_memory(&[]).is_empty()) {
         // Migrating would put more objects under a key that a restart loses.
         require_loaded()?;
     }
 
+    // Without named resources, all that are configured for encryption are migrated.
     let mut configured: Vec<String> =
         drift.iter().flat_map(|drift| drift.resources()).map(str::to_owned).collect();
     if flags.resources.is_empty()

@@ -41,6 +41,7 @@ pub(super) fn run(global: &Global, flags: &Recover) -> Result<Exit, Failure> {
     warn_of(collection.damage());
 
     let backup = stored::backup(&flags.snapshot)?;
+    // With `--identity`, add the keys from the escrow, their encrypted copy inside the backup.
     if !flags.identity.is_empty() {
         let reported = collection.damage().len();
         add_escrows(&mut collection, &backup, files.identities, flags)?;
@@ -51,6 +52,7 @@ pub(super) fn run(global: &Global, flags: &Recover) -> Result<Exit, Failure> {
     let mut bar = Progress::items("reading");
     let mut total = 0;
     let backup = &backup;
+    // `recover` calls this to read every stored value, and tries the keys on each.
     let mut scan = move |visit: &mut dyn FnMut(&[u8], &[u8])| {
         let mut done = 0;
         let result = backup.live(&mut |key, value| {
@@ -98,8 +100,8 @@ fn warn_of(damage: &[String]) {
     damage.iter().for_each(|damage| say(&format!("coffer: warning: {}", escaped(damage))));
 }
 
-/// Adds the keys from the escrow of `backup`, and from that of `--escrow-from` if it is given. A missing or unreadable
-/// escrow is an error only if no other source has supplied a key.
+/// Adds the keys from the escrow, their encrypted copy inside `backup`, and from that of `--escrow-from` if it is
+/// given. A missing or unreadable escrow is an error only if no other source has supplied a key.
 fn add_escrows(
     collection: &mut Collection,
     backup: &Backup,
@@ -126,7 +128,8 @@ fn add_escrows(
     Ok(())
 }
 
-/// Names the unreadable values, the KMS plugins, and a write key that exists nowhere else.
+/// Prints what remains to be done after a recovery: for the unreadable values, the KMS plugins, and a newly generated
+/// write key.
 fn explain(recovered: &Recovered) {
     for key in &recovered.unreadable {
         say(&format!("coffer: unreadable: {}", escaped(key)));

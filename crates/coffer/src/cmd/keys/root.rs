@@ -23,7 +23,8 @@ use crate::say;
 /// The permission bits of the group and of other users.
 const OTHERS: u32 = 0o077;
 
-/// Installs the root of `--root-file` as a Secret, and first generates that file if it does not exist.
+/// Installs the root secret, from which both sites derive their encryption keys, as a Secret. It comes from
+/// `--root-file`, which is first generated if it does not exist.
 pub(super) async fn create(cluster: &Cluster<'_>, flags: &RootCreate) -> Result<Exit, Failure> {
     let file = flags.root_file.display();
     let secret = format!("kube-system/{}", flags.name);
@@ -65,7 +66,8 @@ pub(super) async fn create(cluster: &Cluster<'_>, flags: &RootCreate) -> Result<
     by_output(cluster.global, &shown, &text, &format!("secret/{}\n", flags.name)).map(|()| Exit::Done)
 }
 
-/// Prints the root's check value. Exits with 1 if the cluster's root differs from `--root-file`.
+/// Prints the check value of the root secret, a fingerprint by which two sites can compare it. Exits with 1 if the
+/// cluster's root differs from `--root-file`.
 pub(super) async fn check(global: &Global, flags: &RootCheck) -> Result<Exit, Failure> {
     let file = flags.root_file.as_deref().map(read_file).transpose()?;
     let (root, group) = match &file {
@@ -87,7 +89,8 @@ pub(super) async fn check(global: &Global, flags: &RootCheck) -> Result<Exit, Fa
     Ok(if matches == Some(false) { Exit::Problem } else { Exit::Done })
 }
 
-/// Reads the root from the cluster's Secret, and returns it with the group from `--group` or from the cluster.
+/// Reads the root secret of deterministic keys from the cluster, and returns it with the ID of the replication group,
+/// from `--group` or from the cluster.
 async fn installed(
     cluster: &Cluster<'_>,
     flags: &RootCheck,
@@ -102,7 +105,8 @@ async fn installed(
     Ok((root, flags.group.clone().or(group)))
 }
 
-/// Reads a root. A Secret volume has mode 0644, so a wide mode only causes a warning.
+/// Reads the root secret of deterministic keys from `file`. A Secret volume has mode 0644, so a wide mode only causes a
+/// warning.
 pub(in crate::cmd) fn read_file(file: &Path) -> Result<SecretBytes, Failure> {
     let shown = file.display();
     let root = read_bounded(file).map_err(|error| {

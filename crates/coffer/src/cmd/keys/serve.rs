@@ -30,12 +30,14 @@ use crate::exit::{Exit, Failure};
 use crate::say;
 use crate::signals::{self, Signals};
 
-/// The metric by which a server announces that it contains a manager and an agent.
+/// The metric by which `coffer up` announces that it runs its own key manager and key agent.
 const EMBEDDED: &str = "coffer_keys_embedded";
-/// How long the agent of `coffer up` waits for a reload. Coffer's server reloads at once, unless it rejects the file.
+/// How long the key agent of `coffer up` waits for the server to reload a changed encryption file. Coffer's server
+/// reloads at once, unless it rejects the file.
 const EMBEDDED_RELOAD_TIMEOUT: Duration = Duration::from_secs(90);
 
-/// Runs the key manager until a signal arrives or the site's role changes.
+/// Runs the key manager, which drives key rotations, until a signal arrives or the site changes between Active and
+/// Standby.
 pub(super) async fn manager(cluster: Cluster<'_>, flags: &flags::Run) -> Result<Exit, Failure> {
     let mut manager = new_manager(cluster.api, flags.timing, Arc::default())?;
     if flags.etcd.etcd_servers.is_empty() {
@@ -62,6 +64,7 @@ pub(super) async fn manager(cluster: Cluster<'_>, flags: &flags::Run) -> Result<
 
 /// Runs the agent that maintains one node's encryption file, until a signal arrives.
 pub(super) async fn agent(cluster: Cluster<'_>, flags: &flags::Agent) -> Result<Exit, Failure> {
+    // The escrow is a copy of the keys inside etcd, encrypted to these recipients, so that a backup has its keys.
     let recipients = recipients(&flags.escrow)?;
     NodeFile::read(&flags.config).map_err(|error| {
         Failure::unreachable(error)
@@ -80,6 +83,7 @@ pub(super) async fn agent(cluster: Cluster<'_>, flags: &flags::Agent) -> Result<
     let recipients =
         recipients.persist(&flags.config).map_err(|error| Failure::problem(error).next(advice))?;
 
+    // The agent checks that the API server of its own node has reloaded the file.
     let server = match &flags.apiserver_url {
         Some(url) => {
             let config = client::configuration(cluster.global)?.with_server(url);
@@ -110,7 +114,8 @@ pub(super) async fn agent(cluster: Cluster<'_>, flags: &flags::Agent) -> Result<
     Ok(Exit::Done)
 }
 
-/// Runs an agent that only keeps the escrow up to date. It writes nothing on its node, and takes no part in rotations.
+/// Runs a key agent that only keeps the escrow, the encrypted copy of the node's keys in etcd, up to date. It writes
+/// nothing on its node, and takes no part in rotations.
 async fn escrow_only(
     api: Api,
     node: String,
@@ -134,8 +139,9 @@ async fn escrow_only(
     Ok(Exit::Done)
 }
 
-/// Returns a function that sets the gauge `coffer_keys_escrow_current`. If the recipients turn escrow off, the gauge is
-/// not registered, because 1 would claim that backups have an escrow.
+/// Returns a function that sets the gauge `coffer_keys_escrow_current`, which says whether backups contain an encrypted
+/// copy of the node's present keys. If the recipients turn that off, the gauge is not registered, because 1 would
+/// mislead.
 fn escrow_gauge(metrics: &Registry, recipients: &Recipients) -> impl Fn(bool) + Send + Sync + use<> {
     let register =
         || metrics.gauge("coffer_keys_escrow_current", "1 if the escrow matches this node's file.", &[]);
@@ -186,7 +192,7 @@ async fn start(
     Ok((health, stop))
 }
 
-/// The manager and the agent of `coffer up`.
+/// The key manager and the key agent that run inside `coffer up`, and rotate its encryption keys.
 pub(crate) struct Embedded {
     pub(crate) client: kube::Client,
     pub(crate) store: (Arc<dyn Kv>, String),
@@ -199,7 +205,8 @@ pub(crate) struct Embedded {
 }
 
 impl Embedded {
-    /// Stores the escrow, and returns the task that keeps it up to date. Returns `None` without a recipient.
+    /// Stores the escrow, an encrypted copy of the keys that every snapshot then contains, and returns the task that
+    /// keeps it up to date. Returns `None` if there is no recipient to encrypt it to.
     ///
     /// After each check, `report` receives whether a new snapshot would have the escrow that was requested.
     pub(crate) async fn start_escrow<R: Fn(bool) + Send>(

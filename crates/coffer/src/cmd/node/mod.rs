@@ -52,6 +52,7 @@ pub(crate) async fn run(global: &Global, flags: &Node) -> Result<Exit, Failure> 
 
     let node = coffer_node::run_with(config, settings, stop.clone());
     tokio::pin!(node);
+    // The node reports where it keeps Secret volumes once it has started. This future never ends.
     let announce = async {
         if let Ok(location) = location.await {
             let root = root.display();
@@ -103,7 +104,8 @@ pub(crate) fn config(
     }
 }
 
-/// Rejects a start without a runtime on a directory whose volumes containers may still use.
+/// Fails if the node would start without a container runtime on a `root` directory whose volumes containers may still
+/// use.
 pub(crate) fn check_unused(root: &Path) -> Result<(), Failure> {
     tmpfs::check_unused(&RealMounter, root).map_err(|error| match &error {
         InUse::Mounted(_) => Failure::usage(format!("cannot start without a container runtime: {error}")).next(format!(

@@ -42,7 +42,8 @@ pub(super) fn rotations(
     Some(rotations).filter(|it| !it.namespaces.is_empty() || it.namespace_selector.is_some())
 }
 
-/// Builds the demo's settings of rotations. Its node reports what it has delivered, so a short settling time is enough.
+/// Builds the demo's settings of rotations. Its node reports what it has delivered, so a short pause between the two
+/// searches for holders is enough.
 pub(crate) fn of_demo(client: Client, clock: Arc<dyn Clock>) -> Rotations {
     let mut rotations = Rotations::new(Arc::new(Tracer::new(client, clock)));
     rotations.settling_time = Duration::from_secs(1);

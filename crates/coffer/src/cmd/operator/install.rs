@@ -21,7 +21,7 @@ const ATTEMPTS: usize = 5;
 /// Whether the installed CRDs serve the deprecated version v1beta1.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum V1beta1 {
-    /// Objects stored as v1beta1 can be read as v1. A CRD that already serves v1beta1 continues to.
+    /// v1beta1 is not served, unless the CRD already serves it. Objects that are stored in it can be read as v1.
     Stored,
     /// Clients may also use v1beta1.
     Served,

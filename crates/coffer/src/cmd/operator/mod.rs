@@ -62,6 +62,7 @@ pub(crate) async fn run(global: &Global, flags: &Operator) -> Result<Exit, Failu
     let (mut config, mut options) = settings(global, flags, client.clone());
     config.leader_election = election;
     config.metrics = process.metrics.clone();
+    // Automatic restarts run only in the replica that leads.
     options.leader_task = restarts.map(|restarts| {
         restarts.trusting(&options.trusted_namespaces).task(client.clone(), config.metrics.clone())
     });
@@ -75,6 +76,7 @@ pub(crate) async fn run(global: &Global, flags: &Operator) -> Result<Exit, Failu
     options.warn_about_trust = true;
     options.own_namespace.clone_from(&configuration.namespace);
     options.health = Some(process.health.clone());
+    // Publish the operator's version and scope on a Lease, for commands such as `coffer check`.
     presence::announce(
         &config,
         &mut options,
@@ -107,6 +109,7 @@ pub(crate) async fn run(global: &Global, flags: &Operator) -> Result<Exit, Failu
     };
     let synced = config.synced.clone();
     let operator = coffer_operator::run_with(config, options, process.stop.clone());
+    // `report_startup` prints what blocks the start, and then the banner. It never returns.
     let work = async {
         tokio::select! {
             ended = operator => done(ended),

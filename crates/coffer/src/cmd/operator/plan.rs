@@ -52,6 +52,7 @@ pub(super) async fn run(
     config.enable_cluster_store_reconciler &= !is_operator_limited();
     let namespace = ObjectKey::new("", &config.namespace);
 
+    // The plan reads the stores, and some would log in with the caller's cloud identity, which needs consent.
     let consent: plan::Consent = Box::new(move |borrowers| Box::pin(lends_identity(ambient, borrowers)));
     let report = plan::run_with_consent(config, options, consent).await.map_err(|error| {
         Failure::unreachable(format!("{}: {error}", server.url)).next(match error.code {
@@ -137,6 +138,7 @@ async fn lends_identity(ambient: Option<AmbientStores>, borrowers: Vec<Borrower>
 async fn unsupported_kinds(client: &kube::Client, namespace: &str) -> Result<Vec<String>, String> {
     let failed = |what: &str, error: kube::Error| format!("cannot list {what}: {}", ApiError::from(error));
     let text = |value: &serde_json::Value| value.as_str().unwrap_or_default().to_owned();
+    // The version of each kind that the operator reads.
     let ours = BTreeMap::from_iter(
         crd::each(false)
             .map(|crd| (text(&crd["metadata"]["name"]), text(&crd["spec"]["versions"][0]["name"]))),
@@ -162,6 +164,7 @@ async fn unsupported_kinds(client: &kube::Client, namespace: &str) -> Result<Vec
         }
     }
 
+    // A kind that is not served in that version matters only if it has an object.
     let mut used = Vec::new();
     for (name, resource) in others.into_iter().filter(|(name, _)| !known.contains(name)) {
         let objects = match namespace {

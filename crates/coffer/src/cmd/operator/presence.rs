@@ -31,14 +31,14 @@ const SKEW_SECONDS: i64 = 30;
 /// How long a shutdown waits for the deletion of the Lease.
 const DELETION_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What an operator announces about itself.
+/// What an operator announces about itself in an annotation of its Lease, so that commands can tell where it rotates.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Scope {
     /// The identity of the operator that wrote this. A later leader inherits the annotation, but may have other flags.
     holder: String,
-    /// The namespaces that rotate. `*` stands for all.
+    /// The namespaces in which the operator rotates credentials. `*` stands for all.
     pub(crate) namespaces: Vec<String>,
-    /// A label selector for more namespaces.
+    /// A label selector for further namespaces in which it rotates credentials.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) selector: Option<String>,
     /// The value of `--trusted-namespaces`, or `None` if the operator trusts all namespaces.
@@ -58,12 +58,12 @@ impl Scope {
         !self.namespaces.is_empty() || self.selector.is_some()
     }
 
-    /// Whether `namespace` rotates, whatever its labels.
+    /// Whether the operator lists `namespace` for rotations, by name or with `*`.
     pub(crate) fn names(&self, namespace: &str) -> bool {
         self.namespaces.iter().any(|it| it == "*" || it == namespace)
     }
 
-    /// Whether a namespace rotates because it has these labels.
+    /// Whether the operator rotates in a namespace because it has these labels.
     pub(crate) fn selects(&self, labels: &Labels) -> bool {
         let selector = self.selector.as_deref().and_then(|it| LabelSelector::parse(it).ok());
         selector.is_some_and(|it| it.matches_with(|key| labels.get(key).map(String::as_str)))
@@ -158,6 +158,7 @@ pub(super) fn announce(
     }
     let selector = rotations.and_then(|it| it.namespace_selector.as_ref()).map(ToString::to_string);
 
+    // Without an election, the name has a hash of the scope, so that different operators get different Leases.
     let (lease, holder) = match &config.leader_election {
         Some(election) => (election.lease.clone(), election.identity.clone()),
         None if rotations.is_some() => {
@@ -182,6 +183,7 @@ pub(super) fn announce(
         scope: Scope { holder, namespaces, selector, trusted, version, only_namespace },
     });
 
+    // There is only one leader task, so this one also runs the one that was set before.
     let other = options.leader_task.take();
     let task: LeaderTask = Arc::new(move |stop: CancellationToken| {
         // The liveness probe has to notice if the other task ends early.

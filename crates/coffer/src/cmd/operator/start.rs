@@ -12,11 +12,11 @@ use crate::client::{CHECK_CREDENTIALS, CHECK_SERVER, Server, unreachable};
 use crate::exit::Failure;
 use crate::say;
 
-/// The time between two checks for obstacles, until the operator's caches are filled.
+/// The time between two checks for missing CRDs or permissions, until the operator's caches are filled.
 const STARTUP_CHECK_INTERVAL: Duration = Duration::from_secs(5);
-/// The time between two checks for obstacles, once the operator serves.
+/// The time between two checks for missing CRDs or permissions, once the operator serves.
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
-/// The time after which an obstacle that persists is reported again.
+/// The time after which a missing CRD or permission that persists is reported again.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(600);
 /// The time limit for the API server's first response. A busy kube-apiserver ends a request after the same time.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(60);

@@ -59,6 +59,7 @@ pub(crate) async fn run(global: &Global, flags: &Restarter) -> Result<Exit, Fail
     };
     say(&format!("coffer: the restarter {verb} {scope} of {url} until Ctrl-C; {endpoints}"));
 
+    // `task` runs the controller. With an election, it starts only once this replica leads.
     let task = restarts.task(client, registry);
     let stop = process.stop.clone();
     let lead = |stop| {

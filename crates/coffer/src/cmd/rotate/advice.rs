@@ -13,7 +13,7 @@ use crate::cmd::setup;
 use crate::exit::{Exit, Failure};
 use crate::say;
 
-/// Converts the reason why a request must not be sent to a failure with advice.
+/// Converts the reason why a rotation, an undo or a refresh must not be requested to a failure with advice.
 pub(super) fn refusal(subject: &Subject, refusal: &Refusal) -> Failure {
     let failure = Failure::problem(printable(&refusal.to_string()));
     match refusal {
@@ -67,7 +67,8 @@ pub(super) async fn ending_of_password(subject: &Subject) -> Option<(String, Str
     Some((role.to_owned(), setup::ending_statement(engine, role)))
 }
 
-/// Returns the message and the advice for `outcome`, or `None` if the report already says everything.
+/// Returns the message and the advice for the `outcome` of a requested rotation or undo, or `None` if the report
+/// already says everything.
 fn explain(subject: &Subject, progress: &Progress, outcome: &Outcome) -> Option<Failure> {
     let rotation = &progress.rotation;
     let secret = quote(&format!("secret/{}", rotation.target));
@@ -75,8 +76,10 @@ fn explain(subject: &Subject, progress: &Progress, outcome: &Outcome) -> Option<
         .command("trace", &format!("{secret} --wait --verify --files-read-once --old-value-file FILE"));
 
     Some(match outcome {
+        // `Left` means that rotation was turned off, and its last credential has ended.
         Outcome::Finished | Outcome::Delivered | Outcome::Left | Outcome::Unfinished => return None,
         Outcome::Stuck => Failure::problem("the rotation cannot go on by itself"),
+        // A restarted workload has failed with the new value, so the other restarts have stopped.
         Outcome::Halted { needs_eviction } => {
             let evict = if *needs_eviction { " --evict" } else { "" };
             let restart = subject.command("restart", &format!("{secret} --files-read-once{evict} --wait"));
@@ -96,6 +99,7 @@ fn explain(subject: &Subject, progress: &Progress, outcome: &Outcome) -> Option<
                  CredentialAbandoned in the operator's namespace names it",
             )
         }
+        // An emergency rotation has left the leaked credential valid.
         Outcome::Shortfall(shortfall) => explain_shortfall(subject, progress, shortfall),
         Outcome::LeaseUnrecorded => Failure::problem("the operator has no record of the earlier lease, so it is still valid")
             .next("revoke it at its source"),
@@ -126,7 +130,7 @@ fn explain(subject: &Subject, progress: &Progress, outcome: &Outcome) -> Option<
     })
 }
 
-/// Explains why an emergency has left a leaked credential valid, and how to revoke it by hand.
+/// Explains why `coffer rotate --emergency` has left a leaked credential valid, and how to revoke it by hand.
 fn explain_shortfall(subject: &Subject, progress: &Progress, shortfall: &Shortfall) -> Failure {
     let rotation = &progress.rotation;
     let has_credentials = rotation.generations.iter().any(|it| !it.states.is_empty());

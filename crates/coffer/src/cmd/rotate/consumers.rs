@@ -14,7 +14,7 @@ use crate::exit::Failure;
 #[derive(Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Consumers {
-    /// The consumers that read the password, but not the name that changes with it.
+    /// The consumers that read the password, but not the user name that changes with it, and so could not log in.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     password_only: Vec<ConsumerWarning>,
     /// The workloads whose restart takes their only pod down.
@@ -60,7 +60,8 @@ impl Consumers {
         }
     }
 
-    /// Fails if the operator would withhold the first credential from `target`. It never does in an emergency.
+    /// Fails if the operator would withhold the first generated credential from `target`, because a consumer reads only
+    /// the password and could not log in. The operator never does that in an emergency rotation.
     pub(super) fn require_no_hold(&self, subject: &Subject, target: &Secret) -> Result<(), Failure> {
         let is_rejected = subject.object.status.conditions.iter().any(|it| it.reason == REJECTED);
         if self.password_only.is_empty() || is_rejected || login_keys::has_issued_credential(target) {

@@ -41,17 +41,17 @@ use crate::{put, say};
 struct Report<'a> {
     namespace: &'a str,
     external_secret: &'a str,
-    /// The fields of the record, and those of the request's position.
+    /// The fields of the operator's record of rotations, with the stage and obstacle of this request.
     #[serde(flatten)]
     state: Json,
     #[serde(flatten)]
     remainder: &'a Remainder,
-    /// The tests that are missing, if the new values have passed no login check.
+    /// If the new values have passed no login check, which workloads have no readiness probe to test them either.
     untested: Option<&'a Untested>,
 }
 
-/// Converts the record to JSON. `stage`, `obstacle` and `stuck` come from `position`, because the record can
-/// lag behind.
+/// Converts the operator's record of rotations to JSON. `stage`, `obstacle` and `stuck` come from `position`, which
+/// says how far this request has come, because the record can lag behind.
 fn state(record: &Rotation, position: &Position) -> Json {
     let mut state = json!(record);
     state["stage"] = json!(position.stage);
@@ -91,6 +91,7 @@ pub(super) async fn run(global: &Global, flags: &Rotate) -> Result<Exit, Failure
     }
     subject.is_dry_run = flags.dry_run;
 
+    // The watch outlives `work`, so that its last progress can be reported after a timeout or an error.
     let mut watch = None;
     let work = async {
         let Some(follower) = request(global, flags, &subject).await? else { return Ok(None) };
@@ -103,6 +104,7 @@ pub(super) async fn run(global: &Global, flags: &Rotate) -> Result<Exit, Failure
     let result = result.unwrap_or_else(|| Err(timed_out(flags, &subject, watch.as_ref())));
     let Some(progress) = watch.and_then(|it| it.last) else { return result.map(|_| Exit::Done) };
 
+    // `Left` means that rotation was turned off. A rejected request has no rotation to report.
     match &result {
         Ok(Some(Outcome::Left)) if global.output == Output::Table => {
             put("The last rotated credential has ended, and rotation is off.\n")?;
@@ -123,7 +125,8 @@ fn timed_out(flags: &Rotate, subject: &Subject, watch: Option<&Watch<'_>>) -> Fa
         .next(format!("it goes on if an operator rotates in this namespace; watch it with: {command}"))
 }
 
-/// Sends the request, unless only the status is wanted. Returns `None` after a dry run.
+/// Asks the operator for the rotation or undo, unless only the status is wanted. Returns what follows its progress, or
+/// `None` after a dry run.
 async fn request(global: &Global, flags: &Rotate, subject: &Subject) -> Result<Option<Follower>, Failure> {
     match subject.open_emergency().await {
         Ok(Some(open)) if flags.status => say(&format!("coffer: {}", open.message)),
@@ -152,8 +155,9 @@ async fn request(global: &Global, flags: &Rotate, subject: &Subject) -> Result<O
     }
 }
 
-/// Whether `--status` should follow an ExternalSecret that has no record yet. It should if the first delivery is
-/// withheld, requested or failing, or if `--wait` may have started just after the manifest was applied.
+/// Whether `--status` should follow an ExternalSecret for which the operator has recorded no rotation yet. It should if
+/// the first delivery is withheld, requested or failing, or if `--wait` may have started just after the manifest was
+/// applied.
 fn awaits_first_record(flags: &Rotate, subject: &Subject) -> bool {
     let annotations = &subject.object.annotations;
     let ready = Condition::ready(&subject.object.status.conditions);
@@ -164,7 +168,8 @@ fn awaits_first_record(flags: &Rotate, subject: &Subject) -> bool {
     is_held || is_requested || expects_record
 }
 
-/// Works out what the request will do, and fails if it must not be sent.
+/// Works out what the rotation or undo in `flags` will do, and fails if it must not be requested. `record` is the
+/// operator's record of earlier rotations.
 async fn prepare(
     global: &Global,
     flags: &Rotate,
@@ -208,7 +213,7 @@ async fn send(subject: &Subject, plan: &Plan, companion: Option<&Companion>) -> 
     }
 }
 
-/// Prints the generations and the result, and then the warnings.
+/// Prints the final report of `coffer rotate`: the generations and the result, and then the warnings.
 async fn report(
     global: &Global,
     flags: &Rotate,
@@ -218,18 +223,21 @@ async fn report(
     let Progress { rotation, position, remainder, outcome, failure, .. } = progress;
     let has_succeeded = matches!(outcome, Some(Outcome::Finished | Outcome::Delivered));
 
+    // A new value that has passed no login check gets a warning.
     let mut untested = None;
     if has_succeeded && rotation.current().is_some_and(|it| !it.logged_in && it.restores.is_none()) {
         untested = Some(Untested::find(global, subject).await);
     }
     let untested = untested.as_ref();
 
+    // `remainder` is what the rotation has not replaced or revoked.
     let mut notes =
         print::Notes { remainder: has_succeeded.then_some(remainder), untested, ..Default::default() };
     notes.is_delivered = !flags.status
         && matches!(outcome, Some(Outcome::Delivered | Outcome::Shortfall(Shortfall::Unrevocable(_))));
     // An emergency succeeds only after its revocations.
     notes.has_revoked_leak = flags.emergency && has_succeeded;
+    // Coffer cannot revoke a password that it has not issued, so the report shows the SQL that does.
     if *outcome == Some(Outcome::Finished) && rotation.left_valid().is_some() {
         notes.ending_of_password = advice::ending_of_password(subject).await;
     }

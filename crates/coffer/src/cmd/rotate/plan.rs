@@ -17,7 +17,7 @@ use crate::cmd::operator::presence;
 use crate::cmd::trace;
 use crate::exit::Failure;
 
-/// The report of a dry run.
+/// What a rotation or an undo would do, and who holds the values that it replaces. A dry run prints it.
 #[derive(Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Plan {
@@ -35,7 +35,7 @@ pub(crate) struct Plan {
     /// The warnings about consumers, which are collected only in the dry run of a rotation.
     #[serde(flatten)]
     pub(crate) consumers: Consumers,
-    /// The tests that are missing, if no login check covers the new values.
+    /// Set if no login check covers the new values. In a dry run, it lists the workloads without a readiness probe.
     pub(crate) untested: Option<Untested>,
 }
 

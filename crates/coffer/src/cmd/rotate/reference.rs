@@ -47,6 +47,7 @@ impl Reference {
             Self::Secret(name) | Self::Bare(name) => name,
         };
 
+        // Collect the ExternalSecrets that write a Secret of this name or, for a bare name, that have it.
         let mut candidates = Vec::new();
         let mut pages = Pages::new(&server.client, EXTERNAL_SECRETS.path(namespace, "", "") + "?limit=500");
         loop {

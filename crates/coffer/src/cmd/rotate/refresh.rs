@@ -20,6 +20,7 @@ pub(crate) async fn run(global: &Global, flags: &Refresh) -> Result<Exit, Failur
     subject.request_refresh().await?;
 
     let key = &subject.object.key;
+    // The last reason for waiting. Each new one is printed, unless every refresh has it.
     let mut obstacle = Pending::Sync;
     let wait = async {
         loop {

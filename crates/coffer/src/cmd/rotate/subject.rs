@@ -35,7 +35,7 @@ pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(500);
 pub(super) const STATES: Resource = Resource::namespaced(GROUP, VERSION, "generatorstates", "GeneratorState");
 const CLUSTER_GENERATORS: Resource =
     Resource::cluster(GROUP, VERSION, "clustergenerators", "ClusterGenerator");
-/// Coffer's generators whose credentials have a name.
+/// Coffer's generators whose credentials have a name beside the secret: a user name or the ID of an access key.
 const LOGIN_GENERATORS: [Resource; 2] = [
     Resource::namespaced(OWN_GROUP, VERSION, "accesskeys", "AccessKey"),
     Resource::namespaced(OWN_GROUP, VERSION, "databaselogins", "DatabaseLogin"),
@@ -183,7 +183,7 @@ impl Subject {
         restart::require_active(Site::read(&self.api, &self.clock).await, "do this on the Active")
     }
 
-    /// Returns a failure that says so if no running operator rotates in this namespace.
+    /// Checks that a running operator rotates in this namespace. If none does, it returns the failure to report.
     pub(super) async fn missing_operator(&self) -> Result<Option<Failure>, ApiError> {
         let namespace = &self.object.key.namespace;
         let is_served = presence::is_served(&self.api, namespace, &self.clock).await?;
@@ -194,8 +194,8 @@ impl Subject {
         }))
     }
 
-    /// Returns a failure that says so if an emergency is pending, or still has a credential to revoke. Another request
-    /// must neither remove nor inherit such an emergency.
+    /// Returns the failure to report if an earlier `--emergency` is pending, or still has a credential to revoke.
+    /// Another request must neither remove nor inherit such an emergency.
     pub(super) async fn open_emergency(&self) -> Result<Option<Failure>, Failure> {
         let Some(emergency) = Emergency::of(&self.object.annotations) else { return Ok(None) };
 
@@ -221,7 +221,8 @@ impl Subject {
         }))
     }
 
-    /// Fails if an emergency names `generation`. Coffer cannot revoke its values, so an undo would put them back in use.
+    /// Fails if `--emergency` has declared `generation` leaked. Coffer cannot revoke its values, so an undo would put
+    /// them back in use.
     pub(super) fn require_not_leaked(&self, generation: u64) -> Result<(), Failure> {
         let emergency = Emergency::of(&self.object.annotations).unwrap_or_default();
         if !emergency.generations.contains(&generation) {
@@ -235,7 +236,8 @@ impl Subject {
         )))
     }
 
-    /// Causes a refresh, and removes a finished emergency in the same write.
+    /// Requests a refresh through an annotation. The same write removes the annotations of a finished emergency
+    /// rotation.
     pub(super) async fn request_refresh(&self) -> Result<(), Failure> {
         self.require_unpaused()?;
         let now = rfc3339_micro(self.clock.now());

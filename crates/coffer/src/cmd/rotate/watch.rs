@@ -95,7 +95,7 @@ impl<'a> Watch<'a> {
         Ok(self.follower.observe(&object, companion.as_ref(), &SearchRules))
     }
 
-    /// Prints what is new, and returns the outcome if the watch is over.
+    /// Prints what is new in a rotation's `progress`, and returns the outcome once there is nothing more to wait for.
     async fn show(&mut self, mut progress: Progress) -> Option<Outcome> {
         let clock = &self.subject.clock;
         let now = clock.monotonic();

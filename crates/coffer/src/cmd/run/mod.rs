@@ -80,6 +80,7 @@ impl<'a> Runner<'a> {
                 };
                 Failure::unreachable(format!("cannot read from {url}: {error}")).next(next)
             })?;
+        // An object or key that is missing at the start is an error. Later it only causes a message.
         let (values, missing) = subscription.values();
         if !missing.is_empty() {
             return Err(Failure::unreachable(missing.join("; "))

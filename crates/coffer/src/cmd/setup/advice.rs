@@ -13,12 +13,14 @@ use super::proposal::{Destination, Edit, GRACE, INTERVAL, PREFIX, Proposal};
 use super::templates::NAME_KEY;
 use crate::cli::setup::Engine;
 
-/// The administrator's name, unless its Secret has one.
+/// The user name that the advice proposes for the database account with which Coffer manages the logins, unless that
+/// account's Secret has one.
 const ADMINISTRATOR: &str = "coffer";
 /// How many other holders the advice names.
 const MAX_HOLDERS: usize = 10;
 
-/// The facts about the cluster that only the advice needs. They are read after the proposal has been built.
+/// The facts about the cluster that `coffer setup` needs only for its advice. They are read after the manifests have
+/// been built.
 #[derive(Default)]
 pub(super) struct Surroundings {
     pub(super) has_admin_secret: bool,
@@ -342,7 +344,7 @@ impl Advice<'_> {
         is_searchable && self.application.texts().into_iter().any(|(key, text)| is_tried(key, text))
     }
 
-    /// The name of the Secret that gets the login.
+    /// The name of the Secret to which the proposed ExternalSecret writes the login.
     fn target(&self) -> &str {
         match &self.proposal.destination {
             Destination::NewSecret { name, .. } => name,

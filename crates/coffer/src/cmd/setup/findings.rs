@@ -11,7 +11,7 @@ const SERVER_IMAGES: [&str; 5] = ["postgres", "postgis", "mysql", "mariadb", "pe
 const CLIENT_IMAGES: [&str; 9] =
     ["bouncer", "pool", "pgcat", "odyssey", "proxy", "router", "maxscale", "exporter", "client"];
 
-/// A workload that runs the database and reads the application's login.
+/// A workload that runs the database itself and reads the application's login, so that each rotation would restart it.
 pub(super) struct DatabaseServer {
     /// The workload, as `KIND/NAME`.
     pub(super) workload: String,
@@ -37,6 +37,7 @@ pub(super) struct Findings {
 }
 
 impl Findings {
+    /// Sorts the workloads that read the login by what the rotations of `proposal` would do to them.
     pub(super) fn of(
         application: &Application,
         proposal: &Proposal,
@@ -45,6 +46,7 @@ impl Findings {
         let secret = application.name();
         let keys = application.keys();
         let login_keys = login_keys(application, proposal, engine);
+        // The keys that get a template are those that a rotation changes.
         let reads_login = |container: Container<'_>| {
             container.keys_read(secret, &keys).iter().any(|key| proposal.templates.by_key.contains_key(key))
         };
@@ -63,6 +65,7 @@ impl Findings {
                 continue;
             }
 
+            // A consumer that reads the password but not the changing user name could not log in.
             match login_keys.as_ref().and_then(|it| it.password_only(consumer)) {
                 Some(finding) if consumer.has_finished() => findings.failing_later.push(finding),
                 Some(finding) => findings.failing.push(finding),

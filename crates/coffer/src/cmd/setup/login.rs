@@ -42,7 +42,7 @@ enum Strength {
     ConnectionString,
 }
 
-/// A candidate value for one part of the login.
+/// A candidate value for one part of an application's database login, such as its host, from a key or a variable.
 struct Clue {
     part: Part,
     value: String,
@@ -109,6 +109,7 @@ fn find_password(application: &Application, flags: &Setup) -> Result<(String, St
         };
     }
 
+    // Otherwise each key that may hold a password is a clue, and the most reliable ones decide.
     let mut clues = Clues::default();
     for (key, text) in values.iter().filter(|(key, _)| !flags.keep_key.iter().any(|it| it == *key)) {
         let labels = application.names_of(key);

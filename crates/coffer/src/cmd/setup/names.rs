@@ -13,7 +13,7 @@ pub(super) enum Part {
     TlsMode,
 }
 
-/// The words with which the name of each part ends.
+/// For each part of a database login, the words with which the name of its key or variable ends.
 const ENDINGS: [(Part, &[&str]); 6] = [
     (Part::Host, &["host", "hostname", "server", "addr"]),
     (Part::Port, &["port", "portnumber"]),
@@ -23,7 +23,8 @@ const ENDINGS: [(Part, &[&str]); 6] = [
     (Part::TlsMode, &["sslmode"]),
 ];
 const DATABASE_WORDS: [&str; 6] = ["db", "database", "sql", "postgres", "datasource", "jdbc"];
-/// These words show that a value belongs to another account or another service.
+/// The words in the name of a key or variable that show that its value belongs to another account or service than the
+/// application's database login.
 const OTHER_WORDS: [&str; 14] = [
     "admin",
     "root",

@@ -43,7 +43,7 @@ const MANAGERS: [(&str, &str); 3] =
 /// The manifests that `coffer setup` prints, with the decisions behind them.
 pub(super) struct Proposal {
     pub(super) login: Login,
-    /// Whether two logins take turns, instead of two passwords of the present account.
+    /// Whether rotations alternate between two database users, instead of between two passwords of the present one.
     pub(super) changes_name: bool,
     pub(super) admin_secret: String,
     pub(super) destination: Destination,
@@ -52,7 +52,7 @@ pub(super) struct Proposal {
     pub(super) external_secret: Json,
 }
 
-/// How the login gets into a Secret.
+/// How the manifests of `coffer setup` deliver the generated login to a Secret.
 pub(super) enum Destination {
     /// A new ExternalSecret merges the login into the existing Secret.
     Merged,
@@ -74,11 +74,14 @@ pub(super) struct Edit {
 }
 
 impl Proposal {
+    /// Builds the DatabaseLogin and the ExternalSecret that rotate the login in the Secret of `application`. Fails if
+    /// that login cannot be worked out, or if a manifest would contain its password.
     pub(super) fn new(application: &Application, flags: &Setup) -> Result<Self, Failure> {
         let existing = application.external_secret.as_ref();
         existing.map(require_editable).transpose()?;
 
         let login = Login::find(application, flags)?;
+        // A PostgreSQL user has only one password, so two users take turns there. `--role` selects that for MySQL too.
         let changes_name = login.engine == Engine::Postgresql || flags.role;
         let prefix = if existing.is_some() { PREFIX } else { "" };
         let builder =
@@ -89,6 +92,7 @@ impl Proposal {
             Some(existing) => edited(existing, &templates),
             None => created(application, &templates),
         };
+        // These annotations turn rotation on, and keep a MySQL account's old password valid for a while.
         let annotations = &mut external_secret["metadata"]["annotations"];
         annotations[RETIRE] = WHEN_UNUSED.into();
         if !changes_name && annotations[KEEP_FOR].is_null() {
@@ -222,6 +226,7 @@ fn edited(existing: &Json, templates: &Templates) -> (Json, Destination) {
     let template = &mut spec["target"]["template"];
     let earlier_templates = template["data"].as_object().cloned().unwrap_or_default();
     let has_template_from = template["templateFrom"].as_array().is_some_and(|it| !it.is_empty());
+    // If the fetched values are keys of the Secret now, they have to stay so once it has a template.
     let keeps_fetched =
         template["mergePolicy"] == "Merge" || earlier_templates.is_empty() && !has_template_from;
     if keeps_fetched {
@@ -251,6 +256,7 @@ fn edited(existing: &Json, templates: &Templates) -> (Json, Destination) {
         adds_outputs: keeps_fetched,
     };
 
+    // The generator's outputs get a prefix, so that they do not collide with the fetched values.
     let mut entry = generator_entry(&existing["metadata"]["name"]);
     entry["rewrite"] = json!([{"regexp": {"source": "^(.+)$", "target": format!("{PREFIX}$1")}}]);
     data_from.push(entry);

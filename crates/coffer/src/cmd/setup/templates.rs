@@ -18,7 +18,8 @@ use crate::exit::Failure;
 const MIN_DISTINCTIVE: usize = 8;
 /// The length from which a parameter with digits is taken for a token, whatever its name.
 const MIN_TOKEN: usize = 20;
-/// The key that is added for the user name if no key of the Secret has it.
+/// The key that `coffer setup` adds to the Secret for the user name, if that changes with each rotation and no key has
+/// it.
 pub(super) const NAME_KEY: &str = "username";
 
 /// Builds the templates for the keys of an application's Secret that contain its login.

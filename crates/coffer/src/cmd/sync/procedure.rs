@@ -55,7 +55,8 @@ pub(super) async fn failover(global: &Global, flags: &cli::Failover) -> Result<E
     follow(global, shared, done, async |run| failover.run(run).await).await
 }
 
-/// Runs `procedure`, and prints each step as it begins, and then the result. `done` is the message for a success.
+/// Runs the `procedure` of `coffer sync pair` or `failover`, and prints each step as it begins, and then the result.
+/// `done` is the message for a success.
 async fn follow(
     global: &Global,
     flags: &ProcedureFlags,
@@ -68,6 +69,7 @@ async fn follow(
         if !flags.dry_run {
             say(lines(entry).trim_end());
         }
+        // An entry with an obstacle says what the current step waits for, and is no new step.
         match steps.last_mut().filter(|_| entry.obstacle.is_some()) {
             Some(begun) => begun.obstacle.clone_from(&entry.obstacle),
             None => steps.push(entry.clone()),

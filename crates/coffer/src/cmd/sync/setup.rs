@@ -47,7 +47,8 @@ pub(super) async fn sites(global: &Global, flags: &LinkFlags) -> Result<Sites, F
     Ok(Sites { link, rules, standby })
 }
 
-/// Connects to both etcds, and builds the rules from the flags and the preset that the pair has recorded.
+/// Connects to both etcds, and builds the rules that say which keys are replicated: from the flags, and from the
+/// built-in set (preset) that was recorded when the sites were paired.
 pub(super) async fn stores(flags: &LinkFlags) -> Result<(Link, Rules), Failure> {
     // An invalid rule is reported even if a site is down.
     local_rules(&flags.rules, Preset::Legacy)?;
@@ -142,7 +143,8 @@ pub(super) async fn api(global: &Global, flags: &RuleFlags) -> Result<Option<Api
     Ok(None)
 }
 
-/// Builds the rules of the preset and of `--rules-dir`. `recorded` is the preset to use unless `--preset` is given.
+/// Builds the replication rules from a built-in set (preset) and from `--rules-dir`. `recorded` is the preset to use
+/// unless `--preset` is given.
 fn local_rules(flags: &RuleFlags, recorded: Preset) -> Result<Rules, Failure> {
     let preset = match flags.preset.as_deref() {
         None => recorded,
@@ -173,7 +175,8 @@ fn local_rules(flags: &RuleFlags, recorded: Preset) -> Result<Rules, Failure> {
     Ok(rules)
 }
 
-/// Builds the local rules and adds those of the Standby's ConfigMaps, for a command that does not connect to etcd.
+/// Builds the replication rules from the flags and adds those of the Standby's ConfigMaps, for a command that does not
+/// connect to etcd.
 pub(super) async fn all_rules(api: Option<&Api>, flags: &RuleFlags) -> Result<Rules, Failure> {
     match api {
         Some(api) => Ok(load_rules(api, local_rules(flags, Preset::of_standby(api).await?)?).await?),

@@ -85,6 +85,7 @@ fn manifests(
     readable: bool,
 ) -> Result<Vec<Json>, Failure> {
     check_manifests(input)?;
+    // These are the ConfigMaps and Secrets from which `templateFrom` reads templates.
     let mut sources = TemplateSources::default();
     add_sources(&mut sources, input)?;
     for path in &flags.template_from {

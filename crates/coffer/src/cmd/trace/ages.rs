@@ -45,6 +45,7 @@ pub(super) fn report(
     let mut undated = 0;
     let mut versioned = 0;
     for ListedSecret { row, created, age, .. } in examined.clone() {
+        // An age can be only a lower bound. The Secret is then possibly older if it was created long enough ago.
         let certain = age.as_ref().is_some_and(|it| is_old(&it.since));
         let is_dated = age.as_ref().is_some_and(|it| it.basis != Basis::AtLeast);
         if certain || !is_dated && is_old(created) {
@@ -67,6 +68,7 @@ pub(super) fn report(
     let possibly = secrets.len() - older;
     let mut summary =
         format!("{}: {older} older, {possibly} possibly older.", count(examined.count(), "Secret"));
+    // The Secrets that seem recent may still have an old value, which the summary has to say.
     let gaps = [
         (undated, format!("the age of the values in {}", count(undated, "recently created Secret"))),
         (versioned, format!("which fields have changed in {}", count(versioned, "recent store version"))),

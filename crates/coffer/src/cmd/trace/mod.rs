@@ -40,6 +40,7 @@ pub(crate) async fn run(global: &Global, flags: &Trace) -> Result<Exit, Failure>
     let server = client::connect(global).await?;
     let client = &server.client;
     let namespace = client.default_namespace();
+    // `course` tracks the Secrets and ConfigMaps that the targets use, which can change during a wait.
     let course = match Course::start(client, namespace, &targets).await {
         Ok(course) => course,
         Err(error) => return Err(unreadable_target(&server, &targets, &error).await),
@@ -50,6 +51,7 @@ pub(crate) async fn run(global: &Global, flags: &Trace) -> Result<Exit, Failure>
                 "name the Secret that had the value, or search for it with: coffer trace --value-file FILE",
             ));
     }
+    // A wait precedes a revocation, so the pods of copies count too, and a named Secret has to exist.
     if flags.wait {
         options.follow_copies = true;
         options.probation = wait::PROBATION;
@@ -235,7 +237,8 @@ struct Request<'a> {
     /// The SecretProviderClasses that the targets mount.
     classes: BTreeSet<String>,
     course: Course,
-    /// Whether the document is one report rather than a list.
+    /// Whether the user has named one Secret, ExternalSecret or ConfigMap, so that JSON and YAML have one report rather
+    /// than a list.
     single: bool,
     options: Options,
 }

@@ -17,7 +17,8 @@ pub(super) struct Components {
     pub(super) operator: CancellationToken,
     /// Cancelled once the Node is registered. The node starts after the key manager.
     pub(super) node: CancellationToken,
-    /// Set while a new snapshot would have the current escrow, or if none was requested.
+    /// Set while a new snapshot would contain the escrow, an encrypted copy of the current keys, or if none was
+    /// requested.
     pub(super) escrow: AtomicBool,
 }
 

@@ -11,7 +11,8 @@ use serde_json::Value as Json;
 use super::report::Findings;
 use super::sources::File;
 
-/// A document that cannot be parsed is reported if it has one of these, or if an argument names its file.
+/// Strings that show that a document concerns Coffer. One that cannot be parsed is reported only if it has one of
+/// these, or if an argument names its file.
 const SIGNS_OF_RELEVANCE: [&str; 2] = ["external-secrets.io/v1", "coffer.dev/"];
 
 /// The manifests of all files.

@@ -32,6 +32,7 @@ use crate::manifests::fields::unquoted_metadata;
 use crate::print::{Paint, document};
 use crate::put;
 
+/// Runs `coffer check -f`: validates the manifests in the files without a cluster, and prints the problems.
 pub(super) fn run(global: &Global, flags: &Check) -> Result<Exit, Failure> {
     let engine = Engine::new(Arc::new(SystemClock::new()), Arc::new(SystemRandom::new()))
         .with_delimiters(&flags.template_left_delimiter, &flags.template_right_delimiter);
@@ -44,6 +45,7 @@ pub(super) fn run(global: &Global, flags: &Check) -> Result<Exit, Failure> {
     let overlays = Overlays::new(&manifests);
     let mut checked = 0;
     for manifest in &manifests {
+        // The operator's kinds get a full validation. Coffer's labels and annotations are checked in all kinds.
         let is_own_kind = schemas.is_responsible_for(&manifest.json);
         let mut problems = if is_own_kind {
             check_own_kind(manifest, &schemas, &engine)
@@ -60,6 +62,7 @@ pub(super) fn run(global: &Global, flags: &Check) -> Result<Exit, Failure> {
             problems.extend(references::check(manifest, &index, &engine));
             problems.extend(consumers::check(manifest, &index, &engine));
         }
+        // A base of Kustomize may lack what an overlay adds, so such errors become warnings.
         overlays.excuse(manifest, &mut problems);
         checked += usize::from(is_own_kind);
         findings.add(manifest, problems);

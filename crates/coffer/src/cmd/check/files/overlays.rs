@@ -27,7 +27,8 @@ impl<'a> Overlays<'a> {
         Self(patched)
     }
 
-    /// Turns the errors about what a patched `manifest` lacks into warnings.
+    /// If a kustomization patches `manifest`, turns the errors about its missing fields into warnings, since the patch
+    /// may add them.
     pub(super) fn excuse(&self, manifest: &Manifest<'_>, problems: &mut [Problem]) {
         if ![manifest.name(), ""].iter().any(|name| self.0.contains(&(manifest.kind(), *name))) {
             return;

@@ -29,7 +29,8 @@ pub(super) struct Report {
 pub(super) struct Counts {
     /// The number of manifests of the operator's kinds.
     pub(super) checked: usize,
-    /// The number of other documents, in which only Coffer's names and the references to targets were checked.
+    /// The number of documents of other kinds. Only their use of Coffer's labels and annotations, and of the Secrets
+    /// that ExternalSecrets write, was checked.
     pub(super) other: usize,
     #[serde(rename = "skippedCharts")]
     pub(super) charts: usize,

@@ -159,7 +159,8 @@ fn invalid_name(manifest: &Manifest<'_>) -> Option<Problem> {
     Some(Problem::error(&["metadata", "name"], format!("metadata.name: {rule}")))
 }
 
-/// Whether a deployment tool removes or replaces what is wrong before the API server sees it.
+/// Whether a deployment tool removes or replaces the `mistake` before the API server sees it, like a directive of a
+/// Kustomize patch or a variable of Flux.
 fn is_excused(manifest: &Manifest<'_>, mistake: &Mistake) -> bool {
     let key = mistake.path.last().map_or("", String::as_str);
     match mistake.cause {

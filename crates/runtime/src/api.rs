@@ -234,7 +234,8 @@ impl Api {
         self.delete_with(resource, key, preconditions, options).await
     }
 
-    /// Like [`Self::delete`], but the garbage collector leaves what the object owns.
+    /// Deletes an object but not its dependents, which the garbage collector would otherwise remove. Returns whether
+    /// the object existed.
     pub async fn delete_orphaning(
         &self,
         resource: &Resource,

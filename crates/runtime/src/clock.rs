@@ -43,7 +43,7 @@ impl Clock for SystemClock {
     }
 }
 
-/// A [`Clock`] for the deadlines that hyper keeps itself.
+/// Adapts a [`Clock`] to hyper's timer, so that the timeouts of HTTP connections follow that clock.
 #[derive(Clone)]
 pub struct HttpTimer {
     clock: Arc<dyn Clock>,

@@ -23,16 +23,16 @@ use self::backlog::Backlog;
 use crate::api::{Api, ApiError, EVENTS, ObjectKey};
 use crate::metrics::{Family, Registry};
 
-/// How long waiting events are still written after a stop.
+/// How long queued events are still written after a shutdown has begun.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
-/// The number of entries in each map of a [`Correlator`]. A fuller map is cleared, which only resets counts and
-/// rate limits.
+/// The limit on the events, and on the objects, that are remembered to count repetitions and to limit rates. A fuller
+/// map is cleared, which only resets the counts or the rate limits.
 const CACHE_LIMIT: usize = 4096;
 /// An event that repeats within this time raises the count of the earlier one, as in client-go's correlator.
 const AGGREGATION: Duration = Duration::from_secs(600);
-/// The number of events that one object may have at once, as in client-go's spam filter.
+/// The burst of the rate limit on one object's events, as in client-go's spam filter.
 const SPAM_BURST: f64 = 25.0;
-/// The time after which an object may have one more event.
+/// The time in which an object earns one more event under its rate limit.
 const SPAM_REFILL: Duration = Duration::from_secs(300);
 /// The longest message that the API server accepts, in bytes.
 const MESSAGE_LIMIT: usize = 1024;
@@ -136,8 +136,8 @@ impl Recorder {
         let _ = self.wake.try_send(());
     }
 
-    /// Writes a warning at once, because a kill would lose it from the backlog. Its name has the UID of its object, so
-    /// an object gets only one, however often the call is repeated.
+    /// Writes a final warning about an object directly, because a queued event is lost if the process is killed. The
+    /// event's name has the object's UID, so an object gets only one, however often the call is repeated.
     pub async fn write_last_warning(
         &self,
         api: &Api,
@@ -167,7 +167,7 @@ impl Recorder {
 }
 
 impl Writer {
-    /// Counts the events that are dropped in `registry`.
+    /// Registers `coffer_events_dropped_total`, which counts the events that were not written.
     pub fn export(&self, registry: &Registry) {
         let help = "Events that were not written, by reason.";
         self.pending
@@ -298,13 +298,15 @@ enum Decision {
 /// Decides whether an event is created, counted as a repetition, or dropped by its object's rate limit.
 #[derive(Debug, Default)]
 struct Correlator {
-    /// The events that were written, by [`Correlator::content`].
+    /// The events that were written, by a hash of their object, reason, message and severity, to recognize repetitions.
     events: HashMap<u64, Written>,
-    /// The tokens that each object has left and when they were counted, by a digest of the object and the source.
+    /// The rate limit of each object: the tokens that it has left, and when they were counted. The key is a hash of the
+    /// object and the reporting component.
     objects: HashMap<u64, (f64, Duration)>,
-    /// Keyed, so that nobody can choose a name whose digest is that of another object.
+    /// Hashes the keys of both maps. It is seeded randomly, so that nobody can choose a name that collides with another
+    /// object's.
     hasher: RandomState,
-    /// The timestamp in the last generated name, in nanoseconds.
+    /// The timestamp in the last generated event name, in nanoseconds. The next name gets a higher one.
     named: i128,
 }
 

@@ -14,7 +14,7 @@ use crate::serve::{Handler, Reply, reply};
 
 struct Check {
     name: String,
-    /// Whether a failure calls for a restart.
+    /// Whether the check counts for the liveness probe too, so that its failure restarts the container.
     liveness: bool,
     passes: Box<dyn Fn() -> bool + Send + Sync>,
 }

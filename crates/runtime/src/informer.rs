@@ -62,7 +62,7 @@ pub struct Change<'a, T> {
 pub struct Informer<T> {
     objects: RwLock<BTreeMap<ObjectKey, (String, Arc<T>)>>,
     synced: watch::Sender<bool>,
-    /// The keys of the list that is under way.
+    /// The keys that the list in progress has delivered so far. When it ends, all other objects leave the cache.
     listed: Mutex<BTreeSet<ObjectKey>>,
     is_behind: AtomicBool,
 }
@@ -146,8 +146,8 @@ impl<T> Informer<T> {
         }
     }
 
-    /// Applies an item of [`ListWatch::updates`]. `keep` reduces an object, or returns `None` if it is of no interest.
-    /// `changed` is called after each change of the cache.
+    /// Applies a listed object, a watch event or a change of the watch's health to the cache. `keep` reduces an object,
+    /// or returns `None` if it is of no interest. `changed` is called after each change of the cache.
     pub fn update<K>(
         &self,
         update: Update<K>,
@@ -164,7 +164,7 @@ impl<T> Informer<T> {
         self.is_behind.store(is_behind, Ordering::Release);
     }
 
-    /// Makes the next list report every object as changed.
+    /// Clears the cached resourceVersions, so that the next list reports every object as changed.
     pub fn forget_versions(&self) {
         self.objects.write().values_mut().for_each(|(version, _)| version.clear());
     }

@@ -27,7 +27,7 @@ pub struct ElectionConfig {
     pub lease: ObjectKey,
     /// This candidate's `holderIdentity`, which must differ for every process.
     pub identity: String,
-    /// How long others wait after they last saw a renewal.
+    /// How long other candidates wait after they last saw a renewal, before they take the Lease.
     pub lease_duration: Duration,
     /// How long a leader tries to renew before it steps down.
     pub renew_deadline: Duration,
@@ -36,7 +36,8 @@ pub struct ElectionConfig {
 }
 
 impl ElectionConfig {
-    /// How long one attempt may take. As upstream, it is half of the deadline, which leaves time for another.
+    /// How long one attempt to acquire or renew the Lease may take. As upstream, it is half of the renew deadline,
+    /// which leaves time for another.
     fn call_timeout(&self) -> Duration {
         self.renew_deadline / 2
     }
@@ -73,7 +74,7 @@ impl ElectionConfig {
 pub const DEFAULT_TIMES: (Duration, Duration, Duration) =
     (Duration::from_secs(15), Duration::from_secs(10), Duration::from_secs(2));
 
-/// How an election ended.
+/// Why a candidate has stopped taking part in a leader election.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Ended {
     /// The process was asked to shut down.
@@ -90,7 +91,7 @@ struct Seen {
     holder: String,
     renewed: String,
     transitions: i64,
-    /// The duration that the holder wrote. It may act for that long, whatever our own flags say.
+    /// The Lease's `leaseDurationSeconds`. Its holder may act for that long, whatever this process's flags say.
     duration: Option<Duration>,
     /// When this state was first seen, on our own clock: others' clocks are not trusted.
     at: Duration,
@@ -99,9 +100,9 @@ struct Seen {
 /// What a candidate does next about the Lease.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Verdict {
-    /// There is no Lease.
+    /// There is no Lease, so this candidate creates it.
     Create,
-    /// This candidate holds the Lease.
+    /// This candidate holds the Lease, and renews it.
     Renew,
     /// The Lease is free, or its holder has not renewed it in time.
     Take,
@@ -152,14 +153,15 @@ impl Election {
         registry.on_render(move || gauge.set(&[&name], f64::from(leads.load(Ordering::Relaxed))));
     }
 
-    /// Reports the failures to `outages`, for a caller that does not use [`Self::export`].
+    /// Makes the election record its failed requests in `outages`, which logs them. It is for a caller that does not
+    /// use [`Self::export`].
     #[must_use]
     pub fn reported(self, outages: Outages) -> Self {
         Self { outages, ..self }
     }
 
-    /// A readiness check. It passes once the API server has accepted an attempt, whoever leads, and fails when
-    /// the server rejects one or an outage lasts.
+    /// Returns a check for the readiness probe. It passes once the API server has accepted a request for the Lease,
+    /// whoever leads. It fails when the server rejects one, or the requests have been failing for a minute.
     pub fn readiness(&self) -> impl Fn() -> bool + Send + Sync + use<> {
         let usable = self.usable.clone();
         let outages = self.outages.clone();
@@ -184,8 +186,12 @@ impl Election {
         self.leads.store(true, Ordering::Relaxed);
 
         let stop = shutdown.child_token();
+        // The term is the time until which this leader may act. Each renewal extends it, and `work` is not polled after
+        // it.
         let term = Term::new(self.clock.clone(), acquired.saturating_add(self.config.term()));
         let mut work = std::pin::pin!(term.clone().bind(async { work(stop.clone()).await }));
+        // `renew` returns only once leadership is lost, with the time of the last renewal. `None` means that `work`
+        // ended.
         let lost_since = tokio::select! {
             biased;
             renewed = self.renew(acquired, &term) => Some(renewed),
@@ -206,6 +212,7 @@ impl Election {
         };
 
         tracing::error!(lease = %self.config.lease, "the lease could not be renewed: stepping down");
+        // The cancelled work gets the rest of the term to end.
         let left = renewed.saturating_add(self.config.term()).saturating_sub(self.clock.monotonic());
         tokio::select! {
             biased;
@@ -247,8 +254,8 @@ impl Election {
         }
     }
 
-    /// Tries once to acquire or renew the Lease, and returns whether this candidate holds it. Records the result
-    /// for readiness and as an outage.
+    /// Tries once to acquire or renew the Lease, and returns whether this candidate holds it. The result also updates
+    /// the readiness check and the record of outages.
     async fn attempt(&mut self, timeout: Duration) -> bool {
         let clock = self.clock.clone();
         let result = tokio::select! {

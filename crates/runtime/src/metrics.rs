@@ -22,8 +22,8 @@ pub const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 /// The default bounds of a histogram of seconds, Prometheus' own.
 pub const SECONDS: &[f64] = &[0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0];
 
-/// controller-runtime's bounds for queues and webhooks. Go multiplies by ten repeatedly, and its rounding is part
-/// of each series' identity.
+/// controller-runtime's histogram bounds for queues and webhooks, in seconds. Go multiplies by ten repeatedly, and its
+/// rounding is kept because a bound is part of its series' identity.
 pub const DECADES: &[f64] = &[
     1e-8,
     1e-7,
@@ -54,7 +54,7 @@ impl std::fmt::Debug for Collector {
     }
 }
 
-/// What a family's numbers mean.
+/// The Prometheus type of a metric.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum Kind {
     /// A number that only increases.
@@ -79,7 +79,7 @@ pub struct Family {
 // A panic loses at most one observation. Types that count their work stay unwind safe.
 impl std::panic::RefUnwindSafe for Family {}
 
-/// A series that a [`One`] can change without looking it up.
+/// The numbers of a metric's series, shared so that a handle can change them without a lookup by labels.
 type Shared = Arc<Mutex<Series>>;
 
 /// The storage of one series. A controller has several series for each object, so a plain number takes no
@@ -160,7 +160,7 @@ pub struct One {
 }
 
 impl One {
-    /// Adds `amount`.
+    /// Adds `amount` to the series of a counter or gauge.
     pub fn add(&self, amount: f64) {
         self.series().lock().value += amount;
     }
@@ -238,7 +238,7 @@ impl Registry {
         self.collectors.write().push(Collector(Box::new(collect)));
     }
 
-    /// The present number of each series of a family; none if it is not registered.
+    /// Returns the present value of each series of the metric `name`, or nothing if it is not registered.
     pub fn values(&self, name: &str) -> Vec<f64> {
         let Some(family) = self.families.read().get(name).cloned() else { return Vec::new() };
         family.series.lock().iter().map(|(_, slot)| slot.read(|series| series.value)).collect()

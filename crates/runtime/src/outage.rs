@@ -13,7 +13,8 @@ use parking_lot::Mutex;
 use crate::api::ApiError;
 use crate::metrics::{Family, Registry};
 
-/// The age at which an outage fails readiness. A restart of the API server takes less.
+/// How long an activity has to keep failing before the process reports that it is not ready. A restart of the API
+/// server takes less.
 pub const LASTING: Duration = Duration::from_secs(60);
 /// An outage logs this many different errors per [`LOG_PERIOD`], because some errors have a new ID each time.
 const LOGGED_ERRORS: usize = 3;
@@ -71,7 +72,8 @@ impl Cause {
     }
 }
 
-/// The outages of one activity, such as `watch`, by subject, such as `secrets`. Clones share them.
+/// Records what keeps failing, since when and why, for logs, metrics and readiness. It covers one activity, such as
+/// `watch`, with an outage for each failing subject, such as `secrets`. Clones share the record.
 #[derive(Clone)]
 pub struct Outages(Arc<Shared>);
 
@@ -83,34 +85,36 @@ struct Shared {
 }
 
 impl Outages {
-    /// Creates a record in which each subject's outage is logged separately.
+    /// Creates an empty record of the failures of `activity`. Each subject, such as one watched resource, logs its
+    /// failures separately.
     pub fn new(activity: &'static str, clock: Arc<dyn Clock>) -> Self {
         Self(Arc::new(Shared { activity, clock, ongoing: Mutex::default(), gauge: OnceLock::new() }))
     }
 
-    /// Creates a record for subjects that use one server. Among subjects with the same error, only the first logs
-    /// the start of the outage, and only the last its end.
+    /// Creates an empty record of failures for subjects, such as watched resources, that use one server. Among subjects
+    /// with the same error, only the first logs the start of the outage, and only the last its end.
     pub fn grouped(activity: &'static str, clock: Arc<dyn Clock>) -> Self {
         let outages = Self::new(activity, clock);
         outages.0.ongoing.lock().is_grouped = true;
         outages
     }
 
-    /// Gives each failing subject a series of `coffer_failing_since_timestamp_seconds`.
+    /// Registers `coffer_failing_since_timestamp_seconds`, which has a series for each subject that keeps failing.
     pub fn export(&self, registry: &Registry) {
         let help = "The first failure of an activity that has not succeeded since, with its last cause.";
         let labels = &["activity", "subject", "cause"];
         self.0.gauge.get_or_init(|| registry.gauge("coffer_failing_since_timestamp_seconds", help, labels));
     }
 
-    /// Calls [`Self::export`] and returns `self`, for chaining.
+    /// Registers the metric that shows what keeps failing, and returns `self` for chaining.
     #[must_use]
     pub fn exported(self, registry: &Registry) -> Self {
         self.export(registry);
         self
     }
 
-    /// Records the result of a request to the API server.
+    /// Records the result of a request to the API server about `subject`. A failure begins or continues its outage, and
+    /// a success ends it.
     pub fn record<T>(&self, subject: &str, result: &Result<T, ApiError>) {
         match result {
             Ok(_) => self.succeeded(subject),
@@ -123,7 +127,7 @@ impl Outages {
         self.failed_with(subject, Cause::of(error), &error.message);
     }
 
-    /// Like [`Self::failed`], for any error.
+    /// Records a failure of any kind for `subject`, and logs it unless the error was logged recently.
     pub fn failed_with(&self, subject: &str, cause: Cause, error: &str) {
         if self.record_failure(subject, cause, error) {
             tracing::warn!(activity = self.0.activity, subject, error, "failing; retrying");
@@ -151,7 +155,7 @@ impl Outages {
         is_news
     }
 
-    /// Ends the outage of `subject`, if it has one.
+    /// Records a success for `subject`. If it was failing, this ends the outage and logs the recovery.
     pub fn succeeded(&self, subject: &str) {
         if let Some(began) = self.end(subject) {
             let seconds = self.0.clock.monotonic().saturating_sub(began).as_secs();
@@ -171,7 +175,7 @@ impl Outages {
         gone.iter().for_each(|subject| self.forget(subject));
     }
 
-    /// Whether `subject` has been failing for [`LASTING`].
+    /// Whether `subject` has been failing for at least [`LASTING`], which is long enough to fail a readiness check.
     pub fn lasts(&self, subject: &str) -> bool {
         let began = self.0.ongoing.lock().by_subject.get(subject).map(|outage| outage.began);
         began.is_some_and(|began| began + LASTING <= self.0.clock.monotonic())
@@ -209,7 +213,7 @@ struct Outage {
     /// The start of the outage on the monotonic clock.
     began: Duration,
     cause: Cause,
-    /// The last errors that were logged for this outage, with their times.
+    /// The last errors that were logged for this outage, with their times, so that a repeated one is not logged again.
     logged: VecDeque<(Duration, String)>,
 }
 

@@ -3,7 +3,7 @@
 use coffer_types::random::{Random, RandomError};
 use parking_lot::Mutex;
 
-/// How much is fetched at once for small requests: 256 UUIDs, or 341 nonces.
+/// How many random bytes are fetched at once to serve small requests: enough for 256 UUIDs, or 341 nonces.
 const BATCH: usize = 4096;
 
 /// Requests of more bytes than this go straight to the operating system.
@@ -14,7 +14,8 @@ const LARGEST_FROM_BATCH: usize = 64;
 /// Small requests (nonces, UUIDs) are served from a batch, because one system call for each would
 /// cost more than encrypting a small value. Bytes that were handed out are wiped from the batch.
 pub struct SystemRandom {
-    /// Held only while bytes are copied out, and for one system call per [`BATCH`] bytes.
+    /// The random bytes that were fetched in advance. The lock is held only while bytes are copied out, and for one
+    /// system call per [`BATCH`] bytes.
     batch: Mutex<Batch>,
 }
 

@@ -34,7 +34,7 @@ impl<T: Clone> Reloading<T> {
         Self { paths, build: Box::new(build), state: Mutex::new(State { value, seen: None }) }
     }
 
-    /// A value that has no files.
+    /// Wraps a value that depends on no files, and so is never rebuilt.
     pub fn fixed(value: T) -> Self {
         let state = State { value, seen: Some(Ok(Vec::new())) };
         Self {

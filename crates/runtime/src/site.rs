@@ -12,32 +12,34 @@ use crate::api::{Api, ApiError, CONFIG_MAPS, ObjectKey};
 
 const NAMESPACE: &str = "kube-public";
 const MARKER: &str = "etcd-sync";
-/// The shortest interval between reads that find nothing new.
+/// The shortest interval between reads of the ConfigMap that marks a cluster as the Standby.
 const POLL: Duration = Duration::from_secs(2);
 const FORBIDDEN_POLL: Duration = Duration::from_secs(30);
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
 /// The longest wait for a watch, which bounds the effect of a connection that died silently.
 const WATCH_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// What the ConfigMap `kube-public/etcd-sync` says about a cluster.
+/// Whether a cluster is the active site or the Standby of a disaster-recovery pair, where controllers must not write.
+/// The ConfigMap `kube-public/etcd-sync` marks the Standby.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Site {
-    /// The ConfigMap does not exist, so this is the active site.
+    /// The ConfigMap that marks a Standby does not exist, so this is the active site.
     Active,
-    /// The ConfigMap exists, so this is the standby site.
+    /// The cluster is marked as the Standby, whose objects are replicated from the active site.
     Standby,
-    /// The caller may not read the ConfigMap. Roles that predate it must keep working, so this permits writes.
+    /// The caller may not read the ConfigMap that marks a Standby. RBAC roles that predate it must keep working, so
+    /// this permits writes.
     Forbidden,
-    /// The ConfigMap could not be read for another reason.
+    /// The ConfigMap that marks a Standby could not be read, for a reason other than permissions. This forbids writes.
     Unknown(ApiError),
 }
 
 impl Site {
-    /// The namespace and name of the marker, for messages.
+    /// The namespace and name of the ConfigMap that marks a cluster as the Standby, for messages.
     pub const MARKER: &str = "kube-public/etcd-sync";
 
-    /// Reads the marker.
+    /// Finds out whether the cluster is the Standby, by reading the ConfigMap that marks one.
     pub async fn read(api: &Api, clock: &dyn Clock) -> Self {
         let read = async {
             match Self::get(api).await {
@@ -65,13 +67,14 @@ impl Site {
         }
     }
 
-    /// Whether a controller may change objects.
+    /// Whether a controller may change objects in this cluster. It may not on a Standby, or if the read that would show
+    /// one has failed for a reason other than permissions.
     pub fn permits_writes(&self) -> bool {
         matches!(self, Self::Active | Self::Forbidden)
     }
 
-    /// Passes the result of every read of the marker to `report`, forever. Without the permission to watch the
-    /// marker, this polls.
+    /// Keeps checking whether the cluster is the Standby, and passes every result to `report`. It watches the ConfigMap
+    /// that marks one, or polls if it may not.
     pub async fn follow(api: &Api, clock: &dyn Clock, mut report: impl FnMut(&Self)) -> Infallible {
         let mut was_standby = false;
         let mut watched = false;
@@ -110,7 +113,7 @@ async fn has_loaded_roles(api: &Api) -> bool {
     false
 }
 
-/// Returns when the marker exists or the watch ends.
+/// Waits until the ConfigMap that marks the cluster as the Standby exists, or the watch on it ends.
 async fn created(api: &Api) {
     let collection = CONFIG_MAPS.path(NAMESPACE, "", "");
     let path = format!("{collection}?watch=true&fieldSelector=metadata.name%3D{MARKER}");

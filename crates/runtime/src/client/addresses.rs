@@ -10,7 +10,8 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use reqwest::dns::{Addrs, Name, Resolve, Resolving};
 
-/// Resolves names for the connections of one pool. Clones share what they have learned.
+/// Resolves the API server's name, and puts the address that is most likely to respond first. Clones share what they
+/// have learned.
 #[derive(Clone, Default)]
 pub(super) struct Resolver {
     /// The host to resolve instead of the URL's, which then only names the server for TLS.
@@ -20,14 +21,14 @@ pub(super) struct Resolver {
 
 #[derive(Default)]
 struct Attempts {
-    /// The address of the last response, unless a connection has been attempted since.
+    /// The address that sent the last response, which the next connection tries first. `None` once that has happened.
     responded: Option<IpAddr>,
-    /// The address with which the last attempt began.
+    /// The address that the last connection tried first. If there was no response, the next one begins after it.
     began_with: Option<IpAddr>,
 }
 
 impl Resolver {
-    /// Resolves every name to the addresses of `host`.
+    /// Creates a resolver that looks up `host`, if there is one, instead of the name in a request's URL.
     pub(super) fn of_host(host: Option<String>) -> Self {
         Self { host, attempts: Arc::default() }
     }
@@ -51,7 +52,8 @@ impl Resolve for Resolver {
 }
 
 impl Attempts {
-    /// Orders the addresses for a new connection.
+    /// Rotates a server's addresses for a new connection. The first is the one that responded last, or else the one
+    /// after that with which the previous attempt began.
     fn order(&mut self, addresses: &mut [SocketAddr]) {
         let position = |wanted: Option<IpAddr>| addresses.iter().position(|it| Some(it.ip()) == wanted);
         let after_previous = position(self.began_with).map(|index| (index + 1) % addresses.len());

@@ -17,7 +17,7 @@ use super::kubeconfig::{Cluster, document};
 const V1: &str = "client.authentication.k8s.io/v1";
 const V1BETA1: &str = "client.authentication.k8s.io/v1beta1";
 const OUTPUT_LIMIT: u64 = 1024 * 1024;
-/// Long enough for a login in a browser.
+/// How long a kubeconfig's credential plugin may run. It is long enough for a login in a browser.
 const TIMEOUT: Duration = Duration::from_secs(300);
 
 #[derive(Default, Clone, Deserialize)]
@@ -51,7 +51,7 @@ impl Exec {
         }
     }
 
-    /// Runs the plugin and adds its result to `credentials`.
+    /// Runs a kubeconfig's credential plugin, and stores the token or certificate that it prints in `credentials`.
     pub(super) async fn run(
         &self,
         config: &Config,

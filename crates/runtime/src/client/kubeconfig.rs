@@ -21,7 +21,7 @@ pub(super) struct Kubeconfig {
     pub(super) users: Vec<Entry>,
 }
 
-/// An item of one of the three lists; only the field of its list is set.
+/// An item of a kubeconfig's `clusters`, `contexts` or `users`. Only its name and the field for its list are set.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 pub(super) struct Entry {
@@ -91,7 +91,7 @@ pub(super) fn document(bytes: &[u8]) -> Result<Json, String> {
     Ok(document)
 }
 
-/// Go reads `null` as an absent field.
+/// Removes the `null` fields of a kubeconfig at every depth, because client-go reads them as absent.
 fn drop_nulls(value: &mut Json) {
     match value {
         Json::Object(fields) => {
@@ -127,7 +127,8 @@ impl Kubeconfig {
         Ok(file)
     }
 
-    /// Adds a later file. Look-ups take the first entry of a name, so earlier files win.
+    /// Adds the entries of a file that comes later in `KUBECONFIG`. Look-ups take the first entry of a name, so earlier
+    /// files win.
     pub(super) fn merge(&mut self, later: Self) {
         if self.current_context.is_empty() {
             self.current_context = later.current_context;

@@ -15,11 +15,12 @@ const FILE_LIMIT: u64 = 64 * 1024 * 1024;
 
 /// The separator between the files in `KUBECONFIG`.
 const SEPARATOR: &str = if cfg!(windows) { ";" } else { ":" };
-/// The variables that can name the directory of `.kube`.
+/// The environment variables that can name the home directory, which contains `.kube/config`.
 const HOMES: &[&str] = if cfg!(windows) { &["HOME", "USERPROFILE"] } else { &["HOME"] };
 
 impl Sources {
-    /// Selects the cluster and user. A broken kubeconfig is an error, even inside a pod.
+    /// Reads the kubeconfig files and selects the cluster and user. Without a kubeconfig, a pod uses its service
+    /// account. A broken kubeconfig is an error, even inside a pod.
     pub fn load(&self) -> Result<Config, ConfigError> {
         let paths = self.paths();
         let mut merged: Option<Kubeconfig> = None;

@@ -30,7 +30,7 @@ use crate::metrics::{Family, Registry};
 /// The directory of a pod's service account files.
 pub const SERVICE_ACCOUNT_DIR: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 
-/// The inputs that select a cluster and a user.
+/// The flags, environment variables and files from which a client selects its cluster and user, as kubectl does.
 #[derive(Default, Clone)]
 pub struct Sources {
     /// The value of `--kubeconfig`.
@@ -39,7 +39,7 @@ pub struct Sources {
     pub context: Option<String>,
     /// The environment variables.
     pub variables: BTreeMap<String, String>,
-    /// Normally [`SERVICE_ACCOUNT_DIR`].
+    /// The directory with the pod's token, CA and namespace, which is normally [`SERVICE_ACCOUNT_DIR`].
     pub service_account_dir: PathBuf,
     /// Whether an exec plugin may prompt on standard input.
     pub interactive: bool,
@@ -49,15 +49,15 @@ pub struct Sources {
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ConfigError {
-    /// None of these files exists, and the process is not in a pod.
+    /// No kubeconfig exists at these paths, and the process is not in a pod.
     #[error("no kubeconfig was found at {0}")]
     Absent(String),
-    /// A file is unreadable or invalid.
+    /// A kubeconfig is unreadable or invalid.
     #[error("cannot use the kubeconfig {path}: {reason}")]
     Invalid {
-        /// The file, or the list of merged files.
+        /// The path of the kubeconfig, or the list of the files that were merged.
         path: String,
-        /// The cause.
+        /// What is wrong with the kubeconfig.
         reason: String,
     },
 }
@@ -65,11 +65,12 @@ pub enum ConfigError {
 /// A cluster and the credentials for it.
 #[derive(Clone)]
 pub struct Config {
-    /// The default namespace.
+    /// The namespace for requests that name none: that of the context or the pod, or else `default`.
     pub namespace: String,
     /// Whether a request is repeated when the server is busy, and a GET when its connection breaks.
     pub retry: bool,
-    /// Whether a request that is not a watch fails after a silence, by default of 40 seconds.
+    /// Whether a request that is not a watch fails once the server has sent nothing for some time, by default 40
+    /// seconds.
     pub deadline: bool,
     silence: Duration,
     server: reqwest::Url,

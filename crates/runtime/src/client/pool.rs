@@ -11,7 +11,8 @@ use parking_lot::Mutex;
 use super::Config;
 use super::addresses::Resolver;
 
-/// Requests per connection. kube-apiserver allows 100 HTTP/2 streams, and more would wait behind watches.
+/// How many requests share one connection. kube-apiserver allows 100 HTTP/2 streams, and more would wait behind
+/// watches.
 const STREAMS: usize = 80;
 const STREAM_WINDOW: u32 = 1024 * 1024;
 
@@ -68,7 +69,8 @@ impl Pool {
         })
     }
 
-    /// Returns a connection with a free stream at the monotonic time `now`.
+    /// Returns a connection to the API server that has room for another request, or creates one. Connections that have
+    /// failed, or are too old at the monotonic time `now`, are dropped first.
     pub(super) fn connection(&self, is_watch: bool, now: Duration) -> Result<Connection, HttpsError> {
         let mut connections = self.connections.lock();
         connections.retain(|connection| {

@@ -24,7 +24,8 @@ impl RateLimit {
         (0.0 < per_second).then_some(Self { spacing, burst: burst.max(1) })
     }
 
-    /// A client whose requests wait for a token in order of arrival, until `lifted` is cancelled.
+    /// Wraps `client` so that its requests wait for this rate limit, in order of arrival. Cancelling `lifted` ends the
+    /// limit.
     pub fn apply(
         self,
         client: kube::Client,
@@ -47,7 +48,8 @@ impl RateLimit {
 struct Bucket {
     limit: RateLimit,
     clock: Arc<dyn Clock>,
-    /// Locked while a request waits, so one that is abandoned uses no token.
+    /// The tokens of the rate limit. A request holds the lock while it waits and takes its token only then, so one that
+    /// is cancelled uses none.
     tokens: Mutex<TokenBucket>,
 }
 

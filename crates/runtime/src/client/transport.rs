@@ -22,7 +22,7 @@ use super::Config;
 use super::credentials::{Credentials, RELOAD, impersonation};
 use super::pool::{Connection, Pool};
 
-/// How long the server may be silent during a request. It ends slow writes itself after 34 s.
+/// How long the API server may send nothing before a request fails. The server itself ends slow writes after 34 s.
 pub(super) const DEADLINE: Duration = Duration::from_secs(40);
 /// Retries of a request to a busy server or over a broken connection, as in client-go.
 const RETRIES: u32 = 10;
@@ -31,7 +31,8 @@ const LONGEST_RETRY_DELAY: u64 = 30;
 /// The pause before a GET is repeated whose connection broke, as in client-go.
 const BROKEN_CONNECTION_DELAY: Duration = Duration::from_secs(1);
 
-/// Marks a request whose sender retries by itself. All [`RETRIES`] would hide a busy server from it for minutes.
+/// A request extension that lowers the number of retries, for a sender that retries by itself. All [`RETRIES`] would
+/// hide a busy server from it for minutes.
 #[derive(Clone, Copy)]
 pub(crate) struct FewRetries;
 
@@ -41,9 +42,10 @@ pub(super) struct Transport {
     config: Config,
     clock: Arc<dyn Clock>,
     impersonation: HeaderMap,
-    /// Whether a request has timed out since the last response, so that the next one is not logged.
+    /// Whether a request has timed out since the last response. Only the first such timeout is logged.
     is_silent: AtomicBool,
-    /// Locked during a reload, so that a plugin runs once for all waiting requests.
+    /// The current credentials. They are locked during a reload, so that a credential plugin runs once for all waiting
+    /// requests.
     login: Arc<Mutex<Arc<Login>>>,
 }
 
@@ -154,8 +156,8 @@ impl Transport {
         }
     }
 
-    /// Sends a request once. The response's body is streamed, and holds a stream of the connection until it is
-    /// dropped.
+    /// Sends a request to the API server once, with the credentials of `login`. The response's body is streamed, and
+    /// counts against the connection's limit of requests until it is dropped.
     async fn attempt(
         self: &Arc<Self>,
         login: &Login,
@@ -178,6 +180,7 @@ impl Transport {
             client.request(request.method().clone(), url).headers(headers).body(request.body().clone());
         let received = self.within_deadline(sent.send(), false).await;
         self.count(request.method(), received.as_ref().ok().map(reqwest::Response::status));
+        // After a failure or a 5xx, later requests get a new connection, which may reach a healthier server.
         if received.as_ref().map_or(true, |it| it.status().is_server_error()) {
             lifetime.end();
         }
@@ -195,6 +198,7 @@ impl Transport {
             return Err(HttpsError::Redirect(status.as_u16()).into());
         }
 
+        // The stream owns `client`, because the pool counts its clones to know how many requests use the connection.
         let chunks = futures::stream::try_unfold(
             (self.clone(), received, client),
             move |(this, mut received, client)| async move {

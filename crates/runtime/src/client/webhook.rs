@@ -25,7 +25,8 @@ use super::{Config, Sources, load};
 /// The largest response of an authentication or authorization webhook.
 const RESPONSE_LIMIT: usize = 3 * 1024 * 1024;
 
-/// The server of a kubeconfig's current context. Its URL is the webhook's complete address.
+/// A webhook that an API server calls, as configured by a kubeconfig. The `server` of the current context is its
+/// complete URL.
 pub struct Endpoint {
     transport: Arc<Transport>,
     clock: Arc<dyn Clock>,
@@ -34,7 +35,7 @@ pub struct Endpoint {
     timeout: Duration,
 }
 
-/// A call that got no response.
+/// The error of a webhook call that got no response.
 #[derive(Debug)]
 pub struct CallError {
     /// The URL and the cause. Never contains a body or a credential.
@@ -69,7 +70,7 @@ impl Endpoint {
         Ok(Self { transport, clock, origin, path_and_query, timeout })
     }
 
-    /// Loads a kubeconfig and its files, but runs no credential plugin.
+    /// Checks that a webhook's kubeconfig and the files that it names can be loaded. It runs no credential plugin.
     pub async fn check(path: &Path, clock: Arc<dyn Clock>) -> Result<(), String> {
         let sources = Sources { kubeconfig: Some(path.to_owned()), ..Sources::default() };
         let mut config = sources.load().map_err(|error| error.to_string())?;
@@ -117,7 +118,7 @@ impl Endpoint {
 /// The users of a kubeconfig, named after the admission webhooks that they authenticate to.
 pub struct Users {
     by_name: BTreeMap<String, (Config, Mutex<Option<Credentials>>)>,
-    /// The user of the current context.
+    /// The user of the current context, whose credentials go to a webhook that matches no user's name.
     current: Option<String>,
 }
 
@@ -153,7 +154,8 @@ impl Users {
         Ok(Self { by_name, current })
     }
 
-    /// Returns the credentials for `host:port`; they are empty if no user matches.
+    /// Returns the credentials with which to call the admission webhook at `target`, which is `host:port`. They are
+    /// empty if no user matches.
     pub async fn credentials(&self, target: &str, clock: &dyn Clock) -> Result<Login, String> {
         let found = user_names(target).iter().chain(&self.current).find_map(|name| self.by_name.get(name));
         let Some((config, cached)) = found else { return Ok(Login::default()) };
@@ -172,7 +174,8 @@ impl Users {
     }
 }
 
-/// The user names that match `host:port`, most specific first.
+/// Returns the kubeconfig user names that apply to the webhook at `host:port`, most specific first: the address itself,
+/// wildcards such as `*.svc:443`, the same without port 443, and `*`.
 fn user_names(target: &str) -> Vec<String> {
     let without_port = target.strip_suffix(":443").map(|host| host.trim_matches(['[', ']']));
     let mut names = Vec::new();

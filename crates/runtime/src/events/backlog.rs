@@ -13,7 +13,7 @@ const LIMIT: usize = 16 << 20;
 pub(super) struct Backlog {
     namespaces: BTreeMap<String, Line>,
     bytes: usize,
-    /// The namespace whose turn it was last.
+    /// The namespace of the event that was taken last. Namespaces take turns in alphabetical order.
     served: String,
 }
 
@@ -24,8 +24,8 @@ struct Line {
 }
 
 impl Backlog {
-    /// Adds `note`. Over the limit, the namespace that uses the most memory loses its oldest events; returns
-    /// how many.
+    /// Queues an event. Over the memory limit, the namespace that uses the most loses its oldest events. Returns how
+    /// many were dropped.
     pub(super) fn push(&mut self, note: Note) -> usize {
         let line = self.namespaces.entry(note.about.namespace.clone()).or_default();
         line.bytes += size(&note);
@@ -42,7 +42,7 @@ impl Backlog {
         dropped
     }
 
-    /// The oldest event of the next namespace in turn.
+    /// Removes and returns the next event to write. Namespaces take turns, and each gives its oldest event.
     pub(super) fn pop(&mut self) -> Option<Note> {
         let later = (Bound::Excluded(self.served.as_str()), Bound::Unbounded);
         let (next, _) = self.namespaces.range::<str, _>(later).chain(&self.namespaces).next()?;

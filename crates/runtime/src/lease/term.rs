@@ -15,8 +15,8 @@ tokio::task_local! {
     static TERM: Arc<Term>;
 }
 
-/// Binds `task` to the term of the leader that calls this, if any: it never continues after that term has ended. A
-/// leader's work has to pass everything that it spawns through this function.
+/// Wraps `task` so that it stops for good once the calling leader's Lease may have expired. Outside a leader's work, it
+/// changes nothing. That work has to pass everything that it spawns through this function.
 pub fn within_term<F: Future>(task: F) -> impl Future<Output = F::Output> {
     match TERM.try_with(Arc::clone) {
         Ok(term) => Either::Left(term.bind(task)),
@@ -34,8 +34,8 @@ impl Term {
         Arc::new(Self { clock, end: Mutex::new(end) })
     }
 
-    /// Moves the end of the term. Returns false if the term has already ended, which is final, because nothing
-    /// wakes the tasks that have stopped.
+    /// Extends the time for which a leader may act, after it has renewed its Lease. Returns false if that time is
+    /// already over, which is final, because nothing wakes the tasks that have stopped.
     pub(super) fn extend(&self, new_end: Duration) -> bool {
         let mut end = self.end.lock();
         let is_running = self.clock.monotonic() < *end;
@@ -45,7 +45,7 @@ impl Term {
         is_running
     }
 
-    /// Wraps `task` so that it is no longer polled once the term has ended.
+    /// Wraps `task` so that it is no longer polled once the leader's time to act is over.
     pub(super) fn bind<F: Future>(self: Arc<Self>, task: F) -> impl Future<Output = F::Output> {
         let mut task = Box::pin(TERM.scope(self.clone(), task));
         std::future::poll_fn(move |context| match self.has_ended() {

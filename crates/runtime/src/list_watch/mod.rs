@@ -31,29 +31,29 @@ use crate::client::FewRetries;
 use crate::outage::Outages;
 use crate::pages::Pages;
 
-/// The pause after a failure doubles up to this.
+/// The longest wait before a failed list or watch is retried. The wait doubles up to this.
 const MAX_PAUSE: Duration = Duration::from_secs(30);
 /// The server ends each watch within this time, before the five minutes after which many proxies cut it.
 const WATCH_SECONDS: u32 = 290;
 const METADATA: &str = "application/json;as=PartialObjectMetadata;g=meta.k8s.io;v=v1";
 
-/// An item of [`ListWatch::updates`].
+/// What a list and watch reports to its consumer: an object, or a change in the health of the watch.
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum Update<K> {
     /// A listed or changed object. Each list begins with [`Event::Init`], and is complete only after
     /// [`Event::InitDone`].
     Event(Event<K>),
-    /// A watch is open, and has delivered what was missed.
+    /// A watch is open and has delivered the changes that were missed, so the consumer is up to date.
     Current,
     /// The watch has ended early, and the next attempt follows at once.
     Interrupted,
-    /// An attempt has failed, and the next one follows a pause.
+    /// A list or watch has failed, and is retried after a delay.
     Failed(ApiError),
 }
 
 impl<K> Update<K> {
-    /// Converts its object, if it has one.
+    /// Converts the object in this update, if it has one.
     pub fn map<T>(self, convert: impl FnOnce(K) -> T) -> Update<T> {
         match self {
             Self::Event(Event::Init) => Update::Event(Event::Init),
@@ -133,20 +133,22 @@ impl ListWatch {
         Self { streams: false, ..self }
     }
 
-    /// Sets whether a streamed list that is denied with 403 is a failure. By default, a caller that may list but
-    /// not watch gets a new list after each pause.
+    /// Sets whether it is a failure if the server denies the watch that streams the initial list. By default, a caller
+    /// that may list but not watch polls instead, with a new list after each retry delay.
     #[must_use]
     pub fn needs_watch(self, needs_watch: bool) -> Self {
         Self { needs_watch, ..self }
     }
 
-    /// Sets the pause after the first failure, which defaults to a second.
+    /// Sets the delay before the first retry of a failed list or watch. It defaults to a second, and doubles with each
+    /// failure.
     #[must_use]
     pub fn first_pause(self, first_pause: Duration) -> Self {
         Self { first_pause, ..self }
     }
 
-    /// Reports failures and recoveries to `outages`. A kind that is not installed is no outage.
+    /// Records failures and recoveries in `outages` under the name `subject`, for logs and metrics. A kind that is not
+    /// installed does not count as a failure.
     #[must_use]
     pub fn reported(self, outages: &Outages, subject: &str) -> Self {
         Self { outages: Some((outages.clone(), subject.to_owned())), ..self }
@@ -173,8 +175,8 @@ impl ListWatch {
         Pages::new(&self.client, self.path(&self.namespace, &query))
     }
 
-    /// A list with the metadata of the object `key`, or of any one. It keeps the field selector, on which a node's
-    /// permission depends.
+    /// Returns a small list that shows the server's state before a watch is resumed: the metadata of the object `key`,
+    /// or else of any one object. It keeps the field selector, on which a node's permission depends.
     fn sample(&self, key: Option<&ObjectKey>) -> Pages {
         let escape = |name: &str| name.replace('\\', r"\\").replace(',', r"\,").replace('=', r"\=");
         let mut terms = Vec::from_iter(self.config.field_selector.clone());

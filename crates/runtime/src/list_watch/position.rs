@@ -20,7 +20,8 @@ struct Change {
 }
 
 impl Position {
-    /// Notes an object that was listed, changed or deleted.
+    /// Remembers an object that was listed, changed or deleted, if it is the newest so far. A later check that the
+    /// server still has this change detects a restore of etcd.
     pub(super) fn note_object(&mut self, object: &ObjectMeta, exists: bool) {
         if let Some(version) = version_of(object)
             && self.newest.as_ref().is_none_or(|newest| newest.version <= version)
@@ -33,15 +34,16 @@ impl Position {
         self.newest.as_ref().map(|newest| &newest.key)
     }
 
-    /// The version, or 0 if it is no number.
+    /// Returns the watch's resourceVersion as a number, or 0 if it is none.
     pub(super) fn number(&self) -> u64 {
         self.version.parse().unwrap_or(0)
     }
 
     /// Whether the server may have lost changes that the watch has seen, as after a restore of etcd.
     ///
-    /// `latest` is the server's version, and `found` what it has under [`Self::newest_key`]. That object shows a
-    /// restore even after new writes have passed the position. Its deletion looks the same, and only costs a list.
+    /// `latest` is the server's resourceVersion, and `found` is its present copy of the object that the watch saw
+    /// change last. That object shows a restore even after new writes have passed the watch's version. Its deletion
+    /// looks the same, and only costs a list.
     pub(super) fn may_be_lost(&self, latest: Option<u64>, found: &[ObjectMeta]) -> bool {
         let is_undone = |change: &Change| match found.iter().find(|it| key_of(it) == change.key) {
             Some(object) => version_of(object).is_some_and(|version| version < change.version),

@@ -18,7 +18,8 @@ use crate::queue::core::backoff;
 /// How long a streamed list may be silent, in real time. A server or proxy that ignores `sendInitialEvents` never
 /// ends the list.
 const LIST_SILENCE: Duration = Duration::from_secs(30);
-/// How far the end of a watch may differ from its `timeoutSeconds`.
+/// How far the end of a watch may differ from its `timeoutSeconds`. One that ends earlier was cut, and one that is
+/// silent for longer is dead.
 const MARGIN: Duration = Duration::from_secs(5);
 /// A watch that ends sooner than this without an event has failed. One that is quiet for this long has sent its
 /// backlog.
@@ -32,7 +33,7 @@ pub(super) enum State<K> {
     Paging(Box<Pages>),
     /// The pages are complete, and no watch is open yet.
     Paged,
-    /// The watch has ended, and the position may still be good.
+    /// The watch has ended, and may be resumed from its last resourceVersion without a new list.
     Disconnected,
     Watching(Watch<K>),
 }
@@ -46,9 +47,10 @@ pub(super) struct Watch<K> {
 
 #[derive(Clone, Copy)]
 enum Progress {
-    /// The watch is current after an event beyond this version, or after a quiet [`SETTLE_TIME`].
+    /// The watch may still be delivering missed changes. It is up to date after an event beyond this resourceVersion,
+    /// or after a quiet [`SETTLE_TIME`].
     CatchingUp(u64),
-    /// The watch is current, but [`Update::Current`] has not been sent yet.
+    /// The watch is up to date, but the consumer has not been sent [`Update::Current`] yet.
     CaughtUp,
     Current,
 }
@@ -62,7 +64,7 @@ pub(super) struct Reflector<'a> {
     position: Position,
     /// When the last list was complete.
     listed: Duration,
-    /// The failures since a watch has last stayed open for [`MAX_PAUSE`].
+    /// The number of failures, which sets the retry delay. A watch that has stayed open for [`MAX_PAUSE`] resets it.
     failures: u32,
     paused_until: Option<Duration>,
     /// The time after which the server ends each watch. Zero leaves that to the server.
@@ -114,8 +116,8 @@ impl<'a> Reflector<'a> {
         }
     }
 
-    /// Returns the progress of the watch that follows a list. After a failure, it counts as current only once it
-    /// has shown that it stays open.
+    /// Returns whether the watch that follows a list counts as up to date at once. After a failure, it first has to
+    /// show that it stays open.
     fn after_list(&self) -> Progress {
         if self.failures == 0 { Progress::CaughtUp } else { Progress::CatchingUp(self.position.number()) }
     }
@@ -170,8 +172,9 @@ impl<'a> Reflector<'a> {
         (next, Some(Update::Event(Event::InitDone)))
     }
 
-    /// Reopens a watch, after comparing its position with a consistent read. A server would accept a watch from a
-    /// version that it has yet to reach, and then send nothing.
+    /// Reopens a watch from its last resourceVersion, unless a consistent read shows that the server has lost changes,
+    /// as after a restore of etcd. A server would accept a watch from a version that it has yet to reach, and then send
+    /// nothing.
     async fn resume<K: Watchable>(&mut self) -> Step<K> {
         #[derive(Deserialize)]
         struct Item {
@@ -201,15 +204,18 @@ impl<'a> Reflector<'a> {
         }
     }
 
-    /// Waits for the next event of a watch, or for the moment at which it has caught up.
+    /// Waits for the next event of a watch, and records its resourceVersion. A new watch also reports, once, that it
+    /// has delivered the changes that were missed.
     async fn read_watch<K: Watchable>(&mut self, mut watch: Watch<K>) -> Step<K> {
         let event = match watch.progress {
+            // The server ends each watch after `duration`, so a longer silence means that the connection is dead.
             Progress::Current => {
                 match timeout(self.duration().saturating_add(MARGIN), watch.events.next()).await {
                     Ok(event) => event,
                     Err(silence) => Some(Err(kube::Error::ReadEvents(silence.into()))),
                 }
             }
+            // A new watch is up to date if it directly follows a list, has passed the version `goal`, or is quiet.
             Progress::CaughtUp => return self.catch_up(watch),
             Progress::CatchingUp(goal) if goal < self.position.number() => return self.catch_up(watch),
             Progress::CatchingUp(_) => tokio::select! {
@@ -239,6 +245,7 @@ impl<'a> Reflector<'a> {
         let Some(version) = version.filter(|version| !version.is_empty()) else {
             return self.fail(State::Unlisted, ApiError::unreachable("an event has no resourceVersion"));
         };
+        // A watch that has delivered a change does not count as failed if it ends early.
         watch.has_advanced |= event.is_some() && version != self.position.version;
         self.position.version = version;
         (State::Watching(watch), event.map(Update::Event))
@@ -283,7 +290,8 @@ impl<'a> Reflector<'a> {
         }
     }
 
-    /// Lists again because the position has expired. That is normal, but counts as a failure soon after a list.
+    /// Lists again because the watch cannot resume from its resourceVersion. That is normal, but soon after a list it
+    /// counts as a failure, which delays the next one.
     fn expire<K>(&mut self, error: ApiError) -> Step<K> {
         if self.clock.monotonic() < self.listed + MAX_PAUSE {
             return self.fail(State::Unlisted, error);

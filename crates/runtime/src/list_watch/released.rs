@@ -15,18 +15,21 @@ use crate::clock::SystemClock;
 static CLOCK: LazyLock<SystemClock> = LazyLock::new(SystemClock::new);
 
 impl ListWatch {
-    /// The events and failures of [`Self::updates`], on the system's clock.
+    /// Lists and then watches, as a stream of kube's watcher events. Unlike [`Self::updates`], it does not report
+    /// whether the watch is up to date.
     pub fn events<K: Listed>(self) -> Events<K> {
         to_events(self.updates(&*CLOCK))
     }
 
-    /// Like [`Self::events`], but always lists in pages. It sends no watch before it is polled past the list.
+    /// Lists in pages and then watches, as a stream of kube's watcher events. It sends no watch before it is polled
+    /// past the list.
     #[deprecated(note = "use `pages`, or `without_streaming` and `updates`")]
     pub fn paged<K: Listed>(&self) -> Events<K> {
         self.clone().without_streaming().events()
     }
 
-    /// Like [`Self::events`], but lists only as a stream, and ends without an error if a list cannot be completed.
+    /// Lists through a watch request only, never in pages, and then watches. The stream of kube's watcher events ends
+    /// without an error if a list cannot be completed.
     #[deprecated(note = "use `updates`")]
     pub fn only_streamed<K: Listed>(&self) -> Events<K> {
         let start = (Reflector::new(self.clone(), &*CLOCK), State::Unlisted);

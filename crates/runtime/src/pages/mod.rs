@@ -29,7 +29,8 @@ pub struct Pages {
     metadata_only: bool,
     /// Whether the first request gives up early on a busy server.
     pub(crate) has_few_retries: bool,
-    /// The token of the page that is being read or comes next: empty for the first, and `None` after the last.
+    /// The `continue` token of the page that is being read or comes next: empty for the first, and `None` after the
+    /// last.
     token: Option<String>,
     open: Option<(Pin<Box<dyn AsyncBufRead + Send>>, Splitter)>,
     /// The version of the list, once a page is complete.

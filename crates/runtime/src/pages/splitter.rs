@@ -6,12 +6,12 @@ use std::io::BufRead as _;
 
 use coffer_types::SecretBytes;
 
-/// The brackets that are open around an item.
+/// The brackets that are open where an item of a Kubernetes list begins, as in `{"items": [`.
 const ITEMS: &[u8] = b"{[";
 
 #[derive(Default)]
 pub(super) struct Splitter {
-    /// The list so far. A `0` stands for each complete item.
+    /// The list's JSON that has arrived so far. A `0` replaces each item that has been returned.
     text: Vec<u8>,
     /// Where the last item starts in `text`.
     start: usize,
@@ -21,7 +21,8 @@ pub(super) struct Splitter {
 }
 
 impl Splitter {
-    /// Consumes `input` up to the end of the next item, or all of it.
+    /// Consumes the next bytes of a list's JSON, and returns an item as soon as one is complete. The rest stays in
+    /// `input`.
     pub(super) fn next(&mut self, input: &mut &[u8]) -> Option<SecretBytes> {
         let mut at = 0;
         let mut is_complete = false;
@@ -57,7 +58,7 @@ impl Splitter {
         })
     }
 
-    /// The list without its items.
+    /// Returns the list's JSON with a `0` in place of each item, from which the caller reads the list's metadata.
     pub(super) fn finish(self) -> SecretBytes {
         self.text.into()
     }

@@ -22,46 +22,49 @@ use std::time::Duration;
 use super::lane::{Head, Lane};
 use super::slots::{Claim, Pool, Slot, Slots};
 
-/// A run that takes this long marks its lane as slow. A healthy store responds much sooner, and a dead one takes
-/// at least the 10 seconds of a connection timeout.
+/// A run that takes this long marks its lane (the keys of one store) as slow, so that the lane gets no reserved slot. A
+/// healthy store responds much sooner, and a dead one takes at least the 10 seconds of a connection timeout.
 const SLOW: Duration = Duration::from_secs(5);
 
-/// How soon a key should run. Higher is sooner.
+/// How soon a key of a work queue should run. Higher is sooner.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Urgency {
-    /// Its scheduled time has come, and nobody is waiting for it.
+    /// The key's scheduled time has come, and nobody is waiting for it.
     Periodic,
     /// The object is new or has changed, so somebody is waiting for the result.
     Fresh,
-    /// It is being deleted, and something else waits for it to be gone.
+    /// The object is being deleted, and something else waits for it to be gone.
     Deletion,
 }
 
-/// Limits and times of a queue.
+/// The concurrency limits and retry delays of a work queue.
 #[derive(Debug, Clone, Copy)]
 pub struct QueueConfig {
-    /// How many keys of one lane may run at once.
+    /// How many keys of one lane may run at once. A lane is a group of keys that depend on the same thing, such as a
+    /// store.
     pub per_lane: usize,
-    /// How many keys may run at once in all lanes together. Deletions have a separate limit of twice this number.
+    /// How many keys may run at once in the whole queue. Deletions have a separate limit of twice this number.
     ///
-    /// The first key of a lane may exceed the limit, so that dead stores cannot block a healthy one.
-    /// [`Queue::with_reserves`] limits those keys too.
+    /// A lane (the keys of one store) that runs nothing may start one key beyond the limit, so that dead stores cannot
+    /// block a healthy one. [`Queue::with_reserves`] limits those keys too.
     pub total: usize,
-    /// A periodic key that has waited so long counts as fresh, so that a stream of fresh ones cannot starve it.
+    /// How long a key that is due by its schedule waits before it ranks with new and changed objects, so that a stream
+    /// of those cannot starve it.
     pub ageing: Duration,
     /// The first wait after a failure; each further one is twice as long.
     pub backoff_base: Duration,
     /// The longest wait after a failure.
     pub backoff_max: Duration,
-    /// The retries per second that the keys of one lane share. A tenant within its equal share does not wait for
-    /// others.
+    /// The retries per second that the keys of one lane, such as one store, share. A tenant, such as a namespace, that
+    /// stays within its equal share does not wait for others.
     pub retry_rate: f64,
-    /// Retries of one lane that may come at once.
+    /// How many retries of one lane, such as one store, may come at once before `retry_rate` delays them.
     pub retry_burst: f64,
 }
 
 impl Default for QueueConfig {
-    /// Upstream's limiter: 1 s doubling to 7 minutes for one key, 10 a second with a burst of 100 for a lane.
+    /// Returns upstream's retry limits: 1 s doubling to 7 minutes for one key, and 10 a second with a burst of 100 for
+    /// a lane (the keys of one store).
     fn default() -> Self {
         Self {
             per_lane: 1,
@@ -97,7 +100,8 @@ pub enum Next {
     Retry,
 }
 
-/// A queue of keys `K` in lanes `L`. Its methods take the current monotonic time, which must never go back.
+/// A work queue of keys `K`, as a pure state machine. Each key is in a lane `L`: a group with its own concurrency
+/// limit, such as the keys of one store. The methods take the current monotonic time, which must never go back.
 #[derive(Debug)]
 pub struct Queue<K, L> {
     config: QueueConfig,
@@ -108,28 +112,30 @@ pub struct Queue<K, L> {
     slots: Slots,
     tenant: fn(&K) -> u64,
     ready: usize,
-    /// How often a key has become ready.
+    /// How often any key has become ready to run, for the metric `workqueue_adds_total`.
     pub(super) adds: u64,
     sequence: u64,
-    /// The histories of the lanes that have recently failed or been slow.
+    /// The retry limit and speed of each lane (the keys of one store) that has recently failed or been slow.
     histories: HashMap<L, History>,
-    /// When old histories were last evicted.
+    /// When unused entries were last removed from `histories`.
     swept: Duration,
 }
 
-/// The retry budget of a lane, and whether the lane is slow.
+/// What the queue remembers about a lane (the keys of one store): the rate limit on its retries, and whether its runs
+/// are slow.
 #[derive(Debug)]
 struct History {
     retries: Bucket,
-    /// Each tenant's share of the budget, for the tenants that have retried since `retries` was last full.
+    /// The part of the retry rate that each tenant, such as a namespace, gets. It has the tenants that have retried
+    /// since `retries` was last full.
     shares: HashMap<u64, Bucket>,
     slow: bool,
     updated: Duration,
 }
 
 impl History {
-    /// Reserves a retry, and returns how long it must wait. A tenant that stays within an equal share of the rate
-    /// is not delayed by the others' retries.
+    /// Counts a retry against the rate limit, and returns how long it must wait. A tenant, such as a namespace, that
+    /// stays within an equal share of the rate is not delayed by the others' retries.
     fn reserve(&mut self, tenant: u64, config: &QueueConfig, now: Duration) -> Duration {
         let wait = self.retries.reserve(config, now);
         if config.retry_burst - 1.0 <= self.retries.tokens {
@@ -161,7 +167,8 @@ enum Place {
         sequence: u64,
     },
     Ready(Ticket),
-    /// `again` and `later` record the calls of `add` and `add_after` during the run.
+    /// The key is being worked on. `again` and `later` record the calls of `add` and `add_after` meanwhile, which take
+    /// effect when the run ends.
     Running {
         slot: Slot,
         since: Duration,
@@ -170,7 +177,7 @@ enum Place {
     },
 }
 
-/// The position of a ready key among the others.
+/// The urgency and arrival of a key that is ready to run, which decide its place in the queue.
 #[derive(Debug, Clone, Copy)]
 struct Ticket {
     urgency: Urgency,
@@ -178,7 +185,8 @@ struct Ticket {
     sequence: u64,
 }
 
-/// The order of ready keys, lowest first: by urgency, by the slots that the tenant holds, and then by arrival.
+/// The order in which ready keys run, lowest first: by urgency, by how many keys their tenant (such as a namespace)
+/// already runs, and then by arrival.
 type Rank = (Reverse<Urgency>, usize, Duration, u64);
 
 impl<K, L> Queue<K, L>
@@ -203,11 +211,14 @@ where
         }
     }
 
-    /// Limits the keys that run beyond [`QueueConfig::total`] to two reserves of `reserve` slots each.
+    /// Bounds the keys that run beyond [`QueueConfig::total`], and shares the queue fairly between tenants. `tenant`
+    /// returns a key's owner, such as a hash of its namespace.
     ///
-    /// Both are for the first key of a lane that is not slow, and a tenant gets only one slot of the second.
-    /// Among equally urgent keys, the tenant with the fewest running goes first. Within a lane, only the runs in
-    /// that lane count, and tenants with equally many take turns.
+    /// When the queue is full, a lane (the keys of one store) that runs nothing and has not been slow may still start
+    /// one key. There are two pools of `reserve` slots for those keys, and a tenant gets only one slot of the second.
+    ///
+    /// Among equally urgent keys, the tenant with the fewest running goes first. Within a lane, only the runs in that
+    /// lane count, and tenants with equally many take turns.
     #[must_use]
     pub fn with_reserves(mut self, reserve: usize, tenant: fn(&K) -> u64) -> Self {
         self.slots.reserve = Some(reserve);
@@ -215,7 +226,8 @@ where
         self
     }
 
-    /// Queues `key` to run as soon as its lane allows. A key that is ready or running keeps its present lane.
+    /// Queues `key` to run as soon as the concurrency limit of `lane`, such as its store, allows. A key that is ready
+    /// or running keeps its present lane.
     pub fn add(&mut self, key: K, lane: L, urgency: Urgency, now: Duration) {
         let sequence = self.tick();
         let entry = self.entry(&key, &lane);
@@ -284,7 +296,8 @@ where
         Some(Taken { key, urgency: ticket.urgency, waited: now.saturating_sub(ticket.since) })
     }
 
-    /// Ends the run of `key`. Returns the delay that `next` stands for, or `None` for [`Next::Forget`].
+    /// Ends the run of `key`, frees its slot, and schedules it as `next` says. Returns the delay that `next` stands
+    /// for, or `None` for [`Next::Forget`].
     pub fn done(&mut self, key: &K, next: Next, now: Duration) -> Option<Duration> {
         let entry = self.entries.get_mut(key)?;
         let Place::Running { slot, since, again, later } = entry.place else { return None };
@@ -311,6 +324,8 @@ where
             entry.failures = 0;
         }
 
+        // `again` is set if the key was added during the run, and `later` if it was scheduled. The former runs it at
+        // once.
         if let Some(urgency) = again {
             self.add(key.clone(), lane, urgency, now);
         } else {
@@ -322,6 +337,7 @@ where
             }
         }
 
+        // A key with nothing planned stays only to remember its failures, for the next back-off.
         let is_unneeded = |entry: &Entry<L>| matches!(entry.place, Place::Idle) && entry.failures == 0;
         if self.entries.get(key).is_some_and(is_unneeded) {
             self.entries.remove(key);
@@ -356,7 +372,7 @@ where
         self.schedule.first().map(|(at, ..)| *at)
     }
 
-    /// How many keys are ready.
+    /// Returns how many keys are due and wait for their turn.
     pub fn depth(&self) -> usize {
         self.ready
     }
@@ -396,8 +412,8 @@ where
         }
     }
 
-    /// Chooses the key to run next, and its slot. Among the lanes' first keys that can get a slot, the lowest
-    /// [`Rank`] wins. The cost is linear in the lanes, of which there are as many as stores in use.
+    /// Chooses the key to run next, and the concurrency slot that it takes. Each lane (the keys of one store) proposes
+    /// its first key that can get a slot, and the lowest [`Rank`] wins. The cost is linear in the lanes.
     fn best(&self, now: Duration) -> Option<(K, Slot)> {
         // If a tenant that holds no slot cannot get one, no later tenant can, so the search can stop there.
         let limit = self.slots.holders() + 1;
@@ -423,7 +439,8 @@ where
         Some((best_lane?.key(&head)?.clone(), slot))
     }
 
-    /// The first of `heads` that can get a slot, if it ranks before `rival`.
+    /// Returns the candidate of the lane `name` for the next run: the first of `heads` (its tenants' next keys) that
+    /// can get a concurrency slot. Returns `None` if that key ranks after `rival`, the best of the other lanes so far.
     fn first_of(
         &self,
         name: &L,
@@ -458,8 +475,8 @@ where
         self.slots.reserve.is_some() && self.histories.get(lane).is_some_and(|history| history.slow)
     }
 
-    /// Marks a lane as slow after a long run, and clears the mark after a quick success. A quick failure does not
-    /// clear it, because it may have come from a cache.
+    /// Marks a lane (the keys of one store) as slow after a long run, which bars it from the reserved slots. A quick
+    /// success clears the mark. A quick failure does not, because it may have come from a cache.
     fn record_speed(&mut self, lane: &L, took: Duration, next: Next, now: Duration) {
         if SLOW <= took {
             self.history(lane, now).slow = true;
@@ -470,7 +487,8 @@ where
         }
     }
 
-    /// Returns the history of `lane`, creating it if needed. Evicts old histories now and then.
+    /// Returns the record of the retries and speed of `lane`, creating it if needed. Evicts unused records now and
+    /// then.
     fn history(&mut self, lane: &L, now: Duration) -> &mut History {
         // A lane that still fails has had another retry by then.
         let lifetime = self.config.backoff_max.saturating_mul(2);

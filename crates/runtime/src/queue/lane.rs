@@ -8,11 +8,12 @@ use super::core::Urgency;
 /// The time at which a key became ready, the sequence number of its request, and the key.
 type Waiting<K> = (Duration, u64, K);
 
-/// The order of a lane's tenants, lowest first: by how many keys the tenant runs in the lane, and then by when it
-/// arrived or last ended a run.
+/// The order in which tenants, such as namespaces, get to run a key in a lane, lowest first: by how many keys the
+/// tenant runs there, and then by when it arrived or last ended a run.
 type Turn = (usize, u64);
 
-/// The first key of one tenant's line.
+/// Identifies the oldest ready key that one tenant, such as a namespace, has with the urgency `line`. It is a candidate
+/// for the next run.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Head {
     pub(super) tenant: u64,
@@ -23,15 +24,16 @@ pub(super) struct Head {
 
 #[derive(Debug)]
 pub(super) struct Lane<K> {
-    /// The share of each tenant that has a ready or running key.
+    /// The ready keys and the number of runs of each tenant, such as a namespace, that has any in this lane.
     shares: HashMap<u64, Share<K>>,
-    /// Each tenant's first key, indexed by [`Urgency`], so that finding the next key does not visit every tenant.
+    /// For each [`Urgency`], the oldest ready key of each tenant in the order of their turns, so that finding the next
+    /// key does not visit every tenant.
     heads: [BTreeMap<Turn, Head>; 3],
     running: usize,
     sequence: u64,
 }
 
-/// One tenant's part of a lane.
+/// The ready keys and the number of runs that one tenant, such as a namespace, has in a lane (the keys of one store).
 #[derive(Debug)]
 struct Share<K> {
     /// The tenant's ready keys, indexed by [`Urgency`].
@@ -62,8 +64,8 @@ impl<K: Ord> Lane<K> {
         self.edit(tenant, |share| share.running += 1);
     }
 
-    /// Ends a run. The tenant moves behind the others, so that they take turns even if the lane runs one key at a
-    /// time.
+    /// Records that a key of `tenant`, such as a namespace, has finished. The tenant moves behind the others, so that
+    /// they take turns even if only one key runs at a time.
     pub(super) fn end_run(&mut self, tenant: u64) {
         self.running -= 1;
         self.sequence += 1;
@@ -86,12 +88,14 @@ impl<K: Ord> Lane<K> {
         self.shares.get(&head.tenant)?.lines[head.line as usize].first().map(|(_, _, key)| key)
     }
 
-    /// Returns the first key with the urgency `line` of up to `limit` tenants, in the order of their turns.
+    /// Returns the candidates for the next run among the keys with the urgency `line`: the oldest key of each of up to
+    /// `limit` tenants, in the order of their turns.
     pub(super) fn heads(&self, line: Urgency, limit: usize) -> impl Iterator<Item = Head> {
         self.heads[line as usize].values().take(limit).copied()
     }
 
-    /// The next periodic key, if it has waited for `ageing` and its turn comes before that of the next fresh one.
+    /// Returns the next key that is due by its schedule, if it may overtake those of new and changed objects: it has
+    /// waited for `ageing`, and its tenant's turn comes first.
     pub(super) fn overdue(&self, ageing: Duration, now: Duration) -> Option<Head> {
         let (turn, head) = self.heads[Urgency::Periodic as usize].first_key_value()?;
         let fresh = self.heads[Urgency::Fresh as usize].first_key_value();
@@ -99,7 +103,8 @@ impl<K: Ord> Lane<K> {
         (is_first && ageing <= now.saturating_sub(head.since)).then_some(*head)
     }
 
-    /// Changes the share of `tenant`, and keeps `heads` in step with it.
+    /// Applies `change` to the keys and runs of `tenant`, and then updates `heads`, the index of each tenant's next
+    /// key.
     fn edit<R>(&mut self, tenant: u64, change: impl FnOnce(&mut Share<K>) -> R) -> R {
         self.sequence += 1;
         let new = Share { lines: Default::default(), running: 0, sequence: self.sequence };

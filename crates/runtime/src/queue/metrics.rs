@@ -24,30 +24,31 @@ struct Run {
     remark: Cell<Option<Remark>>,
 }
 
-/// What an [`Outcome`] does not say about a reconcile. It affects only the metrics.
+/// A note that a reconcile leaves about itself, so that the metrics count it correctly as an error or not. It does not
+/// affect when the key runs again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum Remark {
-    /// A cache was behind, so a retry is no error.
+    /// The reconcile read from a cache that was behind, so its retry does not count as an error.
     Stale,
-    /// The object failed, even if it is not retried before its interval.
+    /// The reconcile counts as an error, even if the object is not retried before its next interval.
     Failed,
 }
 
 impl Remark {
-    /// Attaches this remark to the reconcile that this task runs, if any. [`Remark::Failed`] overrides
+    /// Leaves this note for the metrics of the reconcile that this task runs, if any. [`Remark::Failed`] overrides
     /// [`Remark::Stale`].
     pub fn record(self) {
         let _ = RUN.try_with(|run| run.remark.set(run.remark.get().max(Some(self))));
     }
 }
 
-/// The controller whose reconcile this task runs, if its queue is exported.
+/// Returns the name of the controller whose reconcile this task runs, if its queue reports metrics.
 pub fn current_controller() -> Option<&'static str> {
     RUN.try_with(|run| run.controller).ok().flatten()
 }
 
-/// Runs a reconcile, and collects its remark.
+/// Runs a reconcile, and returns its result with the [`Remark`] that it has left for the metrics, if any.
 pub(super) async fn remarked<T>(
     controller: Option<&'static str>,
     reconcile: impl Future<Output = T>,
@@ -56,7 +57,8 @@ pub(super) async fn remarked<T>(
     RUN.scope(run, async { (reconcile.await, RUN.with(|run| run.remark.get())) }).await
 }
 
-/// The controllers that share a queue. The first gives the queue its name.
+/// The names of the one or two controllers that share a work queue, for the labels of its metrics. The first gives the
+/// queue its name.
 #[derive(Debug)]
 pub struct Controllers<K> {
     first: &'static str,
@@ -71,7 +73,7 @@ impl<K> Controllers<K> {
         Self { first: name, second: None }
     }
 
-    /// Attributes the keys that `selects` accepts to the controller `name`.
+    /// Adds a second controller, `name`. The metrics count the keys that `selects` accepts under it.
     #[must_use]
     pub fn and(self, name: &'static str, selects: Selects<K>) -> Self {
         Self { second: Some((name, selects)), ..self }
@@ -91,7 +93,7 @@ impl<K> Controllers<K> {
     }
 }
 
-/// A queue at the moment of a scrape.
+/// The state of a work queue at the moment when its metrics are scraped.
 pub(super) struct Sample {
     pub(super) depth: usize,
     pub(super) adds: u64,
@@ -118,7 +120,8 @@ pub(super) struct Meter<K> {
 }
 
 impl<K> Meter<K> {
-    /// Registers the metric families.
+    /// Registers the metrics of a work queue and its reconciles, with controller-runtime's names. `limit` is how many
+    /// reconciles may run at once.
     pub(super) fn new(registry: &Registry, controllers: Controllers<K>, limit: usize) -> Self {
         let counter = |name, labels, help| registry.counter(name, help, labels);
         let gauge = |name, labels, help| registry.gauge(name, help, labels);
@@ -189,8 +192,8 @@ impl<K> Meter<K> {
         }
     }
 
-    /// Creates the series at zero, so that a rate includes the first error. A standby does not call this, because
-    /// sums would include its series.
+    /// Creates the series at zero, so that a rate includes the first error. A replica that does not lead does not call
+    /// this, because sums would include its series.
     pub(super) fn start(&self) {
         for controller in self.controllers.all() {
             for result in ["error", "requeue", "requeue_after", "success"] {

@@ -52,12 +52,13 @@ pub struct QueueStatus {
     pub depth: usize,
     /// The age of the oldest run.
     pub longest_run: Duration,
-    /// How long [`WorkQueue::run`] has ignored new or due work. Keys that wait for a slot do not count, so slow
-    /// handlers leave this at zero.
+    /// How long the queue's own loop has ignored new or due work, which shows that it is stuck. Keys that wait for a
+    /// concurrency limit do not count, so slow handlers leave this at zero.
     pub unattended: Duration,
 }
 
-/// A queue that many tasks feed and one [`WorkQueue::run`] empties.
+/// A controller's work queue, which many tasks feed and one [`WorkQueue::run`] empties. Each key `K` is in a lane `L`:
+/// a group with its own concurrency limit, such as the keys of one store.
 pub struct WorkQueue<K, L> {
     clock: Arc<dyn Clock>,
     state: Mutex<State<K, L>>,
@@ -68,11 +69,12 @@ pub struct WorkQueue<K, L> {
 
 struct State<K, L> {
     queue: Queue<K, L>,
-    /// One token for each key that runs.
+    /// The token that cancels the run, for each key that is running.
     tokens: std::collections::HashMap<K, CancellationToken>,
     /// Whether [`WorkQueue::run`] hands out work.
     active: bool,
-    /// The time of the first change that [`WorkQueue::run`] has not seen yet.
+    /// When a key was first added or finished since [`WorkQueue::run`] last looked for work. Its age shows a stuck
+    /// loop.
     unseen: Option<Duration>,
 }
 
@@ -93,7 +95,9 @@ where
         Self { clock, state: Mutex::new(state), changed: Notify::new(), paused, meter: OnceLock::new() }
     }
 
-    /// See [`Queue::with_reserves`].
+    /// Bounds the extra keys that a full queue starts for idle, healthy stores to twice `reserve`, and shares the queue
+    /// fairly between tenants. `tenant` returns a key's owner, such as a hash of its namespace.
+    /// [`Queue::with_reserves`] has the rules.
     #[must_use]
     pub fn with_reserves(self, reserve: usize, tenant: fn(&K) -> u64) -> Self {
         let mut state = self.state.into_inner();
@@ -125,7 +129,7 @@ where
         let now = self.clock.monotonic();
         let run = |key| Some((controllers.of(key), now.saturating_sub(state.queue.running_since(key)?)));
         Sample {
-            // A standby reports no depth, because its keys are not being delayed.
+            // A queue that is paused or not being run reports no depth, because its keys are not being delayed.
             depth: if state.active { state.queue.depth() } else { 0 },
             adds: state.queue.adds,
             runs: state.tokens.keys().filter_map(run).collect(),
@@ -163,7 +167,8 @@ where
         self.state.lock().queue.depth()
     }
 
-    /// Returns the queue's state, or `None` before [`WorkQueue::run`], during a pause and after its shutdown.
+    /// Returns the queue's state for probes and metrics, or `None` while it hands out no work: before
+    /// [`WorkQueue::run`], while it is paused and after its shutdown.
     pub fn status(&self) -> Option<QueueStatus> {
         let state = self.state.lock();
         let now = self.clock.monotonic();
@@ -175,7 +180,8 @@ where
         })
     }
 
-    /// Hands work to `handler` until `shutdown`, then waits for what runs.
+    /// Runs `handler` in a new task for each key whose turn has come, until `shutdown`. Then waits for the running
+    /// tasks.
     ///
     /// A panic in the handler ends neither the queue nor the process; it counts as a failure.
     pub async fn run<F, Fut>(self: Arc<Self>, shutdown: CancellationToken, handler: F)
@@ -188,6 +194,7 @@ where
         self.meter.get().into_iter().for_each(Meter::start);
 
         loop {
+            // While the owner has paused the queue, nothing starts. If nobody can resume it, only the shutdown is left.
             while *paused.borrow_and_update() {
                 self.state.lock().active = false;
                 if !matches!(shutdown.run_until_cancelled(paused.changed()).await, Some(Ok(()))) {
@@ -196,6 +203,7 @@ where
                 }
             }
 
+            // Start every key that is due and fits within the concurrency limits.
             while let Some(work) = self.next(&shutdown) {
                 let queue = self.clone();
                 let key = work.key.clone();
@@ -204,9 +212,12 @@ where
                 meter.into_iter().for_each(|meter| meter.waited(work.waited));
                 let controller = meter.map(|meter| meter.controllers.of(&key));
 
-                // Boxed, or each wrapper would hold another copy of a large future.
+                // `within_term` stops the handler if this replica's Lease runs out. The future is boxed, or each
+                // wrapper would hold another copy of it.
                 let task = AssertUnwindSafe(within_term(Box::pin(handler(work)))).catch_unwind();
                 tasks.spawn(async move {
+                    // `outcome` is `None` after a panic. `remark` is the handler's note on how the metrics should count
+                    // the run.
                     let (outcome, remark) = remarked(controller, task.map(Result::ok)).await;
                     if let Some(meter) = queue.meter.get() {
                         meter.finished(
@@ -224,6 +235,7 @@ where
                 });
             }
 
+            // Sleep until a key is added, finishes or becomes due.
             let wake = self.state.lock().queue.next_wake();
             let now = self.clock.monotonic();
             tokio::select! {

@@ -5,22 +5,24 @@
 
 use std::collections::HashMap;
 
+/// The limit against which a running key counts. Each pool has its own number of slots, and a run holds one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Pool {
-    /// For any key.
+    /// The ordinary slots, which any key but a deletion takes while one is free.
     Shared,
-    /// For the first key of a lane that is not slow.
+    /// Extra slots for when the shared ones are full. A lane (the keys of one store) can take one if it runs nothing
+    /// and has not been slow.
     LaneReserve,
-    /// Like `LaneReserve`, but each tenant gets only one slot.
+    /// The last slots for idle lanes, once `LaneReserve` is full too. Each tenant, such as a namespace, gets only one.
     TenantReserve,
-    /// For deletions.
+    /// The slots for objects that are being deleted, which thus never wait behind other work.
     Deletion,
 }
 
-/// What a key needs a slot for.
+/// The situation of a key that is about to run, which decides the pools from which it may take a concurrency slot.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Claim {
-    /// The key's lane is slow or already runs a key.
+    /// The key may take only a shared slot, because its lane (the keys of one store) is slow or already runs a key.
     Ordinary,
     FirstOfLane,
     Deletion,
@@ -38,7 +40,8 @@ type Usage = [usize; 4];
 #[derive(Debug)]
 pub(super) struct Slots {
     shared: usize,
-    /// The size of each reserve. Without one, the first key of every lane may run.
+    /// The size of each of the two pools from which an idle lane (the keys of one store) may start a key when the
+    /// shared slots are full. `None` means no limit.
     pub(super) reserve: Option<usize>,
     used: Usage,
     tenants: HashMap<u64, Usage>,
@@ -49,7 +52,8 @@ impl Slots {
         Self { shared, reserve: None, used: Usage::default(), tenants: HashMap::new() }
     }
 
-    /// A free slot for `claim`, with the number of slots that `tenant` already holds.
+    /// Finds a free concurrency slot for a key of `tenant`, without taking it. Also returns how many slots the tenant
+    /// already holds, by which its key is ranked.
     pub(super) fn offer(&self, claim: Claim, tenant: u64) -> Option<(Slot, usize)> {
         let has_room = |pool: Pool, size: usize| self.used[pool as usize] < size;
         let reserve = self.reserve.unwrap_or(usize::MAX);
@@ -82,7 +86,7 @@ impl Slots {
         }
     }
 
-    /// How many tenants hold a slot. [`Self::offer`] treats all others alike.
+    /// Returns how many tenants, such as namespaces, have a running key. All others have the same chance of a slot.
     pub(super) fn holders(&self) -> usize {
         self.tenants.len()
     }

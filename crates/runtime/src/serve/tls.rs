@@ -17,12 +17,13 @@ pub struct Certificate {
 }
 
 impl Certificate {
-    /// Checks the files at each handshake. While they are invalid, the last valid pair is served.
+    /// Creates a certificate that checks its files for a renewal at each handshake. While they are invalid, the last
+    /// valid pair is served.
     pub fn from_files(chain: PathBuf, key: PathBuf) -> Self {
         Self { files: Some((chain, key)), current: Mutex::default() }
     }
 
-    /// Serves one pair.
+    /// Creates a certificate that always serves this chain and key.
     pub fn fixed(pair: CertifiedKey) -> Self {
         Self { files: None, current: Mutex::new(Some((Vec::new(), Arc::new(pair)))) }
     }

@@ -10,13 +10,14 @@ tokio::task_local! {
     static IS_REPORTED: ();
 }
 
-/// What a store's response to the read of a missing key shows.
+/// How a store's response proves that a key does not exist, or why it cannot. It decides whether a caller can tell a
+/// missing key from a failed read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Evidence {
-    /// The service has an error of its own for it, which no proxy sends.
+    /// The service has its own error for a missing key, which no proxy sends.
     OwnError,
-    /// The service lists what the login may see, and the key is not among that.
+    /// The service lists what the login may see, so a key that is not listed counts as missing.
     Listing,
     /// The response does not prove absence, for the given reason.
     Inconclusive(&'static str),
@@ -26,7 +27,8 @@ const LIKE_PROXY: Evidence = Evidence::Inconclusive("its 404 looks like that of 
 const LIKE_DENIAL: Evidence = Evidence::Inconclusive("it sends the same response for a forbidden one");
 const UNSPECIFIC: Evidence = Evidence::Inconclusive("it has no error that is known to mean only that");
 
-/// Every built-in store that can be read. The behaviour suite checks each row against the store's server or mock.
+/// How each built-in store that can be read shows that a key is missing. The behaviour suite checks each row against
+/// the store's server or mock.
 const STORES: &[(&str, Evidence)] = &[
     ("akeyless", LIKE_PROXY),
     ("aws", Evidence::OwnError),
@@ -71,7 +73,7 @@ const STORES: &[(&str, Evidence)] = &[
     ("yandexlockbox", Evidence::OwnError),
 ];
 
-/// The evidence of the store with this key in `spec.provider`.
+/// Returns how the store with this key in `spec.provider` proves that a secret does not exist.
 ///
 /// `None` for a store that cannot be read, and for that of another crate, which has to keep the contract of
 /// [`ProviderError::NotFound`] itself.
@@ -79,28 +81,32 @@ pub fn evidence(provider: &str) -> Option<Evidence> {
     STORES.iter().find(|(key, _)| *key == provider).map(|(_, evidence)| *evidence)
 }
 
-/// Runs `read`, which then fails with [`ProviderError::NotFound`] for whatever its store is known to lack.
+/// Runs a read for a caller that can do without the value. Every key or property that is certainly missing then gives
+/// [`ProviderError::NotFound`], which is otherwise kept for the cases where ESO applies a deletion policy.
 pub async fn reported<T>(read: impl Future<Output = T>) -> T {
     IS_REPORTED.scope((), read).await
 }
 
-/// Whether the caller runs within [`reported`].
+/// Whether the caller wants [`ProviderError::NotFound`] for everything that is certainly missing, which it requests by
+/// running its read within [`reported`].
 pub fn is_reported() -> bool {
     IS_REPORTED.try_with(|()| ()).is_ok()
 }
 
-/// Runs `select` as if within [`reported`] if `is_reported`. This carries the result of [`is_reported`] to the
-/// thread that selects a property from a value.
+/// Runs `select`, which picks a property from a value, possibly on another thread. With `is_reported`, a property that
+/// is certainly missing gives [`ProviderError::NotFound`], as within [`reported`].
 pub fn reported_if<T>(is_reported: bool, select: impl FnOnce() -> T) -> T {
     if is_reported { IS_REPORTED.sync_scope((), select) } else { select() }
 }
 
-/// The error for a key or a property that certainly does not exist, but to which no deletion policy applies.
+/// Returns the error for a key or property that is certainly missing, but to which ESO applies no deletion policy. It
+/// is `error`, unless the caller has requested `NotFound` through [`reported`].
 pub(crate) fn absent(error: ProviderError) -> ProviderError {
     if is_reported() { ProviderError::NotFound } else { error }
 }
 
-/// Like [`absent`] if `is_certain`, and otherwise `error`.
+/// Returns the error for a key or property that may be missing. It is `NotFound` only if that `is_certain` and the
+/// caller has requested it through [`reported`], and otherwise `error`.
 pub(crate) fn absent_if(is_certain: bool, error: ProviderError) -> ProviderError {
     if is_certain { absent(error) } else { error }
 }

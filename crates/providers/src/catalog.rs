@@ -6,7 +6,8 @@ use serde::Serialize;
 
 use crate::registry;
 
-/// Name, operations, best witness and details of an implementation.
+/// A store or generator in the catalog: its name, its operations, the most realistic server that it was tested against,
+/// and the details of those tests.
 type Row = (&'static str, &'static [Operation], Witness, &'static str);
 
 const ALL: &[Operation] = &[Operation::Read, Operation::Find, Operation::Push];
@@ -148,7 +149,7 @@ const GENERATORS: &[Row] = &[
     ("Webhook", GENERATE, Witness::Mock, "a mock, shared with ESO 0.16.2."),
 ];
 
-/// A store or generator.
+/// The description of a store or generator, as `coffer providers` lists it.
 #[derive(Debug, Clone, Serialize)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
@@ -172,9 +173,9 @@ pub struct Entry {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Status {
-    /// It can be used.
+    /// This build includes the store or generator.
     Available,
-    /// Its Cargo feature is off.
+    /// This build lacks the store or generator, because its Cargo feature is off.
     NotBuilt,
 }
 
@@ -182,13 +183,13 @@ pub enum Status {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Operation {
-    /// `data` and `dataFrom.extract`.
+    /// Reading a secret, for an ExternalSecret's `data` and `dataFrom.extract`.
     Read,
-    /// `dataFrom.find`.
+    /// Searching for secrets, for an ExternalSecret's `dataFrom.find`.
     Find,
-    /// PushSecret.
+    /// Writing a secret, for a PushSecret.
     Push,
-    /// `generatorRef`.
+    /// Creating values, for an ExternalSecret's `generatorRef`.
     Generate,
 }
 
@@ -208,13 +209,14 @@ impl Operation {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Witness {
-    /// The server that it is written for.
+    /// It was tested against the real server.
     RealServer,
-    /// Another project's imitation of the service.
+    /// It was tested against another project's imitation of the service.
     Emulator,
-    /// This project's imitation, which can share a misunderstanding with the client.
+    /// It was tested against this project's imitation of the service, which can share a misunderstanding with the
+    /// client.
     Mock,
-    /// It uses no service.
+    /// It uses no service, so its tests need no server.
     Local,
 }
 

@@ -10,7 +10,8 @@ use serde::Deserializer as _;
 use serde::de::{MapAccess, Visitor};
 use serde_json::value::RawValue;
 
-/// The deepest nesting that is encoded again. Raw values are parsed without a limit of their own.
+/// The deepest nesting of a JSON value that is decoded and encoded again. The limit protects the stack, since raw
+/// values are parsed without one.
 const MAX_DEPTH: usize = 128;
 
 /// How a JSON number is converted to the bytes of a secret.
@@ -144,7 +145,8 @@ pub fn write_string(text: &str, html: bool, out: &mut String) {
     out.push('"');
 }
 
-/// A value as bytes (upstream's `GetByteValue`): a string raw, a container as JSON, `null` as nothing.
+/// Converts a JSON value to the bytes of a secret, as upstream's `GetByteValue` does. A string loses its quotes, an
+/// object or array is encoded again, and `null` is empty.
 pub fn bytes(text: &str, numbers: Numbers) -> Option<SecretBytes> {
     let text = text.trim();
     let plain = match text.as_bytes().first()? {
@@ -160,7 +162,8 @@ pub fn bytes(text: &str, numbers: Numbers) -> Option<SecretBytes> {
     Some(SecretBytes::from(plain))
 }
 
-/// A value as bytes (upstream's `JSONToSecretDataMap`): a string unquoted, `null` empty, the rest as is.
+/// Converts a JSON value to the bytes of a secret, as upstream's `JSONToSecretDataMap` does. A string loses its quotes,
+/// `null` is empty, and anything else keeps its original text.
 pub fn raw_bytes(value: &RawValue) -> SecretBytes {
     let text = value.get();
     SecretBytes::from(if text == "null" {

@@ -10,15 +10,19 @@ use regex::{Regex, RegexBuilder};
 use crate::budget::{Budget, INLINE_MEMORY, INLINE_STEPS};
 use crate::contract::{Find, ProviderError, Result, SecretMap};
 
-/// The compiled sizes that are tried in turn, each with the steps that the attempt costs.
+/// The size limits under which a search's regular expression is compiled in turn, each with the steps that the attempt
+/// costs of the reconcile's limit on computation. A small pattern thus pays little.
 const SIZES: [(usize, usize); 4] =
     [(32 << 10, 500), (1 << 20, 10_000), (4 << 20, 100_000), (10 << 20, 400_000)];
-/// At worst, each byte of a name costs one step for every this many bytes of compiled pattern.
+/// Converts the size of a compiled regular expression to the cost of a match. At worst, each byte of a name costs one
+/// step of computation for every this many bytes.
 const SIZE_PER_STEP: usize = 16 << 10;
-/// A search is charged its worst case divided by this number, because few patterns come near that case.
+/// The worst-case cost of matching a name is divided by this before it counts against the reconcile's limit on
+/// computation, because few patterns come near that case.
 const DISCOUNT: usize = 4;
 
-/// `find.name.regexp`, which need not match the whole name. It draws on the budget under which it was compiled.
+/// The compiled `find.name.regexp` of a search, which need not match the whole name. Its matches count against the
+/// computation limit of the reconcile that compiled it.
 pub struct NamePattern {
     /// `None` for the empty pattern, which matches every name.
     compiled: Option<Arc<Compiled>>,
@@ -42,8 +46,8 @@ impl NamePattern {
         Self::new(find.name.as_deref().unwrap_or_default()).await
     }
 
-    /// Whether `name` matches. Exceeding the budget is an error, so that it cannot be mistaken for a secret that is
-    /// gone.
+    /// Whether `name` matches. Exceeding the reconcile's limit on computation is an error, so that it cannot be
+    /// mistaken for a secret that is gone.
     pub async fn matches(&self, name: &str) -> Result<bool> {
         let Some(compiled) = self.compiled.clone() else { return Ok(true) };
         self.budget.spend(compiled.worst_case(name).div_ceil(DISCOUNT))?;
@@ -77,8 +81,8 @@ impl NamePattern {
     }
 }
 
-/// Whether `source` may match one of `names`, for a caller that cannot wait. A valid pattern may match if finding
-/// out would occupy the caller's thread for long.
+/// Whether the regular expression `source` may match one of `names`, for a caller that cannot wait. If finding out
+/// would occupy the caller's thread for long, the result is true.
 pub(crate) fn may_match(source: &str, names: &[&str]) -> bool {
     let meter = Meter::new(INLINE_STEPS, INLINE_MEMORY, 0);
     match Compiled::new(&meter, source) {
@@ -87,7 +91,7 @@ pub(crate) fn may_match(source: &str, names: &[&str]) -> bool {
     }
 }
 
-/// A compiled pattern, whose matches are charged to a meter.
+/// A compiled regular expression with the cost of its matches, so that they can count against a limit on computation.
 pub(crate) struct Compiled {
     regex: Regex,
     steps_per_byte: usize,

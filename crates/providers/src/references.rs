@@ -65,7 +65,8 @@ impl Scope {
         }
     }
 
-    /// Whether a reference of a ClusterSecretStore names no namespace, and so resolves in the caller's.
+    /// Whether a reference belongs to a ClusterSecretStore and names no namespace. It then resolves in the namespace
+    /// that uses the store.
     pub fn is_referent(&self, namespace: Option<&str>) -> bool {
         self.cluster && namespace.is_none_or(str::is_empty)
     }

@@ -104,7 +104,8 @@ pub fn address(key: &str, spec: &Json) -> Option<String> {
     store(key)?.address(spec).filter(|address| !address.is_empty())
 }
 
-/// The built-in store `key`'s [location](crate::contract::StoreBackend::location) of `remote_key`, if it has one.
+/// Returns a name for the secret at `remote_key` that is the same for every spelling of the store and the key, so that
+/// two references can be compared. `key` selects the provider, which may have no such names.
 pub fn locate(key: &str, spec: &Json, remote_key: &str) -> Option<String> {
     store(key)?.locate(spec, remote_key)
 }

@@ -11,22 +11,24 @@ use crate::contract::{ProviderContext, parse};
 
 const ACCESS_TYPE: &str = "authSecretRef.secretRef.accessType";
 const CREDENTIAL_CONFIG: &str = "auth.workloadIdentityFederation.credConfig";
-/// How the name of a field with an address ends, in lower case.
+/// The endings, in lower case, by which a spec's fields that hold a server's address are recognized.
 const ADDRESS_ENDINGS: [&str; 6] = ["url", "uri", "server", "host", "hostapi", "endpoint"];
 
-/// What a spec needs that an isolated namespace does not get.
+/// What the spec of a store or generator uses of the operator itself: its identity or a local address. An isolated
+/// namespace gets neither, so the spec would fail there.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Reliance {
-    /// This part of the spec selects the token, variables, files or metadata service of the process.
+    /// The named part of the spec logs in with the operator's own token, variables, files or metadata service.
     Identity(&'static str),
-    /// This field names a local address.
+    /// The named field has an address that is local to the operator, such as `localhost`.
     LocalAddress(String),
 }
 
 impl Reliance {
-    /// Finds what `spec` relies on, if anything. `kind` is the key of a store's provider, or the kind of a
-    /// generator. It contacts no store and resolves no name.
+    /// Finds whether `spec` needs the operator's own identity or a local address, which an isolated namespace does not
+    /// get. `kind` is the key of a store's provider, or the kind of a generator. It contacts no store and resolves no
+    /// name.
     pub async fn of(kind: &str, spec: &Json, context: &ProviderContext) -> Option<Self> {
         match identity_field(kind, spec) {
             Some(field) if selects_identity(field, spec, context).await != Some(false) => {
@@ -36,7 +38,8 @@ impl Reliance {
         }
     }
 
-    /// Whether a store sends a proof of the identity to an address that its author has chosen.
+    /// Whether a store sends a proof of the operator's own identity to an address that the store's author has chosen,
+    /// and not only to a cloud vendor.
     pub fn exposes_identity(&self, kind: &str, spec: &Json) -> bool {
         let reaches_only_vendor = match kind {
             "aws" | "gcpsm" | "ibm" | "oracle" | "volcengine" => true,
@@ -56,9 +59,11 @@ impl fmt::Display for Reliance {
     }
 }
 
-/// The part of `spec` that may select the identity of the process.
+/// Describes the part of `spec` that may make a store or generator of this `kind` log in with the operator's own
+/// identity, such as its pod's token. Errors and warnings quote it.
 pub(crate) fn identity_field(kind: &str, spec: &Json) -> Option<&'static str> {
     let auth = &spec["auth"];
+    // Each arm recognizes the settings with which one provider turns to the operator's credentials or metadata service.
     match kind {
         "aws" | "AccessKey" | "ECRAuthorizationToken" | "STSSessionToken" => {
             lacks(auth, &["jwt", "secretRef"]).then_some("a spec without auth.jwt or auth.secretRef")
@@ -149,8 +154,8 @@ fn infisical(auth: &Json) -> Option<&'static str> {
     uses_identity.then_some(method)
 }
 
-/// Whether `field` really selects the identity of the process. For two fields, that depends on a Secret or
-/// ConfigMap that they refer to. `None` if that object cannot be read.
+/// Whether the spec's `field` really makes a login use the operator's own identity. For two fields, that depends on a
+/// Secret or ConfigMap that they refer to. `None` if that object cannot be read.
 async fn selects_identity(field: &str, spec: &Json, context: &ProviderContext) -> Option<bool> {
     let reference = field.split('.').fold(spec, |it, name| &it[name]);
     match field {

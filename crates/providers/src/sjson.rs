@@ -32,7 +32,7 @@ pub(crate) fn set(document: &str, path: &str, value: &str) -> Result<String> {
     replace(document, &steps(path)?, &quote(value))
 }
 
-/// What [`set`] would replace.
+/// What a JSON document has at the path to which a push would write a property.
 pub(crate) enum Slot {
     Vacant,
     String(String),
@@ -40,7 +40,7 @@ pub(crate) enum Slot {
     Other,
 }
 
-/// Finds what [`set`] would replace in `document`.
+/// Returns what the JSON `document` has at the dotted `path`, which a push of that property would replace.
 pub(crate) fn slot(document: &str, path: &str) -> Result<Slot> {
     let mut text = document;
     for step in steps(path)? {
@@ -59,13 +59,14 @@ pub(crate) fn slot(document: &str, path: &str) -> Result<Slot> {
     Ok(json::string(text).map_or(Slot::Other, Slot::String))
 }
 
-/// Whether [`set`] would turn a string on the way to `path` into a container.
+/// Whether setting `path` in the JSON `document` would destroy a string on the way to it, as setting `a.b` does if `a`
+/// is a string.
 pub(crate) fn replaces_parent(document: &str, path: &str) -> Result<bool> {
     let steps = steps(path)?;
     Ok((1..steps.len()).any(|end| !matches!(without(document, &steps[..end]), Rest::Unchanged)))
 }
 
-/// What remains of a document after [`remove`].
+/// What remains of a JSON document after a pushed property is removed from it.
 pub(crate) enum Rest {
     /// The path held no string, so no push wrote it.
     Unchanged,
@@ -78,7 +79,7 @@ pub(crate) fn remove(document: &str, path: &str) -> Result<Rest> {
     Ok(without(document, &steps(path)?))
 }
 
-/// Returns the one spelling that all paths to the same value share.
+/// Normalizes the dotted path of a JSON property, so that paths to the same value compare equal.
 pub(crate) fn canonical(path: &str) -> Result<String> {
     let escaped = |step: &Step| step.name.replace('\\', "\\\\").replace('.', "\\.");
     Ok(steps(path)?.iter().map(escaped).collect::<Vec<_>>().join("."))

@@ -99,7 +99,7 @@ pub fn decode(strategy: &str, value: SecretBytes) -> Result<SecretBytes, String>
     }
 }
 
-/// Decodes all values.
+/// Decodes every value of `map` by a `decodingStrategy`.
 ///
 /// # Errors
 /// As [`decode`], with the key.

@@ -34,7 +34,8 @@ impl Found {
     }
 }
 
-/// The size of what is kept from the pages of one list.
+/// Counts what a provider keeps from the pages of one list against the reconcile's memory limit, so that a huge list
+/// fails early.
 #[derive(Default)]
 pub(crate) struct Listing {
     size: usize,
@@ -50,7 +51,7 @@ impl Listing {
         Ok(budget.hold(self.size)?)
     }
 
-    /// Counts a name that is kept, and returns it.
+    /// Counts a listed name against the reconcile's memory limit, and returns it.
     pub(crate) fn name(&mut self, name: impl Into<String>) -> Result<String> {
         let name = name.into();
         self.count(size_of::<String>() + name.len())?;

@@ -32,23 +32,27 @@ use self::thread::Thread;
 pub use self::tree::pay_for_decoding;
 use crate::contract::{ProviderError, SecretMap};
 
-/// The steps that may occupy an async worker: about 30 ms, and less than any password hash or RSA key.
+/// How much computation, such as a template, may run on an async worker before it moves to a background thread. These
+/// steps take about 30 ms, and less than any password hash or RSA key.
 pub(crate) const INLINE_STEPS: usize = 50_000;
 pub(crate) const INLINE_MEMORY: usize = 2 << 20;
-/// The allowance of the thread for short work, on which a few hashes never wait for a template that takes seconds.
+/// How many steps a computation may take on the background thread for short work. That thread exists so that a few
+/// hashes never wait for a template that takes seconds.
 const SHORT_STEPS: usize = 500_000;
 const SHORT_MEMORY: usize = 8 << 20;
-/// The bytes of data that any number of reconciles may hold.
+/// The bytes of data that every reconcile may hold without drawing on memory that is shared with others.
 const SMALL_DATA: usize = 128 << 10;
-/// The bytes beyond [`SMALL_DATA`] that all reconciles together may hold without waiting. Large reconciles keep
-/// their permits while a store is slow, so an ordinary Secret must not need one.
+/// The shared memory from which reconciles borrow without waiting, once they hold more than [`SMALL_DATA`]. Those that
+/// need still more take one of a few permits and keep it while a store is slow, so an ordinary Secret must not need
+/// one.
 const RESERVE: usize = 12 << 20;
-/// The part of [`RESERVE`] that one namespace may hold: a full Secret, both fetched and rendered.
+/// How much of the memory that reconciles share one namespace may borrow: enough for a full Secret, both fetched and
+/// rendered.
 const SHARE: usize = 2 << 20;
-/// How many reconciles may hold more data than the reserve can lend them.
+/// How many reconciles at a time get a permit to hold more data than they can borrow from the shared [`RESERVE`].
 const LARGE_RECONCILES: usize = 3;
-/// How long a reconcile waits to be admitted as a large one. Meanwhile it occupies a slot of its store, which other
-/// namespaces may need.
+/// How long a reconcile waits for a permit to hold much data. Meanwhile it counts against its store's concurrency
+/// limit, which other namespaces may need.
 const ADMISSION_TIMEOUT: Duration = Duration::from_secs(60);
 /// Estimated bytes of a map entry, apart from its key and value.
 const ENTRY: usize = 96;
@@ -64,11 +68,12 @@ pub struct Pool {
     long: Thread,
     uninterruptible: Thread,
     large: Arc<Semaphore>,
-    /// Each namespace queues for `large` with one reconcile at a time.
+    /// A lock for each namespace, so that only one of its reconciles at a time awaits or holds a permit for much
+    /// memory.
     turns: Mutex<HashMap<String, Weak<Turn<()>>>>,
-    /// The bytes of [`RESERVE`] that each namespace holds.
+    /// The bytes that each namespace's reconciles have borrowed from the shared memory, [`RESERVE`].
     lent: Mutex<HashMap<String, usize>>,
-    /// The clock for [`ADMISSION_TIMEOUT`]. Without one, no wait times out.
+    /// The clock that times out a wait for memory. Without one, no wait times out.
     clock: Option<Arc<dyn Clock>>,
 }
 
@@ -92,7 +97,7 @@ impl Pool {
         Self { clock: Some(clock), ..Self::default() }
     }
 
-    /// Returns a full budget for one reconcile of an object in `namespace`.
+    /// Returns fresh limits on computation and memory for one reconcile of an object in `namespace`.
     pub fn budget(self: &Arc<Self>, namespace: &str) -> Budget {
         Budget::new(self.clone(), namespace, OnceCell::new())
     }
@@ -110,14 +115,16 @@ impl Pool {
     }
 }
 
-/// The permission to be a large reconcile, which may hold up to [`limits::DATA`].
+/// One of the few permits that let a reconcile hold much data, up to [`limits::DATA`]. Dropping it lets the next one
+/// in.
 #[derive(Default)]
 struct Admission {
     _permit: Option<OwnedSemaphorePermit>,
     _turn: Option<OwnedMutexGuard<()>>,
 }
 
-/// The steps and bytes that one reconcile may use. Clones draw on the same budget.
+/// The computation (in steps) and memory that one reconcile may use, so that one object cannot exhaust the operator.
+/// Clones draw on the same budget.
 #[derive(Clone)]
 pub struct Budget(Arc<Account>);
 
@@ -125,20 +132,21 @@ struct Account {
     seat: Arc<Seat>,
     steps: AtomicUsize,
     data: AtomicUsize,
-    /// The bytes of [`RESERVE`] that the reconcile has borrowed, for `data` or for its largest response.
+    /// The bytes that the reconcile has borrowed from the memory that all share, for its data or its largest response.
     borrowed: AtomicUsize,
     /// The bytes that the reconcile's requests have counted against [`limits::TRAFFIC`].
     traffic: AtomicUsize,
-    /// Whether something has failed only because the reconcile has no [`Admission`].
+    /// Whether something has failed only because the reconcile lacks a permit to hold much data.
     lacks_room: AtomicBool,
     exceeded: OnceLock<Limit>,
-    /// The time at which all waits for an [`Admission`] end. The first wait sets it.
+    /// When the reconcile stops waiting for a permit to hold much data. Its first wait sets it, and later ones share
+    /// it.
     deadline: OnceLock<Duration>,
 }
 
 impl Account {
-    /// Whether the reconcile can hold a total of `bytes` without an [`Admission`]. If so, borrows what is missing
-    /// from the reserve.
+    /// Whether the reconcile can hold a total of `bytes` without one of the few permits for much data. If so, borrows
+    /// what is missing from the memory that all reconciles share.
     fn cover(&self, bytes: usize) -> bool {
         let covered = SMALL_DATA + self.borrowed.load(Relaxed);
         let needed = bytes.saturating_sub(covered);
@@ -155,7 +163,7 @@ impl Account {
         fits
     }
 
-    /// Waits for an [`Admission`], and returns whether it came in time.
+    /// Waits for one of the few permits to hold much data, and returns whether it came in time.
     async fn admit(&self) -> bool {
         let Seat { pool, namespace, .. } = &*self.seat;
         let admission = self.seat.admission();
@@ -188,15 +196,17 @@ impl Drop for Account {
     }
 }
 
-/// A reconcile's membership in the pool, which the budgets of its rehearsals share.
+/// A reconcile's link to the shared threads and memory, with its permit to hold much data. Budgets from
+/// [`Budget::for_rehearsal`] share it, but count their own use.
 struct Seat {
     pool: Arc<Pool>,
     namespace: String,
-    /// The steps since the task last yielded.
+    /// The steps of computation that the reconcile has run on its async worker since it last yielded.
     inline: AtomicUsize,
-    /// How many computations wait for the pool.
+    /// How many of the reconcile's operations wait for a background thread or for memory.
     waiting: AtomicUsize,
-    /// The admission, once it is granted. [`Budget::end_reads`] may replace the cell with an empty one.
+    /// The reconcile's permit to hold much data, once it is granted. [`Budget::end_reads`] may return it by replacing
+    /// the cell with an empty one.
     admission: Mutex<Arc<OnceCell<Admission>>>,
 }
 
@@ -227,13 +237,15 @@ impl Budget {
         }))
     }
 
-    /// A full budget for predicting what another reconcile would compute, which must not fail because of this one.
+    /// Returns fresh limits for a trial computation, such as a prediction of what another reconcile would write. It
+    /// must not fail because of what this reconcile has already used.
     #[must_use]
     pub fn for_rehearsal(&self) -> Self {
         Self::seated(self.0.seat.clone())
     }
 
-    /// The budget of the enclosing [`Self::scope`]. Outside one, each call returns a new budget.
+    /// Returns the limits on computation and memory of the reconcile that this task runs. Outside a [`Self::scope`],
+    /// each call returns a new budget.
     pub fn current() -> Self {
         static POOL: LazyLock<Arc<Pool>> = LazyLock::new(Arc::default);
         BUDGET
@@ -257,12 +269,14 @@ impl Budget {
         limit
     }
 
-    /// Counts `bytes` of data that the reconcile holds. The call may wait until other large reconciles end.
+    /// Counts `bytes` of data against the reconcile's memory limit. The call may wait until other reconciles that hold
+    /// much data have ended.
     pub async fn keep(&self, bytes: usize) -> Result<(), Limit> {
         self.run(move |meter| meter.keep(bytes)).await?
     }
 
-    /// Counts steps of work that runs elsewhere.
+    /// Counts `steps` of computation that runs outside [`Self::run`] against the reconcile's limit, and fails if that
+    /// is exceeded.
     pub(crate) fn spend(&self, steps: usize) -> Result<(), Limit> {
         let spent = self.0.steps.fetch_add(steps, Relaxed) + steps;
         if limits::STEPS < spent { Err(self.exceed(Limit::Steps)) } else { Ok(()) }
@@ -275,8 +289,9 @@ impl Budget {
         Temporary { account: self.0.clone(), before: self.0.data.load(Relaxed) }
     }
 
-    /// Runs `work` within this budget: first inline, and again on a thread of the pool if it needs a larger
-    /// allowance. If it exceeds a limit of the reconcile, its result is discarded and the limit is returned.
+    /// Runs a computation, such as a template, within the reconcile's limits. `work` counts its steps and memory on the
+    /// meter that it gets. It runs first on the caller's thread, and starts over on a background thread if it needs
+    /// more. If it exceeds a limit of the reconcile, its result is discarded and the limit is returned.
     pub async fn run<T: Send + 'static>(
         &self,
         work: impl Fn(&Meter) -> T + Send + Sync + 'static,
@@ -300,6 +315,7 @@ impl Budget {
 
             let (thread, allowance, memory) = stages[stage];
             let left = limits::STEPS.saturating_sub(self.0.steps.load(Relaxed));
+            // A reconcile is admitted once it has one of the few permits to hold much data.
             let admitted = self.0.seat.admission().initialized();
             let room = if admitted { limits::DATA } else { SMALL_DATA + SHARE };
             let steps = allowance.min(left);
@@ -320,7 +336,8 @@ impl Budget {
                 }
             };
 
-            // Accept the result, or repeat the work in the next stage or after an admission, or fail.
+            // Accept the result, or repeat the work in the next stage or with a permit, or fail. `kept` is the data
+            // that the work has added. Without a permit, it has to fit into the memory that all reconciles share.
             let kept = data - meter.data_left();
             let data_limit =
                 || (!admitted && !self.0.cover(self.0.data.load(Relaxed) + kept)).then_some(Limit::Data);
@@ -349,8 +366,9 @@ impl Budget {
         }
     }
 
-    /// Runs one library call that can take a minute and cannot be stopped. Only other such calls wait for it, and
-    /// neither a deletion nor the end of the process does.
+    /// Runs one library call that can take a minute and cannot be stopped, on a thread of its own, and counts it as
+    /// `steps` of computation. Only other such calls wait for it, and neither a deletion nor the end of the process
+    /// does.
     pub(crate) async fn run_uninterruptible<T: Send + 'static>(
         &self,
         steps: usize,
@@ -360,8 +378,8 @@ impl Budget {
         Ok(self.wait(self.0.seat.pool.uninterruptible.run(&self.0.seat.namespace, work)).await)
     }
 
-    /// Runs `future`. Once `signal` has completed, drops it as soon as it waits for the pool, and returns `None`.
-    /// A request in flight is not interrupted.
+    /// Runs a reconcile's `future`. Once `signal` has completed, drops it as soon as it waits for a background thread
+    /// or for memory, and returns `None`. A request in flight is not interrupted.
     pub async fn interruptible<F: Future>(
         &self,
         signal: impl Future<Output = ()>,
@@ -416,17 +434,18 @@ impl Drop for CancelOnDrop {
     }
 }
 
-/// The meter of the enclosing [`Budget::run`], or a full one.
+/// Returns the counter of steps and memory for the computation that [`Budget::run`] is running, or a fresh one outside
+/// it.
 pub(crate) fn meter() -> Meter {
     METER.try_with(Meter::clone).unwrap_or_default()
 }
 
-/// The bytes that one entry of a map counts for.
+/// Returns the bytes that one key and value count for against a reconcile's memory limit.
 pub fn entry_size(key: &str, value: &SecretBytes) -> usize {
     ENTRY + key.len() + value.len()
 }
 
-/// The bytes that a map counts for.
+/// Returns the bytes that `map` counts for against a reconcile's memory limit.
 pub fn size(map: &SecretMap) -> usize {
     map.iter().map(|(key, value)| entry_size(key, value)).sum()
 }

@@ -14,18 +14,20 @@ use futures::FutureExt as _;
 use super::Budget;
 use super::tree::tree_size;
 
-/// What each request counts for against [`limits::TRAFFIC`], besides its response.
+/// The bytes that each request to a store counts for against a reconcile's limit on traffic, besides its response.
 const REQUEST: usize = 8 << 10;
-/// A decoded response is short-lived, so only its size divided by this number is reserved.
+/// Only the estimated size of a decoded response divided by this number is reserved in memory, because it is
+/// short-lived.
 const TREE_DISCOUNT: usize = 4;
 
 tokio::task_local! {
-    /// Set inside [`Budget::read`].
+    /// Set while a read runs inside [`Budget::read`], where a lack of memory fails at once instead of waiting.
     static READING: ();
 }
 
 impl Budget {
-    /// Runs `read` under this budget. If it fails for lack of memory, waits for an admission and runs it again.
+    /// Runs a read from a store within this reconcile's limits. If it fails because other reconciles hold the memory,
+    /// waits for that and runs it again.
     ///
     /// Nothing inside `read` waits for memory, so it may hold a lock that other reconciles need.
     pub async fn read<T, E: From<Limit>, F: Future<Output = Result<T, E>>>(
@@ -42,18 +44,19 @@ impl Budget {
         }
     }
 
-    /// Gives up the reconcile's admission as a large one, if only its responses needed it. The caller must hold
-    /// nothing but counted data.
+    /// Called when a reconcile has finished reading from stores. If it needed one of the few permits for much memory
+    /// only for the responses, this returns the permit. The caller must hold nothing but counted data.
     pub fn end_reads(&self) {
         let seat = &self.0.seat;
-        // A rehearsal shares the seat with data that this budget does not count.
+        // A budget from `for_rehearsal` shares the permit, with data that this budget does not count.
         let is_alone = Arc::strong_count(seat) == 1;
         if is_alone && seat.admission().initialized() && self.0.cover(self.0.data.load(Relaxed)) {
             *seat.admission.lock().unwrap_or_else(PoisonError::into_inner) = Arc::default();
         }
     }
 
-    /// Whether a failure may be due to this budget. Other reconciles must not share such a failure.
+    /// Whether a failure may be due to this reconcile's own limits on memory and computation. Other reconciles must not
+    /// share such a failure.
     pub fn is_exhausted(&self) -> bool {
         self.exceeded().is_some() || self.0.lacks_room.load(Relaxed)
     }
@@ -74,7 +77,8 @@ impl Budget {
         is_admitted
     }
 
-    /// Like [`Self::try_hold`], but records a failure, for a caller that cannot continue without the memory.
+    /// Reserves memory for `bytes` without waiting, for a caller that cannot continue without it. A failure is
+    /// recorded, so that an enclosing [`Self::read`] waits and tries again.
     pub(crate) fn hold(&self, bytes: usize) -> Result<(), Limit> {
         if self.try_hold(bytes) {
             return Ok(());
@@ -83,8 +87,8 @@ impl Budget {
         Err(Limit::Wait)
     }
 
-    /// Waits until [`Self::hold`] cannot fail. Inside [`Self::read`], it fails at once, and `read` does the
-    /// waiting.
+    /// Waits for one of the few permits that let a reconcile hold much memory. Inside [`Self::read`], it fails at once,
+    /// and `read` does the waiting.
     pub(crate) async fn wait_for_room(&self) -> Result<(), Limit> {
         if READING.try_with(|()| ()).is_ok() {
             return Err(Limit::Wait);
@@ -97,7 +101,8 @@ impl Budget {
         Ok(())
     }
 
-    /// Counts a request that is about to be sent, and returns the gate for its response.
+    /// Counts a request against the reconcile's limit on traffic, and returns the callback that reserves memory for its
+    /// response before that is buffered.
     ///
     /// Only this checks [`limits::TRAFFIC`], so the response to an executed request is never lost to that limit.
     pub(crate) fn start_request(&self) -> Result<BodyGate, Limit> {
@@ -108,7 +113,7 @@ impl Budget {
         Ok(BodyGate::new(move |size| budget.hold(size).is_ok()))
     }
 
-    /// Whether a response's gate or [`Self::hold`] has failed for lack of memory.
+    /// Whether memory for a response or other data could not be reserved, because other reconciles hold it.
     pub(crate) fn lacks_room(&self) -> bool {
         self.0.lacks_room.load(Relaxed)
     }

@@ -12,8 +12,8 @@ use tokio::sync::oneshot;
 /// The stack size, which suffices for the deepest template, YAML document and regular expression together.
 const STACK: usize = 16 << 20;
 
-/// A queued job. The caller owns it and the queue has only a weak reference, so dropping the caller frees the job's
-/// inputs at once.
+/// A computation that waits for a background thread. The caller owns it and the queue has only a weak reference, so
+/// dropping the caller frees the job's inputs at once.
 type Job = Mutex<Option<Box<dyn FnOnce() + Send>>>;
 
 #[derive(Default)]

@@ -2,14 +2,14 @@
 
 use coffer_template::{Limit, Meter};
 
-/// Estimated bytes of a decoded object, and of each member or item.
+/// The estimated memory of a decoded JSON object, and of each member or item, in bytes.
 const OBJECT: usize = 640;
 const VALUE: usize = 64;
-/// The levels of nesting that cost nothing extra. Encoding a document as Go does reads each byte once for each
-/// level around it.
+/// How deeply a JSON document may nest before its depth adds to its estimated cost. Encoding a document as Go does
+/// reads each byte once for each level around it.
 const FREE_LEVELS: usize = 16;
 
-/// Charges `meter` for reading `document`, and for its decoded tree if it is JSON.
+/// Counts the work and memory of reading `document`, and of decoding it if it is JSON, against the limits in `meter`.
 pub fn pay_for_decoding(meter: &Meter, document: &[u8]) -> Result<(), Limit> {
     meter.copy(document.len())?;
     let tree = tree_size(document);

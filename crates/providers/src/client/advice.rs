@@ -40,7 +40,8 @@ const IGNORED: [Ignored; 19] = [
     ),
 ];
 
-/// The starts of the providers' metric labels, and the prefixes of the variables that their vendors' clients read.
+/// Which providers' vendor clients read which environment variables, as the start of a provider's metric label and a
+/// prefix of variables. A TLS error mentions only that provider's ignored variables.
 const READERS: [(&str, &str); 5] = [
     ("HashiCorp/Vault", "VAULT_"),
     ("OpenBao", "VAULT_"),
@@ -49,7 +50,8 @@ const READERS: [(&str, &str); 5] = [
     ("Keeper", "KSM_"),
 ];
 
-/// A group of ignored variables, whose names are all combinations of a prefix and a suffix.
+/// A group of environment variables that have an effect in ESO and none in Coffer. Their names are all combinations of
+/// a prefix and a suffix.
 struct Ignored {
     prefixes: &'static [&'static str],
     suffixes: &'static [&'static str],
@@ -57,7 +59,8 @@ struct Ignored {
     affects_tls: bool,
 }
 
-/// One message for each variable that is set and has no effect. No message contains a value.
+/// Returns a warning for each environment variable that is set and has an effect in ESO, but none in Coffer. No message
+/// contains a value.
 pub fn ignored_variables(variables: &BTreeMap<String, String>) -> Vec<String> {
     IGNORED.iter().flat_map(|ignored| ignored.messages(variables, |_| true)).collect()
 }

@@ -38,7 +38,7 @@ const CODE_NAMES: [&str; 17] = [
     "Unauthenticated",
 ];
 
-/// A host and an optional port.
+/// The address of a gRPC server: a host and an optional port.
 pub(crate) struct Address(String);
 
 impl Address {
@@ -56,7 +56,8 @@ impl Address {
 pub(crate) struct GrpcClient(HttpClient);
 
 impl GrpcClient {
-    /// `authority` is a PEM bundle that replaces the system's roots.
+    /// Creates a gRPC client whose calls are counted under `provider`. `authority` is a PEM bundle that replaces the
+    /// system's roots.
     pub(crate) fn new(
         context: &ProviderContext,
         provider: &'static str,
@@ -159,7 +160,8 @@ fn request(Address(address): &Address, method: &str, message: &impl Message) -> 
     Ok(request.body([&[0], &length.to_be_bytes()[..], message.expose()].concat()))
 }
 
-/// The message of a body that holds exactly one, uncompressed.
+/// Strips gRPC's five-byte header from a response body. Returns `None` unless the body holds exactly one uncompressed
+/// message.
 fn unframe(body: &[u8]) -> Option<&[u8]> {
     let ([0, length @ ..], message) = body.split_first_chunk::<5>()? else { return None };
     (u32::try_from(message.len()) == Ok(u32::from_be_bytes(*length))).then_some(message)

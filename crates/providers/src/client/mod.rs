@@ -37,11 +37,11 @@ use crate::contract::{
 
 /// The most pages that one listing may have. It stops a server whose page tokens never end.
 pub const PAGE_LIMIT: usize = 10_000;
-/// How much larger than its request the response to a write is expected to be at most. Many servers return what was
-/// written.
+/// How much larger than its request the response to a write is expected to be at most, for reserving its memory in
+/// advance. Many servers return what was written.
 const ECHO_MARGIN: usize = 16 << 10;
 
-/// Records which failures the clients of one context have had, of those that a new login may fix.
+/// Whether a store's HTTP clients have had a 401 or 403, or a TLS failure. A new login may fix either.
 #[derive(Default)]
 pub(crate) struct Failures {
     pub(crate) denied: AtomicBool,
@@ -100,8 +100,8 @@ impl HttpClient {
         Self { is_transient, ..self }
     }
 
-    /// Sets the test for the responses, in addition to 429, which prove that the server did not execute the
-    /// request.
+    /// Sets the test for the responses, in addition to 429, which prove that the server did not execute the request.
+    /// Even a write is retried after those.
     #[must_use]
     pub(crate) fn unexecuted_when(self, is_unexecuted: fn(&Answer) -> bool) -> Self {
         Self { is_unexecuted, ..self }
@@ -119,18 +119,19 @@ impl HttpClient {
         Self { certificate_advice: advice, ..self }
     }
 
-    /// Sets who wrote the spec, which decides the advice in error messages.
+    /// Sets who wrote the store's spec, which decides the advice in the error for a forbidden local address.
     #[must_use]
     pub(crate) fn for_author(self, author: Author) -> Self {
         Self { author, ..self }
     }
 
-    /// Reports `cause` and returns `error`.
+    /// Passes the machine-readable `cause` of `error` to the caller's observer, if any, and returns `error` unchanged.
     pub(crate) fn caused_by(&self, cause: Cause, error: ProviderError) -> ProviderError {
         self.causes.caused_by(cause, error)
     }
 
-    /// Like [`Request::build`], and reports an invalid URL as the cause.
+    /// Converts `request` to an `http` request, as for signing. An invalid URL is also reported as
+    /// [`Cause::InvalidUrl`].
     pub(crate) fn build(&self, request: &Request) -> Result<http::Request<Vec<u8>>> {
         request.build_observed(&self.causes)
     }
@@ -139,8 +140,9 @@ impl HttpClient {
     /// retried only if it is idempotent. `call` labels the call metric. With all retries, this takes at most ten
     /// minutes.
     ///
-    /// The request and its response count against the current [`Budget`].
+    /// The request and its response count against the reconcile's limits on memory and traffic, its [`Budget`].
     pub async fn send(&self, call: &'static str, request: Request) -> Result<Response> {
+        // No retry or redirect starts after `last_start`.
         let last_start = self.context.clock.monotonic().saturating_add(retry::START_WINDOW);
         let budget = Budget::current();
         let is_idempotent = matches!(request.repeat, Repeat::Always);
@@ -154,6 +156,7 @@ impl HttpClient {
         loop {
             let mut built = self.build(&request)?;
             built.extensions_mut().insert(budget.start_request()?);
+            // If the server has throttled this store lately, wait for a turn among the store's requests.
             let server = self.pauses.of(server(built.uri()), self.context.clock.monotonic());
             let turn = server.turn(&self.context, last_start).await;
             let turn =
@@ -281,7 +284,8 @@ impl HttpClient {
     }
 }
 
-/// The error for a response that does not fit the budget.
+/// Returns the error for a response that was dropped because the reconcile has no memory for it, or has exceeded
+/// another `limit`.
 fn dropped(request: &Request, limit: Limit) -> ProviderError {
     let error = match limit {
         Limit::Wait => ProviderError::Retryable("other large objects hold the memory for it".to_owned()),

@@ -13,21 +13,24 @@ use super::Rejections;
 use super::retry::{MAX_DELAY, QUOTA_PERIOD, jitter};
 use crate::contract::Context;
 
-/// The longest pause, so that one wrong header cannot disable a store for days.
+/// The longest `Retry-After` that is honored, so that one wrong header cannot disable a store for days.
 const MAX_PAUSE: Duration = Duration::from_secs(600);
-/// The gap after a first throttled request, which allows about 25 requests a second.
+/// The gap between a store's requests after its server first throttles one, which allows about 25 requests a second.
 const FIRST_GAP: Duration = Duration::from_millis(50);
-/// The widest gap is below [`MAX_DELAY`], so the first request in line is always sent.
+/// The widest gap between the requests to a server that throttles. It is below [`MAX_DELAY`], so the first request in
+/// line is always sent.
 const MAX_GAP: Duration = Duration::from_secs(5);
-/// Timers cannot keep a narrower gap, so the pacing ends there.
+/// The gap between requests below which a server that has throttled is no longer paced. Timers cannot keep a narrower
+/// one.
 const MIN_GAP: Duration = Duration::from_millis(1);
-/// The factor by which a throttled request widens the gap. With [`HALF_LIFE`], a busy store has one request
-/// throttled about every three seconds.
+/// The factor by which a throttled request widens the gap between a store's requests. With [`HALF_LIFE`], a busy store
+/// has one request throttled about every three seconds.
 const WIDENING: f64 = 1.5;
-/// The time in which the gap halves.
+/// The time in which the gap between a store's requests halves, once its server has stopped throttling.
 const HALF_LIFE: Duration = Duration::from_secs(5);
 
-/// How fast one store may send to each of its servers. Clones share their state.
+/// How long one store's requests have to wait because a server has throttled them or rejected its login. Clones share
+/// their state.
 #[derive(Clone, Debug, Default)]
 pub struct Pauses(Arc<Shared>);
 
@@ -38,7 +41,8 @@ struct Shared {
 }
 
 impl Pauses {
-    /// Whether no client holds these pauses and all have ended at the monotonic time `now`.
+    /// Whether this record of a store's throttling can be dropped: no client uses it, and every delay has ended at the
+    /// monotonic time `now`.
     pub fn is_idle(&self, now: Duration) -> bool {
         Arc::strong_count(&self.0) == 1
             && self.0.rejections.is_idle(now)
@@ -60,7 +64,8 @@ impl Pauses {
 
 #[derive(Debug, Default)]
 pub(super) struct Server {
-    /// Held by the request that is sent next. The others get it in the order of their arrival.
+    /// The queue of the requests to a server that throttles. The next one to be sent holds the lock, and the others get
+    /// it in the order of their arrival.
     line: tokio::sync::Mutex<()>,
     pace: Mutex<Pace>,
 }
@@ -70,7 +75,7 @@ pub(super) struct Server {
 struct Pace {
     /// The earliest start of the next request.
     next: Duration,
-    /// The time of the last rejection, plus its `Retry-After`.
+    /// When requests may resume: the time of the last throttled response, plus its `Retry-After`.
     resumes: Duration,
     /// The gap between requests at the time `resumes`, from which it narrows.
     gap: Duration,
@@ -78,10 +83,11 @@ struct Pace {
     last_served: Option<Duration>,
 }
 
-/// The permission to send one request, with the number of slowdowns that preceded it.
+/// The permission to send one request to a server. It has the number of slowdowns so far, so that requests which are
+/// throttled together cause only one more.
 pub(super) struct Turn(u64);
 
-/// Why a request would have to wait too long.
+/// Why a request was not sent: its server throttles, and the wait would be too long.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum NotSent {
     #[error("not sent, because the server's Retry-After has not passed")]
@@ -91,7 +97,8 @@ pub(super) enum NotSent {
 }
 
 impl Server {
-    /// Waits until a request may be sent. A long wait is an error, so that it occupies no worker.
+    /// Waits until a request may be sent to this server, which may have throttled earlier ones. A wait that is long or
+    /// ends after `last_start` is an error, so that it occupies no worker.
     pub(super) async fn turn(&self, context: &Context, last_start: Duration) -> Result<Turn, NotSent> {
         let arrived = context.clock.monotonic();
         let _first = self.line.lock().await;
@@ -113,7 +120,8 @@ impl Server {
         }
     }
 
-    /// Records a throttled request. Requests that were in flight together widen the gap only once.
+    /// Records that the server has throttled a request, which widens the gap between the next ones. Requests that were
+    /// in flight together widen it only once.
     pub(super) fn slow_down(&self, turn: Turn, now: Duration, retry_after: Duration) {
         let mut pace = self.pace.lock();
         pace.gap = pace.gap_at(now);

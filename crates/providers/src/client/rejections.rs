@@ -7,13 +7,14 @@ use parking_lot::Mutex;
 
 use crate::contract::{ProviderError, Result};
 
-/// The rejections after which a login is paused. By default, Vault and OpenBao lock an account at the fifth
-/// failure, and reset the count after 15 minutes. This leaves attempts for a second mistake or a restart.
+/// How often a server may reject the same credentials before the login is not sent for a while. By default, Vault and
+/// OpenBao lock an account at the fifth failure, and reset the count after 15 minutes. This leaves attempts for a
+/// second mistake or a restart.
 const ATTEMPTS: u32 = 2;
 const PAUSE: Duration = Duration::from_secs(16 * 60);
 
-/// The recent rejections of logins. The key is a digest of the login with its credentials, so that a corrected one
-/// is sent at once. Times are monotonic.
+/// The logins that a server has recently rejected, so that retries do not lock their accounts. The key is a digest of
+/// the login with its credentials, so that a corrected one is sent at once. Times are monotonic.
 #[derive(Debug, Default)]
 pub(crate) struct Rejections(Mutex<HashMap<u64, Series>>);
 
@@ -25,7 +26,8 @@ struct Series {
 }
 
 impl Rejections {
-    /// Fails while `login` must not be sent.
+    /// Fails if the login with this digest has been rejected so often lately that another attempt could lock its
+    /// account.
     pub(crate) fn admit(&self, login: u64, now: Duration) -> Result<()> {
         let mut all = self.0.lock();
         all.retain(|_, series| now < series.ends);

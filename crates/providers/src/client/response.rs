@@ -11,9 +11,11 @@ use crate::contract::{ProviderError, Result};
 
 /// The most characters of a server's message that an error repeats.
 const MESSAGE_LIMIT: usize = 512;
-/// Shorter values are not redacted, because they would match parts of ordinary words.
+/// The shortest credential or request value that is removed from a server's error message. Shorter ones would match
+/// parts of ordinary words.
 const MIN_REDACTED_LENGTH: usize = 4;
-/// The most bytes that are searched for the values of one request. A message that needs more is left out.
+/// Bounds the work of removing a request's values from a server's error message: their number times its length. A
+/// message that needs more is left out.
 const REDACTION_LIMIT: usize = 64 << 20;
 
 /// A response with any status.
@@ -25,7 +27,7 @@ pub struct Response {
     /// The complete body.
     pub body: SecretBytes,
     request: Request,
-    /// The bytes of the budget that the response takes while it is held, decoded or not.
+    /// How many bytes of the reconcile's memory limit the response takes while it is held, decoded or not.
     pub(crate) room: usize,
 }
 

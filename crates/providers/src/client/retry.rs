@@ -18,11 +18,13 @@ pub(crate) const MAX_TIMEOUT: Duration = Duration::from_secs(300);
 pub(super) const START_WINDOW: Duration = Duration::from_secs(300);
 /// The first delay without a `retryInterval`. It doubles with each retry.
 const FIRST_DELAY: Duration = Duration::from_millis(400);
-/// Longer waits are left to the work queue, where they do not occupy a worker.
+/// The longest wait before a request is retried. Longer waits are left to the work queue, where they do not occupy a
+/// worker.
 pub(super) const MAX_DELAY: Duration = Duration::from_secs(10);
 /// The longest wait at a rate limit, which replaces [`MAX_DELAY`] there. Many quotas are per minute.
 pub(super) const QUOTA_PERIOD: Duration = Duration::from_secs(65);
-/// Retries at a rate limit. Their default delays add up to more than [`QUOTA_PERIOD`].
+/// The retries of a request that a server's rate limit has rejected. Their default delays add up to more than
+/// [`QUOTA_PERIOD`].
 const RATE_LIMIT_RETRIES: u32 = 20;
 
 /// The delay after the failed `attempt` (counted from 0), or `None` to give up. `requested` is the server's

@@ -31,7 +31,8 @@ pub struct RetrySettings {
     pub interval: Option<Duration>,
 }
 
-/// What a caller supplies to [`super::ProviderContext::new`].
+/// The services that a caller lends to a provider: access to the cluster's credentials, a clock, randomness and
+/// metrics.
 #[derive(Clone)]
 pub struct Context {
     /// Secrets, ConfigMaps and tokens of the cluster.

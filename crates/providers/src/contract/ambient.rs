@@ -15,7 +15,7 @@ const FILE_LIMIT: u64 = 1024 * 1024;
 
 /// While this variable is `true`, no provider uses a cloud's instance metadata service.
 pub(crate) const METADATA_DISABLED: &str = "COFFER_METADATA_DISABLED";
-/// The error of a login that [`StaticEnvironment::without_identity`] prevents.
+/// The error of a login that needs the machine's cloud identity, when a command has not been allowed to use it.
 pub const METADATA_DISABLED_ERROR: &str =
     "the store uses this machine's cloud identity, which needs --ambient-credentials";
 

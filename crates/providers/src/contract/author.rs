@@ -2,7 +2,8 @@
 
 use super::{METADATA_DISABLED, ProviderError};
 
-/// The variables that hold no identity. Any other one is hidden, so that a new login method is safe by default.
+/// The operator's environment variables that hold no identity, and that stores of isolated namespaces may therefore
+/// use. Any other one is hidden from them, so that a new login method is safe by default.
 const SETTINGS: [&str; 26] = [
     "AWS_CA_BUNDLE",
     "AWS_DEFAULT_REGION",
@@ -35,7 +36,8 @@ const SETTINGS: [&str; 26] = [
 /// The end of an error message, which says how an administrator can lift a namespace's isolation.
 const TRUST_ADVICE: &str = "An administrator can also add the namespace to the chart's trustedNamespaces";
 
-/// Who wrote the spec that a provider acts on. It acts with that author's authority.
+/// Who wrote the spec of a store or generator. It decides whether the provider may use the identity of this process,
+/// such as its pod's token, and connect to local addresses.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Author {
@@ -70,7 +72,8 @@ impl Author {
         })
     }
 
-    /// Returns the advice that follows the error for an address that this author may not reach.
+    /// Returns the advice that ends the error when a spec names a local address, such as `localhost`, that its author
+    /// may not reach.
     pub fn local_address_advice(self) -> String {
         match self {
             Self::Stranger => "a namespaced object reaches it only with --ambient-credentials=all".to_owned(),
@@ -82,7 +85,8 @@ impl Author {
     }
 }
 
-/// Whether every author may use the environment variable `name`.
+/// Whether the operator's environment variable `name` holds no identity, so that even a store of an isolated namespace
+/// may use it.
 pub(super) fn is_setting(name: &str) -> bool {
     let is_aws_endpoint = name.starts_with("AWS_ENDPOINT_URL")
         || name.starts_with("AWS_") && name.ends_with("_ENDPOINT") && !name.contains("METADATA");

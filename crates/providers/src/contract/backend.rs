@@ -17,8 +17,8 @@ use super::{
 
 /// A kind of external store. Every backend is also a [`Provider`].
 ///
-/// The rules for notifications, markers and the store check are looked up by key among the built-in providers, so
-/// those of another crate's backend have no effect.
+/// The rules for change notifications, for the tags of pushed secrets and for diagnosing a store are looked up by key
+/// among the built-in providers, so those of another crate's backend have no effect.
 #[async_trait]
 pub trait StoreBackend: Send + Sync + 'static {
     /// The key in `spec.provider`.
@@ -53,7 +53,8 @@ pub trait StoreBackend: Send + Sync + 'static {
     /// which namespaces share the clients and which Secrets invalidate them.
     async fn build(spec: Self::Spec, context: &ProviderContext) -> Result<Clients>;
 
-    /// Interprets a response during a store check, where the general rules do not suffice.
+    /// Interprets a failed response during the check of a store: whether it shows that the credentials work. `None`
+    /// leaves that to the general rules.
     fn diagnose(_rejection: Rejection) -> Option<Diagnosis> {
         None
     }
@@ -64,25 +65,25 @@ pub trait StoreBackend: Send + Sync + 'static {
         None
     }
 
-    /// The names that `find` may return. Stores give `path` and `name` meanings of their own, so the default admits
-    /// every name.
+    /// Returns the names that the search `find` may return, to decide whether a change notification concerns it. Stores
+    /// give `path` and `name` meanings of their own, so the default admits every name.
     fn filter_names(_find: &Find) -> NameFilter<'_> {
         NameFilter::default()
     }
 
-    /// The names under which the store may see the secret that `source` calls `id`. There are none if the store
-    /// does not read from `source`.
+    /// Returns the names under which the store may see the secret that a cloud's change notification calls `id`. There
+    /// are none if the store does not read from the announcing service, `source`.
     fn changed_names<'a>(_spec: &Self::Spec, _source: &EventSource, _id: &'a str) -> Vec<&'a str> {
         Vec::new()
     }
 
-    /// Whether the remote key `key` is a spelling of `name`, which is one of [`StoreBackend::changed_names`].
+    /// Whether an ExternalSecret's remote `key` refers to the secret `name`, which a cloud has announced as changed.
     fn is_changed_key(_spec: &Self::Spec, _source: &EventSource, name: &str, key: &str) -> bool {
         key == name
     }
 
-    /// Whether a write to a secret without the ownership marker at `address` is rejected, whatever the PushSecret
-    /// permits.
+    /// Whether the provider rejects a push to an existing secret at `address` that lacks the tag of pushed secrets,
+    /// whatever the PushSecret permits.
     fn is_guarded(_address: &Address) -> bool {
         false
     }

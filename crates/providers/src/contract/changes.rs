@@ -6,7 +6,8 @@
 use super::Find;
 use crate::pattern::may_match;
 
-/// The service that announced a change. An empty region, project or vault matches any store.
+/// The cloud service that has sent a notification of a changed secret. An empty region, project or vault matches any
+/// store.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum EventSource {
@@ -36,7 +37,8 @@ pub enum EventSource {
     },
 }
 
-/// What an entry of an ExternalSecret reads.
+/// What an entry of an ExternalSecret reads, for deciding whether a cloud's notification of a changed secret concerns
+/// it.
 #[derive(Debug, Clone, Copy)]
 #[non_exhaustive]
 pub enum Read<'a> {
@@ -46,7 +48,8 @@ pub enum Read<'a> {
     Find(&'a Find),
 }
 
-/// The names that a search may return. The default admits every name. Events have no tags, so none are compared.
+/// The names that a `dataFrom.find` search may return, for deciding whether a cloud's notification of a changed secret
+/// concerns it. The default admits every name. Notifications have no tags, so none are compared.
 #[derive(Debug, Clone, Copy, Default)]
 #[non_exhaustive]
 pub struct NameFilter<'a> {
@@ -75,7 +78,8 @@ impl<'a> NameFilter<'a> {
     }
 }
 
-/// Whether two settings may be the same. An empty one matches anything.
+/// Whether a store and a change notification may mean the same region, project or vault. An empty value matches
+/// anything.
 pub(crate) fn agree(one: &str, other: &str) -> bool {
     one.is_empty() || other.is_empty() || one == other
 }

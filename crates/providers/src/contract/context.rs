@@ -18,7 +18,8 @@ use super::{
 use crate::client::{Failures, HttpClient, Pauses, Rejections};
 use crate::references::{SecretKeySelector, ServiceAccountSelector};
 
-/// Resolves the references of one store or generator for one caller. Clones are cheap and share state.
+/// A provider's only route to credentials, the network and the environment. It resolves the references of one store or
+/// generator for one calling namespace. Clones are cheap and share state.
 ///
 /// References of a namespaced store always resolve in its own namespace. For a ClusterSecretStore, the
 /// context records whether the caller's namespace was used, so that such clients are never shared.
@@ -39,13 +40,13 @@ struct Inner {
     exchange: Option<Arc<Exchange>>,
 }
 
-/// What the author of the spec may use of the process.
+/// Who wrote a store's or generator's spec, and what it may therefore use of the operator's own identity.
 #[derive(Clone, Default)]
 struct Authority {
     author: Author,
     /// The environment variables that the author may see, or `None` for all.
     variables: Option<BTreeMap<String, String>>,
-    /// The part of the spec that selects the identity of the process.
+    /// The part of the spec that logs in with the operator's own identity, for the error if that is not allowed.
     field: Option<&'static str>,
 }
 
@@ -74,7 +75,8 @@ impl ProviderContext {
         }))
     }
 
-    /// The same context for a spec that `author` wrote. A new context has [`Author::Trusted`].
+    /// Returns the same context for a spec that `author` wrote. An untrusted author gets neither the operator's
+    /// identity nor its local addresses. A new context has [`Author::Trusted`].
     #[must_use]
     pub fn with_author(&self, author: Author) -> Self {
         let mut inner = Inner::clone(&self.0);
@@ -86,8 +88,8 @@ impl ProviderContext {
         Self(Arc::new(inner))
     }
 
-    /// Returns a context whose errors about the identity of the process name the field of `spec` that selects it.
-    /// `kind` is that of a provider or a generator.
+    /// Returns the same context, which can name the responsible field of `spec` when it denies a login with the
+    /// operator's own identity. `kind` is that of a provider or a generator.
     #[must_use]
     pub fn with_spec(&self, kind: &str, spec: &serde_json::Value) -> Self {
         let mut inner = Inner::clone(&self.0);
@@ -95,8 +97,8 @@ impl ProviderContext {
         Self(Arc::new(inner))
     }
 
-    /// Fails unless the author may use the identity of the process. A login that starts from variables calls it
-    /// first, because it would otherwise report the hidden ones as unset.
+    /// Fails unless the spec's author may log in with the operator's own identity. A login that starts from environment
+    /// variables calls it first, because it would otherwise report the hidden ones as unset.
     pub fn require_identity(&self) -> Result<()> {
         let Authority { author, field, .. } = self.0.authority;
         match author.may_use_identity() {
@@ -105,7 +107,8 @@ impl ProviderContext {
         }
     }
 
-    /// The same context, whose requests slow down when any other holder of `pauses` is throttled.
+    /// Returns the same context, sharing the record of throttling in `pauses`. When a server throttles one client of a
+    /// store, the others then slow down too.
     #[must_use]
     pub fn with_pauses(&self, pauses: Pauses) -> Self {
         Self(Arc::new(Inner { pauses, ..Inner::clone(&self.0) }))
@@ -129,7 +132,8 @@ impl ProviderContext {
         Self(Arc::new(inner))
     }
 
-    /// The same context, in which a Webhook generator carries out `exchange`.
+    /// Returns the same context with the settings for a Webhook generator that exchanges a ServiceAccount token for a
+    /// credential.
     #[must_use]
     pub fn with_exchange(&self, exchange: Exchange) -> Self {
         Self(Arc::new(Inner { exchange: Some(Arc::new(exchange)), ..Inner::clone(&self.0) }))
@@ -143,7 +147,8 @@ impl ProviderContext {
         self.0.pauses.rejections()
     }
 
-    /// The same context, which passes the causes of errors to `observer`.
+    /// Returns the same context, which passes the machine-readable [`Cause`] of an error to `observer`, since the error
+    /// itself has only a message.
     #[must_use]
     pub fn with_cause_observer(&self, observer: impl Fn(Cause) + Send + Sync + 'static) -> Self {
         Self(Arc::new(Inner { causes: CauseObserver(Some(Arc::new(observer))), ..Inner::clone(&self.0) }))
@@ -168,7 +173,7 @@ impl ProviderContext {
         self.0.warnings.is_some()
     }
 
-    /// Reports `cause` and returns `error`.
+    /// Passes the machine-readable `cause` of `error` to the caller's observer, if any, and returns `error` unchanged.
     pub(crate) fn caused_by(&self, cause: Cause, error: ProviderError) -> ProviderError {
         self.0.causes.caused_by(cause, error)
     }
@@ -206,7 +211,8 @@ impl ProviderContext {
         Self(Arc::new(inner))
     }
 
-    /// The call counter, for calls that do not go through [`ProviderContext::http`].
+    /// Returns the counter behind the metric of provider API calls, for calls that do not go through
+    /// [`ProviderContext::http`].
     pub fn calls(&self) -> &Arc<dyn Calls> {
         &self.0.base.calls
     }
@@ -230,7 +236,8 @@ impl ProviderContext {
         self.0.authority.author
     }
 
-    /// Returns the network, restricted to the addresses that the author may reach.
+    /// Returns the network for the provider's connections. It excludes local addresses unless the spec's author is
+    /// trusted.
     pub(crate) fn network(&self) -> Arc<dyn Network> {
         let network = self.0.ambient.network.clone();
         if self.0.authority.author.may_use_identity() { network } else { coffer_http::remote_only(network) }
@@ -246,7 +253,8 @@ impl ProviderContext {
         self.0.failures.tls.load(Ordering::Relaxed)
     }
 
-    /// The environment variables of the operator that the author may use.
+    /// Returns the operator's environment variables. A spec from an isolated namespace sees only those that hold no
+    /// identity.
     pub fn variables(&self) -> &BTreeMap<String, String> {
         self.0.authority.variables.as_ref().unwrap_or_else(|| self.0.ambient.environment.variables())
     }
@@ -256,7 +264,8 @@ impl ProviderContext {
         self.variables().get(name).map(String::as_str).filter(|value| !value.is_empty())
     }
 
-    /// Reads a credential file of the operator, if the author may. Never pass a path that a store's author chose.
+    /// Reads a credential file of the operator, if the spec's author may use the operator's identity. Never pass a path
+    /// that a store's author chose.
     pub async fn read_file(&self, path: &str) -> Result<SecretBytes> {
         self.require_identity()?;
         self.read_settings_file(path).await
@@ -363,7 +372,8 @@ impl ProviderContext {
         token.await.map_err(ProviderError::Auth)
     }
 
-    /// The ServiceAccount token of the operator's pod, if the author may use it.
+    /// Returns the ServiceAccount token of the operator's pod. Fails if the spec's author may not use the operator's
+    /// identity.
     pub async fn pod_token(&self) -> Result<SecretBytes> {
         self.require_identity()?;
         self.0.base.access.pod_token().await.map_err(ProviderError::Auth)
@@ -375,8 +385,9 @@ impl ProviderContext {
         self.0.usage.lock().per_namespace
     }
 
-    /// Declares the clients shared between namespaces, or returns false if they depend on one.
-    /// After that, resolving the caller's namespace fails instead of exposing the first caller's credentials.
+    /// Marks a store's clients as shared between namespaces, or returns false if their credentials came from the
+    /// caller's. Once they are shared, a reference to the caller's namespace fails instead of exposing the first
+    /// caller's credentials.
     pub fn try_share(&self) -> bool {
         let mut usage = self.0.usage.lock();
         usage.shared |= !usage.per_namespace;
@@ -388,7 +399,8 @@ impl ProviderContext {
         self.is_per_namespace() && self.0.scope.namespace.is_empty()
     }
 
-    /// The raw inputs, for providers that resolve references themselves.
+    /// Returns the scope and cluster access without this context's checks, for providers that implement only the older
+    /// `connect` and resolve references themselves.
     pub(super) fn unchecked(&self) -> (&Scope, &Context) {
         (&self.0.scope, &self.0.base)
     }

@@ -21,22 +21,23 @@ pub enum Cause {
     NoSuchSecret,
     /// The server does not serve the kind of resource that the spec names.
     NoSuchResource,
-    /// Somebody else has taken the name of a prepared credential, so the caller has to prepare another.
+    /// Somebody else has taken the name that was chosen for a new credential, so the caller has to choose another.
     NameTaken,
     /// The service has issued a credential that the spec cannot use, and that stays valid. A retry would add
     /// another.
     CredentialLost,
-    /// The service issues no credential until one of those in [`super::Generator::survey`] is released.
+    /// The service has reached its limit of credentials, and issues none until an existing one is revoked.
     ServerFull,
-    /// A cleanup has left a credential that may be valid, and a retry would not remove it either.
+    /// A revocation has left a credential that may be valid, and a retry would not remove it either.
     StaysValid,
-    /// A cleanup could not connect to its database, or could not log in there.
+    /// A revocation could not connect to its database, or could not log in there.
     NoConnection,
-    /// A cleanup has reached its database, where a statement has failed.
+    /// A revocation has reached its database, where a statement has failed.
     StatementFailed,
 }
 
-/// A response after which a provider returned an error during a store check.
+/// An HTTP response that made a provider fail while a store was being checked. It is interpreted to find out whether
+/// the credentials work.
 #[derive(Debug, Clone, Copy)]
 #[non_exhaustive]
 pub struct Rejection {
@@ -44,7 +45,8 @@ pub struct Rejection {
     pub status: u16,
     /// The cause, if the provider reported one.
     pub cause: Option<Cause>,
-    /// Whether the provider had passed its validation, and was reading a key that need not exist.
+    /// Whether the store had passed its validation, and the failed request was a trial read of a key that need not
+    /// exist.
     pub is_probe: bool,
 }
 
@@ -55,7 +57,7 @@ impl Rejection {
     }
 }
 
-/// What a [`Rejection`] shows about the login.
+/// What a failed response during the check of a store shows about the store's credentials.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Diagnosis {
@@ -69,12 +71,13 @@ pub enum Diagnosis {
     Failed(&'static str),
 }
 
-/// Receives the causes of one context, if anybody observes them.
+/// The optional callback that receives the machine-readable [`Cause`] of a provider's error, since the error itself has
+/// only a message.
 #[derive(Clone, Default)]
 pub(crate) struct CauseObserver(pub(super) Option<Arc<dyn Fn(Cause) + Send + Sync>>);
 
 impl CauseObserver {
-    /// Reports `cause` and returns `error`.
+    /// Passes `cause` to the callback, if there is one, and returns `error` unchanged.
     pub(crate) fn caused_by(&self, cause: Cause, error: ProviderError) -> ProviderError {
         if let Some(observer) = &self.0 {
             observer(cause);

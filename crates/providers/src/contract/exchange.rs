@@ -2,18 +2,19 @@
 
 use super::Result;
 
-/// What a Webhook generator sends as its proof, and where its response says how long the result is valid.
+/// The settings with which a Webhook generator exchanges a ServiceAccount token for a credential: which token it sends,
+/// and where the response says how long the credential is valid.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Exchange {
     /// The ServiceAccount and audience of the token that the templates receive, if any.
     pub identity: Option<Identity>,
-    /// The JSONPath of the lifetime or the expiry.
+    /// The JSONPath at which the response has the credential's lifetime or expiry.
     pub expires: Option<String>,
 }
 
 impl Exchange {
-    /// Checks the syntax of a value for [`Self::expires`].
+    /// Checks the syntax of the JSONPath at which a Webhook generator's response has the credential's expiry.
     pub fn check_path(path: &str) -> Result<()> {
         #[cfg(feature = "webhook")]
         return crate::stores::webhook::select::validate(path);
@@ -36,7 +37,7 @@ impl Identity {
     /// The name under which templates find the token, as in `{{ .identity.token }}`.
     pub const TEMPLATE_NAME: &'static str = "identity";
 
-    /// Describes an identity.
+    /// Selects the ServiceAccount whose token a Webhook generator sends, and the audience of that token.
     pub fn new(service_account: &str, audience: &str) -> Self {
         Self { service_account: service_account.to_owned(), audience: audience.to_owned() }
     }

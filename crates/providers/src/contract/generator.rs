@@ -12,16 +12,18 @@ use serde_json::{Value as Json, json};
 use super::{ProviderContext, Result, SecretMap, config, parse};
 use crate::login::{Outcome, SessionWatch, Sessions};
 
-/// A kind of generator. Every backend is also a [`Generator`].
+/// The interface that a kind of generator implements, with a typed spec. Every backend is also a [`Generator`], which
+/// the operator calls with JSON.
 #[async_trait]
 pub trait GeneratorBackend: Send + Sync + 'static {
     /// The kind of its custom resource.
     const KIND: &'static str;
 
-    /// See [`Generator::capacity`].
+    /// How many credentials one owner, such as an ExternalSecret, keeps valid at a time, if that is limited.
     const CAPACITY: Option<usize> = None;
 
-    /// See [`Generator::needs_confirmation`].
+    /// Whether a revocation can succeed without effect, so that only a failed login with the old credential confirms
+    /// it.
     const NEEDS_CONFIRMATION: bool = false;
 
     /// The resource's `spec`. Its schema and doc comments become the CRD and the reference page.
@@ -35,7 +37,8 @@ pub trait GeneratorBackend: Send + Sync + 'static {
         Self::create(spec, context).await.map(Issued::from)
     }
 
-    /// See [`Generator::renew`].
+    /// Renews the `lease` of an issued credential whose lifetime was last `known`, and returns the new lifetime. `None`
+    /// if the service no longer has it. The default extends nothing.
     async fn extend(
         _spec: Self::Spec,
         _lease: &Json,
@@ -45,37 +48,43 @@ pub trait GeneratorBackend: Send + Sync + 'static {
         Ok(Some(Lifetime::until(known.expires)))
     }
 
-    /// Releases what [`Generated::state`] or [`Issued::lease`] describes. It may be called more than once.
+    /// Revokes the credential that `state` describes, which is its [`Generated::state`] or [`Issued::lease`]. It may be
+    /// called more than once.
     async fn release(_spec: Self::Spec, _state: &Json, _context: &ProviderContext) -> Result<()> {
         Ok(())
     }
 
-    /// Returns the name of the existing user whose two credential slots the generator uses, if there is one.
+    /// Returns the name of the existing user whose two passwords or keys the generator replaces in turn, if it works
+    /// that way.
     fn account_of(_spec: &Self::Spec) -> Option<String> {
         None
     }
 
-    /// See [`Generator::prepares`]. A backend with a capacity always does.
+    /// Whether a credential is issued in two steps, [`Self::choose`] and [`Self::enable`], so that it is recorded
+    /// before it is valid. A backend with a [`Self::CAPACITY`] always does that.
     fn chooses_values(_spec: &Self::Spec) -> bool {
         false
     }
 
-    /// See [`Generator::delivery_delay`].
+    /// Returns how long a new credential waits after its login check, before it is written to the Secret.
     fn delay(_spec: &Self::Spec) -> Duration {
         Duration::ZERO
     }
 
-    /// See [`Generator::prepare`].
+    /// Chooses the values of the next credential, and changes nothing on the server. The caller records them and then
+    /// calls [`Self::enable`], so that a crash cannot lose a valid credential.
     async fn choose(_spec: Self::Spec, _claim: &Claim, _context: &ProviderContext) -> Result<Prepared> {
         Err(config("this generator prepares no values"))
     }
 
-    /// See [`Generator::activate`].
+    /// Makes a credential valid on its server, after [`Self::choose`] has chosen it and the caller has recorded it. It
+    /// may be called more than once.
     async fn enable(_spec: Self::Spec, _prepared: &Generated, _context: &ProviderContext) -> Result<()> {
         Ok(())
     }
 
-    /// See [`Generator::check`].
+    /// Tests whether the issued `values`, before any rewrite or template, work on their server. `None` if the generator
+    /// has no login check.
     async fn try_login(
         _spec: Self::Spec,
         _values: &SecretMap,
@@ -84,7 +93,8 @@ pub trait GeneratorBackend: Send + Sync + 'static {
         Ok(None)
     }
 
-    /// See [`Generator::sessions`].
+    /// Counts the open sessions of the credential that `state` describes, which show that it is still in use. `None` if
+    /// the service has no sessions.
     async fn count_sessions(
         _spec: Self::Spec,
         _state: &Json,
@@ -93,7 +103,9 @@ pub trait GeneratorBackend: Send + Sync + 'static {
         Ok(None)
     }
 
-    /// See [`Generator::watch_sessions`].
+    /// Starts to watch the sessions of the credential that `state` describes, or without one, of the hand-made login
+    /// that the generator replaces. `successors` are the states of later credentials. `None` if sessions do not show
+    /// its use.
     async fn open_session_watch(
         _spec: Self::Spec,
         _state: Option<&Json>,
@@ -103,17 +115,19 @@ pub trait GeneratorBackend: Send + Sync + 'static {
         Ok(None)
     }
 
-    /// See [`Generator::cleanup_urgently`].
+    /// Revokes the credential that `state` describes, and also ends its open sessions, as is needed after a leak.
     async fn release_urgently(spec: Self::Spec, state: &Json, context: &ProviderContext) -> Result<()> {
         Self::release(spec, state, context).await
     }
 
-    /// See [`Generator::relation`].
+    /// Compares the spec that has `issued` a credential with the `present` one, to decide whether the present one can
+    /// be used to revoke it.
     fn compare_specs(_issued: &Json, _present: &Json) -> Relation {
         Relation::Unrelated
     }
 
-    /// See [`Generator::survey`].
+    /// Confirms to the server that the credential of `state` is still kept, and returns the other valid credentials of
+    /// its namespace, so that leftovers can be found. `None` if the service cannot list them.
     async fn survey_server(
         _spec: Self::Spec,
         _state: &Json,
@@ -122,13 +136,14 @@ pub trait GeneratorBackend: Send + Sync + 'static {
         Ok(None)
     }
 
-    /// See [`Generator::check_issue`].
+    /// Fails if the server shows that `spec` could not issue the next credential, as when the administrator lacks a
+    /// right. It changes nothing.
     async fn check_server(_spec: Self::Spec, _context: &ProviderContext) -> Result<()> {
         Ok(())
     }
 
-    /// See [`Generator::survey_and_check`]. With `None`, [`Self::survey_server`] and [`Self::check_server`] are
-    /// called separately.
+    /// Lists the server's other valid credentials and checks that the next one could be issued, with one login. With
+    /// `None`, [`Self::survey_server`] and [`Self::check_server`] are called separately.
     async fn survey_and_check_server(
         _spec: Self::Spec,
         _state: &Json,
@@ -137,7 +152,8 @@ pub trait GeneratorBackend: Send + Sync + 'static {
         Ok(None)
     }
 
-    /// See [`Generator::original`].
+    /// Finds a valid credential in `target`, a Secret's data, that Coffer has not issued but may retire after the first
+    /// rotation.
     async fn find_original(
         _spec: Self::Spec,
         _target: &SecretMap,
@@ -146,36 +162,38 @@ pub trait GeneratorBackend: Send + Sync + 'static {
         Ok(None)
     }
 
-    /// See [`Generator::shares_administrator`].
+    /// Whether `spec`, in a ClusterGenerator, logs in with an administrator's Secret that the namespaces which use it
+    /// need not be able to read.
     fn has_shared_administrator(_spec: &Self::Spec) -> bool {
         false
     }
 
-    /// See [`Generator::identity_recipient`].
+    /// Returns the server that `spec` names, if renewing or revoking `state` may send it the identity of this process,
+    /// such as the pod's token.
     fn sends_identity_to(_spec: &Self::Spec, _state: &Json) -> Option<String> {
         None
     }
 
-    /// See [`Generator::replaces_rejected`].
+    /// Whether `spec` requests a rotation when the server rejects the current credential.
     fn wants_replacement(_spec: &Self::Spec) -> bool {
         false
     }
 }
 
-/// What a generator's present spec can do for a credential that an earlier spec has issued.
+/// Whether a generator's present spec can be used to revoke a credential that was issued before the spec was edited.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Relation {
     /// The present spec names the same server, so it can replace the earlier spec.
     SameServer,
-    /// The present spec names another server, which may be a copy that has the credential too. A cleanup there
-    /// harms no other credential.
+    /// The present spec names another server, which may be a copy that has the credential too. Revoking it there harms
+    /// no other credential.
     Moved,
     /// The present spec must not be used, because the identifier could be that of another credential on its server.
     Unrelated,
 }
 
-/// A credential that a server has enabled. It contains no secret.
+/// A credential that is valid on a generator's server, as listed in the search for leftovers. It contains no secret.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ValidCredential {
@@ -183,41 +201,44 @@ pub struct ValidCredential {
     pub name: String,
     /// `KIND/NAME` of the object that it was issued for, in any cluster, or "" if that is unknown.
     pub owner: String,
-    /// Whether its operator has stopped confirming to the server that the credential is still kept.
+    /// Whether the operator that issued it has missed its regular confirmation, on the server, that the credential is
+    /// still kept.
     pub is_overdue: bool,
     /// Whether it has open sessions, or `None` if the server could not report that.
     pub has_sessions: Option<bool>,
     /// The date of its last use, if the server records that.
     pub last_use: Option<String>,
-    /// Whether this credential and the surveying one together leave the server no slot for a new one.
+    /// Whether this credential and the one for which the list was made use up the server's limit, so that no new one
+    /// can be issued.
     pub takes_last_slot: bool,
-    /// Its [`Generated::state`].
+    /// What is needed to revoke it, in the form of a [`Generated::state`].
     pub state: Json,
 }
 
-/// The result of [`Generator::survey_and_check`].
+/// What one login to a generator's server has shown: which other credentials are valid, and whether the next one could
+/// be issued.
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct CheckedSurvey {
-    /// What [`Generator::survey`] would return.
+    /// The namespace's other credentials that are valid on the server.
     pub others: Vec<ValidCredential>,
-    /// What [`Generator::check_issue`] would return.
+    /// An error if the server shows that the spec could not issue the next credential.
     pub check: Result<()>,
 }
 
 impl CheckedSurvey {
-    /// Combines the result of a survey with that of a check.
+    /// Combines the server's other valid credentials with the result of checking that the next one could be issued.
     pub fn new(others: Vec<ValidCredential>, check: Result<()>) -> Self {
         Self { others, check }
     }
 }
 
-/// The result of [`Generator::prepare`].
+/// The result of choosing a generator's next credential, which is recorded before it is made valid.
 #[non_exhaustive]
 pub enum Prepared {
-    /// Values that are not valid yet.
+    /// The chosen values, which are not valid on the server yet.
     Ready(Generated),
-    /// The states of the valid credentials, of which one has to be released first.
+    /// The limit of valid credentials is reached. These are their states, and one has to be revoked first.
     Full(Vec<Json>),
 }
 
@@ -235,7 +256,8 @@ pub struct Claim {
 }
 
 impl Claim {
-    /// Creates a claim that is no emergency.
+    /// Creates an ordinary request for a credential, which does not replace a leaked one. Both objects are given as
+    /// `KIND/NAME`.
     pub fn new(owner: String, target: String) -> Self {
         Self { owner, target, is_emergency: false }
     }
@@ -246,7 +268,7 @@ impl Claim {
 pub struct Generated {
     /// The generated values, by key.
     pub data: SecretMap,
-    /// What cleanup needs. It is stored in a GeneratorState, so it must not contain secrets.
+    /// What is needed to revoke the values later. It is stored in a GeneratorState, so it must not contain secrets.
     pub state: Option<Json>,
 }
 
@@ -264,9 +286,10 @@ pub struct Issued {
     pub generated: Generated,
     /// How long the values are valid. `None` if they do not expire, or the service does not report when.
     pub lifetime: Option<Lifetime>,
-    /// Whether the spec sets the expiry, so that a successor would have the same.
+    /// Whether the spec sets a fixed expiry date, so that issuing a new credential would gain no time.
     pub has_fixed_expiry: bool,
-    /// What a renewal or a cleanup needs. Unlike a state, it is used only on request. It must not contain secrets.
+    /// What is needed to renew or revoke the values, such as a Vault lease's ID. Unlike [`Generated::state`], it is
+    /// used only if the user opts in. It must not contain secrets.
     pub lease: Option<Json>,
 }
 
@@ -324,12 +347,13 @@ pub trait Generator: Send + Sync {
     /// Creates new values from the resource's `spec`, which may be null.
     async fn generate(&self, spec: &Json, context: &ProviderContext) -> Result<Generated>;
 
-    /// Like [`Self::generate`], with the lifetime of the values.
+    /// Creates new values from the resource's `spec`, and also returns how long they are valid.
     async fn issue(&self, spec: &Json, context: &ProviderContext) -> Result<Issued> {
         self.generate(spec, context).await.map(Issued::from)
     }
 
-    /// Extends an [`Issued::lease`] whose lifetime was last `known`. `None` if the service no longer has it.
+    /// Renews the `lease` of an issued credential whose lifetime was last `known`, and returns the new lifetime. `None`
+    /// if the service no longer has it.
     async fn renew(
         &self,
         _spec: &Json,
@@ -340,25 +364,27 @@ pub trait Generator: Send + Sync {
         Ok(Some(Lifetime::until(known.expires)))
     }
 
-    /// Releases what an earlier run left behind.
+    /// Revokes the credential that `state` describes, which an earlier run of the generator has returned.
     async fn cleanup(&self, spec: &Json, state: &Json, context: &ProviderContext) -> Result<()>;
 
-    /// How many credentials one owner keeps valid at a time, if that is limited.
+    /// How many credentials one owner, such as an ExternalSecret, keeps valid at a time, if that is limited.
     fn capacity(&self) -> Option<usize> {
         None
     }
 
-    /// See [`GeneratorBackend::account_of`].
+    /// Returns the name of the existing user whose two passwords or keys the generator replaces in turn, if it works
+    /// that way.
     fn account(&self, _spec: &Json) -> Option<String> {
         None
     }
 
-    /// Whether its credentials are issued through [`Self::prepare`].
+    /// Whether a credential is issued in two steps, [`Self::prepare`] and [`Self::activate`], so that it is recorded
+    /// before it is valid.
     fn prepares(&self, _spec: &Json) -> bool {
         self.capacity().is_some()
     }
 
-    /// How long a credential waits for its delivery after it has passed its check.
+    /// Returns how long a new credential waits after its login check, before it is written to the Secret.
     fn delivery_delay(&self, _spec: &Json) -> Duration {
         Duration::ZERO
     }
@@ -371,7 +397,8 @@ pub trait Generator: Send + Sync {
         Err(config("this generator prepares no values"))
     }
 
-    /// Makes the result of [`Self::prepare`] valid. It may be called more than once.
+    /// Makes a credential valid on its server, after [`Self::prepare`] has chosen it and the caller has recorded it. It
+    /// may be called more than once.
     async fn activate(&self, _spec: &Json, _prepared: &Generated, _context: &ProviderContext) -> Result<()> {
         Ok(())
     }
@@ -412,12 +439,13 @@ pub trait Generator: Send + Sync {
         Ok(None)
     }
 
-    /// Like [`Self::cleanup`], and also ends the sessions of the credential.
+    /// Revokes the credential that `state` describes, and also ends its open sessions, as is needed after a leak.
     async fn cleanup_urgently(&self, spec: &Json, state: &Json, context: &ProviderContext) -> Result<()> {
         self.cleanup(spec, state, context).await
     }
 
-    /// Whether [`Self::cleanup`] can succeed without effect, so that only [`Self::check`] shows a revocation.
+    /// Whether a revocation can succeed without effect, so that only a failed login with the old credential confirms
+    /// it.
     fn needs_confirmation(&self) -> bool {
         false
     }
@@ -428,13 +456,14 @@ pub trait Generator: Send + Sync {
         None
     }
 
-    /// Compares the spec that has `issued` a credential with the `present` one.
+    /// Compares the spec that has `issued` a credential with the `present` one, to decide whether the present one can
+    /// be used to revoke it.
     fn relation(&self, _issued: &Json, _present: &Json) -> Relation {
         Relation::Unrelated
     }
 
-    /// Confirms to the server that the credential of `state` is still kept, and returns the other valid credentials
-    /// of its namespace. `None` if the service cannot list them.
+    /// Confirms to the server that the credential of `state` is still kept, and returns the other valid credentials of
+    /// its namespace, so that leftovers can be found. `None` if the service cannot list them.
     async fn survey(
         &self,
         _spec: &Json,
@@ -444,12 +473,14 @@ pub trait Generator: Send + Sync {
         Ok(None)
     }
 
-    /// Fails if the server shows that `spec` could not issue a credential even with a free slot. It changes nothing.
+    /// Fails if the server shows that `spec` could not issue the next credential, as when the administrator lacks a
+    /// right. Having too many credentials does not count. It changes nothing.
     async fn check_issue(&self, _spec: &Json, _context: &ProviderContext) -> Result<()> {
         Ok(())
     }
 
-    /// [`Self::survey`] and then [`Self::check_issue`] with one login. `None` if they have to be called separately.
+    /// Lists the server's other valid credentials and checks that the next one could be issued, with one login. `None`
+    /// if [`Self::survey`] and [`Self::check_issue`] have to be called separately.
     async fn survey_and_check(
         &self,
         _spec: &Json,

@@ -26,7 +26,7 @@ impl Destination {
 }
 
 impl Push<'_> {
-    /// This push without its source.
+    /// Returns the parts of this push that decide where its value goes.
     pub fn destination(&self) -> Destination {
         Destination::new(self.remote.clone(), self.secret_key, self.metadata.cloned())
     }
@@ -44,17 +44,17 @@ pub struct Address {
     /// The field that is written and deleted alone, or "" if a write replaces the whole secret.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub part: String,
-    /// The account, for a backend on which only some stores name theirs. "" may be any account.
+    /// The cloud account that has the secret, for a service where only some stores name theirs. "" may be any account.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub account: String,
-    /// A digest of settings that may or may not select another object. A deletion requires the same one,
-    /// but another one does not prove that the object differs.
+    /// A digest of store settings that may or may not select another remote secret. A deletion requires the digest of
+    /// the write, but a different one does not prove that the secret differs.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub fingerprint: String,
 }
 
 impl Address {
-    /// An address from its three components.
+    /// Creates the address of a pushed value from the server, the remote secret, and the field in it or "".
     pub fn new(backend: impl Into<String>, object: impl Into<String>, part: impl Into<String>) -> Self {
         Self { backend: backend.into(), object: object.into(), part: part.into(), ..Self::default() }
     }
@@ -83,7 +83,8 @@ impl std::fmt::Display for Address {
     }
 }
 
-/// What a store has at the address of a push.
+/// What a store already has where a PushSecret is about to write, which shows whether the push would replace somebody
+/// else's value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Found {
@@ -96,30 +97,35 @@ pub enum Found {
     },
     /// The value that the push would write, in a store that has no marker.
     Equal,
-    /// Anything else: the marker is missing, or there is no marker and the value differs or cannot be read.
+    /// A value that may be somebody else's: it lacks the store's marker, or the store has no markers and the value
+    /// differs or cannot be read.
     Foreign,
     /// The store cannot show whether a value exists.
     Unknown,
 }
 
 impl Found {
-    /// Classifies `stored` for a store that has no marker and keeps [`Push::bytes`] as it is.
+    /// Classifies the `stored` value at a push's address as absent, equal or somebody else's. It is for a store that
+    /// does not tag pushed secrets, and keeps their bytes unchanged.
     pub(crate) fn by_value(push: &Push<'_>, stored: Option<&[u8]>) -> Self {
         Self::by_encoding(push, stored, push.bytes())
     }
 
-    /// Like [`Self::by_value`], for a store to which `push` would write `encoded`.
+    /// Classifies the `stored` value at a push's address as absent, equal or somebody else's, for a store to which
+    /// `push` would write `encoded`.
     pub(crate) fn by_encoding(push: &Push<'_>, stored: Option<&[u8]>, encoded: Result<SecretBytes>) -> Self {
         let Some(stored) = stored else { return Self::Absent };
         Self::present(push, encoded.is_ok_and(|value| value == SecretBytes::from(stored.to_vec())))
     }
 
-    /// Classifies a value that exists as equal or foreign. A source that is gone or empty equals nothing.
+    /// Classifies an existing remote value as the one that `push` would write, or as somebody else's. A source Secret
+    /// that is gone or empty equals nothing.
     pub(crate) fn present(push: &Push<'_>, equal: bool) -> Self {
         if equal && !push.secret.data.is_empty() { Self::Equal } else { Self::Foreign }
     }
 
-    /// Turns a classification by value into one for a store that has a marker.
+    /// Refines a comparison of values for a store that tags pushed secrets. An existing secret that is not `marked`
+    /// with the tag counts as somebody else's, even if its value is equal.
     pub(crate) fn with_marker(self, marked: bool) -> Self {
         match self {
             Self::Absent | Self::Unknown => self,
@@ -133,7 +139,7 @@ impl Found {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Leftover {
-    /// The provider requires its marker, and the secret lacks it. Nothing was changed.
+    /// The remote secret lacks the tag of pushed secrets, without which this provider deletes nothing.
     #[error("it lacks the marker managed-by=external-secrets; delete it by hand if nothing needs it")]
     Unmarked,
     /// The Akeyless item lacks the tag of those that a push created. Nothing was changed.
@@ -150,7 +156,8 @@ pub enum Leftover {
          delete the secret's metadata by hand to destroy them all"
     )]
     History,
-    /// The value has moved or may return, and a deletion would destroy its earlier versions. Nothing was changed.
+    /// The PushSecret's entry now leads elsewhere or its source may return, and a deletion would destroy the remote
+    /// secret's earlier versions. Nothing was changed.
     #[error(
         "its earlier versions could not be restored, and its entry has moved or its source may return; if \
          nothing needs them, delete the secret by hand"
@@ -158,16 +165,16 @@ pub enum Leftover {
     Irrecoverable,
 }
 
-/// The record of a write, which a deletion requires.
+/// A PushSecret's record that it wrote a remote value. Only a value with such a record is deleted.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Receipt {
     /// Where the value was written.
     pub address: Address,
-    /// The entry that resolved to it.
+    /// The remote key, property and metadata of the PushSecret's entry that wrote the value.
     pub destination: Destination,
-    /// Whether a value of the secret now goes to another address, which may be mistyped, or has a source that may
-    /// return. The earlier versions have no successor, so the deletion must not destroy them.
+    /// Whether the value is deleted only because its entry now leads to another address, which may be mistyped, or
+    /// lacks a source that may return. The deletion must then not destroy the remote secret's earlier versions.
     pub moved: bool,
 }
 
@@ -177,7 +184,8 @@ impl Receipt {
         Self { address, destination, moved: false }
     }
 
-    /// Fails unless `current`, the address to which the entry resolves now, is the recorded one.
+    /// Checks before a deletion that the PushSecret's entry still leads to where it wrote. `current` is the address
+    /// that it resolves to now.
     pub(crate) fn confirm(&self, current: &Address) -> Result<()> {
         if *current != self.address {
             return Err(config(format!("the store now leads to {current}, not to {}", self.address)));

@@ -12,8 +12,8 @@ use super::{
 
 /// One kind of external store.
 ///
-/// The store check, notifications and PushSecrets take their rules from the built-in provider with the same key, so
-/// a wrapper around one need not forward the methods after [`Provider::address`].
+/// The rules for diagnosing a store, for change notifications and for PushSecrets are taken from the built-in provider
+/// with the same key, so a wrapper around one need not forward the methods after [`Provider::address`].
 #[async_trait]
 pub trait Provider: Send + Sync {
     /// Returns the provider's key in `spec.provider`, such as `vault`.
@@ -62,47 +62,54 @@ pub trait Provider: Send + Sync {
         None
     }
 
-    /// See [`super::StoreBackend::location`].
+    /// Returns a name for the secret at `key` that is the same for every spelling of the store and the key, so that two
+    /// references can be compared. A provider needs it only if there are several spellings.
     fn locate(&self, _spec: &Json, _key: &str) -> Option<String> {
         None
     }
 
-    /// See [`super::StoreBackend::HAS_SERVER`].
+    /// Whether its stores connect to a server, so that there is a connection to check.
     fn has_server(&self) -> bool {
         true
     }
 
-    /// See [`super::StoreBackend::diagnose`].
+    /// Interprets a failed response during the check of a store: whether it shows that the credentials work. `None`
+    /// leaves that to the general rules.
     fn diagnosis(&self, _rejection: Rejection) -> Option<Diagnosis> {
         None
     }
 
-    /// See [`super::StoreBackend::advise_on_account`].
+    /// Returns this provider's own advice for a server that rejects the token of the ServiceAccount `account`, if it
+    /// has any.
     fn account_advice(&self, _account: &str) -> Option<String> {
         None
     }
 
-    /// See [`super::StoreBackend::filter_names`].
+    /// Returns the names that the search `find` may return, to decide whether a change notification concerns it. The
+    /// default admits every name.
     fn name_filter<'a>(&self, _find: &'a Find) -> NameFilter<'a> {
         NameFilter::default()
     }
 
-    /// Whether `read` may return a changed secret. Each change has its source, and the secret's name there.
+    /// Whether an ExternalSecret's `read` may return one of the secrets that a cloud has announced as changed, and so
+    /// needs a refresh. Each change has the announcing service, and the secret's name there.
     fn is_changed(&self, _spec: &Json, _read: Read<'_>, _changes: &[(&EventSource, &str)]) -> bool {
         false
     }
 
-    /// See [`super::StoreBackend::is_guarded`].
+    /// Whether the provider rejects a push to an existing secret at `address` that lacks the tag of pushed secrets,
+    /// whatever the PushSecret permits.
     fn requires_marker(&self, _address: &Address) -> bool {
         false
     }
 
-    /// See [`super::StoreBackend::WRITES_KUBERNETES_SECRETS`].
+    /// Whether a push writes a Kubernetes Secret, which may be the PushSecret's own source.
     fn writes_kubernetes_secrets(&self) -> bool {
         false
     }
 
-    /// See [`super::StoreBackend::target_secret`].
+    /// Returns the namespace and name of the Kubernetes Secret that a push to `destination` writes, in whichever
+    /// cluster.
     fn kubernetes_secret(&self, _spec: &Json, _destination: &Destination) -> Option<(String, String)> {
         None
     }

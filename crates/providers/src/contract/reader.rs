@@ -23,7 +23,8 @@ pub enum Validation {
     Undetermined(String),
 }
 
-/// The subject of one remote read. Entries that differ only in their property share it.
+/// The secret and version that one request reads from a store. An ExternalSecret's entries that differ only in their
+/// property share it.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord, Default)]
 pub struct RemoteKey {
     /// The secret's name or path in the store.
@@ -52,7 +53,7 @@ pub struct Find {
     pub name: Option<String>,
     /// Tags that must be equal.
     pub tags: BTreeMap<String, String>,
-    /// How keys are converted by providers that do so themselves.
+    /// The search's `conversionStrategy`, for providers that convert the names to Secret keys themselves.
     pub conversion: String,
 }
 
@@ -87,7 +88,8 @@ impl Document {
     }
 }
 
-/// Where a property starts in the JSON document of a value.
+/// Where the path of a `property` starts in the JSON that a provider has fetched. Knowing it lets a caller pass on only
+/// the members that the property needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum PropertyRoot {
@@ -101,15 +103,16 @@ pub enum PropertyRoot {
 
 /// A connection to one store with one set of credentials.
 ///
-/// Within [`crate::absence::reported`], its reads return [`ProviderError::NotFound`] for more missing keys and
-/// properties than those to which a deletion policy applies.
+/// For a caller that can do without a value, and says so with [`crate::absence::reported`], its reads return
+/// [`ProviderError::NotFound`] for more missing keys and properties than those to which a deletion policy applies.
 #[async_trait]
 pub trait SecretsClient: Send + Sync {
     /// Reads one secret from the store. [`SecretsClient::value`] and [`SecretsClient::map`] then work on the result
     /// without another request.
     async fn fetch(&self, remote: &RemoteKey) -> Result<Document, ProviderError>;
 
-    /// Like [`SecretsClient::fetch`], with the time at which the values expire if the read has issued them.
+    /// Reads one secret. If the read itself has issued a credential, as a dynamic secret of Vault does, also returns
+    /// when that expires.
     async fn fetch_leased(&self, remote: &RemoteKey) -> Result<(Document, Option<Timestamp>), ProviderError> {
         Ok((self.fetch(remote).await?, None))
     }
@@ -127,7 +130,8 @@ pub trait SecretsClient: Send + Sync {
     /// Splits a fetched document into keys and values, for `dataFrom.extract`.
     fn map(&self, document: &Document, remote: &RemoteRef) -> Result<SecretMap, ProviderError>;
 
-    /// Returns the error of [`SecretsClient::get_secret`] for a secret that `fetch` did not find.
+    /// Returns the error with which to report that the secret of `remote` does not exist. The default lets the deletion
+    /// policy apply.
     fn missing_value(&self, _remote: &RemoteRef) -> ProviderError {
         ProviderError::NotFound
     }
@@ -135,13 +139,14 @@ pub trait SecretsClient: Send + Sync {
     /// All secrets that `find` describes.
     async fn get_all_secrets(&self, find: &Find) -> Result<SecretMap, ProviderError>;
 
-    /// Which criteria [`SecretsClient::get_all_secrets`] applies.
+    /// Returns which of a search's `name` and `tags` this store applies, so that the user can be warned of an ignored
+    /// one.
     fn criteria(&self) -> Criteria {
         Criteria::All
     }
 
-    /// Like [`SecretsClient::get_all_secrets`], but also returns warnings and what else the store knows about the
-    /// result.
+    /// Finds all secrets that `find` describes, and returns their values with warnings, such as of tags that the store
+    /// has ignored.
     async fn search(&self, find: &Find) -> Result<Search, ProviderError> {
         Ok(Search::new(self.get_all_secrets(find).await?, find, self.criteria()))
     }

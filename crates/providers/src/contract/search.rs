@@ -17,7 +17,8 @@ pub struct Search {
 }
 
 impl Search {
-    /// The result of `find` in a store that applies `criteria`.
+    /// Wraps the `values` that a search has found, with a warning if the store has ignored its name or tags, as
+    /// `criteria` says.
     pub(crate) fn new(values: SecretMap, find: &Find, criteria: Criteria) -> Self {
         Self {
             values,
@@ -31,13 +32,13 @@ impl Search {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Criteria {
-    /// It applies both, or rejects the search.
+    /// The store applies both the name and the tags of a search, or rejects the search.
     All,
-    /// It applies the tags only if there is no name.
+    /// The store applies a search's tags only if it has no name.
     NameBeforeTags,
-    /// It applies the name only if there are no tags.
+    /// The store applies a search's name only if it has no tags.
     TagsBeforeName,
-    /// It never applies the tags.
+    /// The store ignores a search's tags.
     OnlyName,
 }
 

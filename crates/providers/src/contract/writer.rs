@@ -51,12 +51,14 @@ pub trait SecretWriter: Send + Sync {
         Ok(false)
     }
 
-    /// Whether [`Self::inspect`] always finds a pushed value equal, so that any other result shows a change.
+    /// Whether the store can always tell that a remote value is the one that was pushed, so that any other result of
+    /// [`Self::inspect`] shows that somebody has changed it.
     fn recognizes_values(&self) -> bool {
         false
     }
 
-    /// [`Self::recognizes_values`] for one push. A store may withhold some kinds of value.
+    /// Whether the store can tell that the remote value is the one that `push` wrote, so that a change by others can be
+    /// detected. A store may withhold some kinds of value.
     fn recognizes(&self, _push: &Push<'_>) -> bool {
         self.recognizes_values()
     }
@@ -74,8 +76,9 @@ pub trait SecretWriter: Send + Sync {
         self.delete(&destination.remote).await.map(|()| None)
     }
 
-    /// Returns the prefix that turns a reported version into one that a read can request. `None` unless the store's
-    /// reader finds a pushed secret under its remote key, and reports a version that each write changes.
+    /// Returns the prefix that turns the version which the store reports for a pushed secret into a `version` that a
+    /// read can request. `None` unless the store's reader finds a pushed secret under its remote key, and reports a
+    /// version that each write changes.
     fn version_prefix(&self) -> Option<&'static str> {
         None
     }
@@ -102,13 +105,14 @@ pub trait SecretWriter: Send + Sync {
         Ok(false)
     }
 
-    /// Removes the settings that the metadata of `earlier` stated for a remote secret and that of `now` does not, such
-    /// as a tag. A push itself removes none, because it cannot distinguish them from those that others have added.
+    /// Removes the settings, such as a tag, that a PushSecret's metadata gave a remote secret in `earlier` and no
+    /// longer does in `now`. A push itself removes none, because it cannot distinguish them from those that others have
+    /// added.
     async fn withdraw_settings(&self, _earlier: &Destination, _now: &Destination) -> Result<()> {
         Ok(())
     }
 
-    /// Pushes, and returns the receipt.
+    /// Writes a value to the store, and returns the record of where it went, which a later deletion requires.
     async fn deliver(&self, push: &Push<'_>) -> Result<Receipt> {
         let destination = push.destination();
         let address = self.address_of(&destination).await?;
@@ -122,7 +126,7 @@ pub trait SecretWriter: Send + Sync {
         false
     }
 
-    /// Pushes several properties of one remote secret. Their addresses must differ only in the part.
+    /// Pushes several properties of one remote secret. Their addresses must differ only in the property.
     async fn push_properties(&self, pushes: &[Push<'_>]) -> Result<()> {
         for push in pushes {
             self.push(push).await?;
@@ -130,14 +134,16 @@ pub trait SecretWriter: Send + Sync {
         Ok(())
     }
 
-    /// Deletes what `receipt` records, as [`Self::delete_at`] does. Fails if its entry now resolves
-    /// to another address. A writer whose deletion destroys versions overrides it to honor [`Receipt::moved`].
+    /// Deletes the pushed value that `receipt` records, and returns what it left on purpose. Fails if the PushSecret's
+    /// entry now leads to another address. A writer whose deletion destroys versions overrides it to honor
+    /// [`Receipt::moved`].
     async fn retract(&self, receipt: &Receipt) -> Result<Option<Leftover>> {
         receipt.confirm(&self.address_of(&receipt.destination).await?)?;
         self.delete_at(&receipt.destination).await
     }
 
-    /// Retracts several properties of one remote secret. Their addresses must differ only in the part.
+    /// Deletes several pushed properties of one remote secret, and returns what it left on purpose. The addresses in
+    /// `receipts` must differ only in the property.
     async fn retract_properties(&self, receipts: &[Receipt]) -> Result<Option<Leftover>> {
         for receipt in receipts {
             if let Some(left) = self.retract(receipt).await? {
@@ -147,8 +153,8 @@ pub trait SecretWriter: Send + Sync {
         Ok(None)
     }
 
-    /// Whether retracting several moved `properties` of the secret at `key` would end in
-    /// [`Leftover::Irrecoverable`], so that none of them should be removed. It writes nothing.
+    /// Whether removing all these `properties`, whose entries now lead elsewhere, would delete the remote secret at
+    /// `key` with versions that cannot be restored. None of them should then be removed. It writes nothing.
     async fn keeps_last_of(&self, _key: &str, _properties: &[&str]) -> Result<bool> {
         Ok(false)
     }
@@ -164,7 +170,7 @@ pub struct PushRef {
 }
 
 impl PushRef {
-    /// The destination of an entry that has no metadata.
+    /// Converts this remote key and property to a [`Destination`] without a source key or metadata.
     pub(crate) fn destination(&self) -> Destination {
         Destination::new(self.clone(), "", None)
     }
@@ -214,12 +220,14 @@ impl Push<'_> {
         value.ok_or_else(|| config(format!("failed to find secret key in secret with key: {key}")))
     }
 
-    /// [`Self::value`] for a destination that holds any bytes. A whole Secret must still be UTF-8.
+    /// Returns the value to push to a store that holds any bytes. A whole Secret is pushed as JSON, so its values must
+    /// still be UTF-8.
     pub(crate) fn bytes(&self) -> Result<SecretBytes> {
         if self.secret_key.is_empty() { self.text() } else { self.value() }
     }
 
-    /// [`Self::value`] for a destination that holds only strings. Call it before the first write.
+    /// Returns the value to push to a store that holds only strings, and fails unless it is UTF-8. Call it before the
+    /// first write.
     pub(crate) fn text(&self) -> Result<SecretBytes> {
         let value = self.value()?;
         match self.secret_key {

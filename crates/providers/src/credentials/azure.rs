@@ -15,7 +15,7 @@ use crate::contract::{Cause, ProviderContext, ProviderError, Result, config};
 use crate::https::segment;
 use crate::references::ServiceAccountSelector;
 
-/// The provider label of call metrics.
+/// The `provider` label under which Azure's calls are counted.
 pub(crate) const LABEL: &str = "Azure/KeyVault";
 pub(crate) const CLIENT_ANNOTATION: &str = "azure.workload.identity/client-id";
 pub(crate) const TENANT_ANNOTATION: &str = "azure.workload.identity/tenant-id";

@@ -41,7 +41,8 @@ impl RsaKey {
         self.sign_with_header(extra_header.iter().copied().collect(), claims)
     }
 
-    /// Like [`Self::sign_jwt`], for a header object whose values are not all strings.
+    /// Returns a JWT that is signed with RS256. Its header is `header`, which may have any JSON values, with `alg` and
+    /// `typ` added.
     pub(crate) fn sign_with_header(&self, mut header: Json, claims: &Json) -> Result<SecretBytes> {
         header["alg"] = json!("RS256");
         header["typ"] = json!("JWT");

@@ -17,7 +17,7 @@ use super::oauth;
 use crate::client::{HttpClient, Request};
 use crate::contract::{ProviderContext, ProviderError, Result};
 
-/// Returns a reqsign context that can only sign.
+/// Returns a context for the library reqsign that can sign requests, but has no network, files or environment.
 pub(super) fn signing_context() -> Context {
     Context::new().with_crypto(Crypto)
 }

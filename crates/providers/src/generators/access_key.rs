@@ -22,7 +22,7 @@ use crate::login::Outcome;
 
 const ID: &str = "access_key_id";
 const SECRET: &str = "secret_access_key";
-/// The keys that a user of AWS can have, including inactive ones.
+/// How many access keys an AWS user can have, including inactive ones.
 const SLOTS: usize = 2;
 /// How long AWS may take to propagate a new key. It is allowed once before the key's check fails, and again after
 /// the check has passed.

@@ -10,12 +10,15 @@ use crate::contract::{Identity, ProviderContext, ProviderError, Result, config};
 use crate::references::ServiceAccountSelector;
 use crate::stores::webhook::select;
 
-/// The shortest lifetime that the API server grants.
+/// The lifetime of the ServiceAccount token that is sent for an exchange. It is the shortest that the API server
+/// grants.
 const TOKEN_SECONDS: i64 = 600;
-/// A number below this is a lifetime in seconds. As a Unix time, it would be before the year 2001.
+/// An expiry in a response that is below this number is a lifetime in seconds. As a Unix time, it would be before the
+/// year 2001.
 const EARLIEST_UNIX_TIME: f64 = 1e9;
 
-/// Requests a token of `identity`. Fails if the API server would accept its audience.
+/// Requests the ServiceAccount token that a Webhook generator exchanges for a credential. Fails if the API server would
+/// accept its audience, because the endpoint could then act as the ServiceAccount.
 pub(super) async fn token(identity: &Identity, context: &ProviderContext) -> Result<SecretBytes> {
     let Identity { service_account: name, audience } = identity;
     let account = ServiceAccountSelector { name: name.clone(), ..ServiceAccountSelector::default() };

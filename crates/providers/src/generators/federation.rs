@@ -9,7 +9,7 @@ use crate::client::Response;
 use crate::contract::{ProviderContext, Result, SecretMap};
 use crate::references::ServiceAccountSelector;
 
-/// The API server's default lifetime.
+/// The lifetime of the ServiceAccount token that is exchanged for a registry's login. It is the API server's default.
 const TOKEN_SECONDS: i64 = 3600;
 
 /// A token of `account` for its own audiences.
@@ -21,7 +21,8 @@ pub(super) async fn identity(
     token.map_err(|error| error.context("failed to fetch service account token"))
 }
 
-/// The keys `auth` and `expiry` from a response whose `token` is a JWT.
+/// Builds the generated keys `auth` (base64 of `user:token`) and `expiry` from a registry's response, whose `token` is
+/// a JWT.
 pub(super) fn login(user: &str, response: &Response) -> Result<SecretMap> {
     let body: Json = response.json()?;
     let token = body["token"].as_str().unwrap_or_default();

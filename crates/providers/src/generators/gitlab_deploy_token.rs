@@ -76,7 +76,7 @@ struct AccessToken {
     secret_ref: SecretKeySelector,
 }
 
-/// The location of a token, in upstream's format so that either operator can revoke the other's.
+/// What is needed to revoke a deploy token, in upstream's format so that either operator can revoke the other's.
 #[derive(Deserialize, Serialize, Default)]
 #[serde(default)]
 struct State {

@@ -167,7 +167,7 @@ struct Api {
     http: HttpClient,
     /// The URL of all service accounts.
     accounts: String,
-    /// Set for Basic authentication.
+    /// The user name for Basic authentication, or `None` if the credential is a bearer token.
     user: Option<String>,
     credential: SecretBytes,
 }
@@ -203,7 +203,7 @@ impl Api {
         response.json().ok().filter(|token: &Token| !token.key.is_empty()).ok_or_else(|| response.malformed())
     }
 
-    /// Succeeds if the token is already absent.
+    /// Deletes a token of a Grafana service account. Succeeds if the token or its account is already absent.
     async fn delete_token(&self, account: u64, token: u64) -> Result<()> {
         let request = Request::new(Method::DELETE, format!("{}/{account}/tokens/{token}", self.accounts));
         let response = self.send("DeleteToken", request.idempotent(true)).await?;

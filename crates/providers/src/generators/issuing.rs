@@ -9,7 +9,8 @@ use serde::Deserialize;
 
 use crate::contract::{ProviderContext, ProviderError, Result};
 
-/// The longest delivery delay. A restart of the operator begins the delay again, so a long one might never end.
+/// The longest `deliveryDelay`, the wait between a new credential's check and its delivery. A restart of the operator
+/// begins the delay again, so a long one might never end.
 const MAX_DELAY: Duration = Duration::from_secs(900);
 
 #[derive(Clone, Copy, Deserialize, JsonSchema)]

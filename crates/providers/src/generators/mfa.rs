@@ -9,7 +9,7 @@ use serde::Deserialize;
 use crate::contract::{Generated, GeneratorBackend, ProviderContext, Result, SecretMap, config};
 use crate::references::SecretKeySelector;
 
-/// The largest power of ten in an `i64`.
+/// The most digits of a one-time password. Ten to this power is the largest that fits an `i64`.
 const LENGTH_LIMIT: u8 = 18;
 
 /// The MFA generator.

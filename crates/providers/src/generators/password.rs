@@ -18,7 +18,8 @@ const DEFAULT_SYMBOLS: &str = r#"~!@#$%^&*()_+`-={}|[]\:"<>?,./"#;
 /// The most characters in all passwords of one run.
 const LENGTH_LIMIT: usize = 65_536;
 const SYMBOL_LIMIT: usize = 1024;
-/// The budget steps that one character costs, for its two random numbers.
+/// The steps of computation that one character of a password costs against the reconcile's limit, for its two random
+/// numbers.
 const CHARACTER_STEPS: usize = 8;
 
 /// The Password generator.
@@ -66,7 +67,7 @@ impl GeneratorBackend for Password {
     }
 }
 
-/// Letters, digits or symbols.
+/// One class of a password's characters (letters, digits or symbols), with how many of them it gets.
 struct Class {
     name: &'static str,
     pool: Vec<char>,

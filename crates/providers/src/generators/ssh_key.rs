@@ -14,7 +14,8 @@ use zeroize::Zeroizing;
 use crate::budget::Budget;
 use crate::contract::{Generated, GeneratorBackend, ProviderContext, Result, SecretMap, config};
 
-/// The budget steps that an RSA key of 8192 bits costs. Generating one can take a minute.
+/// The steps of computation that an RSA key of 8192 bits costs against the reconcile's limit. Generating one can take a
+/// minute.
 const LARGEST_STEPS: usize = 2_000_000;
 
 /// The SSHKey generator.

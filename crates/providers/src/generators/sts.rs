@@ -7,7 +7,7 @@ use serde::Deserialize;
 use crate::contract::{Generated, GeneratorBackend, Issued, ProviderContext, Result, SecretMap, config};
 use crate::credentials::aws::{AccessKey, Auth, Identity, JwtAuth, Session};
 
-/// The default of AWS, which every role allows.
+/// The default lifetime of a role's session. It is that of AWS, which every role allows.
 const ROLE_SESSION_SECONDS: i32 = 3600;
 
 /// The `STSSessionToken` generator.
@@ -81,7 +81,8 @@ impl GeneratorBackend for StsSessionToken {
     }
 }
 
-/// AWS denies `GetSessionToken` to a role, so the session of the login itself is the result.
+/// Assumes the role of `identity`, and returns that session's credentials. AWS denies `GetSessionToken` to a role, so
+/// no further call is made.
 async fn role_session(
     identity: Identity,
     mut parameters: Parameters,
@@ -96,8 +97,9 @@ async fn role_session(
     Session::for_generator(context, identity).await?.key().await
 }
 
-/// A session has all permissions of its role, also outside the cluster. So a namespace gets one only through a key that
-/// it has or a ServiceAccount that opts in, and not through the operator's identity even if it is trusted.
+/// Checks that a namespaced generator may return the session of an AWS role, which has all of the role's permissions,
+/// also outside the cluster. It needs its own key or a ServiceAccount that opts in, and never gets the operator's
+/// identity.
 async fn check_tenants_login(identity: &Identity, context: &ProviderContext) -> Result<()> {
     match (&identity.jwt, &identity.secret_ref) {
         (None, None) => Err(config(

@@ -35,7 +35,7 @@ use crate::contract::{ProviderContext, ProviderError, Result};
 /// The time limit of one connection, with all its statements.
 const DEADLINE: Duration = Duration::from_secs(15);
 
-/// Where to log in. Its `Display` has no user, password or query.
+/// A database or HTTPS endpoint at which a credential is tried. Its `Display` has no user, password or query.
 #[derive(Clone)]
 pub struct Target(Service);
 

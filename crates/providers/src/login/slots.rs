@@ -8,14 +8,15 @@ use tokio::sync::Semaphore;
 
 pub(super) const MAX_CONNECTIONS: usize = 4;
 
-/// What a connection is for. Each purpose has its own slots, so that no watch can delay an emergency.
+/// What a database connection is for. Each purpose has its own limit on connections, so that watching sessions cannot
+/// delay an emergency rotation.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Purpose {
-    /// An issue, a check, a survey or a revocation.
+    /// A short connection that issues, checks, lists or revokes logins.
     Work,
-    /// The login with which a watch of sessions begins.
+    /// The login that is made before a database's sessions are watched.
     Admission,
-    /// The lasting connection that the watches of one administrator share.
+    /// The lasting connection that lists a database's sessions, which all watches with the same administrator share.
     Feed,
 }
 
@@ -29,7 +30,8 @@ impl Purpose {
     }
 }
 
-/// The slots of a server, for all namespaces. They exist while a caller has or awaits one.
+/// Returns the semaphore that limits this process's connections to one database server for `purpose`, across all
+/// namespaces. It exists while a caller has or awaits a permit.
 pub(super) fn of(host: &str, port: u16, purpose: Purpose) -> Arc<Semaphore> {
     type Key = (String, u16, Purpose);
     static SERVERS: Mutex<BTreeMap<Key, Weak<Semaphore>>> = Mutex::new(BTreeMap::new());

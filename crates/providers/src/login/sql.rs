@@ -21,9 +21,11 @@ use crate::https::escape;
 
 /// The most bytes that PostgreSQL may send on a connection, and MySQL in a packet.
 pub(super) const RESPONSE_LIMIT: usize = 1 << 20;
-/// The longest wait for a connection slot, so that a server that hangs does not keep all workers waiting.
+/// The longest wait until the limit on connections to a database server allows another, so that a server that hangs
+/// does not keep all workers waiting.
 const SLOT_TIMEOUT: Duration = Duration::from_secs(30);
-/// The login that [`Connection::require_rights`] names in its statements. It never exists for another session.
+/// The name of a dummy login, which is used in trial statements to test the administrator's rights. It never exists for
+/// another session.
 #[cfg(any(feature = "postgresql", feature = "mysql"))]
 pub(super) const TRIAL_LOGIN: &str = "coffer_test_of_rights";
 
@@ -81,7 +83,7 @@ pub(crate) enum Role {
     Application,
 }
 
-/// What a server says about a connection.
+/// Which database server and user a connection has reached, as the server reports them.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Identity {
     /// A value that differs between two servers that have the same address.
@@ -94,29 +96,31 @@ pub(crate) struct Identity {
 pub(crate) struct Account {
     pub(crate) name: String,
     pub(crate) is_enabled: bool,
-    /// The last [`Grant::mark`], or any other text if Coffer has not created it.
+    /// Coffer's note on the login, which says who owns it. It is any other text if Coffer has not created the login.
     pub(crate) mark: String,
 }
 
-/// How far the issue of a login has come.
+/// Whether the database login that is being issued already exists on the server, so that an interrupted attempt can
+/// continue.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Progress {
     Absent,
     Disabled,
-    /// An earlier attempt at the same issue has enabled it.
+    /// An earlier attempt to issue the same login has already enabled it.
     Enabled,
 }
 
-/// What a login gets when it is enabled.
+/// The name, password, rights and owner's note with which a database login is created or enabled.
 pub(crate) struct Grant<'a> {
     pub(crate) username: &'a str,
     pub(crate) password: &'a str,
-    /// Builds the mark from the settings that have been copied.
+    /// Builds Coffer's note on the login, which says who owns it and lists the PostgreSQL settings that Coffer has
+    /// copied to it.
     pub(crate) mark: &'a (dyn Fn(Vec<Copied>) -> String + Sync),
     pub(crate) progress: Progress,
     /// For PostgreSQL, the role that the login acts as.
     pub(crate) role: &'a str,
-    /// For PostgreSQL, the settings in the login's present mark.
+    /// For PostgreSQL, the settings that Coffer has copied to this login before, according to its present mark.
     pub(crate) copied: &'a [Copied],
     /// For PostgreSQL, the login that this one replaces, or "".
     pub(crate) predecessor: &'a str,
@@ -138,7 +142,8 @@ pub(crate) struct User {
     pub(crate) hashes: Vec<SecretBytes>,
 }
 
-/// The operations on a [`User`]. An interruption never ends the password that is to stay.
+/// The operations on a MySQL or MariaDB account that has an old and a new password during a rotation. An interruption
+/// never ends the password that is to stay.
 #[async_trait]
 pub(crate) trait TwoPasswords: Connection {
     /// Reads the account `name`. `host` is needed if several accounts have this name.
@@ -146,7 +151,7 @@ pub(crate) trait TwoPasswords: Connection {
 
     async fn read_mark(&mut self, name: &str) -> Result<Option<String>>;
 
-    /// Leaves `user` with its primary password and this one.
+    /// Gives `user` this password in addition to its primary one, so that both log in. Any other password is dropped.
     async fn add_password(&mut self, user: &User, password: &str) -> Result<()>;
 
     /// Leaves `user` with only the password of this hash.
@@ -170,7 +175,8 @@ pub(crate) trait Connection: Send {
     /// login has lost the rights of `role`.
     async fn require_membership(&mut self, username: &str, role: &str) -> Result<()>;
 
-    /// Warnings about what the connected login does not share with the other logins, whose names start with `prefix`.
+    /// Returns warnings about rights that the connected login does not share with the other logins of its role, and
+    /// that a rotation would therefore lose. Their names start with `prefix`.
     async fn unshared_rights(&mut self, prefix: &str) -> Result<Vec<String>>;
 
     /// Fails if the user that is logged in could not enable a login of `role`.

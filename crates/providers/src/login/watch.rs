@@ -18,9 +18,9 @@ use super::slots::{self, Purpose};
 use super::sql::{Connection, Database, Identity, Role, failure};
 use crate::contract::{ProviderContext, Result};
 
-/// The time between the starts of two lists.
+/// How often a database's sessions are listed while they are watched. Many programs connect only for one request.
 const INTERVAL: Duration = Duration::from_millis(100);
-/// The characters of an address or an application's name that are kept.
+/// How many characters of a database client's address or application name are kept.
 const MAX_TEXT: usize = 64;
 
 /// An open session on a server.
@@ -52,7 +52,7 @@ pub enum Origin {
     /// A program that has logged in.
     #[default]
     Client,
-    /// An operator of any cluster.
+    /// Coffer's operator has opened the session, from this cluster or another.
     Coffer,
     /// A client, or a worker of the server that helps with another session's query. A later list may say which.
     Unclear,
@@ -75,17 +75,17 @@ pub trait SessionWatch: Send {
     async fn next(&mut self) -> Result<SessionList>;
 }
 
-/// One list of the sessions of all `users` that a feed had at that time.
+/// One list of a database's sessions, with the `users` for which it was made.
 struct Sample {
     users: BTreeSet<String>,
     sessions: Vec<(String, Session)>,
 }
 
-/// The watched users, each with the number of its watches.
+/// The database users whose sessions are being watched, each with the number of its watches.
 type Users = Arc<Mutex<BTreeMap<String, usize>>>;
 
-/// One connection that lists sessions for several watches. It has no task: whichever watch needs the next list
-/// first drives the connection.
+/// One database connection that lists sessions again and again for several watches. It has no task: whichever watch
+/// needs the next list first drives the connection.
 struct Feed {
     users: Users,
     progress: tokio::sync::Mutex<Progress>,
@@ -93,15 +93,16 @@ struct Feed {
 }
 
 struct Progress {
-    /// The lists. As a stream, it keeps its pending query if the watch that has begun it is dropped.
+    /// The successive lists of sessions. As a stream, it keeps its pending query if the watch that has begun it is
+    /// dropped.
     samples: BoxStream<'static, Result<Sample>>,
     count: u64,
-    /// The latest list, or the error that has ended the feed.
+    /// The latest list of sessions, or the error that has ended the listing.
     last: Option<Result<Arc<Sample>>>,
 }
 
-/// The host, port and identity of a feed. Two databases behind one pooler can be on different servers, so the
-/// address alone does not suffice.
+/// The host, port, server and user by which watches find a connection that they can share. Two databases behind one
+/// pooler can be on different servers, so the address alone does not suffice.
 type FeedKey = (String, u16, Identity);
 
 static FEEDS: Mutex<BTreeMap<FeedKey, Weak<Feed>>> = Mutex::new(BTreeMap::new());
@@ -133,7 +134,8 @@ impl Feed {
         feed
     }
 
-    /// The first sample after the one with the number `seen`, with its own number.
+    /// Returns a list of sessions that is newer than the one numbered `seen`, with its own number. It queries the
+    /// server unless another watch already has.
     async fn sample_after(&self, seen: u64) -> Result<(u64, Arc<Sample>)> {
         let mut progress = self.progress.lock().await;
         let has_failed = matches!(progress.last, Some(Err(_)));
@@ -176,7 +178,7 @@ struct Watch {
     feed: Arc<Feed>,
     user: String,
     successors: Vec<String>,
-    /// The number of the last sample that it has read.
+    /// The number of the last list of sessions that this watch has read.
     seen: u64,
 }
 
@@ -229,9 +231,11 @@ impl SessionWatch for Watch {
 }
 
 impl Database {
-    /// Watches the sessions of `user`, or without one, those of the user of `credential`.
+    /// Starts to watch the sessions of `user` and of its `successors`, the logins that have replaced it. Without
+    /// `user`, it watches those of the user of `credential`.
     ///
-    /// It waits for as long as the feeds of other administrators take all the connections that watches may have.
+    /// Watches with the same login share one connection. If other logins take all the connections that watches may
+    /// have, this waits without a time limit.
     pub(crate) async fn watch_sessions(
         &self,
         credential: &Credential,
@@ -245,7 +249,7 @@ impl Database {
 
         let mut awaited_slot = None;
         loop {
-            // Each watch logs in itself, so that none reads a feed to which its own credential gives no access.
+            // Each watch logs in itself, so that none shares a connection to which its own credential gives no access.
             let admission = admissions.acquire().await;
             let login = async {
                 let mut connection = self.connect(credential, role, context).await?;

@@ -23,17 +23,18 @@ const MAX_PATH: usize = 4096;
 const MAX_DEPTH: usize = 128;
 /// The work of one lookup, in bytes read: enough for several passes over the largest response.
 const MAX_WORK: usize = 128 << 20;
-/// The work that one step of a reconcile's budget pays for.
+/// How much work on a property's path, in bytes read, counts as one step against the reconcile's limit on computation.
 pub(crate) const WORK_PER_STEP: usize = 32;
-/// The work of writing one byte. It also bounds memory.
+/// The cost of writing one byte of a property's result, in bytes read. Counting it also bounds memory.
 const WRITE: usize = 4;
-/// The work of visiting one element. It also bounds memory.
+/// The cost of visiting one JSON element while a property is selected, in bytes read. Counting it also bounds memory.
 const ELEMENT: usize = 64;
 
 /// The value at `path` as gjson's `String()` prints it; `None` when there is none.
 ///
-/// Exceeding a limit is an error, never `None`, so that it cannot be mistaken for a deleted value.
-/// So is a malformed document within [`crate::absence::reported`], where a typo would otherwise bring a default.
+/// Exceeding a limit is an error, never `None`, so that it cannot be mistaken for a deleted value. So is a malformed
+/// document if the caller can do without the value ([`crate::absence::reported`]), because a typo would otherwise bring
+/// a default.
 pub fn get(text: &str, path: &str) -> Result<Option<String>, ProviderError> {
     if MAX_PATH < path.len() {
         return Err(ProviderError::Config(format!("property is longer than {MAX_PATH} bytes")));
@@ -81,7 +82,8 @@ impl Budget<'_> {
         left.map(drop).ok_or(Exceeded)
     }
 
-    /// The budget of a nested step that reads `bytes`.
+    /// Counts the reading of `bytes` against the limit on a lookup's work, and returns the limits for one level of
+    /// nesting deeper.
     fn enter(self, bytes: usize) -> Limited<Self> {
         self.spend(ELEMENT + bytes)?;
         Ok(Self { depth: self.depth.checked_sub(1).ok_or(Exceeded)?, ..self })

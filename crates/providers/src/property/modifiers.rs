@@ -7,7 +7,8 @@ use serde_json::value::RawValue;
 use super::scan::{self, children, first};
 use super::{Budget, Limited, pretty, select};
 
-/// A modifier's function, which receives the current JSON and the modifier's argument.
+/// The function of a gjson modifier, which is a step such as `@keys`. It receives the current JSON and the modifier's
+/// argument.
 type Modifier = fn(Budget<'_>, &str, &str) -> Limited;
 
 /// The modifier that `path` starts with, and the text after its name. An unknown name is an ordinary key.

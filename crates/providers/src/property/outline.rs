@@ -14,23 +14,25 @@ use crate::budget::pay_for_decoding;
 use crate::contract::{Document, PropertyRoot, RemoteRef};
 use crate::json;
 
-/// A document up to this size is cheaper to read whole.
+/// The size up to which a JSON secret is passed whole to its provider, because cutting out a property's part would cost
+/// more.
 const SMALL: usize = 4 << 10;
-/// The most steps of a path that is followed.
+/// The most dotted names in a property for which its part is cut out of a large JSON secret.
 const MAX_STEPS: usize = 16;
 
 /// The name of a member, and the position of its value in the document.
 type Member = (String, Range<usize>);
 
-/// A document, and the members of those of its objects that a property has entered.
+/// A fetched JSON secret with an index of its objects, so that selecting many properties parses it only once.
 pub struct Outline {
     document: Document,
-    /// By the offset of a value, its members in the order of their names. `None` if the value is no valid object.
+    /// The objects that have been parsed so far, by their offset in the document, each with its members sorted by name.
+    /// `None` if the value there is no valid object.
     objects: Mutex<HashMap<usize, Option<Arc<[Member]>>>>,
 }
 
 impl Outline {
-    /// Wraps `document`. It is parsed only when an excerpt needs it.
+    /// Wraps a fetched secret. It is parsed only when a property is selected from it.
     pub fn new(document: Document) -> Self {
         Self { document, objects: Mutex::default() }
     }
@@ -40,7 +42,8 @@ impl Outline {
         &self.document
     }
 
-    /// A document in which `reference` selects the same value as in the whole one.
+    /// Returns the document reduced to the members that the property of `reference` can reach. A provider selects the
+    /// same value from it, with less work. A small document, or one whose property is no plain path, is returned whole.
     pub fn excerpt(
         &self,
         meter: &Meter,

@@ -3,18 +3,19 @@
 use super::modifiers;
 use super::scan::enclosed_length;
 
-/// The part of a path after its first step.
+/// The part of a gjson path after its first step, by the separator that precedes it.
 #[derive(Clone, Copy)]
 pub(super) enum Rest<'p> {
     End,
-    /// Continues inside the selected value, or inside each of them.
+    /// The rest follows a `.`, and continues inside the selected value, or inside each of them.
     Dot(&'p str),
-    /// Starts again on the whole result.
+    /// The rest follows a `|`, and starts again on the whole result.
     Pipe(&'p str),
 }
 
 impl<'p> Rest<'p> {
-    /// Parses `text`, which starts with the separator. A dot before a modifier or a multipath acts as a pipe.
+    /// Parses the rest of a gjson path, which starts with its separator. A dot acts as a pipe before a modifier such as
+    /// `@keys`, and before a list of paths such as `[a,b]`.
     pub(super) fn new(text: &'p str) -> Self {
         match Self::literal(text) {
             Self::Dot(path) if path.starts_with(['[', '{']) || modifiers::find(path).is_some() => {
@@ -33,7 +34,7 @@ impl<'p> Rest<'p> {
     }
 }
 
-/// Splits before the first separator.
+/// Splits a gjson path before its first `.` or `|`.
 pub(super) fn step(path: &str) -> (&str, &str) {
     path.split_at(path.find(['.', '|']).unwrap_or(path.len()))
 }
@@ -69,7 +70,7 @@ pub(super) fn syntax(path: &str) -> impl Iterator<Item = (usize, u8)> {
     })
 }
 
-/// The offset of the pipe that ends the part applied to each item.
+/// Finds the `|` that ends the part of a gjson path which applies to each item of an array, as in `#.name|0`.
 pub(super) fn pipe_offset(path: &str) -> Option<usize> {
     let bytes = path.as_bytes();
     if let [b'{', inner @ ..] = bytes {
@@ -87,7 +88,8 @@ pub(super) fn pipe_offset(path: &str) -> Option<usize> {
     }
 }
 
-/// The names and paths of `[a,b]` or `{"name":a,b}`, and the text after it.
+/// Parses a gjson path that builds an array or an object, such as `[a,b]` or `{"name":a,b}`. Returns the name and path
+/// of each element, and the text after it.
 pub(super) fn selectors(path: &str) -> Option<(Vec<(&str, &str)>, &str)> {
     let mut selectors = Vec::new();
     let mut depth = 1;
@@ -115,7 +117,8 @@ pub(super) fn selectors(path: &str) -> Option<(Vec<(&str, &str)>, &str)> {
     None
 }
 
-/// The key of an unnamed member of a multipath: the last step, if it is a plain name.
+/// Returns the key that an unnamed member gets in a gjson path such as `{a.b,c}`: the last step of its `path` if that
+/// is a plain name, and otherwise `_`.
 pub(super) fn implied_key(path: &str) -> &str {
     let separator = path.rmatch_indices(['.', '|']).find(|(at, _)| !path[..*at].ends_with('\\'));
     let last = separator.map_or(path, |(at, _)| &path[at + 1..]);

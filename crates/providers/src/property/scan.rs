@@ -76,7 +76,8 @@ fn length(text: &str) -> Option<usize> {
     }
 }
 
-/// The value at the start of `text`. A container keeps whatever follows it.
+/// Returns the JSON value at the start of `text`. For an object or array, the end is not sought, so whatever follows it
+/// is included.
 pub(super) fn first(text: &str) -> &str {
     let text = text.trim_start_matches(|c| c <= ' ');
     if is_container(text) { text } else { &text[..length(text).unwrap_or(text.len())] }
@@ -112,7 +113,8 @@ pub(super) fn pairs(mut rest: &str, close: Option<char>) -> impl Iterator<Item =
     })
 }
 
-/// Members, or items with empty keys. A scalar is its own only child.
+/// Returns the keys and values of a raw JSON object, or the items of an array with empty keys. A scalar is its own only
+/// child.
 pub(super) fn children<'j>(budget: Budget<'_>, raw: &'j str) -> Limited<Vec<(&'j str, &'j str)>> {
     let paid = |child| budget.spend(ELEMENT).map(|()| child);
     match kind(raw) {

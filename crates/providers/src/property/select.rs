@@ -5,7 +5,7 @@ use super::query::{Query, is_like};
 use super::{Budget, Limited, WRITE, modifiers, scan};
 use crate::json;
 
-/// The raw value at `path`.
+/// Returns the raw JSON that the gjson `path` selects in `json`, or "" if there is none.
 pub(super) fn get(budget: Budget<'_>, json: &str, path: &str) -> Limited {
     let nested = budget.enter(json.len() + path.len())?;
     let mut path = path;
@@ -68,7 +68,7 @@ fn multipath(budget: Budget<'_>, json: &str, is_object: bool, selectors: &[(&str
     Ok(if is_object { format!("{{{list}}}") } else { format!("[{list}]") })
 }
 
-/// One stage of a path, up to a pipe. Its methods return whether the search is over.
+/// The evaluation of a gjson path up to its next `|`. Its methods return whether the search is over.
 #[derive(Default)]
 struct Search<'p> {
     found: String,

@@ -36,14 +36,16 @@ pub(super) fn is_managed(tags: &Tags) -> bool {
     tags.get(MANAGED_BY).is_some_and(|manager| manager == MANAGER)
 }
 
-/// The error for a new member whose dotted name readers now resolve as a path.
+/// Returns the error for a push that would add a JSON member named like `a.b`, and so hide the nested value that
+/// readers now get under that property.
 pub(super) fn would_hide(property: &str) -> ProviderError {
     config(format!(
         "the property {property:?} would hide the nested value that readers get under that name; use another property"
     ))
 }
 
-/// The error for a secret without the marker. `message` is upstream's.
+/// Returns the error for a push to an existing secret that lacks the tag `managed-by=external-secrets`. `message` is
+/// upstream's.
 pub(super) fn not_managed(message: &str, key: &str) -> ProviderError {
     config(format!(
         "{message}; to hand {key:?} over, add {MANAGED_BY}={MANAGER} to its tags, labels or custom metadata, \
@@ -97,7 +99,8 @@ pub(super) fn utf8(value: &SecretBytes) -> Result<&str> {
         .map_err(|_| config("the value is not valid UTF-8 and cannot be stored as a string"))
 }
 
-/// [`Push::bytes`] for stores that encode a whole Secret with HTML escapes.
+/// Returns the value to push, for stores whose upstream escapes `<`, `>` and `&` when it encodes a whole Secret as
+/// JSON.
 pub(super) fn text_value(push: &Push<'_>) -> Result<SecretBytes> {
     if !push.secret_key.is_empty() {
         return push.bytes();
@@ -105,7 +108,8 @@ pub(super) fn text_value(push: &Push<'_>) -> Result<SecretBytes> {
     Ok(go_json::object(push.text_data()?, true))
 }
 
-/// The value for [`with_property`] in a store that holds any bytes. A property is a JSON string.
+/// Returns the value to push to a store that holds any bytes. A property becomes a JSON string, so its value must be
+/// UTF-8.
 pub(super) fn property_value(push: &Push<'_>) -> Result<SecretBytes> {
     if push.remote.property.is_empty() { push.bytes() } else { push.text() }
 }
@@ -170,12 +174,13 @@ pub(super) fn with_property(
     Ok(sjson::set(if current.is_some() { text } else { "" }, path, utf8(&value)?)?.into())
 }
 
-/// The part of an address that [`with_property`] writes.
+/// Normalizes a pushed property's dotted `path` for its address, so that two spellings of one property compare equal.
 pub(super) fn property_part(path: &str) -> Result<String> {
     if path.is_empty() { Ok(String::new()) } else { sjson::canonical(path) }
 }
 
-/// Classifies by value what [`with_property`] would replace in `current` with `value`.
+/// Compares what a push would replace in the remote secret `current`, which is its property or all of it, with the
+/// `value` to push. The result says whether that is absent, equal or somebody else's.
 pub(super) fn inspect_property(
     push: &Push<'_>,
     current: Option<&SecretBytes>,
@@ -198,12 +203,14 @@ pub(super) fn lacks_properties(remote: &PushRef, current: Option<&SecretBytes>) 
     !remote.property.is_empty() && current.is_some_and(|current| !is_json(current))
 }
 
-/// What remains of `current` without the value that [`with_property`] wrote at `path`, which is not empty.
+/// Returns what remains of the JSON secret `current` once the pushed property at `path`, which is not empty, is
+/// removed.
 pub(super) fn without_property(current: Option<&SecretBytes>, path: &str) -> Result<Rest> {
     sjson::remove(current.and_then(|current| utf8(current).ok()).unwrap_or_default(), path)
 }
 
-/// Whether removing `properties` from `current` one by one writes a version, and then leaves nothing.
+/// Whether removing the pushed `properties` from the secret `current` one by one would first write a reduced version
+/// and then leave nothing. A caller that must not delete the secret then removes none of them.
 pub(super) fn empties_in_steps(
     current: Option<&SecretBytes>,
     properties: &[&str],

@@ -9,10 +9,12 @@ use crate::contract::{
     Address, Destination, Found, Leftover, ProviderError, Push, Receipt, Result, SecretWriter, SourceSecret,
 };
 
-/// The bytes of a digest that are kept, which are enough to distinguish settings.
+/// How many bytes of a setting's SHA-256 digest go into a pushed value's address, which is enough to distinguish
+/// settings.
 const FINGERPRINT_LENGTH: usize = 8;
 
-/// The backend of an address, such as `kubernetes https://cluster.test namespace=shop`. Empty parts are omitted.
+/// Builds the part of a pushed value's address that names the server, such as
+/// `kubernetes https://cluster.test namespace=shop`. Empty parts are omitted.
 pub(super) fn backend(kind: &str, url: &str, scope: &[(&str, &str)]) -> String {
     let scope = scope.iter().filter(|(_, value)| !value.is_empty());
     let scope =
@@ -35,7 +37,8 @@ pub(super) fn fingerprint(setting: &[u8]) -> String {
     HEXLOWER.encode(&digest(&SHA256, setting).as_ref()[..FINGERPRINT_LENGTH])
 }
 
-/// The ID that a name had at its last lookup, so that an address needs no request.
+/// Caches the ID that a name, such as a vault's, had at its last lookup, so that resolving a push's address needs no
+/// request.
 #[derive(Default)]
 pub(super) struct KnownId(Mutex<Option<String>>);
 
@@ -60,7 +63,8 @@ impl KnownId {
     }
 }
 
-/// The properties of `receipts`. Fails if the entry of one now resolves to another address.
+/// Returns the properties that `receipts` record, before they are deleted. Fails if the PushSecret's entry for one now
+/// leads to another address.
 pub(super) async fn confirmed_properties<'r>(
     writer: &dyn SecretWriter,
     receipts: &'r [Receipt],
@@ -71,9 +75,9 @@ pub(super) async fn confirmed_properties<'r>(
     Ok(receipts.iter().map(|receipt| receipt.destination.remote.property.as_str()).collect())
 }
 
-/// [`SecretWriter::retract`] for a store that looks an object up to resolve its address. The entry of a deleted
-/// object resolves to where a push would create it, which is no reason to fail if `is_reachable` accepts the
-/// recorded backend, given the current address.
+/// Deletes the pushed value that `receipt` records, for a store whose addresses depend on a lookup. Once the remote
+/// object is gone, its entry resolves to where a push would create it. That counts as deleted, and not as a changed
+/// address, if `is_reachable` finds that the current address can still see the recorded server.
 pub(super) async fn retract_if_present(
     writer: &dyn SecretWriter,
     receipt: &Receipt,
@@ -85,7 +89,9 @@ pub(super) async fn retract_if_present(
     writer.delete_at(&receipt.destination).await
 }
 
-/// The check of [`retract_if_present`]: whether nothing is left to delete. Fails if the entry leads elsewhere.
+/// Whether the pushed value that `receipt` records is already gone, in a store whose addresses depend on a lookup.
+/// Fails if the PushSecret's entry now leads elsewhere, unless nothing is there and `is_reachable` accepts that
+/// address.
 pub(super) async fn is_gone(
     writer: &dyn SecretWriter,
     receipt: &Receipt,

@@ -11,7 +11,8 @@ use crate::client::{Request, Response};
 use crate::contract::{Result, Scope, config};
 use crate::credentials::TokenCache;
 
-/// Checks a reference of a provider that has no per-namespace credentials.
+/// Checks the namespace of a store's reference to a Secret, for a provider that has no per-namespace credentials. A
+/// ClusterSecretStore must name one, and a SecretStore none but its own.
 pub(crate) fn require_namespace(scope: &Scope, namespace: Option<&str>) -> Result<()> {
     if scope.is_referent(namespace) {
         return Err(config("cluster scope requires namespace"));
@@ -25,7 +26,8 @@ pub(crate) fn ignore_namespace(scope: &Scope, namespace: Option<&str>) -> Vec<St
     Vec::from_iter(scope.check_namespace(namespace).err().map(warning))
 }
 
-/// [`require_namespace`] for a ClusterSecretStore, and [`ignore_namespace`] for a SecretStore.
+/// Checks the namespace of a store's reference to a Secret. A ClusterSecretStore must name one. A SecretStore that
+/// names another than its own gets only a warning, because that is ignored.
 pub(crate) fn require_or_ignore_namespace(scope: &Scope, namespace: Option<&str>) -> Result<Vec<String>> {
     if scope.cluster {
         require_namespace(scope, namespace)?;

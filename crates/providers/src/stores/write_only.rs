@@ -22,7 +22,7 @@ pub(super) trait WriteOnly: SecretWriter + 'static {
     async fn validate(&self) -> Result<Validation>;
 }
 
-/// Adds a reader that only validates.
+/// Wraps the client of a write-only store. Its reader can validate the store, and fails every read.
 pub(super) fn clients(client: impl WriteOnly) -> Clients {
     let client = Arc::new(client);
     Clients { reader: Arc::new(Reader(client.clone())), writer: Some(client) }

@@ -12,19 +12,19 @@ use super::{Service, Session};
 use crate::client::{HttpClient, PAGE_LIMIT, Request, Response, Tls};
 use crate::contract::{Cause, ProviderContext, ProviderError, Result, Validation};
 
-/// Codes that AWS sends with status 400 instead of 429.
+/// The error codes with which AWS throttles a request. They come with status 400 instead of 429.
 const THROTTLED: [&str; 4] =
     ["Throttling", "ThrottlingException", "ThrottledException", "TooManyRequestsException"];
 /// Other error codes that AWS sends with status 400 for a request that it did not execute, and that may succeed
 /// later.
 const TRANSIENT: [&str; 2] = ["TooManyUpdates", "IDPCommunicationError"];
-/// Codes after which the cached key is dropped.
+/// AWS's error codes for an expired or unknown access key, after which the cached key is dropped.
 const STALE_KEY: [&str; 4] =
     ["ExpiredToken", "ExpiredTokenException", "UnrecognizedClientException", "InvalidClientTokenId"];
 /// Other authentication failures that have status 400.
 const DENIED: [&str; 3] = ["AccessDeniedException", "InvalidSignatureException", "InvalidIdentityToken"];
 
-/// One service, called as one identity.
+/// A client that signs and sends calls to one AWS service as one identity.
 pub(crate) struct Api {
     session: Arc<Session>,
     service: Service,
@@ -86,7 +86,7 @@ impl Api {
         Err(failure)
     }
 
-    /// Like [`Self::call`], but returns `None` if the service says that the resource does not exist.
+    /// Calls an AWS `action` and returns its output, or `None` if the service says that the resource does not exist.
     pub(crate) async fn look_up(&self, action: &'static str, input: &Json) -> Result<Option<Json>, Failure> {
         match self.call(action, input).await {
             Err(failure)

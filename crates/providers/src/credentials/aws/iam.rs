@@ -17,11 +17,11 @@ const REJECTED: [&str; 3] = ["InvalidClientTokenId", "InvalidAccessKeyId", "Sign
 /// The most pages that are read of one list. IAM may truncate even a list of two keys.
 const MAX_PAGES: usize = 20;
 
-/// Where a user's keys are valid.
+/// The service at which an IAM user's access keys are valid: AWS, or an object store with the same API.
 pub(crate) struct Cloud<'a> {
     pub(crate) context: &'a ProviderContext,
     pub(crate) region: &'a str,
-    /// `None` for AWS.
+    /// The URLs of the IAM-compatible object store, or `None` for AWS.
     pub(crate) store: Option<Store<'a>>,
     pub(crate) authority: Option<Vec<u8>>,
 }

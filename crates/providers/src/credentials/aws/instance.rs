@@ -10,7 +10,7 @@ use crate::contract::{ProviderContext, ProviderError, Result};
 use crate::credentials::oauth::{metadata_client, text};
 use crate::https::segment;
 
-/// A session with the service.
+/// A session with the metadata service of the EC2 instance.
 pub(super) struct Instance {
     http: HttpClient,
     base: String,

@@ -10,7 +10,7 @@ use super::AccessKey;
 use crate::contract::{ProviderContext, ProviderError, Result, config};
 use crate::credentials::oauth::text;
 
-/// Settings that need a program, a browser or a person.
+/// The settings of an AWS profile that Coffer rejects, because they need a program, a browser or a person.
 const UNSUPPORTED: [&str; 7] = [
     "credential_process",
     "sso_session",
@@ -27,7 +27,7 @@ pub(super) struct Chain {
     pub(super) roles: Vec<Role>,
 }
 
-/// The first credentials of a chain.
+/// Where an AWS profile gets its first credentials, with which it then assumes its roles.
 pub(super) enum Base {
     Key(AccessKey),
     WebIdentity {

@@ -64,7 +64,8 @@ pub(crate) async fn infisical_login(context: &ProviderContext) -> Result<Json> {
     }))
 }
 
-/// The subject token for Google's federation, from a key and its region or else from the instance.
+/// Returns the signed AWS `GetCallerIdentity` request that Google's Workload Identity Federation accepts as proof of an
+/// identity. `source` is a key and its region. Without one, the operator's variables or the instance supply them.
 pub(crate) async fn google_subject_token(
     context: &ProviderContext,
     source: Option<(AccessKey, String)>,

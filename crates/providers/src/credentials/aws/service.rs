@@ -3,7 +3,7 @@
 use crate::contract::{ProviderContext, Result, config};
 use crate::credentials::oauth::is_host_label;
 
-/// A set of regions with domains of its own.
+/// An AWS partition: a set of regions with domains of its own, such as China or GovCloud.
 #[derive(Clone, Copy, PartialEq)]
 struct Partition {
     /// The start of the names of its regions.

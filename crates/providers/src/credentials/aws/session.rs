@@ -17,10 +17,10 @@ const SESSION_NAME: &str = "external-secrets-provider-aws";
 #[derive(Default)]
 pub(crate) struct Identity {
     pub region: String,
-    /// Takes precedence over `secret_ref`.
+    /// A ServiceAccount whose token is exchanged for an AWS role. It takes precedence over `secret_ref`.
     pub jwt: Option<JwtAuth>,
     pub secret_ref: Option<SecretRef>,
-    /// Assumed in order, before `role`.
+    /// The ARNs of roles that are assumed in order, before `role`.
     pub additional_roles: Vec<String>,
     /// The last role, or "". The fields below apply only to it.
     pub role: String,
@@ -77,7 +77,7 @@ impl Session {
         Ok(session)
     }
 
-    /// Opens a generator's session.
+    /// Logs in to AWS for a generator. An error has the prefix that ESO gives it.
     pub(crate) async fn for_generator(context: &ProviderContext, identity: Identity) -> Result<Self> {
         Self::open(context, identity).await.map_err(|error| error.context("unable to create aws session"))
     }

@@ -202,8 +202,8 @@ impl ExternalAccount {
         self.token_url.clone().unwrap_or_else(|| format!("https://sts.{domain}/v1/token"))
     }
 
-    /// The reason why a store may not use this configuration. The operator's files and instance
-    /// identity must reach nobody but Google.
+    /// Returns why a store may not use this Google `external_account` configuration, if anything forbids it. The
+    /// operator's files and instance identity must reach nobody but Google.
     fn problem(&self, allowed_url: &str, universe: &str) -> Option<&'static str> {
         let source = &self.credential_source;
         let impersonation = &self.service_account_impersonation_url;

@@ -17,7 +17,7 @@ use crate::credentials::reqsign;
 use crate::https::escape;
 use crate::references::ServiceAccountSelector;
 
-/// The provider label of call metrics.
+/// The `provider` label under which the calls of Google Cloud logins are counted.
 const LABEL: &str = "GCP/SecretManager";
 pub(super) const JWT: &str = "urn:ietf:params:oauth:token-type:jwt";
 const SCOPE: &str = "https://www.googleapis.com/auth/cloud-platform";
@@ -28,11 +28,12 @@ const UNIVERSE_VARIABLE: &str = "GOOGLE_CLOUD_UNIVERSE_DOMAIN";
 /// The lifetime of a self-signed token, which is the longest that Google accepts.
 const SELF_SIGNED_SECONDS: i64 = 3600;
 
-/// Obtains access tokens.
+/// Obtains Google Cloud access tokens, from a key, a workload identity or the operator's default credentials.
 pub(crate) struct Login {
     pub(super) context: ProviderContext,
     pub http: HttpClient,
-    /// The domain of all APIs.
+    /// The domain of all Google APIs, which Google calls the universe domain. It is `googleapis.com` except in
+    /// sovereign clouds.
     pub(super) universe: String,
 }
 
@@ -45,14 +46,15 @@ impl Login {
         Ok(Self { context: context.clone(), http: context.http(LABEL, Options::default())?, universe })
     }
 
-    /// Moves the `origin` of a public API into the configured universe.
+    /// Replaces `googleapis.com` at the end of `origin` with the configured domain, which differs in a sovereign cloud.
     pub(crate) fn in_universe(&self, origin: &str) -> String {
         origin
             .strip_suffix(DEFAULT_UNIVERSE)
             .map_or(origin.to_owned(), |api| format!("{api}{}", self.universe))
     }
 
-    /// Rejects credentials of another universe, whose tokens must not reach this one.
+    /// Rejects credentials whose `universe_domain` is that of another Google cloud than the operator's, because their
+    /// tokens must not reach this one.
     pub(super) fn check_universe(&self, of_credentials: Option<&str>) -> Result<()> {
         let own = &self.universe;
         let theirs = of_credentials.filter(|domain| !domain.is_empty());
@@ -125,8 +127,8 @@ impl Login {
         self.load(source).await
     }
 
-    /// Signs an access token with a service account key. Other universes than the public one have no token endpoint
-    /// for keys, and their APIs accept such a JWT.
+    /// Signs an access token with a service account key. Sovereign clouds have no token endpoint for keys, and their
+    /// APIs accept such a JWT.
     fn self_signed(&self, file: &Json) -> Result<Grant> {
         let field =
             |name| file[name].as_str().ok_or_else(|| config(format!("{INVALID_FILE}: {name} is missing")));

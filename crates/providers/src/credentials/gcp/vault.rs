@@ -11,7 +11,8 @@ use crate::credentials::jwt::RsaKey;
 /// The lifetime of the JWT. Vault rejects more than 15 minutes by default.
 const LIFETIME_SECONDS: i64 = 600;
 
-/// A service account's JWT for an `iam` role or, without `key` and `identity`, the instance's for a `gce` role.
+/// Returns the JWT for Vault's `gcp` login. With `key` or `identity`, a Google service account signs it for an `iam`
+/// role. Otherwise it is the instance's, for a `gce` role.
 pub(crate) async fn vault_jwt(
     context: &ProviderContext,
     key: Option<&SecretRef>,

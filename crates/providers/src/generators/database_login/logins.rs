@@ -14,25 +14,29 @@ use crate::login::sql::{Account, Progress};
 /// The most enabled logins of one role, over all namespaces and clusters. The limit ends a loop that keeps losing
 /// their records.
 const MAX_ENABLED: usize = 100;
-/// The most letters in a login's suffix. A list of all such logins still fits a connection's response limit.
+/// The most letters in the suffix of a login's name, as in `ROLE_abc`. A list of all such logins still fits a
+/// connection's response limit.
 const MAX_SUFFIX: usize = 3;
-/// A login is overdue when its operator has not confirmed it for this many whole days.
+/// For how many whole days an operator's confirmation that it still keeps a database login holds. After that, the login
+/// is reported as overdue.
 const DUE_DAYS: i64 = 7;
-/// The name of a leaked login is not reused for this many issues. A pooler would let its old clients in again under
-/// that name.
+/// How many further logins are issued before the name of a leaked one is reused. A pooler would let its old clients in
+/// again under that name.
 const LEAKED_REST: u64 = 20;
 const SECONDS_PER_DAY: i64 = 86_400;
 
-/// One issue of a login.
+/// Identifies one issued database credential. It is stored in the GeneratorState, so that the credential can be
+/// revoked.
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct State {
     pub(super) username: String,
-    /// A random ID of the issue, so that a late release leaves a later issue of the same login alone.
+    /// A random ID of this credential, so that a late revocation leaves a later one with the same user name alone.
     pub(super) id: String,
     pub(super) claim: Claim,
 }
 
-/// What the server stores with a login. The namespace never comes from a state, which a tenant can write.
+/// Coffer's note on a database login, which the server stores and which says who owns it. The namespace never comes
+/// from a GeneratorState, which a tenant can write.
 ///
 /// Earlier releases write only the namespace and the state, and ignore the other members.
 #[derive(Clone, Serialize, Deserialize)]
@@ -45,16 +49,18 @@ pub(super) struct Mark {
     pub(super) copied: Vec<Copied>,
     #[serde(rename = "coffer.dev/database", default, skip_serializing_if = "Option::is_none")]
     pub(super) database: Option<String>,
-    /// A counter that orders the issues of one namespace.
+    /// A counter that orders the logins of one namespace by when they were issued.
     #[serde(rename = "coffer.dev/serial", default)]
     pub(super) serial: u64,
-    /// The Unix time until which the operator has promised to keep the login.
+    /// The Unix time until which the operator has promised to keep the login. It extends this regularly, so a past time
+    /// suggests a leftover.
     #[serde(rename = "coffer.dev/due", default, skip_serializing_if = "Option::is_none")]
     pub(super) due: Option<i64>,
     /// Whether it was Coffer that disabled the login. Somebody else may have done so on purpose.
     #[serde(rename = "coffer.dev/retired", default, skip_serializing_if = "Option::is_none")]
     pub(super) is_retired: Option<bool>,
-    /// If an emergency has disabled the login, the highest serial of the namespace at that time.
+    /// If the login was disabled because it had leaked, the namespace's highest `serial` at that time. Its name is not
+    /// reused until many more logins were issued.
     #[serde(rename = "coffer.dev/leaked", default, skip_serializing_if = "Option::is_none")]
     pub(super) leaked_at: Option<u64>,
 }
@@ -65,7 +71,8 @@ impl Mark {
     }
 }
 
-/// The due time of a login that is kept now. It changes once a day, so an idle login causes no more writes than that.
+/// Returns the Unix time until which an operator promises to keep a login that it confirms `now`. It changes once a
+/// day, so an idle login causes no more writes than that.
 pub(super) fn due(now: Timestamp) -> i64 {
     (now.as_second() / SECONDS_PER_DAY + 1 + DUE_DAYS) * SECONDS_PER_DAY
 }
@@ -108,7 +115,8 @@ impl<'a> Logins<'a> {
         self.own().map(|(mark, _)| mark.serial).max().unwrap_or_default()
     }
 
-    /// The first name that is absent, or whose login can be used again.
+    /// Chooses the name of the role's next login: the first that does not exist, or whose disabled login can be used
+    /// again.
     pub(super) fn free_name(&self) -> Result<String> {
         let role = &self.spec.role;
         let enabled = self.by_name.values().filter(|it| it.is_enabled && it.mark.is_some());
@@ -128,7 +136,8 @@ impl<'a> Logins<'a> {
         })
     }
 
-    /// How far the issue of `state` has come. `None` if its name is not free.
+    /// Returns whether the login that `state` is about to enable is absent, disabled or already enabled by an earlier
+    /// attempt. `None` if its name belongs to something else.
     pub(super) fn progress(&self, state: &State) -> Option<Progress> {
         let Some(login) = self.get(&state.username) else {
             return is_login_of(self.spec, &state.username).then_some(Progress::Absent);
@@ -141,7 +150,8 @@ impl<'a> Logins<'a> {
         }
     }
 
-    /// The mark of the login that `state` replaces: the latest for the same destination, if there is one.
+    /// Returns the mark of the login that the new one in `state` replaces, and whose settings it gets: the latest for
+    /// the same target Secret, if there is one.
     pub(super) fn predecessor(&self, state: &State) -> Option<&Mark> {
         let others = self.own().filter(|(mark, _)| mark.state.username != state.username);
         let likeness = |(mark, is_enabled): &(&Mark, bool)| {
@@ -168,7 +178,7 @@ pub(super) fn is_login_of(spec: &Spec, name: &str) -> bool {
     })
 }
 
-/// Returns the suffix with this index: `a` to `z`, then `aa` and so on.
+/// Returns the suffix of a role's login with this index: `a` to `z`, then `aa` and so on.
 fn suffix(index: usize) -> String {
     const LETTERS: &[u8; 26] = b"abcdefghijklmnopqrstuvwxyz";
     let mut text = (index / LETTERS.len()).checked_sub(1).map(suffix).unwrap_or_default();

@@ -9,16 +9,17 @@ use super::logins::State;
 use crate::contract::Claim;
 use crate::login::sql::User;
 
-/// The ID of a password that no issue has set. A digest would allow guesses at it, because states are not secret.
+/// The ID of an account's password that Coffer has not set. A digest would allow guesses at the password, because a
+/// GeneratorState is not secret.
 const ORIGINAL: &str = "original";
-/// The most ended issues that a mark keeps, so that a repeated release has the same result.
+/// How many earlier passwords an account's mark remembers, so that a repeated revocation has the same result.
 const MAX_ENDED: usize = 8;
 
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct Mark {
     #[serde(rename = "coffer.dev/namespace")]
     pub(super) namespace: String,
-    /// The issues of this account, with the latest last.
+    /// The passwords that Coffer has set or begun to set on this account, with the latest last.
     #[serde(rename = "coffer.dev/issues")]
     issues: Vec<Issue>,
 }
@@ -28,14 +29,15 @@ pub(super) struct Issue {
     #[serde(flatten)]
     state: State,
     setting: Setting,
-    /// The Unix time until which the operator has promised to keep the password. `None` once it was released.
+    /// The Unix time until which the operator has promised to keep the password, which it extends regularly. `None`
+    /// once Coffer no longer needs the password.
     pub(super) due: Option<i64>,
     /// Whether Coffer has begun to remove its password.
     #[serde(rename = "removed")]
     pub(super) is_removed: bool,
 }
 
-/// How far an issue has come in setting its password. MySQL salts a password itself, so the hash is known only
+/// How far Coffer has come in adding a password to an account. MySQL salts a password itself, so the hash is known only
 /// after the statement.
 #[derive(PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -54,14 +56,14 @@ pub(super) struct Password {
     pub(super) keeper: Keeper,
 }
 
-/// Who is responsible for a password.
+/// Who still needs one of a database account's passwords, which decides whether a rotation may replace it.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) enum Keeper {
     /// Coffer has not set the password.
     Unknown,
     /// An operator keeps the password, and has promised to until this Unix time.
     Operator(i64),
-    /// The password was released, but stays because it was the account's last.
+    /// Coffer no longer needs the password, but has left it because it was the account's last.
     Nobody,
 }
 
@@ -74,13 +76,14 @@ impl Mark {
         self.issues.iter_mut().find(|it| it.state.id == id)
     }
 
-    /// Whether the mark records why the hash of the issue `id` is absent. If not, somebody else may have set the
-    /// same password with another salt.
+    /// Whether the account's mark explains why the password with this `id` is not on the server: Coffer has removed it,
+    /// or never set it. If not, somebody else may have set the same password with another salt.
     pub(super) fn explains_absence(&self, id: &str) -> bool {
         self.issues.iter().any(|it| it.state.id == id && (it.is_removed || it.setting == Setting::Cancelled))
     }
 
-    /// Records the intention to add the password of `state` beside `kept`.
+    /// Notes in the account's mark that the password of `state` is about to be added beside `kept`, so that an
+    /// interrupted attempt can be recognized. The operator promises to keep it until the Unix time `due`.
     pub(super) fn begin(&mut self, state: &State, kept: &Password, due: i64) {
         self.issues.retain(|it| it.state.id != state.id);
         if MAX_ENDED < self.issues.len()
@@ -92,8 +95,8 @@ impl Mark {
         self.issues.push(Issue { state: state.clone(), setting, due: Some(due), is_removed: false });
     }
 
-    /// Compares the mark with the hashes of `user`: records whether each begun issue has set its password, and
-    /// returns the account's passwords.
+    /// Matches the password hashes that `user` has on the server with the account's mark, and returns each password
+    /// with who set it. For each password that Coffer had begun to add, it records whether that happened.
     pub(super) fn compare(&mut self, user: &User) -> Vec<Password> {
         let mut hashes = user.hashes.clone();
         hashes.dedup();

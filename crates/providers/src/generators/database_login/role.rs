@@ -13,7 +13,8 @@ use super::spec::Spec;
 use crate::contract::{Cause, ProviderContext, ProviderError, Result, ValidCredential, config};
 use crate::login::sql::{Connection, Grant, Progress};
 
-/// How long [`check_login`] waits. A pooler accepts a login at once, but queues its queries while its pool is full.
+/// How long the inspection of a new login's rights may take before it is skipped. A pooler accepts a login at once, but
+/// queues its queries while its pool is full.
 const INSPECTION_DEADLINE: Duration = Duration::from_secs(3);
 
 async fn read_logins<'a>(
@@ -33,7 +34,7 @@ pub(super) async fn free_name(
     read_logins(server, spec, context.namespace(None)?).await?.free_name()
 }
 
-/// Fails if no login could be enabled.
+/// Fails if the role could not get another login, because the administrator lacks a right or no name is free.
 pub(super) async fn check_issue(
     server: &mut dyn Connection,
     spec: &Spec,
@@ -70,7 +71,8 @@ pub(super) async fn check_login(
     }
 }
 
-/// Enables the login of `state`, and returns warnings.
+/// Creates or re-enables the database login that `state` names, with `password`, and writes its mark. Fails if somebody
+/// else has taken the name since it was chosen. Returns warnings.
 pub(super) async fn enable(
     mut server: Box<dyn Connection>,
     spec: &Spec,
@@ -88,10 +90,13 @@ pub(super) async fn enable(
         return Err(context.caused_by(Cause::NameTaken, error));
     };
 
+    // `last` is the mark from an earlier use of this name, or from an earlier attempt to issue this login.
     let last = logins.get(username).and_then(|it| it.mark.as_ref());
-    // Whoever has a leaked login can give it a setting with which its successor fails the check.
+    // A new login gets the settings of its predecessor, the login that it replaces. Whoever has a leaked login can give
+    // it a setting with which its successor fails the check, so an emergency's second attempt copies none.
     let is_repeated_emergency = state.claim.is_emergency && progress == Progress::Enabled;
     let predecessor = logins.predecessor(state).filter(|_| !is_repeated_emergency);
+    // The serial orders the namespace's logins, and a repeated attempt keeps its own.
     let serial = last.filter(|it| it.state.id == state.id).map(|it| it.serial);
     let mark = Mark {
         namespace: namespace.to_owned(),
@@ -103,6 +108,7 @@ pub(super) async fn enable(
         is_retired: Some(false),
         leaked_at: None,
     };
+    // `copied` lists the PostgreSQL settings that Coffer has put on a login, as opposed to those that a person made.
     let grant = Grant {
         username,
         password,
@@ -123,7 +129,8 @@ pub(super) async fn enable(
     Ok(warnings)
 }
 
-/// Disables the login of `state`, unless a later issue has taken it over. `ends_sessions` is for a leaked login.
+/// Revokes the database login of `state` by disabling it, unless its name has been issued again since. `ends_sessions`
+/// is for a leaked login.
 pub(super) async fn disable(
     mut server: Box<dyn Connection>,
     spec: &Spec,
@@ -160,7 +167,8 @@ pub(super) async fn disable(
     if ends_sessions { server.end_sessions(&username).await } else { Ok(()) }
 }
 
-/// Extends the due time of the login of `state`, and returns the other enabled logins of the namespace.
+/// Renews the date in the mark until which the operator promises to keep the login of `state`. Returns the namespace's
+/// other enabled logins, among which leftovers are sought.
 pub(super) async fn survey(
     server: &mut dyn Connection,
     spec: &Spec,

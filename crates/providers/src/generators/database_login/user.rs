@@ -16,12 +16,14 @@ use crate::generators::issuing::is_searchable;
 use crate::login::sql::{Connection, TwoPasswords, User};
 use crate::login::{Credential, Outcome, Target};
 
-/// The most values of a target that are tried as the original password. More failures could lock the account.
+/// How many values of the target Secret are tried as the account's password from before Coffer. More failures could
+/// lock the account.
 const MAX_GUESSES: usize = 2;
 /// The number of characters of its ID by which a leftover password is named.
 const NAME_LENGTH: usize = 8;
 
-/// A locked account with its mark. No other connection of Coffer changes them while this value exists.
+/// A MySQL or MariaDB account whose two passwords Coffer rotates, with its mark. No other connection of Coffer changes
+/// them while this value exists.
 pub(super) struct Account<'a> {
     server: Box<dyn TwoPasswords>,
     context: &'a ProviderContext,
@@ -56,7 +58,8 @@ impl<'a> Account<'a> {
         Ok(Self { server, context, namespace: context.namespace(None)?, user, mark, passwords })
     }
 
-    /// Returns the states of the account's passwords, if one of them has to be released before an issue.
+    /// Returns the states of the account's two passwords if both are still needed, so that one has to be revoked before
+    /// another is added.
     pub(super) fn occupants(&self) -> Result<Option<Vec<Json>>> {
         self.require_no_other_owner()?;
         Ok(self.kept_at_issue().is_none().then(|| self.passwords.iter().map(|it| json!(it.state)).collect()))
@@ -68,7 +71,8 @@ impl<'a> Account<'a> {
         self.require_no_other_owner()
     }
 
-    /// Adds `password` to the account as the issue `state`. It can be repeated.
+    /// Adds `password` to the account as its second one, and records it in the mark under the ID in `state`. It can be
+    /// repeated.
     pub(super) async fn add(mut self, state: &State, password: &str) -> Result<()> {
         self.require_no_other_owner()?;
         // On MySQL, repeating the statement would evict the password that is in use.
@@ -133,7 +137,8 @@ impl<'a> Account<'a> {
         if ends_sessions && is_own { self.server.end_sessions(&name).await } else { Ok(()) }
     }
 
-    /// Extends the due time of the password of `state`, and returns the other one.
+    /// Renews the date in the mark until which the operator promises to keep the password of `state`. Returns the
+    /// account's other password, which may be a leftover.
     pub(super) async fn survey(&mut self, state: &State) -> Result<Vec<ValidCredential>> {
         if self.mark.namespace != self.namespace {
             return Ok(Vec::new());
@@ -226,7 +231,8 @@ fn unchanged(user: &User) -> ProviderError {
     ))
 }
 
-/// The password of the account that no operator keeps, if `target` has it.
+/// Finds the account's password from before Coffer in `target`, a Secret's data, by logging in with likely values. The
+/// first rotation can then retire it.
 pub(super) async fn find_original(
     spec: &Spec,
     target: &SecretMap,

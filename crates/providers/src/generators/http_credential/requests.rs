@@ -11,7 +11,8 @@ use crate::stores::support::is_html;
 use crate::stores::webhook::endpoint::{Dialect, Endpoint, Operation};
 use crate::stores::webhook::spec::{RequestSpec, TemplateSecret};
 
-/// The requests of one operation, which share one login.
+/// Prepares the requests of one operation of an HttpCredential, such as a revocation. They share one login of the
+/// administrator.
 pub(super) struct Session<'a> {
     secrets: Vec<TemplateSecret<LocalSecret>>,
     context: &'a ProviderContext,
@@ -62,7 +63,7 @@ impl<'a> Session<'a> {
         Ok(values)
     }
 
-    /// Like [`Self::endpoint`], without the login.
+    /// Prepares `request` for sending, without first sending the administrator's login request.
     pub(super) async fn open(&self, request: RequestSpec) -> Result<Endpoint> {
         Endpoint::with_values(
             request,
@@ -75,7 +76,8 @@ impl<'a> Session<'a> {
     }
 }
 
-/// Adds the name of a request that the administrator sends, and the remedy for a denial.
+/// Prefixes `error` with `step`, the name of the HttpCredential's request that failed, and adds the remedy for a
+/// denial.
 pub(super) fn failed_step(step: &str, error: ProviderError) -> ProviderError {
     match error.context(step) {
         ProviderError::Auth(why) => ProviderError::Auth(format!(

@@ -15,14 +15,14 @@ use crate::generators::expiry;
 use crate::stores::support::is_html;
 use crate::stores::webhook::select;
 
-/// The longest identifier, in bytes. It has to fit a URL.
+/// The longest identifier of an issued token, in bytes. It has to fit the URL that revokes the token.
 const ID_LIMIT: usize = 1024;
-/// The length from which a value counts as a token. A shorter one, such as a user's name, can be a part of an
-/// identifier without being a secret.
+/// The length from which a generated value counts as secret, so that the token's identifier must not contain it. A
+/// shorter one, such as a user's name, can be a part of the identifier.
 const SHORTEST_TOKEN: usize = 16;
-/// The most paths that an error lists.
+/// How many of a response's JSON paths an error suggests when the spec's path selects nothing.
 const LISTED_PATHS: usize = 20;
-/// The longest path that an error lists, in bytes.
+/// The longest JSON path, in bytes, that an error suggests when the spec's path selects nothing.
 const LONGEST_PATH: usize = 60;
 
 #[derive(Deserialize, JsonSchema)]
@@ -150,8 +150,8 @@ fn list_paths(value: &Json, path: &str, found: &mut Vec<String>) {
     }
 }
 
-/// Whether `name` looks like a field's name and may be shown, since a token can be the name of a member too. A
-/// field's name has a few short words, and at most three final digits.
+/// Whether the name of a member in a JSON response may be shown in an error, since a token can be a name too. It may if
+/// it looks like a field's name: a few short words, and at most three final digits.
 fn is_field_name(name: &str) -> bool {
     let stem = name.trim_end_matches(|it: char| it.is_ascii_digit());
     let words = Vec::from_iter(stem.split(|it: char| it == '_' || it.is_ascii_uppercase()));

@@ -36,7 +36,8 @@ const NO_SUCH_TABLE: u16 = 1146;
 const PRIVILEGE_DENIED: u16 = 1227;
 const REFERENCED_AS_DEFINER: u16 = 4006;
 
-/// `ALL` without the later additions of MariaDB, which the administrator of a managed server may lack.
+/// The privileges that a login gets if `GRANT ALL` is denied. They lack the later additions of MariaDB, which the
+/// administrator of a managed server may not have.
 const COMMON_PRIVILEGES: &str = "SELECT, INSERT, UPDATE, DELETE, CREATE, DROP, REFERENCES, INDEX, ALTER, \
     CREATE TEMPORARY TABLES, LOCK TABLES, EXECUTE, CREATE VIEW, SHOW VIEW, CREATE ROUTINE, ALTER ROUTINE, EVENT, TRIGGER";
 /// With these, RDS and Azure let an administrator end the sessions of other users.
@@ -46,7 +47,7 @@ const KILL_PROCEDURES: [&str; 2] = ["mysql.rds_kill", "mysql.az_kill"];
 /// other error.
 const ANY_NAME: &str = "NotValidForName.invalid";
 const NEEDS_CREATE_USER: &str = "the administrator needs the privilege CREATE USER";
-/// The statement that sets the SQL mode for which [`secret`] quotes.
+/// The statement that turns off backslash escapes, so that a password can be quoted by doubling its apostrophes.
 const PLAIN_QUOTING: &str = "SET sql_mode = 'NO_BACKSLASH_ESCAPES,STRICT_ALL_TABLES'";
 
 struct Mysql {
@@ -55,8 +56,8 @@ struct Mysql {
     database: String,
 }
 
-/// The delay before the next address is tried. The client opens its own socket, so this covers a whole login. A
-/// bare TCP probe would count towards the server's `max_connect_errors`.
+/// The delay before the next address of a MySQL server is tried. The client opens its own socket, so this covers a
+/// whole login. A bare TCP probe would count towards the server's `max_connect_errors`.
 const NEXT_ADDRESS: Duration = Duration::from_secs(2);
 
 pub(super) async fn connect(
@@ -83,7 +84,8 @@ pub(super) async fn connect(
     Ok(Box::new(connection(log_in_to(&database.name).await?.map_err(login_error)?)))
 }
 
-/// Logs in with `default_database` selected. The inner result is that of the attempt.
+/// Logs in to MySQL at the first of `addresses` that responds, with `default_database` selected. The outer error is an
+/// unusable password, and the inner one is that of the connection or the server.
 async fn log_in(
     database: &Database,
     default_database: &str,
@@ -156,12 +158,12 @@ fn grant_pattern(name: &str) -> String {
     name.replace('\\', r"\\").replace('_', r"\_").replace('%', r"\%")
 }
 
-/// A literal that is the same under every `sql_mode`, and compares byte by byte.
+/// Returns `text` as an SQL literal that is the same under every `sql_mode`, and compares byte by byte.
 fn literal(text: &str) -> String {
     format!("CAST(X'{}' AS BINARY)", HEXUPPER.encode(text.as_bytes()))
 }
 
-/// What the plugin `mysql_native_password` stores.
+/// Hashes `password` as the plugin `mysql_native_password` stores it.
 fn native_hash(password: &str) -> String {
     let sha1 = |bytes: &[u8]| digest(&SHA1_FOR_LEGACY_USE_ONLY, bytes);
     format!("*{}", HEXUPPER.encode(sha1(sha1(password.as_bytes()).as_ref()).as_ref()))
@@ -177,8 +179,9 @@ fn secret(password: &str, is_mariadb: bool) -> String {
     }
 }
 
-/// The password with which a locked account is created. A policy can forbid an empty one, and also setting the same
-/// one twice. The end satisfies the policies that ask for each class of characters.
+/// Derives a temporary password with which an account is created, locked, before it gets the real one. A policy can
+/// forbid an empty one, and also setting the same one twice. The end satisfies the policies that require each class of
+/// characters.
 fn placeholder(password: &str) -> String {
     HEXUPPER.encode(&digest(&SHA256, password.as_bytes()).as_ref()[..16]) + "_aZ9"
 }
@@ -201,7 +204,8 @@ impl Mysql {
         self.client()?.query_drop(statement).await.map_err(|error| failure(&error))
     }
 
-    /// Fails as a login to the application's database would, but normally leaves another database selected.
+    /// Checks that the connected login may use the application's database, and fails as a login to it would. It
+    /// normally does not select that database, because the selected one identifies the session as Coffer's.
     async fn require_database(&mut self) -> Result<()> {
         if self.database.is_empty() {
             return Ok(());
@@ -287,7 +291,8 @@ impl Mysql {
         Err(failure(&error))
     }
 
-    /// The marks whose rows meet `condition`, by their names.
+    /// Reads Coffer's notes of who owns each login, by login name, from the rows of `coffer.logins` that meet
+    /// `condition`.
     async fn marks(&mut self, condition: &str) -> Result<BTreeMap<String, String>> {
         let query = format!("SELECT name, mark FROM coffer.logins WHERE {condition}");
         match self.client()?.query::<(String, String), _>(query).await {
@@ -372,8 +377,10 @@ impl Connection for Mysql {
         Ok(users.into_iter().map(account).collect())
     }
 
-    /// Replication filters compare the default database for some statements, and the table's database for others.
-    /// With `coffer` as both, a replica gets all of these statements or none.
+    /// Stores Coffer's note of who owns the login `username` in the table `coffer.logins`.
+    ///
+    /// Replication filters compare the default database for some statements, and the table's database for others. With
+    /// `coffer` as both, a replica gets all of these statements or none.
     async fn write_mark(&mut self, username: &str, mark: &str) -> Result<()> {
         self.run("CREATE DATABASE IF NOT EXISTS coffer").await?;
         self.run("USE coffer").await?;

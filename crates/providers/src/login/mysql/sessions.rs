@@ -9,8 +9,9 @@ use crate::contract::Result;
 use crate::login::sql::{Identity, failure};
 use crate::login::{Origin, Session};
 
-/// The database that Coffer selects when it logs in with an application's credential, so that every operator recognizes
-/// the session. The list has no program's name, and a mark that a statement sets would miss the start of the session.
+/// The database that Coffer selects when it logs in with an application's credential, so that no operator counts the
+/// session as the application's. MySQL's process list has no program name, and a flag that a statement sets would miss
+/// the start of the session.
 pub(super) const MARK: &str = "information_schema";
 
 const LIST: &str = "FROM information_schema.PROCESSLIST";
@@ -20,7 +21,8 @@ const LIST: &str = "FROM information_schema.PROCESSLIST";
 const HAS_LOGGED_IN: &str = "COMMAND <> 'Connect' AND LEFT(HOST, 1) <> '%'";
 
 impl Mysql {
-    /// Fails without the privilege PROCESS, whereas the list silently omits other users.
+    /// Fails unless the connected user has the privilege PROCESS. Without it, the process list silently omits other
+    /// users' sessions.
     pub(super) async fn require_all_sessions(&mut self) -> Result<()> {
         self.run("SHOW ENGINE INNODB MUTEX").await
     }

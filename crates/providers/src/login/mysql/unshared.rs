@@ -28,7 +28,8 @@ impl Mysql {
         }))
     }
 
-    /// A warning if the connected login cannot read routines that were created by a login with this `prefix`.
+    /// Returns a warning if the connected login cannot read stored routines that another login of its role has created.
+    /// The names of those logins start with `prefix`.
     pub(super) async fn unreadable_routines(&mut self, prefix: &str) -> Result<Option<String>> {
         let query = format!(
             "SELECT ROUTINE_NAME FROM information_schema.ROUTINES \

@@ -37,7 +37,8 @@ use crate::contract::{ProviderError, Result, config};
 /// and operators run as the administrator.
 const SEARCH_PATH: &str = "SET LOCAL search_path = pg_catalog, pg_temp";
 
-/// The `application_name` by which every operator recognizes the sessions of all others.
+/// The `application_name` of Coffer's connections to PostgreSQL, so that no operator counts them as an application's
+/// sessions.
 const APPLICATION: &str = "coffer";
 
 /// The SQLSTATEs, or their classes, of failures that say nothing about the statement: the connection, a deadlock,
@@ -47,7 +48,7 @@ const TRANSIENT: [&str; 7] = ["08", "40", "53", "55P03", "57", "58", "XX"];
 /// For each major version, the first release in which `DISCARD ALL` keeps the `role` that is set on a login.
 const KEEPS_ROLE: [u32; 6] = [120_022, 130_018, 140_015, 150_010, 160_006, 170_002];
 
-/// Why [`Postgresql::attempt`] has failed.
+/// Why a statement has failed that PostgreSQL may reject without aborting the transaction.
 pub(super) enum Failure {
     /// The server does not accept the statement, with this SQLSTATE. The transaction continues.
     Rejected(String),
@@ -68,7 +69,7 @@ pub(super) struct Postgresql {
     /// The future that does the client's I/O. It is polled with each query, because as a task of its own it could
     /// outlive the deadline.
     driver: Fuse<BoxFuture<'static, Result<(), Error>>>,
-    /// The bytes that count towards [`RESPONSE_LIMIT`].
+    /// The bytes received from the server so far. The connection fails once they exceed [`RESPONSE_LIMIT`].
     received: Arc<AtomicUsize>,
 }
 
@@ -239,7 +240,8 @@ impl Postgresql {
         Ok(warnings)
     }
 
-    /// Warns about the ways in which the login does not act as its role.
+    /// Returns warnings about how a new PostgreSQL login falls short of its role: it lacks `REPLICATION`, or this
+    /// server version drops its role at `DISCARD ALL`.
     async fn differences(&mut self, Grant { username, role, .. }: &Grant<'_>) -> Result<Vec<String>> {
         // A session has the other attributes of the role that it acts as.
         let query = format!(
@@ -311,7 +313,8 @@ impl Connection for Postgresql {
             .ok_or_else(|| failure(&"the server did not count the sessions"))
     }
 
-    /// Every user sees the process ID, the user and the application of every session.
+    /// Identifies the server and the user before sessions are watched. It needs no privilege, because every user sees
+    /// the process ID, the user and the application of every session.
     async fn begin_watch(&mut self, _: Role) -> Result<Identity> {
         let row = self.run("SELECT extract(epoch FROM pg_postmaster_start_time()), session_user").await?;
         let [server, user] = row.try_into().map_err(|_| failure(&"the server did not identify itself"))?;
@@ -445,7 +448,7 @@ impl Connection for Postgresql {
 /// would obey. It is below TLS, so it sees that request only on an unencrypted connection.
 struct Guarded {
     inner: OwnedReadHalf,
-    /// The tag, the length and the method of the first message.
+    /// The first nine bytes from the server: the tag, the length and the authentication method of its first message.
     start: Vec<u8>,
     received: Arc<AtomicUsize>,
 }

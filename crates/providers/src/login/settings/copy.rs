@@ -12,8 +12,8 @@ use crate::contract::ProviderError;
 use crate::login::postgresql::{Failure, Postgresql};
 use crate::login::sql::Grant;
 
-/// The most settings of the role and both logins together. More could exceed a connection's limits, and so block an
-/// emergency.
+/// The most PostgreSQL settings, of the role and both logins together, for which Coffer copies any to a new login. More
+/// could exceed a connection's limits, and so block an emergency rotation.
 const MAX_SETTINGS: usize = 300;
 const MAX_BYTES: usize = 100_000;
 /// How many settings a warning names.
@@ -29,14 +29,15 @@ const ROLE: &str = "role";
 const LISTS_OF_NAMES: [&str; 2] = ["search_path", "temp_tablespaces"];
 const LISTS_OF_FILES: [&str; 2] = ["local_preload_libraries", "session_preload_libraries"];
 
-/// The result of [`copy`].
+/// The result of copying PostgreSQL settings to a new login.
 pub(in crate::login) struct Report {
-    /// The record for the login's mark.
+    /// The settings that Coffer has copied, which the login's mark records.
     pub(in crate::login) copied: Vec<Copied>,
     pub(in crate::login) warnings: Vec<String>,
 }
 
-/// Gives the login its settings. What the server rejects becomes a warning, because it must not withhold a rotation.
+/// Copies the settings of the role and of the replaced login to a new PostgreSQL login, which inherits none. What the
+/// server rejects becomes a warning, because it must not withhold a rotation.
 pub(in crate::login) async fn copy(
     server: &mut Postgresql,
     grant: &Grant<'_>,
@@ -141,16 +142,16 @@ async fn read(server: &mut Postgresql, name: &str) -> Result<Settings, ProviderE
     Ok(rows.map(setting).collect())
 }
 
-/// Reads the settings of a login, without the parameter `role`, which Coffer sets at every issue and so does not
-/// record.
+/// Reads the settings of a PostgreSQL login, without the parameter `role`. Coffer sets that one whenever it enables the
+/// login, and so does not copy it.
 async fn read_login(server: &mut Postgresql, name: &str) -> Result<Settings, ProviderError> {
     let mut settings = read(server, name).await?;
     settings.remove(&Key::Parameter { name: ROLE.to_owned(), database: None });
     Ok(settings)
 }
 
-/// Reads the settings of the role, without a parameter `role` that would have no effect. With that one, the login
-/// would act as itself and own its tables.
+/// Reads the settings to copy from the role to its login. A parameter `role` is left out if the login may not act as
+/// the role that it names, because the login would then act as itself and own its tables.
 async fn read_role(server: &mut Postgresql, grant: &Grant<'_>) -> Result<Settings, ProviderError> {
     let mut settings = Settings::new();
     for (key, value) in read(server, grant.role).await? {

@@ -25,7 +25,7 @@ enum Key {
     ConnectionLimit,
     Parameter {
         name: String,
-        /// `None` stands for all databases.
+        /// The database in which the parameter applies, or `None` for all databases.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         database: Option<String>,
     },
@@ -67,12 +67,14 @@ enum Source {
     Predecessor,
 }
 
-/// A setting that Coffer has put on a login, as the mark of that login records it.
+/// A PostgreSQL setting that Coffer has copied to a login from its role or from the login that it replaced. The login's
+/// mark records it, to tell it from a setting that a person has made.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Copied {
     setting: Key,
     from: Source,
-    /// Shows whether somebody has changed the value since. The value itself can be long or confidential.
+    /// A digest of the copied value, which shows whether somebody has changed it since. The value itself can be long or
+    /// confidential.
     digest: String,
 }
 
@@ -86,7 +88,7 @@ fn digest_of(value: &str) -> String {
     HEXLOWER.encode(&digest(&SHA256, value.as_bytes()).as_ref()[..8])
 }
 
-/// The settings that a login has on the server, and the record in its mark.
+/// The settings that a PostgreSQL login has on the server, and the record of those that Coffer has copied to it.
 struct Login<'a> {
     settings: Settings,
     copied: &'a [Copied],
@@ -108,7 +110,7 @@ impl Login<'_> {
     }
 }
 
-/// What one issue does to the settings of a login.
+/// The changes to a PostgreSQL login's settings that are made when it is issued.
 struct Plan {
     /// The new value of each setting that changes. `None` resets it.
     changes: BTreeMap<Key, Option<String>>,
@@ -117,8 +119,11 @@ struct Plan {
     sources: BTreeMap<Key, Source>,
 }
 
-/// Decides the settings of `login`, by the table in this module's documentation.
+/// Decides which settings a PostgreSQL `login` gets when it is issued, since it inherits none. What somebody has set on
+/// it stays. Other settings come from the `predecessor` that it replaces, unless they were copies from the `role`, and
+/// else from the `role`. A copy whose source is gone is reset.
 fn plan(role: &Settings, login: &Login<'_>, predecessor: &Login<'_>) -> Plan {
+    // Collect the value that each setting should have, with where it comes from.
     let mut wanted = BTreeMap::new();
     for (key, value) in &predecessor.settings {
         if predecessor.source(key) != Some(Source::Role) && !key.disables(value) {
@@ -145,6 +150,7 @@ fn plan(role: &Settings, login: &Login<'_>, predecessor: &Login<'_>) -> Plan {
         }
     }
 
+    // Compare that with the login. A manual setting, which Coffer has not copied, is never changed.
     let mut plan = Plan { changes: BTreeMap::new(), conflicts: Vec::new(), sources: BTreeMap::new() };
     for key in login.settings.keys() {
         if !login.is_manual(key) && !wanted.contains_key(key) {

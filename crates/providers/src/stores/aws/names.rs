@@ -4,7 +4,8 @@ use super::spec::{Spec, StoreService};
 use crate::contract::{Address, ProviderContext};
 use crate::stores::location::{backend, fingerprint};
 
-/// What decides which resource a remote key names.
+/// Turns a store's remote keys into AWS names, by its prefix, and into the addresses of pushes, by its region and
+/// account.
 pub(super) struct Names {
     prefix: String,
     backend: String,
@@ -53,7 +54,8 @@ pub(super) fn account(arn: &str) -> Option<&str> {
     arn.strip_prefix("arn:")?.split(':').nth(3)
 }
 
-/// A resource's identity, from the members that distinguish it. An ARN can be too long to record.
+/// Returns a short digest of the fields that tell an AWS resource from an earlier one of the same name. An ARN can be
+/// too long to record.
 pub(super) fn identity(members: &[&serde_json::Value]) -> String {
     fingerprint(serde_json::json!(members).to_string().as_bytes())
 }

@@ -6,7 +6,7 @@ use crate::contract::Result;
 use crate::credentials::aws::Api;
 use crate::stores::cloud::{self, Tags};
 
-/// A service's actions for changing tags.
+/// The names of the API actions with which one AWS service adds and removes tags.
 pub(super) struct Actions {
     pub add: &'static str,
     pub remove: &'static str,
@@ -24,15 +24,15 @@ pub(super) fn encode(tags: &Tags) -> Json {
     tags.iter().map(|(key, value)| json!({"Key": key, "Value": value})).collect()
 }
 
-/// Returns the tags that `earlier` has and `now` lacks, except the marker. An entry without any tags withdraws
-/// none.
+/// Returns the tags to remove after an edit of a PushSecret's metadata: those that `earlier` has and `now` lacks,
+/// except `managed-by`. If `now` has no tags at all, none are removed.
 pub(super) fn withdrawn(mut earlier: Tags, now: &Tags) -> Tags {
     earlier.retain(|key, _| !now.is_empty() && !now.contains_key(key) && key != cloud::MANAGED_BY);
     earlier
 }
 
-/// Removes the `current` tags whose keys are in `withdrawn` from the resource that `input` names, if that resource
-/// has the marker.
+/// Removes the `current` tags whose keys are in `withdrawn` from the AWS resource that `input` names, if that resource
+/// is tagged as pushed.
 pub(super) async fn remove(
     api: &Api,
     actions: &Actions,

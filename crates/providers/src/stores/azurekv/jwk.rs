@@ -10,7 +10,8 @@ use serde_json::{Value as Json, json};
 use crate::contract::{Result, config};
 use crate::stores::cloud::string;
 
-/// The members in the order of ESO's older Azure client. Its newer client sorts them.
+/// The members of a JSON Web Key in the order in which ESO's older Azure client writes them. Its newer client sorts
+/// them.
 const MEMBERS: [&str; 16] =
     ["kid", "kty", "key_ops", "n", "e", "d", "dp", "dq", "qi", "p", "q", "k", "key_hsm", "crv", "x", "y"];
 

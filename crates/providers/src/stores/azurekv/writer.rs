@@ -19,7 +19,8 @@ use crate::stores::cloud::{self, Tags};
 use crate::stores::location::backend;
 
 const NOT_MANAGED: &str = "not managed by external-secrets";
-/// The interval at which a recovery is polled. It takes some seconds, during which writes conflict.
+/// How often a write is retried while Key Vault recovers a deleted object of the same name. That takes some seconds,
+/// during which writes conflict.
 const RECOVERY_POLL: Duration = Duration::from_secs(2);
 const RECOVERY_POLLS: usize = 15;
 
@@ -37,7 +38,8 @@ impl SecretWriter for Client {
         true
     }
 
-    /// False for a symmetric key, of which Key Vault returns nothing.
+    /// Whether the stored value can be compared with the one that `push` writes. It cannot for a symmetric key, of
+    /// which Key Vault returns nothing.
     fn recognizes(&self, push: &Push<'_>) -> bool {
         let is_key = Object::parse(&push.remote.key).is_ok_and(|object| matches!(object.kind, Kind::Key));
         !(is_key && push.bytes().is_ok_and(|value| jwk::is_symmetric(value.expose())))

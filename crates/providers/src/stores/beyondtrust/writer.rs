@@ -92,7 +92,8 @@ impl SecretWriter for Api {
         Ok(Address::new(backend, title.trim().to_lowercase(), ""))
     }
 
-    /// Treats any secret with the title as foreign, because the search covers all folders and returns no values.
+    /// Reports whether a secret with the push's title exists. Any counts as somebody else's, because the search covers
+    /// all folders and returns no values.
     async fn inspect(&self, push: &Push<'_>) -> Result<Found> {
         let title = Metadata::of(push.metadata)?.title;
         Ok(if self.has_title(&title).await? { Found::Foreign } else { Found::Absent })

@@ -135,7 +135,8 @@ impl SecretsClient for Client {
         Ok(members(&value, "").unwrap_or_else(|_| SecretMap::from([("value".to_owned(), value)])))
     }
 
-    /// False, because the whitelist decides for each property whether it may be read.
+    /// Returns false, so that each property is read separately, because the whitelist decides for each whether it may
+    /// be read.
     fn shares_reads(&self) -> bool {
         false
     }

@@ -65,7 +65,8 @@ impl Rule {
         })
     }
 
-    /// Whether this rule admits the object and property. The result has no meaning if `meter` is exceeded.
+    /// Whether this rule admits the object and property. The result has no meaning if matching has exceeded the limit
+    /// on computation in `meter`.
     fn allows(&self, meter: &Meter, namespace: &str, name: &str, property: &str) -> bool {
         let matches = |pattern: &Compiled, text: &str| pattern.is_match(meter, text) == Ok(true);
         let is_set_and_matches = |pattern: &Compiled, text: &str| !text.is_empty() && matches(pattern, text);

@@ -83,7 +83,8 @@ impl Api {
         confirm(&self.send("ListProjects", self.request(Method::GET, "projects")).await?, "projects")
     }
 
-    /// The backend of addresses. The token decides the workplace, and a service token also the config.
+    /// Returns the part of a pushed value's address that says where in Doppler it is. The token decides the workplace,
+    /// and a service token also the config.
     pub(super) async fn backend(&self) -> Result<&String> {
         let identify = || async {
             let caller: Json = self.send("GetMe", self.request(Method::GET, "me")).await?.json()?;

@@ -199,7 +199,8 @@ impl SecretWriter for Client {
         Ok(Address::new(backend, &destination.remote.key, ""))
     }
 
-    /// Only pushes write the values that are not in the spec, so they count as marked.
+    /// Reports what is already at the destination of `push`. Only pushes write the values that are not in the spec, so
+    /// those count as tagged by a push.
     async fn inspect(&self, push: &Push<'_>) -> Result<Found, ProviderError> {
         if self.is_in_spec(&push.remote.key) {
             return Ok(Found::Foreign);

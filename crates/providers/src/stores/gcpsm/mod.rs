@@ -46,8 +46,8 @@ impl StoreBackend for GcpSecretManager {
         Ok(Clients::read_write(client::Client::connect(spec, context).await?))
     }
 
-    /// Treats a 403 of the probe as a denial of that key, because a token endpoint has accepted the credentials
-    /// before any read.
+    /// Interprets a failed response during the check of a store. A 403 to the trial read denies only that key, because
+    /// a token endpoint has already accepted the credentials.
     fn diagnose(rejection: Rejection) -> Option<Diagnosis> {
         (rejection.is_probe && rejection.status == 403).then_some(Diagnosis::KeyDenied)
     }

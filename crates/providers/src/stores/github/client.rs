@@ -171,7 +171,8 @@ impl SecretWriter for Client {
         Ok(Address::new(backend("github", &url, &[]), remote.key.to_uppercase(), ""))
     }
 
-    /// Treats any existing secret as foreign, because GitHub has no marker and returns no values.
+    /// Reports whether a push would replace a secret. Any existing one counts as somebody else's, because GitHub
+    /// neither tags pushed secrets nor returns values.
     async fn inspect(&self, push: &Push<'_>) -> Result<Found> {
         Ok(if self.exists(push.remote).await? { Found::Foreign } else { Found::Absent })
     }

@@ -136,8 +136,8 @@ impl SecretWriter for Client {
         Ok(record.is_some_and(|record| target.position(&record.data).is_some()))
     }
 
-    /// Resolves the address. A title is searched in all that the application can see, so `folderID` does not select
-    /// the record. The application's key, which is the same for all its devices, gives the fingerprint.
+    /// Resolves where a push goes. A title is searched in all that the Keeper application can see, so `folderID` is no
+    /// part of the address. A digest of the application's key, which is the same for all its devices, is.
     async fn address_of(&self, Destination { remote, .. }: &Destination) -> Result<Address> {
         let target = Target::parse(remote)?;
         let backend = backend("keeper", &format!("https://{}", self.api.host), &[]);

@@ -13,7 +13,8 @@ use crate::go_json;
 use crate::json::{Numbers, canonical};
 use crate::stores::cloud::{malformed, or};
 
-/// A record and its attachments. It is a message only so that a `Document` can hold it.
+/// A Keeper record and its attachments. It is a protobuf message only so that it can be passed on as the bytes of a
+/// fetched secret.
 #[derive(Message)]
 pub(super) struct Content {
     #[prost(string, tag = "1")]

@@ -20,10 +20,10 @@ use crate::pattern::NamePattern;
 use crate::{go_json, strategies};
 
 const METADATA: &str = "application/json;as=PartialObjectMetadata;g=meta.k8s.io;v=v1";
-/// Leaves out the Secrets that Coffer keeps for itself, such as copies of replaced values.
+/// The label selector that leaves out the Secrets that Coffer keeps for itself, such as copies of replaced values.
 const NOT_INTERNAL: &str = "!coffer.dev/internal";
-/// A search reads its matches one by one, which transfers no unrelated Secret, if it has at most this many for each
-/// page of its list.
+/// Decides how a search fetches its matching Secrets. With at most this many for each page of the list, it reads them
+/// one by one, which transfers no unrelated Secret. With more, it lists them all.
 const READS_PER_PAGE: usize = 3;
 
 pub(super) struct Client {
@@ -85,6 +85,7 @@ impl SecretsClient for Client {
         let listed = self.api.list("ListSecrets", &path, "Secret", &selector).await;
         let listed = listed.map_err(|error| error.context("unable to list secrets"))?;
         let pages = listed.len().div_ceil(PAGE_SIZE);
+        // The list has only metadata. `unread` collects the matching Secrets whose values are still to be fetched.
         let mut unread = BTreeSet::new();
         let mut secret_uids = BTreeMap::new();
         for secret in listed {
@@ -95,6 +96,7 @@ impl SecretsClient for Client {
         }
 
         let mut found = Found::default();
+        // With many matches, one full list takes fewer requests. Whatever it misses is read one by one below.
         if pages * READS_PER_PAGE < unread.len() {
             let request = self.api.request(Method::GET, &path).query("labelSelector", &selector);
             let keep = |secret: Secret| {
@@ -191,7 +193,7 @@ fn selector(tags: &Strings) -> Result<String> {
     Ok(terms.join(","))
 }
 
-/// Whether a rules review lets one get Secrets.
+/// Whether the result of a SelfSubjectRulesReview allows `get` on Secrets.
 fn allows(review: &Json) -> bool {
     let has = |rule: &Json, field: &str, wanted: &str| {
         rule[field].as_array().is_some_and(|list| list.iter().any(|item| item == wanted || item == "*"))

@@ -18,7 +18,8 @@ use crate::contract::{
 use crate::stores::cloud;
 use crate::stores::location::{backend, confirmed_properties, server};
 
-/// The names under which a pod reaches its own API server. Addresses use the first.
+/// The URLs under which a pod reaches its own API server. The recorded address of a push always has the first, so that
+/// they compare equal.
 const IN_CLUSTER: [&str; 4] = [
     "https://kubernetes.default",
     "https://kubernetes",
@@ -29,7 +30,8 @@ const IN_CLUSTER: [&str; 4] = [
 /// The annotation with kubectl's copy of a whole manifest. It is not copied, because it has keys that are not
 /// pushed.
 const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
-/// Marks a Secret that existed without data before a property was pushed, so that it outlasts that property.
+/// The annotation on a Secret that existed without data before a property was pushed to it. Deleting that property then
+/// keeps the Secret.
 const FOUND_EMPTY: &str = "coffer.dev/found-empty";
 
 /// The `spec` of an entry's PushSecretMetadata.
@@ -224,7 +226,8 @@ impl Client {
     }
 }
 
-/// Returns `secret` with the data, type, labels and annotations that `push` gives it.
+/// Returns the remote `secret` with the data, type, labels and annotations that `push` gives it. `options` are from the
+/// metadata of the PushSecret's entry.
 fn updated(mut secret: Secret, push: &Push<'_>, options: &Options) -> Result<Secret> {
     let source = push.secret;
     let mut labels = source.labels.clone();
@@ -238,6 +241,8 @@ fn updated(mut secret: Secret, push: &Push<'_>, options: &Options) -> Result<Sec
             if source.secret_type.is_empty() { "Opaque" } else { &source.secret_type }.to_owned();
     }
 
+    // `found_empty` means that the Secret existed without data before the first push, and `is_foreign` that a key holds
+    // a value which is not from the source. Either shows that the Secret is somebody else's.
     let found_empty =
         adds_to_existing && (secret.data.is_empty() || secret.metadata.annotations.contains_key(FOUND_EMPTY));
     let is_foreign = |(key, value): (&String, &SecretBytes)| {

@@ -85,7 +85,8 @@ impl Secret {
         })
     }
 
-    /// A key that an ExternalSecret has written and that `next` lacks.
+    /// Returns a key that an ExternalSecret has written to this Secret, and that a push would drop by replacing it with
+    /// `next`.
     pub(super) fn synced_key_lost_in(&self, next: &Self) -> Option<&String> {
         let is_synced = |key: &str| {
             self.metadata_list("managedFields").iter().any(|entry| {

@@ -86,7 +86,8 @@ impl SecretsClient for Client {
         entries(document, SecretBytes::new)
     }
 
-    /// False, because the service selects the property, and reports a missing one as not found.
+    /// Returns false, so that each property gets its own request. The service selects the property, and reports a
+    /// missing one as not found.
     fn shares_reads(&self) -> bool {
         false
     }

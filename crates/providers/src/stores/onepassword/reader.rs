@@ -38,7 +38,7 @@ impl SecretsClient for Connect {
         item.fields(field_label(&item, remote)?)
     }
 
-    /// False, because the property decides which files are downloaded.
+    /// Returns false, so that each property is read separately, because it decides which files are downloaded.
     fn shares_reads(&self) -> bool {
         false
     }

@@ -14,7 +14,7 @@ use crate::client::{HttpClient, Method, Request};
 use crate::contract::ProviderContext;
 
 const DOMAINS: [&str; 3] = [".1password.com", ".1password.ca", ".1password.eu"];
-/// Bounds the core's own memory and, separately, the buffers of one call.
+/// The memory limit of 1Password's WebAssembly core and, separately, of the buffers of one call to it.
 const MEMORY_LIMIT: usize = 256 * 1024 * 1024;
 
 type Caller<'a> = wasmi::Caller<'a, Host>;
@@ -28,7 +28,7 @@ pub(super) struct Host {
     call: Call,
 }
 
-/// The buffers through which the host and the core exchange data. They live for one call.
+/// The buffers through which Coffer and 1Password's WebAssembly core exchange data. They live for one call.
 #[derive(Default)]
 struct Call {
     input: Zeroizing<Vec<u8>>,
@@ -38,7 +38,7 @@ struct Call {
     output: (u64, u64),
     error: u64,
     status: u16,
-    /// Why a request got no response.
+    /// Why an HTTP request of 1Password's core got no response. If the call fails, this replaces the core's own error.
     outage: Option<String>,
 }
 
@@ -150,8 +150,8 @@ impl Call {
     }
 }
 
-/// Defines the host functions that the core imports: Extism's buffers, input, output and HTTP, and then randomness
-/// and time.
+/// Defines the host functions that 1Password's WebAssembly core imports: those of the plugin framework Extism for
+/// buffers, input, output and HTTP, and then randomness and time.
 pub(super) fn linker(engine: &Engine) -> Result<Linker<Host>> {
     const ENV: &str = "extism:host/env";
     let now = |caller: Caller<'_>| caller.data().context.clock().now().as_millisecond();

@@ -33,7 +33,8 @@ pub(super) struct Field {
     pub(super) title: String,
     pub(super) value: String,
     pub(super) field_type: String,
-    /// The core returns an empty ID for a field outside of sections, but rejects one.
+    /// The field's section. 1Password's SDK returns an empty ID for a field outside of sections, but rejects one in a
+    /// write.
     #[serde(skip_serializing_if = "is_unset")]
     section_id: Option<String>,
     #[serde(flatten)]

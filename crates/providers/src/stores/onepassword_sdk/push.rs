@@ -115,7 +115,7 @@ impl SecretWriter for Client {
         Ok(remote.property.is_empty() || item.fields.iter().any(|field| field.title == remote.property))
     }
 
-    /// Resolves the address. Vault IDs are unique, so it equals that of an `onepassword` store.
+    /// Resolves where a push goes. Vault IDs are unique, so the address equals the one through an `onepassword` store.
     async fn address_of(&self, Destination { remote, secret_key, .. }: &Destination) -> Result<Address> {
         let item = if is_id(&remote.key) { self.target(remote, "PushSecret").await? } else { None };
         let title = item.as_ref().map_or(&remote.key, |item| &item.title);

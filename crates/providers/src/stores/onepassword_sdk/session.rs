@@ -11,20 +11,20 @@ use tokio::sync::Mutex;
 use super::spec::Integration;
 use crate::contract::{ProviderError, Result};
 
-/// The build number of the Go SDK that contains the pinned core.
+/// The build number that is reported at the login. It is that of the Go SDK whose WebAssembly core Coffer runs.
 const SDK_BUILD: &str = "0040102";
 const MESSAGE_LIMIT: usize = 512;
 /// The shortest value that is redacted. Shorter ones would match parts of ordinary words.
 const MIN_REDACTED_LENGTH: usize = 4;
 
-/// The core of 1Password's SDKs.
+/// The WebAssembly module in 1Password's SDKs, which alone implements the service's private protocol.
 #[async_trait]
 pub trait Core: Send + Sync {
     /// Calls `init_client` or `invoke` with JSON. After an error, the core has lost its login.
     async fn call(&self, function: &'static str, input: SecretBytes) -> Result<Reply>;
 }
 
-/// The outcome of a call that ran to its end.
+/// What 1Password's WebAssembly core has returned from a call that ran to its end.
 pub enum Reply {
     /// The result, as JSON.
     Output(SecretBytes),
@@ -32,7 +32,7 @@ pub enum Reply {
     Failure(SecretBytes),
 }
 
-/// One service account's login, renewed after the core loses it.
+/// One service account's login in 1Password's WebAssembly core, which is repeated if the core loses it.
 pub(super) struct Session {
     core: Box<dyn Core>,
     token: SecretBytes,

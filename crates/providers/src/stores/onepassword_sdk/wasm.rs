@@ -15,16 +15,17 @@ use super::session::{Core, Reply};
 use crate::client::{HttpClient, Options};
 use crate::contract::{ProviderContext, ProviderError, Result, config};
 
-/// The environment variable with the path of the core.
+/// The environment variable with the path of `core.wasm`, the WebAssembly module of 1Password's SDKs.
 const VARIABLE: &str = "COFFER_ONEPASSWORD_CORE";
 /// The release whose `internal/wasm/core.wasm` has [`CORE_SHA256`].
 const RELEASE: &str = "onepassword-sdk-go 0.4.1";
 const CORE_SHA256: &str = "23d115f4ac7519b48172df3e8615945572dbda7033d51b44c9490fd533ae0f23";
 const FILE_LIMIT: u64 = 16 * 1024 * 1024;
-/// About the most instructions of one call. It ends a call that would never return.
+/// About how many WebAssembly instructions one call to 1Password's core may run. It ends a call that would never
+/// return.
 const FUEL: u64 = 100_000_000_000;
 
-/// The core in an interpreter. Stores share its code, but not its memory.
+/// 1Password's WebAssembly core, run in an interpreter. Stores share its code, but not its memory.
 pub struct WasmCore {
     module: Module,
     context: ProviderContext,

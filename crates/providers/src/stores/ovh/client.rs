@@ -159,7 +159,8 @@ impl SecretWriter for Api {
 }
 
 impl Api {
-    /// Deletes a secret or one property of it. A secret whose value has `moved` keeps its earlier versions.
+    /// Deletes a secret or one property of it, and returns what it left on purpose. If the value has only `moved` to
+    /// another address, a secret with earlier versions is not removed.
     async fn delete_value(&self, remote: &PushRef, moved: bool) -> Result<Option<Leftover>> {
         let _writing = self.writing.lock().await;
         if moved || !remote.property.is_empty() {

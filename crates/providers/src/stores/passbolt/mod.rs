@@ -49,8 +49,8 @@ impl StoreBackend for Passbolt {
             .map(Clients::read_only)
     }
 
-    /// Accepts a probe that failed after a 200: the client has logged in already, and rejects a key that is not a
-    /// UUID without a request.
+    /// Interprets a failure during the check of a store. A trial read that fails after a 200 shows working credentials:
+    /// the client has logged in, and rejects a key that is not a UUID without a request.
     fn diagnose(rejection: Rejection) -> Option<Diagnosis> {
         (rejection.is_probe && rejection.status == 200).then_some(Diagnosis::Accepted)
     }

@@ -32,7 +32,7 @@ pub(super) fn with_value(definition: &str, key: &str, value: &str) -> Result<Opt
     Ok(Some(format!("{}\n", yaml.trim_start())))
 }
 
-/// What [`with_value`] would replace at `key`.
+/// Returns what a Pulumi environment's YAML `definition` has at the dotted `key`, which a push would replace.
 pub(super) fn slot(definition: &str, key: &str) -> Result<Slot> {
     Ok(match locate(&mut root(definition)?, key)? {
         Node::Map(members) if members.is_empty() => Slot::Vacant,

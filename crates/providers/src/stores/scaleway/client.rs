@@ -192,7 +192,8 @@ impl SecretWriter for Api {
 }
 
 impl Api {
-    /// Deletes a secret or one property of it. A secret whose value has `moved` keeps its earlier versions.
+    /// Deletes a secret or one property of it, and returns what it left on purpose. If the value has only `moved` to
+    /// another address, the secret's earlier versions are not destroyed.
     async fn delete_value(&self, remote: &PushRef, moved: bool) -> Result<Option<Leftover>> {
         let _writing = self.writing.lock().await;
         let Some(Secret { id, .. }) = self.locate(&Name::parse(&remote.key)?).await? else { return Ok(None) };

@@ -18,7 +18,7 @@ use crate::stores::cloud::{list, or, utf8};
 use crate::stores::location::{backend, retract_if_present};
 use crate::stores::multipart::Form;
 
-/// The site that every server has.
+/// The ID of the local site, which every Secret Server has.
 const LOCAL_SITE: u64 = 1;
 
 #[derive(Deserialize, Default)]
@@ -29,7 +29,7 @@ struct Metadata {
     site_id: u64,
 }
 
-/// Where an entry leads.
+/// The secret to which a PushSecret's entry leads, or where it would be created.
 struct Target<'a> {
     /// The secret, if it exists.
     secret: Option<Json>,

@@ -15,21 +15,21 @@ use crate::client::{HttpClient, Method, Request, Response, Tls};
 use crate::contract::{ProviderContext, ProviderError, Result, Validation, config};
 
 const LOOKUP_SELF: &str = "auth/token/lookup-self";
-/// After a new token was denied too, a 403 causes no login for this long. A token without the
-/// `default` policy cannot look itself up, so it always appears to be invalid.
+/// For how long a 403 causes no new login to Vault, once a fresh token was denied too. A token without the `default`
+/// policy cannot look itself up, so it always appears to be invalid.
 const LOGIN_PAUSE: Duration = Duration::from_secs(60);
 
 /// The server's messages about a lease that it no longer has.
 const GONE: [&str; 3] = ["lease not found", "lease expired", "invalid lease"];
 
-/// The Vault namespace of a request.
+/// Which Vault namespace a request goes to: that of the store's secrets, or that of its login.
 #[derive(Clone, Copy)]
 pub(super) enum Scope {
     Secrets,
     Login,
 }
 
-/// One server and one identity.
+/// A client for one Vault server and one set of credentials, which logs in again when its token ends.
 pub(crate) struct Api {
     spec: Spec,
     context: ProviderContext,
@@ -44,7 +44,7 @@ pub(crate) struct Api {
 struct State {
     /// Whether a login has succeeded.
     logged_in: bool,
-    /// The last `X-Vault-Index`.
+    /// The last `X-Vault-Index` header, which later requests send back so that a replica serves no older state.
     index: Option<String>,
     logins_paused_until: Duration,
 }
@@ -58,8 +58,8 @@ struct Envelope {
     data: Option<IgnoredAny>,
 }
 
-/// The fields of a response that show something which ends with the token: a lease or a child token. A wrapped
-/// response may hide either.
+/// The fields of a Vault response that show a lease or a child token. Those end with the token that has created them,
+/// so it must not be revoked. A wrapped response may hide either.
 #[derive(Deserialize)]
 struct Dependents {
     lease_id: Option<String>,
@@ -193,7 +193,8 @@ impl Api {
         body(response).map(Some)
     }
 
-    /// Describes the token of the latest request. `None` if it does not expire, or its expiry is unknown.
+    /// Describes the token of the latest request, since a lease that it has created ends with it. `None` if it does not
+    /// expire, or its expiry is unknown.
     pub(super) async fn describe_login(&self) -> Option<lease::Login> {
         let clock = self.context.clock();
         let token = self.tokens.lock().await.latest();
@@ -257,7 +258,8 @@ impl Api {
         Ok(response)
     }
 
-    /// Sends with `token`, and records on it whether the request may have created a lease.
+    /// Sends a request with `token`, and notes on the token whether the request may have created a lease. Such a token
+    /// is never revoked, because that would end the lease.
     async fn send_tracked(
         &self,
         call: &'static str,

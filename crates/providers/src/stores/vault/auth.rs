@@ -21,9 +21,9 @@ pub(crate) struct Login {
 
 /// How a client gets its token.
 pub(crate) enum Plan {
-    /// The credential is the token.
+    /// The store's Secret has the Vault token itself, so no login is needed.
     Static(SecretBytes),
-    /// The credential is exchanged for a token.
+    /// This login request exchanges a credential for a Vault token.
     Login(Login),
 }
 

@@ -21,11 +21,11 @@ const MAX_NAMES: usize = 100_000;
 const MAX_DEPTH: usize = 64;
 const READ_FAILED: &str = "cannot read secret data from Vault";
 
-/// One KV engine.
+/// A client that reads and writes the secrets of one KV engine in Vault.
 pub(crate) struct Client {
     pub(crate) api: Api,
     pub(crate) mount: Mount,
-    /// Held across a read-modify-write cycle. KV v1 has no check-and-set.
+    /// Held while a push or deletion reads, changes and writes a secret, because KV v1 has no check-and-set.
     pub(super) writing: tokio::sync::Mutex<()>,
 }
 
@@ -145,7 +145,8 @@ impl Client {
         self.api.read("ReadSecretData", request).await.map_err(|error| error.context(READ_FAILED))
     }
 
-    /// The error for a `path` without a secret. KV v1 has none below `data/` or `metadata/`, whatever else it has.
+    /// Returns the error for a `path` at which Vault has no secret. It is `NotFound` unless the store says KV v2 and
+    /// the mount is v1, where every v2 path would look deleted.
     async fn absence(&self, path: &str) -> ProviderError {
         if !self.mount.versioned {
             return ProviderError::NotFound;

@@ -12,25 +12,31 @@ use super::{Client, kv};
 use crate::contract::{ProviderError, Result, config};
 use crate::stores::location::fingerprint;
 
-/// The key of the checkpoint in the custom metadata.
+/// The key in a Vault secret's custom metadata which records that its versions so far hold only pushed keys. A later
+/// deletion checks only the newer versions before it destroys them all.
 pub(super) const CHECKPOINT: &str = "coffer.dev/checked-history";
 /// The key in the custom metadata of the last version that a PushSecret soft-deleted.
 pub(super) const DELETED: &str = "coffer.dev/deleted-version";
-/// The most versions that one proof reads. Vault keeps 10 by default.
+/// The most versions of a Vault secret that are read to check that destroying them loses no other writer's key. Vault
+/// keeps 10 by default.
 const MAX_VERSIONS: usize = 100;
 
-/// How a secret is pushed.
+/// Whether a Vault secret is pushed whole or by property. It decides which differences between its versions show
+/// another writer, whose keys a deletion must not destroy.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Pushed {
-    /// The Secret is pushed whole, so any change of the keys without a checkpoint is another writer's.
+    /// The Secret is pushed whole, so a version with other keys is another writer's, unless a push has recorded the
+    /// change.
     Whole,
-    /// Keys are added and deleted one by one, so one that vanished without a checkpoint is another writer's.
+    /// Keys are pushed one by one, so a key that has vanished is another writer's, unless a push has recorded its
+    /// deletion.
     Properties,
 }
 
 impl Pushed {
-    /// Returns the checkpoint which states that the versions up to `checked` passed, and which keys the next one
-    /// gets. It is written before that version, so that no crash loses the proof.
+    /// Builds the note for a Vault secret's metadata which says that its versions up to `checked` hold only pushed
+    /// keys, and that the next gets the keys of `next`. It is written before that version, so that a crash cannot lose
+    /// it.
     pub(super) fn checkpoint(self, checked: u64, next: &Fields) -> String {
         let keys = json!(Vec::from_iter(next.keys())).to_string();
         format!("{}{}", self.prefix(checked), fingerprint(keys.as_bytes()))
@@ -52,7 +58,8 @@ impl Pushed {
 }
 
 impl Client {
-    /// Whether pushes explain the keys of every version that can still be read or restored.
+    /// Whether every version of a KV v2 secret that can still be read or restored holds only keys that pushes wrote.
+    /// Only then may a deletion destroy all versions.
     pub(super) async fn owns_history(&self, key: &str, current: &Current, pushed: Pushed) -> Result<bool> {
         if current.metadata["current_version"] != current.version {
             return Err(ProviderError::Retryable(format!("secret {key} was written while it was read")));
@@ -81,8 +88,8 @@ impl Client {
         Ok(versions.len() <= MAX_VERSIONS)
     }
 
-    /// Fails if someone else deleted the newest version, and a new one with only `property` would hide keys
-    /// of the newest that can be read.
+    /// Checks a push of `properties` to a KV v2 secret whose newest version somebody else has deleted. It fails if the
+    /// new version would lack other keys of the last one that can be read.
     pub(super) async fn check_restart(
         &self,
         key: &str,

@@ -101,12 +101,12 @@ pub(super) fn metadata(body: &SecretBytes) -> Result<Metadata, ProviderError> {
         .collect())
 }
 
-/// The whole object, one key of it, or what a path names in it.
+/// Selects `property` from a Vault secret's JSON: the whole object for "", one key of it, or what a path names in it.
 pub(crate) fn value(text: &str, property: &str) -> Result<SecretBytes, ProviderError> {
     find(text, property)?.ok_or_else(|| missing(property))
 }
 
-/// Like [`value`], but a missing property is `None`.
+/// Selects `property` from a Vault secret's JSON, or returns `None` if the secret lacks it.
 pub(super) fn find(text: &str, property: &str) -> Result<Option<SecretBytes>, ProviderError> {
     if property.is_empty() {
         return Ok(Some(SecretBytes::from(text.to_owned())));

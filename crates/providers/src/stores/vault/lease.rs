@@ -14,10 +14,11 @@ use super::api::{Api, Scope};
 use super::kv;
 use crate::contract::{Lifetime, ProviderError, Result};
 
-/// An increment that any maximum lifetime shortens, so that the response shows that maximum.
+/// The seconds that are requested in a renewal to find out a Vault lease's maximum lifetime. Any maximum is shorter, so
+/// the response shows it.
 const FOREVER: u64 = 10 * 365 * 86_400;
 
-/// What is stored about a lease. It has no secret.
+/// What is stored about a Vault lease, so that a later login can renew or revoke it. It has no secret.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Lease {
@@ -30,7 +31,7 @@ pub(crate) struct Lease {
     login: Option<Login>,
 }
 
-/// The token that owns a lease.
+/// The Vault token that has created a lease. The lease ends with it, so it has to be renewed too.
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct Login {
     pub(super) accessor: String,
@@ -38,7 +39,7 @@ pub(super) struct Login {
     pub(super) seconds: u64,
     /// The token's expiry as known at that time, in Unix time.
     pub(super) expires: i64,
-    /// Whether it is renewable, and nobody else has it.
+    /// Whether Coffer renews the token: it is renewable, and nobody else has it.
     pub(super) renews: bool,
     /// Whether renewals can extend it without end.
     pub(super) periodic: bool,
@@ -69,7 +70,7 @@ struct Content {
     serial_number: Option<serde::de::IgnoredAny>,
     expiration: Json,
     secret_id_ttl: Json,
-    /// If this field or the next is present, `ttl` is that of a token that was looked up, or of an identity token.
+    /// If this field or `client_id` is present, the response describes a token, and `ttl` is its lifetime.
     accessor: Option<serde::de::IgnoredAny>,
     client_id: Option<serde::de::IgnoredAny>,
     ttl: Json,
@@ -176,8 +177,8 @@ impl Login {
         Timestamp::from_second(self.expires).unwrap_or(Timestamp::MAX)
     }
 
-    /// Renews the token that owns a lease. If that is denied, as under the `default` policy alone, it ends no
-    /// earlier than was `known`.
+    /// Renews the Vault token that owns a lease, and returns the token's lifetime. If renewing is denied, as under the
+    /// `default` policy alone, it assumes the later of the recorded expiry and the `known` one.
     async fn renew(&self, api: &Api, lease_seconds: u64, known: Lifetime) -> Result<Lifetime> {
         let last = Lifetime::until(self.end().max(known.expires));
         if !self.renews {

@@ -4,13 +4,13 @@ use super::Spec;
 use crate::contract::{Result, config};
 use crate::https::escape;
 
-/// A KV engine.
+/// The mount of a Vault KV engine, which turns remote keys into API paths.
 pub(crate) struct Mount {
-    /// Its path as the spec spells it; empty if every key starts with one.
+    /// The mount's path as the store spells it. If it is empty, every remote key starts with its mount.
     pub(crate) path: String,
     /// Whether it is KV v2.
     pub(crate) versioned: bool,
-    /// Whether a key may repeat the mount path.
+    /// Whether the mount path is removed from a remote key that starts with it.
     strips_prefix: bool,
 }
 
@@ -55,7 +55,7 @@ impl Mount {
         }
     }
 
-    /// The path of the version history of the secret at [`Mount::data`].
+    /// Returns the API path of the metadata and versions of the KV v2 secret at `key`.
     pub(super) fn versions(&self, key: &str) -> Option<String> {
         if !self.path.is_empty() {
             return self.metadata(self.relative(key)).ok();

@@ -17,7 +17,8 @@ use crate::stores::cloud;
 use crate::stores::location::{backend, confirmed_properties};
 use crate::{go_json, json};
 
-/// The field that holds the ownership marker. KV v1 has no metadata, so there it is a field of the secret.
+/// The field that holds `managed-by=external-secrets`, which marks a Vault secret as pushed. KV v1 has no metadata, so
+/// there it is a field of the secret.
 pub(super) const METADATA: &str = "custom_metadata";
 const MARKER: &str = "managed-by";
 const OWNER: &str = "external-secrets";
@@ -25,7 +26,7 @@ const OWNER: &str = "external-secrets";
 /// The fields of a secret as JSON text, so that numbers keep their precision.
 pub(super) type Fields = BTreeMap<String, String>;
 
-/// A secret before a write.
+/// The state of a Vault secret, as it is read before a push or deletion.
 #[derive(Default)]
 pub(super) struct Current {
     /// The secret's fields, or `None` if it is absent or deleted.
@@ -35,13 +36,14 @@ pub(super) struct Current {
     managed: bool,
     /// The metadata of KV v2, or null.
     pub(super) metadata: Json,
-    /// The path of a marker that ESO wrote to another path than the secret's.
+    /// The metadata path at which ESO has marked this secret as pushed, if that is not the secret's own. This happens
+    /// when a remote key repeats the mount path.
     stray_marker: Option<String>,
 }
 
 impl Current {
-    /// Whether the secret exists without the marker. A deleted version can be restored and has predecessors, so it
-    /// still belongs to its author.
+    /// Whether the secret is somebody else's: it exists, but is not marked as pushed. A deleted version can be restored
+    /// and has predecessors, so it still belongs to its author.
     fn is_foreign(&self) -> bool {
         !self.managed && (self.fields.is_some() || self.version > 0)
     }
@@ -188,15 +190,16 @@ impl SecretWriter for Client {
 }
 
 impl Client {
-    /// Whether a read would return the same for both. KV v2 returns each number through a float64, and writing
-    /// `1.0` again for its `1` would push out the history.
+    /// Whether a read would return the same for the `stored` and the `wanted` fields, so that a push can be skipped. KV
+    /// v2 returns each number through a float64, and writing `1.0` again for its `1` would push out the history.
     fn reads_alike(&self, stored: &Fields, wanted: &Fields) -> bool {
         let rounded = |fields: &Fields| json::canonical(&encode(fields), json::Numbers::Float, true);
         stored == wanted
             || self.mount.versioned && rounded(stored).is_some_and(|it| Some(it) == rounded(wanted))
     }
 
-    /// Deletes `properties` from the secret at `key`. An empty property is the whole secret.
+    /// Deletes `properties` from the secret at `key`, where "" is the whole secret, and returns what it left on
+    /// purpose. If the value has only `moved` to another address, a secret with earlier versions is not removed.
     async fn delete_values(&self, key: &str, properties: &[&str], moved: bool) -> Result<Option<Leftover>> {
         let _writing = self.writing.lock().await;
         let current = self.current(key).await?;
@@ -291,7 +294,7 @@ impl Client {
         self.mount.versions(key).ok_or_else(|| config("provided Path isn't a valid kv v2 path"))
     }
 
-    /// Writes the marker and `entry`, and keeps the other custom metadata.
+    /// Marks a KV v2 secret as pushed in its custom metadata, adds `entry` there, and keeps the rest.
     async fn mark(&self, key: &str, current: &Current, entry: Option<(&str, String)>) -> Result<()> {
         let mut custom = current.metadata[METADATA].as_object().cloned().unwrap_or_default();
         custom.insert(MARKER.to_owned(), OWNER.into());
@@ -301,7 +304,8 @@ impl Client {
         self.put(&self.history(key)?, json!({METADATA: custom}).to_string()).await.map(drop)
     }
 
-    /// Preserves the proof about the history before `next` changes the secret's keys.
+    /// Before a write changes a secret's keys to those of `next`, records in its metadata that the versions so far hold
+    /// only pushed keys, if they do. A later deletion would otherwise take the change for another writer's.
     async fn checkpoint(&self, key: &str, current: &Current, pushed: Pushed, next: &Fields) -> Result<()> {
         if !self.mount.versioned || !self.owns_history(key, current, pushed).await? {
             return Ok(());

@@ -12,15 +12,18 @@ use super::Mount;
 
 /// A token is replaced this long before it expires, or halfway through a shorter lifetime.
 const EXPIRY_MARGIN: Duration = Duration::from_secs(60);
-/// Where leases are possible, a token is used for only this fraction of its lifetime. Its leases get the rest.
+/// A Vault token whose requests can create leases is used for only its lifetime divided by this. A lease ends with its
+/// token, so it gets the rest.
 const LEASING_FRACTION: u32 = 10;
 
-/// Whether a client's requests can create leases.
+/// Whether requests to Vault can create leases. A lease ends with its token, so this decides how long a token is used
+/// and whether it may be revoked.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Leases {
     Possible,
     Impossible,
-    /// The response describes a lease of another token.
+    /// The request renews, looks up or revokes another token's lease, so a lease in the response does not depend on
+    /// this token.
     Foreign,
 }
 
@@ -31,26 +34,26 @@ impl Leases {
     }
 }
 
-/// A token. Each request in flight holds a reference to it.
+/// A Vault token. Each request in flight holds a reference to it, so that it is not revoked meanwhile.
 pub(super) struct Token {
     pub(super) secret: SecretBytes,
     pub(super) source: Source,
-    /// Whether `token_num_uses` applies.
+    /// Whether the token has a limited number of uses (`token_num_uses`).
     pub(super) is_limited: bool,
     /// The monotonic time at which it expires, if its login has said so.
     pub(super) ends: Option<Duration>,
-    /// The number of requests that created a lease, or may have.
+    /// How many requests have, or may have, created a lease with this token. It is revoked only at zero.
     leases: AtomicUsize,
 }
 
 /// Where a token comes from.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Source {
-    /// The user's Secret.
+    /// The token is from the user's Secret, so it is never revoked.
     Static,
-    /// A login, and nobody else has the token.
+    /// The token is from this client's own login, and nobody else has it.
     Login,
-    /// A login through a caching proxy, which gives the same token to other clients.
+    /// The token is from a login through a caching proxy, which gives it to other clients too.
     SharedLogin,
 }
 
@@ -64,7 +67,8 @@ impl Revocable {
 }
 
 impl Token {
-    /// Records a lease. Call it before a request that may create one, so that cancelling that is safe.
+    /// Notes that a lease may depend on this token, which keeps it from being revoked. Call it before a request that
+    /// may create one, so that cancelling that request is safe.
     pub(super) fn assume_lease(&self) {
         self.leases.fetch_add(1, Ordering::Relaxed);
     }
@@ -124,7 +128,7 @@ impl Tokens {
         self.current = Some(Current { token: Arc::new(token), until: now.saturating_add(usable), uses });
     }
 
-    /// The current token, with one use reserved.
+    /// Returns the current Vault token for one request, and counts that against its uses if they are limited.
     pub(super) fn reserve(&mut self, leases: Leases) -> Option<Arc<Token>> {
         let current = self.current.as_mut()?;
         if let Some(uses) = &mut current.uses {
@@ -147,14 +151,14 @@ impl Tokens {
         self.current.as_ref().is_some_and(|current| Arc::ptr_eq(&current.token, token))
     }
 
-    /// Gives `token` no further request.
+    /// Stops using `token` after the server has rejected it, so that the next request logs in again.
     pub(super) fn reject(&mut self, token: &Arc<Token>) {
         if let Some(current) = self.current.as_mut().filter(|current| Arc::ptr_eq(&current.token, token)) {
             current.until = Duration::ZERO;
         }
     }
 
-    /// Gives up the current token. Vault itself revokes one that has no use left.
+    /// Stops using the current token, and queues it for revocation. Vault itself revokes one that has no use left.
     pub(super) fn retire(&mut self) {
         let old = self.current.take().filter(|current| current.uses != Some(0));
         self.replaced.extend(old.map(|current| current.token));

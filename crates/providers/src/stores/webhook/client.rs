@@ -36,7 +36,8 @@ impl Client {
         self.endpoint.call(Operation::Read, self.variables(remote)).await.map(Document::new)
     }
 
-    /// The computation that renders `jsonPath` and applies `select` to the response.
+    /// Returns a closure that renders the store's `jsonPath` template and applies `select` to the response with it. The
+    /// caller runs it within the reconcile's limits on computation.
     fn selection<T>(
         &self,
         document: &Document,
@@ -68,7 +69,7 @@ impl SecretsClient for Client {
         self.selection(document, self.variables(remote), select::map)(&budget::meter())
     }
 
-    /// False, because templates can put the property into the request.
+    /// Returns false, so that each property gets its own request, because templates can put the property into it.
     fn shares_reads(&self) -> bool {
         false
     }
@@ -165,7 +166,8 @@ impl SecretWriter for Client {
 }
 
 impl Client {
-    /// The members of `.remoteRef` for the inspection of `push`.
+    /// Returns the template variables under `.remoteRef` for the GET that checks what is already at the destination of
+    /// `push`.
     fn inspected(&self, push: &Push<'_>) -> Result<SecretMap> {
         let mut variables = location(&push.destination())?;
         // Templates that use `key` describe a read of their own, which needs the members of one.
@@ -177,7 +179,7 @@ impl Client {
     }
 }
 
-/// The members of `.remoteRef` that say where an entry goes.
+/// Returns the template variables under `.remoteRef` that say where a pushed value goes: `remoteKey` and `secretKey`.
 fn location(Destination { remote, secret_key, .. }: &Destination) -> Result<SecretMap> {
     match (remote.key.as_str(), secret_key.as_str()) {
         ("", _) => Err(config("remote key must be defined")),

@@ -25,7 +25,8 @@ pub(super) const PROVIDER: &str = "Webhook";
 pub(super) const CALL: &str = "HTTPRequest";
 /// Parts of the names of headers that carry credentials.
 const CREDENTIAL_HEADERS: [&str; 6] = ["auth", "cookie", "key", "password", "secret", "token"];
-/// The endings of a Secret's keys that select a location. Any other key may be a credential, which is rotated.
+/// The endings, such as `tenant`, of the Secret keys whose values may select where a webhook pushes. Those values are
+/// part of a push's recorded address. Any other key may be a credential, whose rotation must not change it.
 const LOCATION_KEYS: [&str; 14] = [
     "account",
     "cluster",
@@ -42,7 +43,7 @@ const LOCATION_KEYS: [&str; 14] = [
     "tenant",
     "vault",
 ];
-/// The most entries of `secrets`. Each is read at every login, and copied for every template.
+/// The most entries in a webhook's `secrets`. Each is read whenever a client is created, and copied for every template.
 const MAX_SECRETS: usize = 100;
 /// The most requests in a chain of redirects, as in Go.
 const REDIRECT_LIMIT: usize = 10;
@@ -52,7 +53,7 @@ const UNSAFE: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'<').add(b'>').add(
 #[derive(Clone, Copy)]
 pub(crate) enum Operation<'a> {
     Read,
-    /// A read that may create something, so it is never retried.
+    /// A generator's request, which may create something and so is not repeated once the server may have executed it.
     Generate,
     /// A check for the secret. It is always a GET, because the configured method and body could overwrite the
     /// secret.
@@ -62,16 +63,18 @@ pub(crate) enum Operation<'a> {
     Delete,
 }
 
-/// The rules for templates and redirects.
+/// Which rules a webhook request follows for its templates and redirects. They depend on the store or generator that
+/// sends it.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Dialect {
-    /// ESO's rules.
+    /// ESO's rules, for the webhook store and generator: a missing template member prints `<no value>`, and redirects
+    /// are followed.
     Upstream,
-    /// `.credential` replaces `.remoteRef`, a missing member is an error, and the URL has every value escaped.
-    /// No redirect is followed, because a login page would look like success.
+    /// The rules of HttpCredential. Templates have `.credential` instead of `.remoteRef`, a missing member is an error,
+    /// and the URL has every value escaped. No redirect is followed, because a login page would look like success.
     Credential,
-    /// ESO's rules, for a request with a ServiceAccount's token. A missing member is an error, and no redirect is
-    /// followed.
+    /// The rules of a Webhook generator that sends a ServiceAccount's token. They are ESO's, except that a missing
+    /// member is an error and no redirect is followed.
     Exchange,
 }
 
@@ -81,7 +84,8 @@ pub(crate) struct Endpoint {
     ntlm: Option<Ntlm>,
 }
 
-/// Everything that rendering needs, which may happen on another thread.
+/// A webhook's request templates with the Secrets that they can use. It is shared, because rendering may happen on
+/// another thread.
 pub(super) struct Templates {
     spec: RequestSpec,
     secrets: BTreeMap<String, SecretMap>,
@@ -155,7 +159,7 @@ impl Endpoint {
         }
     }
 
-    /// Builds a generator's request without sending it.
+    /// Builds a generator's request without sending it, to find mistakes in its templates before anything is issued.
     pub(crate) async fn rehearse(&self, remote: SecretMap) -> Result<()> {
         self.http.build(&self.request(Operation::Generate, remote).await?).map(drop)
     }
@@ -176,7 +180,8 @@ impl Endpoint {
         Budget::current().run(parse).await?
     }
 
-    /// Returns a hash of the templates and their Secrets. It does not protect them, so it must stay in memory.
+    /// Returns a hash of the templates and their Secrets, by which a login that was rejected is recognized. It does not
+    /// protect them, so it must stay in memory.
     pub(crate) fn digest(&self) -> u64 {
         let Templates { spec, secrets, .. } = &*self.templates;
         let values = Vec::from_iter(secrets.values().flat_map(SecretMap::values).map(SecretBytes::expose));
@@ -211,8 +216,9 @@ impl Endpoint {
         origin(&self.templates.spec)
     }
 
-    /// A digest of what may select a location: the rendered host, the URL template, the templates of the
-    /// headers that carry no credential, and the [`LOCATION_KEYS`] that these take from Secrets.
+    /// Returns a digest of the settings that may decide where a push goes, so that a deletion can check that they are
+    /// unchanged. It covers the rendered host, the URL template, the templates of the headers that carry no credential,
+    /// and values such as a tenant that these take from Secrets.
     pub(super) async fn fingerprint(&self, remote: SecretMap) -> Result<String> {
         let templates = self.templates.clone();
         let render = move |meter: &Meter| templates.render(meter, "url", &templates.spec.url, &remote);
@@ -333,7 +339,8 @@ impl Templates {
         rendered.map_err(|error| config(format!("failed to parse {part}: {error}")))
     }
 
-    /// The request, and the bytes that were rendered for it. `body` replaces the body's template.
+    /// Renders the templates of the URL, headers and body into a request, and returns it with the number of rendered
+    /// bytes. `remote` has the variables under `.remoteRef`, and a given `body` replaces the body's template.
     fn request(
         &self,
         meter: &Meter,
@@ -352,7 +359,8 @@ impl Templates {
             Some(body) => body,
             None => {
                 let body = render("body", &self.spec.body, remote)?;
-                // A read may share the body of a push, and lack its members.
+                // A template prints `<no value>` for a variable that does not exist. Only a push rejects that, because
+                // a read may share the body's template and lack its variables.
                 if is_push && !remote.values().any(|value| lacks_member(value.expose())) {
                     require_members("body", body.expose())?;
                 }
@@ -367,9 +375,9 @@ impl Templates {
             Dialect::Credential => remote.clone(),
         };
         let url = render("url", &self.spec.url, &escaped)?;
-        // A deletion goes where an earlier push went.
+        // `<no value>` in the URL is an error too, except in a deletion, which has to go where an earlier push went.
         if method != Method::DELETE && lacks_member(url.expose()) {
-            // A query may have the members of both a read and a push.
+            // The query may use the variables of both a read and a push, so it is checked with all of them defined.
             let is_shared = self.spec.url.contains("remoteKey") && self.spec.url.contains("remoteRef.key");
             let mut all = escaped.clone();
             for name in MEMBERS.into_iter().filter(|_| is_shared) {
@@ -397,7 +405,8 @@ fn is_credential(name: &str) -> bool {
     CREDENTIAL_HEADERS.iter().any(|word| name.contains(word))
 }
 
-/// Whether `key` selects a location, like `tenant`, `PROJECT_ID` or `teamName`.
+/// Whether the name of a Secret's key suggests that its value selects where a push goes, like `tenant`, `PROJECT_ID` or
+/// `teamName`.
 fn is_location_key(key: &str) -> bool {
     let name = key.to_ascii_lowercase().replace(['-', '_', '.'], "");
     let stem = ["id", "name", "slug"].iter().find_map(|suffix| name.strip_suffix(suffix)).unwrap_or(&name);

@@ -53,8 +53,8 @@ impl StoreBackend for Webhook {
         }))
     }
 
-    /// Treats every probe as inconclusive. The service is arbitrary, so even a 404 does not prove that it checked
-    /// the credentials.
+    /// Treats every failed response during the check of a store as inconclusive. The service is arbitrary, so even a
+    /// 404 does not prove that it checked the credentials.
     fn diagnose(rejection: Rejection) -> Option<Diagnosis> {
         rejection.is_probe.then_some(Diagnosis::Inconclusive)
     }

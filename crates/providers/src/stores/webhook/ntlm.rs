@@ -53,7 +53,8 @@ impl Ntlm {
         })
     }
 
-    /// Tries the request anonymously first. As upstream, falls back to Basic if NTLM is not offered.
+    /// Sends a request with NTLM authentication, after trying it anonymously. As upstream, falls back to Basic if NTLM
+    /// is not offered.
     pub(super) async fn send(&self, request: Request) -> Result<Response> {
         // NTLM authenticates a connection, so each request gets its own.
         let http = self.context.http(PROVIDER, self.options.clone())?;

@@ -100,7 +100,8 @@ impl SecretsClient for CertificateManager {
         Err(config(UNSUPPORTED))
     }
 
-    /// Always fails, without a call, whose denial would hide that a certificate has no keys.
+    /// Rejects `dataFrom.extract`, because a certificate has no keys. It makes no call, whose denial would hide that
+    /// reason.
     async fn get_secret_map(&self, _: &RemoteRef) -> Result<SecretMap> {
         Err(config(UNSUPPORTED))
     }

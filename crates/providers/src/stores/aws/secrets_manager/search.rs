@@ -16,15 +16,16 @@ use crate::pattern::NamePattern;
 use crate::stores::aws::tags;
 use crate::stores::cloud::{self, list, string};
 
-/// The error codes for which a batch lastingly leaves a secret out. Any other would drop its key only for a while,
-/// and so fails the search.
+/// The error codes of `BatchGetSecretValue` for which a search leaves the secret out, because they last. Any other
+/// would drop its key only for a while, and so fails the search.
 const EXCLUDED: [&str; 3] = ["AccessDeniedException", "ResourceNotFoundException", "InvalidRequestException"];
 /// The most secrets that a warning names.
 const MAX_NAMED: usize = 10;
-/// The most searches that [`Checked`] caches.
+/// How many searches by tags are remembered as needing no warning.
 const MAX_CHECKED: usize = 4096;
 
-/// A cache of the searches by tags that had no warning. While they find the same names, they need no further list.
+/// Remembers the searches whose results all had exactly the requested tags, although AWS matches tags by prefix. While
+/// one finds the same names, the extra list that checks this is skipped.
 #[derive(Default)]
 pub(super) struct Checked {
     hasher: RandomState,

@@ -12,7 +12,8 @@ use super::SecretsManager;
 use crate::contract::{ProviderError, Result};
 
 impl SecretsManager {
-    /// Makes the value in `input` the current one. `read` is the response of `GetSecretValue` that it is based on.
+    /// Makes the value in `input` the secret's current version, unless another writer has changed the secret since
+    /// `read`, the response of `GetSecretValue` that it is based on.
     pub(super) async fn put_after(&self, name: &str, read: &Json, mut input: Json) -> Result<()> {
         input["SecretId"] = json!(name);
         let next = successor(read);
@@ -52,8 +53,8 @@ fn is_current(stages: &Json) -> bool {
     stages.as_array().is_some_and(|it| it.contains(&json!("AWSCURRENT")))
 }
 
-/// Derives the ID of the version that follows `read`, formatted as a UUID. It includes the ARN, which differs in a
-/// secret that is created again.
+/// Derives the ID of the version that follows `read`, formatted as a UUID. AWS accepts each ID once, so only one of two
+/// concurrent writers succeeds. It includes the ARN, which differs in a secret that is created again.
 fn successor(read: &Json) -> String {
     let parent = json!([read["ARN"], read["VersionId"]]).to_string();
     let hex = HEXLOWER.encode(digest(&SHA256, parent.as_bytes()).as_ref());

@@ -18,7 +18,8 @@ use crate::stores::aws::{DEFAULT_DESCRIPTION, NOT_MANAGED, check_deletion, names
 use crate::stores::cloud::{self, Tags, list, string};
 
 const FIRST_VERSION: &str = "00000000-0000-0000-0000-000000000001";
-/// The tag with the ID of the version that was current when a PushSecret deleted the secret.
+/// The tag that shows that a PushSecret, and nobody else, has scheduled a secret's deletion. Its value is the ID of the
+/// version that was then current.
 const DELETED: &str = "coffer.dev/deleted-version";
 const DEFAULT_KEY: &str = "alias/aws/secretsmanager";
 const TAG_ACTIONS: tags::Actions =
@@ -94,6 +95,7 @@ impl SecretWriter for SecretsManager {
         }
 
         let updated = self.update(&desired, &secret, &push.remote.property, value).await;
+        // If the push has restored a secret that a PushSecret had deleted, and then wrote nothing, delete it again.
         if updated.is_err()
             && is_retracted(&secret)
             && let Ok(Some(now)) = self.describe(&desired.name).await
@@ -218,7 +220,8 @@ impl SecretWriter for SecretsManager {
 }
 
 impl SecretsManager {
-    /// Writes `value` and the settings to the existing `secret`, as it was described before any restore.
+    /// Writes `value` and the settings to an existing secret. `secret` is its description from before the push
+    /// cancelled any scheduled deletion.
     async fn update(
         &self,
         desired: &Desired,

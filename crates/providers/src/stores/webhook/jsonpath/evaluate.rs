@@ -6,7 +6,7 @@ use super::{Error, Expression, Step, WORK_LIMIT};
 use crate::json::{self, Numbers};
 use crate::property::WORK_PER_STEP;
 
-/// The work that touching a value costs, besides its length.
+/// What visiting one JSON value counts for against a JSONPath's limit on work, in bytes, besides its length.
 const VALUE_COST: usize = 256;
 
 pub(super) fn evaluate(expression: &Expression, root: &str) -> Result<String, Error> {
@@ -30,7 +30,7 @@ struct Evaluator<'a> {
 }
 
 impl<'a> Evaluator<'a> {
-    /// `None` if a key is missing.
+    /// Evaluates a JSONPath `expression` at the JSON value `current`. Returns `None` if a key is missing.
     fn value(&mut self, expression: &Expression, current: &'a str) -> Result<Option<String>, Error> {
         match expression {
             Expression::Literal(text) => self.charge(text).map(|()| Some(text.clone())),

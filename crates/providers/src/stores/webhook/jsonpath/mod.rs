@@ -24,7 +24,7 @@ pub(super) enum Error {
 }
 
 enum Expression {
-    /// JSON text.
+    /// A constant in a JSONPath expression, as JSON text.
     Literal(String),
     Root(Vec<Step>),
     Current(Vec<Step>),
@@ -37,15 +37,15 @@ enum Expression {
 enum Step {
     /// `.name` or `[key]`. A path with any other step yields a list.
     Child(Expression),
-    /// `[a,b]`.
+    /// The JSONPath step `[a,b]`, which selects several members or items.
     Union(Vec<Expression>),
-    /// `*`.
+    /// The JSONPath step `*`, which selects every member or item.
     Wildcard,
-    /// `..`.
+    /// The JSONPath step `..`, which descends to every depth.
     Descendants,
-    /// `[start:end:step]`.
+    /// The JSONPath step `[start:end:step]`, which selects a range of items.
     Slice([i32; 3]),
-    /// `[?condition]`.
+    /// The JSONPath step `[?condition]`, which selects the children that meet a condition.
     Filter(Expression),
 }
 

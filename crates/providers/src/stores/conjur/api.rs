@@ -76,6 +76,7 @@ impl Api {
         Ok((BASE64_STANDARD.encode(&response.body).into(), Some(TOKEN_LIFETIME)))
     }
 
+    /// Builds the request that exchanges the store's API key, JWT or client certificate for a Conjur token.
     async fn login_request(&self) -> Result<Request> {
         let context = &self.context;
         let account = segment(self.account()?)?;

@@ -33,6 +33,8 @@ impl SecretWriter for Api {
             config(format!("the remote key {key:?} must have the form PARENT/POLICY, such as data/shop"))
         })?;
 
+        // Each pushed value is a Conjur variable, which a policy has to declare before it can be set. An existing
+        // variable is changed only if its annotation marks it as pushed.
         let mut undeclared = Vec::new();
         let mut changes = Vec::new();
         for (name, value) in variables(push) {

@@ -37,7 +37,8 @@ fn properties(entry: &Json) -> Option<&'static [(&'static str, &'static str)]> {
 }
 
 impl Api {
-    /// Resolves a remote key to an entry's IDs. `None` if only entries with similar names exist.
+    /// Resolves a remote key to the IDs of a vault and an entry. The key is `VAULT_ID/ENTRY_ID` if the store names no
+    /// vault, and otherwise an entry's ID or its `FOLDER/NAME`. `None` if only entries with similar names exist.
     async fn locate(&self, key: &str) -> Result<Option<Location>> {
         let Some(vault) = self.vault.clone() else {
             let ids = key.split_once('/').and_then(|(vault, entry)| uuid(vault).zip(uuid(entry)));
@@ -60,6 +61,7 @@ impl Api {
         for entry in &entries {
             string(entry, "type").and(string(entry, "name"))?;
         }
+        // Keep the credential entries, which alone have properties, in the key's folder or below it.
         entries.retain(|entry| {
             let below = entry["path"].as_str().and_then(|folder| folder.strip_prefix(path));
             let is_inside = below.is_some_and(|rest| rest.is_empty() || rest.starts_with('\\'));

@@ -19,7 +19,8 @@ const TOKEN_VARIABLE: &str = "INFISICAL_KUBERNETES_SERVICE_ACCOUNT_TOKEN_PATH";
 const KEY_VARIABLES: [&str; 2] =
     ["INFISICAL_GCP_IAM_SERVICE_ACCOUNT_KEY_FILE_PATH", "GOOGLE_APPLICATION_CREDENTIALS"];
 
-/// The name and request body of the first login method that `auth` sets.
+/// Reads the credentials of the first login method that `auth` sets, and returns Infisical's name for the method with
+/// the body of its login request. `None` if it sets no such method.
 pub(super) async fn proof(auth: &Auth, context: &ProviderContext) -> Result<Option<(&'static str, Json)>> {
     let read = |selector| read(context, selector);
     let (method, identity, mut body) = if let Some(auth) = &auth.universal {

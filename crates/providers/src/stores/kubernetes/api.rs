@@ -253,6 +253,8 @@ pub(crate) fn name_segment(name: &str) -> Result<String> {
     }
 }
 
+/// Resolves a store's API server and its credentials: from the kubeconfig in the Secret `auth_ref`, or else from
+/// `server` and the one method in `auth`.
 async fn endpoint(
     server: Server,
     auth: Option<Auth>,

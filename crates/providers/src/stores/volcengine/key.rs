@@ -17,7 +17,7 @@ pub(super) struct AccessKey {
 }
 
 impl AccessKey {
-    /// A signed call of a KMS action.
+    /// Builds the request for a KMS `action`, and signs it with this access key in Volcengine's HMAC-SHA256 scheme.
     pub(super) fn request(
         &self,
         host: &str,

@@ -25,12 +25,13 @@ pub struct CertificateSigners {
 }
 
 impl CertificateSigners {
-    /// Creates all three plugins. `authorizer` decides who may `approve` and `sign` for a signer.
+    /// Creates the plugins CertificateApproval, CertificateSigning and CertificateSubjectRestriction in one.
+    /// `authorizer` decides who may `approve` and `sign` for a signer.
     pub fn new(authorizer: Arc<dyn Authorizer>) -> Self {
         Self::selected(authorizer, Selection::default())
     }
 
-    /// Creates those of the three plugins that `selection` enables.
+    /// Creates the checks of CertificateSigningRequests, but only those whose plugin `selection` enables.
     pub(crate) fn selected(authorizer: Arc<dyn Authorizer>, selection: Selection) -> Self {
         Self { authorizer, selection }
     }

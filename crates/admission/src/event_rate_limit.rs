@@ -66,10 +66,10 @@ fn key(scope: Scope, attributes: &Attributes, event: &Value) -> String {
     }
 }
 
-/// The buckets of one limit.
+/// The token buckets that enforce one limit on the rate of Events, with one bucket for each key, such as a namespace.
 struct Buckets {
     limit: Limit,
-    /// Clients choose the keys, so only hashes are kept.
+    /// Hashes the keys of the buckets. Clients choose the keys, so only their hashes are kept.
     hasher: RandomState,
     by_key: Mutex<LruCache<u64, TokenBucket>>,
 }

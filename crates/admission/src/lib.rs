@@ -101,10 +101,10 @@ pub struct Dependencies {
     pub enabled: Enabled,
 }
 
-/// Plugins that are off unless they are named.
+/// Which of the optional admission plugins `--enable-admission-plugins` turns on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Enabled {
-    /// `OwnerReferencesPermissionEnforcement`.
+    /// Whether `OwnerReferencesPermissionEnforcement` runs, which requires permissions for changing an object's owners.
     pub owner_references: bool,
 }
 

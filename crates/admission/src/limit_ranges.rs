@@ -12,7 +12,7 @@ use coffer_types::{Status, Value};
 use super::forbid;
 use crate::quota::amounts::{Amounts, amounts, containers, of_pod};
 
-/// The annotation in which a pod records the defaults that it received.
+/// The annotation in which a pod records the default requests and limits that it received from a LimitRange.
 const ANNOTATION: &str = "kubernetes.io/limit-ranger";
 /// The largest quantity whose thousandths fit into Go's `int64`.
 const MAX_EXACT_QUANTITY: i128 = (i64::MAX / 1000) as i128;
@@ -183,7 +183,8 @@ fn claim_violations(claim: &Value, range: &Value) -> Vec<String> {
     violations
 }
 
-/// A minimum, maximum or ratio for one resource. Each check returns upstream's message if the bound is violated.
+/// A LimitRange's minimum, maximum or ratio for one resource. Each check returns upstream's message if the bound is
+/// violated.
 struct Bound<'a> {
     /// What the bound applies to: `Container`, `Pod` or `PersistentVolumeClaim`.
     kind: &'a str,

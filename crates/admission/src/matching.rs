@@ -20,7 +20,8 @@ const CONFIGURATIONS: [&str; 6] = [
     "MutatingAdmissionPolicyBinding",
 ];
 
-/// Review resources, which store nothing and only report a user's identity or permissions.
+/// The review resources, which bypass webhooks and policies. They store nothing, and only report a user's identity or
+/// permissions.
 const VIRTUAL: [(&str, &str); 6] = [
     ("authentication.k8s.io", "selfsubjectreviews"),
     ("authentication.k8s.io", "tokenreviews"),
@@ -46,7 +47,7 @@ pub(super) fn is_exempt_from_webhooks(request: &Admission<'_>) -> bool {
     is_virtual(request) || is_configuration
 }
 
-/// Whether a request bypasses all policies. Webhook configurations do not.
+/// Whether a request bypasses all admission policies. A write of a webhook configuration does not.
 pub(super) fn is_exempt_from_policies(request: &Admission<'_>) -> bool {
     let attributes = request.attributes;
     let is_policy = attributes.group == "admissionregistration.k8s.io"
@@ -61,7 +62,8 @@ fn is_virtual(request: &Admission<'_>) -> bool {
 
 /// The rules and selectors that choose the requests to which a webhook, policy or binding applies.
 pub(super) struct Constraints {
-    /// `None` matches every resource, whereas an empty list matches none.
+    /// The rules that select resources and operations. `None` matches every resource, whereas an empty list matches
+    /// none.
     rules: Option<Vec<Rule>>,
     excluded: Vec<Rule>,
     /// `matchPolicy: Equivalent`: a rule also matches the same resource in another group or version.

@@ -87,7 +87,8 @@ impl Admit for NodeRestriction {
 type Check = Result<(), String>;
 
 impl NodeRestriction {
-    /// The node authorizer allows every eviction, so only this check keeps a node from evicting the pods of others.
+    /// Allows a node to evict only its own pods. The node authorizer allows every eviction, so only this check protects
+    /// the pods of other nodes.
     async fn check_eviction(&self, node: &str, request: &Admission<'_>) -> Result<Check, Status> {
         let name = &request.attributes.name;
         let pods = GroupResource::new("", "pods");

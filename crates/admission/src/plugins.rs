@@ -21,7 +21,7 @@ use crate::{
     RuntimeClasses, ServiceAccounts, ValidatingPolicies, Webhooks,
 };
 
-/// The enabled plugins with their configuration.
+/// The enabled admission plugins with their configuration, from which the server builds its admission chain.
 #[derive(Default)]
 pub struct Plugins {
     selection: Selection,
@@ -68,7 +68,7 @@ impl Plugins {
         })
     }
 
-    /// Returns the plugins in upstream's order. Checks that upstream makes in storage cannot be disabled.
+    /// Builds the chain of enabled admission plugins, in upstream's order.
     pub fn chain(self, dependencies: Dependencies) -> AdmissionChain {
         let Dependencies { objects, clock, random, rbac, authorizer, enabled } = dependencies;
         // Each plugin gets its own handle to the shared dependencies.
@@ -84,6 +84,8 @@ impl Plugins {
         let owners = enabled.owner_references || on("OwnerReferencesPermissionEnforcement");
         let AdmissionConfiguration { pod_security, event_limits, limited_resources, .. } = self.config;
 
+        // Each plugin is paired with whether it runs. `ParamAccess` and `RbacEscalation` cannot be disabled, because
+        // upstream makes their checks in its storage layer. `CertificateSigners` applies the selection itself.
         let plugins: Vec<(bool, Arc<dyn Admit>)> = vec![
             (self.deny_privileged, Arc::new(DenyPrivileged)),
             (namespaces, Arc::new(NamespaceLifecycle::new(objects(), clock()))),

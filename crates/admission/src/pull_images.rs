@@ -26,7 +26,8 @@ impl Admit for AlwaysPullImages {
         Ok(())
     }
 
-    /// Catches containers that a later mutation added or changed.
+    /// Rejects a pod in which a later mutation has added or changed a container so that its pull policy is not
+    /// `Always`.
     async fn validate(
         &self,
         request: &Admission<'_>,

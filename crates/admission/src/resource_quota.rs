@@ -18,7 +18,7 @@ use super::forbid;
 use crate::quota::amounts::{Amounts, add, amounts};
 use crate::quota::usage::Counted;
 
-/// How many times a charge is attempted when the update of a quota's status fails, for example on a conflict.
+/// How many times adding a write's usage to a quota's status is attempted, since that update can fail on a conflict.
 const ATTEMPTS: usize = 4;
 /// The number of locks over which namespaces are spread. Namespaces that share a lock wait for each other.
 const LOCKS: usize = 64;
@@ -27,7 +27,8 @@ const LOCKS: usize = 64;
 pub struct Quotas {
     objects: Arc<dyn Objects>,
     clock: Arc<dyn Clock>,
-    /// Serializes the charges within a namespace, because concurrent ones would conflict and be repeated.
+    /// Locks that serialize the updates of quota usage within a namespace, because concurrent ones would conflict and
+    /// be repeated.
     charging: [Mutex<()>; LOCKS],
     limited: Vec<LimitedResource>,
 }
@@ -56,6 +57,7 @@ impl Quotas {
         let namespace = &request.attributes.namespace;
         let demand = || Demand { request, counted, object, now: self.clock.now() };
 
+        // `limited` lists the resources that may be used only where a quota covers them.
         let cached = self.objects.cached(&resource, namespace).await?;
         if !self.limited.is_empty() {
             demand().check_covered(&self.limited, &cached)?;
@@ -68,6 +70,7 @@ impl Quotas {
         let mut uncharged: Vec<String> = cached.iter().map(|quota| quota.name().to_owned()).collect();
         let mut last_error = None;
         for _ in 0..ATTEMPTS {
+            // Read the current quotas from storage, and compute their usage with this write added.
             let mut quotas = Vec::new();
             for name in &uncharged {
                 quotas.extend(self.objects.get(&resource, namespace, name, true).await?);

@@ -35,7 +35,7 @@ pub const OPTIONAL: &[&str] = &[
     "OwnerReferencesPermissionEnforcement",
 ];
 
-/// Upstream's default plugins that are not implemented.
+/// The plugins that kube-apiserver enables by default and that Coffer does not implement.
 pub const MISSING_DEFAULT: &[&str] = &[
     "ClusterTrustBundleAttest",
     "DefaultIngressClass",
@@ -60,7 +60,7 @@ pub const MISSING_RESTRICTIVE: &[&str] = &[
     "PodTolerationRestriction",
 ];
 
-/// The enabled plugins.
+/// The names of the admission plugins that are enabled.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Selection(BTreeSet<&'static str>);
 
@@ -102,7 +102,7 @@ impl Selection {
         self.0.contains(name)
     }
 
-    /// Returns the enabled plugins that are not implemented.
+    /// Returns the plugins that are enabled but do not run, because Coffer does not implement them.
     pub fn missing(&self) -> Vec<&'static str> {
         MISSING_DEFAULT.iter().chain(MISSING_HARMLESS).copied().filter(|name| self.contains(name)).collect()
     }

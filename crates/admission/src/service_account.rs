@@ -186,7 +186,8 @@ fn automounts(account: &Value, pod: &Value) -> bool {
     of_pod.or_else(|| account.get("automountServiceAccountToken")?.as_bool()).unwrap_or(true)
 }
 
-/// Whether the account's annotation is true by the rules of Go's `strconv.ParseBool`.
+/// Whether the account's annotation `kubernetes.io/enforce-mountable-secrets` is true, by the rules of Go's
+/// `strconv.ParseBool`.
 fn enforces_mountable_secrets(account: &Value) -> bool {
     matches!(account.annotation(ENFORCE_ANNOTATION), Some("1" | "t" | "T" | "true" | "TRUE" | "True"))
 }

@@ -47,6 +47,7 @@ pub(crate) async fn check(
         return Err(format!("error validating audience {quoted}: {}", aggregate(&errors)));
     }
 
+    // No volume uses the audience, so the node needs an explicit permission, whose resource is the audience.
     let node = &request.user.name;
     let grant = Attributes {
         verb: VERB.to_owned(),

@@ -14,12 +14,14 @@ use futures::StreamExt as _;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-/// How long a request waits for the watch to deliver its initial list. Upstream waits equally long.
+/// How long a request waits after startup for the initial list of webhooks or policies. Upstream waits equally long.
 const READY_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long the response to a write of a configuration waits for the watch to deliver that write.
+/// How long the response to a write of a webhook configuration, policy or binding waits for the cache to have that
+/// write.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Parses one stored object into its items. It also receives the current items, so that it can reuse parts of them.
+/// Parses one stored object into the items that it configures, such as webhooks. It also receives the current items, so
+/// that it can reuse parts of them.
 type Parse<T> = Box<dyn Fn(&Value, &[Arc<T>]) -> Vec<Arc<T>> + Send + Sync>;
 
 /// Watches the objects of one resource and caches the items, such as webhooks, that they configure.
@@ -33,11 +35,11 @@ pub(super) struct Watched<T> {
 
 /// The configurations that the watch has delivered so far.
 struct State<T> {
-    /// False until the first event arrives. Before that, an empty map does not mean that nothing is stored.
+    /// Whether the watch has delivered its first event. Before that, an empty map does not mean that nothing is stored.
     is_synced: bool,
-    /// Keyed by object name, because admission runs configurations in the order of their names.
+    /// The stored objects by name, because admission runs configurations in the order of their names.
     configurations: BTreeMap<String, Configuration<T>>,
-    /// The items of all configurations, concatenated in that order.
+    /// The items, such as webhooks, of all configurations, in the order of the configurations' names.
     items: Arc<[Arc<T>]>,
 }
 

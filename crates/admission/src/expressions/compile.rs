@@ -11,7 +11,8 @@ use coffer_types::validation::field::{FieldError, Path};
 
 /// The name of the CEL type of the object `variables`.
 pub(crate) const VARIABLES: &str = "kubernetes.variables";
-/// Types that are nested deeper than this become `dyn`. Each variable could otherwise double a type's size.
+/// The depth below which the type of a policy's variable is simplified to `dyn`. Each variable could otherwise double a
+/// type's size.
 const MAX_TYPE_DEPTH: u8 = 6;
 /// The start of the error for an expression that passes type checking but cannot be turned into a program.
 const INSTANTIATION_FAILED: &str = "program instantiation failed";
@@ -27,7 +28,8 @@ pub(crate) enum Purpose {
     Mutation,
 }
 
-/// Returns the environment for a purpose, with or without `params`. Each of the six is built on first use.
+/// Returns the CEL environment in which expressions of this `purpose` are compiled, with or without the variable
+/// `params`. Each is built on first use.
 pub(crate) fn environment(has_params: bool, purpose: Purpose) -> &'static Environment {
     static ENVIRONMENTS: [[OnceLock<Environment>; 3]; 2] = [const { [const { OnceLock::new() }; 3] }; 2];
 

@@ -15,7 +15,7 @@ use coffer_types::{Value, names};
 use super::compile::{Purpose, compile, environment, field_error};
 use super::evaluation::{AuthorizerAccess, ExpressionSet, Input, Scope};
 
-/// The maximum number of conditions of one webhook or policy.
+/// The maximum number of `matchConditions` of one webhook or policy.
 const MAX_CONDITIONS: usize = 64;
 
 /// The combined result of the match conditions of one webhook or policy.
@@ -25,7 +25,8 @@ pub(crate) enum Verdict {
     Matched,
     /// A condition is false, so the webhook or policy is skipped even if other conditions failed.
     Excluded,
-    /// Evaluation failed, so the failure policy decides. `count` is zero if the cost budget ran out.
+    /// Evaluation failed, so the failure policy decides. `count` is the number of failed conditions, or zero if the
+    /// cost budget ran out.
     Failed { count: usize, message: String },
 }
 

@@ -24,7 +24,8 @@ pub(crate) const OUT_OF_BUDGET: &str =
     "validation failed due to running out of cost budget, no further validation rules will be run";
 /// How deeply the evaluations of variables that use each other may nest. The limit protects the stack.
 const MAX_VARIABLE_DEPTH: usize = 32;
-/// The number of slots for `authorizer` and `authorizer.requestResource`, which message expressions do not declare.
+/// How many values `authorizer` and `authorizer.requestResource` add to the list that a CEL program reads its variables
+/// from. A `messageExpression` has neither.
 const AUTHORIZER_SLOTS: usize = 2;
 
 /// The declarations that all expressions of one policy share: `params` and the policy's variables.
@@ -79,7 +80,8 @@ impl Scope {
         ExpressionSet { declares_authorizer: purpose != Purpose::Message, expressions: expressions.collect() }
     }
 
-    /// Prepares the evaluation of one set, with no variable evaluated yet.
+    /// Creates the state for evaluating one [`ExpressionSet`], in which no variable of the policy has been computed
+    /// yet.
     fn activation<'v>(&'v self, input: &Input<'v>, access: AuthorizerAccess, budget: u64) -> Activation<'v> {
         let value = |value: Option<&'v Value>| Some(value.map_or(CelValue::Null, CelValue::plain));
         let mut inputs =
@@ -105,7 +107,7 @@ impl Scope {
 
 /// Compiled expressions that are evaluated together and share a cost budget.
 pub(crate) struct ExpressionSet {
-    /// Whether the expressions were compiled with `authorizer`, which shifts the slots of the variables.
+    /// Whether the expressions were compiled with `authorizer`, which shifts the indexes of the policy's variables.
     declares_authorizer: bool,
     expressions: Vec<Option<Expression>>,
 }
@@ -154,6 +156,7 @@ impl ExpressionSet {
             return Ok((self.expressions.iter().map(|_| None).collect(), budget));
         }
 
+        // The activation caches the policy's variables and tracks the budget. The slots let a program read from it.
         let activation = scope.activation(input, access, budget);
         let slots = Slots {
             activation: &activation,
@@ -170,6 +173,7 @@ impl ExpressionSet {
                     Some(Err(format!("compilation error: {error}")))
                 }
                 Some(Expression { program: Ok(program), source }) => {
+                    // Earlier results are still alive, so they reduce the memory that this expression may use.
                     let memory = limits::MEMORY.saturating_sub(activation.retained_bytes.get());
                     let evaluation = slots.evaluate(program, memory);
                     remaining = activation.remaining_budget.get().ok_or(OUT_OF_BUDGET)?;
@@ -188,13 +192,14 @@ impl ExpressionSet {
 /// The state that the expressions of one set and their variables share during an evaluation.
 struct Activation<'v> {
     scope: &'v Scope,
-    /// The values of the slots before the variables, in the order of their declaration.
+    /// The values such as `object` and `request`, which precede the policy's variables, in the order of their
+    /// declaration.
     inputs: Vec<Option<CelValue<'v>>>,
     /// The result of each variable that has been evaluated.
     cache: RefCell<Vec<Option<Result<CelValue<'v>, Error>>>>,
     /// How many evaluations of variables are in progress, one inside the other.
     depth: Cell<usize>,
-    /// Becomes `None` once the budget is exceeded.
+    /// The CEL cost that the expressions may still spend, or `None` once the budget is exceeded.
     remaining_budget: Cell<Option<u64>>,
     /// The memory that the results so far keep alive.
     retained_bytes: Cell<usize>,
@@ -260,7 +265,8 @@ struct Slots<'a, 'v> {
 }
 
 impl<'v> Slots<'_, 'v> {
-    /// Runs a program within `memory` bytes, and charges its cost and the size of its result to the activation.
+    /// Runs a program within `memory` bytes, and counts its cost and the size of its result against the limits that all
+    /// expressions of the set share.
     fn evaluate(&self, program: &'v Program, memory: usize) -> Evaluation<'v> {
         let Activation { remaining_budget, retained_bytes, .. } = self.activation;
         let retained_before = retained_bytes.get();

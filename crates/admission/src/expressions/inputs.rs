@@ -17,7 +17,8 @@ use crate::rule::Invocation;
 /// How long one request may evaluate expressions before it yields the thread to other tasks.
 const TIME_SLICE: Duration = Duration::from_millis(2);
 
-/// Builds and caches the [`View`]s of one request, and tracks how long its expressions have run.
+/// Builds and caches the data that CEL expressions see of one request, as one [`View`] for each matched kind. It also
+/// tracks how long the expressions have run.
 pub(crate) struct Inputs<'a> {
     request: &'a Admission<'a>,
     authorizer: &'a Arc<dyn Authorizer>,
@@ -26,7 +27,8 @@ pub(crate) struct Inputs<'a> {
     busy: Duration,
 }
 
-/// A request whose objects are converted to the kind that matched, and to the form that they have in JSON.
+/// A request as CEL expressions see it: its objects are converted to the kind that the policy or webhook matched, and
+/// to the form that they have in JSON.
 pub(crate) struct View {
     invocation: Invocation,
     object: Option<Value>,
@@ -43,7 +45,8 @@ impl<'a> Inputs<'a> {
         Self { request, authorizer, views: Vec::new(), busy: Duration::ZERO }
     }
 
-    /// Returns the view for an invocation. `object` may be in any version, and the call fails if its conversion does.
+    /// Returns the request as expressions see it, converted to the resource and kind that a policy or webhook matched.
+    /// `object` may be in any version, and the call fails if its conversion does.
     pub(crate) async fn view(
         &mut self,
         invocation: &Invocation,
@@ -83,7 +86,8 @@ impl<'a> Inputs<'a> {
         Ok(view)
     }
 
-    /// Discards the cached views. The caller must do so after a mutation has changed the object.
+    /// Discards the cached conversions of the request's objects. The caller must do so after a mutation has changed the
+    /// object.
     pub(crate) fn invalidate(&mut self) {
         self.views.clear();
     }

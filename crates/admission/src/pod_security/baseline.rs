@@ -25,7 +25,8 @@ const CAPABILITIES: [&str; 13] = [
     "SYS_CHROOT",
 ];
 
-/// The safe sysctls, with the minor version that allowed each.
+/// The sysctls that a pod may set at the baseline level, each with the first minor version of Kubernetes that allows
+/// it.
 const SYSCTLS: [(&str, i64); 14] = [
     ("kernel.shm_rmid_forced", 0),
     ("net.ipv4.ip_local_port_range", 0),
@@ -118,7 +119,8 @@ pub(super) fn capabilities(pod: &Pod<'_>) -> Option<Violation> {
     violation("non-default capabilities", added_capabilities(pod, &CAPABILITIES)?)
 }
 
-/// Describes the containers that add a capability which is not in `allowed`.
+/// Returns the part of a violation's message that names the containers which add a capability outside `allowed`, if any
+/// do.
 pub(super) fn added_capabilities(pod: &Pod<'_>, allowed: &[&str]) -> Option<String> {
     let (names, added) = pod.offenders(|container| {
         let added = container.items_at(&["securityContext", "capabilities", "add"]).iter();

@@ -96,7 +96,8 @@ impl PodSecurity {
         Ok(namespace::pod_warnings(new.name(), policy.enforce, &pods))
     }
 
-    /// Checks a pod or a workload's pod template and returns a warning. Only pods are rejected.
+    /// Checks a pod or a workload's pod template against the Pod Security levels of its namespace, and returns the
+    /// warning for the client, if any. Only pods are rejected.
     async fn check_pod(&self, request: &Admission<'_>, pod: &Value) -> Result<Option<String>, Status> {
         let recorder = Recorder { request, metrics: self.metrics.get() };
         let name = &request.attributes.namespace;
@@ -120,6 +121,7 @@ impl PodSecurity {
             return if is_pod { Err(Status::internal(message)) } else { Ok(None) };
         };
         let (mut policy, errors) = namespace::policy(&namespace, self.config.defaults);
+        // A workload is only audited and warned about. Its pods are checked when they are created.
         if !is_pod {
             policy.enforce = Standard::default();
         }
@@ -128,6 +130,7 @@ impl PodSecurity {
         if is_unrestricted {
             return apply(&recorder, Policy::default(), pod, is_pod);
         }
+        // An update that keeps the images and adds no violation passes, so that existing pods stay manageable.
         if is_pod && request.old.is_some_and(|old| is_insignificant(policy.enforce, old, pod)) {
             return Ok(None);
         }
@@ -178,7 +181,8 @@ fn apply(
     Ok(check("warn", "would violate", policy.warn))
 }
 
-/// Whether an update keeps the images and adds no violation. Pods that predate a label stay manageable.
+/// Whether a pod's update can skip the Pod Security check, because it keeps the images and adds no violation. Pods that
+/// predate their namespace's label thus stay manageable.
 ///
 /// Upstream compares only the images, and relies on validation to reject a changed AppArmor annotation.
 fn is_insignificant(standard: Standard, old: &Value, new: &Value) -> bool {

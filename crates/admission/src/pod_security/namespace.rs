@@ -11,10 +11,11 @@ use coffer_types::validation::field::{FieldError, FieldErrors, Path};
 use super::PREFIX;
 use super::standards::{evaluate, plural};
 
-/// The number of existing pods that are checked against a new level, as upstream.
+/// The maximum number of existing pods that are checked when a namespace gets a new `enforce` level, as upstream.
 const MAX_PODS: usize = 3000;
 
-/// Returns the policy of a namespace and the errors in its labels. An invalid `enforce` label means restricted.
+/// Reads the Pod Security levels from a namespace's labels, and also returns the errors in them. An invalid `enforce`
+/// label means restricted.
 pub(super) fn policy(namespace: &Value, defaults: Policy) -> (Policy, FieldErrors) {
     let mut errors = FieldErrors::new();
     let mut standard = |mode: &str, default: Standard, if_invalid| Standard {
@@ -54,7 +55,8 @@ fn parse<T: FromStr<Err = &'static str>>(
     }))
 }
 
-/// Returns the modes of a policy whose level is stricter than `privileged`, each with its standard.
+/// Returns those of the modes `enforce`, `audit` and `warn` whose level is stricter than `privileged`, each with its
+/// level and version.
 pub(super) fn restrictions(policy: Policy) -> Vec<(&'static str, Standard)> {
     let modes = [("enforce", policy.enforce), ("audit", policy.audit), ("warn", policy.warn)];
     modes.into_iter().filter(|(_, standard)| standard.level != Level::Privileged).collect()

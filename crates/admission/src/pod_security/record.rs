@@ -8,8 +8,8 @@ use coffer_runtime::metrics::{Family, Registry};
 
 use super::PREFIX;
 
-/// The newest known version of the standards. Later ones share the metric label `future`, which bounds
-/// the number of series.
+/// The newest known version of the Pod Security Standards. Later ones share the metric label `future`, which bounds the
+/// number of series.
 const CURRENT: Version = Version::Minor(37);
 
 pub(super) struct Metrics {
@@ -48,7 +48,7 @@ impl Metrics {
     }
 }
 
-/// Records the outcome of one request in its audit event and in the metrics.
+/// Records the outcome of one request's Pod Security check in its audit event and in the metrics.
 pub(super) struct Recorder<'a> {
     pub(super) request: &'a Admission<'a>,
     pub(super) metrics: Option<&'a Metrics>,

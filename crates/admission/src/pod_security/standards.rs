@@ -8,7 +8,7 @@ use coffer_types::Value;
 use super::{baseline, restricted};
 use crate::pod_spec::containers;
 
-/// A failed check, in upstream's wording.
+/// A check of the Pod Security Standards that a pod has failed, in upstream's wording.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Violation {
     pub(super) reason: String,
@@ -63,7 +63,7 @@ pub(super) struct Pod<'a> {
 }
 
 impl<'a> Pod<'a> {
-    /// Whether the standard's version is at least `v1.minor`.
+    /// Whether the pod is checked against version `v1.minor` of the Pod Security Standards, or a later one.
     pub(super) fn since(&self, minor: i64) -> bool {
         Version::Minor(minor) <= self.version
     }
@@ -91,7 +91,8 @@ impl<'a> Pod<'a> {
         (names, Vec::from_iter(values))
     }
 
-    /// Describes the containers whose `securityContext` field matches. An unset field is `null`.
+    /// Names, for a violation's message, the containers whose `securityContext` field `is_bad`. An unset field is
+    /// passed as `null`.
     pub(super) fn containers_with(
         &self,
         field: &str,
@@ -103,13 +104,15 @@ impl<'a> Pod<'a> {
         listed("container", &names)
     }
 
-    /// Describes the pod and the containers that set a `securityContext` field to a matching value.
+    /// Names, for a violation's message, the pod and the containers that set a `securityContext` field to a value that
+    /// `is_bad`.
     pub(super) fn setters(&self, field: &str, mut is_bad: impl FnMut(&'a Value) -> bool) -> Option<String> {
         let pod = self.pod_setting(field).is_some_and(&mut is_bad).then(|| "pod".to_owned());
         joined([pod, self.containers_with(field, |value| !value.is_null() && is_bad(value))], " and ")
     }
 
-    /// Describes the containers that neither set nor inherit a `securityContext` field.
+    /// Names, for a violation's message, the containers that neither set a `securityContext` field nor inherit it from
+    /// the pod.
     pub(super) fn containers_without(&self, field: &str) -> Option<String> {
         self.containers_with(field, Value::is_null).filter(|_| self.pod_setting(field).is_none())
     }

@@ -136,6 +136,8 @@ impl MutationPass<'_> {
             });
         drop(view);
 
+        // The policies run a second time if a mutation changed the object. `asks` says whether this binding and
+        // parameter object take part in the current pass.
         let key = format!("{}/{}", binding.name, params.map(Value::name).unwrap_or_default());
         if !conditions_hold || !context.reinvocation.policies.asks(&key) {
             return Ok(());
@@ -143,6 +145,7 @@ impl MutationPass<'_> {
 
         let mutator = policy.evaluator();
         let mut changed = false;
+        // Each mutation sees the result of the one before. `denial` drops an error under `failurePolicy: Ignore`.
         for mutation in &mutator.mutations {
             let Some(view) = self.view(policy, invocation).await else { break };
             let input = view.input(namespace.as_deref(), params);
@@ -161,6 +164,7 @@ impl MutationPass<'_> {
             }
         }
 
+        // Record the outcome, which decides who runs in the second pass.
         context.reinvocation.policies.answered(&key, mutator.reinvoke_if_needed, changed);
         Ok(())
     }

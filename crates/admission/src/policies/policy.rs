@@ -12,7 +12,8 @@ use crate::matching::Constraints;
 /// The API group of policies and bindings.
 pub(super) const GROUP: &str = "admissionregistration.k8s.io";
 
-/// The compiled expressions in which mutating and validating policies differ.
+/// The compiled CEL expressions of a policy. Mutating and validating policies each implement this, and share the rest
+/// of [`Policy`].
 pub(super) trait Evaluator: Send + Sync + 'static {
     /// The plural name of the resource that stores this kind of policy.
     const POLICIES: &'static str;
@@ -102,7 +103,8 @@ pub(super) struct Binding {
     /// The binding's `matchResources`. Without them, it applies to every request that the policy matches.
     pub(super) constraints: Option<Result<Constraints, String>>,
     pub(super) params: Option<ParamRef>,
-    /// Empty in the binding of a mutating policy.
+    /// The `validationActions`, which say what follows from a failed validation. The binding of a mutating policy has
+    /// none.
     pub(super) actions: Vec<Action>,
 }
 

@@ -85,7 +85,8 @@ impl<E: Evaluator> Source<E> {
         tokio::spawn(Arc::clone(&self.bindings).run(startup.stop.clone()));
     }
 
-    /// After a write of a policy or binding, waits briefly until its watch has delivered that write.
+    /// After a write of a policy or binding, waits briefly until the cache has it, so that it applies to the client's
+    /// next request.
     pub(super) async fn caught_up(&self, written: &GroupResource) {
         if written.resource == E::POLICIES {
             self.policies.caught_up().await;

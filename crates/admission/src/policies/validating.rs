@@ -19,7 +19,7 @@ use crate::forbid;
 
 /// The audit annotation that lists the failed validations of bindings with the action `Audit`.
 pub(super) const FAILURES_ANNOTATION: &str = "validation.policy.admission.k8s.io/validation_failure";
-/// The maximum number of failed validations in that annotation.
+/// The maximum number of failed validations that one request's audit event lists.
 const MAX_AUDITED_FAILURES: usize = 50;
 /// The length in bytes at which the value of a policy's audit annotation is cut off.
 const MAX_ANNOTATION_BYTES: usize = 10 * 1024;
@@ -78,7 +78,7 @@ struct ValidationPass<'a> {
     warnings: &'a mut Vec<String>,
     /// The first denial. Later policies still run, for their warnings and audit annotations.
     denial: Option<Denial>,
-    /// The entries of [`FAILURES_ANNOTATION`], each a JSON object.
+    /// The failed validations of bindings with the action `Audit`, each as a JSON object for the audit event.
     audited_failures: Vec<String>,
     /// The distinct values of the policies' audit annotations, by key.
     annotations: BTreeMap<String, Vec<String>>,

@@ -37,7 +37,7 @@ struct ValidationDetails {
 /// A validation that was false, or that ended in an error which the policy does not ignore.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct FailedValidation {
-    /// The index in the policy's `spec.validations`.
+    /// The index of the failed validation in the policy's `spec.validations`.
     pub(super) index: usize,
     pub(super) message: String,
     pub(super) reason: String,
@@ -103,7 +103,8 @@ impl Validator {
         self.validate_within(input, limits::PER_OBJECT)
     }
 
-    /// Validations and their messages share `budget`. The audit annotations get the full budget again.
+    /// Evaluates the validations and their messages within one CEL cost `budget`. The audit annotations get the full
+    /// budget again.
     fn validate_within(&self, input: &Input<'_>, budget: u64) -> Report {
         let (outcomes, remaining) =
             match self.validations.evaluate(&self.scope, input, AuthorizerAccess::Granted, budget) {

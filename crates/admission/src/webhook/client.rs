@@ -105,7 +105,8 @@ impl WebhookClient {
         }
     }
 
-    /// Sends a request and reads the response. `received_headers` shows how far a call got that has timed out.
+    /// Sends a request and reads the response. It sets `received_headers` once they arrive, so that the error of a
+    /// timeout can say how far the call got.
     async fn exchange(
         &self,
         mut request: Request<Pieces>,

@@ -8,7 +8,7 @@ use coffer_types::validation::webhook::{Parts, bundle_bytes};
 /// The address of a webhook, and the CAs against which its certificate is verified.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Target {
-    /// `http` or `https`.
+    /// The scheme of the webhook's URL: `http` or `https`.
     pub scheme: String,
     /// The host and, if the URL has one, the port.
     pub authority: String,

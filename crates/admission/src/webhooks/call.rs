@@ -17,7 +17,7 @@ const ALLOWED: u32 = 200;
 /// The code under which metrics count a call that got no response, or a 2xx response that is unusable.
 pub(super) const UNAVAILABLE: u32 = 503;
 
-/// The reason why a call did not allow the request.
+/// The reason why a call to an admission webhook did not allow the request.
 #[derive(Debug)]
 pub(super) enum Failure {
     /// The call failed or its response was unusable, so the webhook's `failurePolicy` decides. `code` is for metrics.
@@ -97,7 +97,8 @@ impl Webhooks {
         remaining.map_or(hook.timeout, |remaining| remaining.min(hook.timeout))
     }
 
-    /// Returns the key of the audit annotation for one call, by phase, reinvocation round and webhook index.
+    /// Returns the key of the audit annotation for a call to the webhook at `index`. Its `round` is 1 if the webhook is
+    /// called again after a mutation, and otherwise 0.
     pub(super) fn audit_key(&self, request: &Admission<'_>, index: usize) -> String {
         let phase = if self.phase == Phase::Mutating { "mutation" } else { "validating" };
         let round = u8::from(request.context.reinvocation.is_second());

@@ -19,11 +19,11 @@ pub(super) type SharedClient = Arc<Result<WebhookClient, String>>;
 /// A webhook's `sideEffects`, which decide whether it may be called for a dry run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum SideEffects {
-    /// The field is not set.
+    /// `sideEffects` is not set.
     Unspecified,
-    /// The field is `None` or `NoneOnDryRun`, so a dry run is safe.
+    /// `sideEffects` is `None` or `NoneOnDryRun`, so a dry run is safe.
     NoneOnDryRun,
-    /// The field has another value, such as `Some` or `Unknown`.
+    /// `sideEffects` has a value that does not allow a dry run, such as `Some` or `Unknown`.
     Possible,
 }
 
@@ -39,7 +39,8 @@ pub(super) struct Hook {
     pub(super) fails_open: bool,
     pub(super) timeout: Duration,
     pub(super) side_effects: SideEffects,
-    /// `None` if the server supports none of the webhook's `admissionReviewVersions`.
+    /// The version of the AdmissionReview to send, or `None` if the server supports none of the webhook's
+    /// `admissionReviewVersions`.
     pub(super) review_version: Option<ReviewVersion>,
     /// Whether the webhook is called again after a later mutation has changed the object.
     pub(super) reinvoke_if_needed: bool,

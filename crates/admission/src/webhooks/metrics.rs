@@ -9,7 +9,8 @@ use crate::expressions::conditions::ConditionMetrics;
 
 /// The buckets of upstream's duration histogram, in seconds.
 const SECONDS: &[f64] = &[0.005, 0.025, 0.1, 0.5, 1.0, 2.5, 10.0, 25.0];
-/// Higher status codes are counted as this one. A webhook may return any code, and each would add a series.
+/// The highest status code in the metrics, as which all higher ones are counted. A webhook may return any code, and
+/// each would add a series.
 const MAX_CODE: u32 = 600;
 
 /// The metrics of either the mutating or the validating webhooks.

@@ -25,6 +25,8 @@ impl Webhooks {
         mut object: Option<&mut Value>,
         warnings: &mut Vec<String>,
     ) -> Result<(), Status> {
+        // The webhooks run a second time if a mutation changed the object. `reinvocation` tracks across both passes
+        // which of them are due: `asks` queries that, and `answered` records a call.
         let reinvocation = &request.context.reinvocation.webhooks;
         reinvocation.begin(object.as_deref());
 
@@ -47,6 +49,7 @@ impl Webhooks {
             let elapsed = self.clock.monotonic().saturating_sub(started);
 
             let changed = matches!(outcome, Ok(true));
+            // The next webhook's match conditions must see the patched object.
             matcher.inputs.invalidate();
             reinvocation.answered(&hook.uid, hook.reinvoke_if_needed, changed);
             request.context.trail.annotate(self.audit_key(request, index), || audit_entry(hook, changed));
@@ -88,13 +91,14 @@ fn audit_entry(hook: &Hook, changed: bool) -> String {
 struct WorkingCopy<'a> {
     forms: &'a dyn Forms,
     kind: GroupVersionKind,
-    /// `None` if the request is a deletion.
+    /// The object with the patches so far, or `None` if the request is a deletion.
     object: Option<Value>,
     /// The old object converted to `kind`. Until the first conversion, the request's own old object is used.
     old: Option<Value>,
     /// Whether any patch has been applied, even one that changed nothing.
     is_patched: bool,
-    /// The encodings of both objects, which later webhooks reuse until a patch or a conversion outdates them.
+    /// The JSON of the object and of the old object, which later webhooks reuse until a patch or a conversion outdates
+    /// it.
     encoded: Option<Encoded>,
     encoded_old: Option<Encoded>,
 }

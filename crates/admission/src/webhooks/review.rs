@@ -89,7 +89,7 @@ pub(super) struct Response {
     /// The Status object with which the webhook explains a denial.
     pub(super) status: Option<Value>,
     pub(super) warnings: Vec<String>,
-    /// A map of strings, or null.
+    /// The annotations that the webhook adds to the audit event: a map of strings, or null.
     pub(super) audit_annotations: Value,
 }
 

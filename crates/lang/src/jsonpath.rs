@@ -7,7 +7,7 @@ use coffer_types::Value;
 
 use crate::limits::{Budget, Exhausted, JSONPATH_DEPTH, JSONPATH_LENGTH, JSONPATH_STEPS};
 
-/// A parsed expression.
+/// A parsed JSONPath expression, such as `.spec.replicas`.
 #[derive(Debug, Clone, PartialEq)]
 pub struct JsonPath {
     steps: Vec<Step>,
@@ -15,17 +15,17 @@ pub struct JsonPath {
 
 #[derive(Debug, Clone, PartialEq)]
 enum Step {
-    /// `.name`, `['name']`.
+    /// Selects a field: `.name` or `['name']`.
     Field(String),
-    /// `[1]`, `[-1]`.
+    /// Selects an element of an array: `[1]`, or `[-1]` from the end.
     Index(i64),
-    /// `[start:end:step]`.
+    /// Selects a range of an array: `[start:end:step]`.
     Slice(Option<i64>, Option<i64>, i64),
-    /// `.*`, `[*]`.
+    /// Selects every child: `.*` or `[*]`.
     Wildcard,
-    /// `..`.
+    /// Descends to every depth: `..`.
     Recursive,
-    /// `['a','b']`, `[0,2]`.
+    /// Selects several fields or elements: `['a','b']` or `[0,2]`.
     Union(Vec<Step>),
     /// `[?(@.a == "b")]`. Without a comparison, the filter tests whether the path exists.
     Filter(Vec<Step>, Option<(Comparison, Operand)>),

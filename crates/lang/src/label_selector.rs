@@ -18,9 +18,9 @@ pub struct LabelSelector {
 /// One condition on one label.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Requirement {
-    /// The label.
+    /// The key of the label that is tested.
     pub key: String,
-    /// The condition.
+    /// How the label is compared with the values.
     pub operator: Operator,
     /// What the condition compares with.
     pub values: BTreeSet<String>,
@@ -114,7 +114,7 @@ impl LabelSelector {
         !self.selects_nothing && self.requirements.iter().all(|requirement| requirement.matches(labels))
     }
 
-    /// As [`LabelSelector::matches`], for labels that are kept in another form.
+    /// Whether an object is selected, given a function that looks up its labels by key.
     pub fn matches_with<'a>(&self, label: impl Fn(&str) -> Option<&'a str>) -> bool {
         !self.selects_nothing
             && self.requirements.iter().all(|requirement| requirement.matches_value(label(&requirement.key)))
@@ -323,6 +323,7 @@ impl Parser {
         }
     }
 
+    /// Parses one condition of a label selector: `key`, `!key`, `key=value`, `key in (a,b)` and the like.
     fn requirement(&mut self) -> Result<Requirement, String> {
         let (mut kind, mut key) = self.next();
         let negated = kind == Kind::Symbol && key == "!";

@@ -7,11 +7,11 @@ pub const JSONPATH_LENGTH: usize = 10_000;
 /// The maximum nesting of filters in a JSONPath expression.
 pub const JSONPATH_DEPTH: usize = 16;
 
-/// The steps that remain for one evaluation.
+/// How many more values one JSONPath evaluation may visit.
 #[derive(Debug)]
 pub struct Budget(usize);
 
-/// The budget is used up.
+/// The error of a JSONPath evaluation that has visited more values than it may.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the evaluation takes too many steps")]
 pub struct Exhausted;
@@ -22,7 +22,7 @@ impl Budget {
         Self(steps)
     }
 
-    /// Takes one step.
+    /// Counts one visited value, and fails if the budget is used up.
     pub fn step(&mut self) -> Result<(), Exhausted> {
         self.0 = self.0.checked_sub(1).ok_or(Exhausted)?;
         Ok(())

@@ -18,7 +18,8 @@ pub struct Declarations {
     pub patches: bool,
 }
 
-/// Builds an environment, and returns it with the names of its variables in slot order.
+/// Builds the CEL environment of admission expressions, and returns it with the names of its variables, in the order in
+/// which an evaluation takes their values.
 ///
 /// At run time, all variables are read without a schema. The declared types of `request` and
 /// `namespaceObject` serve only the type checker.
@@ -90,7 +91,7 @@ fn object<const N: usize>(name: &str, members: [(&str, DeclaredType); N]) -> Dec
     }
 }
 
-/// The type of `request`.
+/// Returns the CEL type of the variable `request`, which describes an AdmissionRequest.
 fn request_type() -> DeclaredType {
     let kind = || {
         let members = [("group", text()), ("version", text()), ("kind", text())];
@@ -123,7 +124,8 @@ fn request_type() -> DeclaredType {
     )
 }
 
-/// The type of `namespaceObject`.
+/// Returns the CEL type of the variable `namespaceObject`: the fields of a Namespace that admission expressions can
+/// read.
 fn namespace_type() -> DeclaredType {
     let time = || scalar(Type::Timestamp, Scalar::DateTime);
     let number = || scalar(Type::Int, Scalar::Int);

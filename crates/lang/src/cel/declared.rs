@@ -28,9 +28,9 @@ pub struct DeclaredType {
 pub enum Shape {
     /// Any JSON value, seen without a schema.
     Dyn,
-    /// One of JSON's scalars.
+    /// A JSON scalar, which is converted to this CEL type.
     Scalar(Scalar),
-    /// A list.
+    /// A JSON array, which expressions see as a list.
     List {
         /// The type of the elements.
         element: Arc<DeclaredType>,
@@ -42,34 +42,34 @@ pub enum Shape {
         /// The type of the values.
         element: Arc<DeclaredType>,
     },
-    /// An object.
+    /// A JSON object with these declared fields.
     Object(Fields),
 }
 
 /// The CEL type that a JSON scalar is converted to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Scalar {
-    /// `bool`.
+    /// A JSON boolean becomes a `bool`.
     Bool,
-    /// `int`.
+    /// A JSON integer becomes an `int`.
     Int,
-    /// `double`.
+    /// A JSON number becomes a `double`.
     Double,
-    /// `string`.
+    /// A JSON string stays a `string`.
     String,
-    /// `bytes`: base64 in JSON.
+    /// A base64 string becomes `bytes`.
     Bytes,
-    /// `timestamp`: a date.
+    /// A date without a time becomes a `timestamp`.
     Date,
-    /// `timestamp`: RFC 3339.
+    /// An RFC 3339 string becomes a `timestamp`.
     DateTime,
-    /// `duration`.
+    /// A string such as `1h30m` becomes a `duration`.
     Duration,
     /// An integer or a string.
     IntOrString,
 }
 
-/// `x-kubernetes-list-type`.
+/// A schema's `x-kubernetes-list-type`, which decides how two lists are compared and joined.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ListIdentity {
     /// The order of the elements matters.
@@ -80,14 +80,14 @@ pub enum ListIdentity {
     Map(Vec<String>),
 }
 
-/// The fields of an object.
+/// The fields that a schema declares for an object.
 #[derive(Debug, Clone, Default)]
 pub struct Fields {
     fields: Vec<Field>,
     by_name: HashMap<Arc<str>, u32>,
 }
 
-/// A field of an object.
+/// One field that a schema declares for an object.
 #[derive(Debug, Clone)]
 pub struct Field {
     /// The field's name in expressions, which is the escaped property name.

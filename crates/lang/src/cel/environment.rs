@@ -18,7 +18,7 @@ pub struct Environment {
     pub(crate) variables: BTreeMap<String, Variable>,
     pub(crate) objects: HashMap<Arc<str>, ObjectType>,
     pub(crate) costs: CallCosts,
-    /// Whether expressions may construct the types of mutations, `Object` and `JSONPatch`.
+    /// Whether expressions may construct `Object{…}` and `JSONPatch{…}`, as those of a MutatingAdmissionPolicy do.
     pub(crate) patches: bool,
 }
 
@@ -85,7 +85,8 @@ impl Environment {
         }
     }
 
-    /// Declares a variable and the object types inside its type, and returns the variable's slot.
+    /// Declares a variable and the object types inside its type. Returns its slot: its index among the values that are
+    /// passed to an evaluation.
     ///
     /// A variable that is declared again keeps its slot.
     pub fn declare(&mut self, name: &str, declared: Arc<DeclaredType>) -> usize {
@@ -95,7 +96,8 @@ impl Environment {
         slot
     }
 
-    /// Declares a variable of a type that has no schema, and returns the variable's slot.
+    /// Declares a variable of a type that has no schema, and returns its index among the values that are passed to an
+    /// evaluation.
     pub fn declare_type(&mut self, name: &str, cel: Type) -> usize {
         self.declare(name, Arc::new(DeclaredType { cel, ..DeclaredType::DYN }))
     }
@@ -152,7 +154,8 @@ impl Environment {
         })
     }
 
-    /// Whether `name` is one of the types of mutations, and this environment allows those.
+    /// Whether `name` is a type with which a mutating policy writes patches, such as `Object` or `JSONPatch`, and this
+    /// environment allows those.
     pub(crate) fn is_patch_type(&self, name: &str) -> bool {
         self.patches && super::patches::is_patch_type(name)
     }

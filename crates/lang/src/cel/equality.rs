@@ -12,7 +12,7 @@ use super::times;
 use super::value::{List, Map, Object, Value};
 use super::visits::Visits;
 
-/// How many bytes of a string or byte comparison count as one visit.
+/// How many compared bytes count as one element against an evaluation's limit on traversal work ([`Visits`]).
 const BYTES_PER_VISIT: usize = 256;
 /// The length after which the elements of a printed value are cut off with `...`.
 const MAX_MESSAGE_BYTES: usize = 1024;
@@ -205,6 +205,8 @@ fn equal_maps(visits: &mut Visits, one: &Map<'_>, other: &Map<'_>) -> Result<boo
     Ok(true)
 }
 
+/// Whether two objects have equal fields. An object read from JSON (`Tree`) never equals one that an expression
+/// constructed (`Made`).
 fn equal_objects(visits: &mut Visits, one: &Object<'_>, other: &Object<'_>) -> Result<bool, Error> {
     match (one, other) {
         (Object::Tree { members, schema }, Object::Tree { members: others, schema: other_schema }) => {
@@ -213,6 +215,8 @@ fn equal_objects(visits: &mut Visits, one: &Object<'_>, other: &Object<'_>) -> R
             }
             for (name, value) in *members {
                 let Some(found) = others.get(name) else { return Ok(false) };
+                // A field that both schemas declare is compared as its CEL type, and any other as plain JSON. `visits`
+                // limits the work.
                 match (property(schema, name), property(other_schema, name)) {
                     (Some(declared), Some(other_declared)) => {
                         if value.is_null() || found.is_null() {

@@ -34,17 +34,17 @@ impl Error {
         Self { message: message.into(), kind: Kind::Plain }
     }
 
-    /// No overload fits the values.
+    /// Creates the error for a function or operator that does not accept the types of its arguments.
     pub fn no_such_overload() -> Self {
         Self::new("no such overload")
     }
 
-    /// A map or an object lacks `key`.
+    /// Creates the error for reading a `key` that a map or an object lacks.
     pub fn no_such_key(key: &Value<'_>) -> Self {
         Self::new(format!("no such key: {}", key.in_messages()))
     }
 
-    /// A map or an object lacks the member `name`.
+    /// Creates the error for reading a field `name` that a map or an object lacks.
     pub fn no_such_member(name: &str) -> Self {
         Self::new(format!("no such key: {name}"))
     }

@@ -3,9 +3,9 @@
 use super::types::Type;
 use super::value::Value;
 
-/// The cost of reading one character.
+/// The CEL cost of reading one character of a string.
 pub const STRING_TRAVERSAL: f64 = 0.1;
-/// Cost of one character of a regular expression.
+/// The CEL cost factor for each character of a regular expression that is matched.
 pub const REGEX_LENGTH: f64 = 0.25;
 /// The cost of creating a list.
 pub const LIST_CREATE: u64 = 10;
@@ -119,7 +119,7 @@ impl SizeEstimator for UnknownSizes {
 
 /// A call whose cost is estimated.
 pub struct CallSite<'a> {
-    /// The overload's id.
+    /// The ID of the overload that is called, such as `add_string`.
     pub overload: &'a str,
     /// The receiver of a method call.
     pub target: Option<&'a CostNode<'a>>,

@@ -101,9 +101,11 @@ pub struct Overload {
 
 /// The implementation of an overload. A method receives its receiver as the first argument.
 pub type Evaluate = for<'v> fn(&mut Context<'_>, &[Value<'v>]) -> Result<Value<'v>, Error>;
-/// Estimates the cost of a call, or returns `None` to defer to the next source of costs.
+/// Estimates the cost of a call at compile time. `None` leaves it to the more general rules, ending with those of CEL's
+/// standard library.
 pub type Estimate = fn(&CallSite<'_>) -> Option<CallEstimate>;
-/// Computes a call's cost from its arguments and result, or returns `None` to defer to the next source.
+/// Computes a call's cost from its arguments and result. `None` leaves it to the table of costs by function name, and
+/// then to the standard rules.
 pub type ActualCost = for<'v> fn(&[Value<'v>], &Value<'v>) -> Option<u64>;
 /// Computes the actual cost for any overload of one function. The first argument is the overload's ID,
 /// which is known only if the checker narrowed the call to one overload.
@@ -119,7 +121,7 @@ pub struct CallCosts {
 }
 
 impl CallCosts {
-    /// No function has a cost of its own.
+    /// The empty table, with which only the overloads' own costs and the standard rules apply.
     pub const NONE: CallCosts = CallCosts { estimate: |_| None, cost: |_| None };
 }
 
@@ -136,19 +138,20 @@ pub struct CallValidator {
     pub check: CheckCall,
 }
 
-/// Checks the arguments of a call. See [`CallValidator::check`] for the result.
+/// Checks the literal arguments of a call at compile time. If one is invalid, it returns its position and an error
+/// message, as [`CallValidator::check`] describes.
 pub type CheckCall = fn(&[Literal<'_>]) -> Option<(Vec<usize>, String)>;
 
-/// An argument as a validator sees it.
+/// An argument of a call, as far as it is known at compile time to a [`CallValidator`].
 #[derive(Clone)]
 pub enum Literal<'a> {
-    /// A literal.
+    /// A scalar literal, such as a string or a number.
     Value(&'a Value<'static>),
     /// A list literal.
     List(Vec<Literal<'a>>),
     /// A map literal.
     Map(Vec<(Literal<'a>, Literal<'a>)>),
-    /// Anything else, with its type.
+    /// An expression that is not a literal, so that only its type is known.
     Other(&'a Type),
 }
 

@@ -6,9 +6,10 @@ use regex::Regex;
 
 use super::error::Error;
 
-/// The maximum cost of one evaluation.
+/// The maximum cost of evaluating one CEL expression. Cost is Kubernetes' measure of work, in which a simple operation
+/// counts 1.
 pub const PER_CALL: u64 = 1_000_000;
-/// The maximum cost of all evaluations for one object.
+/// The maximum total CEL cost of all expressions that are evaluated for one object.
 pub const PER_OBJECT: u64 = 10_000_000;
 /// The maximum cost of all match conditions of one webhook or policy.
 pub const MATCH_CONDITIONS: u64 = 2_500_000;

@@ -9,7 +9,7 @@ use super::error::Error;
 use super::limits::{MEMORY, Memory};
 use super::value::Value;
 
-/// A list.
+/// A CEL list value, in one of the forms in which its elements can be stored.
 #[derive(Clone)]
 pub enum List<'v> {
     /// Elements that the evaluation created.

@@ -11,14 +11,14 @@ use super::error::Error;
 use super::text::Text;
 use super::value::Value;
 
-/// A map.
+/// A CEL map value, which either owns its entries or reads them from a JSON object.
 #[derive(Clone)]
 pub enum Map<'v> {
-    /// Entries made by the evaluation or by the program.
+    /// Entries that the expression constructed, at run time or as a constant.
     Entries(Arc<Entries<'v>>),
     /// A JSON object, whose values are converted according to its schema when they are read.
     Tree {
-        /// The members.
+        /// The keys and values of the JSON object.
         members: &'v Members,
         /// The map's schema, which includes the type of the values.
         schema: &'v DeclaredType,

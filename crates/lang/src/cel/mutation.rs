@@ -29,7 +29,7 @@ pub fn apply_configuration(value: &Value<'_>) -> Result<Tree, String> {
     }
 }
 
-/// Converts a list of `JSONPatch{…}` values to a JSON patch.
+/// Converts a list of `JSONPatch{…}` values, the result of a mutating policy's expression, to a JSON patch.
 ///
 /// # Errors
 /// As [`apply_configuration`].

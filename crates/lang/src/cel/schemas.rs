@@ -98,10 +98,14 @@ fn list(schema: &Tree, nullable: bool, name: &str) -> Option<DeclaredType> {
     })
 }
 
+/// Converts a schema of `type: object` to a CEL map if it has a schema in `additionalProperties`, and otherwise to an
+/// object type called `name`. `root` says that it describes a whole resource, which always has `kind`, `apiVersion` and
+/// `metadata`.
 fn object(schema: &Tree, root: bool, nullable: bool, name: &str) -> Option<DeclaredType> {
     if !root && let Some(values @ Tree::Object(_)) = schema.get("additionalProperties") {
         let element =
             convert(values, flag(values, "x-kubernetes-embedded-resource"), &format!("{name}.@elem"))?;
+        // Without a declared maximum, assume as many of the shortest entries as fit into one request.
         let maximum =
             number(schema, "maxProperties").unwrap_or((REQUEST_SIZE - 2) / (element.minimum_serialized + 6));
         return Some(DeclaredType {
@@ -114,6 +118,7 @@ fn object(schema: &Tree, root: bool, nullable: bool, name: &str) -> Option<Decla
     }
 
     let mut fields = Fields::default();
+    // The length of the shortest valid JSON: the braces, and each required property with its punctuation.
     let mut minimum_serialized = 2;
     let required = schema.get("required").and_then(Tree::as_array).unwrap_or_default();
     let with_meta;
@@ -133,6 +138,7 @@ fn object(schema: &Tree, root: bool, nullable: bool, name: &str) -> Option<Decla
         if is_required && schema.get("default").is_none() {
             minimum_serialized += property.len() as u64 + declared.minimum_serialized + 4;
         }
+        // A property whose name has no CEL spelling is hidden from expressions.
         let Some(escaped) = escaped else { continue };
         fields.insert(Field {
             name: Arc::from(escaped),

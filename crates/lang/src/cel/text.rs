@@ -4,12 +4,12 @@ use std::fmt;
 use std::ops::{Deref, Range};
 use std::sync::Arc;
 
-/// Text that is borrowed or shared.
+/// The content of a CEL string, which is borrowed or reference-counted.
 #[derive(Clone)]
 pub enum Text<'v> {
-    /// Part of an object, of the program or of a variable.
+    /// A string borrowed from an input object, from the program's constants or from a variable.
     Borrowed(&'v str),
-    /// Created by the evaluation.
+    /// A string that the evaluation created.
     Shared(Arc<str>),
 }
 
@@ -55,12 +55,12 @@ impl fmt::Debug for Text<'_> {
     }
 }
 
-/// Bytes that are borrowed or shared.
+/// The content of a CEL `bytes` value, which is borrowed or reference-counted.
 #[derive(Clone)]
 pub enum Blob<'v> {
-    /// Part of an object, of the program or of a variable.
+    /// Bytes borrowed from an input object, from the program's constants or from a variable.
     Borrowed(&'v [u8]),
-    /// Created by the evaluation.
+    /// Bytes that the evaluation created.
     Shared(Arc<[u8]>),
 }
 

@@ -296,6 +296,7 @@ fn long_unit_of(name: &str) -> Option<i64> {
 
 /// Returns Go's error for `text`, which has failed to parse as a date, or as a date and time if `with_time`.
 pub(crate) fn go_error(text: &str, with_time: bool) -> String {
+    // The parts of Go's reference layout `2006-01-02T15:04:05`, each with its number of digits, or 0 for a separator.
     const PARTS: [(&str, usize); 11] = [
         ("2006", 4),
         ("-", 0),
@@ -328,6 +329,7 @@ pub(crate) fn go_error(text: &str, with_time: bool) -> String {
         rest = &rest[length..];
     }
 
+    // Each entry has a field's name, its index in `numbers`, and its lowest and highest value.
     let limits = [("month", 1, 1, 12), ("hour", 3, 0, 23), ("minute", 4, 0, 59), ("second", 5, 0, 59)];
     for (name, position, min, max) in limits {
         if numbers.get(position).is_some_and(|number| !(min..=max).contains(number)) {
@@ -337,6 +339,7 @@ pub(crate) fn go_error(text: &str, with_time: bool) -> String {
     if !rest.is_empty() {
         return format!("parsing time \"{text}\": extra text: \"{rest}\"");
     }
+    // Parsing has failed, and the day is the only cause left.
     format!("parsing time \"{text}\": day out of range")
 }
 

@@ -121,7 +121,7 @@ impl Type {
         }
     }
 
-    /// Formats the type with its run-time names, as messages about an expression's result do.
+    /// Formats the type with the names that `type(x)` prints, for messages about an expression's result.
     pub fn evaluated(&self) -> String {
         let parameters: Vec<String> = self.parameters().into_iter().map(Self::evaluated).collect();
         match (self, parameters.is_empty()) {

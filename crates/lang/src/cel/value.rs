@@ -20,7 +20,7 @@ pub use super::list::List;
 pub use super::map::{Entries, Map};
 pub use super::text::{Blob, Text};
 
-/// A value.
+/// A value that a CEL expression reads or computes.
 #[derive(Clone)]
 pub enum Value<'v> {
     /// `null`.
@@ -47,11 +47,11 @@ pub enum Value<'v> {
     Map(Map<'v>),
     /// An object with declared fields.
     Object(Object<'v>),
-    /// A type.
+    /// A type as a value, such as the result of `type(x)`.
     Type(Type),
     /// An optional value.
     Optional(Option<Arc<Value<'v>>>),
-    /// A value of a library.
+    /// A value of a type that a library defines, such as a URL or a quantity.
     Opaque(Arc<dyn Opaque>),
 }
 
@@ -60,7 +60,7 @@ pub enum Value<'v> {
 pub enum Object<'v> {
     /// A JSON object, whose fields are converted according to its schema when they are read.
     Tree {
-        /// The members.
+        /// The keys and values of the JSON object.
         members: &'v Members,
         /// The object's schema.
         schema: &'v DeclaredType,
@@ -225,7 +225,8 @@ impl<'v> Value<'v> {
         }
     }
 
-    /// The size for costs: characters, bytes, elements or entries; 1 for everything else.
+    /// Returns the size from which the cost of an operation on this value is computed: its characters, bytes, elements
+    /// or entries, and otherwise 1.
     pub fn cost_size(&self) -> u64 {
         match self {
             Self::String(text) => text.characters() as u64,

@@ -7,12 +7,13 @@ use super::error::Error;
 use super::limits::{NESTING, PER_CALL, VISITS};
 use super::value::{List, Map, Object, Value};
 
-/// Up to this many visits do not affect an evaluation's cost, which then equals upstream's.
+/// How many elements an evaluation may traverse before that affects its cost. Up to here, the cost equals upstream's.
 const FREE_VISITS: u64 = 50_000;
-/// How many bytes of a string or bytes value count as one visit when it is read.
+/// How many bytes of a string or bytes value count as one traversed element when it is read.
 const BYTES_PER_VISIT: usize = 8;
 
-/// How many parts an evaluation has visited.
+/// Counts the elements of values that an evaluation has traversed, in order to limit that work. Upstream's costs miss
+/// it: `[x, x]` costs the same however large `x` is.
 #[derive(Debug, Default)]
 pub(crate) struct Visits(u64);
 
@@ -23,17 +24,20 @@ impl Visits {
         if VISITS < self.0 { Err(Error::cost_limit()) } else { Ok(()) }
     }
 
-    /// Returns the minimum cost that the visits imply, so that a budget shared by evaluations also bounds visits.
+    /// Returns the minimum CEL cost for the elements traversed so far, so that a budget shared by evaluations also
+    /// bounds that work.
     pub(crate) fn cost(&self) -> u64 {
         if self.0 <= FREE_VISITS { 0 } else { self.0.min(VISITS) / (VISITS / PER_CALL) }
     }
 
-    /// Counts a value that is being nested in another. Strings and views of JSON values add no visits.
+    /// Counts the elements of a value that is being put into a list, map or object against the traversal limit.
+    /// Strings, and lists and maps read from JSON, add nothing.
     pub(crate) fn nest(&mut self, value: &Value<'_>) -> Result<(), Error> {
         self.walk(value, false, 0)
     }
 
-    /// Counts a value that a function reads completely, including its strings and views of JSON lists and maps.
+    /// Counts a value that a function reads completely against the traversal limit, including its strings and the lists
+    /// and maps read from JSON.
     pub(crate) fn read(&mut self, value: &Value<'_>) -> Result<(), Error> {
         self.walk(value, true, 0)
     }

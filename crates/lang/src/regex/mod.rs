@@ -27,7 +27,8 @@ pub fn compile(pattern: &str) -> Result<Regex, String> {
     compile_measured(pattern).0
 }
 
-/// Compiles `pattern`, and also returns the bytes to charge for it, even if it is invalid.
+/// Compiles a pattern in Go's dialect, and also returns the bytes to count against a memory limit for it, even if it is
+/// invalid.
 pub(crate) fn compile_measured(pattern: &str) -> (Result<Regex, String>, usize) {
     match translate(pattern) {
         Ok(translated) => build(pattern, &translated.out),
@@ -291,6 +292,7 @@ impl<'p> Translator<'p> {
         let after = position + escaped.len_utf8();
         Ok(Item::One(match escaped {
             'a' | 'f' | 'n' | 'r' | 't' | 'v' => self.pattern[start..after].to_owned(),
+            // A Unicode class: `\pL` or `\p{Greek}`. `\P` and a leading `^` each negate it.
             'p' | 'P' => {
                 let rest = &self.pattern[after..];
                 let length = match rest.strip_prefix('{') {
@@ -311,6 +313,7 @@ impl<'p> Translator<'p> {
                 }
                 return Ok(Item::Set(set, (escaped == 'P') != name.starts_with('^')));
             }
+            // A character in hexadecimal: `\x41` or `\x{41}`.
             'x' => {
                 let rest = &self.pattern[after..];
                 let (digits, length) = match rest.strip_prefix('{') {
@@ -375,6 +378,7 @@ impl<'p> Translator<'p> {
                     }
                 }
                 _ => {
+                    // `low` is one character or a set such as `\d`. Only a character can start a range such as `a-z`.
                     let low = self.class_item(position, character)?;
                     let mut ahead = self.rest().chars();
                     let ranged = ahead.next() == Some('-') && !matches!(ahead.next(), Some(']') | None);

@@ -30,7 +30,7 @@ impl Pattern {
         self.size
     }
 
-    /// Go's `MatchString`.
+    /// Whether the pattern matches anywhere in `text`, as Go's `MatchString` decides.
     pub fn is_match(&self, text: &str) -> bool {
         self.regex.is_match(text)
     }
@@ -46,7 +46,8 @@ impl Pattern {
         String::from_utf8(self.replace_all_bytes(text.as_bytes(), replacement.as_bytes())?).ok()
     }
 
-    /// Like [`Self::replace_all`], for strings that need not be UTF-8.
+    /// Replaces every match in bytes that need not be UTF-8, and expands `$1` and `$name` in `replacement`. Returns
+    /// `None` if the result exceeds 16 MiB.
     pub fn replace_all_bytes(&self, text: &[u8], replacement: &[u8]) -> Option<Vec<u8>> {
         let subject = Subject::new(text);
         let mut out = Vec::with_capacity(text.len());

@@ -75,6 +75,7 @@ impl<'c> Estimator<'c> {
         match &expr.kind {
             Kind::Unspecified | Kind::Literal(_) => ZERO,
             Kind::Ident(name) => {
+                // A path, such as `self.items`, is the key by which the schema's size limit for a value is looked up.
                 let path = match self.local(name) {
                     Some(local) => local.path.clone(),
                     None => Some(Arc::new(vec![name.to_string()])),
@@ -102,6 +103,7 @@ impl<'c> Estimator<'c> {
                     sum = sum.plus(self.cost(element));
                     size = size.union(self.size_or_unknown(element));
                 }
+                // Remember the elements' sizes, which a loop over this list needs.
                 self.entries.insert(expr.id, EntrySize { list: true, key: ONE, value: size });
                 sum.plus(Range::fixed(LIST_CREATE))
             }
@@ -252,6 +254,7 @@ impl<'c> Estimator<'c> {
             return CallEstimate { cost: own.cost.plus(argument_cost), result_size: own.result_size };
         }
 
+        // The standard library's rules, by overload ID. Most costs grow with the length of a string argument.
         let known = |node: &CostNode<'_>| node.computed_size.unwrap_or(Range::UNKNOWN);
         let own = match (&*overload.id, target, nodes) {
             ("string_format" | "format", Some(target), _) => {
@@ -285,6 +288,7 @@ impl<'c> Estimator<'c> {
                 let text = known(text).times_factor(STRING_TRAVERSAL);
                 CallEstimate::of(text.times(known(part).times_factor(STRING_TRAVERSAL)))
             }
+            // These operators may skip an operand, so they add the arguments' costs themselves.
             ("logical_or" | "logical_and", _, [_, _]) => {
                 let cost = Range::new(costs[0].min, costs[0].plus(costs[1]).max);
                 return CallEstimate::of(cost);
@@ -326,13 +330,15 @@ impl<'c> Estimator<'c> {
         CallEstimate { cost: own.cost.plus(argument_cost), result_size: own.result_size }
     }
 
-    /// Estimates a comprehension, whose condition and step run once for each element of its range.
+    /// Estimates the cost of a loop that a macro such as `all` or `map` expands to. Its condition and step run once for
+    /// each element of the list or map.
     fn comprehension(&mut self, expr: &'c Expr, inner: &'c Comprehension) -> Range {
         let mut sum = self.cost(&inner.range).plus(self.cost(&inner.initial));
         let size = self.size(&inner.initial);
         let entries = self.entry_size(&inner.initial);
         let path = self.path(&inner.initial);
         self.locals.push(Local { name: inner.accumulator.clone(), path, size, entries });
+        // A comprehension that only gives a value a name never iterates.
         if is_bind(inner) {
             sum = sum.plus(self.cost(&inner.result));
             self.locals.pop();
@@ -349,6 +355,7 @@ impl<'c> Estimator<'c> {
         let key = range.map(|range| range.key);
         let value = range.map(|range| range.value);
 
+        // Declare the loop variables, each with its size and with the path by which the schema's size is looked up.
         let (first_step, first_size) = match (&inner.second, is_list) {
             (Some(_), true) => ("@indices", key),
             (None, true) => ("@items", value),
@@ -369,6 +376,7 @@ impl<'c> Estimator<'c> {
         let count = self.size_or_unknown(&inner.range);
         sum = sum.plus(count.times(step.plus(condition)));
 
+        // Record the result's size. A list or map that the loop builds is assumed to be as long as the range.
         match &inner.initial.kind {
             Kind::Literal(_) => {
                 let size = self.size(&inner.initial);
@@ -461,7 +469,7 @@ fn is_accumulator(name: &str) -> bool {
     name == operators::ACCUMULATOR || name == "__result__"
 }
 
-/// Whether the comprehension only binds its accumulator to a name.
+/// Whether the comprehension never iterates, and only gives a value a name for use in its result expression.
 pub(crate) fn is_bind(inner: &Comprehension) -> bool {
     matches!(&inner.range.kind, Kind::List { elements, .. } if elements.is_empty())
         && matches!(&inner.condition.kind, Kind::Literal(Value::Bool(false)))

@@ -191,7 +191,8 @@ impl<'e> Checker<'e> {
         found
     }
 
-    /// Checks a call. `a.b.f()` calls the function named `a.b.f` if there is one, and else the method `f`.
+    /// Type-checks a call, and returns its result type. `a.b.f()` calls the function named `a.b.f` if there is one, and
+    /// else the method `f`.
     fn call(&mut self, expr: &mut Expr) -> Type {
         let id = expr.id;
         let Kind::Call { function, target, arguments } = &mut expr.kind else { return Type::Error };
@@ -213,6 +214,7 @@ impl<'e> Checker<'e> {
             return self.resolve(id, &found, None, &arguments);
         };
 
+        // The receiver may really be a namespace, as in `ip.isCanonical(x)`. The call then becomes a global one.
         if let Some(prefix) = dotted_name(receiver) {
             let full = format!("{prefix}.{function}");
             if let Some(found) = self.environment.function(full.strip_prefix('.').unwrap_or(&full)).cloned() {
@@ -257,7 +259,8 @@ impl<'e> Checker<'e> {
         self.mapping.substitute(&declared, false)
     }
 
-    /// Finds the overloads that accept the arguments. The result is `dyn` if their result types differ.
+    /// Records which overloads of `function` accept the arguments of the call `id`, and returns the call's result type.
+    /// That is `dyn` if the overloads' result types differ.
     fn resolve(&mut self, id: Id, function: &Arc<Function>, target: Option<Id>, arguments: &[Id]) -> Type {
         let types: Vec<Type> = target
             .iter()
@@ -265,6 +268,7 @@ impl<'e> Checker<'e> {
             .map(|id| self.types[*id as usize].clone().unwrap_or(Type::Dyn))
             .collect();
 
+        // Each operand of `&&` and `||` that is not a boolean gets its own error.
         if matches!(&*function.name, operators::AND | operators::OR) && target.is_none() {
             let mut has_mismatch = false;
             for (argument, declared) in arguments.iter().zip(&types) {
@@ -389,6 +393,7 @@ impl<'e> Checker<'e> {
     /// Checks an object literal such as `Object{spec: …}`: its type must be known, and each value must fit its field.
     fn object(&mut self, id: Id, name: &str, fields: &mut [FieldSetting]) -> Type {
         let name = name.strip_prefix('.').unwrap_or(name);
+        // The "patch types" are `Object`, its fields' types and `JSONPatch`, which only mutating policies can use.
         let declared = match self.environment.objects.get(name) {
             Some(object) => object.declared.cel.clone(),
             None if self.environment.is_patch_type(name) => Type::object(name),
@@ -443,6 +448,7 @@ impl<'e> Checker<'e> {
         let outer_scopes = self.scopes.len();
         self.scopes.push((inner.accumulator.clone(), accumulator.clone()));
 
+        // Derive the types of the loop variables from the list or map that is iterated over.
         let has_two_variables = inner.second.is_some();
         let (first, second) = match &range {
             Type::List(element) if has_two_variables => (Type::Int, (**element).clone()),

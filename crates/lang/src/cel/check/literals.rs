@@ -36,6 +36,8 @@ struct Validator<'c> {
 }
 
 impl Validator<'_> {
+    /// Checks the literals in `expr` and its subexpressions: lists and maps must not mix types, and literal arguments
+    /// of calls must be valid.
     fn expr(&mut self, expr: &Expr) {
         match &expr.kind {
             Kind::Unspecified | Kind::Literal(_) | Kind::Ident(_) => {}
@@ -162,7 +164,8 @@ fn literal<'c>(checked: &'c Checked, expr: &'c Expr) -> Literal<'c> {
     }
 }
 
-/// Returns the ID of the element that `path` selects in a literal. See `CallValidator::check` for its form.
+/// Returns the ID of the element of a nested literal that an error refers to. `path` has one index for each level,
+/// where entry `n` of a map has its key at `2n` and its value at `2n + 1`.
 fn part_at(expr: &Expr, path: &[usize]) -> Id {
     let Some((first, path)) = path.split_first() else { return expr.id };
     let part = match &expr.kind {

@@ -39,15 +39,15 @@ pub(crate) enum Reference {
     /// The expression is neither a name nor a call, or has not been resolved.
     #[default]
     None,
-    /// The environment's variable in this slot.
+    /// The name refers to the environment's variable with this index.
     Variable(usize),
-    /// A variable of a comprehension.
+    /// The name refers to a variable of an enclosing loop, such as `x` in `list.all(x, …)`.
     Local,
-    /// A type.
+    /// The name refers to this type, as `int` does in `type(x) == int`.
     Type(Type),
     /// A call of this function, with the indexes of the overloads that can apply.
     Call(Arc<Function>, Vec<u16>),
-    /// `a.?b`.
+    /// The call is an optional field selection, `a.?b`.
     OptionalSelect,
 }
 

@@ -13,7 +13,8 @@ const MAX_VISITS: u32 = 400_000;
 #[derive(Default)]
 pub(crate) struct Mapping {
     bindings: Vec<Option<Type>>,
-    /// The previous bindings of the variables that the current attempt has changed.
+    /// The previous bindings of the type variables that the current comparison of types has changed, which are restored
+    /// if it fails.
     undo_log: Vec<(u32, Option<Type>)>,
     visits: Cell<u32>,
 }
@@ -24,7 +25,8 @@ impl Mapping {
         MAX_VISITS < self.visits.get()
     }
 
-    /// Counts a visit `depth` levels inside a type, and returns whether the limits still hold.
+    /// Counts one step of type checking, `depth` levels inside a type, and returns whether the limits on work and
+    /// nesting still hold.
     fn visit(&self, depth: usize) -> bool {
         let weight = if NESTING < depth { MAX_VISITS } else { u32::from(1 < depth) };
         self.visits.set(self.visits.get().saturating_add(weight));
@@ -147,7 +149,8 @@ impl Mapping {
         (false, false)
     }
 
-    /// Whether `variable` does not occur within `declared`.
+    /// Whether the type variable does not occur within `declared`. Binding it to a type that contains it would create
+    /// an infinite type.
     fn free_of(&self, variable: &Type, declared: &Type, depth: usize) -> bool {
         if !self.visit(depth) {
             return false;

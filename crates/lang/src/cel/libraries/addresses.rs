@@ -24,12 +24,12 @@ pub struct Cidr {
 }
 
 impl Ip {
-    /// The type of addresses.
+    /// Returns the CEL type of IP addresses.
     pub(super) fn declared() -> Type {
         Type::opaque("net.IP")
     }
 
-    /// Reads an address.
+    /// Parses an IP address for CEL's `ip()`, or returns the error message.
     pub(super) fn parse(text: &str) -> Result<Self, String> {
         let read = read_address(text).map_err(|why| {
             format!("IP Address {} parse error during conversion from string: {why}", go_quote(text))
@@ -45,12 +45,12 @@ impl Ip {
 }
 
 impl Cidr {
-    /// The type of networks.
+    /// Returns the CEL type of networks in CIDR notation.
     pub(super) fn declared() -> Type {
         Type::opaque("net.CIDR")
     }
 
-    /// Reads a network.
+    /// Parses a network such as `10.0.0.0/8` for CEL's `cidr()`, or returns the error message.
     pub(super) fn parse(text: &str) -> Result<Self, String> {
         let prefix = read_prefix(text).map_err(|why| {
             format!(

@@ -19,7 +19,7 @@ const GROUP_CHECK: &str = "kubernetes.authorization.GroupCheck";
 const RESOURCE_CHECK: &str = "kubernetes.authorization.ResourceCheck";
 const DECISION: &str = "kubernetes.authorization.Decision";
 
-/// The names of this library's types.
+/// The names of the CEL types that an expression passes through in a check such as `authorizer.path('/').check('get')`.
 pub const TYPES: [&str; 5] = [AUTHORIZER, PATH_CHECK, GROUP_CHECK, RESOURCE_CHECK, DECISION];
 
 /// Decides the authorization checks of expressions.
@@ -31,11 +31,11 @@ pub trait Authorizer: Send + Sync {
 /// The user whose permissions are checked.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct User {
-    /// The name.
+    /// The user's name.
     pub name: String,
     /// The user's UID, which may be empty.
     pub uid: String,
-    /// The groups.
+    /// The groups that the user belongs to.
     pub groups: Vec<String>,
     /// Additional attributes from the authenticator, by key.
     pub extra: Vec<(String, Vec<String>)>,
@@ -55,7 +55,7 @@ pub enum Asked {
     Resource(Resource, String),
 }
 
-/// Part of the API, or one object in it.
+/// The resource or single object on which an expression checks a user's permission.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Resource {
     /// The API group.
@@ -160,6 +160,8 @@ opaque!(
     Decision => DECISION
 );
 
+/// Declares the CEL methods with which an expression builds an authorization check step by step, runs it with `check`,
+/// and reads the decision.
 pub(super) fn library() -> Library {
     let with_string = |name: &'static str, id: &'static str, from: &str, to: Type, evaluate: Evaluate| {
         Function::new(name, vec![Overload::member(id, [Type::object(from), Type::String], to, evaluate)])

@@ -7,6 +7,8 @@ use crate::cel::functions::{Context, Function, Library, Overload};
 use crate::cel::types::Type;
 use crate::cel::value::Value;
 
+/// Declares Kubernetes' CEL functions for networks in CIDR notation. Each overload has upstream's ID, its parameter
+/// types, its result type and its implementation.
 pub(super) fn library() -> Library {
     let one = |name: &'static str, overload: Overload| Function::new(name, vec![overload]);
     let cidr = Cidr::declared;

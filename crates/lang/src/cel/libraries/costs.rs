@@ -16,17 +16,20 @@ use crate::cel::value::Value;
 /// The call costs that Kubernetes defines for its libraries.
 pub const KUBERNETES: CallCosts = CallCosts { estimate, cost };
 
-/// The cost of an authorization check, which is chosen so that one expression can afford only two.
+/// The CEL cost of an authorization check, which is chosen so that one expression can afford only two.
 const AUTHORIZATION_CHECK_COST: u64 = 350_000;
-/// The length that the estimate assumes for the regular expression of a named format.
+/// The length that the cost estimate assumes for the regular expression behind a format such as
+/// `format.dns1123Label()`.
 const MAX_FORMAT_REGEX_LEN: f64 = 128.0;
 /// The length that the estimate assumes for the name of a format.
 const MAX_FORMAT_NAME_LEN: u64 = 64;
 
-/// Looks up the compile-time estimate for calls of `function`, if Kubernetes defines one.
+/// Returns the function that estimates the CEL cost of a call of `function` at compile time, if Kubernetes defines one.
+/// It receives the call as `site`, which knows the possible sizes of the receiver and the arguments.
 fn estimate(function: &str) -> Option<Estimate> {
     Some(match function {
         "check" => |_| Some(CallEstimate::of(Range::fixed(AUTHORIZATION_CHECK_COST))),
+        // Accessors and other operations that take constant time.
         "serviceAccount"
         | "path"
         | "group"
@@ -73,6 +76,7 @@ fn estimate(function: &str) -> Option<Estimate> {
             |site| estimate_elements(site, false)
         }
         "includes" => |site| estimate_elements(site, true),
+        // These read a string once, at `STRING_TRAVERSAL` for each character.
         "url" | "jsonpatch.escapeKey" => |site| {
             let [text] = site.arguments else { return None };
             let size = site.size(text);
@@ -250,6 +254,7 @@ fn estimate_equality(site: &CallSite<'_>) -> Option<CallEstimate> {
 fn cost(function: &str) -> Option<NamedCost> {
     Some(match function {
         "check" => |_, _, _| Some(AUTHORIZATION_CHECK_COST),
+        // Accessors and other operations that take constant time.
         "serviceAccount"
         | "path"
         | "group"
@@ -295,6 +300,7 @@ fn cost(function: &str) -> Option<NamedCost> {
         "isSorted" | "sum" | "max" | "min" | "indexOf" | "lastIndexOf" | "includes" => {
             |_, arguments, _| Some(arguments.first().map_or(0, traversal))
         }
+        // These read a string once, at `STRING_TRAVERSAL` for each character.
         "url"
         | "lowerAscii"
         | "upperAscii"

@@ -16,6 +16,7 @@ use crate::cel::value::{List, Value};
 /// The maximum length of the list that `lists.range` creates.
 const MAXIMUM_RANGE: i64 = 1_000_000;
 
+/// Declares the functions and macros of cel-go's extension for lists, such as `lists.range` and `sortBy`.
 pub(super) fn library() -> Library {
     let list = || Type::list(Type::param("T"));
     Library {

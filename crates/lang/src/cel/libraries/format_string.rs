@@ -155,6 +155,8 @@ fn parse_clause(text: &str) -> (Result<Clause, String>, &str) {
     (Ok(clause), &rest[1..])
 }
 
+/// Formats one argument of CEL's `format` by its clause, such as `%d`, and appends it to `out`. Allocations are charged
+/// to the evaluation's memory limit through `context`.
 fn write(
     context: &mut Context<'_>,
     out: &mut String,

@@ -13,7 +13,7 @@ use crate::cel::times;
 use crate::cel::types::Type;
 use crate::cel::value::{Opaque, Value};
 
-/// A named format.
+/// A string format that expressions can validate against, such as `format.dns1123Label()`.
 #[derive(Debug, Clone, Copy)]
 pub struct Format {
     function: &'static str,
@@ -24,7 +24,7 @@ pub struct Format {
     pub(super) regex_size: u64,
 }
 
-/// The length of upstream's regular expression for a UUID.
+/// The length of upstream's regular expression for a UUID, from which the cost of validating one is computed.
 const UUID_PATTERN: u64 = 70;
 const DATE_TIME_PATTERN: u64 = 71;
 
@@ -105,7 +105,7 @@ pub(super) fn library() -> Library {
 
 type Constructor = for<'v> fn(&mut Context<'_>, &[Value<'v>]) -> Result<Value<'v>, Error>;
 
-/// The functions of [`FORMATS`], in their order.
+/// The implementations of the CEL functions that each return one format, in the order of [`FORMATS`].
 const CONSTRUCTORS: [Constructor; 13] = [
     |_, _| Ok(Value::opaque(FORMATS[0])),
     |_, _| Ok(Value::opaque(FORMATS[1])),
@@ -134,7 +134,7 @@ fn validate<'v>(context: &mut Context<'_>, arguments: &[Value<'v>]) -> Result<Va
 }
 
 impl Format {
-    /// The type of formats.
+    /// Returns the CEL type of named string formats.
     pub(super) fn declared() -> Type {
         Type::object("kubernetes.NamedFormat")
     }

@@ -9,6 +9,8 @@ use crate::cel::functions::{Context, Evaluate, Function, Library, Overload};
 use crate::cel::types::Type;
 use crate::cel::value::Value;
 
+/// Declares Kubernetes' CEL functions for IP addresses. Each overload has upstream's ID, its parameter types, its
+/// result type and its implementation.
 pub(super) fn library() -> Library {
     let of_text = |name: &'static str, id: &'static str, result: Type, evaluate: Evaluate| {
         Function::new(name, vec![Overload::global(id, [Type::String], result, evaluate)])

@@ -9,6 +9,7 @@ use crate::cel::functions::{Context, Function, Library, Overload};
 use crate::cel::types::Type;
 use crate::cel::value::Value;
 
+/// Declares Kubernetes' CEL methods of lists, such as `isSorted`, `sum` and `indexOf`.
 pub(super) fn library() -> Library {
     let comparable = |overload: fn(&str, Type) -> Overload| {
         COMPARABLE.into_iter().map(|(name, element)| overload(name, element)).collect::<Vec<_>>()

@@ -49,7 +49,7 @@ pub fn kubernetes() -> Vec<Library> {
     ]
 }
 
-/// Returns the library that only the expressions of mutations have.
+/// Returns the library with `jsonpatch.escapeKey`, which only the mutations of a MutatingAdmissionPolicy can use.
 pub fn mutation() -> Library {
     json_patch::library()
 }

@@ -19,6 +19,7 @@ pub struct Quantity {
     calculated: bool,
 }
 
+/// Declares Kubernetes' CEL functions that parse, compare and add resource quantities such as `500Mi`.
 pub(super) fn library() -> Library {
     let declared = Quantity::declared;
     let getter = |name: &'static str, id: &'static str, result: Type, evaluate: Evaluate| {
@@ -121,12 +122,12 @@ impl Quantity {
         Self { number, calculated: false }
     }
 
-    /// The number.
+    /// Returns the amount that this CEL value wraps.
     pub fn number(&self) -> &quantity::Quantity {
         &self.number
     }
 
-    /// The type of quantities.
+    /// Returns the CEL type of resource quantities.
     pub(super) fn declared() -> Type {
         Type::object("kubernetes.Quantity")
     }

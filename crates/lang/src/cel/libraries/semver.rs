@@ -27,6 +27,7 @@ enum Identifier {
     Text(String),
 }
 
+/// Declares Kubernetes' CEL functions that parse and compare semantic versions.
 pub(super) fn library() -> Library {
     let declared = Semver::declared;
     let number = |name: &'static str, id: &'static str, evaluate: Evaluate| {
@@ -109,12 +110,12 @@ fn read(arguments: &[Value<'_>]) -> Result<Result<Semver, String>, Error> {
 }
 
 impl Semver {
-    /// The type of versions.
+    /// Returns the CEL type of semantic versions.
     pub(super) fn declared() -> Type {
         Type::object("kubernetes.Semver")
     }
 
-    /// Reads a version.
+    /// Parses a semantic version such as `1.2.3-rc.1`, or returns the error message.
     pub(super) fn parse(text: &str) -> Result<Self, String> {
         if text.is_empty() {
             return Err("Version string empty".to_owned());

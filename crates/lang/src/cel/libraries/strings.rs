@@ -6,6 +6,7 @@ use crate::cel::functions::{CallValidator, Context, Evaluate, Function, Library,
 use crate::cel::types::Type;
 use crate::cel::value::{Text, Value};
 
+/// Declares the functions of cel-go's extension for strings, such as `split`, `replace` and `format`.
 pub(super) fn library() -> Library {
     let one = |name: &'static str, id: &'static str, evaluate: Evaluate| {
         Function::new(name, vec![Overload::member(id, [Type::String], Type::String, evaluate)])

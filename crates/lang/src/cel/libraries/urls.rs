@@ -7,6 +7,7 @@ use crate::cel::functions::{Context, Evaluate, Function, Library, Overload};
 use crate::cel::types::Type;
 use crate::cel::value::{Entries, Map, Value};
 
+/// Declares Kubernetes' CEL functions that parse a URL and return its parts.
 pub(super) fn library() -> Library {
     let part = |name: &'static str, id: &'static str, evaluate: Evaluate| {
         Function::new(name, vec![Overload::member(id, [url_type()], Type::String, evaluate)])

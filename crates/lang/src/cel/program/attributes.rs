@@ -13,7 +13,8 @@ impl Attribute {
 }
 
 impl<'v> Evaluator<'v, '_, '_> {
-    /// Evaluates an attribute. Each qualifier is charged, but the caller charges the base.
+    /// Evaluates a value with its field selections and indexes, such as `a.b[0]`. It charges the cost of each selection
+    /// and index, but the caller charges that of `a`.
     pub(crate) fn attribute(&mut self, attribute: &'v Attribute) -> Result<Value<'v>, Error> {
         let base = self.base(&attribute.base)?;
         if attribute.qualifiers.is_empty() {
@@ -48,7 +49,7 @@ impl<'v> Evaluator<'v, '_, '_> {
         found.ok_or_else(|| Error::new(format!("no such attribute(s): {name}")))
     }
 
-    /// Evaluates a node. If it is an attribute, its base is not charged, as upstream.
+    /// Evaluates a node. If it is a path such as `a.b[0]`, the cost of reading `a` is not charged, as upstream.
     fn evaluate_without_base_cost(&mut self, node: &'v Node) -> Result<Value<'v>, Error> {
         match node {
             Node::Attribute(attribute) => self.attribute(attribute),
@@ -76,7 +77,8 @@ impl<'v> Evaluator<'v, '_, '_> {
         result
     }
 
-    /// Applies the qualifiers in order. After the first optional one, a missing key yields an empty optional.
+    /// Applies field selections and indexes to `base` in order. After the first optional one (`.?` or `[?]`), a missing
+    /// key yields an empty optional.
     fn qualify(&mut self, base: Value<'v>, qualifiers: &'v [Qualifier]) -> Result<Value<'v>, Error> {
         let mut optional = false;
         let mut value = match base {
@@ -135,7 +137,7 @@ impl<'v> Evaluator<'v, '_, '_> {
         }
     }
 
-    /// Evaluates `has()`: whether the last field of an attribute is present.
+    /// Evaluates `has(a.b.c)`: whether the last field of the path is present.
     pub(crate) fn has(&mut self, attribute: &'v Attribute) -> Result<bool, Error> {
         let mut value = self.base(&attribute.base)?;
         // An attribute without qualifiers is a field that is its own variable, and was just read.

@@ -17,7 +17,7 @@ use crate::cel::types::Type;
 use crate::cel::value::{Entries, MadeObject, Map, Object, Value};
 use crate::cel::visits::Visits;
 
-/// A variable of a comprehension.
+/// The current content of a loop variable, or of a name that a macro has bound to a value.
 pub(crate) enum Slot<'v> {
     /// The variable has not been assigned.
     Empty,
@@ -39,7 +39,8 @@ pub(crate) struct Evaluator<'v, 'a, 'b> {
     regexes: Vec<(Arc<str>, Arc<Regex>)>,
 }
 
-/// The functions that traverse a whole list before their cost is charged. Their visits are counted first.
+/// The functions that traverse a whole list before their cost is charged. The list's size is first counted against the
+/// limit on traversal work, so that a huge one fails early.
 const READ_ALL: [&str; 10] =
     ["flatten", "format", "includes", "indexOf", "isSorted", "join", "lastIndexOf", "max", "min", "sum"];
 
@@ -115,9 +116,13 @@ impl<'v, 'a, 'b> Evaluator<'v, 'a, 'b> {
         }
     }
 
+    /// Evaluates one node of a compiled expression, and charges its cost with `spend`. `absorb(…)?` returns at once
+    /// only for an exceeded limit or an interruption, so that an operation with an ordinary error is still charged.
     pub(crate) fn evaluate(&mut self, node: &'v Node) -> Result<Value<'v>, Error> {
         match node {
             Node::Constant(value) => Ok(value.clone()),
+            // A value with its field selections and indexes, such as `a.b[0]`. The operator `?:` has this form too, but
+            // costs nothing itself.
             Node::Attribute(attribute) => {
                 let result = self.attribute(attribute);
                 if !attribute.is_conditional() {
@@ -129,6 +134,7 @@ impl<'v, 'a, 'b> Evaluator<'v, 'a, 'b> {
             Node::And(left, right) => self.logic(left, right, false),
             Node::Or(left, right) => self.logic(left, right, true),
             Node::Equal { left, right, negated } => self.equal(left, right, *negated),
+            // The loop condition of `all` and `exists`, which continues after an error.
             Node::NotStrictlyFalse(operand) => {
                 let result = absorb(self.evaluate(operand))?;
                 self.spend(1)?;
@@ -155,7 +161,9 @@ impl<'v, 'a, 'b> Evaluator<'v, 'a, 'b> {
                 self.spend(STRUCT_CREATE)?;
                 result
             }
+            // A loop that a macro expanded to.
             Node::Fold(fold) => self.fold(fold),
+            // `a.or(b)`, or `a.orValue(b)` if `unwrap` is set.
             Node::OptionalOr { left, right, unwrap } => match self.evaluate(left)? {
                 Value::Optional(Some(inner)) if *unwrap => Ok((*inner).clone()),
                 value @ Value::Optional(Some(_)) => Ok(value),
@@ -288,6 +296,8 @@ impl<'v, 'a, 'b> Evaluator<'v, 'a, 'b> {
 
     /// Evaluates the arguments and calls the function. One or two arguments need no allocation.
     fn call(&mut self, call: &'v Call) -> Result<Value<'v>, Error> {
+        // `absorb(…)?` returns at once only for an exceeded limit or an interruption. After an ordinary error in an
+        // argument, the call is still charged, with null in that argument's place.
         match call.arguments.as_slice() {
             [] => self.invoke_and_charge(call, &[]),
             [one] => {
@@ -297,12 +307,14 @@ impl<'v, 'a, 'b> Evaluator<'v, 'a, 'b> {
                     Err(error) => self.charge_failed_call(call, &[Value::Null], error),
                 }
             }
+            // Unless `in_turn` is set, the second argument is evaluated even if the first has failed.
             [left, right] if !call.in_turn => {
                 let left = self.operand(left);
                 if left.as_ref().is_err_and(Error::ends_evaluation) {
                     return left;
                 }
                 let right = self.operand(right);
+                // A fast path for operators on two integers.
                 if let (Some(operator), Ok(Value::Int(one)), Ok(Value::Int(other))) =
                     (call.of_integers, &left, &right)
                 {

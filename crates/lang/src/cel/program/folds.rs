@@ -32,7 +32,8 @@ impl<'v> Evaluator<'v, '_, '_> {
         }
     }
 
-    /// Evaluates the range, and runs `step` for each element with the loop's variables set.
+    /// Runs the loop of a macro such as `all` or `map`: evaluates its list or map, and calls `step` for each element
+    /// with the loop's variables set.
     fn each(
         &mut self,
         fold: &'v Fold,
@@ -42,10 +43,12 @@ impl<'v> Evaluator<'v, '_, '_> {
         match range {
             Value::List(list) => {
                 for index in 0..list.len() {
+                    // An element that does not fit its schema fails only if the loop's body reads it.
                     let item = match list.get(index) {
                         Ok(item) => Slot::Value(item),
                         Err(error) => Slot::Error(error),
                     };
+                    // With two loop variables, the first is the index and the second is the element.
                     if let Some(second) = fold.second {
                         self.locals[second] = item;
                         self.locals[fold.variable] = Slot::Value(Value::Int(index as i64));
@@ -148,7 +151,8 @@ impl<'v> Evaluator<'v, '_, '_> {
         count.map(|count| Value::Bool(count == 1))
     }
 
-    /// Whether the current element passes the filter. An error of the filter is stored in `accumulated`.
+    /// Whether a loop's current element passes the macro's filter. An error of the filter is stored in `accumulated`,
+    /// the loop's result so far.
     fn filter<T>(
         &mut self,
         filter: Option<&'v Node>,

@@ -26,12 +26,12 @@ pub struct Expression {
 /// A compiled expression, to be evaluated any number of times, from any thread.
 pub struct Program {
     root: node::Node,
-    /// How many variables of comprehensions there are.
+    /// How many loop variables an evaluation has to reserve room for.
     locals: usize,
     result: Type,
 }
 
-/// What one evaluation may use.
+/// The limits on the cost and memory of one evaluation, and the way to interrupt it.
 #[derive(Clone, Copy)]
 pub struct Budget<'b> {
     /// The maximum cost.

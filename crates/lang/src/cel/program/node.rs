@@ -11,11 +11,11 @@ use crate::cel::value::Value;
 
 /// One operation of a program, with its operands.
 pub(crate) enum Node {
-    /// A value that costs nothing.
+    /// A value that is known at compile time, so that evaluating it costs nothing.
     Constant(Value<'static>),
     /// A variable or other value, followed by field selections and indexes.
     Attribute(Attribute),
-    /// Tests whether the last field of the attribute is present.
+    /// `has(a.b)`, which tests whether the last field of the path is present.
     Has(Attribute),
     And(Box<Node>, Box<Node>),
     Or(Box<Node>, Box<Node>),
@@ -57,9 +57,9 @@ pub(crate) struct Attribute {
     pub(crate) qualifiers: Vec<Qualifier>,
 }
 
-/// The value that an attribute's qualifiers are applied to.
+/// The start of a path such as `a.b[0]`, to which the field selections and indexes are applied.
 pub(crate) enum Base {
-    /// A variable of the environment.
+    /// A variable of the environment, by its index and its name.
     Variable(usize, Arc<str>),
     /// A field that is declared as a variable of its own, so that it is computed only when it is read.
     Field { slot: usize, name: Arc<str>, optional: bool },
@@ -102,19 +102,19 @@ pub(crate) struct Call {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum StandardCost {
     One,
-    /// Proportional to the length of the first argument.
+    /// The cost is proportional to the length of the first argument.
     First,
-    /// Proportional to the length of the second argument.
+    /// The cost is proportional to the length of the second argument.
     Second,
-    /// The number of elements of the second argument.
+    /// The cost is the number of elements of the second argument.
     Elements,
-    /// Proportional to the length of the shorter argument.
+    /// The cost is proportional to the length of the shorter argument.
     Shorter,
-    /// Proportional to the sum of both lengths.
+    /// The cost is proportional to the sum of both arguments' lengths.
     Both,
-    /// Proportional to the product of the lengths of the text and the regular expression.
+    /// The cost is proportional to the product of the lengths of the text and the regular expression.
     Pattern,
-    /// Proportional to the product of the lengths of the text and the substring.
+    /// The cost is proportional to the product of the lengths of the text and the substring.
     Search,
 }
 
@@ -125,7 +125,8 @@ pub(crate) struct Set {
     pub(crate) others: Vec<Value<'static>>,
 }
 
-/// A comprehension, with the slots of its one or two loop variables.
+/// A loop that a macro such as `all` or `map` expanded to, with the indexes at which its one or two variables are
+/// stored.
 pub(crate) struct Fold {
     pub(crate) range: Node,
     pub(crate) variable: usize,
@@ -134,20 +135,21 @@ pub(crate) struct Fold {
 }
 
 pub(crate) enum FoldKind {
-    /// `all`: the predicate.
+    /// The macro `all`, with the predicate that every element must satisfy.
     All(Node),
-    /// `exists`: the predicate.
+    /// The macro `exists`, with the predicate that some element must satisfy.
     Exists(Node),
-    /// `exists_one`: the predicate.
+    /// The macro `exists_one`, with the predicate that exactly one element must satisfy.
     ExistsOne(Node),
-    /// `map` and `filter`: the predicate and the element.
+    /// The macros `map` and `filter`, which append an element to a new list whenever their predicate holds.
     Append {
         filter: Option<Node>,
         element: Node,
         /// Whether the element is a constant, so that the one-element list of each step costs nothing.
         constant: bool,
     },
-    /// `transformMap` and `transformMapEntry`: the predicate and the key and value, or the map.
+    /// The macros `transformMap` and `transformMapEntry`, which build a map. `arguments` is a key and a value, or a map
+    /// of entries, to insert if `filter` holds.
     Insert { filter: Option<Node>, arguments: Vec<Node> },
     /// Binds a variable to `value`, which is evaluated when `result` first reads it.
     Bind { accumulator: usize, value: Node, result: Node },

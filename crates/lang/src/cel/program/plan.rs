@@ -35,11 +35,13 @@ struct Planner<'c> {
     memory: Memory,
     /// The variables of the enclosing comprehensions, with their slots.
     scopes: Vec<(Arc<str>, usize)>,
-    /// The number of slots that the program needs for such variables.
+    /// The number of loop variables that an evaluation has to reserve room for.
     locals: usize,
 }
 
 impl Planner<'_> {
+    /// Compiles a type-checked expression into the node that the evaluator runs. A list or map of constants becomes a
+    /// constant itself.
     fn expr(&mut self, expr: &Expr) -> Result<Node, Error> {
         match &expr.kind {
             Kind::Unspecified => Err(Error::new("unsupported expression")),
@@ -47,6 +49,8 @@ impl Planner<'_> {
             Kind::Ident(name) => self.ident(expr, name),
             Kind::Select { operand, field, test } => {
                 let operand = self.expr(operand)?;
+                // An attribute is a value with its field selections and indexes. The field is either declared as a
+                // variable of its own, or becomes one more selection.
                 let attribute = match self.field(&operand, field, false) {
                     Some(field) => field,
                     None => with_qualifier(operand, Key::Constant(Value::string(field.clone())), false),
@@ -67,6 +71,7 @@ impl Planner<'_> {
             }
             Kind::Map(entries) => {
                 let mut nodes = Vec::with_capacity(entries.len());
+                // `folded` is the map as a constant, for as long as all entries are constants.
                 let mut folded = Some(Entries::default());
                 for entry in entries {
                     let key = self.expr(&entry.key)?;
@@ -122,7 +127,8 @@ impl Planner<'_> {
         object.is_some_and(|object| object.declared.field(field).is_some())
     }
 
-    /// Returns the attribute for `operand.field` if that field is declared as a variable of its own.
+    /// Returns a direct read of `operand.field` if that field is declared as a variable of its own, as a policy's
+    /// `variables.NAME` is.
     fn field(&self, operand: &Node, field: &str, optional: bool) -> Option<Attribute> {
         let Node::Attribute(Attribute { base: Base::Variable(_, object), qualifiers }) = operand else {
             return None;
@@ -134,8 +140,8 @@ impl Planner<'_> {
         is_field.then(|| Attribute { base, qualifiers: Vec::new() })
     }
 
-    /// Plans a call. Operators with their own evaluation rules become special nodes, and the conversion of a
-    /// constant is folded.
+    /// Compiles a call into the node that the evaluator runs. Operators with their own evaluation rules become special
+    /// nodes, and a type conversion of a constant is computed now.
     fn call(
         &mut self,
         expr: &Expr,
@@ -155,6 +161,7 @@ impl Planner<'_> {
                 let negated = function == operators::NOT_EQUALS;
                 return Ok(pair(nodes, |left, right| Node::Equal { left, right, negated }));
             }
+            // `?:` and indexes become attributes: a base value, followed by field selections and indexes.
             (operators::CONDITIONAL, 3) => {
                 let mut nodes = nodes.into_iter();
                 if let (Some(condition), Some(yes), Some(no)) = (nodes.next(), nodes.next(), nodes.next()) {
@@ -186,6 +193,7 @@ impl Planner<'_> {
             _ => {}
         }
 
+        // The type checker has recorded the function, and the positions of the overloads that can apply.
         let Reference::Call(found, positions) = self.checked.reference(expr.id) else {
             return Err(Error::no_such_overload());
         };
@@ -193,6 +201,7 @@ impl Planner<'_> {
             [one] => Some(usize::from(*one)),
             _ => None,
         };
+        // `x in [constants]` becomes a set lookup.
         if function == operators::IN
             && overload.is_some_and(|position| found.overloads[position].id == "in_list")
         {
@@ -216,8 +225,8 @@ impl Planner<'_> {
         Ok(node)
     }
 
-    /// Plans an ordinary call: compiles a literal pattern among its arguments, and looks up its costs. `overload` is
-    /// set if the checker has narrowed the call to one.
+    /// Compiles an ordinary call: compiles a literal regular expression among its arguments, and looks up its costs.
+    /// `overload` is set if the type checker has narrowed the call to one.
     fn plan_call(
         &mut self,
         function: &Arc<Function>,
@@ -247,6 +256,7 @@ impl Planner<'_> {
         Ok(Call {
             function: function.clone(),
             overload,
+            // In these calls, a failed argument keeps the later ones from being evaluated.
             in_turn: 2 < arguments.len()
                 || regex.is_some()
                 || chosen.is_some_and(|chosen| chosen.id == "string_format"),
@@ -259,7 +269,7 @@ impl Planner<'_> {
         })
     }
 
-    /// Declares a variable of a comprehension, and returns its slot.
+    /// Declares a loop variable, and returns the index at which the evaluator stores its value.
     fn local(&mut self, name: &Arc<str>) -> usize {
         let slot = self.scopes.len();
         self.scopes.push((name.clone(), slot));
@@ -305,7 +315,7 @@ impl Planner<'_> {
         }
     }
 
-    /// Plans the step of a macro that builds a list or a map.
+    /// Compiles the loop body of a macro that builds a list or a map, such as `map` or `transformMap`.
     fn gather(&mut self, filter: Option<Node>, step: &Expr) -> Result<FoldKind, Error> {
         let Kind::Call { function, arguments, .. } = &step.kind else {
             return Err(Error::no_such_overload());

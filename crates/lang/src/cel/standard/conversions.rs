@@ -8,6 +8,7 @@ use crate::cel::times::{self, Instant};
 use crate::cel::types::Type;
 use crate::cel::value::{Object, Text, Value};
 
+/// Declares CEL's type conversions, such as `int(x)` and `string(x)`, with one overload for each source type.
 pub(crate) fn functions() -> Vec<Function> {
     use Type::{Bool, Bytes, Double, Duration, Int, String, Timestamp, Uint};
     let one = |id: &'static str, from: Type, to: &Type, evaluate| {

@@ -10,6 +10,8 @@ use crate::cel::syntax::ast::operators;
 use crate::cel::types::Type;
 use crate::cel::value::{List, Value};
 
+/// Declares CEL's operators as functions. Each overload has upstream's ID, its parameter types, its result type and its
+/// implementation.
 pub(crate) fn functions() -> Vec<Function> {
     let a = || Type::param("A");
     let list = || Type::list(a());
@@ -115,6 +117,7 @@ fn replaced_by_planner<'v>(_: &mut Context<'_>, _: &[Value<'v>]) -> Result<Value
     Err(Error::no_such_overload())
 }
 
+/// Declares CEL's arithmetic operators, with one overload for each combination of operand types.
 fn arithmetic() -> Vec<Function> {
     use Type::{Bytes, Double, Duration, Int, String, Timestamp, Uint};
     let list = || Type::list(Type::param("A"));
@@ -255,6 +258,7 @@ pub(crate) fn no_overload(name: &str, arguments: &[Value<'_>]) -> Error {
     }
 }
 
+/// Evaluates CEL's `+`. New strings, bytes and lists are charged to the evaluation's memory limit.
 fn add<'v>(context: &mut Context<'_>, arguments: &[Value<'v>]) -> Result<Value<'v>, Error> {
     match arguments {
         [Value::Int(left), Value::Int(right)] => {
@@ -286,6 +290,7 @@ fn add<'v>(context: &mut Context<'_>, arguments: &[Value<'v>]) -> Result<Value<'
         | [Value::Duration(duration), Value::Timestamp(instant)] => {
             instant.add(*duration).map(Value::Timestamp).ok_or_else(|| Error::new("timestamp overflow"))
         }
+        // The left operand supports `+`, but not with this right operand. Upstream words the two errors differently.
         [
             Value::Int(_)
             | Value::Uint(_)

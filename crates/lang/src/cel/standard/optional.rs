@@ -7,6 +7,7 @@ use crate::cel::times::Instant;
 use crate::cel::types::Type;
 use crate::cel::value::Value;
 
+/// Declares the functions and operators of CEL's optional values, such as `optional.of` and `hasValue`.
 pub(crate) fn functions() -> Vec<Function> {
     let v = || Type::param("V");
     let k = || Type::param("K");

@@ -6,6 +6,8 @@ use crate::cel::times::{Civil, Instant, zone_offset};
 use crate::cel::types::Type;
 use crate::cel::value::Value;
 
+/// Declares the CEL methods that return a part of a timestamp or duration, such as `getHours`. Those of timestamps also
+/// have an overload that takes a time zone.
 pub(crate) fn functions() -> Vec<Function> {
     let getter = |name: &'static str, id: &'static str, zoned: &'static str, evaluate: Evaluate| {
         Function::new(

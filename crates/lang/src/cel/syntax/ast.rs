@@ -7,7 +7,7 @@ use crate::cel::value::Value;
 /// Identifies an expression, and indexes its source position and the checker's results.
 pub type Id = u32;
 
-/// An expression.
+/// A node in the syntax tree of a CEL expression.
 #[derive(Clone)]
 pub struct Expr {
     /// The expression's ID, which is unique in its tree.
@@ -43,16 +43,16 @@ pub enum Kind {
         /// The arguments.
         arguments: Vec<Expr>,
     },
-    /// A list.
+    /// A list literal, `[a, b]`.
     List {
         /// The elements.
         elements: Vec<Expr>,
         /// The indexes of the elements marked with `?`, which are omitted when they are empty optionals.
         optional: Vec<usize>,
     },
-    /// A map.
+    /// A map literal, `{key: value}`.
     Map(Vec<Entry>),
-    /// An object.
+    /// An object literal, `Type{field: value}`.
     Struct {
         /// The name of the object's type.
         type_name: Arc<str>,
@@ -63,10 +63,10 @@ pub enum Kind {
     Comprehension(Box<Comprehension>),
 }
 
-/// An entry of a map.
+/// An entry of a map literal.
 #[derive(Clone)]
 pub struct Entry {
-    /// The entry's id.
+    /// The entry's ID, by which its position in the source is looked up.
     pub id: Id,
     /// The key.
     pub key: Expr,
@@ -79,7 +79,7 @@ pub struct Entry {
 /// A field initializer in an object literal.
 #[derive(Clone)]
 pub struct FieldSetting {
-    /// The setting's id.
+    /// The initializer's ID, by which its position in the source is looked up.
     pub id: Id,
     /// The field's name.
     pub name: Arc<str>,
@@ -110,7 +110,7 @@ pub struct Comprehension {
     pub result: Expr,
 }
 
-/// Names of operators, as functions.
+/// The function names under which the syntax tree represents operators as calls.
 pub mod operators {
     /// `a ? b : c`.
     pub const CONDITIONAL: &str = "_?_:_";

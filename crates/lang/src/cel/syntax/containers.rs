@@ -13,8 +13,11 @@ use Token::{
 };
 
 impl Parser<'_, '_> {
+    /// Parses a list literal such as `[a, ?b]`, in which `?` marks an optional element.
     pub(super) fn list(&mut self) -> Parsed<Node> {
         let ends = Set::of(&[Comma, RightBracket]);
+        // The numbers in `state` are those of upstream's generated parser, and the token sets say what may come next.
+        // Both serve error recovery, so that syntax errors match upstream's.
         self.state = 148;
         let open = self.stream.expect(LeftBracket, OPT_EXPR.with(ends))?;
         let id = self.id(open);
@@ -66,8 +69,11 @@ impl Parser<'_, '_> {
         Ok(())
     }
 
+    /// Parses a map literal such as `{a: 1, ?b: c}`, in which `?` marks an optional entry.
     pub(super) fn map(&mut self) -> Parsed<Node> {
         let ends = Set::of(&[Comma, RightBrace]);
+        // The numbers in `state` are those of upstream's generated parser, and the token sets say what may come next.
+        // Both serve error recovery, so that syntax errors match upstream's.
         self.state = 156;
         let open = self.stream.expect(LeftBrace, OPT_EXPR.with(ends))?;
         let id = self.id(open);
@@ -116,6 +122,8 @@ impl Parser<'_, '_> {
     /// Parses an object literal such as `a.B{field: value}`. With `dotted`, the caller has consumed a leading dot.
     pub(super) fn object(&mut self, dotted: bool) -> Parsed<Node> {
         let mut name = if dotted { ".".to_owned() } else { std::string::String::new() };
+        // The numbers in `state` are those of upstream's generated parser, and the token sets say what may come next.
+        // Both serve error recovery, so that syntax errors match upstream's.
         self.state = 167;
         let first = self.stream.expect(Identifier, Set::of(&[Dot, LeftBrace]))?;
         name.push_str(self.stream.text(first));

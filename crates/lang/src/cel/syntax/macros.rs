@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::ast::{Comprehension, Expr, Id, Kind, operators};
 use crate::cel::value::Value;
 
-/// A macro.
+/// A CEL macro, such as `all` or `map`: a call that the parser replaces with another expression.
 #[derive(Clone, Copy)]
 pub struct Macro {
     /// The name of the call that it replaces.

@@ -355,8 +355,8 @@ impl Parser<'_, '_> {
         )
     }
 
-    /// Runs a left-recursive rule: parses the `first` operand, then lets `round` extend the expression until it
-    /// returns `None`.
+    /// Parses a chain such as `a + b + c` or `a.b.c`: first the `first` operand, and then one more link with each call
+    /// of `round`, until that returns `None`.
     fn left_recursive(
         &mut self,
         rule: Rule,
@@ -663,8 +663,10 @@ impl Parser<'_, '_> {
         Ok(node)
     }
 
+    /// Parses a literal: a number with an optional minus sign, a string, bytes, a boolean or null.
     fn literal(&mut self) -> Node {
         self.expression(Rule::Literal, Set::RULE_END, |parser| {
+            // The state number and the token sets serve error recovery, so that syntax errors match upstream's.
             parser.state = 256;
             parser.stream.sync(LITERAL)?;
             let start = parser.stream.current();
@@ -744,13 +746,13 @@ impl Parser<'_, '_> {
     }
 }
 
-/// Counts the rounds of a left-recursive rule.
+/// Counts the links of a chain such as `a + b + c`, so that the parser's nesting limit applies exactly as upstream's.
 struct Chain {
     rounds: i32,
 }
 
 impl Chain {
-    /// Begins a round, in which upstream's parser leaves the rule and enters it again.
+    /// Counts one more link of the chain. Upstream's parser leaves the grammar rule and enters it again for each.
     fn push(&mut self, parser: &mut Parser<'_, '_>, rule: Rule) -> Parsed<()> {
         parser.stream.uncount(rule, 1);
         self.rounds += 1;

@@ -8,19 +8,20 @@ use super::issues::{Issue, Source};
 use super::lexer::lex;
 use super::token::{Lexeme, Set, Token};
 
-/// The current rule has failed. Its error has been reported or suppressed, and the rule's end recovers.
+/// Signals that parsing the current grammar rule has failed. The syntax error has been reported or suppressed, and the
+/// parser recovers where the rule ends.
 pub(crate) struct Failed;
 
 /// The result of parsing a part of a rule.
 pub(crate) type Parsed<T> = Result<T, Failed>;
 
-/// The maximum number of recovery attempts in one expression.
+/// The maximum number of times that the parser tries to continue after a syntax error in one expression.
 const MAX_RECOVERIES: usize = 30;
-/// The maximum number of tokens that one recovery skips.
+/// The maximum number of tokens that the parser skips to continue after a syntax error.
 const MAX_SKIPPED_TOKENS: usize = 256;
 /// The maximum number of syntax errors that are reported.
 const MAX_REPORTED_ERRORS: usize = 100;
-/// How deeply any one rule may be nested in itself.
+/// How deeply any one grammar rule may be nested in itself.
 const MAX_RULE_DEPTH: i32 = 250;
 
 /// The rules of the grammar whose nesting is counted.
@@ -45,7 +46,7 @@ pub(crate) enum Rule {
     Literal,
 }
 
-/// The tokens and the state of recovery.
+/// The parser's position in the tokens, and the state with which it continues after a syntax error.
 pub(crate) struct Stream<'s> {
     pub(crate) source: &'s Source<'s>,
     pub(crate) lexemes: Vec<Lexeme>,
@@ -223,7 +224,8 @@ impl<'s> Stream<'s> {
         self.mismatch(set)
     }
 
-    /// Checks after a round of a loop that the current token is in `set`, and otherwise skips ahead to recover.
+    /// Checks after one repetition in the grammar that the current token is in `set`, and otherwise skips ahead to
+    /// recover from the syntax error.
     pub(crate) fn sync_loop(&mut self, set: Set) -> Parsed<()> {
         if self.recovering || set.has(self.token()) {
             return Ok(());
@@ -322,7 +324,8 @@ impl<'s> Stream<'s> {
         Ok(())
     }
 
-    /// Recovers at the end of a rule that failed in `state`.
+    /// Skips ahead so that parsing can continue after a grammar rule has failed. `state` is the number of upstream's
+    /// parser state in which it failed.
     pub(crate) fn recover(&mut self, state: u16) {
         if self.stopped || self.count_recovery().is_err() {
             return;

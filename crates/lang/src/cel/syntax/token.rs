@@ -81,7 +81,7 @@ const NAMES: [&str; 36] = [
     "ESC_IDENTIFIER",
 ];
 
-/// A set of tokens, and whether the rule may also end.
+/// The kinds of token that may come next in a grammar rule, and whether the rule may also end there.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Set(u64);
 
@@ -89,7 +89,7 @@ const END_OF_RULE: u64 = 1 << 63;
 
 impl Set {
     pub(crate) const NOTHING: Set = Set(0);
-    /// The rule may end.
+    /// The set without tokens, which says only that the current grammar rule may end here.
     pub(crate) const RULE_END: Set = Set(END_OF_RULE);
 
     pub(crate) const fn of(tokens: &[Token]) -> Self {
@@ -140,6 +140,6 @@ pub(crate) struct Lexeme {
     /// The start of the token's byte range in the source.
     pub(crate) start: usize,
     pub(crate) end: usize,
-    /// The offset in characters.
+    /// The token's offset in the source in characters, which errors report.
     pub(crate) offset: u32,
 }

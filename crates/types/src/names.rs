@@ -68,7 +68,8 @@ pub fn path_segment(name: &str, _prefix: bool) -> Vec<String> {
     is_path_segment(name)
 }
 
-/// [`NameRule`] of the generic checks: a path segment, or its beginning.
+/// Returns the violations of the name rule that applies to every kind: a name must be a valid segment of a URL path,
+/// and a `generateName` prefix the beginning of one.
 pub fn path_segment_or_prefix(name: &str, prefix: bool) -> Vec<String> {
     if prefix { path_segment_characters(name) } else { is_path_segment(name) }
 }

@@ -176,11 +176,11 @@ pub enum Type {
 /// The alternative that a [`Type::Either`] allows instead of its message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Union {
-    /// A boolean.
+    /// The value may be a boolean instead of the message.
     Bool,
-    /// A list of the messages.
+    /// The value may be a list of such messages instead of one.
     List,
-    /// A list of strings.
+    /// The value may be a list of strings instead of the message.
     Strings,
 }
 
@@ -206,7 +206,7 @@ pub struct Patch {
 }
 
 impl Patch {
-    /// The settings of a field without markers.
+    /// The settings of a field for which upstream declares no patch strategy, list type or default.
     pub const NONE: Self = Self {
         merge: false,
         retain_keys: false,

@@ -25,7 +25,7 @@ const CONVERSION_ANNOTATIONS: [&str; 6] = [
 ];
 /// The target CPU utilization of an autoscaler that has no metric.
 const DEFAULT_PERCENT: i64 = 80;
-/// Each type of metric, and the field that holds its source.
+/// Each type of autoscaler metric, with the field that describes a metric of that type.
 const SOURCES: [(&str, &str); 5] = [
     ("Object", "object"),
     ("Pods", "pods"),
@@ -34,7 +34,8 @@ const SOURCES: [(&str, &str); 5] = [
     ("External", "external"),
 ];
 
-/// Converts an autoscaler from `v2` to `v1`.
+/// Converts a HorizontalPodAutoscaler from the stored `v2` to `v1`. What `v1` has no field for goes into annotations as
+/// JSON.
 pub fn to_v1(stored: &Value) -> Value {
     let mut served = stored.clone();
     drop_annotations(&mut served);
@@ -79,7 +80,8 @@ pub fn to_v1(stored: &Value) -> Value {
     in_version("v1", served)
 }
 
-/// Converts an autoscaler from `v1` to `v2`.
+/// Converts a HorizontalPodAutoscaler from `v1` to the stored `v2`. `v1` has fields only for CPU utilization, and keeps
+/// its other metrics, conditions and behavior as JSON in annotations.
 pub fn to_v2(served: &Value) -> Value {
     let mut stored = served.clone();
     let parse_annotation = |name: &str| {
@@ -193,8 +195,10 @@ fn v1_metric_json(metric: &Value, is_status: bool) -> String {
     object(&fields)
 }
 
-/// Encodes the source of a metric, which is stored in its member `field`, as JSON in the layout of `v1`.
+/// Encodes the details of an autoscaler's `v2` metric as JSON in the layout of `v1`, for an annotation. `field` is the
+/// member that holds them, such as `pods`. They are a current value if `is_status` is set, and else a target.
 fn v1_source_json(field: &str, source: &Value, is_status: bool) -> String {
+    // `part` is the member that has the amounts in `v2`. The other three are the amounts' names in `v1`.
     let (part, value, average, percent) = if is_status {
         ("current", "currentValue", "currentAverageValue", "currentAverageUtilization")
     } else {
@@ -234,6 +238,7 @@ fn v1_source_json(field: &str, source: &Value, is_status: bool) -> String {
                 (average, of("averageValue")),
             ])
         }
+        // `resource` and `containerResource`.
         _ => {
             let amount = if is_status { amount_or_zero("averageValue") } else { of("averageValue") };
             object(&[

@@ -11,7 +11,8 @@ use crate::{Map, Value};
 const GROUP: &str = "apiextensions.k8s.io";
 const KIND: &str = "CustomResourceDefinition";
 
-/// The fields that move from the versions to `spec` when all versions agree: the name in a version, and in `spec`.
+/// The fields of a CRD that `v1beta1` stores once in `spec` when all versions agree on them. Each has its name in a
+/// version, and its name in `spec`.
 const COMMON: [(&str, &str); 4] = [
     ("subresources", "subresources"),
     ("schema", "validation"),
@@ -51,7 +52,7 @@ fn in_version(version: &str, mut definition: Value) -> Value {
     definition
 }
 
-/// Moves the fields on which all versions agree into `spec`.
+/// Moves the fields on which all versions of a CRD agree into `spec`, where `v1beta1` has them.
 fn hoist_common_fields(spec: &mut Map) {
     let Some(Value::Array(mut versions)) = spec.remove("versions") else { return };
     if let Some(first) = versions.first() {
@@ -77,7 +78,7 @@ fn first_of(versions: &[Value], member: &str) -> Option<Value> {
     versions.first()?.get(member).cloned()
 }
 
-/// Moves the shared fields of `spec` into each version.
+/// Moves the fields that a `v1beta1` CRD has once in `spec` into each version, where `v1` has them.
 fn copy_common_fields_to_versions(spec: &mut Map) {
     let version = spec.remove("version").unwrap_or_default();
     let mut versions = match spec.remove("versions") {

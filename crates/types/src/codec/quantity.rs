@@ -113,8 +113,8 @@ fn interpret(suffix: &str) -> Option<(i64, Format)> {
     Some((i64::from(exponent), Format::DecimalExponent))
 }
 
-/// Whether upstream's fast path accepts the number and regards its spelling as canonical, so that it is kept
-/// verbatim.
+/// Whether a quantity is printed exactly as it was written. Upstream does so if the number fits its 64-bit fast path
+/// and looks canonical.
 fn is_kept(parts: &Parts<'_>, exponent: i64, format: Format) -> bool {
     let whole = parts.whole.len() as i64;
     let fraction = parts.fraction.len() as i64;
@@ -148,7 +148,7 @@ struct Amount {
     format: Format,
 }
 
-/// The greatest amount in binary notation.
+/// The value at which a quantity with a binary suffix, such as `Ei`, is capped.
 const BINARY_CAP: i64 = i64::MAX;
 
 impl Amount {

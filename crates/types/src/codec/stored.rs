@@ -142,7 +142,7 @@ const SAME_MESSAGES: &[(&str, &str)] = &[
     ("storagemigration.k8s.io", "v1beta1"),
 ];
 
-/// The only kind in [`SAME_MESSAGES`] whose message has changed.
+/// The only kind whose protobuf layout differs between an older API version in [`SAME_MESSAGES`] and the current one.
 const CHANGED_KIND: &str = "Ingress";
 
 /// Returns the schema with which to decode an object that declares `api_version` and `kind`. As upstream, an empty

@@ -2,7 +2,7 @@
 
 use super::DecodeError;
 
-/// How a field is laid out on the wire.
+/// How a protobuf field's value is laid out in the encoded message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum WireType {
     Varint,
@@ -22,14 +22,14 @@ impl WireType {
     }
 }
 
-/// What a field holds on the wire.
+/// The raw value of one encoded protobuf field.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Payload<'a> {
     Number(u64),
     Bytes(&'a [u8]),
 }
 
-/// One field on the wire.
+/// One occurrence of a field in an encoded protobuf message.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Entry<'a> {
     pub(super) number: u32,
@@ -86,7 +86,8 @@ impl<'a> Reader<'a> {
         Ok(Some(Entry { number: u32::from(tag >> 3), wire_type, payload }))
     }
 
-    /// The general case of [`Reader::next`], for everything that its fast path does not match.
+    /// Reads the next protobuf field, whatever the size of its tag and length. [`Reader::next`] falls back to this when
+    /// its fast path does not match.
     #[inline(never)]
     fn next_of_any_size(&mut self) -> Result<Option<Entry<'a>>, DecodeError> {
         loop {

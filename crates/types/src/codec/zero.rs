@@ -3,7 +3,8 @@
 use crate::schema::{Field, Message, Shape, Type};
 use crate::{Map, Value};
 
-/// Brings an object that code has built or changed into the normal form (see [`crate::codec`]).
+/// Gives an object that code has built or changed the form of a decoded one, which has exactly the fields that Go's
+/// JSON encoding shows. Zero values are added or removed according to `omitempty`.
 pub fn normalize(message: &'static Message, members: &mut Map) {
     for field in message.fields {
         if let Some(inlined) = field.inlined() {

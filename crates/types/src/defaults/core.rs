@@ -8,7 +8,8 @@ const DEFAULT_MODE: i64 = 420;
 /// The default time for which session affinity binds a client to one endpoint: three hours.
 const AFFINITY_SECONDS: i64 = 10_800;
 
-/// Applies the defaults of the message `kind`, but not those of the messages nested in it.
+/// Applies upstream's defaults to `members`, the fields of the core API struct `kind`, but not to the structs nested in
+/// it. `set_default` also replaces a zero value, whereas `set_absent` keeps it.
 pub(super) fn rule(kind: &str, members: &mut Map) {
     match kind {
         "Pod" => pod(members),
@@ -177,6 +178,7 @@ fn image_tag(image: &str) -> Option<&str> {
     tag.or(if digest.is_none() { Some("latest") } else { None })
 }
 
+/// Applies a Service's defaults. `set_default` also replaces a zero value, whereas `set_absent` keeps it.
 fn service(service: &mut Map) {
     let Some(spec) = object_in(service, "spec") else { return };
     set_default(spec, "sessionAffinity", "None");

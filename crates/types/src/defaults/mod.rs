@@ -39,7 +39,7 @@ pub fn apply(message: &'static Message, object: &mut Value) {
     }
 }
 
-/// Applies the default from a field's `+default` marker, if it has one.
+/// Applies the default that a `+default` comment in upstream's Go source declares for a field, if there is one.
 fn apply_marker_default(field: &Field, members: &mut Map) {
     let value = match field.patch.default {
         "" => return,
@@ -60,7 +60,8 @@ fn apply_marker_default(field: &Field, members: &mut Map) {
     }
 }
 
-/// Applies the defaults that upstream's code, and not a marker, defines for the message `name`.
+/// Applies the defaults that upstream's defaulting functions set in the API struct `name`, as opposed to those that
+/// `+default` comments declare.
 fn rule(name: &str, members: &mut Map) {
     if name == "k8s.io/kube-aggregator/pkg/apis/apiregistration/v1.ServiceReference" {
         return set_absent(members, "port", 443);

@@ -6,7 +6,8 @@ use crate::{Map, Value};
 /// The default `backoffLimit` of a Job that limits its retries per index.
 const UNLIMITED: i64 = i32::MAX as i64;
 
-/// Applies the defaults of the message `name`, but not those of the messages nested in it.
+/// Applies upstream's defaults to `members`, the fields of the API struct `name` outside the core group, but not to the
+/// structs nested in it. `set_default` also replaces a zero value, whereas `set_absent` keeps it.
 pub(super) fn rule(name: &str, members: &mut Map) {
     match name {
         "apps/v1.Deployment" => in_spec(members, deployment),

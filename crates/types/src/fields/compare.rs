@@ -113,8 +113,8 @@ impl Comparer {
         Ok(())
     }
 
-    /// Compares two values as the given kind, and records their differences. Returns whether they were compared as
-    /// a leaf, and not by their members or items.
+    /// Compares the old and new value at the current path as a map, list or scalar, as `kind` says, and records their
+    /// differences. Returns whether they were compared as a whole, and not by their members or items.
     fn walk(
         &mut self,
         kind: AtomKind<'_>,
@@ -127,11 +127,13 @@ impl Comparer {
                 let old = old.and_then(Value::as_object);
                 let new = new.and_then(Value::as_object);
                 let is_empty = |side: Option<&Map>| side.is_none_or(Map::is_empty);
+                // Even an empty Go struct has the fields that are marshalled with their zero values.
                 let has_implied_members = || {
                     self.as_go_structs
                         && map.message().is_some_and(has_always_shown_fields)
                         && old.or(new).is_some()
                 };
+                // An atomic map or list has one owner, so it is compared as a whole below.
                 if !map.atomic && (!is_empty(old) || !is_empty(new) || has_implied_members()) {
                     self.members(&map, old, new)?;
                     return Ok(false);

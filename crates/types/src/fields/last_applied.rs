@@ -10,7 +10,7 @@ use crate::fields::typed::{Duplicates, field_set, validate};
 use crate::meta::Meta as _;
 
 const ANNOTATION: &str = "kubectl.kubernetes.io/last-applied-configuration";
-/// The size limit of all annotations together. If it would be exceeded, this annotation is dropped.
+/// The size limit of all annotations together. If it would be exceeded, kubectl's last-applied annotation is dropped.
 const ANNOTATIONS_LIMIT: usize = 256 * 1024;
 
 /// Returns an object's last-applied annotation, if it has one that is not empty.
@@ -47,7 +47,7 @@ pub(crate) fn text(applied: &Value) -> String {
     String::from_utf8(bytes).unwrap_or_default()
 }
 
-/// Sets the annotation, or removes it when the annotations become too large.
+/// Sets kubectl's last-applied annotation, or removes it if the annotations become too large.
 pub(crate) fn set(object: &mut Value, text: &str) {
     let annotations = object.object_at_mut(&["metadata", "annotations"]);
     replace_nulls(annotations.values_mut());
@@ -59,7 +59,8 @@ pub(crate) fn set(object: &mut Value, text: &str) {
     }
 }
 
-/// Upstream reads the annotations as a map of strings, and writes that map back.
+/// Replaces null annotation values with "", because upstream reads the annotations as a map of strings and writes that
+/// map back.
 fn replace_nulls<'a>(annotations: impl Iterator<Item = &'a mut Value>) {
     annotations.filter(|value| value.is_null()).for_each(|value| *value = Value::from(""));
 }

@@ -10,11 +10,11 @@ use crate::meta::Meta as _;
 use crate::validation::field::go_quote;
 use crate::{Map, Value};
 
-/// The maximum number of entries with the operation `Update`. Older ones are merged.
+/// The maximum number of `managedFields` entries with the operation `Update`. Older ones are merged.
 pub const UPDATE_ENTRIES_LIMIT: usize = 10;
-/// The manager of the entries that result from merging old ones.
+/// The manager's name in the `managedFields` entries that result from merging old ones.
 const ANCIENT: &str = "ancient-changes";
-/// The path of the entries in an object.
+/// The path of `managedFields` in an object.
 pub(crate) const PATH: [&str; 2] = ["metadata", "managedFields"];
 
 /// The fields that distinguish one entry of `managedFields` from another.

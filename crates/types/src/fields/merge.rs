@@ -7,7 +7,8 @@ use crate::fields::shape::{AtomKind, Items, ListShape, MapShape, Node, Schema};
 use crate::fields::typed::TypeErrors;
 use crate::{Map, Value};
 
-/// Merges `applied` into `live`; both are valid trees in JSON form.
+/// Merges the configuration `applied` into the object `live`, as server-side apply does. Both must match `schema`, and
+/// have binary data as base64 strings.
 pub(crate) fn merge(schema: Schema<'_>, live: Value, applied: &Value) -> Result<Value, TypeErrors> {
     let mut merger = Merger { path: Vec::new() };
     merger.merge(Node::root(schema), live, applied)
@@ -124,6 +125,8 @@ struct Interleaving<'m, 'a> {
 }
 
 impl Interleaving<'_, '_> {
+    /// Returns the merged list. `self.left` has the keys of the `live` items, and `self.right` those of the applied
+    /// ones.
     fn run(mut self, live: Vec<Value>) -> Result<Value, TypeErrors> {
         // A live item whose key is not unique is replaced by the applied one, and not merged with it.
         let mut count: BTreeMap<&PathElement, usize> = BTreeMap::new();

@@ -22,7 +22,8 @@ pub enum OverlayError {
     Merge(TypeErrors),
 }
 
-/// Merges `configuration` into `object`, both in JSON form. Nothing is removed, and no owner changes.
+/// Merges a partial object into `object` by the rules of server-side apply, as a mutating admission policy does. Both
+/// have binary data as base64 strings. Nothing is removed, and no owner changes.
 pub fn overlay(schema: Schema<'_>, object: Value, configuration: &Value) -> Result<Value, OverlayError> {
     validate(schema, configuration, Duplicates::Refused).map_err(OverlayError::Configuration)?;
     let mut atomic = Vec::new();

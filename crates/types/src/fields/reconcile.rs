@@ -5,7 +5,8 @@ use crate::fields::element::PathElement;
 use crate::fields::set::Set;
 use crate::fields::shape::{AtomKind, Items, Node, Schema};
 
-/// Replaces the paths in `set` that are inside a now atomic list or map with the path of that list or map.
+/// Adapts a manager's owned paths to a changed schema: those inside a list or map that has become atomic are replaced
+/// with the path of that list or map.
 pub(crate) fn reconcile(schema: Schema<'_>, set: Set) -> Set {
     let mut finder = AtomicFinder { path: Vec::new(), whole: Set::default() };
     finder.walk(Node::root(schema), Some(&set), false);
@@ -17,7 +18,7 @@ pub(crate) fn reconcile(schema: Schema<'_>, set: Set) -> Set {
 
 struct AtomicFinder {
     path: Vec<PathElement>,
-    /// Paths that are owned as a whole now.
+    /// The paths of the lists and maps that the schema has made atomic, so that they are owned as a whole.
     whole: Set,
 }
 

@@ -15,7 +15,7 @@ pub enum Schema<'a> {
     Message(&'static Message),
     /// The OpenAPI schema of one version of a custom resource. Its metadata has the built-in schema.
     CustomResource(&'a Value),
-    /// No schema: objects are granular, and lists are atomic.
+    /// There is no schema, so each field of an object has its own owner, and each list is owned as a whole.
     Untyped,
 }
 
@@ -44,7 +44,7 @@ pub(crate) enum Node<'a> {
     CustomResource(&'a Value),
     /// An object without a schema.
     Untyped,
-    /// Any value. An object is owned by its fields.
+    /// A value of any type. If it is an object, each of its fields has its own owner.
     Deduced,
     /// Any value, which is owned as a whole.
     Whole,
@@ -68,7 +68,7 @@ pub(crate) struct Atom<'a> {
     pub(crate) list: Option<ListShape<'a>>,
 }
 
-/// The one kind of an [`Atom`] as which a value is treated.
+/// Whether server-side apply treats a value as a map, a scalar or a list, with the schema for that.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum AtomKind<'a> {
     Map(MapShape<'a>),
@@ -117,7 +117,8 @@ impl<'a> Node<'a> {
         }
     }
 
-    /// Returns the kinds of value that this location allows.
+    /// Returns whether the schema allows a map, a scalar or a list at this location, each with the rules for merging
+    /// it. An `atomic` map or list is replaced and owned as a whole.
     pub(crate) fn atom(self) -> Atom<'a> {
         let map = |atomic| Some(MapShape { node: self, atomic });
         let none = Atom { map: None, scalar: None, list: None };
@@ -153,6 +154,7 @@ impl<'a> Node<'a> {
                 Atom { map: map(atomic), ..none }
             }
             Self::Untyped => Atom { map: map(false), ..none },
+            // Any value is allowed. `Deduced` gives each field of an object its own owner, and `Whole` does not.
             Self::Deduced | Self::Whole => Atom {
                 map: map(matches!(self, Self::Whole)),
                 scalar: Some(ScalarType::Any),
@@ -181,7 +183,7 @@ impl<'a> Node<'a> {
 }
 
 impl<'a> Atom<'a> {
-    /// Narrows the atom to the kind of `value`, if that kind is allowed.
+    /// Narrows the allowed kinds (map, scalar or list) to that of `value`, if it is among them.
     pub(crate) fn deduced(self, value: Option<&Value>) -> Self {
         let none = Self { map: None, scalar: None, list: None };
         match value {
@@ -196,7 +198,8 @@ impl<'a> Atom<'a> {
         }
     }
 
-    /// Whether two atoms allow the same kinds. Both must have been narrowed from the same atom.
+    /// Whether both allow the same kinds of value (map, scalar or list). They must have been narrowed from the same
+    /// [`Atom`].
     pub(crate) fn is_like(&self, other: &Self) -> bool {
         let kinds = |atom: &Self| (atom.map.is_some(), atom.scalar.is_some(), atom.list.is_some());
         kinds(self) == kinds(other)
@@ -437,8 +440,8 @@ fn of_type(element: Type) -> Node<'static> {
     }
 }
 
-/// Returns a field's default in the published schema: that of its marker, or the zero value if Go always marshals
-/// the field.
+/// Returns a field's default in the published OpenAPI schema: that of its `+default` comment upstream, or the zero
+/// value if Go always marshals the field.
 fn table_default(field: &Field) -> Option<Value> {
     if !field.patch.default.is_empty() {
         let parsed = crate::codec::json::decode_untyped(field.patch.default.as_bytes());

@@ -13,7 +13,8 @@ use crate::fields::shape::Schema;
 use crate::fields::typed::{Duplicates, validate};
 use crate::meta::{Meta as _, split_api_version};
 
-/// The versions of a kind in which managers may have written.
+/// The API versions of a kind, with their schemas and conversions. Each entry of `managedFields` refers to the version
+/// in which its manager wrote.
 pub trait Versions {
     /// Returns the schema of one API version.
     fn schema(&self, api_version: &str) -> Result<Schema<'_>, VersionError>;
@@ -94,7 +95,7 @@ pub fn update(old: &Value, new: &mut Value, write: &Write<'_>) {
     }
 }
 
-/// The form of the objects that are compared.
+/// Whether the objects that field management compares are decoded API objects or plain JSON trees.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Form {
     /// Typed objects, as the codec decodes them.
@@ -103,7 +104,7 @@ pub(crate) enum Form {
     Tree,
 }
 
-/// Why ownership could not be moved.
+/// Why the fields that a write changes could not be taken from their previous managers.
 #[derive(Debug)]
 pub(crate) enum Failure {
     Conflicts(Conflicts),
@@ -139,7 +140,8 @@ impl Write<'_> {
         set
     }
 
-    /// Returns the managers after an ordinary write. The writer takes over every field that it added or changed.
+    /// Returns the entries of `managedFields` after a write that is not an apply. The writer takes over every field
+    /// that it added or changed.
     pub(crate) fn update(
         &self,
         managers: Managers,
@@ -157,6 +159,7 @@ impl Write<'_> {
             }
         }
 
+        // Adapt the owned paths to the current schemas, and take the changed ones from their previous managers.
         let managers = self.reconcile_with_schemas(managers, old)?;
         let moved = self.transfer_ownership(managers, None, [old, new], form, true);
         let (mut managers, comparison) = match moved {
@@ -165,6 +168,7 @@ impl Write<'_> {
             Err(Failure::Other(text)) => return Err(text),
         };
 
+        // The writer gains what it changed, except for fields that this write cannot set or that nobody may own.
         let mut gained = self.without_reset_fields(comparison.modified.union(&comparison.added));
         gained.remove_all(never_owned());
         if !gained.is_empty() {
@@ -179,6 +183,7 @@ impl Write<'_> {
                 .0
                 .insert(key, ManagerEntry { identity, set, api_version, time: Some(self.time.to_owned()) });
         }
+        // Merge the oldest entries if there are too many.
         managers.cap();
         Ok(managers)
     }

@@ -39,6 +39,7 @@ pub fn read_address(text: &str) -> Result<Address, String> {
 /// The reason that a string is not an address and, for some reasons, the rest of it from the error on.
 type ParseFailure<'t> = (&'static str, Option<&'t str>);
 
+/// Parses an IPv4 address such as `10.0.0.1`, with the errors of Go's `netip.ParseAddr`.
 fn read_v4(text: &str) -> Result<Ipv4Addr, ParseFailure<'_>> {
     let bytes = text.as_bytes();
     let mut octets = [0; 4];
@@ -80,6 +81,7 @@ fn read_v4(text: &str) -> Result<Ipv4Addr, ParseFailure<'_>> {
     Ok(Ipv4Addr::from(octets))
 }
 
+/// Parses an IPv6 address without a zone, with the errors of Go's `netip.ParseAddr`.
 fn read_v6(text: &str) -> Result<Ipv6Addr, ParseFailure<'_>> {
     let mut groups: Vec<u16> = Vec::with_capacity(8);
     // The number of groups before the `::`, if there is one.

@@ -155,6 +155,7 @@ impl std::fmt::Display for Url {
             written.push(':');
         }
 
+        // An opaque URL, such as `mailto:x`, has neither host nor path. `omit_host` keeps `file:/x` without `//`.
         if self.opaque.is_empty() {
             let hidden = self.omit_host && self.host.is_empty() && self.user.is_none();
             let authority = !self.scheme.is_empty() || !self.host.is_empty() || self.user.is_some();
@@ -289,6 +290,7 @@ fn read_authority(url: &mut Url, authority: &str) -> Result<(), String> {
     Ok(())
 }
 
+/// Validates and unescapes the `host:port` of a URL, with the errors of Go's `url.Parse`.
 fn read_host(scheme: &str, host: &str) -> Result<String, String> {
     let bad_port = |port: &str| format!("invalid port {} after host", go_quote(port));
     match host.rfind('[') {
@@ -372,6 +374,7 @@ fn escaped(raw: &str, bytes: &[u8], part: Part) -> String {
     escape(bytes, part)
 }
 
+/// Decodes the percent escapes in one `part` of a URL, with the rules and errors of Go's `net/url`.
 fn unescape(escaped: &str, part: Part) -> Result<Vec<u8>, String> {
     let bytes = escaped.as_bytes();
     let invalid_escape = |bytes: &[u8]| format!("invalid URL escape {}", go_quote(&text(bytes)));

@@ -288,7 +288,7 @@ fn index(key: &str, length: usize) -> Result<usize, String> {
         .ok_or_else(|| format!("Unable to access invalid index: {number}: invalid index referenced"))
 }
 
-/// Go's `strconv.Atoi`.
+/// Parses a list index of a JSON pointer, with the error message of Go's `strconv.Atoi`.
 fn number(key: &str) -> Result<i64, String> {
     key.parse().map_err(|_| format!("strconv.Atoi: parsing {}: invalid syntax", go_quote(key)))
 }

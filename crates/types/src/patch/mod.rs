@@ -23,7 +23,7 @@ pub fn to_json_form(value: &Value) -> Value {
     }
 }
 
-/// Like [`to_json_form`], but omits the member at `path` without copying it first.
+/// Copies `value` with its binary data as base64 strings, and leaves out the member at `path` without copying it first.
 pub(crate) fn to_json_form_without(value: &Value, path: &[&str]) -> Value {
     let (Value::Object(members), Some((first, rest))) = (value, path.split_first()) else {
         return to_json_form(value);

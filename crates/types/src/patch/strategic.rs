@@ -35,8 +35,10 @@ pub fn apply(document: Value, patch: Value, message: &'static Message) -> Result
 
 type Result<T, E = StrategicError> = std::result::Result<T, E>;
 
-/// Merges a patch into an object. `message` is `None` where there is no schema, as in maps and embedded objects.
+/// Applies a strategic merge patch to an object. `message` is its schema, or `None` where there is none, as in maps and
+/// embedded objects.
 fn merge_map(mut original: Map, mut patch: Map, message: Option<&'static Message>) -> Result<Map> {
+    // Keys that start with `$` are directives. `$patch` replaces or empties the whole object.
     match patch.get(DIRECTIVE) {
         None => {}
         Some(Value::String(directive)) if directive == "replace" => {
@@ -51,6 +53,7 @@ fn merge_map(mut original: Map, mut patch: Map, message: Option<&'static Message
     set_element_order(&mut original, &mut patch, message)?;
 
     for (key, value) in patch {
+        // `$deleteFromPrimitiveList/FIELD` removes values from a list of scalars.
         if let Some(rest) = key.strip_prefix(DELETE_PRIMITIVES) {
             delete_primitives(&mut original, rest, value)?;
             continue;
@@ -172,6 +175,8 @@ fn merge_field(old: Vec<Value>, new: Vec<Value>, field: Option<&'static Field>) 
     }
 }
 
+/// Merges the list `new` of a strategic merge patch into the object's list `old`. Objects are paired by the field's
+/// merge key, such as a container's `name`.
 fn merge_list(old: Vec<Value>, new: Vec<Value>, field: &'static Field) -> Result<Vec<Value>> {
     if old.is_empty() && new.is_empty() {
         return Ok(old);

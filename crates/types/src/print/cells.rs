@@ -111,6 +111,7 @@ fn binding(object: &Value, now: Timestamp) -> Vec<Value> {
     ]
 }
 
+/// Returns the cells of an Event's row in `kubectl get`.
 fn event(object: &Value, now: Timestamp) -> Vec<Value> {
     // `either` reads a field by its name in the core group, or else by its name in events.k8s.io.
     let either = |old: &[&str], new: &[&str]| or(object.str_at(old), object.str_at(new)).to_owned();
@@ -152,6 +153,7 @@ fn event(object: &Value, now: Timestamp) -> Vec<Value> {
     ]
 }
 
+/// Returns the cells of a Node's row in `kubectl get`.
 fn node(object: &Value, now: Timestamp) -> Vec<Value> {
     const ROLE_PREFIX: &str = "node-role.kubernetes.io/";
     let ready = list(object, &["status", "conditions"])

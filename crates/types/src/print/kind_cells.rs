@@ -99,6 +99,7 @@ impl RowBuilder<'_> {
         self.of_containers(template, "image")
     }
 
+    /// Returns the cells of a workload's row in `kubectl get`, in the order of its kind's columns.
     fn workload(&self, kind: &str) -> Vec<Value> {
         let template: &[&str] = if kind == "CronJob" {
             &["spec", "jobTemplate", "spec", "template"]
@@ -225,6 +226,7 @@ impl RowBuilder<'_> {
         }
     }
 
+    /// Returns the cells of a `kubectl get` row for a Service, an Ingress or another networking kind.
     fn network(&self, kind: &str) -> Vec<Value> {
         match kind {
             "Service" => vec![
@@ -373,6 +375,7 @@ impl RowBuilder<'_> {
         if self.list(&["subsets"]).is_empty() { "<none>".to_owned() } else { first_few(all.into_iter(), "") }
     }
 
+    /// Returns the cells of a `kubectl get` row for a PersistentVolume or another storage kind.
     fn storage(&self, kind: &str) -> Vec<Value> {
         match kind {
             "PersistentVolume" => {
@@ -470,7 +473,8 @@ impl RowBuilder<'_> {
         }
     }
 
-    /// Builds the row of a kind that is no workload, network or storage kind. `None` if the kind is not covered.
+    /// Returns the cells of a `kubectl get` row for a kind that is not a workload, networking or storage kind, or
+    /// `None` if the kind is not covered.
     fn other(&self, kind: &str) -> Option<Vec<Value>> {
         let text_of = |path: &[&str], absent: &str| match self.object.at(path) {
             None | Some(Value::Null) => Value::from(absent),

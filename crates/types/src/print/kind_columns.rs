@@ -6,7 +6,8 @@ const CONTAINERS: ColumnSpec = ("Containers", "string", "Names of the containers
 const IMAGES: ColumnSpec = ("Images", "string", "Images of the containers", 1);
 const SELECTOR: ColumnSpec = ("Selector", "string", "Which pods belong to it", 1);
 
-/// Returns the columns of `kind`, or `None` if this module does not cover it.
+/// Returns the columns that `kubectl get` shows for `kind`, or `None` if this module does not cover it. Each has a
+/// name, a type, a description and a priority, which is 1 if only `-o wide` shows it.
 pub(super) fn column_specs(kind: &str) -> Option<&'static [ColumnSpec]> {
     Some(match kind {
         "PodTemplate" => &[

@@ -70,6 +70,8 @@ const PLAIN: MetaRules = MetaRules { qualified_finalizers: false, ..CORE.meta };
 /// Returns the rules of a kind. One without rules of its own gets generic ones, for the scope that `namespaced`
 /// selects.
 pub fn rules(group: &str, kind: &str, namespaced: bool) -> Rules {
+    // Each kind overrides parts of `CORE`, which checks only the metadata of a namespaced object. `CORE_CLUSTER` is for
+    // cluster-scoped metadata, and `PLAIN` also allows finalizers without a domain.
     let rbac = |namespaced: bool| MetaRules { namespaced, name: names::path_segment, ..CORE.meta };
     match (group, kind) {
         ("", "Secret") => Rules {

@@ -486,6 +486,7 @@ fn required(object: &Value, field: &str, path: &Path) -> Option<FieldError> {
     object.str_at(&[field]).is_empty().then(|| FieldError::required(&path.child(field), ""))
 }
 
+/// Validates one container. `volumes` has the names of the pod's valid volumes, to which its mounts must refer.
 fn validate_container(container: &Value, volumes: &BTreeSet<&str>, path: &Path) -> FieldErrors {
     let mut errors = FieldErrors::new();
     let name = container.str_at(&["name"]);

@@ -16,13 +16,13 @@ pub fn encode(message: &'static Message, object: &Value, out: &mut Vec<u8>) {
     }
 }
 
-/// Like [`encode`], but adds the newline with which Go's encoder ends every document.
+/// Appends an object of a built-in kind as JSON, followed by the newline with which Go's encoder ends every document.
 pub fn encode_line(message: &'static Message, object: &Value, out: &mut Vec<u8>) {
     encode(message, object, out);
     out.push(b'\n');
 }
 
-/// Like [`encode`], but indented by two spaces.
+/// Appends an object of a built-in kind as JSON that is indented by two spaces.
 pub fn encode_pretty(message: &'static Message, object: &Value, out: &mut Vec<u8>) {
     let mut compact = Vec::new();
     encode(message, object, &mut compact);
@@ -126,7 +126,7 @@ fn write_one(kind: Type, value: &Value, out: &mut Vec<u8>) {
     }
 }
 
-/// Appends `fieldsV1`, keys ordered as field management orders path elements.
+/// Appends the `fieldsV1` of a `managedFields` entry as JSON, with its keys in upstream's order.
 pub fn encode_fields(value: &Value, out: &mut Vec<u8>) {
     let Value::Object(members) = value else { return encode_untyped(value, out) };
     // The keys of a struct or a map are in that order already.
@@ -142,17 +142,17 @@ pub fn encode_fields(value: &Value, out: &mut Vec<u8>) {
 
 /// A key of `fieldsV1`, parsed far enough to sort it.
 enum PathElement<'a> {
-    /// `.`
+    /// The key `.`, which stands for the enclosing field itself.
     Itself,
-    /// `f:name`
+    /// A field of an object: `f:name`.
     Name(&'a str),
-    /// `k:{"name":"x"}`
+    /// A list item, identified by its key fields: `k:{"name":"x"}`.
     Key(Value),
-    /// `v:"x"`
+    /// An item of a set, identified by its value: `v:"x"`.
     Item(Value),
-    /// `i:0`
+    /// A list item, identified by its position: `i:0`.
     Index(i64),
-    /// Anything else.
+    /// A key in none of the known forms.
     Unknown,
 }
 

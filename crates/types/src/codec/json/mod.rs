@@ -17,7 +17,7 @@ use crate::{Value, meta};
 /// A decoded object, and the unknown and duplicate fields that strict decoding would reject.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Decoded {
-    /// The object, in the normal form if it is of a built-in kind.
+    /// The decoded object. One of a built-in kind has exactly the fields that Go's JSON encoding of it would show.
     pub object: Value,
     /// Messages such as `unknown field "spec.x"` and `duplicate field "data.a"`, in order of appearance.
     pub strict_errors: Vec<String>,
@@ -52,7 +52,7 @@ pub fn peek_type(bytes: &[u8]) -> Result<(String, String), DecodeError> {
 pub struct Document<'a>(Node<'a>);
 
 impl<'a> Document<'a> {
-    /// Parses an object. The error is that of [`peek_type`].
+    /// Parses JSON without applying a schema yet. A syntax error gets upstream's message `couldn't get version/kind`.
     pub fn parse(bytes: &'a [u8]) -> Result<Self, DecodeError> {
         parse(bytes).map(Self).map_err(|error| no_type(error.0))
     }
@@ -72,6 +72,7 @@ fn no_type(why: String) -> DecodeError {
     DecodeError::new(format!("couldn't get version/kind; json parse error: {why}"))
 }
 
+/// Reads the `apiVersion` and `kind` of parsed JSON, with "" for an absent one. Errors have Go's wording.
 fn type_meta(node: &Node<'_>) -> Result<(String, String), DecodeError> {
     let members = match node {
         Node::Null => return Ok(Default::default()),

@@ -130,7 +130,8 @@ pub(crate) struct Strict {
 }
 
 impl Strict {
-    /// Appends `key` to the path. Returns the mark with which [`Strict::leave`] removes it again.
+    /// Appends `key` to the field path that errors report. Returns the position to pass to [`Strict::leave`], which
+    /// removes the key again.
     pub(super) fn enter_key(&mut self, key: &str) -> usize {
         let mark = self.path.len();
         if mark > 0 {

@@ -167,7 +167,8 @@ impl Decoder {
         Ok(Some(Value::Object(entries)))
     }
 
-    /// Decodes a single value. `None` stands for Go's nil, or for a zero value that was left untouched.
+    /// Decodes one JSON value as the type `kind`. `go` is its Go type for errors, and `earlier` is its value so far if
+    /// the field occurs twice. `None` stands for Go's nil, or for a zero value that was left untouched.
     fn one(&mut self, kind: Type, go: &str, node: Node<'_>, earlier: Option<Value>) -> Result<Option<Value>> {
         if matches!(node, Node::Null) {
             // In Go, `null` leaves a scalar unchanged.
@@ -206,6 +207,7 @@ impl Decoder {
                 Some(Value::Object(members))
             }
             (Type::Either(union, message), node) => self.either(union, message, node)?,
+            // The JSON has the wrong type. The error is recorded, and decoding continues.
             (_, other) => {
                 self.mismatch(other.kind(), go);
                 earlier

@@ -8,7 +8,8 @@ use crate::meta::{self, Meta, split_api_version};
 use crate::schema::{self, Field, Kind, Message, Shape, Type, Union};
 use crate::{Map, SecretBytes, Value};
 
-/// Decodes a message (without an envelope) into the normal form; `apiVersion` and `kind` are not set.
+/// Decodes a bare protobuf message into the fields that Go's JSON encoding of it would show. `apiVersion` and `kind`
+/// are not set.
 pub fn decode(message: &'static Message, bytes: &[u8]) -> Result<Value, DecodeError> {
     let mut decoder = Decoder { messages: 0 };
     let mut members = Map::new();
@@ -17,8 +18,8 @@ pub fn decode(message: &'static Message, bytes: &[u8]) -> Result<Value, DecodeEr
     Ok(Value::Object(members))
 }
 
-/// Decodes an enveloped object of a built-in kind; `apiVersion` and `kind` are set.
-/// `expected` is used where the envelope names no kind or no version.
+/// Decodes an object of a built-in kind from Kubernetes' protobuf envelope, the wrapper that names its type.
+/// `apiVersion` and `kind` are set, from `expected` where the envelope omits them.
 pub fn decode_enveloped(data: &[u8], expected: Option<&'static Kind>) -> Result<Value, DecodeError> {
     let mut envelope = open(data)?;
     if let Some(expected) = expected {
@@ -119,6 +120,7 @@ impl Decoder {
         while let Some(entry) = reader.next()? {
             let Some(index) = message.numbered(entry.number) else { continue };
             let field = &message.fields[index];
+            // The fields of an embedded Go struct appear directly in its parent. Unknown fields were skipped above.
             if let Some(inlined) = field.inlined() {
                 self.message(inlined, expect_bytes(&entry, field)?, members, depth + 1)?;
                 continue;

@@ -9,14 +9,14 @@ use crate::codec::{json, times};
 use crate::schema::{Field, Kind, Message, Shape, Type, Union};
 use crate::{Map, Value};
 
-/// Appends the message of an object (without an envelope).
+/// Appends an object as a bare protobuf message, without the envelope that names its type.
 pub fn encode(message: &Message, object: &Value, out: &mut Vec<u8>) {
     if let Value::Object(members) = object {
         write_message(message, members, out);
     }
 }
 
-/// Encodes an object of a built-in kind in its envelope.
+/// Encodes an object of a built-in kind as protobuf, in Kubernetes' envelope that names its type.
 pub fn encode_enveloped(kind: &Kind, object: &Value) -> Vec<u8> {
     let mut out = Vec::with_capacity(256);
     wrap(&mut out, &kind.api_version(), kind.kind, |out| encode(kind.message, object, out));
@@ -65,6 +65,7 @@ fn write_absent(kind: Type, field: &Field, out: &mut Vec<u8>) {
 
 static EMPTY: Map = Map::new();
 
+/// Appends `value`, which has the type `kind`, as one occurrence of the protobuf field `number`.
 fn write_one(kind: Type, number: u32, value: &Value, out: &mut Vec<u8>) {
     match kind {
         Type::String => put_bytes(out, number, value.as_str().unwrap_or_default().as_bytes()),

@@ -3,10 +3,10 @@
 use crate::codec::wire::{Reader, WireType, put_bytes, put_nested, put_tag, put_varint};
 use crate::codec::{DecodeError, text};
 
-/// The first bytes of every enveloped object.
+/// The first bytes of every object in Kubernetes' protobuf encoding.
 pub const MAGIC: &[u8; 4] = b"k8s\0";
 
-/// A parsed envelope: the type of an object, and its still encoded message.
+/// The wrapper that Kubernetes puts around a protobuf object: the object's type, and its still encoded message.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Envelope<'a> {
     /// `apiVersion` of the object; may be "".
@@ -15,7 +15,7 @@ pub struct Envelope<'a> {
     pub kind: String,
     /// The object's message.
     pub raw: &'a [u8],
-    /// `contentType`; "" means protobuf.
+    /// The `contentType` of the wrapped object; "" means protobuf.
     pub content_type: String,
 }
 

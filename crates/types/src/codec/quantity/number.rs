@@ -18,7 +18,7 @@ pub struct Quantity {
 /// [`Quantity::as_integer`] succeeds only for the 64-bit one.
 #[derive(Debug, Clone)]
 enum Number {
-    /// `value` × 10^`exponent`.
+    /// The number `value` × 10^`exponent`, for a quantity whose digits fit into 64 bits.
     Fast { value: i64, exponent: i32 },
     /// A number of any length.
     Long(Decimal),
@@ -34,7 +34,7 @@ struct Decimal {
 
 /// The maximum number of digits of an operand, counting the zeros that its exponent implies.
 const MAX_LENGTH: i64 = 4_096;
-/// The exponent to which numbers are rounded when they are parsed.
+/// The power of ten to which quantities are rounded when they are parsed: billionths.
 const NANO: i64 = -9;
 
 impl Quantity {
@@ -105,7 +105,8 @@ impl Quantity {
         Some(Self { number, format, text: None })
     }
 
-    /// Returns the difference, with the same notation and limit as [`Quantity::add`].
+    /// Returns the difference, in the notation of `self`, or of `other` if `self` is zero. It is `None` if aligning the
+    /// two numbers would take more than 4,096 digits.
     pub fn sub(&self, other: &Quantity) -> Option<Self> {
         let number = match &other.number {
             Number::Fast { value, exponent } => {

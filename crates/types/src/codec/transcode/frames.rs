@@ -6,7 +6,7 @@ use crate::codec::proto::MAGIC;
 use crate::codec::wire::{WireType, bytes_length, put_bytes, put_nested, put_number, put_tag, put_varint};
 use crate::codec::{DecodeError, proto, text};
 
-/// A list without its items.
+/// The type and metadata of a list response, which are written around its items.
 #[derive(Debug, Clone, Copy)]
 pub struct ListHead<'a> {
     /// `apiVersion` of the list.

@@ -9,7 +9,7 @@ use crate::{Map, Value};
 
 const RESOURCE_VERSION: &[u8] = b"resourceVersion";
 
-/// Appends the whole object, with `revision` as its `resourceVersion`.
+/// Appends an object that is stored as JSON to a response, with the store's `revision` as its `resourceVersion`.
 pub(super) fn whole(stored: &[u8], revision: i64, out: &mut Vec<u8>) -> Result<(), DecodeError> {
     let stored = stored.trim_ascii_end();
     let metadata = find_metadata(stored)?;
@@ -162,7 +162,7 @@ fn broken(what: &str) -> DecodeError {
 }
 
 struct Member<'a> {
-    /// The name with its escapes unresolved. The names that are searched for have none.
+    /// The JSON member's name, with its escapes unresolved. The names that are searched for have none.
     name: &'a [u8],
     value_start: usize,
     end: usize,

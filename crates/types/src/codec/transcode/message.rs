@@ -16,7 +16,7 @@ struct Slot<'a> {
     payload: Payload<'a>,
 }
 
-/// The settings that apply at one level of nesting.
+/// The settings for converting one nested protobuf message to JSON.
 #[derive(Clone, Copy)]
 struct Scope<'a> {
     depth: usize,
@@ -32,7 +32,7 @@ impl Scope<'_> {
     }
 }
 
-/// Writes messages as JSON.
+/// Converts protobuf messages directly to JSON, without building a tree.
 ///
 /// Fields are stored in the order of their numbers, but written in the order of Go's struct, so each message's
 /// fields are collected first. All messages, and all objects of a list, share one stack of slots.
@@ -86,7 +86,8 @@ impl<'a> Writer<'a> {
         Ok(())
     }
 
-    /// Writes the members of a message without its braces. `first` is true until the JSON object has a member.
+    /// Writes the fields of the protobuf message `bytes` as JSON members, without braces. `first` is true until the
+    /// JSON object has a member.
     fn fields(
         &mut self,
         message: &'static Message,
@@ -99,7 +100,10 @@ impl<'a> Writer<'a> {
             return Err(DecodeError::new("proto: message is nested too deeply or has too many parts"));
         }
 
+        // A slot is one occurrence of a field in `bytes`. `collect` pushes them in the schema's order from `base` on,
+        // so that `start..end` are the occurrences of the current field.
         let base = self.collect(message, bytes)?;
+        // Stored objects have no `resourceVersion`, so the store's revision is inserted into their metadata.
         let revision = scope.revision.filter(|_| 0 < scope.depth);
         let mut start = base;
         for (index, field) in message.fields.iter().enumerate() {
@@ -135,7 +139,8 @@ impl<'a> Writer<'a> {
         Ok(())
     }
 
-    /// Pushes a slot for each known field of a message, in the order of the schema. Returns the index of the first.
+    /// Pushes each occurrence of a known field in the protobuf message onto `self.slots`, in the order of the schema.
+    /// Returns the index of the first.
     #[inline(never)]
     fn collect(&mut self, message: &'static Message, bytes: &'a [u8]) -> Result<usize> {
         let base = self.slots.len();
@@ -173,7 +178,8 @@ impl<'a> Writer<'a> {
         Ok(base)
     }
 
-    /// Writes one member from its slots in `range`, unless Go's `omitempty` would omit it.
+    /// Writes one protobuf field as a JSON member, unless Go's `omitempty` would omit it. `range` locates the field's
+    /// occurrences in `self.slots`, and `first` is true until the JSON object has a member.
     #[inline(never)]
     fn field(
         &mut self,
@@ -213,6 +219,7 @@ impl<'a> Writer<'a> {
                 match (kind, last) {
                     (Type::Message(message), last) if last.is_some() || !field.optional => {
                         let mut inner = scope.inner();
+                        // Only the root's metadata receives the store's revision as its `resourceVersion`.
                         if scope.depth == 0 && field.json == "metadata" {
                             inner.revision = scope.revision;
                         }

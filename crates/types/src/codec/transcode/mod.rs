@@ -65,6 +65,8 @@ impl<'a> Source<'a> {
         result
     }
 
+    /// Appends the stored object, or only its metadata, as JSON with its revision as `resourceVersion`. `with_type`
+    /// adds `kind` and `apiVersion`. After an error, `out` may hold partial output.
     fn append_json(
         &self,
         part: Part,
@@ -72,6 +74,7 @@ impl<'a> Source<'a> {
         writer: &mut message::Writer<'a>,
         out: &mut Vec<u8>,
     ) -> Result<(), DecodeError> {
+        // A custom resource has no built-in schema, and is stored as JSON.
         let Some(kind) = self.kind else {
             return match part {
                 Part::Whole => json::whole(self.bytes, self.revision, out),
@@ -81,6 +84,7 @@ impl<'a> Source<'a> {
             };
         };
 
+        // Protobuf, which starts with `MAGIC`, is converted directly, without building a tree.
         if self.bytes.starts_with(MAGIC) {
             let raw = proto::raw(self.bytes)?;
             let api_version;

@@ -10,7 +10,8 @@ const RESOURCE_VERSION: u32 = 6;
 /// The protobuf field number of `metadata` in `PartialObjectMetadata`.
 const METADATA: u32 = 1;
 
-/// A stored message, split into the chunks between which its revision is inserted.
+/// A stored protobuf object, split where its `resourceVersion` belongs, so that a response can insert the store's
+/// revision without decoding the object.
 pub(super) struct Spliced<'a> {
     /// The message's bytes before and after its metadata field.
     around: (&'a [u8], &'a [u8]),
@@ -21,8 +22,8 @@ pub(super) struct Spliced<'a> {
     revision: i64,
 }
 
-/// The locations of a [`Spliced`] message's chunks in its stored bytes. They borrow nothing, so a message can be
-/// split once and written later.
+/// The locations of the pieces of a stored protobuf object that was split around its `resourceVersion` ([`Spliced`]).
+/// They borrow nothing, so an object can be split once and written later.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct ChunkOffsets {
     around: [Span; 2],

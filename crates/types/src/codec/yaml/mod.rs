@@ -22,7 +22,8 @@ pub fn decode(message: &'static Message, bytes: &[u8]) -> Result<Decoded, Decode
     with_duplicates(duplicates, decode_node(message, node)?)
 }
 
-/// Like [`decode`], but string fields also accept numbers and booleans, as in upstream's configuration files.
+/// Decodes the first document as an object of a built-in kind. String fields also accept numbers and booleans, as in
+/// upstream's configuration files.
 pub fn decode_coercing(message: &'static Message, bytes: &[u8]) -> Result<Decoded, DecodeError> {
     let (mut node, duplicates) = first(bytes)?;
     coerce(message, &mut node);

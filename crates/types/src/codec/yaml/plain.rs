@@ -2,11 +2,13 @@
 
 use crate::codec::json::{Node, parse};
 
-/// YAML limits the length of a key. Up to this length, which is far below that limit, both parsers agree.
+/// The longest key in YAML that is read with the faster JSON parser. YAML's own limit on keys is well above it, so both
+/// parsers agree.
 const MAX_KEY_LEN: usize = 512;
-/// The deepest nesting of the fast path, far below the limit of either parser.
+/// The deepest nesting in YAML that is read with the faster JSON parser. It is far below the limit of either parser.
 const MAX_NESTING: usize = 64;
-/// Larger objects are left to the YAML parser, because the search for duplicate keys here is quadratic.
+/// The most members of an object in YAML that is read with the faster JSON parser, because the search for duplicate
+/// keys there is quadratic.
 const MAX_MEMBERS: usize = 64;
 /// The number of digits that always fit an `i64`.
 const MAX_DIGITS: usize = 18;

@@ -19,7 +19,8 @@ type Result<T> = std::result::Result<T, DecodeError>;
 pub(super) struct Stream<'a> {
     parser: Parser<'a, StrInput<'a>>,
     anchors: HashMap<usize, CompleteNode<'a>>,
-    /// The total cost of this document's anchored nodes. Each is a copy, so nested anchors count repeatedly.
+    /// The approximate size of this document's nodes that have a YAML anchor. Each is a copy, so nested anchors count
+    /// repeatedly.
     anchor_cost: usize,
     alias_cost: usize,
     failed: bool,
@@ -104,6 +105,8 @@ impl<'a> Stream<'a> {
                         builder.attach(finished, false, line)?;
                     }
                 }
+                // An alias copies its anchored node. The total size is limited, because nested aliases grow
+                // exponentially.
                 Event::Alias(anchor) => {
                     let anchored = self.anchors.get(&anchor).cloned();
                     let anchored =
@@ -185,7 +188,7 @@ enum Key {
     Merge,
     Name {
         name: String,
-        /// As Go prints it in an error.
+        /// The key as Go prints it in an error.
         shown: String,
     },
 }

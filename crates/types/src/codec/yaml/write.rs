@@ -419,11 +419,13 @@ struct AllowedStyles {
 }
 
 impl AllowedStyles {
+    /// Finds the YAML styles (unquoted, single-quoted or block) in which `content` would be read back unchanged.
     fn of(content: &str) -> Self {
         if content.is_empty() {
             return Self { plain: true, single_quoted: true, block: false };
         }
 
+        // Indicators are characters that YAML would read as syntax in an unquoted string, and breaks are line breaks.
         let mut indicators = content.starts_with("---") || content.starts_with("...");
         let mut unprintable = false;
         let mut space_after_break = false;

@@ -78,6 +78,7 @@ fn validate_create(check: fn(&Value, &mut FieldErrors), object: &Value, errors: 
     }
 }
 
+/// Validates the `webhooks` of a MutatingWebhookConfiguration or a ValidatingWebhookConfiguration.
 fn webhooks(object: &Value, errors: &mut FieldErrors) {
     let mut seen = BTreeSet::new();
     for (index, hook) in list(object, &["webhooks"]).iter().enumerate() {

@@ -44,6 +44,7 @@ fn is_set(value: Option<&Value>) -> bool {
     value.is_some_and(|value| !value.is_null())
 }
 
+/// Validates an APIService. One without a `service` is local: the API server serves that version itself.
 fn api_service(object: &Value, errors: &mut FieldErrors) {
     let spec = Path::new("spec");
     let group = object.str_at(&["spec", "group"]);

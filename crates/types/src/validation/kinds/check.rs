@@ -51,14 +51,16 @@ pub(super) fn unchanged(new: &Value, old: &Value, path: &[&str], errors: &mut Fi
     }
 }
 
-/// Like [`unchanged`], for the fields whose error shows `null` upstream.
+/// Checks that an update leaves the field at `path` unchanged. The error shows `null` as the value, as upstream's does
+/// for some fields.
 pub(super) fn unchanged_null(new: &Value, old: &Value, path: &[&str], errors: &mut FieldErrors) {
     if !super::same(new.at(path), old.at(path)) {
         errors.push(FieldError::invalid(&Path::of(path), &Value::Null, FIELD_IMMUTABLE));
     }
 }
 
-/// Like [`unchanged`], for fields that may contain secrets. Unlike upstream's, the error omits the value.
+/// Checks that an update leaves the field at `path` unchanged. Unlike upstream's, the error omits the value, which may
+/// contain secrets.
 pub(super) fn unchanged_hidden(new: &Value, old: &Value, path: &[&str], errors: &mut FieldErrors) {
     if !super::same(new.at(path), old.at(path)) {
         errors.push(FieldError::invalid(&Path::of(path), Shown::omitted(), FIELD_IMMUTABLE));

@@ -79,6 +79,7 @@ fn is_set(value: Option<&Value>) -> bool {
     value.is_some_and(|value| !value.is_null())
 }
 
+/// Validates a FlowSchema, which assigns requests to a priority level of API Priority and Fairness.
 fn flow_schema(object: &Value, errors: &mut FieldErrors) {
     let spec = Path::new("spec");
     let precedence = number(object, &["spec", "matchingPrecedence"]).unwrap_or_default();
@@ -143,6 +144,7 @@ fn rule_of_schema(rule: &Value, path: &Path, errors: &mut FieldErrors) {
     }
 }
 
+/// Validates a subject of a FlowSchema's rule. Only the member that its `kind` names may be set.
 fn subject(subject: &Value, path: &Path, errors: &mut FieldErrors) {
     let kind = subject.str_at(&["kind"]);
     let field = match kind {

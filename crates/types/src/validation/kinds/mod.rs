@@ -49,10 +49,10 @@ pub struct KindRules {
 enum Status {
     /// The kind has no status, or any update may write it.
     Open,
-    /// Only the status subresource writes it. That may also change metadata, but not the spec.
+    /// Only the status subresource writes the status. Such a write may also change metadata, but not the spec.
     Own,
-    /// Only the status subresource writes it. That changes neither the spec nor metadata, except for managed
-    /// fields.
+    /// Only the status subresource writes the status. Such a write changes neither the spec nor metadata, except for
+    /// managed fields.
     Apart,
 }
 
@@ -61,9 +61,9 @@ enum Status {
 enum Generation {
     /// The generation is never incremented.
     Never,
-    /// A change of one of these fields increments it, and a new object starts at 1.
+    /// A change of one of these fields increments `metadata.generation`, and a new object starts at 1.
     Of(&'static [&'static [&'static str]]),
-    /// A change of one of these fields increments it, but a new object has no generation.
+    /// A change of one of these fields increments `metadata.generation`, but a new object has no generation.
     Later(&'static [&'static [&'static str]]),
 }
 

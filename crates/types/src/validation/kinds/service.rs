@@ -19,6 +19,7 @@ fn is_headless(service: &Value) -> bool {
     service.str_at(&["spec", "clusterIP"]) == "None"
 }
 
+/// Validates the spec of a Service.
 pub(super) fn validate(service: &Value, errors: &mut FieldErrors) {
     let spec = Path::new("spec");
     let kind = service.str_at(&["spec", "type"]);
@@ -83,6 +84,7 @@ pub(super) fn validate(service: &Value, errors: &mut FieldErrors) {
     }
 }
 
+/// Validates the ports of a Service whose `type` is `kind`.
 fn validate_ports(ports: &[Value], kind: &str, errors: &mut FieldErrors) {
     let base = Path::of(&["spec", "ports"]);
     let mut names_seen = BTreeSet::new();
@@ -130,6 +132,7 @@ fn validate_ports(ports: &[Value], kind: &str, errors: &mut FieldErrors) {
         }
 
         if !seen_ports.insert((protocol, port_number)) {
+            // Upstream's error shows its internal struct of the port, with only the protocol and the number set.
             let shown = format!(
                 "{{\"Name\":\"\",\"Protocol\":{},\"AppProtocol\":null,\"Port\":{port_number},\"TargetPort\":0,\"NodePort\":0}}",
                 go_json(&Value::from(protocol))

@@ -21,7 +21,8 @@ pub(crate) const ENTRY: usize = 96;
 /// The estimated size of a map's first B-tree node, in bytes.
 const NODE: usize = 600;
 
-/// The template being rendered, the meter that limits the render, and the arenas that own its values.
+/// The state of one render: the template, the budget of time and memory, and the arenas that own its intermediate
+/// values.
 pub(crate) struct Context<'a> {
     pub(crate) engine: &'a Engine,
     pub(crate) name: &'a str,
@@ -49,7 +50,7 @@ impl<'a> Context<'a> {
         Ok(self.meter.spend(steps)?)
     }
 
-    /// Charges the steps for reading `bytes` once.
+    /// Deducts the work of reading `bytes` once from the render's budget of steps.
     pub(crate) fn scan(&self, bytes: &[u8]) -> Fallible {
         self.spend(1 + bytes.len() / 16)
     }

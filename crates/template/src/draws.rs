@@ -14,7 +14,7 @@ use crate::format;
 use crate::functions::Function;
 use crate::value::{ListType, Value};
 
-/// The name prefixes of the functions that return a new certificate and its key.
+/// The name prefixes of the template functions that return a new certificate and its key.
 const CERTIFICATES: [&str; 3] = ["genCA", "genSelfSignedCert", "genSignedCert"];
 /// The name prefixes of the functions that return a new password, token or key.
 const CREDENTIALS: [&str; 6] =
@@ -39,7 +39,8 @@ fn has_prefix_in(prefixes: &[&str], name: &str) -> bool {
     prefixes.iter().any(|prefix| name.starts_with(prefix))
 }
 
-/// Records the random calls of an [`Engine`](crate::Engine), and repeats known results. Clones share the record.
+/// Remembers what random template functions, such as `randAlphaNum`, have returned, so that rendering again gives the
+/// same output. Clones share the record.
 ///
 /// A call is identified by the template's name, the function, its arguments, and the number of such calls before it.
 #[derive(Clone, Default)]
@@ -49,9 +50,9 @@ pub struct Draws(Arc<Mutex<State>>);
 struct State {
     /// The results of earlier renders, by call identifier.
     known: BTreeMap<String, SecretBytes>,
-    /// The results of the calls since the last rewind.
+    /// The results of the random calls in the current series of renders, by call identifier.
     used: BTreeMap<String, SecretBytes>,
-    /// How often each combination of template, function and arguments has been called since the last rewind.
+    /// How often each combination of template, function and arguments has been called in the current series of renders.
     counts: BTreeMap<String, usize>,
     /// The bcrypt hashes of an earlier output that no call has tried yet, each after its user name, if any.
     hashes: Vec<(Vec<u8>, SecretBytes)>,
@@ -80,7 +81,8 @@ impl Draws {
         Some(hashes.remove(position).1)
     }
 
-    /// The result of each call since the last [`Engine::rewind`](crate::Engine::rewind).
+    /// Returns the result of each random call since the last [`Engine::rewind`](crate::Engine::rewind), so that it can
+    /// be saved and repeated in later renders.
     pub fn used(&self) -> BTreeMap<String, SecretBytes> {
         self.state().used.clone()
     }

@@ -37,12 +37,12 @@ pub enum MissingKey {
     NoValue,
 }
 
-/// The initial value of `.`.
+/// The data that a template reads through `.`.
 #[derive(Clone, Copy)]
 pub enum Data<'a> {
-    /// Go's `map[string]string`.
+    /// Values by key, which a template reads as `.key`. It sees Go's `map[string]string`.
     Flat(&'a BTreeMap<String, SecretBytes>),
-    /// Go's `map[string]map[string]string`.
+    /// Maps of values by name, which a template reads as `.name.key`. It sees Go's `map[string]map[string]string`.
     Nested(&'a BTreeMap<String, BTreeMap<String, SecretBytes>>),
 }
 
@@ -81,7 +81,8 @@ impl Engine {
         Self { meter: Some(meter.clone()), ..self.clone() }
     }
 
-    /// Returns a copy whose random calls are recorded in `draws`.
+    /// Returns a copy that records the results of random functions in `draws`, and repeats those that `draws` already
+    /// knows.
     #[must_use]
     pub fn with_draws(&self, draws: &Draws) -> Self {
         Self { draws: Some(draws.clone()), ..self.clone() }

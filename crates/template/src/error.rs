@@ -39,12 +39,12 @@ impl Error {
         self.0.phase == Phase::Parse
     }
 
-    /// The line, starting at 1.
+    /// Returns the template's line in which the error occurred, starting at 1.
     pub fn line(&self) -> usize {
         self.0.line
     }
 
-    /// The byte offset in the line, starting at 0 as in Go.
+    /// Returns the error's byte offset in its line, starting at 0 as in Go.
     pub fn column(&self) -> usize {
         self.0.column
     }
@@ -68,7 +68,8 @@ impl fmt::Display for Error {
 
 impl std::error::Error for Error {}
 
-/// A failure without a position. Functions that ignore errors may ignore only `Invalid`.
+/// A failure during a render, before its position in the template is attached. Template functions that ignore errors
+/// may ignore only `Invalid`.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Fault {
     #[error("{0}")]

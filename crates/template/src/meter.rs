@@ -8,14 +8,14 @@ use std::sync::{Arc, OnceLock};
 
 use crate::limits;
 
-/// The number of copied bytes that costs one step.
+/// The number of copied bytes that costs one step, the unit of the limit on computation.
 const COPIED_PER_STEP: usize = 64;
 /// A bound on the bytes that a decoder's tree needs for one byte of input.
 const TREE_GROWTH: usize = 32;
 /// The most bytes that the YAML decoder holds for anchors and aliases together.
 const ALIASES: usize = 2 * coffer_types::codec::limits::MAX_ALIAS_COST;
 
-/// A limit that was exceeded.
+/// The resource limit, such as that on computation or memory, that a render or a refresh has exceeded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Limit {
@@ -104,8 +104,8 @@ impl Meter {
         self.decode(document.len().saturating_mul(TREE_GROWTH))
     }
 
-    /// Like [`Self::decode_json`] for YAML, in which each anchor can copy the document once, and each alias can double
-    /// it.
+    /// Checks the memory and deducts the steps for decoding a YAML document, before it is decoded. Each anchor can copy
+    /// the document once, and each alias can double it.
     pub fn decode_yaml(&self, document: &[u8]) -> Result<(), Limit> {
         let starts_node =
             |at: &usize| document[..*at].last().is_none_or(|byte| !byte.is_ascii_alphanumeric());

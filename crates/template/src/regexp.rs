@@ -10,11 +10,12 @@ use crate::meter::{Limit, Meter};
 const SMALL_PATTERN_BYTES: usize = 16 << 10;
 /// The estimated bytes of syntax tree for each byte of a pattern's source.
 const SYNTAX_GROWTH: usize = 1024;
-/// The cost of compiling one Unicode class, in steps.
+/// The cost of compiling one Unicode class, such as `\pL`, in steps of a render's limit on computation.
 const UNICODE_STEPS: usize = 500;
 /// The cost of case-folding one character class, which may span all of Unicode.
 const FOLDING_STEPS: usize = 5000;
-/// For a subject shorter than this, a replacement with a small pattern estimates its matches without a search.
+/// The length of text below which a replacement with a small pattern estimates its number of matches, instead of
+/// searching for them first.
 const SHORT_SUBJECT_BYTES: usize = 512;
 /// The most bytes that a replacement builds before it fails.
 const MAX_REPLACED_BYTES: usize = 32 << 20;
@@ -49,18 +50,19 @@ impl Regexp {
         self.pattern.size()
     }
 
-    /// Returns the unmetered pattern, for subjects that are known to be small.
+    /// Returns the pattern without the accounting of its work, for searching text that is known to be small.
     pub fn into_pattern(self) -> Pattern {
         self.pattern
     }
 
-    /// Go's `MatchString`.
+    /// Whether the pattern matches anywhere in `text`. The search is charged to `meter`.
     pub fn is_match(&self, meter: &Meter, text: &str) -> Result<bool, Limit> {
         self.charge_search(meter, text.as_bytes())?;
         Ok(self.pattern.is_match(text))
     }
 
-    /// Go's `ReplaceAll`. `None` if the result is longer than 16 MiB.
+    /// Replaces every match in `text` as Go's `ReplaceAll` does, and charges the work to `meter`. Returns `None` if the
+    /// result is longer than 16 MiB.
     pub fn replace_all(&self, meter: &Meter, text: &[u8], with: &[u8]) -> Result<Option<Vec<u8>>, Limit> {
         let matches = match self.weight().saturating_mul(text.len()) {
             ..SHORT_SUBJECT_BYTES => text.len() + 1,

@@ -33,7 +33,7 @@ pub(crate) fn lower(rune: char) -> char {
     rune.to_lowercase().next().unwrap_or(rune)
 }
 
-/// `strings.TrimFunc`.
+/// Removes the `unwanted` characters from both ends, as Go's `strings.TrimFunc` does.
 pub(crate) fn trim<'b>(bytes: &'b [u8], unwanted: &dyn Fn(char) -> bool) -> &'b [u8] {
     let start: usize = runes(bytes).take_while(|(rune, _)| unwanted(*rune)).map(|(_, raw)| raw.len()).sum();
     let mut rest = &bytes[start..];
@@ -45,7 +45,7 @@ pub(crate) fn trim<'b>(bytes: &'b [u8], unwanted: &dyn Fn(char) -> bool) -> &'b 
     rest
 }
 
-/// `strconv.Quote`.
+/// Puts a string in double quotes and escapes it, as Go's `strconv.Quote` does.
 pub(crate) fn quote(bytes: &[u8]) -> String {
     if let Ok(text) = str::from_utf8(bytes) {
         return go_quote(text);
@@ -59,7 +59,7 @@ pub(crate) fn quote(bytes: &[u8]) -> String {
     out + "\""
 }
 
-/// Go's `%#U`.
+/// Formats a character for an error as Go's `%#U` does, such as `U+0041 'A'`.
 pub(crate) fn describe(rune: char) -> String {
     let code = format!("U+{:04X}", u32::from(rune));
     if coffer_types::go::quote::is_print(rune) { format!("{code} '{rune}'") } else { code }
@@ -85,7 +85,7 @@ pub(crate) fn parse_int(text: &str) -> Option<i128> {
     Some(if text.starts_with('-') { -i128::from(magnitude) } else { magnitude.into() })
 }
 
-/// `strconv.ParseFloat`. A number out of range is an error.
+/// Parses a float as Go's `strconv.ParseFloat` does. A number out of range gives `None`.
 pub(crate) fn parse_float(text: &str) -> Option<f64> {
     let digit = |at: usize| text.as_bytes().get(at).is_some_and(u8::is_ascii_digit);
     if !text.match_indices('_').all(|(at, _)| digit(at.wrapping_sub(1)) && digit(at + 1)) {

@@ -24,7 +24,7 @@ pub(crate) enum Value<'a> {
     Time(Time),
     /// A valid semantic version, as it was written.
     Version(&'a [u8]),
-    /// Two strings: the fields `Cert` and `Key`.
+    /// A generated certificate, as the two strings that a template reads as `.Cert` and `.Key`.
     Certificate(&'a [Value<'a>]),
 }
 
@@ -42,7 +42,7 @@ pub(crate) enum IntType {
 #[derive(Clone, Copy)]
 pub(crate) struct List<'a> {
     pub(crate) of: ListType,
-    /// A nil slice is `null` in JSON.
+    /// Whether the list is Go's nil slice, which is `null` in JSON.
     pub(crate) nil: bool,
     pub(crate) items: &'a [Value<'a>],
 }
@@ -134,7 +134,7 @@ impl<'a> Value<'a> {
         }
     }
 
-    /// Go's `%T`.
+    /// Returns the name of the value's Go type, as `%T` prints it.
     pub(crate) fn type_name(self) -> &'static str {
         match self {
             Self::Missing | Self::Nil => "<nil>",
@@ -159,7 +159,7 @@ impl<'a> Value<'a> {
         }
     }
 
-    /// Go's `reflect.Kind`.
+    /// Returns the name of the value's Go `reflect.Kind`, such as `map` or `slice`.
     pub(crate) fn kind(self) -> &'static str {
         match self {
             Self::Missing | Self::Nil => "invalid",
@@ -177,7 +177,7 @@ impl<'a> Value<'a> {
         }
     }
 
-    /// Go's `reflect.DeepEqual`.
+    /// Whether two values are equal at every depth, as Go's `reflect.DeepEqual` decides.
     pub(crate) fn deep_equal(self, other: Self, context: &Context<'a>, depth: usize) -> Fallible<bool> {
         context.visit(depth)?;
         if self.type_name() != other.type_name() || self.length() != other.length() {

@@ -9,7 +9,7 @@ use crate::value::Value;
 /// Go's bound on a width or precision.
 const MAX_WIDTH: usize = 1_000_000;
 
-/// `fmt.Sprintf`. As in Go, a mistake in the format is reported in the result.
+/// Implements the template function `printf`, as Go's `fmt.Sprintf`. A mistake in the format is reported in the result.
 pub(crate) fn printf<'a>(context: &Context<'a>, format: &[u8], arguments: &[Value<'a>]) -> Fallible<Vec<u8>> {
     let mut out = Vec::with_capacity(format.len() + 64);
     let printer = Printer { context, out: &mut out };
@@ -157,7 +157,8 @@ impl<'a> Scanner<'_, 'a> {
         number
     }
 
-    /// Consumes `[n]` and returns whether it was well formed.
+    /// Consumes an explicit argument index of a `printf` directive, such as `[2]`, and returns whether it was well
+    /// formed.
     fn index(&mut self) -> Fallible<bool> {
         if !self.accept(b'[') {
             return Ok(false);

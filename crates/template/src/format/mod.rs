@@ -41,7 +41,7 @@ pub(crate) fn print<'a>(context: &Context<'a>, values: &[Value<'a>]) -> Fallible
     Ok(out)
 }
 
-/// A verb with its flags.
+/// One parsed `printf` directive, such as `%-5d`: its verb and flags.
 #[derive(Clone, Copy, Default)]
 struct Spec {
     verb: char,

@@ -14,8 +14,9 @@ use super::{Function, Outcome, function, random, variadic};
 use crate::context::Context;
 use crate::value::Value;
 
-/// The costs in steps, which let one render compute about 50 bcrypt hashes or 10 derived passwords.
+/// The cost of one bcrypt hash in steps, the unit of a render's limit on computation. One render can afford about 50.
 const BCRYPT_STEPS: usize = 95_000;
+/// The cost of one `derivePassword` call in steps. One render can afford about 10.
 const SCRYPT_STEPS: usize = 475_000;
 /// The size of the table that scrypt builds with the parameters of `derivePassword`.
 const SCRYPT_MEMORY: usize = 32 << 20;
@@ -37,8 +38,8 @@ fn sum<'a>(context: &'a Context<'a>, algorithm: &'static digest::Algorithm, text
     context.string(data_encoding::HEXLOWER.encode(digest::digest(algorithm, text.bytes()).as_ref()))
 }
 
-/// How many earlier hashes a call tries, in order to skip hashes that others have added to the Secret.
-/// Each attempt takes as long as computing a new hash.
+/// How many bcrypt hashes from the Secret's earlier content a call tests against its password before it computes a new
+/// one. More than one lets it skip hashes that others have added. Each test takes as long as a new hash.
 const EARLIER_HASHES: usize = 3;
 
 /// Returns an earlier hash that matches the password, so that the Secret does not change, or else a new one.
@@ -75,7 +76,8 @@ fn htpasswd<'a>(context: &'a Context<'a>, arguments: &[Value<'a>]) -> Outcome<'a
     })
 }
 
-/// sprig uses the password itself as the key, truncated or padded with zeros to 32 bytes.
+/// Derives the key of `encryptAES` and `decryptAES` as sprig does: it is the password itself, truncated or padded with
+/// zeros to 32 bytes.
 fn aes_key(password: Value<'_>) -> Result<UnboundCipherKey, Unspecified> {
     let key: [u8; 32] = std::array::from_fn(|at| password.bytes().get(at).copied().unwrap_or(0));
     UnboundCipherKey::new(&AES_256, &key)

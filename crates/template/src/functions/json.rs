@@ -93,7 +93,7 @@ fn to_yaml<'a>(context: &'a Context<'a>, arguments: &[Value<'a>]) -> Outcome<'a>
 enum Style {
     Compact,
     Pretty,
-    /// Compact, without escaping `<`, `>` and `&`.
+    /// Compact JSON that does not escape `<`, `>` and `&`.
     Raw,
 }
 

@@ -86,7 +86,7 @@ type Outcome<'a> = Fallible<Value<'a>>;
 type Body = for<'a> fn(&'a Context<'a>, &[Value<'a>]) -> Outcome<'a>;
 
 pub(crate) struct Function {
-    /// The name and its aliases, separated by spaces.
+    /// The template function's name and its aliases, separated by spaces.
     names: &'static str,
     pub(crate) parameters: &'static [Type],
     /// The type of any further arguments.
@@ -109,7 +109,8 @@ impl Function {
         self.parameters.get(index).copied().or(self.rest).unwrap_or(Type::Any)
     }
 
-    /// Calls the function after charging one pass over its string arguments. It charges further work itself.
+    /// Calls the template function, after deducting one pass over its string arguments from the render's budget. The
+    /// function deducts any further work itself.
     pub(crate) fn invoke<'a>(&self, context: &'a Context<'a>, arguments: &[Value<'a>]) -> Outcome<'a> {
         arguments.iter().try_for_each(|argument| context.scan(argument.bytes()))?;
         (self.body)(context, arguments)

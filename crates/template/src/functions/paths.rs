@@ -30,7 +30,7 @@ fn split(path: &[u8]) -> (&[u8], &[u8]) {
     path.split_at(memchr::memrchr(b'/', path).map_or(0, |slash| slash + 1))
 }
 
-/// Go's `path.Clean`.
+/// Normalizes a path as Go's `path.Clean` does, by resolving `.`, `..` and repeated slashes.
 fn clean(path: &[u8]) -> Vec<u8> {
     let root = usize::from(path.starts_with(b"/"));
     let mut out = path[..root].to_vec();

@@ -91,7 +91,7 @@ fn compare(versions: &[Value<'_>]) -> Fallible<Ordering> {
 struct Constraint {
     operator: &'static str,
     bound: Version,
-    /// How many of the three numbers were given.
+    /// How many of the major, minor and patch numbers the constraint specifies.
     given: usize,
 }
 

@@ -6,7 +6,7 @@ use crate::text::{describe, quote, runes};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
-    /// The right delimiter.
+    /// The delimiter that ends an action, `}}` by default.
     Close,
     Word,
     Field,

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use crate::text::{parse_float, parse_int, quote, runes, utf8};
 
-/// An untyped constant; the parameter that receives it decides its type.
+/// A number literal in a template. It has no type until a function's parameter receives it.
 #[derive(Clone, Copy)]
 pub(crate) enum Number {
     Int(i64),
@@ -36,7 +36,7 @@ pub(super) fn character(token: &[u8]) -> Result<Number, String> {
     }
 }
 
-/// `strconv.Unquote` of a token that has both its quotes.
+/// Decodes a string literal, given with both its quotes, as Go's `strconv.Unquote` does.
 pub(super) fn string(token: &[u8]) -> Result<Cow<'_, [u8]>, String> {
     let mark = token[0];
     let mut rest = &token[1..token.len() - 1];

@@ -3,11 +3,12 @@
 use super::{DAYS, MONTHS, Time};
 use crate::text::utf8;
 
-/// The elements of a layout, separated by spaces. Each precedes any other that is a prefix of it.
+/// The placeholders of Go's time layouts, such as `2006` for the year, separated by spaces. Each precedes any other
+/// that is a prefix of it.
 const ELEMENTS: &str = "January Jan Monday Mon MST 2006 002 __2 _2 01 02 03 04 05 06 15 1 2 3 4 5 PM pm \
     -070000 -07:00:00 -0700 -07:00 -07 Z070000 Z07:00:00 Z0700 Z07:00 Z07";
 
-/// Splits a layout into elements and single literal characters.
+/// Splits a Go time layout into placeholders, such as `2006` or `Jan`, and single literal characters.
 pub(super) fn elements(mut layout: &str) -> impl Iterator<Item = &str> {
     std::iter::from_fn(move || {
         let literal = layout.chars().next()?.len_utf8();
@@ -23,7 +24,8 @@ pub(super) fn elements(mut layout: &str) -> impl Iterator<Item = &str> {
     })
 }
 
-/// The length of a leading `.000` or `.999`.
+/// Returns the length of the placeholder for fractional seconds, such as `.000` or `.999`, if a Go time layout starts
+/// with one.
 pub(super) fn fraction_length(layout: &str) -> Option<usize> {
     let [b'.' | b',', digit @ (b'0' | b'9'), ..] = layout.as_bytes() else { return None };
     let rest = layout[1..].trim_start_matches(char::from(*digit));

@@ -45,13 +45,16 @@ struct Reader<'t> {
 }
 
 impl<'t> Reader<'t> {
-    /// Consumes the text that corresponds to one element of the layout.
+    /// Consumes the text for one element of a Go time layout, or returns `None` if it does not fit. An element is a
+    /// literal, or a part of the reference time `Mon Jan 2 15:04:05 MST 2006` that stands for the same part of the
+    /// input.
     fn element(&mut self, element: &str) -> Option<()> {
         let width = element.len();
         match element {
             "January" | "Jan" => self.month = Some(self.name(&MONTHS, width == 3)? + 1),
             "Monday" | "Mon" => _ = self.name(&DAYS, width == 3)?,
             "2006" => self.year = self.number(4..=4, 9999)?,
+            // Two-digit years cover 1969 to 2068.
             "06" => self.year = (self.number(2..=2, 99)? + 31) % 100 + 1969,
             "1" | "01" => self.month = Some(self.number(width..=2, 12)?),
             "2" | "02" => self.day = Some(self.number(width..=2, 31)?),
@@ -80,6 +83,7 @@ impl<'t> Reader<'t> {
             }
             _ if is_offset(element) => self.offset(element)?,
             _ if fraction_length(element).is_some() => {
+                // `.000` requires exactly that many digits, whereas `.999` accepts any number or none.
                 let is_fixed = element.ends_with('0');
                 let length = self.fraction(if is_fixed { width - 1 } else { usize::MAX });
                 if is_fixed && length != Some(width) {

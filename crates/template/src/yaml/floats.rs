@@ -64,7 +64,7 @@ fn float(scalar: &str) -> Option<f64> {
     }
 }
 
-/// Go's `strconv.FormatFloat(number, 'g', -1, 32)`.
+/// Formats a float with the fewest digits that identify it, as Go's `strconv.FormatFloat(number, 'g', -1, 32)` does.
 fn text(number: f32) -> String {
     let scientific = format!("{number:e}");
     match scientific

@@ -35,7 +35,7 @@ pub fn to_json(document: &[u8]) -> Result<serde_json::Value, String> {
     convert(yaml::decode_untyped(document))
 }
 
-/// Like [`to_json`], for every document of a stream.
+/// Converts every document of a YAML stream to JSON. The error contains nothing of the documents.
 pub fn documents(stream: &[u8]) -> Result<Vec<serde_json::Value>, String> {
     yaml::documents(stream).map(convert).collect()
 }

@@ -19,10 +19,10 @@ pub(super) const ED25519: AlgorithmIdentifierRef<'static> =
 pub(super) const UNREADABLE: &str = "could not parse private key: unable to parse private key type";
 const NOT_GENERATED: &str = "failed to generate private key";
 
-/// The cost of loading and using a key, in steps.
+/// The cost of loading and using a private key in steps, the unit of a render's limit on computation.
 pub(super) const KEY_STEPS: usize = 20_000;
 
-/// A PKCS#8 document without attributes.
+/// A private key, as a PKCS#8 document without attributes.
 pub(super) struct Key(pub(super) SecretBytes);
 
 impl Key {

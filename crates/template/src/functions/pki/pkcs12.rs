@@ -16,11 +16,12 @@ use crate::value::Value;
 
 /// The number of key derivation rounds in a written archive, which is the same as upstream's.
 const ITERATIONS: u32 = 2048;
-/// The cost of reading or writing one archive, in steps.
+/// The cost of reading or writing one PKCS#12 archive in steps, the unit of a render's limit on computation.
 const ARCHIVE_STEPS: usize = 100_000;
 /// The cost in steps of each round of key derivation when an archive is read.
 const ROUND_STEPS: usize = 2;
-/// Upstream leaves the key unnamed, and Java calls an unnamed entry `1`.
+/// The name of the private key in a written PKCS#12 archive. Upstream leaves the key unnamed, and Java calls an unnamed
+/// entry `1`.
 const KEY_ALIAS: &str = "1";
 
 pub(super) fn key<'a>(context: &'a Context<'a>, password: Value<'_>, archive: Value<'_>) -> Outcome<'a> {

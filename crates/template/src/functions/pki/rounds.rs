@@ -9,7 +9,8 @@ const PBKDF2: &[u8] = b"\x06\x09\x2a\x86\x48\x86\xf7\x0d\x01\x05\x0c";
 const PKCS12_CIPHER: &[u8] = b"\x06\x0a\x2a\x86\x48\x86\xf7\x0d\x01\x0c\x01";
 const SCRYPT: &[u8] = b"\x06\x09\x2b\x06\x01\x04\x01\xda\x47\x04\x0b";
 
-/// Sums the rounds of all bags that are visible without the password.
+/// Sums the key derivation rounds that a PKCS#12 archive declares in its unencrypted parts, so that the work of opening
+/// it can be limited beforehand.
 ///
 /// Returns `None` if the archive uses scrypt, which upstream rejects too.
 pub(super) fn total(archive: &[u8]) -> Option<usize> {

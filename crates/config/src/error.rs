@@ -80,7 +80,8 @@ impl fmt::Debug for ConfigError {
     }
 }
 
-/// A run of this many base64 digits may be most of a key. The shortest key has 24.
+/// The length from which a run of base64 digits in an error may be most of an encryption key, and is a candidate for
+/// redaction. The shortest key has 24 digits.
 const KEY_DIGITS: usize = 16;
 
 /// Replaces everything in `text` that looks like a key. One typo can turn a key into the name of a field, an anchor

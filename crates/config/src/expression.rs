@@ -11,7 +11,7 @@ use coffer_lang::cel::value::Value as CelValue;
 use coffer_types::Value;
 use coffer_types::validation::field::{FieldError, FieldErrors, Path};
 
-/// A compiled expression with one variable.
+/// A compiled CEL expression from an authentication or authorization file. It has one variable, such as `claims`.
 #[derive(Debug, Clone)]
 pub struct Expression {
     source: String,

@@ -22,17 +22,17 @@ pub(crate) const SCHEMA: Schema = Schema {
 /// One rate limit on Events, enforced with a token bucket for each value of its scope.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limit {
-    /// The Events that share a bucket.
+    /// Which Events share a token bucket, such as those of one namespace.
     pub scope: Scope,
-    /// Tokens added per second.
+    /// How many Events per second each bucket allows on average.
     pub qps: u32,
-    /// The capacity of a bucket.
+    /// How many Events each bucket allows at once.
     pub burst: u32,
-    /// The number of buckets kept.
+    /// The maximum number of token buckets that are kept. The least recently used one is dropped first.
     pub cache_size: NonZeroUsize,
 }
 
-/// The `type` of a limit.
+/// The `type` of a rate limit on Events, which says which of them are counted together.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Scope {
     /// One bucket for all Events.

@@ -22,7 +22,7 @@ pub(crate) const SCHEMA: Schema = Schema {
     fields: &[("plugins", Shape::List(&Shape::Struct("AdmissionPluginConfiguration", PLUGIN)))],
 };
 
-/// The plugins whose configuration is read, with its kind.
+/// The admission plugins that take a configuration, each with the `kind` of that configuration.
 pub(crate) const CONFIGURABLE: [(&str, &str); 7] = [
     ("EventRateLimit", "Configuration"),
     ("MutatingAdmissionPolicy", "MutatingAdmissionPolicyConfiguration"),
@@ -49,7 +49,8 @@ pub struct AdmissionConfiguration {
     pub validating_kubeconfig: Option<PathBuf>,
     /// The plugins that set `staticManifestsDir`.
     pub static_manifests: Vec<&'static str>,
-    /// The names of the entries that belong to no enabled plugin with a configuration.
+    /// The names of the file's entries that have no effect, because their plugin is not enabled or takes no
+    /// configuration.
     pub ignored: Vec<String>,
 }
 

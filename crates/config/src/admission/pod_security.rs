@@ -68,7 +68,7 @@ pub struct Standard {
     pub version: Version,
 }
 
-/// A level, ordered by strictness.
+/// A level of the Pod Security Standards, ordered by strictness.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Level {
     /// No restrictions.
@@ -76,16 +76,16 @@ pub enum Level {
     Privileged,
     /// Prevents known privilege escalations.
     Baseline,
-    /// Also requires hardening.
+    /// Prevents known privilege escalations and also requires hardening, such as running as a non-root user.
     Restricted,
 }
 
-/// A version of the standards, ordered by age.
+/// A version of the Pod Security Standards, ordered by age.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Version {
-    /// `v1.N`.
+    /// The standards as of Kubernetes `v1.N`.
     Minor(i64),
-    /// `latest`.
+    /// The newest standards, which labels call `latest`.
     #[default]
     Latest,
 }

@@ -29,16 +29,18 @@ const LEGACY: Schema = Schema {
     fields: SCHEMA.fields,
 };
 
-/// A resource whose use requires a covering quota.
+/// An entry of the ResourceQuota plugin's `limitedResources`: a resource that a namespace may use only if it has a
+/// quota for it.
 #[derive(Debug, Clone, PartialEq)]
 pub struct LimitedResource {
-    /// The API group.
+    /// The API group of the limited resource.
     pub group: String,
-    /// The plural name.
+    /// The plural name of the limited resource, such as `pods`.
     pub resource: String,
     /// Substrings of the quota resource names that need a quota.
     pub match_contains: Vec<String>,
-    /// Scope selector requirements, as in a ResourceQuota.
+    /// The quota scopes, such as a priority class, in which an object needs a quota. Each is a requirement of a
+    /// `scopeSelector`.
     pub match_scopes: Vec<Value>,
 }
 

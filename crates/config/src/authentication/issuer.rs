@@ -10,7 +10,8 @@ use x509_parser::pem::Pem;
 use super::{ALGORITHMS, Issuer};
 use crate::document;
 
-/// Reads an issuer and adds its violations to `errors`. Its URL must not be one of `reserved`.
+/// Reads the `issuer` of a JWT authenticator, and adds its violations to `errors`. Its URL must not be one of
+/// `reserved`, the issuers of service account tokens.
 pub(super) fn read(value: &Value, path: &Path, reserved: &[String], errors: &mut FieldErrors) -> Issuer {
     let optional = |key| Some(value.str_at(&[key])).filter(|text| !text.is_empty()).map(str::to_owned);
     let issuer = Issuer {

@@ -22,7 +22,7 @@ const ALGORITHMS: [&str; 9] =
 /// A validated `AuthenticationConfiguration`, with its expressions compiled.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct AuthenticationConfiguration {
-    /// One entry per issuer.
+    /// The authenticators of JSON Web Tokens, one for each issuer.
     pub jwt: Vec<JwtAuthenticator>,
     /// The treatment of anonymous requests. `None` leaves the decision to `--anonymous-auth`.
     pub anonymous: Option<Anonymous>,
@@ -76,9 +76,9 @@ pub struct Claims {
     pub extra: Vec<(String, Expression)>,
     /// Claims and the values that they must have.
     pub required: Vec<(String, String)>,
-    /// Rules over `claims`.
+    /// The CEL conditions that a token's `claims` must meet.
     pub claim_rules: Vec<Rule>,
-    /// Rules over the resulting `user`.
+    /// The CEL conditions that the `user` derived from a token must meet.
     pub user_rules: Vec<Rule>,
 }
 

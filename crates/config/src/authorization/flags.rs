@@ -24,7 +24,7 @@ pub struct Flags {
 }
 
 impl Flags {
-    /// Validates the flags and returns their chain.
+    /// Validates the `--authorization-*` flags, and returns the chain of authorizers that they describe.
     pub fn configuration(&self) -> Result<AuthorizationConfiguration, String> {
         let mut authorizers: Vec<_> =
             self.modes.iter().map(|mode| self.authorizer(mode)).collect::<Result<_, _>>()?;

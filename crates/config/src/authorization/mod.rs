@@ -31,20 +31,20 @@ pub enum Authorizer {
     AlwaysAllow,
     /// Has no opinion on any request.
     AlwaysDeny,
-    /// The rules of `--authorization-policy-file`.
+    /// Decides by the rules of `--authorization-policy-file`.
     Abac,
-    /// Roles and bindings.
+    /// Decides by the cluster's RBAC roles and bindings.
     Rbac,
     /// Grants a node what its pods need.
     Node,
-    /// A remote service.
+    /// Lets a remote service decide, by sending it a SubjectAccessReview.
     Webhook(Webhook),
 }
 
 /// A service that evaluates SubjectAccessReviews.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Webhook {
-    /// The name in reasons and metrics.
+    /// The webhook's name, which appears in the reasons of decisions and in metrics.
     pub name: String,
     /// The kubeconfig with the webhook's address and the credentials for it.
     pub kubeconfig: PathBuf,
@@ -56,7 +56,7 @@ pub struct Webhook {
     pub authorized_ttl: Duration,
     /// How long any other result is cached; zero disables caching.
     pub unauthorized_ttl: Duration,
-    /// Whether `failurePolicy` is `Deny`.
+    /// Whether a failed call denies the request (`failurePolicy: Deny`), instead of leaving it to the next authorizer.
     pub deny_on_failure: bool,
     /// The webhook is called only if all of these are true.
     pub match_conditions: Vec<Expression>,

@@ -22,7 +22,7 @@ use crate::{ConfigError, Problem, audit, authentication, authorization, egress, 
 
 const ENCRYPTION: &str = "EncryptionConfiguration";
 
-/// The kinds that a kube-apiserver flag names.
+/// The kinds of configuration file that kube-apiserver's flags refer to.
 const KINDS: [&str; 7] = [
     ENCRYPTION,
     "AdmissionConfiguration",
@@ -213,7 +213,8 @@ impl Checker<'_> {
     }
 }
 
-/// Returns the kind to check a file as. A file that may contain keys goes to the loader that redacts them.
+/// Returns the kind of configuration as which a file is checked. One that may contain encryption keys counts as an
+/// EncryptionConfiguration, whose errors redact them.
 fn kind<'t>(bytes: &[u8], tree: &'t Value) -> Result<&'t str, Rejected> {
     match tree.kind() {
         _ if tree.get("resources").is_some() => Ok(ENCRYPTION),
@@ -237,7 +238,7 @@ fn kind<'t>(bytes: &[u8], tree: &'t Value) -> Result<&'t str, Rejected> {
     }
 }
 
-/// Returns a plugin that reads this kind.
+/// Returns the name of an admission plugin whose configuration has this `kind`.
 fn plugin_of(kind: &str, tree: &Value) -> Result<&'static str, Rejected> {
     if !tree.is_null() && type_meta(tree)?.0.starts_with("resourcequota.") {
         return Ok("ResourceQuota");

@@ -5,7 +5,8 @@ use std::collections::HashMap;
 use coffer_types::Value;
 use granit_parser::{Event, Marker, Parser};
 
-/// Longer paths are not indexed, which keeps the index linear in the size of the file.
+/// The length of the longest field path whose position in the file is recorded. The limit keeps the index linear in the
+/// size of the file.
 const MAX_PATH: usize = 256;
 
 /// A location in a file. Lines and columns start at 1.

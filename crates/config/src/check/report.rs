@@ -19,7 +19,7 @@ pub struct Finding {
     pub position: Position,
     /// Whether kube-apiserver would reject the file.
     pub is_error: bool,
-    /// The description, which contains no key.
+    /// The description of the problem. It never contains an encryption key.
     pub message: String,
 }
 

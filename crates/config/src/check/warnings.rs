@@ -7,7 +7,8 @@ use coffer_types::Value;
 use crate::admission::CONFIGURABLE;
 use crate::encryption::{EncryptionConfiguration, GroupResource};
 
-/// A field path and a message. Messages are constant, so they cannot quote a key.
+/// A warning about a configuration file: a field path and a message. Messages are constant, so they cannot quote an
+/// encryption key.
 pub(super) type Warning = (String, &'static str);
 
 pub(super) const KMS_V1: &str =

@@ -17,7 +17,8 @@ use crate::{ConfigError, Problem};
 
 const NO_MATCH: &str = "no matching prefix found";
 
-/// The transformer of every resource.
+/// Says for each API resource how its values are encrypted and decrypted in storage, which is the job of its
+/// [`Transformer`].
 ///
 /// A lookup tries the resource itself, then `*.<group>`, then `*.*`. A resource that no rule names is stored as
 /// plaintext, and reading an encrypted value of it fails.
@@ -51,7 +52,8 @@ impl Transformers {
         Self::build_with(file, config, random, &mut Unconnected::default())
     }
 
-    /// Like [`Transformers::build`], but connects the KMS providers through `plugins`.
+    /// Builds the transformers that encrypt and decrypt each resource, from a validated configuration. KMS providers
+    /// are connected through `plugins`, and errors name `file`.
     pub fn build_with(
         file: &str,
         config: &EncryptionConfiguration,
@@ -120,8 +122,8 @@ impl Transformers {
         Self { observed: Some((clock, observer)), ..self }
     }
 
-    /// Returns the provider and key in the prefix of a stored value. Unlike the free function, it knows the
-    /// configured key names, and so recognizes those that contain `:`.
+    /// Returns the provider and key that encrypted a stored value, from its prefix. It knows the configured key names,
+    /// and so also recognizes those that contain `:`.
     pub fn describe(&self, stored: &[u8]) -> Option<StoredUnder> {
         let names: Vec<&str> = self.key_names.iter().map(String::as_str).collect();
         describe(stored, &names)

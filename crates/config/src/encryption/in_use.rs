@@ -35,12 +35,12 @@ pub struct ShownKey {
     pub check_value: String,
 }
 
-/// The empty identity. With it, a check value depends on the key alone, so that the files of different servers and
-/// clusters can be compared.
+/// The empty context for computing a key's fingerprint. With it, the fingerprint depends on the key alone, so that the
+/// files of different servers and clusters can be compared.
 const NO_IDENTITY: KeyIdentity<'_> = KeyIdentity { group: "", dimension: "", revision: 0 };
 
 impl EncryptionConfiguration {
-    /// Returns the rules in a form that is safe to show: each key is replaced by its check value.
+    /// Returns the rules in a form that is safe to show: each key is replaced by its name and a fingerprint.
     pub fn shown(&self) -> Vec<ShownRule> {
         let rules = self.resources.iter();
         rules

@@ -9,7 +9,7 @@ use aws_lc_rs::digest::{SHA256, digest};
 
 use super::Reload;
 
-/// How often the file is read when no change has been signalled. This is upstream's period.
+/// How often the encryption configuration is read when no change has been signalled. This is upstream's period.
 pub const POLL: Duration = Duration::from_secs(60);
 /// How often the KMS plugins of a new configuration are probed until they are healthy.
 pub const HEALTH_POLL: Duration = Duration::from_millis(100);
@@ -24,14 +24,14 @@ pub fn content_hash(bytes: &[u8]) -> String {
     format!("sha256:{digits}")
 }
 
-/// The progress of one attempt to reload the file.
+/// The progress of one attempt to reload the encryption configuration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Phase {
     /// No reload is under way.
     Waiting,
-    /// The new content is being parsed, and its transformers built.
+    /// The new file is being parsed, and its encryption providers are being built.
     Building,
-    /// The health of the new transformers is being checked.
+    /// The health of the new file's encryption providers is being checked.
     Checking,
 }
 
@@ -40,7 +40,8 @@ impl Phase {
     pub const ALL: [Self; 3] = [Self::Waiting, Self::Building, Self::Checking];
 }
 
-/// The result of reading the file, or of the latest [`Action`].
+/// An input to the state machine that reloads the encryption configuration: the result of reading the file, or of the
+/// latest [`Action`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Event {
     /// The file could not be read.
@@ -49,13 +50,13 @@ pub enum Event {
     SameFile,
     /// The file differs from the configuration in use.
     OtherFile,
-    /// No transformers could be built from the new content.
+    /// The new file was rejected, because no encryption providers could be built from it.
     Refused,
-    /// The transformers of the new content have been built.
+    /// The new file's encryption providers have been built.
     Built,
-    /// The new transformers did not become healthy in time.
+    /// The new file's encryption providers did not become healthy in time.
     Unwell,
-    /// The new transformers are healthy.
+    /// The new file's encryption providers are healthy.
     Well,
 }
 
@@ -65,16 +66,16 @@ impl Event {
         [Self::Unread, Self::SameFile, Self::OtherFile, Self::Refused, Self::Built, Self::Unwell, Self::Well];
 }
 
-/// An instruction from [`step`] to its caller.
+/// What the server must do next to reload its encryption configuration, as [`step`] returns it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Action {
-    /// Parse the new content and build its transformers.
+    /// Parse the new file and build its encryption providers.
     Build,
-    /// Check the health of the new transformers.
+    /// Check the health of the new file's encryption providers.
     Check,
-    /// Replace the old transformers with the new ones, and close the old ones after their grace period.
+    /// Replace the old encryption providers with the new ones, and close the old ones after their grace period.
     Swap,
-    /// Close the new transformers at once: they were never used.
+    /// Close the new file's encryption providers at once, since they were never used.
     Close,
     /// Count a reload that succeeded.
     CountSuccess,
@@ -86,7 +87,8 @@ pub enum Action {
     Agrees,
 }
 
-/// Returns the phase that follows `event`, and the actions that the caller must perform, in order.
+/// Advances the reload of the encryption configuration. Returns the phase that follows `event`, and the actions that
+/// the caller must perform, in order.
 ///
 /// An event that cannot occur in `phase` changes nothing.
 pub const fn step(mode: Reload, phase: Phase, event: Event) -> (Phase, &'static [Action]) {
@@ -115,8 +117,8 @@ pub fn next_look(failures: u32) -> Duration {
     }
 }
 
-/// Returns the time that new transformers get to become healthy. `close_grace` is the grace period of their
-/// plugins.
+/// Returns the time that the providers of a reloaded encryption configuration get to become healthy. `close_grace` is
+/// how long their KMS plugins stay connected after being replaced.
 pub fn health_limit(close_grace: Duration) -> Duration {
     close_grace.max(HEALTH_LIMIT)
 }

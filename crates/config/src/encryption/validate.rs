@@ -222,6 +222,7 @@ pub(super) fn decoded(secret: &SecretBytes) -> Option<SecretBytes> {
     GO.decode(digits.expose()).ok().map(SecretBytes::new)
 }
 
+/// Validates a `kms` provider of an EncryptionConfiguration. `names` has the names of the KMS providers before it.
 fn check_kms(kms: &Kms, path: &Path, reload: Reload, names: &BTreeSet<String>, errors: &mut FieldErrors) {
     let Kms { name, api_version, endpoint, .. } = kms;
     let is_v1 = api_version == "v1";

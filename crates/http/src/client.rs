@@ -26,13 +26,15 @@ const PING_INTERVAL: Duration = Duration::from_secs(15);
 /// Idle connections per host: enough for the workers of one store.
 const MAX_IDLE_CONNECTIONS: usize = 32;
 
-/// The machine's network. Transports without TLS material of their own share connections.
+/// Creates HTTP clients that use the machine's real network. Those without a CA bundle or client certificate of their
+/// own share connections.
 pub struct SystemNetwork {
     proxies: Arc<Proxies>,
     clock: Arc<dyn Clock>,
     resolver: Arc<dyn NameResolver>,
     shared: OnceLock<Result<Arc<Pool>, HttpsError>>,
-    /// Remote-only transports need their own pool, because a connection in `shared` may lead to a local address.
+    /// The shared connections of the clients that may not reach local addresses. They need their own pool, because a
+    /// connection in `shared` may lead to one.
     shared_remote_only: OnceLock<Result<Arc<Pool>, HttpsError>>,
 }
 
@@ -198,7 +200,8 @@ impl Https {
         self.read(response, gate).await
     }
 
-    /// Buffers the response, unless its body exceeds the size limit or `gate` rejects it.
+    /// Reads the whole response into memory. It fails if the body exceeds the size limit, or if `gate`, the caller's
+    /// check of its size, rejects it.
     async fn read(
         &self,
         response: reqwest::Response,

@@ -26,7 +26,8 @@ pub async fn connect(addresses: &[SocketAddr], clock: &dyn Clock) -> io::Result<
     Ok(stream)
 }
 
-/// Like [`connect`], for a client that opens its own socket. The next attempt starts after `delay` or a failure.
+/// Tries `addresses` in order with the caller's own way of connecting, and returns the first connection that succeeds.
+/// The next attempt starts after `delay` or a failure.
 pub async fn first_to_connect<T, E, F>(
     addresses: &[SocketAddr],
     delay: Duration,

@@ -49,7 +49,8 @@ pub enum ErrorKind {
     TooLarge,
     /// The server redirected the client.
     Redirect,
-    /// The server has only addresses that [`crate::remote_only`] excludes.
+    /// The server has only loopback, link-local or metadata addresses, which a client from [`crate::remote_only`] may
+    /// not reach.
     LocalAddress,
 }
 
@@ -57,13 +58,13 @@ pub enum ErrorKind {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum CertificateFailure {
-    /// No trusted CA signed it.
+    /// No trusted CA signed the server's certificate.
     UnknownIssuer,
-    /// It does not list the host name.
+    /// The server's certificate does not list the host name.
     WrongName,
-    /// It has expired.
+    /// The server's certificate has expired.
     Expired,
-    /// It is invalid in another way.
+    /// The server's certificate is invalid for a reason other than its issuer, its names or its expiry.
     Invalid,
 }
 

@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-/// An extension of a request, which the client calls before it buffers more of the response body.
+/// A check of a response's size, which a caller attaches to its request as an extension. The client calls it before it
+/// buffers more of the body.
 ///
 /// The gate does not wait. A response that nobody reads would fill the window of its HTTP/2 connection, and so hold up
 /// the other requests on that connection.
@@ -10,8 +11,8 @@ use std::sync::Arc;
 pub struct BodyGate(Arc<dyn Fn(usize) -> bool + Send + Sync>);
 
 impl BodyGate {
-    /// `admits` gets the size that the body is about to have. If it returns false, the request fails with
-    /// [`crate::ErrorKind::TooLarge`].
+    /// Creates the check. `admits` gets the size that the response body is about to have. If it returns false, the
+    /// request fails with [`crate::ErrorKind::TooLarge`].
     pub fn new(admits: impl Fn(usize) -> bool + Send + Sync + 'static) -> Self {
         Self(Arc::new(admits))
     }

@@ -51,7 +51,7 @@ pub const BODY_LIMIT: usize = 16 * 1024 * 1024;
 /// The default time limit of one request, including its response body.
 pub const DEADLINE: Duration = Duration::from_secs(30);
 
-/// Sends single requests.
+/// Sends single HTTP requests, and reads their whole responses.
 #[async_trait]
 pub trait Transport: Send + Sync {
     /// Sends `request` like [`Transport::exchange`], but returns an error without a kind. The default `exchange`
@@ -110,7 +110,8 @@ pub struct Options {
     pub timeout: Duration,
     /// The largest response body, in bytes.
     pub body_limit: usize,
-    /// Connect to no local address. [`remote_only`] sets it for a whole network.
+    /// Whether loopback, link-local and cloud metadata addresses are forbidden. [`remote_only`] sets this for every
+    /// client of a network.
     pub remote_only: bool,
 }
 

@@ -35,7 +35,8 @@ impl Lifetime {
         self.has_failed() || MAX_AGE <= now.saturating_sub(self.start)
     }
 
-    /// Whether [`Self::end`] was called, for a connection that must outlast the maximum age.
+    /// Whether the connection was retired after a failure, regardless of its age. This is for a connection that must
+    /// outlast the maximum age.
     pub fn has_failed(&self) -> bool {
         self.has_failed.load(Ordering::Relaxed)
     }

@@ -58,7 +58,8 @@ pub(crate) fn has_local_host(url: &Url) -> bool {
     url.host_str().unwrap_or_default().trim_matches(['[', ']']).parse().is_ok_and(is_local)
 }
 
-/// Whether [`remote_only`] excludes `address`.
+/// Whether `address` is loopback, unspecified, link-local or that of a cloud's metadata service, so that
+/// [`remote_only`] excludes it.
 pub fn is_local(address: IpAddr) -> bool {
     let address = address.to_canonical();
     let is_link_local = match address {

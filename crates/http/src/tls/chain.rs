@@ -23,9 +23,9 @@ const VERSION_3: &[u8] = &[0xa0, 3, 2, 1, 2];
 /// The side of the connection that presents a certificate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Usage {
-    /// A server.
+    /// The certificate identifies a TLS server.
     Server,
-    /// A client.
+    /// The certificate identifies a TLS client.
     Client,
 }
 
@@ -36,7 +36,7 @@ pub struct Bundle(Vec<Root>);
 #[derive(Debug)]
 struct Root {
     der: CertificateDer<'static>,
-    /// `None` for a certificate that may not issue others.
+    /// The certificate as the root of a chain, or `None` if it may not issue others.
     anchor: Option<TrustAnchor<'static>>,
     validity: RangeInclusive<UnixTime>,
 }
@@ -129,13 +129,14 @@ pub(super) fn parse(der: &[u8]) -> Result<X509Certificate<'_>, Error> {
     }
 }
 
-/// A leaf certificate as version 3 and without the CA mark.
+/// A peer's certificate, rewritten as X.509 version 3 and without the CA flag, because rustls rejects some certificates
+/// that Go accepts.
 #[derive(Debug)]
 pub(super) struct Leaf {
     pub(super) der: CertificateDer<'static>,
-    /// The signed part of `der`.
+    /// The part of the rewritten certificate that a signature covers.
     rewritten: Vec<u8>,
-    /// The bytes that the issuer signed.
+    /// The same part of the original certificate, which is what the issuer signed.
     original: Vec<u8>,
 }
 
@@ -169,7 +170,8 @@ fn sequence(first: &[u8], rest: &[u8]) -> Result<Vec<u8>, Error> {
     Sequence::new([first, rest].concat().into()).to_der_vec().map_err(|_| Error::BadDer)
 }
 
-/// Checks the signature of a [`Leaf`] over its original bytes, and all others as usual.
+/// A signature algorithm that checks a rewritten certificate ([`Leaf`]) against the original bytes that its issuer
+/// signed, and all other certificates as usual.
 #[derive(Debug)]
 struct OverOriginal<'a> {
     inner: &'a dyn SignatureVerificationAlgorithm,

@@ -6,7 +6,8 @@ use rustls::{CertificateError, DigitallySignedStruct, Error};
 
 use super::{PROVIDER, chain};
 
-/// Like [`rustls::crypto::verify_tls12_signature`], but accepts version 1 certificates.
+/// Verifies the peer's signature in a TLS 1.2 handshake. Unlike [`rustls::crypto::verify_tls12_signature`], it accepts
+/// X.509 version 1 certificates.
 pub fn verify_tls12_signature(
     message: &[u8],
     certificate: &CertificateDer<'_>,
@@ -16,7 +17,8 @@ pub fn verify_tls12_signature(
     rustls::crypto::verify_tls12_signature(message, &readable(certificate)?, signature, algorithms)
 }
 
-/// Like [`rustls::crypto::verify_tls13_signature`], but accepts version 1 certificates.
+/// Verifies the peer's signature in a TLS 1.3 handshake. Unlike [`rustls::crypto::verify_tls13_signature`], it accepts
+/// X.509 version 1 certificates.
 pub fn verify_tls13_signature(
     message: &[u8],
     certificate: &CertificateDer<'_>,

@@ -107,12 +107,20 @@ def check_stalled(case: Case, viewer: str) -> None:
 
 
 def check_lists(case: Case, viewer: str, expected: list[str]) -> None:
-    tables = {"kubectl": kubectl("get", "rotations", "-A", viewer), "coffer": list_rotations(viewer)}
+    # The command also looks for the operator's Lease, and must work although a viewer may not list Leases.
+    with roles.expect_denied(is_viewers_list_of_leases):
+        tables = {"kubectl": kubectl("get", "rotations", "-A", viewer), "coffer": list_rotations(viewer)}
+        listed = listed_status(case, viewer)
+
     for program, table in tables.items():
         header, *rows = map(str.split, table.splitlines())
         assert header == COLUMNS, table
         case.check(f"a viewer's row in {program}", [it[2:5] for it in rows if it[:2] == [case.name, "db"]], [expected])
-    assert listed_status(case, viewer)["history"] == status(case)["history"]
+    assert listed["history"] == status(case)["history"]
+
+
+def is_viewers_list_of_leases(request: roles.Request) -> bool:
+    return request.account.endswith(":viewer") and request.verb == "list" and request.path.endswith("/leases")
 
 
 def check_history(case: Case) -> None:

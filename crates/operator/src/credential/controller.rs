@@ -101,10 +101,13 @@ impl Controller {
 
     /// Looks after a GeneratorState that is not being deleted: signs the generator that it records, deletes it at its
     /// deadline, renews its lease, saves its values and checks its server for leftovers.
+    ///
+    /// A write to the GeneratorState can end the pass with `Done`, because its watch event starts the next one.
     async fn maintain(&self, stored: &StoredState<'_>) -> Result<Outcome, ApiError> {
-        // A failure to sign does not stop the pass. An unsigned lease is renewed for as long as its generator exists.
-        let signed = Box::pin(identity::sign(stored)).await;
-        match &signed {
+        // Sign the state's copy of the generator, so that it may still log in after the generator object is deleted. A
+        // failure does not stop the pass: an unsigned lease is renewed for as long as its generator exists.
+        let wrote_signature = Box::pin(identity::sign(stored)).await;
+        match &wrote_signature {
             Ok(true) => return Ok(Outcome::Done),
             Ok(false) => {}
             Err(error) => {
@@ -112,8 +115,9 @@ impl Controller {
             }
         }
 
-        let left = stored.time_left();
-        if left == Some(Duration::ZERO) {
+        // At its `garbageCollectionDeadline`, delete the state, which starts the revocation.
+        let until_deadline = stored.time_left();
+        if until_deadline == Some(Duration::ZERO) {
             let resource_version = stored.object.metadata.resource_version.as_deref().unwrap_or_default();
             let unchanged = Preconditions { uid: "", resource_version };
             stored.delete(unchanged).await?;
@@ -124,24 +128,21 @@ impl Controller {
         // gone. It also gets the state's UID, by which a copy of the state is recognized.
         let Some(mut note) = Note::of(stored.object).or_else(|| stored.destination.clone().map(Note::new))
         else {
-            return Ok(left.map_or(Outcome::Done, Outcome::After));
+            return Ok(until_deadline.map_or(Outcome::Done, Outcome::After));
         };
         if note.uid.is_empty() {
             note.uid.clone_from(&stored.record.uid);
-            // The watch event of this write starts the next pass.
             return stored.edit(&[Edit::Note(note)]).await.map(|()| Outcome::Done);
         }
 
-        let Renewal::Wait(renewal) = lease::renew(stored).await? else { return Ok(Outcome::Done) };
+        // Renew the lease, save what a revocation will need, and look for leftovers. Requeue for whatever is due first.
+        let Renewal::Wait(until_renewal) = lease::renew(stored).await? else { return Ok(Outcome::Done) };
         let saved = upkeep::save(stored).await?;
-        let survey = self.surveys.run(stored, saved.as_ref()).await?;
-        let waits = [
-            left,
-            renewal,
-            upkeep::next(stored, &note, saved.is_some()),
-            survey,
-            signed.err().map(|_| identity::RETRY),
-        ];
+        let until_leftover_check = self.surveys.run(stored, saved.as_ref()).await?;
+        let until_next_save = upkeep::next(stored, &note, saved.is_some());
+        let until_signing_retry = wrote_signature.err().map(|_| identity::RETRY);
+        let waits =
+            [until_deadline, until_renewal, until_next_save, until_leftover_check, until_signing_retry];
         Ok(waits.into_iter().flatten().min().map_or(Outcome::Done, Outcome::After))
     }
 }

@@ -43,19 +43,22 @@ struct Ending<'a> {
 /// Reconciles a GeneratorState that is being deleted: finds its holders, and then keeps, revokes or abandons its
 /// credential as the plan says.
 pub(crate) async fn step(stored: &StoredState<'_>, surveys: &Surveys) -> Result<Outcome, ApiError> {
+    // Leave the state alone if its generator has another operator's controller class.
     if stored.issuer().is_some_and(|it| !it.is_ours(stored.shared)) {
         return Ok(Outcome::Done);
     }
 
+    // Load the progress of earlier passes, and save the values and the login that a revocation needs.
     let recorded = stored.progress();
     let progress = recorded.clone().not_after(stored.shared.clock.now().as_second());
     let mut ending = Ending { stored, recorded, progress };
     let saved = upkeep::save(stored).await?;
 
     let now = stored.shared.clock.now();
-    // A lease is renewed first, because the search for holders can take longer than the lease has left.
-    let may_stay = plan::depends_on_holders(&stored.record, now);
-    let renewal = if may_stay && ending.recorded.first_attempt.is_none() {
+    // If holders can still keep the credential valid and no revocation was tried yet, renew its lease. That comes
+    // first, because the search for holders can take longer than the lease has left.
+    let holders_matter = plan::depends_on_holders(&stored.record, now);
+    let renewal = if holders_matter && ending.recorded.first_attempt.is_none() {
         lease::renew(stored).await?
     } else {
         Renewal::Wait(None)
@@ -64,7 +67,8 @@ pub(crate) async fn step(stored: &StoredState<'_>, surveys: &Surveys) -> Result<
         return Ok(Outcome::Done);
     }
 
-    let mut seen = if may_stay {
+    // Gather the facts: a holder, a twin, and for how long a terminating namespace has waited.
+    let mut seen = if holders_matter {
         Box::pin(deleted::holders(stored, saved.as_ref(), &mut ending.progress.holders)).await?
     } else {
         Seen::default()
@@ -78,10 +82,11 @@ pub(crate) async fn step(stored: &StoredState<'_>, surveys: &Surveys) -> Result<
         credentials: [(stored.key.name.clone(), seen)].into(),
     };
 
+    // Decide, and carry that out. To abandon a credential is to drop its GeneratorState although it may stay valid.
     let ledger = Ledger::of(ledger::records([stored.object]));
     let mut plan = plan::plan(&ledger, &observed, stored.shared.clock.now());
     match plan.actions.remove(&stored.key.name) {
-        Some(Action::Keep(hold, notes)) if notes.is_empty() => {
+        Some(Action::Keep(hold, edits)) if edits.is_empty() => {
             ending.keep(&hold, saved.as_ref(), surveys).await
         }
         Some(Action::Revoke(proof)) => Box::pin(ending.revoke(saved.as_ref(), proof)).await,
@@ -91,7 +96,7 @@ pub(crate) async fn step(stored: &StoredState<'_>, surveys: &Surveys) -> Result<
             }
             abandon(stored, &why).await
         }
-        // The watch event of this write continues the work.
+        // The plan has edits for the GeneratorState. The watch event of this write continues the work.
         Some(action) => stored.edit(action.edits()).await.map(|()| Outcome::Done),
         None => Ok(Outcome::Done),
     }
@@ -152,13 +157,16 @@ impl Ending<'_> {
         Ok(self.after(stored.time_left().into_iter().chain(renewal).fold(pause, Duration::min)))
     }
 
-    /// Tries once to revoke the credential, and then lets its record go or schedules another attempt.
+    /// Tries once to revoke the credential. If it has ended or is given up (abandoned), this removes the finalizer of
+    /// its GeneratorState, and otherwise schedules another attempt. `proof` shows that the plan allows the revocation.
     async fn revoke(&mut self, saved: Option<&Saved>, proof: Revocable) -> Result<Outcome, ApiError> {
         let stored = self.stored;
         let first_attempt = self.progress.first_attempt.unwrap_or(self.now());
         self.progress.first_attempt = Some(first_attempt);
         let attempt = revoke::attempt(stored, saved, &mut self.progress, proof).await?;
 
+        // Gather what decides between another attempt and giving up: how long it has been tried, how long the server
+        // has been unreachable, and whether the credential's owner is gone (`is_orphaned`).
         self.progress.unreachable_since =
             self.progress.unreachable_since.or(Some(self.now())).filter(|_| attempt.is_unreachable);
         let trying_for = self.time_since(first_attempt);
@@ -171,7 +179,8 @@ impl Ending<'_> {
             is_leaked: ledger::is_leaked(stored.shared, stored.key, &stored.record),
         };
 
-        // Reading the namespace costs a request, and matters only after a failure.
+        // Judge the attempt. Before a retry, judge again with the time for which a terminating namespace has waited,
+        // which is limited. It is looked up only then, because that costs a request.
         let conclusion = match revocation::conclude(&attempt, circumstances) {
             Conclusion::Retry(_) => revocation::conclude(
                 &attempt,

@@ -95,6 +95,8 @@ impl Rotator<'_> {
 
     /// Takes one step of a rotation: reads the records of its credentials, observes the cluster, decides what to keep
     /// or revoke, and carries that out. `existing` is the Secret that `companion` was read from.
+    ///
+    /// The companion's `record` is the rotation's progress. The `ledger` holds the companion and the GeneratorStates.
     async fn step(
         &mut self,
         mut companion: Companion,
@@ -106,21 +108,26 @@ impl Rotator<'_> {
         let stored = companion.record.clone();
         history::count_restarts(&mut companion.record, self.searches.restarted(&object.key, &stored));
 
-        // Record the target's values in the companion. While an undo is in force, no refresh renews the target's hash.
+        // Make the target's values the current generation, and carry out a requested undo. They count as delivered if
+        // the last refresh wrote them, or an undo is in force, during which no refresh renews the target's hash.
         let is_delivered = object.is_bound()
             && target.as_ref().is_some_and(|it| self.refreshes.is_intact || companion.undone(it).is_some());
-        let is_followed = self.follow(&mut companion, target.as_mut(), is_delivered).await?;
+        let has_target_values = self.follow(&mut companion, target.as_mut(), is_delivered).await?;
+
+        // If the companion has those values, check whether the replaced credential still logs in, when that is due.
         let mut next_check = None;
-        if let Some(target) = target.as_mut().filter(|_| is_followed) {
+        if let Some(target) = target.as_mut().filter(|_| has_target_values) {
             let check = owner.check_predecessor(&self.searches.predecessor_checks, &mut companion, target);
             next_check = Box::pin(check).await.map_err(Failure::Transient)?;
         }
+
+        // Read the GeneratorStates, and mark those whose credentials the target has or may have had as delivered.
         let undone = target.as_ref().and_then(|it| companion.undone(it)).cloned();
         let credentials = target.as_ref().and_then(|it| Credentials::of(&it.metadata, &object.key.name));
-        let named = credentials.as_ref();
-        let mut ledger = Ledger::read(owner, companion, named).await?;
+        let target_credentials = credentials.as_ref();
+        let mut ledger = Ledger::read(owner, companion, target_credentials).await?;
         owner
-            .confirm(&mut ledger.records, named, is_followed, &self.refreshes.withheld)
+            .confirm(&mut ledger.records, target_credentials, has_target_values, &self.refreshes.withheld)
             .await
             .map_err(Failure::Transient)?;
 
@@ -132,20 +139,32 @@ impl Rotator<'_> {
             return Ok(Step { credentials: credentials.unwrap_or_default(), ..Step::default() });
         }
 
-        // Gather the facts, and plan.
-        let observation = owner.observe(&ledger, (target.as_ref(), named), &self.refreshes.undelivered).await;
-        let (seen, values) = observation.map_err(Failure::Transient)?;
-        let subject = |record: &Rotation| searches::subject(owner, record, &values);
-        let report =
-            self.searches.report(owner, &ledger.companion.record, subject(&ledger.companion.record).as_ref());
+        // Find which credentials the target has, and get the latest report of the task that restarts and searches.
+        let observation =
+            owner.observe(&ledger, (target.as_ref(), target_credentials), &self.refreshes.undelivered).await;
+        let (seen, search_values) = observation.map_err(Failure::Transient)?;
+        let search_subject = |record: &Rotation| searches::subject(owner, record, &search_values);
+        let report = self.searches.report(
+            owner,
+            &ledger.companion.record,
+            search_subject(&ledger.companion.record).as_ref(),
+        );
+
+        // Get what the server's sessions show. Open ones are counted only once the searches have proven that nobody
+        // holds an earlier value. `clear_since` is the time since which they have found nobody.
         let clear_since = report.as_ref().ok().and_then(|it| it.clear_since);
-        let open = if report.as_ref().is_ok_and(|it| it.proof.is_some()) {
+        let open_sessions = if report.as_ref().is_ok_and(|it| it.proof.is_some()) {
             Box::pin(owner.open_sessions(&ledger.companion)).await.map_err(Failure::Transient)?
         } else {
             None
         };
-        let sessions =
-            SessionFacts { findings: self.searches.session_findings(&object.key, clear_since), open };
+        let sessions = SessionFacts {
+            findings: self.searches.session_findings(&object.key, clear_since),
+            open: open_sessions,
+        };
+
+        // Decide what to keep or revoke. `next` has the new record, and `returned` the revoked credentials that their
+        // server has enabled again.
         let is_isolated = shared.is_isolated(&object.key.namespace);
         let has_two_slots = policy.keep_for.is_some() && Box::pin(owner.has_two_slots()).await;
         let facts = RotationFacts {
@@ -153,7 +172,7 @@ impl Rotator<'_> {
             spec,
             policy,
             stored: &stored,
-            named,
+            named: target_credentials,
             is_delivered,
             is_isolated,
             has_two_slots,
@@ -164,7 +183,7 @@ impl Rotator<'_> {
         let observed = Observed { occasion: Occasion::Rotation(&facts), credentials: seen };
         let Plan { actions, rotation: next, returned } = plan::plan(&ledger, &observed, shared.clock.now());
 
-        // The record is stored first, so that no undo can restore what the actions revoke.
+        // Store the record, report it, and carry out the actions. In this order, no undo can restore what they revoke.
         ledger.companion.record = next.record;
         self.store(&mut ledger.companion, existing, &stored).await?;
         let record = &ledger.companion.record;
@@ -172,10 +191,12 @@ impl Rotator<'_> {
         for (reason, message) in next.warnings {
             owner.event(Severity::Warning, reason, message);
         }
-        self.carry_out(actions, returned, named, &ledger.records).await.map_err(Failure::Transient)?;
+        self.carry_out(actions, returned, target_credentials, &ledger.records)
+            .await
+            .map_err(Failure::Transient)?;
 
-        // Start or stop the background tasks.
-        self.searches.run(owner, record, subject(record).filter(|_| next.search));
+        // Start or stop the background tasks: the restarts and searches, and the watch of the server's sessions.
+        self.searches.run(owner, record, search_subject(record).filter(|_| next.search));
         let watch =
             self.searches.watch(owner, &ledger.companion, next.watched, clear_since.filter(|_| next.search));
         Box::pin(watch).await.map_err(Failure::Transient)?;

@@ -19,23 +19,28 @@ use crate::push_record::object::PushSecret;
 pub(crate) async fn note_copies(shared: &Shared, owner: &ExternalSecret) -> Result<(), ApiError> {
     let target = owner.target();
     let now = shared.clock.now();
+
+    // Find the owner's GeneratorStates whose revocation will wait for a search for holders.
     let states = shared.caches.generator_states.select(&target.namespace, |key, record| {
-        let is_searched = record.retirement.awaits_holders() && plan::depends_on_holders(record, now);
-        (is_searched && record.owner_uid() == owner.uid).then(|| key.clone())
+        let awaits_search = record.retirement.awaits_holders() && plan::depends_on_holders(record, now);
+        (awaits_search && record.owner_uid() == owner.uid).then(|| key.clone())
     });
 
-    // Only an annotation of the ExternalSecret says which credentials have leaked, so the states have to record that
-    // before it is gone.
+    // Mark the leaked ones. Only an annotation of the ExternalSecret says which they are, and that is about to go.
     for key in states.iter().filter(|key| ledger::leaked(owner).any(|name| name == key.name)) {
         ledger::write(&shared.api, key, &[Edit::Leaked]).await?;
     }
 
-    let is_needed = !states.is_empty() && shared.caches.secrets.get(&target).is_some();
-    let Some(rotations) = shared.rotations_in(&target.namespace).filter(|_| is_needed) else { return Ok(()) };
+    // A search for copies needs such a state, the target, and a namespace in which the operator rotates.
+    let needs_search = !states.is_empty() && shared.caches.secrets.get(&target).is_some();
+    let Some(rotations) = shared.rotations_in(&target.namespace).filter(|_| needs_search) else {
+        return Ok(());
+    };
 
+    // Find the copies, and write their names into each state.
     let holders = rotations.holders.clone();
     let api = shared.api.clone();
-    let search = async move {
+    let find_and_note_copies = async move {
         let copies = holders.copies(&target).await?;
         for key in states.iter().filter(|_| !copies.is_empty()) {
             ledger::write(&api, key, &[Edit::Copies(copies.clone())]).await?;
@@ -43,14 +48,14 @@ pub(crate) async fn note_copies(shared: &Shared, owner: &ExternalSecret) -> Resu
         Ok::<_, ApiError>(())
     };
     if Propagation::shown(&owner.finalizers) != Some(Propagation::Foreground) {
-        return search.await;
+        return find_and_note_copies.await;
     }
 
-    // In a foreground deletion, the target does not wait for the owner's finalizer. Holding that for the search would
-    // only block the deployment tool that deletes a hook.
+    // In a foreground deletion, do that in a separate task. The target then does not wait for the owner's finalizer, so
+    // holding the finalizer for the search would only block whoever deletes the owner, such as a deployment tool.
     let key = owner.key.clone();
     tokio::spawn(coffer_runtime::lease::within_term(async move {
-        if let Err(error) = search.await {
+        if let Err(error) = find_and_note_copies.await {
             tracing::warn!(external_secret = %key, %error, "cannot note the copies of a deleted target");
         }
     }));

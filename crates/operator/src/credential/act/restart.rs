@@ -44,6 +44,38 @@ pub(crate) struct Restarter {
     pub(crate) halt: Option<String>,
 }
 
+/// Tracks, from one search to the next, for how long the holders have needed a person.
+#[derive(Default)]
+struct StuckWatch {
+    /// The monotonic time since which every search has found holders that need a person.
+    since: Option<Duration>,
+    /// The first search that has found the same such holders as the latest one.
+    first: Option<StuckHolders>,
+}
+
+impl StuckWatch {
+    /// Notes a search that has ended at `end`. Returns whether a person has been needed for more than `settling_time`.
+    fn note_search(&mut self, needs_person: bool, end: Duration, settling_time: Duration) -> bool {
+        self.since = self.since.or(Some(end)).filter(|_| needs_person);
+        self.since.is_some_and(|since| settling_time < end.saturating_sub(since))
+    }
+
+    /// Notes what the search that began at `start` has `found`. Returns those holders if every search of a
+    /// `settling_time` has found the same ones.
+    fn note_holders(
+        &mut self,
+        found: Option<StuckHolders>,
+        start: Duration,
+        settling_time: Duration,
+    ) -> Option<StuckHolders> {
+        let first =
+            self.first.take().filter(|first| found.as_ref().is_some_and(|it| it.reads == first.reads));
+        let has_settled = first.as_ref().is_some_and(|it| it.at + settling_time <= start);
+        self.first = first.or_else(|| found.clone());
+        found.filter(|_| has_settled)
+    }
+}
+
 impl RestartTask {
     /// Spawns the task. It calls `changed` after each change of its report, and ends when `interruption` completes.
     pub(crate) fn start(
@@ -88,16 +120,19 @@ impl RestartTask {
 }
 
 impl Restarter {
-    /// Alternates between searching for holders and restarting them, until the task is aborted.
+    /// Alternates between searching for holders and restarting them, until the task is aborted. Each finding goes
+    /// into a [`Report`], which is passed to `publish`.
+    ///
+    /// That nobody holds an old value, or that a person is needed, counts only once it has lasted for the settling time
+    /// (`--rotation-settling-time`).
     async fn run(mut self, inquiry: &Inquiry, publish: &(dyn Fn(&Report) + Sync)) {
         let begun = self.clock.monotonic();
         let mut report = Report { halt: self.halt.take(), ..Report::default() };
         let mut rollout = Rollout::Complete;
-        // Since when the holders have needed a person, and the first search that found the same holders as now.
-        let mut stuck_since = None;
-        let mut first_stuck: Option<StuckHolders> = None;
+        let mut stuck_watch = StuckWatch::default();
 
-        // A search can be slow, and pods cannot wait for it if their credential has ended or is about to.
+        // Restart before the first search if the old credential has ended or is about to, because a search can be slow.
+        // The Secret's copies are updated alongside, for as long as these restarts take.
         if !inquiry.is_paced() {
             let copies = OptionFuture::from(self.copy_refresher.clone().map(|it| it.catch_up(inquiry)));
             rollout = tokio::select! {
@@ -108,37 +143,33 @@ impl Restarter {
         }
 
         loop {
+            // Search. The next pause is a tenth of the task's age, within limits, and at least as long as the search.
             let start = self.clock.monotonic();
             let sighting = self.inspection.search().await;
             let end = self.clock.monotonic();
             let search_time = end.saturating_sub(start);
             let mut pause = (end.saturating_sub(begun) / 10).clamp(MIN_PAUSE, MAX_PAUSE).max(search_time);
 
-            // The rotation is stuck once the holders have needed a person for a whole `--rotation-settling-time`.
+            // Report the rotation as stuck once its holders have needed a person for a whole settling time.
             let needs_person = match sighting {
                 Sighting::Holders { .. } => matches!(rollout, Rollout::Stuck(_)),
                 _ => matches!(sighting, Sighting::Stuck { .. }),
             };
-            stuck_since = stuck_since.or(Some(end)).filter(|_| needs_person);
-            report.is_stuck = stuck_since.is_some_and(|since| self.settling_time < end.saturating_sub(since));
-
-            // Such holders are reported only if every search of a settling time has found the same ones.
-            let stuck = self
+            report.is_stuck = stuck_watch.note_search(needs_person, end, self.settling_time);
+            let stuck_holders = self
                 .inspection
                 .stale_reads()
                 .filter(|_| needs_person)
                 .map(|reads| StuckHolders { at: end, reads });
-            first_stuck =
-                first_stuck.filter(|first| stuck.as_ref().is_some_and(|it| it.reads == first.reads));
-            let has_settled = first_stuck.as_ref().is_some_and(|it| it.at + self.settling_time <= start);
-            first_stuck = first_stuck.or_else(|| stuck.clone());
-            report.stuck_holders = stuck.filter(|_| has_settled);
+            report.stuck_holders = stuck_watch.note_holders(stuck_holders, start, self.settling_time);
 
-            // A restart that only waits must not hide an obstacle that needs a person.
+            // Show why the restarts cannot go on in place of the search's obstacle, unless they only wait and the
+            // obstacle needs a person.
             let hides_obstacle = needs_person && matches!(rollout, Rollout::Incomplete(_));
-            let hindrance = hindrance(&rollout).filter(|_| !hides_obstacle);
+            let restart_obstacle = hindrance(&rollout).filter(|_| !hides_obstacle);
             match sighting {
-                // That nobody holds an old value is proven only by a second such search, a settling time later.
+                // Nobody holds an old value (`Untried`: and no pod has worked with the new one yet). Only a second such
+                // search, a settling time later, proves that.
                 Sighting::Nobody { .. } | Sighting::Untried => {
                     let settled_at = report.clear_since.get_or_insert(end).saturating_add(self.settling_time);
                     let is_proven = report.is_clear && settled_at <= start;
@@ -153,9 +184,10 @@ impl Restarter {
                     publish(&report);
                 }
 
+                // Somebody may hold an old value: report who, and restart the stale workloads.
                 Sighting::Holders { obstacle, mut names } | Sighting::Stuck { obstacle, mut names } => {
                     names.truncate(MAX_HOLDERS);
-                    report.note_holders(names, hindrance.unwrap_or(&obstacle));
+                    report.note_holders(names, restart_obstacle.unwrap_or(&obstacle));
                     publish(&report);
 
                     // A failed workload halts the restarts, and `restart` decides when they resume. An urgent restart
@@ -164,6 +196,7 @@ impl Restarter {
                     if report.halt.is_none() || !inquiry.is_urgent || has_copies {
                         let had_rolled = report.has_rolled;
                         rollout = self.restart(inquiry, &mut report, publish).await;
+                        // Search again at once if the restarts have just become complete.
                         if report.has_rolled && !had_rolled {
                             pause = Duration::ZERO;
                         }
@@ -176,17 +209,22 @@ impl Restarter {
 
     /// Restarts the stale workloads and publishes the progress. If the new value may spread, this then has the copies
     /// of the Secret refreshed.
+    ///
+    /// In `report`, `has_rolled` says that no restart is left to do, `obstacle` is the message about what the rotation
+    /// waits for, and `halt` is the failure of a workload with the new value.
     async fn restart(
         &mut self,
         inquiry: &Inquiry,
         report: &mut Report,
         publish: &(dyn Fn(&Report) + Sync),
     ) -> Rollout {
+        // Also restart the consumers of the copies that already have the new value, where that is allowed.
         let copies = self.inspection.stale_copies();
         if let Some(copy_refresher) = &self.copy_refresher {
             self.inspection.include_copies(copy_refresher.restartable(&copies));
         }
 
+        // Restart, and publish each step. A step shows that the restarts have resumed after any earlier failure.
         let mut progress = |line: &str| {
             report.has_rolled = false;
             report.obstacle = shortened(line);
@@ -195,6 +233,7 @@ impl Restarter {
         };
         let rollout = self.inspection.restart(&mut progress).await;
 
+        // Report how the restarts have ended. A rotation that needs a person (`is_stuck`) keeps its message.
         report.has_rolled = rollout == Rollout::Complete;
         if let Rollout::Failed(why) = &rollout {
             report.halt = Some(shortened(why));
@@ -205,17 +244,21 @@ impl Restarter {
             publish(report);
         }
 
-        // While the old credential works, a value that may have broken a workload does not reach the copies.
+        // Refresh the copies that lack the new value. While the old credential works, a value that may have broken a
+        // workload does not reach them.
+        let old_credential_works = inquiry.is_paced();
         let may_spread = match rollout {
-            _ if !inquiry.is_paced() => true,
+            _ if !old_credential_works => true,
             Rollout::Complete => true,
             Rollout::Stuck(_) => report.halt.is_none(),
             Rollout::Incomplete(_) | Rollout::Failed(_) => false,
         };
-        if let Some(copy_refresher) = self.copy_refresher.as_mut().filter(|_| may_spread)
-            && copy_refresher.refresh(&copies).await
-        {
-            report.has_rolled = false;
+        if let Some(copy_refresher) = self.copy_refresher.as_mut().filter(|_| may_spread) {
+            let has_requested_refresh = copy_refresher.refresh(&copies).await;
+            // The consumers of those copies have yet to restart.
+            if has_requested_refresh {
+                report.has_rolled = false;
+            }
         }
         rollout
     }

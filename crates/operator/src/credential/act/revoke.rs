@@ -17,7 +17,8 @@ use crate::credential::plan::{Returned, Revocable};
 use crate::generator::{Resolved, with_last_cause};
 
 /// Tries once to revoke the credential of `stored`, and collects the evidence of its end. `progress` has what earlier
-/// attempts have learned from the server, and is updated.
+/// attempts have learned from the server, and is updated. `saved` has the credential's values and a copy of the
+/// administrator's login, and `proof` shows that the plan allows the revocation.
 pub(crate) async fn attempt(
     stored: &StoredState<'_>,
     saved: Option<&Saved>,
@@ -25,34 +26,23 @@ pub(crate) async fn attempt(
     proof: Revocable,
 ) -> Result<Attempt, ApiError> {
     let Some(issuer) = stored.issuer() else {
-        let error = Some(format!("could not get generator: unknown kind {}", stored.spec.resource["kind"]));
-        return Ok(Attempt {
-            error,
-            evidence: Evidence::Response,
-            former_error: None,
-            lacks_login: false,
-            is_unreachable: false,
-        });
+        let error = format!("could not get generator: unknown kind {}", stored.spec.resource["kind"]);
+        return Ok(unsent(error, Evidence::Response));
     };
-    // The state's own copy of the generator may log in only if a signature or an existing generator vouches for it.
+    // `issuer` is the GeneratorState's copy of the generator, which a tenant could have forged. Check that it may
+    // log in.
     let issuer = match identity::permitted_login(stored, issuer).await? {
         Ok(issuer) => issuer,
         Err(unknown) => {
             // After the lease has expired, waiting for the generator gains nothing. Its end is reported as unconfirmed.
             let has_expired = stored.record.term.is_some_and(|it| it.expires <= stored.shared.clock.now());
             let evidence = if has_expired { Evidence::StaysValid } else { Evidence::Response };
-            return Ok(Attempt {
-                error: Some(unknown.to_string()),
-                evidence,
-                former_error: None,
-                lacks_login: true,
-                is_unreachable: false,
-            });
+            return Ok(Attempt { lacks_login: true, ..unsent(unknown.to_string(), evidence) });
         }
     };
 
-    // The generator's present spec has any corrections since the issue. If it has moved to another server, the
-    // credential is revoked on both.
+    // Prefer the generator's present spec, which has any corrections since the issue. If it has moved to another
+    // server, the credential is revoked on the `former` one too.
     let (resolved, former) = match stored.present(&issuer).await? {
         Some((Relation::Moved, present)) => (present, Some(issuer)),
         Some((_, present)) => (present, None),
@@ -60,41 +50,47 @@ pub(crate) async fn attempt(
     };
     let (recording, context) = stored.cleanup_context(saved);
 
-    // A login before the request shows whether the check works for this credential at all.
+    // If a failed login has to confirm the revocation, log in before the request too. That shows whether the check
+    // works for this credential at all (`has_passed`). Values that a template has rendered cannot be used for it.
     let needs_confirmation = resolved.generator().needs_confirmation();
-    let values = saved.filter(|it| needs_confirmation && !it.is_rendered).map(|it| &it.values);
+    let login_values = saved.filter(|it| needs_confirmation && !it.is_rendered).map(|it| &it.values);
     let mut is_rejected_already = false;
-    if let Some(values) = values.filter(|_| !progress.has_passed) {
-        let outcome = check(&resolved, values, &context).await;
+    if let Some(login_values) = login_values.filter(|_| !progress.has_passed) {
+        let outcome = check(&resolved, login_values, &context).await;
         progress.has_passed = outcome == Outcome::Accepted;
         is_rejected_already = matches!(outcome, Outcome::Rejected(_));
     }
 
+    // Send the request. For a leaked credential, which its ExternalSecret names, it also ends the open sessions.
     stored.shared.caches.external_secrets.wait_synced().await;
-    let is_urgent = ledger::is_leaked(stored.shared, stored.key, &stored.record);
-    let (observed, cause) = with_last_cause(&context);
-    let error = request(&resolved, &stored.spec.state, is_urgent, &observed, &proof).await.err();
+    let is_leaked = ledger::is_leaked(stored.shared, stored.key, &stored.record);
+    let (request_context, cause) = with_last_cause(&context);
+    let error = request(&resolved, &stored.spec.state, is_leaked, &request_context, &proof).await.err();
     progress.has_request_succeeded |= error.is_none();
     // A token that is not known to have worked needs only one successful request. A service can reject the next.
-    let is_unproven = values.is_some() && !stored.record.confirmed && !progress.has_passed;
-    let error = error.filter(|_| !(is_unproven && progress.has_request_succeeded));
+    let may_never_have_worked = login_values.is_some() && !stored.record.confirmed && !progress.has_passed;
+    let error = error.filter(|_| !(may_never_have_worked && progress.has_request_succeeded));
 
-    // The rejection of a saved login can be a transient fault of the server, so only a missing login counts.
+    // Classify a failure: is an object with the administrator's login missing, or was the server not reached? A
+    // rejected login does not count as missing, because that can be a transient fault of the server.
     let lacks_login = error.is_some() && recording.explains(&ProviderError::NotFound);
     let has_no_response =
         matches!(error, Some(ProviderError::Retryable(_))) && !cause.is(Cause::StatementFailed);
     let is_unreachable = has_no_response || cause.is(Cause::NoConnection);
+
     let former_error = match former {
-        Some(former) => request(&former, &stored.spec.state, is_urgent, &context, &proof).await.err(),
+        Some(former) => request(&former, &stored.spec.state, is_leaked, &context, &proof).await.err(),
         None => None,
     };
 
-    let evidence = match values {
+    // Choose the evidence. `Response` lets the request's result decide, and `confirm` tries to log in again.
+    let evidence = match login_values {
         // This repeats a revocation that a restore of the server has undone, so the values are gone. The next listing
         // of the server's credentials shows whether it has worked.
         _ if stored.record.has_returned => Evidence::Response,
-        // The generator cannot end the credential. The state of a leftover has no destination and is not given up
-        // here, because the command that has created it would report its disappearance as a revocation.
+        // The generator cannot end the credential, so it stays valid unless a login shows that it has ended anyway.
+        // This excludes a leftover's GeneratorState, which has no destination: it would be deleted, and the command
+        // that has created it would report that as a revocation.
         _ if cause.is(Cause::StaysValid) && stored.destination.is_some() => match saved {
             Some(saved)
                 if confirm(stored, &resolved, &saved.values, false, &context).await? == Evidence::Refused =>
@@ -104,14 +100,19 @@ pub(crate) async fn attempt(
             _ => Evidence::StaysValid,
         },
         // The check has rejected it before this request, so another rejection would confirm nothing.
-        Some(_) if is_unproven && is_rejected_already => Evidence::Response,
-        Some(values) => confirm(stored, &resolved, values, progress.has_passed, &context).await?,
+        Some(_) if may_never_have_worked && is_rejected_already => Evidence::Response,
+        Some(login_values) => confirm(stored, &resolved, login_values, progress.has_passed, &context).await?,
         None if needs_confirmation => Evidence::NoValues,
         None => Evidence::Response,
     };
 
     let [error, former_error] = [error, former_error].map(|it| it.map(|it| it.to_string()));
     Ok(Attempt { error, evidence, former_error, lacks_login, is_unreachable })
+}
+
+/// An attempt that has failed with `error` before any request was sent.
+fn unsent(error: String, evidence: Evidence) -> Attempt {
+    Attempt { error: Some(error), evidence, former_error: None, lacks_login: false, is_unreachable: false }
 }
 
 /// Creates a GeneratorState for a revoked credential that its server has enabled again. The controller of that state

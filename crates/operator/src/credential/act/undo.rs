@@ -12,6 +12,7 @@ use coffer_resolver::managed;
 use coffer_resolver::spec::ExternalSecret;
 use coffer_runtime::api::{ApiError, SECRETS};
 use coffer_runtime::events::Severity;
+use coffer_types::time::Timestamp;
 
 use crate::context::shared::Shared;
 use crate::credential::ledger;
@@ -87,8 +88,8 @@ impl Owner<'_> {
         Ok(Some(restored))
     }
 
-    /// Returns `None` unless the generation `number` is kept, none of its credentials has ended or is being revoked,
-    /// and no login check rejects it.
+    /// Checks that an undo can restore the generation `number`, and returns what it needs. `None` unless the companion
+    /// still has its values, none of its credentials has ended or is being revoked, and no login check rejects it.
     async fn prove_restorable<'a>(
         &self,
         companion: &'a Companion,
@@ -100,28 +101,17 @@ impl Owner<'_> {
             record.previous().iter().find(|it| Some(it.number) == number && it.is_restorable(now));
         let Some(generation) = generation else { return Ok(None) };
 
-        // Each credential of the generation must still have its GeneratorState, with no revocation ordered.
-        for name in &generation.states {
-            let key = self.sibling_key(name);
-            let Some(object) = ledger::get(self.shared, &key).await? else {
-                return Ok(None);
-            };
-            let Record { deadline, term, .. } = Record::of(&object);
-            // A lease whose service is unreachable counts as valid, because rejecting the undo would prolong the
-            // outage that it is meant to end.
-            if deadline.is_some()
-                || term.is_some_and(|term| term.expires <= now)
-                || Box::pin(super::lease::is_lost(self.shared, &key, &object)).await?
-            {
-                return Ok(None);
-            }
+        if !self.are_credentials_valid(generation, now).await? {
+            return Ok(None);
         }
 
+        // The companion must have the values to restore, and the current ones that they replace.
         let values = companion.values(generation).filter(|values| !values.is_empty());
         let replaced = record.current().and_then(|current| companion.values(current));
         let Some((values, replaced)) = values.zip(replaced) else { return Ok(None) };
 
-        // Values that Coffer has not issued are tried at the server of the generator that has replaced them.
+        // Log in with the values. If they have no check and Coffer has not issued them, they are tried at the server of
+        // the generator that has replaced them.
         let mut outcomes = Box::pin(self.try_generation(generation, values)).await;
         if outcomes.is_empty() && generation.states.is_empty() {
             outcomes = Box::pin(self.try_hand_made(companion, generation)).await?;
@@ -131,6 +121,27 @@ impl Owner<'_> {
         }
         let has_logged_in = !outcomes.is_empty() && outcomes.iter().all(|it| *it == Outcome::Accepted);
         Ok(Some(Restorable { generation, values, replaced, has_logged_in }))
+    }
+
+    /// Whether each credential of `generation` still has its GeneratorState, with no revocation ordered and no lease
+    /// that has ended.
+    async fn are_credentials_valid(&self, generation: &Generation, now: Timestamp) -> Result<bool, ApiError> {
+        for name in &generation.states {
+            let key = self.sibling_key(name);
+            let Some(object) = ledger::get(self.shared, &key).await? else {
+                return Ok(false);
+            };
+            let Record { deadline, term, .. } = Record::of(&object);
+            // A lease whose service is unreachable counts as valid, because rejecting the undo would prolong the
+            // outage that it is meant to end.
+            if deadline.is_some()
+                || term.is_some_and(|term| term.expires <= now)
+                || Box::pin(super::lease::is_lost(self.shared, &key, &object)).await?
+            {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     /// Logs in with the `values` of `generation`. This runs the check of `coffer.dev/check-login`, and that of each
@@ -168,32 +179,39 @@ impl Owner<'_> {
         target: &Secret,
     ) -> Result<Secret, ApiError> {
         let Self { object, spec, .. } = *self;
-        let name = &object.key.name;
+        let owner_name = &object.key.name;
         let now = self.shared.clock.now();
+
+        // Swap the current generation's values for the earlier ones. Any other key stays.
         let mut wanted = target.clone();
         wanted.data.retain(|key, _| !replaced.contains_key(key));
         wanted.data.extend(SecretMap::clone(values));
 
+        // Put back the annotations that say how the values were generated (their provenance) and which credentials they
+        // contain. Update the hash of the data, and note a successful login check.
         let annotations = wanted.metadata.annotations.get_or_insert_default();
-        annotations
-            .retain(|key, _| *key != provenance::annotation(object) && *key != credentials::annotation(name));
+        annotations.retain(|key, _| {
+            *key != provenance::annotation(object) && *key != credentials::annotation(owner_name)
+        });
         annotations.extend(generation.annotations.clone());
         annotations.insert(HASH_ANNOTATION.to_owned(), hash::data_hash(&wanted.data));
         if *has_logged_in {
             Checked::Accepted.write(&mut wanted.metadata);
         }
 
-        // The write is dated now, or the next refresh would end the undo at once. It is also dated after the last
-        // recorded write, because the import accepts no earlier one and a clock can go back.
-        let last = Provenance::of(target, object).and_then(|it| it.time()).max(object.status.refresh_time);
-        let later = last
+        // Date the restored values and credentials as new, or the next refresh would end the undo at once. The
+        // provenance is also dated after the last write, because the operator ignores an older one and a clock can go
+        // back.
+        let last_write =
+            Provenance::of(target, object).and_then(|it| it.time()).max(object.status.refresh_time);
+        let written_at = last_write
             .and_then(|it| it.checked_add(std::time::Duration::from_nanos(1)).ok())
             .map_or(now, |it| it.max(now));
-        Provenance::restate(object, spec, values, later, &mut wanted);
+        Provenance::restate(object, spec, values, written_at, &mut wanted);
+        let mut restored_credentials = Credentials::of(&wanted.metadata, owner_name).unwrap_or_default();
+        restored_credentials.entries.values_mut().for_each(|credential| credential.since = now);
+        restored_credentials.write(&mut wanted.metadata, owner_name);
 
-        let mut record = Credentials::of(&wanted.metadata, name).unwrap_or_default();
-        record.entries.values_mut().for_each(|credential| credential.since = now);
-        record.write(&mut wanted.metadata, name);
         if self.shared.settings.record_key_changes {
             key_changes::record(target, &mut wanted, now);
         }

@@ -157,42 +157,56 @@ impl Companion {
         self.record.previous().last()?.undone.as_ref().filter(|_| has_values)
     }
 
-    /// Makes the delivered values the current generation. If they are new, the one before them becomes `Kept`.
+    /// Makes the delivered values the current generation. If they are new, the one before them becomes `Kept`:
+    /// replaced, but possibly still held. `states` names the GeneratorStates of their credentials, and `checked` is the
+    /// result of their login check.
     pub(crate) fn follow(
         &mut self,
         Delivered { values, states, annotations, checked }: Delivered,
         now: Timestamp,
     ) {
-        let Self { record, values: all, .. } = self;
+        let Self { record, values: values_by_number, .. } = self;
+        // Searches have proven that nobody holds a generation before this one.
         let verified = record.verified;
-        let is_same = |it: &Generation| it.states == states && all.get(&it.number) == Some(&values);
+
+        // If the current generation has these values already, only its annotations are updated.
+        let is_same =
+            |it: &Generation| it.states == states && values_by_number.get(&it.number) == Some(&values);
         if let Some(current) = record.generations.last_mut().filter(|it| is_same(it)) {
             current.annotations = annotations;
             return;
         }
 
-        // The values are new, or an undo has restored them. Either way they get the next number.
+        // Give the values the next number, also if an undo has restored them from a `Kept` generation or from a `spare`
+        // one, which is stored only for an undo.
         let mut new = Generation::new(record.current().map_or(1, |it| it.number.saturating_add(1)), now);
         let restored =
             record.generations.iter().rfind(|it| (it.fate == Fate::Kept || it.spare) && is_same(it));
         new.restores = restored.map(|it| it.number);
         new.restored_from = restored.and_then(Generation::created);
+
+        // Note their login check. Without one, they inherit that of a generation with which they share a credential.
         new.logged_in = checked.is_some();
         new.cut_over = checked == Some(Checked::CutOver);
         let mut sharing =
             record.generations.iter().filter(|it| it.states.iter().any(|name| states.contains(name)));
         new.inherits_check = !new.logged_in && sharing.any(|it| it.logged_in || it.inherits_check);
 
-        // Update the generation that is being replaced, and note which of its keys have changed.
+        // Update the generation that is being replaced, and note which of its keys have changed. It is `interrupted` if
+        // workloads were still restarting for it, and `failed` if this is an undo.
         record.generations.iter_mut().for_each(|it| it.spare = false);
         let was_rolling =
             record.stage == Stage::Rolling && record.previous().iter().any(|it| it.fate == Fate::Kept);
         if let Some(replaced) = record.generations.last_mut() {
             replaced.replaces.clear();
-            let earlier =
-                all.get(&replaced.number).filter(|it| it.len() <= MAX_COMPARED).into_iter().flatten();
-            new.replaces =
-                earlier.filter_map(|(key, old)| Some((key.clone(), values.get(key)? != old))).collect();
+            let replaced_values = values_by_number
+                .get(&replaced.number)
+                .filter(|it| it.len() <= MAX_COMPARED)
+                .into_iter()
+                .flatten();
+            new.replaces = replaced_values
+                .filter_map(|(key, old)| Some((key.clone(), values.get(key)? != old)))
+                .collect();
             replaced.replaced = Some(new.delivered);
             replaced.interrupted = was_rolling;
             replaced.fate = Fate::Kept;
@@ -203,8 +217,10 @@ impl Companion {
         record.generations.retain(|it| !is_settled(it, verified) && Some(it.number) != new.restores);
         new.states = states;
         new.annotations = annotations;
-        all.insert(new.number, values);
+        values_by_number.insert(new.number, values);
         record.generations.push(new);
+
+        // Forget the last rotation's troubles: a failed workload, unconfirmed revocations and copies of revoked values.
         record.halt.clear();
         record.unconfirmed.clear();
         record.revoked_copies.clear();

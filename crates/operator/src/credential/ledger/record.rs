@@ -282,46 +282,57 @@ pub(crate) struct Record {
 }
 
 impl Record {
+    /// Parses a GeneratorState. The constants in capitals name its annotations and its label, and the [`Note`] is the
+    /// annotation in which Coffer describes the issue. Whatever cannot be parsed counts as absent.
     pub(crate) fn of(object: &Object) -> Self {
         let metadata = &object.metadata;
         let note = Note::of(object);
         let spec: StateSpec = eso::decode_partly(&object.spec);
-        let issued = note.as_ref().and_then(|note| note.issued.parse().ok());
-        let text = |key: &str| metadata.annotations.as_ref()?.get(key);
-        let has = |key: &str| text(key).is_some();
-        let term = text(TERM).and_then(|text| serde_json::from_str(text).ok());
+        let annotation = |key: &str| metadata.annotations.as_ref()?.get(key);
+        let has_annotation = |key: &str| annotation(key).is_some();
+        let noted_issue_time = note.as_ref().and_then(|note| note.issued.parse().ok());
         let retirement = note.as_ref().map(|note| note.retirement).unwrap_or_default();
         let owner = metadata.owner_references.iter().flatten().next();
 
         Self {
+            // Which credential this is, and whose. `mark` is a digest of its identifier on the server.
             uid: metadata.uid.clone().unwrap_or_default(),
-            term,
-            owner: owner.map(|owner| (owner.name.clone(), owner.uid.clone())),
-            retirement,
-            needs_search: retirement == Retirement::WhenUnused && !has(UNCOPIED),
-            is_copy: credentials::is_copy(metadata),
-            failure: FailedRevocation::of(object),
-            leftovers: Leftover::all(metadata),
-            survey: text(SURVEY).and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default(),
             mark: mark(&spec.state),
-            is_leaked: has(LEAKED),
-            has_returned: has(RETURNED),
-            follows_edits: note.as_ref().is_some_and(|note| note.follows_edits),
-            is_original: has(ORIGINAL),
-            left: has(LEFT),
-            readers: text(READERS)
+            owner: owner.map(|owner| (owner.name.clone(), owner.uid.clone())),
+            owner_key: object.label(OWNER_KEY_LABEL).to_owned(),
+            issued: noted_issue_time.or(metadata.creation_timestamp.as_ref().map(|time| time.0)),
+
+            // Whether the state is from a backup, is for a hand-made credential, or repeats an undone revocation.
+            is_copy: credentials::is_copy(metadata),
+            is_original: has_annotation(ORIGINAL),
+            has_returned: has_annotation(RETURNED),
+
+            // Whether the credential is known to be delivered, and which stores or other objects may still have it.
+            confirmed: !has_annotation(UNCONFIRMED),
+            is_saved_first: annotation(UNCONFIRMED).is_some_and(|it| it == SAVING),
+            left: has_annotation(LEFT),
+            readers: annotation(READERS)
                 .iter()
                 .flat_map(|all| all.split_terminator(','))
                 .map(str::to_owned)
                 .collect(),
-            withdrawn: text(WITHDRAWN).and_then(|time| time.parse().ok()),
-            deleting: metadata.deletion_timestamp.is_some(),
-            owner_key: object.label(OWNER_KEY_LABEL).to_owned(),
-            issued: issued.or(metadata.creation_timestamp.as_ref().map(|time| time.0)),
-            is_saved_first: text(UNCONFIRMED).is_some_and(|it| it == SAVING),
-            confirmed: !has(UNCONFIRMED),
-            destination: note.map(|note| note.destination),
+            withdrawn: annotation(WITHDRAWN).and_then(|time| time.parse().ok()),
+
+            // When and how it ends. `term` is the lifetime of a lease, and `failure` is that of a revocation.
+            retirement,
+            needs_search: retirement == Retirement::WhenUnused && !has_annotation(UNCOPIED),
+            follows_edits: note.as_ref().is_some_and(|note| note.follows_edits),
+            term: annotation(TERM).and_then(|text| serde_json::from_str(text).ok()),
+            is_leaked: has_annotation(LEAKED),
             deadline: spec.garbage_collection_deadline.and_then(|time| time.parse().ok()),
+            deleting: metadata.deletion_timestamp.is_some(),
+            failure: FailedRevocation::of(object),
+
+            // What the last listing of its server's credentials (a survey) has found.
+            leftovers: Leftover::all(metadata),
+            survey: annotation(SURVEY).and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default(),
+
+            destination: note.map(|note| note.destination),
         }
     }
 

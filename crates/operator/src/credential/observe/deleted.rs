@@ -68,6 +68,7 @@ async fn of_destination(
     saved: Option<&Saved>,
 ) -> Result<Option<Hold>, ApiError> {
     let api = &stored.shared.api;
+    // Keep the credential if the caches are out of date, or an ExternalSecret will create the destination again.
     if let Err(stale) = stored.shared.caches.require_current() {
         return Ok(Some(Hold::Stale(stale)));
     }
@@ -76,11 +77,14 @@ async fn of_destination(
     }
 
     match destination {
+        // A PushSecret's stores have it, unless it was withdrawn from all of them and none was left with it. They have
+        // it for good if neither a PushSecret nor a deadline is left to end it.
         Destination::Stores if stored.record.withdrawn.is_some() && !stored.record.left => Ok(None),
         Destination::Stores => Ok(Some(Hold::Stores { is_for_good: is_left_in_stores(stored).await? })),
+        // A Secret needs it while it exists, and after that while pods use it or a PushSecret's stores have a copy.
         Destination::Secret(name) => {
             match api.get::<Secret>(&SECRETS, &stored.sibling_key(name)).await? {
-                // The search finds the pods that are older than this Secret.
+                // Somebody has created another Secret of this name. The caller's search finds the older pods.
                 Some(secret) if is_unrelated(stored, &secret, saved) => {}
                 Some(_) => {
                     return Ok(Some(Hold::Target { kind: SECRETS.kind.to_owned(), name: name.clone() }));
@@ -94,6 +98,7 @@ async fn of_destination(
             let copies = PushedCopies::read(stored.shared, &stored.key.namespace).await?;
             Ok(copies.holder(name, &stored.key.name, &stored.record).map(|it| Hold::Pushed(it.to_owned())))
         }
+        // Any other target, such as a ConfigMap, needs it while it exists.
         Destination::Object { api_version, kind, name } => {
             let found = stored
                 .shared
@@ -102,7 +107,10 @@ async fn of_destination(
                 .await;
             match found {
                 Err(error) if error.is_not_found() => Ok(None),
-                found => Ok(found?.1.map(|_| Hold::Target { kind: kind.clone(), name: name.clone() })),
+                found => {
+                    let (_, target) = found?;
+                    Ok(target.map(|_| Hold::Target { kind: kind.clone(), name: name.clone() }))
+                }
             }
         }
     }

@@ -83,32 +83,38 @@ pub(crate) async fn generator_of(
 
 /// Decides whether `issuer`, the generator that the GeneratorState records, may log in. A tenant can write a
 /// GeneratorState, so a login with the operator's identity or a ClusterGenerator's rights needs proof.
+///
+/// The operator's identity is its own credential, such as its token. In an isolated namespace, only a ClusterGenerator
+/// may use it.
 async fn authority(stored: &StoredState<'_>, issuer: Resolved) -> Result<Authority, ApiError> {
     let namespace = &stored.key.namespace;
-    let recipient = |it: &Resolved| it.generator().identity_recipient(it.spec(), &stored.spec.state);
-    let server = recipient(&issuer);
+    // `server` is where the login would send the operator's identity. It is `None` if the spec names no such server.
+    let identity_server_of = |it: &Resolved| it.generator().identity_recipient(it.spec(), &stored.spec.state);
+    let server = identity_server_of(&issuer);
     let is_isolated = stored.shared.is_isolated(namespace);
 
-    // A generator that needs neither the operator's identity nor an administrator's rights needs no proof.
-    let noted = Note::of(stored.object).and_then(|it| it.generator).map(GeneratorRef::from);
-    let may_be_shared = noted.as_ref().is_none_or(|it| it.kind == CLUSTER_GENERATORS.kind);
-    let needs_administrator = is_isolated && may_be_shared && !generator::is_local(issuer.kind());
-    if server.is_none() && !needs_administrator {
+    // No proof is needed without the operator's identity or a ClusterGenerator's rights. Those rights matter only in an
+    // isolated namespace, for a generator that calls a service. Coffer's annotation on the state names the generator.
+    let named_generator = Note::of(stored.object).and_then(|it| it.generator).map(GeneratorRef::from);
+    let may_be_cluster_generator =
+        named_generator.as_ref().is_none_or(|it| it.kind == CLUSTER_GENERATORS.kind);
+    let needs_cluster_rights = is_isolated && may_be_cluster_generator && !generator::is_local(issuer.kind());
+    if server.is_none() && !needs_cluster_rights {
         return Ok(Authority::Granted(issuer));
     }
 
-    // A valid signature is proof. An error in reading the signing key waits until no existing generator has matched.
-    let is_shared = is_signed(stored, true).await;
-    if matches!(is_shared, Ok(true)) {
+    // The operator's signature on the state is proof. It says whether the generator was a ClusterGenerator.
+    let is_signed_cluster_wide = is_signed(stored, true).await;
+    if matches!(is_signed_cluster_wide, Ok(true)) {
         return Ok(Authority::Granted(issuer.cluster_wide()));
     }
-    if !is_isolated && is_shared.is_ok() && is_signed(stored, false).await? {
+    if !is_isolated && is_signed_cluster_wide.is_ok() && is_signed(stored, false).await? {
         return Ok(Authority::Granted(issuer));
     }
 
-    // An existing generator with the same spec is proof too, and an edited one may act as a substitute.
+    // An existing generator with the same spec is proof too, and an edited one may log in as a substitute.
     let mut substitute = None;
-    for reference in noted.iter().chain(&candidates(stored).await) {
+    for reference in named_generator.iter().chain(&candidates(stored).await) {
         let present = match generator::resolve(stored.shared, namespace, reference).await {
             Ok(present) if present.is_ours(stored.shared) && present.kind() == issuer.kind() => present,
             Err(Unresolved::Api(error)) => return Err(error),
@@ -118,24 +124,27 @@ async fn authority(stored: &StoredState<'_>, issuer: Resolved) -> Result<Authori
         if may_use_identity && present.spec() == issuer.spec() {
             return Ok(Authority::Unsigned(present));
         }
-        // An edited generator acts with its own spec, because a forged path or header could expose the identity too.
-        let can_substitute = match recipient(&present) {
-            Some(named) => may_use_identity && Some(named) == server,
-            // The team has given the generator a login of its own. It rejects the lease of another server.
-            None => noted.as_ref().is_some_and(|it| it.name == reference.name),
+        // A substitute logs in with its own spec, because a forged path or header could expose the identity too.
+        let can_substitute = match identity_server_of(&present) {
+            Some(its_server) => may_use_identity && Some(its_server) == server,
+            // It now has a login of its own instead of the identity, and rejects the lease of another server.
+            None => named_generator.as_ref().is_some_and(|it| it.name == reference.name),
         };
         substitute = substitute.or(can_substitute.then_some(present));
     }
 
-    is_shared?;
+    // An error in reading the signing key matters only now that no generator has matched.
+    is_signed_cluster_wide?;
 
-    // The namespace's own context rejects whatever it may not do.
+    // There is no proof. A login without the operator's identity may still try with the namespace's own rights.
     let Some(server) = server else { return Ok(Authority::Granted(issuer)) };
-    let generator = match noted {
+
+    // Any other needs the substitute, or is denied with a message that says what to restore.
+    let generator = match named_generator {
         Some(it) => format!("{} {}", it.kind, it.name),
         None => format!("its ExternalSecret and its {}", issuer.kind()),
     };
-    let needs_login = is_isolated && !may_be_shared;
+    let needs_login = is_isolated && !may_be_cluster_generator;
     let condition = if needs_login { " and a login of the namespace" } else { "" };
     let unknown = UnknownServer { server: coffer_http::redact_url(&server), generator, condition };
     Ok(substitute.map_or(Authority::Denied(unknown), Authority::Granted))

@@ -141,7 +141,7 @@ pub(crate) struct Reader {
     /// writer replaces. A generic target has no first part. A collision only keeps a credential valid for longer.
     id: String,
     /// Whether this reader replaces what an earlier writer has left in the Secret.
-    succeeds: bool,
+    replaces_earlier_writer: bool,
     target: ObjectKey,
     /// The start of the reader's last successful refresh, as a Unix time.
     read: i64,
@@ -157,49 +157,58 @@ fn id(uid: &str) -> &str {
     uid.get(uid.len().saturating_sub(ID_LENGTH)..).unwrap_or(uid)
 }
 
+/// Whether the spec of `object` reads one of `places`, in its template or from a store. `is_at_home` says whether it is
+/// in the credential's namespace.
+fn is_declared_reader(view: &View, object: &ExternalSecret, places: &[Place], is_at_home: bool) -> bool {
+    let names_place = |object: &ExternalSecret| {
+        places.iter().any(|place| place.is_template_of(object))
+            || object.reads().any(|(store, read)| {
+                view.store(&store).is_some_and(|store| places.iter().any(|it| it.is_read(view, &store, read)))
+            })
+    };
+    // An edit that has not synced can name any place. So in another namespace, the last synced spec has to read the
+    // place too, unless that spec or one of its stores is unknown.
+    let may_have_read = |synced: Arc<ExternalSecret>| {
+        names_place(&synced) || synced.stores().iter().any(|it| view.store(it).is_none())
+    };
+    names_place(object) && (is_at_home || view.caches.last_synced(object).is_none_or(may_have_read))
+}
+
 impl Reader {
     /// Describes `object` as a possible reader of a credential that was delivered to `places`. `None` unless it has
-    /// written a target that may still exist. `home` is the namespace of the credential.
+    /// written a target that may still exist. `home` is the namespace of the credential. A place is a Secret, or a key
+    /// in a store.
     fn of(view: &View, object: &ExternalSecret, places: &[Place], home: &str) -> Option<Self> {
-        let read = object.status.refresh_time?.as_second();
+        let last_refresh = object.status.refresh_time?.as_second();
         let target = object.target();
         let creation = object.spec.as_ref().ok().map(|spec| spec.target.creation);
         if creation == Some(CreationPolicy::None) {
             return None;
         }
 
-        let secret = if object.targets_secret(&target) {
+        // Identify the reader by the UIDs of its target Secret, if it has one, and of itself. The sign between them
+        // says whether it merges into the Secret, or replaces what an earlier writer has left there.
+        let secret_uid = if object.targets_secret(&target) {
             view.caches.secrets.get(&target)?.uid.clone()
         } else {
             String::new()
         };
         let merges = creation.is_some_and(CreationPolicy::keeps_foreign_keys);
-        let id = format!("{}{}{}", id(&secret), if merges { '+' } else { ':' }, id(&object.uid));
+        let id = format!("{}{}{}", id(&secret_uid), if merges { '+' } else { ':' }, id(&object.uid));
+        let replaces_earlier_writer = !secret_uid.is_empty() && creation.is_some() && !merges;
+
+        // The target is current if the last refresh has succeeded, and has not just kept the values from before.
         let keeps_target =
             object.status.conditions.iter().any(|it| Received::decode(&it.message) == Received::Nothing);
         let is_current = object.status.ready() == "True" && !keeps_target;
 
-        let names_place = |object: &ExternalSecret| {
-            places.iter().any(|place| place.is_template_of(object))
-                || object.reads().any(|(store, read)| {
-                    view.store(&store)
-                        .is_some_and(|store| places.iter().any(|it| it.is_read(view, &store, read)))
-                })
-        };
-        // An edit that has not synced can name any location. So in another namespace, the last synced spec has to read
-        // the location too, unless that spec or one of its stores is unknown.
-        let may_have_read = |synced: Arc<ExternalSecret>| {
-            names_place(&synced) || synced.stores().iter().any(|it| view.store(it).is_none())
-        };
-        let is_declared = names_place(object)
-            && (target.namespace == home || view.caches.last_synced(object).is_none_or(may_have_read));
-
-        // If the reader keeps its target while its source is missing, only its first sync is certain to have read
-        // anything.
-        let first = object.created.filter(|_| keeps_target).map(Timestamp::as_second);
-        let declared_until = is_declared.then(|| first.map_or(i64::MAX, |it| it.saturating_add(READ_DELAY)));
-        let succeeds = !secret.is_empty() && creation.is_some() && !merges;
-        Some(Self { id, succeeds, target, read, is_current, declared_until })
+        // If its spec reads one of the places, it can get the credentials that are issued up to `declared_until`. That
+        // has no limit, unless it keeps its target: then only its first sync is certain to have read anything.
+        let is_declared = is_declared_reader(view, object, places, target.namespace == home);
+        let first_sync = object.created.filter(|_| keeps_target).map(Timestamp::as_second);
+        let declared_until =
+            is_declared.then(|| first_sync.map_or(i64::MAX, |it| it.saturating_add(READ_DELAY)));
+        Some(Self { id, replaces_earlier_writer, target, read: last_refresh, is_current, declared_until })
     }
 
     /// The reader for a PushSecret whose template reads the credential. `first` is the time of its creation, if it
@@ -214,7 +223,7 @@ impl Reader {
         let declared_until = Some(first.map_or(i64::MAX, |it| it.as_second().saturating_add(READ_DELAY)));
         Self {
             id: format!("+{}", id(uid)),
-            succeeds: false,
+            replaces_earlier_writer: false,
             target,
             read: read.as_second(),
             is_current,
@@ -227,7 +236,7 @@ impl Reader {
     fn departed(id: &str, target: &ObjectKey) -> Self {
         Self {
             id: id.to_owned(),
-            succeeds: false,
+            replaces_earlier_writer: false,
             target: target.clone(),
             read: i64::MAX,
             is_current: false,
@@ -242,7 +251,8 @@ impl Reader {
         let from = recorded.range::<str, _>((Bound::Included(secret), Bound::Unbounded));
         from.map_while(move |it| Some((it, it.strip_prefix(secret)?)))
             .filter(move |(_, rest)| {
-                rest.strip_prefix([':', '+']) == Some(writer) || self.succeeds && rest.starts_with(':')
+                rest.strip_prefix([':', '+']) == Some(writer)
+                    || self.replaces_earlier_writer && rest.starts_with(':')
             })
             .map(|(it, _)| it)
     }

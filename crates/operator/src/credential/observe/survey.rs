@@ -87,18 +87,25 @@ impl Surveys {
         saved: Option<&Saved>,
     ) -> Result<Option<Duration>, ApiError> {
         let StoredState { shared, record, .. } = stored;
-        // A copied state does not keep its credential, and a survey would signal to the server that it does.
+        // Survey only for a delivered credential of this operator's controller class. A GeneratorState from a backup
+        // (`is_copy`) does not keep its credential, and a survey would signal to the server that it does.
         let issuer = stored.issuer().filter(|it| it.is_ours(shared) && record.confirmed && !record.is_copy);
         let Some(issuer) = issuer else { return Ok(None) };
+
+        // Wait for the scheduled time, unless an annotation asks for a survey now.
         let wait =
             self.schedule.lock().get(stored.key).map(|it| it.next.saturating_sub(shared.clock.monotonic()));
         if wait.is_some_and(|it| !it.is_zero()) && !stored.wants_survey() {
             return Ok(wait);
         }
 
+        // Stop if the state's copy of the generator may not log in.
         let Ok(issuer) = identity::permitted_login(stored, issuer).await? else { return Ok(None) };
-        // A kind that cannot compare its specs cannot list its credentials either, and so costs no request.
-        let inputs = Inputs::of(stored).filter(|_| issuer.relation(&issuer) != Relation::Unrelated);
+
+        // Read the generator object and its Secrets (`inputs`), so that a change of their digest can cause another
+        // survey. A kind that cannot compare its specs cannot list its credentials either, and so costs no request.
+        let can_compare_specs = issuer.relation(&issuer) != Relation::Unrelated;
+        let inputs = Inputs::of(stored).filter(|_| can_compare_specs);
         // `next_issuer` is the generator as it is now, if an ExternalSecret will issue the next credential with it.
         let (digest, next_issuer) = match &inputs {
             Some(inputs) => {
@@ -108,18 +115,23 @@ impl Surveys {
             None => (0, None),
         };
 
+        // Log in with the generator's present spec if that fits this credential, and otherwise with the state's copy.
         let (relation, resolved) = stored.present(&issuer).await?.unwrap_or((Relation::SameServer, issuer));
-        // List the leftovers, and check that the next issue would work unless the same login has shown that.
-        let login = |resolved: &Resolved| LoginId {
+        // Rejected logins are counted under this ID, so that retries do not lock the administrator's account.
+        let login_id = |resolved: &Resolved| LoginId {
             account: hash::digest(&(&stored.key.namespace, resolved.digest())),
             attempt: hash::digest(&(&record.uid, digest)),
         };
+
+        // List the leftovers, and check that the next issue would work unless the same login has shown that (`check`).
         let issues_next = matches!(&next_issuer, Some(Ok(next)) if next.is_same(&resolved));
-        let (leftovers, error) = match find(stored, &resolved, issues_next, saved, login(&resolved)).await {
+        let (leftovers, error) = match find(stored, &resolved, issues_next, saved, login_id(&resolved)).await
+        {
+            // The service cannot list its credentials.
             Ok(None) => return Ok(None),
             Ok(Some(Found { leftovers, check: Some(check) })) => (leftovers, check.err()),
             Ok(Some(Found { leftovers, check: None })) => match next_issuer {
-                Some(Ok(next)) => (leftovers, check_issue(stored, &next, login(&next)).await.err()),
+                Some(Ok(next)) => (leftovers, check_issue(stored, &next, login_id(&next)).await.err()),
                 Some(Err(unresolved)) => (leftovers, Some(ProviderError::Config(unresolved.into()))),
                 None => (leftovers, None),
             },
@@ -129,7 +141,9 @@ impl Surveys {
             }
         };
 
-        let pause = match shared.lockouts.wait(login(&resolved), shared.clock.monotonic()) {
+        // Store the results, and schedule the next survey: after the back-off of a rejected login, soon after another
+        // failure, or else at the regular time.
+        let pause = match shared.lockouts.wait(login_id(&resolved), shared.clock.monotonic()) {
             Some((wait, _)) => wait,
             None if error.is_some() => until_next(stored).min(RETRY),
             None => until_next(stored),

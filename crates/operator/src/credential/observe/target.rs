@@ -31,7 +31,8 @@ pub(crate) struct SearchValues {
 
 impl Owner<'_> {
     /// Finds for each credential of the ledger whether the target has it, and collects the extra values that a search
-    /// needs. `undelivered` names the credentials that a refresh is about to write.
+    /// needs. The ledger has the owner's GeneratorStates and its companion. `named` is the target's annotation that
+    /// lists its credentials, and `undelivered` names those that a refresh is about to write.
     pub(crate) async fn observe(
         &self,
         ledger: &Ledger,
@@ -39,12 +40,14 @@ impl Owner<'_> {
         undelivered: &[String],
     ) -> Result<(BTreeMap<String, Seen>, SearchValues), ApiError> {
         let rotation = &ledger.companion.record;
-        let found = self.found_by_value(target, ledger).await?;
-        let mut all = BTreeMap::new();
-        // `named` is the target's annotation that lists its credentials. Without it, the target may have any.
+        let found_by_value = self.found_by_value(target, ledger).await?;
+
+        // The target has the credentials that it names or whose values it contains. Without the annotation, it may have
+        // any. None counts as leaked while the target names a leaked one, because the successor has to come first.
+        let mut observations = BTreeMap::new();
         for name in ledger.records.keys().chain(rotation.generations.iter().flat_map(|it| &it.states)) {
             let is_named = named.is_none_or(|it| it.states().any(|it| it == name));
-            let presence = if is_named || found.contains(name) {
+            let presence = if is_named || found_by_value.contains(name) {
                 Presence::Delivered
             } else if undelivered.contains(name) {
                 Presence::Awaited
@@ -52,39 +55,59 @@ impl Owner<'_> {
                 Presence::Absent
             };
             let is_leaked = self.policy.leaked.contains(name) && !awaits_successor(self.policy, named);
-            all.insert(name.clone(), Seen { presence, is_leaked, ..Seen::default() });
+            observations.insert(name.clone(), Seen { presence, is_leaked, ..Seen::default() });
         }
 
+        let values = self.search_values(ledger, (target, named), &found_by_value, &mut observations).await?;
+        Ok((observations, values))
+    }
+
+    /// Collects the values that a search for holders needs beyond those of the companion's generations. A credential
+    /// whose values are lost gets a hold in `observations`. `named` is the target's annotation that lists its
+    /// credentials, and `found_by_value` has the GeneratorStates of those that it has without naming them.
+    async fn search_values(
+        &self,
+        ledger: &Ledger,
+        (target, named): (Option<&Secret>, Option<&Credentials>),
+        found_by_value: &[String],
+        observations: &mut BTreeMap<String, Seen>,
+    ) -> Result<SearchValues, ApiError> {
+        let rotation = &ledger.companion.record;
         // A store may deliver the last credential of a generator that was removed. Only its values can rule that out.
         let has_generator = named.is_none_or(|it| it.states().next().is_some());
         let delivered = ledger.records.values().filter(|it| it.confirmed && !it.is_copy);
-        let last = delivered.max_by_key(|it| it.issued).filter(|_| !has_generator);
-        let is_sought = |it: &Record| it.needs_values() || last.is_some_and(|last| last.uid == it.uid);
+        let last_of_removed_generator = delivered.max_by_key(|it| it.issued).filter(|_| !has_generator);
+        let is_sought = |it: &Record| {
+            it.needs_values() || last_of_removed_generator.is_some_and(|last| last.uid == it.uid)
+        };
 
         let mut values = SearchValues::default();
         for (name, record) in ledger.records.iter().filter(|(_, it)| is_sought(it) && it.deadline.is_none()) {
             // A credential needs no extra values if each generation that lists it has it from a generator.
-            let listing = Vec::from_iter(rotation.generations.iter().filter(|it| it.states.contains(name)));
+            let its_generations =
+                Vec::from_iter(rotation.generations.iter().filter(|it| it.states.contains(name)));
             let is_generated =
                 |it: &&Generation| it.credentials().is_none_or(|it| it.states().any(|it| it == name));
-            if !listing.is_empty() && listing.iter().all(is_generated) {
+            if !its_generations.is_empty() && its_generations.iter().all(is_generated) {
                 continue;
             }
+            // Its saved values are ignored if the target still has them from another source, and else searched for.
             match self.saved(name).await? {
-                Some(saved) if found.contains(name) && !record.is_original && !saved.is_rendered => {
+                Some(saved) if found_by_value.contains(name) && !record.is_original && !saved.is_rendered => {
                     values.carried.extend(saved.recognized_secrets().cloned())
                 }
                 Some(saved) => values.issued.push(saved.values),
-                None if listing.is_empty() => {
-                    all.entry(name.clone()).or_default().holder = Some(Hold::LostValues)
+                None if its_generations.is_empty() => {
+                    observations.entry(name.clone()).or_default().holder = Some(Hold::LostValues)
                 }
                 None => {}
             }
         }
 
+        // Add the revoked secrets that the target does not have.
         let is_absent = |secret: &&SecretBytes| target.is_some_and(|it| !contains(&it.data, secret));
         values.revoked.extend(ledger.companion.revoked.values().filter(is_absent).cloned());
-        Ok((all, values))
+        Ok(values)
     }
 
     /// Whether a generator of the owner issues the credentials of one account, which can have only two at a time.

@@ -124,6 +124,9 @@ pub(crate) fn is_in_use(generation: &Generation) -> bool {
 /// Delays a revocation by removing the proof that nobody holds an earlier value from `report`, while a generation
 /// without known clients is still being watched, or has open or unknown sessions. Returns a warning once the wait for
 /// such sessions has run out.
+///
+/// `logins` are the replaced logins whose sessions the operator watches on their server, and `facts` has what it has
+/// seen. A client is a program that still logs in with one, and delays the revocation by itself.
 pub(super) fn await_sessions(
     record: &mut Rotation,
     logins: &[WatchedLogin],
@@ -131,14 +134,17 @@ pub(super) fn await_sessions(
     report: &mut Report,
     now: Timestamp,
 ) -> Option<Warning> {
+    // Without a proof, there is nothing to remove.
     report.proof.as_ref()?;
     let is_cut_over = record.current()?.cut_over;
-    let is_undecided = |login: &&WatchedLogin| {
+    let is_due_without_clients = |login: &&WatchedLogin| {
         login.is_due && !record.previous().iter().any(|it| it.number == login.generation && is_in_use(it))
     };
 
+    // Find a cause for a delay: open sessions, or else a server that does not list its sessions (`Blind`). A watch that
+    // has not run for long enough (`Partial`) always removes the proof.
     let mut cause = facts.open.clone();
-    for login in logins.iter().filter(is_undecided) {
+    for login in logins.iter().filter(is_due_without_clients) {
         let number = login.generation;
         let finding = facts.findings.iter().find(|it| it.login == *login);
         match finding.map_or(&Coverage::Partial, |it| &it.coverage) {
@@ -158,7 +164,8 @@ pub(super) fn await_sessions(
         }
     }
 
-    // The first such cause starts a wait of at most `MAX_WAIT`.
+    // The first such cause starts a wait of at most `MAX_WAIT`, whose end is stored in the current generation. After
+    // that, a proof stands.
     let cause = cause?;
     let current = record.generations.last_mut()?;
     let latest = now.checked_add(MAX_WAIT).unwrap_or(now);

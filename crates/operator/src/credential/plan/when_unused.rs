@@ -159,6 +159,10 @@ fn in_state<'a>(ledger: &'a Ledger, observed: &Observed<'_>, state: State) -> Ve
 }
 
 /// Takes one step of a rotation: writes its new record into `next`, and says which replaced credentials it still needs.
+///
+/// The record is the rotation's progress, with its generations, which the companion stores. `ledger` has the stored one
+/// and the GeneratorStates, by whose names credentials are known. `coffer.dev/keep-for` is the least time for which a
+/// replaced credential stays valid.
 pub(super) fn advance<'a>(
     ledger: &'a Ledger,
     observed: &Observed<'_>,
@@ -166,6 +170,7 @@ pub(super) fn advance<'a>(
     now: Timestamp,
     next: &mut Advance,
 ) -> Needs<'a> {
+    // Bring the record up to date. Nothing else happens until the target has the values of the last refresh.
     next.record = restated(ledger, facts);
     let record = &mut next.record;
     keep::date_generations(record, facts.policy, now);
@@ -175,23 +180,27 @@ pub(super) fn advance<'a>(
         return Vec::new();
     }
 
+    // Note which programs (clients) still log in with a replaced credential, as the server's sessions show.
     next.watched = sessions::watched_logins(record, ledger, facts.policy);
     sessions::note_clients(record, &next.watched, &facts.sessions.findings);
 
-    // No generation lists a credential that was never delivered, that is hand-made, or that a predecessor has left.
+    // Find the replaced credentials that no generation lists: undelivered or hand-made ones, and those of a deleted
+    // ExternalSecret. One whose values are lost already has a hold (`holder`), and cannot be searched for.
     let replaced = in_state(ledger, observed, State::Replaced);
     let is_searchable = |name: &String| observed.credentials[name].holder.is_none();
     let unlisted =
         Vec::from_iter(replaced.iter().filter(|name| !is_listed(record, name) && is_searchable(name)));
-    let waiting = BTreeMap::from_iter(unlisted.iter().filter_map(|name| {
+    let unlisted_kept_until = BTreeMap::from_iter(unlisted.iter().filter_map(|name| {
         let end = keep::unlisted_until(record, &ledger.records[**name], now)?;
         Some((**name, end))
     }));
 
+    // Weigh the search for holders if the current generation is not verified yet, or something is due for revocation.
     // No search runs while credentials only wait for the end of `keep-for`. A new search follows that end.
-    let has_unlisted = waiting.len() < unlisted.len();
-    let has_kept = record.previous().iter().any(|it| it.fate == Fate::Kept && it.kept_until.is_none());
-    let needs_proof = !record.is_verified() || has_kept || has_unlisted;
+    let has_due_unlisted = unlisted_kept_until.len() < unlisted.len();
+    let has_due_generation =
+        record.previous().iter().any(|it| it.fate == Fate::Kept && it.kept_until.is_none());
+    let needs_proof = !record.is_verified() || has_due_generation || has_due_unlisted;
     let verdict = if needs_proof { weigh_search(ledger, facts, now, next) } else { SearchVerdict::Open };
     if needs_proof && facts.has_only_clients(&next.record, verdict) {
         let has_settled = facts.has_settled(&next.record);
@@ -202,14 +211,20 @@ pub(super) fn advance<'a>(
         next.record.stage = Stage::Finished;
     }
 
+    // Retire the generations that are no longer needed, and reconcile again whenever a `keep-for` ends.
     release_generations(ledger, observed, facts, verdict, now, next);
-    let ends = Vec::from_iter(
-        next.record.previous().iter().filter_map(|it| it.kept_until).chain(waiting.values().copied()),
+    let keep_for_ends = Vec::from_iter(
+        next.record
+            .previous()
+            .iter()
+            .filter_map(|it| it.kept_until)
+            .chain(unlisted_kept_until.values().copied()),
     );
-    next.record.kept_until = ends.iter().copied().max().filter(|_| !next.search);
-    next.wake.extend(ends);
+    next.record.kept_until = keep_for_ends.iter().copied().max().filter(|_| !next.search);
+    next.wake.extend(keep_for_ends);
 
-    // A credential that a generation lists follows that generation. Any other waits for the searches and `keep-for`.
+    // Say which credentials are still needed. A listed one is, unless a generation with it is retiring and none is
+    // kept. An unlisted one waits for the searches and `keep-for`.
     let is_needed = |name: &String| {
         // An early refresh keeps the credentials that are not expiring, so generations can share them.
         let has_fate =
@@ -217,7 +232,8 @@ pub(super) fn advance<'a>(
         if is_listed(&next.record, name) {
             has_fate(Fate::Kept) || !has_fate(Fate::Retiring)
         } else {
-            is_searchable(name) && (verdict != SearchVerdict::Proven || waiting.contains_key(name))
+            is_searchable(name)
+                && (verdict != SearchVerdict::Proven || unlisted_kept_until.contains_key(name))
         }
     };
     replaced.into_iter().map(|name| (name, is_needed(name).then_some(Hold::Rotation))).collect()
@@ -266,6 +282,9 @@ fn restated(ledger: &Ledger, facts: &RotationFacts<'_>) -> Rotation {
 }
 
 /// Copies the search's findings into the record, and decides what they prove about the earlier generations.
+///
+/// The record is the rotation's progress. It is *halted* once a workload has failed with the new value, and *stuck*
+/// while it needs a person. Its `obstacle` is the message about what it waits for.
 fn weigh_search(
     ledger: &Ledger,
     facts: &RotationFacts<'_>,
@@ -273,8 +292,11 @@ fn weigh_search(
     next: &mut Advance,
 ) -> SearchVerdict {
     let record = &mut next.record;
+    // Note whether a generation has failed since the last verified one, and which one an undo would restore.
     let has_failed = record.generations.iter().any(|it| it.failed && record.verified <= it.number);
     let fallback = fallback(record);
+
+    // If the operator cannot search at all, the rotation is stuck.
     let mut report = match facts.report.clone() {
         Ok(report) => report,
         Err(why) => {
@@ -283,6 +305,7 @@ fn weigh_search(
         }
     };
 
+    // Adjust the findings: a copy of a revoked value needs no person, and open sessions on the server delay the proof.
     if note_revoked_copies(ledger, record, &report) {
         let text =
             "a copy may still have a revoked value, which holds nothing; coffer rotate --status names it";
@@ -292,34 +315,23 @@ fn weigh_search(
     next.warnings.extend(sessions::await_sessions(record, &next.watched, &facts.sessions, &mut report, now));
 
     let has_clients = sessions::is_held(record);
+    copy_findings(&report, record);
     let Some(current) = record.generations.last_mut() else { return SearchVerdict::Open };
-    if let Some(halt) = &report.halt {
-        // The first generation has replaced nothing, so it is not the cause.
-        record.halt = halt.clone();
-        current.failed = 1 < current.number;
-        record.failed_workload = report.failed_workload.clone().or(record.failed_workload.take());
-    } else if report.has_resumed {
-        record.halt.clear();
-    }
-    record.stage = if report.has_rolled { Stage::Verifying } else { Stage::Rolling };
-    record.obstacle.clone_from(&report.obstacle);
-    record.clear = report.is_clear;
-    record.stuck = report.is_stuck;
-    if let Some(holders) = &report.holders {
-        record.holders.clone_from(holders);
-    }
 
-    // A rotation is halted once a workload has failed with the new value. `fallback` is what an undo would restore.
+    // `proof` is present once two searches have found no holder, and `is_in_use` if a pod runs with the new value. The
+    // arms that do not return leave the rotation stuck on its halt.
     let is_halted = !record.halt.is_empty();
-    // `proof` is present once two searches have found no holder. The arms that do not return leave the rotation halted.
     match &report.proof {
         // Somebody has stopped the failing workload, and may want to undo the rotation.
         Some(proof) if is_halted && !proof.is_in_use => {}
+        // The target lacks the annotation that lists its credentials, so it may have any of them.
         Some(_) if facts.named.is_none() && !ledger.records.is_empty() => {
             record.stuck = true;
             record.obstacle = format!("Secret {} does not name its credentials; refresh it", record.target);
             return SearchVerdict::Open;
         }
+        // Keep the fallback while the new value is in doubt: the server rejects it, or no pod has worked with it after
+        // a failure or without a login check.
         Some(_) if let Some(fallback) = fallback.filter(|_| facts.is_rejected()) => {
             record.obstacle = format!("the server rejects the new value, so generation {fallback} is kept");
             return SearchVerdict::Untried { fallback };
@@ -339,6 +351,7 @@ fn weigh_search(
             record.halt.clear();
             return SearchVerdict::OnlyClients;
         }
+        // Nobody holds an earlier value, so the current generation is verified.
         Some(_) => {
             next.warnings.extend(sessions::warnings(&facts.sessions.findings));
             record.verified = current.number;
@@ -349,6 +362,7 @@ fn weigh_search(
             record.obstacle.clear();
             return SearchVerdict::Proven;
         }
+        // Without a proof, a halt makes the rotation stuck unless the last search has found nobody.
         None if is_halted && !report.is_clear => {}
         None => return SearchVerdict::Open,
     }
@@ -356,6 +370,26 @@ fn weigh_search(
     let halt = record.halt.clone();
     mark_stuck_rolling(record, halt);
     SearchVerdict::Open
+}
+
+/// Copies the state of the restarts and of the last search from `report` into `record`, if that has a generation.
+fn copy_findings(report: &Report, record: &mut Rotation) {
+    let Some(current) = record.generations.last_mut() else { return };
+    if let Some(halt) = &report.halt {
+        // The first generation has replaced nothing, so it is not the cause.
+        record.halt = halt.clone();
+        current.failed = 1 < current.number;
+        record.failed_workload = report.failed_workload.clone().or(record.failed_workload.take());
+    } else if report.has_resumed {
+        record.halt.clear();
+    }
+    record.stage = if report.has_rolled { Stage::Verifying } else { Stage::Rolling };
+    record.obstacle.clone_from(&report.obstacle);
+    record.clear = report.is_clear;
+    record.stuck = report.is_stuck;
+    if let Some(holders) = &report.holders {
+        record.holders.clone_from(holders);
+    }
 }
 
 /// Makes the rotation stuck in the stage `Rolling`, for this reason.
@@ -380,7 +414,8 @@ fn note_revoked_copies(ledger: &Ledger, record: &mut Rotation, report: &Report) 
     true
 }
 
-/// Makes the generations that are no longer needed `Retiring`, and notes how those without a record have ended.
+/// Makes the generations that are no longer needed `Retiring`, which orders their revocation, and notes how those whose
+/// GeneratorStates are gone have ended. `verdict` is what the searches for holders have shown.
 fn release_generations(
     ledger: &Ledger,
     observed: &Observed<'_>,
@@ -390,7 +425,8 @@ fn release_generations(
     next: &mut Advance,
 ) {
     let record = &mut next.record;
-    // Despite holders, a generation goes if they cannot have read it, or if `retire-after` has passed for it.
+    // Find the generations that may go despite holders: those that no stuck holder can have read (`unread`), and those
+    // for which `coffer.dev/retire-after` has passed (`overdue`). The latter get a warning first.
     let has_holders = matches!(verdict, SearchVerdict::Open | SearchVerdict::OnlyClients);
     let may_pass_holders = next.search && has_holders && !facts.is_rejected() && facts.is_running(record);
     let stuck_holders =
@@ -405,10 +441,12 @@ fn release_generations(
         next.warnings.push(("RevocationScheduled", format!("{text}: {}", record.obstacle)));
     }
 
-    // `seen` has only the credentials that the target no longer has.
-    let seen = |name: &String| observed.credentials.get(name).filter(|it| it.presence == Presence::Absent);
+    // Decide whether a generation may go. A leak overrides everything. Then `coffer.dev/keep-for` keeps it, and so
+    // does a program that still logs in with it, until it is overdue. Otherwise the searches decide.
+    let gone_from_target =
+        |name: &String| observed.credentials.get(name).filter(|it| it.presence == Presence::Absent);
     let is_released = |generation: &Generation| match verdict {
-        _ if generation.states.iter().filter_map(seen).any(|it| it.is_leaked) => true,
+        _ if generation.states.iter().filter_map(gone_from_target).any(|it| it.is_leaked) => true,
         _ if generation.kept_until.is_some() => false,
         _ if sessions::is_in_use(generation) => deadlines.overdue.contains(&generation.number),
         SearchVerdict::Untried { fallback } => generation.number != fallback,
@@ -420,25 +458,30 @@ fn release_generations(
 
     let Some((current, previous)) = record.generations.split_last_mut() else { return };
     for generation in previous.iter_mut().filter(|it| !it.fate.has_ended()) {
+        // Forget the replaced credentials whose GeneratorState is from a backup, because that revokes nothing.
         let is_copy = |name: &String| ledger.records.get(name).is_some_and(|it| it.is_copy);
-        generation.states.retain(|name| seen(name).is_none() || !is_copy(name));
+        generation.states.retain(|name| gone_from_target(name).is_none() || !is_copy(name));
+
         // A spare generation stays available for an undo, because no login check has tested its successor.
         generation.spare |= verdict == SearchVerdict::Proven
             && !current.logged_in
             && outlasts_retirement(generation)
             && !facts.policy.has_leaked(generation);
 
-        // A generation retires while it has GeneratorStates. Once they are gone, its fate says how they have ended.
-        let own = Vec::from_iter(generation.states.iter().filter(|name| seen(name).is_some()));
-        let unconfirmed = Vec::from_iter(own.iter().filter(|name| !generation.revoked.contains(**name)));
-        if own.iter().any(|name| ledger.records.contains_key(*name)) {
+        // A generation retires while it has GeneratorStates. Once they are gone, it is `Revoked` if the server has
+        // confirmed each revocation, and `Unused` if not.
+        let replaced_states =
+            Vec::from_iter(generation.states.iter().filter(|name| gone_from_target(name).is_some()));
+        let unconfirmed =
+            Vec::from_iter(replaced_states.iter().filter(|name| !generation.revoked.contains(**name)));
+        if replaced_states.iter().any(|name| ledger.records.contains_key(*name)) {
             if is_released(generation) {
                 generation.fate = Fate::Retiring;
             }
         } else if !unconfirmed.is_empty() {
             record.unconfirmed.extend(unconfirmed.into_iter().map(ToString::to_string));
             generation.fate = Fate::Unused;
-        } else if !own.is_empty() {
+        } else if !replaced_states.is_empty() {
             generation.fate = Fate::Revoked;
         } else if generation.number < record.verified
             && (generation.kept_until.is_none() || !generation.states.is_empty())
@@ -459,7 +502,8 @@ fn outlasts_retirement(generation: &Generation) -> bool {
 }
 
 /// Completes a rotation's record once the action for each credential is known: its stage, the hold on the next refresh,
-/// its history and its status.
+/// its history and its status. The record is the rotation's progress, which the companion stores, and `facts.stored` is
+/// its version from before this step.
 pub(super) fn summarize(
     ledger: &Ledger,
     observed: &Observed<'_>,
@@ -476,42 +520,71 @@ pub(super) fn summarize(
         record.failed_workload = None;
     }
 
+    // Note what would keep an emergency rotation from replacing the current credential if it leaked.
     record.emergency_obstacle = server::emergency_obstacle(ledger, facts, &mut next.wake, now);
-    if record.keep_for != facts.stored.keep_for || record.begun != facts.stored.begun {
-        let slots = if facts.has_two_slots { 2 } else { MAX_LIVE };
-        next.warnings
-            .extend(keep::exhaustion(record, facts.spec, slots).map(|text| ("KeepForTooLong", text)));
-    }
+    next.warnings.extend(keep_for_warning(record, facts));
 
-    // A refresh waits while too many credentials are valid. But nothing is retired before a delivery, so a refresh that
-    // has yet to deliver would wait for ever.
+    // Make the next refresh wait while too many credentials are valid, and note whether refreshes are stuck.
+    hold_or_report_refresh(facts, now, next);
+    let record = &mut next.record;
+
+    // Reconcile again when the restarts become urgent. Restart and search only if that is possible and not paused.
+    next.wake.extend(urgency(record));
+    next.search &= facts.is_running(record);
+    next.reserved = reserved_for_rotation(ledger, facts, record);
+
+    // Update the history, with the cause of the last delivery.
+    let is_emergency = facts.stored.current().is_some_and(|it| facts.policy.has_leaked(it));
+    let trigger = if is_emergency { Trigger::Emergency } else { facts.refreshes.trigger };
+    history::update(facts.stored, record, trigger, now);
+
+    // Forecast when the next credential will be issued.
+    let target_credentials = facts.named.cloned().unwrap_or_default();
+    let lease_lifetimes = ledger::terms(&ledger.records);
+    record.next = forecast::next_issue(
+        (facts.object, facts.spec),
+        &target_credentials,
+        &lease_lifetimes,
+        facts.refreshes.last,
+    );
+
+    // Derive the status, and note how far the last request of `coffer rotate` has come.
+    let status = status::of(facts.object, record, now);
+    status.note_in(record);
+    record.request = receipt::of(facts.object, record, &status);
+}
+
+/// The warning that `coffer.dev/keep-for` needs more valid credentials than there can be at a time. It is given only if
+/// that time has changed or a rotation has begun in this step.
+fn keep_for_warning(record: &Rotation, facts: &RotationFacts<'_>) -> Option<(&'static str, String)> {
+    if record.keep_for == facts.stored.keep_for && record.begun == facts.stored.begun {
+        return None;
+    }
+    let slots = if facts.has_two_slots { 2 } else { MAX_LIVE };
+    keep::exhaustion(record, facts.spec, slots).map(|text| ("KeepForTooLong", text))
+}
+
+/// Holds the next refresh while too many credentials are valid, and notes in the record whether refreshes are stuck.
+fn hold_or_report_refresh(facts: &RotationFacts<'_>, now: Timestamp, next: &mut Advance) {
+    let record = &mut next.record;
+    // Nothing is retired before a delivery, so a refresh that has yet to deliver would wait for ever.
     let may_wait = facts.policy.retirement == Retirement::WhenUnused
         && facts.is_delivered
         && !awaits_successor(facts.policy, facts.named);
     next.hold = (may_wait && is_full(record))
         .then(|| format!("{MAX_LIVE} credentials are valid already, and {}", record.obstacle));
+
     let lacks_slot = may_wait && facts.object.status.conditions.iter().any(|it| it.reason == WAITING);
     let refresh = (facts.refreshes.failing.clone(), next.hold.is_some() || lacks_slot);
     next.wake.extend(failing::note(facts.object, (facts.stored, record), refresh, now));
-    next.wake.extend(urgency(record));
-    next.search &= facts.is_running(record);
+}
 
-    // A credential keeps its policy, unless this operator cannot search for its holders at all.
-    let is_searched = |record: &Record| record.retirement == Retirement::WhenUnused && facts.report.is_ok();
+/// The credentials that a refresh must not retire by age: those of an unfinished rotation, and those that were issued
+/// to be retired when unused, unless this operator cannot search for their holders at all.
+fn reserved_for_rotation(ledger: &Ledger, facts: &RotationFacts<'_>, record: &Rotation) -> Reserved {
+    let is_searched = |state: &Record| state.retirement == Retirement::WhenUnused && facts.report.is_ok();
     let searched = ledger.records.iter().filter(|(_, it)| is_searched(it));
-    next.reserved =
-        Reserved::States(searched.map(|(name, _)| name.clone()).chain(unsettled(record)).collect());
-
-    let is_emergency = facts.stored.current().is_some_and(|it| facts.policy.has_leaked(it));
-    let trigger = if is_emergency { Trigger::Emergency } else { facts.refreshes.trigger };
-    history::update(facts.stored, record, trigger, now);
-    let named = facts.named.cloned().unwrap_or_default();
-    let terms = ledger::terms(&ledger.records);
-    record.next = forecast::next_issue((facts.object, facts.spec), &named, &terms, facts.refreshes.last);
-
-    let status = status::of(facts.object, record, now);
-    status.note_in(record);
-    record.request = receipt::of(facts.object, record, &status);
+    Reserved::States(searched.map(|(name, _)| name.clone()).chain(unsettled(record)).collect())
 }
 
 /// Moves a `Finished` record back to an earlier stage while a credential is being revoked, has returned, or is kept.

@@ -24,15 +24,16 @@ impl Owner<'_> {
         let Entry { generation, trigger, restarts, outcome, .. } = *entry;
         let ObjectKey { namespace, name } = &self.object.key;
 
+        // Log a new generation, and warn if no login check has tested its credentials, unless an undo restored them.
         if before.current().is_none_or(|it| it.number != generation) {
-            let state = current.states.join(",");
+            let generator_states = current.states.join(",");
             tracing::info!(
                 namespace,
                 name,
                 secret = after.target,
                 generation,
                 ?trigger,
-                state,
+                state = generator_states,
                 "credential delivered"
             );
             if !current.states.is_empty() && !current.logged_in && current.restores.is_none() {
@@ -44,12 +45,15 @@ impl Owner<'_> {
             }
         }
 
+        // Report the end of a rotation. The first generation has replaced nothing, and a return from `Issuing` only
+        // ends a failing refresh.
         let has_just_finished =
             after.stage == Stage::Finished && !matches!(before.stage, Stage::Issuing | Stage::Finished);
         if has_just_finished && 1 < generation {
             tracing::info!(namespace, name, generation, restarts, ?outcome, "rotation finished");
-            let gap = if after.isolated { "; not checked: hand-made copies in other namespaces" } else { "" };
-            let mut text = format!("nobody holds a value from before generation {generation}{gap}");
+            let caveat =
+                if after.isolated { "; not checked: hand-made copies in other namespaces" } else { "" };
+            let mut text = format!("nobody holds a value from before generation {generation}{caveat}");
             if let Some(left) = after.left_valid() {
                 text += &format!("; generation {} stays valid until you end it at its server", left.number);
             }

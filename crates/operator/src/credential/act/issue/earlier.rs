@@ -63,25 +63,29 @@ impl Run {
 
     /// Finds who may still hold each `earlier` credential, and carries out the plan for it. Returns the credentials
     /// whose decision has to wait, because a cache is stale.
+    ///
+    /// `copies` has what the namespace's PushSecrets have written to stores. A reader is another ExternalSecret or
+    /// PushSecret that may have read a credential from where it was delivered.
     async fn retire(
         &self,
         mut earlier: Vec<ReplacedCredentials>,
         copies: &PushedCopies,
     ) -> Result<Vec<ReplacedCredentials>, ApiError> {
-        let recorded = recorded_readers(&earlier);
-        let stale = self.shared.caches.require_current().err().map(Hold::Stale);
-        // The other ExternalSecrets and PushSecrets that may have read a credential, found once for each destination.
-        let mut readers = BTreeMap::new();
+        let recorded_reader_ids = recorded_readers(&earlier);
+        let stale_cache_hold = self.shared.caches.require_current().err().map(Hold::Stale);
+        let mut readers_by_secret = BTreeMap::new();
         for ReplacedCredentials { issue, ledger, undecided, has_successor } in &mut earlier {
-            let mut credentials = BTreeMap::new();
+            // For each credential of this generator entry, find its holder and whether the target still has it.
+            let mut observations = BTreeMap::new();
             for name in undecided.keys() {
                 let record = &ledger.records[name];
                 let key = ObjectKey::new(&self.owner.namespace, name);
                 let secret = record.destination.as_ref().unwrap_or(&self.destination).secret();
-                let readers = readers
+                let readers = readers_by_secret
                     .entry(secret.map(str::to_owned))
-                    .or_insert_with(|| self.readers(copies, secret, &recorded));
-                let holder = readers.holder(&self.shared, copies, (&key, record), secret).or(stale.clone());
+                    .or_insert_with(|| self.readers(copies, secret, &recorded_reader_ids));
+                let holder =
+                    readers.holder(&self.shared, copies, (&key, record), secret).or(stale_cache_hold.clone());
 
                 // If the entry no longer has a generator, a store can deliver any of its credentials to the target.
                 let is_delivered = match secret.filter(|_| !*has_successor) {
@@ -92,33 +96,43 @@ impl Run {
                 };
 
                 let presence = Presence::delivered_if(is_delivered);
-                credentials.insert(
+                observations.insert(
                     name.clone(),
                     Seen { presence, holder, readers: Some(readers.ids(Some(record))), ..Seen::default() },
                 );
             }
 
-            // Write each decision to its GeneratorState, unless it has to wait for the caches.
-            for (name, action) in self.plan(ledger, Occasion::Delivery(issue), credentials) {
-                report::events::revocation_waits(&self.shared, &self.owner, &name, &action);
-                if matches!(action, Action::Keep(Hold::Stale(_), _)) {
-                    continue;
-                }
-
-                let version = undecided.remove(&name);
-                let key = ObjectKey::new(&self.owner.namespace, name);
-                match ledger::write_unchanged(&self.shared.api, &key, version.as_deref(), action.edits())
-                    .await
-                {
-                    Err(error) if !error.is_conflict() && !error.is_not_found() => return Err(error),
-                    // A state that changed since it was cached waits for the next delivery.
-                    _ => {}
-                }
-            }
+            // Decide which of them to keep or revoke. Those that have to wait for the caches stay in `undecided`.
+            let actions = self.plan(ledger, Occasion::Delivery(issue), observations);
+            self.write_decisions(actions, undecided).await?;
         }
 
         earlier.retain(|it| !it.undecided.is_empty());
         Ok(earlier)
+    }
+
+    /// Writes each action to its GeneratorState and removes that from `undecided`, unless it has to wait for the
+    /// caches.
+    async fn write_decisions(
+        &self,
+        actions: BTreeMap<String, Action>,
+        undecided: &mut BTreeMap<String, String>,
+    ) -> Result<(), ApiError> {
+        for (name, action) in actions {
+            report::events::revocation_waits(&self.shared, &self.owner, &name, &action);
+            if matches!(action, Action::Keep(Hold::Stale(_), _)) {
+                continue;
+            }
+
+            let version = undecided.remove(&name);
+            let key = ObjectKey::new(&self.owner.namespace, name);
+            match ledger::write_unchanged(&self.shared.api, &key, version.as_deref(), action.edits()).await {
+                Err(error) if !error.is_conflict() && !error.is_not_found() => return Err(error),
+                // A state that changed since it was cached waits for the next delivery.
+                _ => {}
+            }
+        }
+        Ok(())
     }
 
     /// Starts a task that retires the `postponed` credentials once the caches are current, because the next delivery

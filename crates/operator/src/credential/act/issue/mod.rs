@@ -468,7 +468,8 @@ impl Run {
     }
 
     /// Builds the annotation entry and the GeneratorState manifest for a credential that was issued `at` this time.
-    /// `recording` has the objects that its generator has read.
+    /// `recording` has the objects that its generator has read. This writes nothing: `credential` is the entry for the
+    /// destination's annotation, and `state` is the manifest, if the credential needs one.
     fn describe(
         &self,
         resolved: &Resolved,
@@ -477,6 +478,8 @@ impl Run {
         recording: &Recording,
     ) -> Issued {
         let contract::Issued { generated, lifetime, has_fixed_expiry, lease, .. } = issued;
+
+        // The note is Coffer's annotation on a GeneratorState. `logins` are the Secrets that the generator used.
         let own_secrets = recording.secrets().into_iter().filter(|it| it.namespace == self.owner.namespace);
         let note = Note {
             issued: at.to_string(),
@@ -488,28 +491,30 @@ impl Run {
         };
         let manifest = |state: &Json| record::manifest(&self.owner, key, &note, &resolved.resource, state);
 
-        // An expiry before the issue shows that the service's clock is behind, and says nothing about the lifetime.
+        // Note when the credential expires (its term). An expiry before the issue shows that the service's clock is
+        // behind, and says nothing about the lifetime.
         let lifetime = lifetime.filter(|lifetime| at < lifetime.expires);
         let mut credential = Credential::new(at, lifetime.map(|it| Term::until(it.expires)));
         let mut state = generated.state.as_ref().map(manifest);
-        let name = |state: &Json| state["metadata"]["name"].as_str().unwrap_or_default().to_owned();
-        let records_states = self.shared.settings.generator_state;
+        let name_of = |state: &Json| state["metadata"]["name"].as_str().unwrap_or_default().to_owned();
+        let states_are_enabled = self.shared.settings.generator_state;
 
-        // Only a rotation creates a state for a lease. Otherwise the target's annotation keeps the lease for later.
-        match lease.zip(lifetime).filter(|_| state.is_none() && records_states) {
+        // Decide where a lease is kept. An owner that rotates (`awaits_holders`) gets a GeneratorState for it now. For
+        // any other, the annotation entry keeps the lease, and the name that a later GeneratorState would have.
+        match lease.zip(lifetime).filter(|_| state.is_none() && states_are_enabled) {
             Some((lease, lifetime)) if self.retirement.awaits_holders() => {
                 let term = *credential.term.insert(Term::new(lifetime.expires, lifetime.limit, None));
                 state = Some(ledger::edited(manifest(&lease), &[Edit::Term(term)]));
             }
             Some((lease, _)) => {
                 credential.owner.clone_from(&self.owner.uid);
-                credential.state = name(&manifest(&lease));
+                credential.state = name_of(&manifest(&lease));
                 credential.lease = Some(lease);
             }
             None => {}
         }
         credential.fixed = has_fixed_expiry;
-        credential.state = state.as_ref().filter(|_| records_states).map_or(credential.state, name);
+        credential.state = state.as_ref().filter(|_| states_are_enabled).map_or(credential.state, name_of);
 
         Issued {
             resolved: resolved.clone(),

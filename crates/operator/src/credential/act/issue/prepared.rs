@@ -26,6 +26,7 @@ const PREPARED: &str = "prepared";
 impl Run {
     /// Issues a credential of a generator that chooses its values before it calls its service. The values are stored in
     /// a Secret before they are activated on the service, so an interrupted attempt continues with the same ones.
+    /// `resolved` is the generator, and `key` identifies its entry in the owner's spec.
     pub(super) async fn generate_prepared(
         &mut self,
         resolved: &Resolved,
@@ -35,6 +36,7 @@ impl Run {
             return Err(Error::Unrecordable);
         }
 
+        // Read the Secret in which an earlier attempt may have stored its values.
         let suffix = format!("{PREPARED}-{:.8}", record::owner_key(&self.owner, key));
         let secret_key = internal::key(&ObjectKey::new(&self.owner.namespace, &self.owner.name), &suffix);
         let secret = internal::read(&self.shared.api, &secret_key, PREPARED).await?;
@@ -44,18 +46,18 @@ impl Run {
         resolved.remember(&self.shared);
         let context = resolved.context(&context).with_warning_observer(self.warning_observer());
 
-        // `stored` is the undelivered credential in that Secret, and `known` is the one that this process has in
-        // memory.
+        // Continue with the undelivered credential in that Secret, or else prepare, store and record a new one. Only
+        // the copy in this process's memory knows whether a destination may have had the values (`exposed`).
         let unfinished = self.unfinished(resolved, &secret).await?;
         let is_repeated = unfinished.is_some();
         let issued = match (unfinished, self.undelivered.issued.remove(key)) {
-            (Some(stored), Some(known)) if stored.credential.state == known.credential.state => {
-                Issued { exposed: known.exposed, ..stored }
+            (Some(stored), Some(in_memory)) if stored.credential.state == in_memory.credential.state => {
+                Issued { exposed: in_memory.exposed, ..stored }
             }
             (Some(stored), _) => stored,
-            (None, known) => {
-                if let Some(known) = known {
-                    self.discard(&known).await;
+            (None, in_memory) => {
+                if let Some(in_memory) = in_memory {
+                    self.discard(&in_memory).await;
                 }
                 let prepared = self.prepare(resolved, key, &context).await?;
                 let mut issued =
@@ -66,14 +68,16 @@ impl Run {
             }
         };
 
+        // Note that the credential waits for its delivery, and that it replaces the older ones of this entry.
         let state = issued.state.as_ref().map(|it| it["spec"]["state"].clone());
         let prepared = Generated { data: issued.data.clone(), state };
-        let name = issued.credential.state.clone();
+        let state_name = issued.credential.state.clone();
         self.undelivered.issued.insert(key.to_owned(), issued);
         self.revocable.insert(key.to_owned());
         self.supersede(key);
 
-        // After a leak, a repeated activation drops the leaked login's settings. Only a failed check justifies that.
+        // After a leak, skip the activation if an earlier attempt's values already log in. Repeating it would drop the
+        // settings taken over from the leaked login, which only a failed check justifies.
         if is_repeated
             && self.replaces_leaked_login(resolved)
             && resolved.check(&prepared.data, &context).await == Some(Outcome::Accepted)
@@ -81,6 +85,7 @@ impl Run {
             return Ok(prepared.data);
         }
 
+        // Make the values valid on the service. `cause` receives the kind of a failure.
         let (context, cause) = with_last_cause(&context);
         let activated = resolved.generator().activate(resolved.spec(), &prepared, &context).await;
         // If the name is taken, these values do not work. Nobody can need them, and the next attempt prepares others.
@@ -90,11 +95,11 @@ impl Run {
             self.discard(&Issued { exposed: false, ..useless }).await;
         }
         activated?;
-        if self.undelivered.activated.insert(name.clone()) {
-            self.log_issue(resolved, &name);
+        if self.undelivered.activated.insert(state_name.clone()) {
+            self.log_issue(resolved, &state_name);
         }
 
-        // This check is for PushSecrets. The controller of an ExternalSecret runs its own.
+        // For a PushSecret, check that the values log in. The controller of an ExternalSecret runs its own check.
         if self.destination == Destination::Stores
             && let Some(Outcome::Rejected(why) | Outcome::Unreachable(why)) =
                 resolved.check(&prepared.data, &context).await

@@ -205,20 +205,26 @@ impl Follower {
 
     /// Works out how far the request has come. Read `object` before the `companion`, so that the record is no older
     /// than the status that it has to reflect.
+    ///
+    /// The request is that of a `coffer rotate` command, and the record is the rotation's progress in the companion.
     pub fn observe(
         &mut self,
         object: &ExternalSecret,
         companion: Option<&Companion>,
         rules: &dyn ValueRules,
     ) -> Progress {
+        // Work out what the rotation has left unchanged or unrevoked (the remainder). A caller that only asks for the
+        // status has not seen the values from before, so they come from the companion.
         if let Some(companion) = companion.filter(|_| self.is_status()) {
             self.before.recall(companion);
         }
         let remainder = companion.and_then(|it| self.remainder(object, it, rules)).unwrap_or_default();
-        let has_left = self.is_leaving && companion.is_none();
 
+        // After the removal of `coffer.dev/retire`, the record says `leaving`, and later the companion is deleted.
+        let has_left = self.is_leaving && companion.is_none();
         let record = companion.map(|it| it.record.clone()).unwrap_or_default();
         self.is_leaving |= record.leaving;
+
         // The parts of the status that are used here do not depend on the time.
         let status = status::of(object, &record, Timestamp::UNIX_EPOCH);
         let rotation = record.without_digests();
@@ -232,15 +238,18 @@ impl Follower {
             None => Position::of(&rotation),
         };
 
-        let is_requested = [ROTATE, RETIRE].iter().any(|name| object.annotations.contains_key(*name));
+        // Decide whether the request has ended, and how. With `None`, the caller keeps waiting.
+        let has_rotation_annotation =
+            [ROTATE, RETIRE].iter().any(|name| object.annotations.contains_key(*name));
         let outcome = match &pending {
             _ if self.is_rejected(object) => Some(Outcome::Rejected),
-            _ if has_left && !is_requested => Some(Outcome::Left),
-            _ if self.is_status() && rotation.generations.is_empty() && !is_requested => {
+            _ if has_left && !has_rotation_annotation => Some(Outcome::Left),
+            _ if self.is_status() && rotation.generations.is_empty() && !has_rotation_annotation => {
                 Some(Outcome::Dropped)
             }
             Some(_) if position.is_stuck => Some(stuck_or_halted(&rotation)),
             Some(_) => (self.is_status() && !self.waits).then_some(Outcome::Unfinished),
+            // The record reflects the request. Its success is doubtful if the Secret may have no new credential.
             None => match self.once_recorded(object, &rotation, &status) {
                 Some(
                     Outcome::Finished | Outcome::Delivered | Outcome::Shortfall(Shortfall::Unrevocable(_)),
@@ -249,6 +258,7 @@ impl Follower {
             },
         };
 
+        // Report a blocked sync separately, unless `position` already says why the request waits.
         let failure = Pending::of_sync(object).filter(|it| it.is_blocked() && pending.is_none());
         Progress { rotation, position, remainder, outcome, failure: failure.map(|it| it.to_string()) }
     }
@@ -344,6 +354,8 @@ impl Follower {
 
     /// How the request of `coffer rotate` has ended, once the companion's record reflects it, or `None` if the caller
     /// should wait. The first arm that applies counts.
+    ///
+    /// A receipt here is the note of which generation the request has led to, and how far it has come.
     fn once_recorded(
         &mut self,
         object: &ExternalSecret,
@@ -351,28 +363,36 @@ impl Follower {
         status: &Status,
     ) -> Option<Outcome> {
         let current = rotation.current()?;
-        let is_first_record = self.receipt.is_none();
+        let is_first_look = self.receipt.is_none();
         let receipt = self.receipt(object, rotation, status);
         self.receipt = Some(receipt.clone());
 
         let is_finished = rotation.stage == Stage::Finished;
         let is_unchanged = receipt.outcome == RequestOutcome::Unchanged;
-        let is_recorded = |name: &String| rotation.generations.iter().any(|it| it.states.contains(name));
+        let is_in_a_generation =
+            |name: &String| rotation.generations.iter().any(|it| it.states.contains(name));
 
         let outcome = match &self.request {
-            // The record may not show the rotation that was requested.
+            // The awaited rotation has not happened: no later generation has come, or an undo was not carried out.
             Request::Status { after } if receipt.generation <= *after => Outcome::Dropped,
-            Request::Undo(number) if is_first_record && current.restores != Some(*number) => {
+            Request::Undo(number) if is_first_look && current.restores != Some(*number) => {
                 Outcome::UndoRefused
             }
+            // An undo has taken the requested values back.
             _ if receipt.outcome == RequestOutcome::Undone => Outcome::Undone,
+
+            // An emergency rotation fails if the target still has a leaked value, or a leaked lease has got no
+            // GeneratorState to revoke it with. Otherwise it waits until the leaked credentials are revoked.
             _ if status.shortfall() == Some(&Shortfall::StillDelivered) => {
                 Outcome::Shortfall(Shortfall::StillDelivered)
             }
-            Request::Rotation(sent) if is_first_record && !sent.unrecorded.iter().all(is_recorded) => {
+            Request::Rotation(sent) if is_first_look && !sent.unrecorded.iter().all(is_in_a_generation) => {
                 Outcome::LeaseUnrecorded
             }
             Request::Rotation(sent) if !sent.unrevoked.is_empty() => return None,
+
+            // There is no new value to follow: the refresh has changed nothing, or the last change was an undo or the
+            // first delivery.
             Request::Rotation(_) if is_unchanged && rotation.stuck => stuck_or_halted(rotation),
             Request::Rotation(_) if is_unchanged => Outcome::Unchanged,
             Request::Status { .. } if is_finished && current.restores.is_some() => Outcome::Undone,
@@ -380,7 +400,8 @@ impl Follower {
                 Outcome::NoEarlierValue
             }
 
-            // The record shows the requested rotation, so the status decides.
+            // The record shows the requested rotation, so the status decides. `Finishes` waits for the rotation's end,
+            // `Finished` asks whether it has ended by now, and `Delivered` waits only for the new value.
             Request::Undo(_) if rotation.stuck => answer(Question::Finishes, rotation, status)?,
             _ if self.waits => answer(Question::Finishes, rotation, status)?,
             Request::Status { .. } => answer(Question::Finished, rotation, status)?,

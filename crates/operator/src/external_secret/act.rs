@@ -24,7 +24,8 @@ use crate::generated::{Generation, Location, Stored};
 use crate::internal::{self, replaced};
 
 impl Controller {
-    /// Performs the actions of a decision in order, and stops at the first one that fails.
+    /// Performs the actions that a refresh has decided on, in order, and stops at the first one that fails. Returns how
+    /// the refresh has ended. `stored` is the record of the generated values.
     ///
     /// `fingerprint` identifies the rendered content. It is cached with the written Secret, so that a later refresh
     /// with the same content need not read that Secret.
@@ -36,7 +37,8 @@ impl Controller {
         stored: &mut Stored,
         fingerprint: Option<u64>,
     ) -> End {
-        let resource = target.generic.as_ref().map(|(resource, _)| resource);
+        // A generic target is one of another kind than Secret.
+        let generic_resource = target.generic.as_ref().map(|(resource, _)| resource);
         let mut end = End::from(ending);
         let mut target_uid = String::new();
         // A backup gets a warning, unless replacing a hand-made credential is the purpose of this write.
@@ -45,6 +47,7 @@ impl Controller {
 
         for action in actions {
             let result = match action {
+                // Back up the values that are about to be lost, and name their keys in an event.
                 Action::Copy { subject, keys, data, vanished } => {
                     let mut what = format!("a sync drops or replaces {} in {}", named(&keys), subject.name);
                     let (severity, reason) = if vanished.is_empty() {
@@ -57,10 +60,12 @@ impl Controller {
                     let kept = self.keep_copy(object, &subject, &data, (severity, reason, &what)).await;
                     kept.map_err(End::from)
                 }
+                // Record new generated values as pending before the write, so that a crash loses none.
                 Action::Store(generation) => {
                     stored.section.pending = Some(*generation);
                     stored.save(&self.shared, object).await.map_err(End::from)
                 }
+                // Write the Secret. An immutable one that exists keeps its values, so nothing is delivered to it.
                 Action::Write(wanted) => {
                     let fingerprint = fingerprint.filter(|_| ending == Ending::Synced);
                     self.put(object, target.secret.as_ref(), *wanted, fingerprint).await.map(|uid| {
@@ -73,13 +78,19 @@ impl Controller {
                 }
                 Action::WriteGeneric(wanted) => {
                     let written = self
-                        .put_generic(object, resource.unwrap_or(&SECRETS), &wanted, target.secret.is_some())
+                        .put_generic(
+                            object,
+                            generic_resource.unwrap_or(&SECRETS),
+                            &wanted,
+                            target.secret.is_some(),
+                        )
                         .await;
                     written.map(|uid| {
                         target_uid = uid;
                         end.delivery = Delivery::Complete;
                     })
                 }
+                // After the write, record the pending values as the current ones, or that the target has none.
                 Action::Confirm { has_values } => {
                     let delivered = stored.section.pending.take().filter(|_| has_values);
                     stored.section.current = delivered
@@ -87,15 +98,18 @@ impl Controller {
                     stored.location = Location::Target;
                     stored.save(&self.shared, object).await.map_err(End::from)
                 }
+                // Delete the target, or a Secret that was the target before a rename. `proof` names a version that this
+                // ExternalSecret wrote and controls.
                 Action::DeleteTarget(proof) => {
                     let cause = "due to DeletionPolicy=Delete";
-                    self.delete(object, resource, &proof, Ending::DeleteFailed, cause).await
+                    self.delete(object, generic_resource, &proof, Ending::DeleteFailed, cause).await
                 }
                 Action::DeleteEarlier(proof) => {
                     self.delete(object, None, &proof, Ending::SweepFailed, "because it was orphaned").await
                 }
             };
 
+            // A failure after the write still has to say that the values were delivered.
             match result {
                 Ok(()) => {}
                 Err(failure) if end.delivery == Delivery::Complete => {
@@ -126,6 +140,9 @@ impl Controller {
     }
 
     /// Creates or updates the target Secret, unless `current` already is what is wanted. Returns the Secret's UID.
+    ///
+    /// `own` is the part of `secret` that `object` writes, and `fingerprint` identifies the rendered content. Both are
+    /// remembered, so that later reconciles can detect drift and skip needless reads.
     async fn put(
         &self,
         object: &ExternalSecret,
@@ -137,8 +154,9 @@ impl Controller {
         let key = object.target();
         let manager = managed::field_manager(object, current);
 
-        // The watch often delivers the event of a write before its response arrives.
-        let mut writing = self.writing(object);
+        // Send the write. Its watch event often arrives before its response, so the guard keeps events from queueing
+        // `object` meanwhile.
+        let mut write_guard = self.writing(object);
         let announce = |reason, text: &str, written: Object| {
             self.event(object, Severity::Normal, reason, text);
             written.metadata
@@ -154,6 +172,9 @@ impl Controller {
                 .await
                 .map(|it| announce("Created", "secret created", it)),
         };
+
+        // A concurrent write only causes a retry. Any other error is reported without the rendered text that it may
+        // quote, and with advice if the Secret's type has changed.
         let written = match written {
             Ok(written) => written,
             Err(error) if error.is_conflict() || error.is_already_exists() => {
@@ -173,11 +194,13 @@ impl Controller {
             }
         };
 
+        // Remember that this version is intact. The write has also repaired any key that a former writer of the same
+        // Secret overwrote.
         self.with_memory(object, |memory| {
             memory.saw(&key, written.resource_version.as_deref().unwrap_or_default(), true, fingerprint);
             (memory.own, memory.has_lost_neighbour) = (Some(own), false);
         });
-        writing.written = written.resource_version;
+        write_guard.written = written.resource_version;
         Ok(written.uid.unwrap_or_default())
     }
 
@@ -198,6 +221,7 @@ impl Controller {
         };
 
         match result {
+            // Remember the content as the API server has stored it, to detect drift later.
             Ok(stored) => {
                 let hash = generic::content_hash(&stored).unwrap_or_default();
                 self.with_memory(object, |memory| memory.generic_hash = Some(hash.into()));
@@ -211,7 +235,8 @@ impl Controller {
             }
             Err(error) if error.is_conflict() || error.is_already_exists() => Err(Ending::Conflict.into()),
             Err(error) => {
-                // The API server does not know that these fields are secret, and quotes them in its messages.
+                // Tell from the error whether the write may have happened. Report a response without its message,
+                // because the API server does not know that these fields are secret, and quotes them.
                 let delivery = delivery_after(&error);
                 let why = match error.code {
                     0 => error.message,

@@ -44,7 +44,8 @@ impl Controller {
         context
     }
 
-    /// Logs in with each new credential in `changes`. An error ends the refresh before anything is written.
+    /// Logs in with each new credential in `changes`, and then applies their `deliveryDelay`. An error ends the refresh
+    /// before anything is written.
     ///
     /// Returns the result to record on the target. That is `None` if no login was made, or if a credential that a
     /// rotation will revoke has no check.
@@ -53,19 +54,20 @@ impl Controller {
         (object, spec): (&ExternalSecret, &Spec),
         changes: Vec<Change>,
     ) -> Result<Option<Checked>, End> {
-        // `annotated` counts the logins of `coffer.dev/check-login`, and `untried_revocable` the credentials that
-        // Coffer will revoke but whose generator has no check.
+        // `annotated_logins` counts the logins that the annotation `coffer.dev/check-login` describes, and
+        // `untried_revocable` the credentials that Coffer will revoke but whose generator has no check.
         let mut checked = None;
         let mut untried_revocable = 0;
-        let mut annotated = 0;
+        let mut annotated_logins = 0;
         let delay = delay_of(object, spec, &changes);
         let mut has_working_values = true;
 
         for Change { new, present, is_revocable, is_repair, .. } in changes {
             let context = self.delivery_context(object);
             let is_annotated = matches!(new, Ok(Probe::Annotated(_)));
-            annotated += usize::from(is_annotated);
+            annotated_logins += usize::from(is_annotated);
 
+            // Try the new credential. The outcome is `None` if its generator has no login check.
             let outcome = match &new {
                 Ok(probe) => probe.run(&context).await,
                 Err(why) => Some(Outcome::Unreachable(why.clone())),
@@ -84,15 +86,20 @@ impl Controller {
                 }
                 Some(Outcome::Accepted) => checked = checked.or(Some(Checked::Accepted)),
                 Some(Outcome::Rejected(why)) => {
-                    let longest =
+                    // Pause the refreshes. The pause is capped by the refresh interval, and by the time for which the
+                    // account is left alone to avoid a lockout. If the present login of the annotation still works, it
+                    // is tried during the pause, which ends once the server rejects it.
+                    let longest_pause =
                         writer::interval(spec).map_or(MAX_PAUSE, |it| it.clamp(MAX_OUTAGE_PAUSE, MAX_PAUSE));
-                    let account_rest = new.ok().and_then(|probe| probe.rest(&context));
-                    let longest = longest.min(account_rest.unwrap_or(longest).max(FIRST_PAUSE));
-                    let watched =
+                    let lockout_wait = new.ok().and_then(|probe| probe.rest(&context));
+                    let longest_pause =
+                        longest_pause.min(lockout_wait.unwrap_or(longest_pause).max(FIRST_PAUSE));
+                    let watched_login =
                         present.filter(|_| is_annotated && present_outcome == Some(Outcome::Accepted));
-                    self.pause(object, longest, watched);
+                    self.pause(object, longest_pause, watched_login);
                     return Err(undelivered(format!("the server has rejected the new values: {why}")));
                 }
+                // A deleted target is written again without the login, because the server may need it to start.
                 Some(Outcome::Unreachable(why)) if is_repair => {
                     let text = format!("the deleted target is written again without a login: {why}");
                     self.event(object, Severity::Warning, "LoginSkipped", text);
@@ -106,8 +113,8 @@ impl Controller {
             }
         }
 
-        // A delay would be an outage in a cut-over, where the present credential no longer works, and after a
-        // deletion of the Secret, without which no pod starts.
+        // Hold the delivery until the delay has passed. A delay would be an outage in a cut-over, where the present
+        // credential no longer works, and after a deletion of the Secret, without which no pod starts.
         let is_deleted =
             writer::has_synced(object) && self.shared.caches.secrets.get(&object.target()).is_none();
         if let Some(delay) = delay.filter(|_| checked != Some(Checked::CutOver) && !is_deleted)
@@ -118,8 +125,9 @@ impl Controller {
             return Err(End::from(Ending::Delayed { has_working_values }).with_message(text));
         }
 
-        // The check that the annotation describes covers the credential of one generator.
-        let covers_all_revocable = untried_revocable <= annotated;
+        // Report success only if every revocable credential was tried. The check that the annotation describes stands
+        // in for that of one generator.
+        let covers_all_revocable = untried_revocable <= annotated_logins;
         Ok(checked.filter(|it| *it == Checked::CutOver || covers_all_revocable))
     }
 

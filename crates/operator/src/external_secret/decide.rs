@@ -123,12 +123,13 @@ fn write(observed: &Observed<'_>, product: &Product, sweeps: bool) -> Result<Dec
     let Observed { object, spec, stored, .. } = *observed;
     let existing = observed.target.secret.as_ref();
 
-    // An immutable Secret keeps its values, so its template does not matter.
-    let frozen = existing.filter(|_| spec.target.immutable && spec.target.manifest.is_none());
+    // Refuse the write if the template has failed. An immutable Secret keeps its values, so its template does not
+    // matter.
+    let immutable_target = existing.filter(|_| spec.target.immutable && spec.target.manifest.is_none());
     let nothing = Content::Secret(Rendered::default());
     let content = match &product.content {
         Ok(content) => content,
-        Err(_) if frozen.is_some() => &nothing,
+        Err(_) if immutable_target.is_some() => &nothing,
         Err(why) if existing.is_none() || spec.target.manifest.is_some() => {
             return Err(Refusal::Template(why.clone()));
         }
@@ -140,16 +141,18 @@ fn write(observed: &Observed<'_>, product: &Product, sweeps: bool) -> Result<Dec
         }
     };
 
+    // Build the write. `dropped` lists the keys of others that it removes from a Secret which no operator has written.
+    // Values that a user has undone are not delivered again.
     let mut ending = Ending::Synced;
-    let (new, dropped, write) = match content {
+    let (new_data, dropped, write) = match content {
         Content::Secret(content) => {
             if observed.undone.is_some_and(|undone| undone.is_in(&content.data)) {
                 return Err(Hold::Undone.into());
             }
-            let differs = |frozen: &Secret| {
-                product.content.is_err() || !target::holds(object, spec, frozen, &content.data)
+            let differs = |secret: &Secret| {
+                product.content.is_err() || !target::holds(object, spec, secret, &content.data)
             };
-            if frozen.is_some_and(differs) {
+            if immutable_target.is_some_and(differs) {
                 ending = Ending::ImmutableKept;
             }
             let wanted = wanted_secret(observed, product, content)?;
@@ -162,29 +165,31 @@ fn write(observed: &Observed<'_>, product: &Product, sweeps: bool) -> Result<Dec
         }
     };
 
-    // Backups come first, and deletions last.
+    // Check what the target and the Secrets of its earlier names would lose, which may hold the write. Backups of the
+    // lost values come first, and deletions last.
     let mut actions = Vec::new();
     let mut deletions = Vec::new();
     if let Some(existing) = existing {
-        let loss = Loss::new(observed, product, existing, &new);
+        let loss = Loss::new(observed, product, existing, &new_data);
         loss.check(&dropped)?;
         actions.extend(copy(observed, existing, &loss));
     }
     for earlier in observed.earlier.iter().filter(|_| sweeps) {
         let Some(proof) = Controlled::check(object, earlier) else { continue };
-        let loss = Loss::new(observed, product, earlier, &new);
+        let loss = Loss::new(observed, product, earlier, &new_data);
         loss.check_sources()?;
         actions.extend(copy(observed, earlier, &loss));
         deletions.push(Action::DeleteEarlier(proof));
     }
 
-    // New generated values are recorded before the write and confirmed after it, so that a crash loses none.
-    let is_recorded = frozen.is_some()
+    // Unless the record of generated values is up to date, back up the passwords that it gives up, store the new values
+    // before the write and confirm them after it, so that a crash loses none.
+    let is_recorded = immutable_target.is_some()
         || product.generation.as_ref() == stored.current()
             && stored.section.pending.is_none()
             && (existing.is_some() || stored.current().is_none());
     if !is_recorded {
-        keep_discarded(object, loss::discarded(observed, product, &new), &mut actions);
+        keep_discarded(object, loss::discarded(observed, product, &new_data), &mut actions);
         if let Some(generation) = &product.generation {
             actions.push(Action::Store(Box::new(generation.clone())));
         }
@@ -240,24 +245,11 @@ fn key_of(owner: &ExternalSecret, secret: &Secret) -> ObjectKey {
 fn wanted_secret(observed: &Observed<'_>, product: &Product, content: &Rendered) -> Result<Wanted, Refusal> {
     let Observed { object, spec, now, .. } = *observed;
     let existing = observed.target.secret.as_ref();
-    let mut all = content.clone();
-    if let Some(existing) = existing.filter(|_| spec.target.creation == CreationPolicy::Orphan) {
-        // Without the keys that others merge, the Secret would be incomplete until they have repaired it.
-        let merging = observed
-            .neighbours
-            .iter()
-            .filter(|it| it.creation().is_some_and(CreationPolicy::keeps_foreign_keys));
-        for (key, value) in merging
-            .flat_map(|it| loss::keys_of(it, existing))
-            .filter_map(|key| existing.data.get_key_value(&key))
-        {
-            all.data.entry(key.clone()).or_insert_with(|| value.clone());
-        }
-    }
-
-    let mut wanted = target::build(object, spec, all, existing)?;
+    let mut wanted = target::build(object, spec, with_merged_keys(observed, content), existing)?;
     let secret = &mut wanted.secret;
-    // An immutable Secret that exists keeps its values, and so the annotations that describe them.
+    // Replace the annotations that describe the values: their origin (provenance), their credentials, the `dataFrom`
+    // entries that returned nothing, and the templates. An immutable Secret that exists keeps its values, and so these
+    // annotations.
     if existing.is_none() || !spec.target.immutable {
         let annotations = secret.metadata.annotations.get_or_insert_default();
         annotations.remove(&provenance::annotation(object));
@@ -284,7 +276,8 @@ fn wanted_secret(observed: &Observed<'_>, product: &Product, content: &Rendered)
         key_changes::keep(existing, secret);
     }
 
-    // A write that would only renew the hash for the keys of other writers is left out.
+    // Leave out a write that would only renew the hash for the keys of other writers. In any other write, note when
+    // each key has changed, if the operator is set to.
     if target::differs_for_others_only(existing, &wanted, spec.target.creation, observed.own.as_ref()) {
         wanted.secret = existing.clone();
         wanted.own = target::Own::of(existing, wanted.own.keys.clone());
@@ -292,6 +285,27 @@ fn wanted_secret(observed: &Observed<'_>, product: &Product, content: &Rendered)
         key_changes::record(existing, &mut wanted.secret, now);
     }
     Ok(wanted)
+}
+
+/// Under `creationPolicy: Orphan`, adds to `content` the keys that other ExternalSecrets merge into the same Secret.
+/// Without them, it would be incomplete until they have repaired it.
+fn with_merged_keys(observed: &Observed<'_>, content: &Rendered) -> Rendered {
+    let spec = observed.spec;
+    let existing = observed.target.secret.as_ref();
+    let mut all = content.clone();
+    if let Some(existing) = existing.filter(|_| spec.target.creation == CreationPolicy::Orphan) {
+        let merging = observed
+            .neighbours
+            .iter()
+            .filter(|it| it.creation().is_some_and(CreationPolicy::keeps_foreign_keys));
+        for (key, value) in merging
+            .flat_map(|it| loss::keys_of(it, existing))
+            .filter_map(|key| existing.data.get_key_value(&key))
+        {
+            all.data.entry(key.clone()).or_insert_with(|| value.clone());
+        }
+    }
+    all
 }
 
 /// Sets the annotations that have a value, and removes the others.

@@ -34,8 +34,8 @@ impl Controller {
         exact.filter(|it| it.as_second() == stored.as_second()).or(Some(stored))
     }
 
-    /// Decides whether a refresh is due: first by the schedule and by expiring credentials, then by whether the
-    /// target or its template sources have changed.
+    /// Decides whether a refresh is due: first by the schedule and by expiring credentials, then by whether the target
+    /// or its template sources have changed. `stored` has the generated values of `object`.
     pub(super) async fn due(
         &self,
         object: &ExternalSecret,
@@ -43,22 +43,29 @@ impl Controller {
         (credential_status, stored): (&CredentialStatus, &Stored),
         now: Timestamp,
     ) -> Result<Due, ApiError> {
+        // `coffer.dev/paused` stops the refreshes, unless the target has leaked values.
         if self.is_suspended(object, spec) && !credential_status.has_leaked_values {
             return Ok(Due::Later(None));
         }
 
-        let current = object.current();
-        let mut snapshot = Snapshot::new(spec, &object.status, &current, now).spread(&object.key);
+        // Collect what the schedule depends on. `spread` shortens the interval a little, so that objects which were
+        // created together do not refresh together.
+        let current_version = object.current();
+        let mut snapshot = Snapshot::new(spec, &object.status, &current_version, now).spread(&object.key);
         snapshot.refresh_time = self.last_refresh(object);
 
-        // An early refresh that has failed is repeated, even if a renewal has made it less urgent since.
-        let has_recovered = spec.is_periodic()
+        // An expiring credential causes a refresh ahead of the schedule. If that has failed, it is repeated, even if a
+        // renewal has made it less urgent since.
+        let retries_early_refresh = spec.is_periodic()
             && credential_status.expires.is_some_and(|expires| now < expires)
             && object.status.ready() == "False"
             && !machine::has_reason(&object.status, machine::REJECTED)
             && !machine::says_missing(&object.status);
         let expiring =
-            (has_recovered || !credential_status.expiring(now).is_empty()).then_some(Why::Expiring);
+            (retries_early_refresh || !credential_status.expiring(now).is_empty()).then_some(Why::Expiring);
+
+        // Return if a refresh is due, and otherwise find the time until the next one. Only a refresh for the interval
+        // or an expiry waits for the `syncWindows` to open.
         let wait = match machine::observe(&snapshot).or(expiring) {
             None => machine::next_look(&snapshot),
             Some(why @ (Why::Due | Why::Expiring)) => {
@@ -76,13 +83,15 @@ impl Controller {
             None if spec.target.creation != CreationPolicy::None && object.previous_target().is_some() => {
                 false
             }
-            // The hash of a target that another ExternalSecret has created since would show no drift.
+            // The Secret to merge into was missing. If another ExternalSecret has created it since, its hash would show
+            // no drift.
             None if machine::says_missing(&object.status)
                 && spec.target.creation == CreationPolicy::Merge
                 && stored.delivered().is_none() =>
             {
                 false
             }
+            // The generated values call for a repair, whatever the creation policy.
             _ if observe::needs_repair(spec, stored) => false,
             _ if !spec.target.creation.repairs_drift() => true,
             Some(kind) => self.is_generic_intact(object, spec, kind).await?,

@@ -31,19 +31,22 @@ impl Controller {
         let key = object.target();
         let says_missing = machine::says_missing(status);
         let has_failed = status.ready() == "False";
-        let is_edited = spec.refresh != RefreshPolicy::OnChange
+        // The spec was edited after the last sync, and its refresh policy does not react to that.
+        let has_ignored_edit = spec.refresh != RefreshPolicy::OnChange
             && !rotation::is_paused(&object.annotations)
             && status.synced_generation().is_some_and(|synced| synced < object.generation);
         let awaits_window = spec.is_periodic()
             && spec.windows.as_ref().is_some_and(|it| it.blocked_for(self.shared.clock.now()).is_some());
-        // Only a refresh can show that its failure has passed.
+        // Only a refresh can show that its failure has passed, so the failure stays while refreshes are held back. A
+        // rejected login is the exception, because it is tried again without a refresh.
         let awaits_refresh = (awaits_window || rotation::is_paused(&object.annotations))
             && !machine::has_reason(status, machine::REJECTED);
+        // An Orphan target was written once, and the cache no longer has it.
         let seems_deleted = spec.target.creation == CreationPolicy::Orphan
             && spec.target.manifest.is_none()
             && object.is_bound()
             && self.shared.caches.secrets.get(&key).is_none();
-        let is_unsettled =
+        let is_failed_or_waiting =
             matches!(status.ready(), "False" | "Unknown") || machine::has_reason(status, WAITING);
 
         // The first problem that applies is reported, unless the condition shows it already.
@@ -59,6 +62,7 @@ impl Controller {
             .await?
             .is_some_and(|secret| target::has_lost_keys(object, &secret))
         {
+            // Keys were removed from an Orphan target, which nothing repairs before the next refresh.
             if says_missing && has_failed {
                 return Ok(());
             }
@@ -81,11 +85,13 @@ impl Controller {
                 return Ok(());
             }
             end
-        } else if (says_missing || is_unsettled && !awaits_refresh)
+        } else if (says_missing || is_failed_or_waiting && !awaits_refresh)
             && (stored.delivered().is_some() || self.is_in_order(object, spec).await?)
         {
-            End::from(Ending::Synced).with_message(if is_edited { EDITED } else { "" })
-        } else if is_edited && status.ready() == "True" {
+            // The reported problem is over: the target has its generated values, or all that was written.
+            End::from(Ending::Synced).with_message(if has_ignored_edit { EDITED } else { "" })
+        } else if has_ignored_edit && status.ready() == "True" {
+            // Nothing is wrong, but the message has to say that the edit causes no refresh.
             let mut new = status.clone();
             let ready_conditions = new.conditions.iter_mut().filter(|it| it.kind == "Ready");
             for ready in ready_conditions.filter(|it| !it.message.ends_with(EDITED)) {

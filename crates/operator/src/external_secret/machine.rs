@@ -278,8 +278,10 @@ pub(crate) enum Next {
     AtIntervalAsFailed,
 }
 
-/// The Ready condition and the requeue that follow from `ending`, for a target that is a Secret.
+/// The Ready condition and the requeue that follow from the `ending` of a refresh, for a target that is a Secret.
 pub(crate) fn conclude(ending: Ending) -> Conclusion {
+    // The columns: whether Ready is True, its reason, the start of its message, whether the attempt counts as a refresh
+    // and so updates `refreshTime`, and when to reconcile again.
     let row = |status, reason, message, refreshed, next| Conclusion {
         ready: Some((status, reason, message)),
         refreshed,

@@ -144,8 +144,9 @@ async fn reuse_hashes(
     Ok(())
 }
 
-/// Renders the target from the fetched and the generated values. `existing` is the present target if that is not a
-/// Secret. Fails if the template needs an opaque value: a generated one that is known only in its rendered form.
+/// Renders the target from the fetched and the generated values. `next` has the generated values that this refresh
+/// keeps, and `issued` those that it has just generated. `existing` is the present target if that is not a Secret.
+/// Fails if the template needs an opaque value: a generated one that is known only in its rendered form.
 pub(crate) async fn render(
     view: &View,
     (object, spec): (&ExternalSecret, &Spec),
@@ -159,18 +160,23 @@ pub(crate) async fn render(
     // Opaque values cannot be rendered again, so the template is reduced to the parts that do not need them.
     let mut reduced = None;
     if next.is_opaque() {
-        let mut new = data.clone();
-        new.retain(|_, value| issued.iter().flat_map(|entry| entry.values.values()).any(|it| *it == *value));
-        let reduce = opaque::reduce(&view.resolver.engine, &next.generation, (spec, sources), (&data, &new));
+        let mut issued_data = data.clone();
+        issued_data
+            .retain(|_, value| issued.iter().flat_map(|entry| entry.values.values()).any(|it| *it == *value));
+        let reduce =
+            opaque::reduce(&view.resolver.engine, &next.generation, (spec, sources), (&data, &issued_data));
         let result = Budget::current().for_rehearsal().scope(Box::pin(reduce)).await;
         reduced = Some(result.map_err(|Opaque(part)| Hold::Opaque(part))?);
     }
 
+    // Complete the generation, and note whether the sources gave nothing, to which the deletion policy applies.
     next.generation.entries.extend(issued);
     let has_opaque_value = next.generation.entries.iter().any(|entry| entry.opaque);
     let is_empty = data.is_empty() && !has_opaque_value && !fetched.skipped.has_every_entry_of(spec);
-    let input = if spec.has_generators() { data.clone() } else { SecretMap::new() };
+    let template_input = if spec.has_generators() { data.clone() } else { SecretMap::new() };
 
+    // Render. Draws are the results of the template's random calls. Those of the last render and the salted hashes in
+    // the target are used again, so that the output stays the same.
     let draws = Draws::new(next.generation.draws.clone());
     let hash_error = reuse_hashes(view, (object, spec), sources, &draws).await.err();
     let engine = &view.resolver.engine.with_draws(&draws);
@@ -190,18 +196,20 @@ pub(crate) async fn render(
         content = Err(format!("could not read the hashes in the target: {error}"));
     }
 
-    // The generation records the results of random template calls and the output, so that a later render can repeat
-    // them.
-    let known = std::mem::replace(&mut next.generation.draws, draws.used());
-    let is_random = next.generation.draws.keys().any(|call| !known.contains_key(call));
-    let kept = reduced.map(|it| it.kept).unwrap_or_default();
+    // Record in the generation the draws that were used, so that a later render can repeat them.
+    let earlier_draws = std::mem::replace(&mut next.generation.draws, draws.used());
+    let is_random = next.generation.draws.keys().any(|call| !earlier_draws.contains_key(call));
+
+    // Add the keys that the reduced template has left out, with the values that were imported from the target. Then
+    // record which keys hold each generated value.
+    let imported = reduced.map(|it| it.kept).unwrap_or_default();
     match content.as_mut().ok().filter(|_| next.has_values()) {
         Some(Content::Secret(rendered)) => {
-            rendered.data.extend(kept.clone());
-            next.note_output(spec, &input, &rendered.data, kept);
+            rendered.data.extend(imported.clone());
+            next.note_output(spec, &template_input, &rendered.data, imported);
         }
         Some(Content::Generic(wanted)) => {
-            next.note_output(spec, &input, &generic::as_secret(wanted).data, kept)
+            next.note_output(spec, &template_input, &generic::as_secret(wanted).data, imported)
         }
         None => {}
     }

@@ -45,13 +45,16 @@ struct CheckResult {
 }
 
 impl Controller {
-    /// Checks the credentials in the target if that is due. Returns the failure to report while they are rejected.
+    /// Logs in with the credentials in the target if their periodic check is due. Returns the failure to report while
+    /// the server rejects them.
     pub(super) async fn rejected_login(
         &self,
         object: &ExternalSecret,
         spec: &Spec,
         stored: &Stored,
     ) -> Result<Option<End>, ApiError> {
+        // Find what to try: the revocable generated credentials whose values are known, and the login that
+        // `coffer.dev/check-login` describes. With neither, or with checks turned off, forget the earlier ones.
         let interval = check_interval(&self.shared, Some(object));
         let entries = stored.current().into_iter().flat_map(|it| &it.entries);
         let entries = Vec::from_iter(entries.filter(|it| it.revocable && !it.opaque));
@@ -63,20 +66,30 @@ impl Controller {
             return Ok(None);
         }
 
-        // The count of rejections starts again whenever the credentials change.
+        // Load the time of the next check and the count of rejections. Both start again whenever the credentials
+        // change.
         let generated = Vec::from_iter(entries.iter().map(|it| hash::data_hash(&it.values)));
-        let subject = hash::digest(&(generated, annotated.as_ref().map(|(_, digest)| digest)));
+        let credentials_digest = hash::digest(&(generated, annotated.as_ref().map(|(_, digest)| digest)));
         let now = self.shared.clock.monotonic();
-        let period = schedule::until_phase(&object.key, interval, self.shared.clock.now());
+        let until_check = schedule::until_phase(&object.key, interval, self.shared.clock.now());
         let mut checks = match self.with_memory(object, |memory| memory.checks.clone()) {
-            Some(checks) if checks.subject == subject => *checks,
+            Some(checks) if checks.subject == credentials_digest => *checks,
             // After a start, the condition stays until the server has accepted a login.
-            None if machine::has_reason(&object.status, machine::REJECTED) => {
-                Checks { subject, next: Some(now), rejections: REJECTIONS, cause: String::new() }
-            }
-            _ => Checks { subject, next: Some(now + period), rejections: 0, cause: String::new() },
+            None if machine::has_reason(&object.status, machine::REJECTED) => Checks {
+                subject: credentials_digest,
+                next: Some(now),
+                rejections: REJECTIONS,
+                cause: String::new(),
+            },
+            _ => Checks {
+                subject: credentials_digest,
+                next: Some(now + until_check),
+                rejections: 0,
+                cause: String::new(),
+            },
         };
 
+        // Log in if that is due.
         let mut is_replaceable = false;
         if checks.next.is_some_and(|next| next <= now) {
             let result = self.try_current(object, spec, &entries, annotated.map(|(probe, _)| probe)).await?;
@@ -87,6 +100,8 @@ impl Controller {
                 let time = has_default_interval.then(|| self.shared.clock.now());
                 self.shared.metrics.rotations.set_last_check(&object.key, time);
             }
+            // Count the outcome, and schedule the next check. After a rejection, it follows the `rest` that keeps the
+            // account from being locked, or else a growing pause.
             checks.next = result.map(|CheckResult { outcome, rest, .. }| {
                 let scheduled = schedule::until_phase(&object.key, interval, self.shared.clock.now());
                 self.shared.clock.monotonic() + rest.or(checks.count(outcome, interval)).unwrap_or(scheduled)
@@ -94,6 +109,8 @@ impl Controller {
         }
         self.with_memory(object, |memory| memory.checks = Some(Box::new(checks.clone())));
 
+        // Report only repeated rejections, because one can come from a replica that lags. The generator may be set to
+        // replace such a credential.
         if checks.rejections < REJECTIONS {
             return Ok(None);
         }
@@ -140,6 +157,7 @@ impl Controller {
         entries: &[&Entry],
         annotated: Option<Probe>,
     ) -> Result<Option<CheckResult>, ApiError> {
+        // Prepare a login for each entry. `issuer` is its generator as it was at the issue, and `present` as it is now.
         let generators = generator::resolve_all(&self.shared, object, spec).await.unwrap_or_default();
         let mut probes = Vec::new();
         for entry in entries {
@@ -147,24 +165,25 @@ impl Controller {
             let Some(issuer) = self.issuer(object, entry).await?.or_else(|| present.cloned()) else {
                 continue;
             };
-            // An edit of a generator must not send the present credential to another server or database.
-            let by = present
+            // Prefer the present generator, unless an edit would send the credential to another server or database.
+            let login_generator = present
                 .filter(|it| issuer.relation(it) == Relation::SameServer)
                 .filter(|it| it.spec()["database"] == issuer.spec()["database"])
                 .unwrap_or(&issuer);
-            let replaces = present.is_some_and(|it| it.generator().replaces_rejected(it.spec()));
-            probes.push((Probe::Generated(by.clone(), entry.values.clone()), replaces));
+            let replaces_rejected = present.is_some_and(|it| it.generator().replaces_rejected(it.spec()));
+            probes.push((Probe::Generated(login_generator.clone(), entry.values.clone()), replaces_rejected));
         }
         probes.extend(annotated.map(|probe| (probe, false)));
 
+        // Run the logins. The first rejection decides. Otherwise any failure outweighs a success.
         let context = self.login_context(object);
         let mut worst = None;
-        for (probe, replaces) in probes {
+        for (probe, replaces_rejected) in probes {
             match probe.run(&context).await {
                 Some(rejected @ Outcome::Rejected(_)) => {
                     return Ok(Some(CheckResult {
                         outcome: rejected,
-                        is_replaceable: replaces,
+                        is_replaceable: replaces_rejected,
                         rest: probe.rest(&context),
                     }));
                 }

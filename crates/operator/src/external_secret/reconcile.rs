@@ -106,8 +106,58 @@ impl Controller {
             return Ok(Outcome::Done);
         }
 
-        // The finalizer has to precede the first write if a deletion takes the target, or has to be noted in the
-        // record of generated values. Otherwise it shares a request with the source versions.
+        self.add_early_finalizer(object).await?;
+
+        // These two steps remove an outdated owner reference and the tracking labels of deployment tools from the
+        // target. Their failure must not hold up the refresh, so their results are checked after it.
+        let released = Box::pin(self.release(object)).await;
+        let corrected = Box::pin(self.correct_marks(object)).await;
+
+        // Take the next step of the rotation, and refresh if that is due. A denied request is shown in Ready.
+        let credentials = Box::pin(self.credential_status(object)).await;
+        let mut credentials = self.report_denial(object, credentials).await?;
+        let (outcome, has_refreshed) = self.refresh(object, &credentials, &work.cancelled).await?;
+        // After a rename of the target, queue the old one's record of generated values for deletion. The status has
+        // kept it alive until now, and a later writer must not find its passwords.
+        if let Some(earlier) = object.previous_target() {
+            self.review_record(&earlier);
+        }
+
+        // Now report the failures of the two steps before the refresh.
+        released?;
+        match corrected {
+            // A back-off for a write that is denied would delay the values too.
+            Err(error) if denial::is_denial(&error) => {
+                denial::report(&self.shared.recorder, &object.reference(), &error)
+            }
+            result => result?,
+        }
+
+        // Read the credentials again, because a refresh may have delivered others, with other deadlines. Then requeue
+        // no later than the next deadline or periodic login check.
+        if let Some(object) = self.alive(object).filter(|_| has_refreshed && !work.cancelled.is_cancelled()) {
+            credentials = Box::pin(self.credential_status(&object)).await?;
+        }
+        let credential_wait =
+            credentials.next_look(self.shared.clock.now()).into_iter().chain(self.next_check(object)).min();
+        let outcome = match (outcome, credential_wait) {
+            (Outcome::Done, Some(wait)) => Outcome::After(wait),
+            (Outcome::After(other), Some(wait)) => Outcome::After(wait.min(other)),
+            (outcome, _) => outcome,
+        };
+
+        // Add the finalizer if it is still missing, and end the wait of an ExternalSecret that was restored from a
+        // backup once it has its Secret.
+        if !work.cancelled.is_cancelled() {
+            self.patch_metadata(object, None).await?;
+            Box::pin(self.end_restore(object)).await?;
+        }
+        Ok(outcome)
+    }
+
+    /// Adds the finalizer before the first write, if a deletion takes the target or has to be noted in the record of
+    /// generated values. Otherwise it is added later, in one request with the source versions.
+    async fn add_early_finalizer(&self, object: &ExternalSecret) -> Result<(), ApiError> {
         if deleting_spec(object).is_some() {
             let patched = self.patch_metadata(object, None).await;
             self.report_denial(object, patched).await?;
@@ -120,49 +170,12 @@ impl Controller {
                 result => result?,
             }
         }
-
-        // These two steps remove an outdated owner reference and the tracking labels of deployment tools from the
-        // target. Their failure must not hold up the refresh, so their results are checked after it.
-        let released = Box::pin(self.release(object)).await;
-        let corrected = Box::pin(self.correct_marks(object)).await;
-        let credentials = Box::pin(self.credential_status(object)).await;
-        let mut credentials = self.report_denial(object, credentials).await?;
-        let (outcome, has_refreshed) = self.refresh(object, &credentials, &work.cancelled).await?;
-        // The status has kept the record of an earlier target until now. A later writer must not find its passwords.
-        if let Some(earlier) = object.previous_target() {
-            self.review_record(&earlier);
-        }
-
-        released?;
-        match corrected {
-            // A back-off for a write that is denied would delay the values too.
-            Err(error) if denial::is_denial(&error) => {
-                denial::report(&self.shared.recorder, &object.reference(), &error)
-            }
-            result => result?,
-        }
-
-        // A refresh may have delivered other credentials, with other deadlines.
-        if let Some(object) = self.alive(object).filter(|_| has_refreshed && !work.cancelled.is_cancelled()) {
-            credentials = Box::pin(self.credential_status(&object)).await?;
-        }
-        let next_look =
-            credentials.next_look(self.shared.clock.now()).into_iter().chain(self.next_check(object)).min();
-        let outcome = match (outcome, next_look) {
-            (Outcome::Done, Some(wait)) => Outcome::After(wait),
-            (Outcome::After(other), Some(wait)) => Outcome::After(wait.min(other)),
-            (outcome, _) => outcome,
-        };
-
-        if !work.cancelled.is_cancelled() {
-            self.patch_metadata(object, None).await?;
-            Box::pin(self.end_restore(object)).await?;
-        }
-        Ok(outcome)
+        Ok(())
     }
 
     /// Deletes the target if the policy says so, then removes the finalizer. No store is called.
     async fn finalize(&self, object: &ExternalSecret) -> Result<Outcome, ApiError> {
+        // Stop searching for holders, and discard the generated values that never reached the target.
         self.searches.end(&object.key);
         self.discard_undelivered(object).await;
         let other_finalizers: Vec<&String> =
@@ -173,7 +186,7 @@ impl Controller {
 
         // `kubectl delete --cascade=orphan` asks for the target to stay.
         let orphans = Propagation::shown(&object.finalizers) == Some(Propagation::Orphan);
-        // The caches say whether a successor needs the target.
+        // Wait while the caches are stale, because they say whether another ExternalSecret needs the target.
         if !orphans
             && may_lose_target(object)
             && let Err(stale) = self.shared.caches.require_current_writers()
@@ -184,22 +197,28 @@ impl Controller {
             return Ok(Outcome::After(STALE_PAUSE));
         }
 
-        // The child of a ClusterExternalSecret may have to make way for a successor. That can write any Secret without
-        // generated values again, so the cache is enough to spare most deletions the requests.
-        let is_wanted = self.shared.child_names.lock().values().any(|name| *name == object.key.name);
+        // If a ClusterExternalSecret wants a child of this name, or the parent's policy leaves values, `make_way`
+        // spares the target and removes the finalizer. A Secret without generated values can be written again, so for
+        // it the cached child names are trusted, which saves most deletions the requests.
+        let is_wanted_as_child = self.shared.child_names.lock().values().any(|name| *name == object.key.name);
         let may_have_generated_values =
             || object.spec.as_deref().ok().is_none_or(|spec| Stored::is_needed(&self.shared, object, spec));
         if !orphans
-            && (is_wanted || may_have_generated_values())
+            && (is_wanted_as_child || may_have_generated_values())
             && cluster::make_way(&self.shared, &EXTERNAL_SECRETS, &object.key, &object.uid, FINALIZER).await?
         {
             return Ok(Outcome::Done);
         }
 
+        // Record what is needed after the deletion: who has copies of the target, for the revocation of its
+        // credentials, and how `object` was deleted, for a successor that may get its passwords.
         if !orphans {
             Box::pin(credential::act::notes::note_copies(&self.shared, object)).await?;
         }
         Box::pin(self.record_deletion(object)).await?;
+
+        // Remove the owner reference from a target that stays or passes to a successor. Then apply `deletionPolicy:
+        // Delete`.
         self.release(object).await?;
         if let Some(spec) = deleting_spec(object).filter(|_| !orphans)
             && (spec.target.manifest.is_none() || self.shared.settings.generic_targets)

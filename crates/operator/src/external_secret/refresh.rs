@@ -53,8 +53,8 @@ struct Refresh<'a> {
 }
 
 impl Controller {
-    /// Refreshes `object` if that is due, and returns whether it tried. `cancelled` ends the wait for a store, but
-    /// not the writes.
+    /// Refreshes `object` if that is due, and writes the result into its status. Returns when to reconcile again, and
+    /// whether it tried. `cancelled` ends the wait for a store, but not the writes.
     pub(super) async fn refresh(
         &self,
         object: &ExternalSecret,
@@ -63,7 +63,7 @@ impl Controller {
     ) -> Result<(Outcome, bool), ApiError> {
         let now = self.shared.clock.now();
         // This is the object with its new status, if a slow refresh has set Ready to Unknown.
-        let mut waiting = None;
+        let mut with_unknown_ready = None;
         let end = match &object.spec {
             Err(why) => failed(Ending::SpecRefused, why.to_string()).with_message(why.to_string()),
             Ok(_) if let Some(why) = &credential_status.invalid => {
@@ -90,25 +90,30 @@ impl Controller {
                             return Ok((time.map_or(Outcome::Done, Outcome::After), false));
                         }
                     };
+                    // After a failed or delayed login check, the refresh waits for a while.
                     if let Some(wait) = self.paused(object).boxed().await {
                         return Ok((Outcome::After(wait), false));
                     }
 
+                    // Run the refresh. `pending` sets Ready to Unknown meanwhile if an edit is slow to sync.
                     let refresh =
                         Refresh { controller: self, object, spec, why, credential_status, cancelled };
                     let end;
-                    (end, waiting) = self.pending(object, refresh.run(&mut stored).boxed()).boxed().await;
+                    (end, with_unknown_ready) =
+                        self.pending(object, refresh.run(&mut stored).boxed()).boxed().await;
                     let Some(end) = end? else { return Ok((Outcome::Done, false)) };
                     self.with_credential_checks(object, spec, &stored, end).await?
                 }
             },
         };
 
+        // Write the status.
         let has_expired = credential_status.expires.is_some_and(|expires| expires <= self.shared.clock.now());
         let values_wait =
             matches!(end.ending, Ending::LoginFailed | Ending::Delayed { .. } | Ending::AwaitsRotation)
                 || end.ending == Ending::Held && credential_status.hold.is_some();
-        let outcome = self.end(waiting.as_deref().unwrap_or(object), end, now, has_expired).await?;
+        let outcome =
+            self.end(with_unknown_ready.as_deref().unwrap_or(object), end, now, has_expired).await?;
 
         // While new values wait, edits of labels and annotations still reach the target.
         if let Some(spec) = object.spec.as_deref().ok().filter(|_| values_wait) {
@@ -313,6 +318,8 @@ impl Refresh<'_> {
     }
 
     /// Fetches the values and delivers them, then confirms or revokes the credentials that were issued on the way.
+    /// `next` has the generated values that are kept, and `freshness` says how old a store's cached response may be.
+    ///
     /// Returns `None` if the refresh was cancelled or is not this operator's. The error says that the template needs a
     /// generated value which is known only in its rendered form.
     async fn attempt(
@@ -327,6 +334,7 @@ impl Refresh<'_> {
             generators.iter().filter_map(|(index, it)| Some((*index, it.as_ref().ok()?.clone()))),
         );
 
+        // Read the stores and run the generators, unless interrupted. `run` tracks the credentials that are issued.
         let mut run = self.start(&next).await;
         let interruption = run.interruption(cancelled);
         let mut issuer = Issuer { generators, run: &mut run };
@@ -336,15 +344,18 @@ impl Refresh<'_> {
             fetched = produce::fetch(&controller.shared, (object, spec), &next, freshness, &mut issuer) => Some(fetched),
         };
 
+        // Deliver the values, unless the refresh was cancelled or the object deleted meanwhile.
         let end = match fetched.filter(|_| !cancelled.is_cancelled() && controller.alive(object).is_some()) {
             Some(Ok((fetched, mut issued))) => {
                 self.describe_issued(&mut issued, &run, &resolved);
+                // If no value is kept, the interval starts with the oldest of the issued ones.
                 if !next.has_values() {
                     next.generation.since = run.oldest().unwrap_or(controller.shared.clock.now());
                 }
                 let deliver = self.deliver(stored, next, (fetched, issued), (&run, &resolved)).boxed();
                 Budget::current().interruptible(cancelled.cancelled(), deliver).await
             }
+            // A generator waits for an unfinished rotation, while the target still has its values.
             Some(Err(error))
                 if run.awaits_rotation && stored.delivered().is_some() && self.why != Why::Drifted =>
             {
@@ -354,10 +365,12 @@ impl Refresh<'_> {
             None => None,
         };
 
-        // The run has to know whether its credentials have reached the target.
+        // Tell the run whether its credentials have reached the target. Those that it hands back as undelivered are
+        // remembered, so that a retry need not issue more.
         let delivery = match &end {
             None => Delivery::NotWanted,
-            // A revocation wakes a rotation, and that would issue the next credential at once.
+            // Under a rotation, unwanted credentials count as `Rejected`, which keeps them for a retry. Their
+            // revocation would wake the rotation, and that would issue the next credential at once.
             Some(Ok(end))
                 if end.delivery != Delivery::NotWanted || credential_status.retirement.is_by_age() =>
             {
@@ -393,7 +406,9 @@ impl Refresh<'_> {
         }
     }
 
-    /// Renders the fetched values, writes the target, and records the events and the source versions.
+    /// Renders the fetched values, writes the target, and records the events and the source versions. `stored` has the
+    /// generated values from before the refresh, `next` those that it keeps, and `values` what it has read and newly
+    /// generated. `run` tracks the issued credentials.
     async fn deliver(
         self,
         stored: &mut Stored,
@@ -404,13 +419,9 @@ impl Refresh<'_> {
         let Self { controller, object, spec, credential_status, .. } = self;
         let shared = &controller.shared;
         let (fetched, _) = &values;
-        for entry in &fetched.absent {
-            controller.event(object, Severity::Normal, "MissingProviderSecret", entry.describe_absence(spec));
-        }
-        for warning in &fetched.search_warnings {
-            controller.event(object, Severity::Warning, "InexactFind", warning);
-        }
+        self.report_fetch_warnings(fetched);
 
+        // Read the template's other inputs.
         let sources = match controller.load_sources(object, spec).await {
             Ok(sources) => sources,
             Err(why) => {
@@ -433,6 +444,7 @@ impl Refresh<'_> {
         };
         target.generic.iter().for_each(|(resource, _)| controller.watch(resource));
 
+        // Render the content, and add the description of its credentials that the target gets as an annotation.
         let mut product =
             produce::render(shared, (object, spec), next, values, &sources, target.object()).boxed().await?;
         product.credentials = credential_status.credentials(run, product.fetched.expires, shared.clock.now());
@@ -441,7 +453,8 @@ impl Refresh<'_> {
             memory.has_credentials |= product.credentials.as_ref().is_some_and(|it| it.expires().is_some());
         });
 
-        let is_put_back = product.trigger.is_none() && stored.delivered().is_some() && stored.is_wiped();
+        let restores_wiped_values =
+            product.trigger.is_none() && stored.delivered().is_some() && stored.is_wiped();
 
         // If a rotation is taking over from hand-made values, they are saved first so that it can be undone.
         if let Some(original) = stored.target.as_ref().filter(|_| run.takes_over && !object.is_bound())
@@ -451,13 +464,17 @@ impl Refresh<'_> {
             return Ok(failed(Ending::WriteFailed, error.message));
         }
 
-        let served = stored.current().map(|generation| generation.requests.clone()).unwrap_or_default();
+        // Write the target, and remember the cause for the rotation's history. Requests are annotations that ask for
+        // new values. Those that were already served are noted first, so that an event can name the new ones.
+        let earlier_requests =
+            stored.current().map(|generation| generation.requests.clone()).unwrap_or_default();
         let written = self.write(stored, &product, target, generators).boxed().await;
         let trigger = super::standing::trigger(self.why, product.trigger, has_moved(shared, object, spec));
         controller.with_memory(object, |memory| memory.trigger = trigger);
         let mut end = written.unwrap_or_else(|error| failed(Ending::WriteFailed, error.message));
 
-        // Events explain a delivery of generated values that the user may not expect.
+        // After a delivery of generated values, count the next refresh from their issue. An event explains a delivery
+        // that the user may not expect.
         if let Some(generation) = product.generation.as_ref().filter(|_| end.delivery == Delivery::Complete) {
             end.since = (generation.interval.is_some() || !spec.is_periodic()).then_some(generation.since);
             if product.trigger == Some(Trigger::TargetDeleted) && generation.interval.is_none() {
@@ -465,10 +482,11 @@ impl Refresh<'_> {
                     format!("secret {} was deleted, so new values were generated", object.target().name);
                 controller.event(object, Severity::Warning, "Regenerated", text);
             } else if product.trigger == Some(Trigger::Requested)
-                && let Some(text) = generated::explain(&object.annotations, &(&generation.requests - &served))
+                && let Some(text) =
+                    generated::explain(&object.annotations, &(&generation.requests - &earlier_requests))
             {
                 controller.event(object, Severity::Normal, "ValuesRequested", text);
-            } else if is_put_back {
+            } else if restores_wiped_values {
                 let text = "generated values were emptied or removed, and have been put back. Leave their keys out of other manifests";
                 controller.event(object, Severity::Warning, "ValuesPutBack", text);
             }
@@ -478,21 +496,42 @@ impl Refresh<'_> {
             note_incomplete_sync(&mut end.message, spec, &product);
         }
 
-        // This precedes the status, so that whoever sees the sync sees its versions. An ExternalSecret with a
-        // generator gets none: under ESO, a tool that removed the annotation would cause new passwords.
-        let record = shared.settings.record_source_versions && machine::holds_what_was_read(end.ending);
-        let annotation = product.fetched.versions.annotation().filter(|_| !spec.has_generators());
-        if let Err(error) = controller.patch_metadata(object, record.then_some(annotation.as_deref())).await {
-            let (name, namespace) = (&object.key.name, &object.key.namespace);
-            tracing::warn!(name, namespace, %error, "cannot update the metadata of an ExternalSecret");
-        }
+        // This precedes the status, so that whoever sees the sync sees its versions.
+        self.record_source_versions(&product, end.ending).await;
         Ok(end)
     }
 
-    /// Decides on `product`, checks its logins, and acts on the decision.
+    /// Records an event for each entry that the store lacks, and for each search that may be inexact.
+    fn report_fetch_warnings(self, fetched: &Fetched) {
+        let Self { controller, object, spec, .. } = self;
+        for entry in &fetched.absent {
+            controller.event(object, Severity::Normal, "MissingProviderSecret", entry.describe_absence(spec));
+        }
+        for warning in &fetched.search_warnings {
+            controller.event(object, Severity::Warning, "InexactFind", warning);
+        }
+    }
+
+    /// Annotates the ExternalSecret with the versions of the remote secrets that its target now has. A failure is only
+    /// logged. One with a generator gets none: under ESO, a tool that removed the annotation would cause new passwords.
+    async fn record_source_versions(self, product: &Product, ending: Ending) {
+        let Self { controller, object, spec, .. } = self;
+        let should_record =
+            controller.shared.settings.record_source_versions && machine::holds_what_was_read(ending);
+        let annotation = product.fetched.versions.annotation().filter(|_| !spec.has_generators());
+        if let Err(error) =
+            controller.patch_metadata(object, should_record.then_some(annotation.as_deref())).await
+        {
+            let (name, namespace) = (&object.key.name, &object.key.namespace);
+            tracing::warn!(name, namespace, %error, "cannot update the metadata of an ExternalSecret");
+        }
+    }
+
+    /// Decides what to do with the rendered `product`, checks its logins, and acts on the decision. `stored` has the
+    /// generated values. `target` has been read already only if it is generic, that is, not a Secret.
     ///
-    /// The Secret is read only now, so that a slow store causes no conflict. It is not read at all if the caches
-    /// show that nothing would change.
+    /// A Secret is read only now, so that a slow store causes no conflict. It is not read at all if the caches show
+    /// that nothing would change.
     async fn write(
         self,
         stored: &mut Stored,
@@ -502,25 +541,23 @@ impl Refresh<'_> {
     ) -> Result<End, ApiError> {
         let Self { controller, object, spec, why, credential_status, .. } = self;
         let key = object.target();
-        let earlier = self.earlier_targets();
+        let earlier_targets = self.earlier_targets();
         let fingerprint = product.fingerprint(object);
 
+        // Return early if the policies leave the Secret alone, or if its present version is remembered to have this
+        // content. Otherwise read it, if it exists or may have to be deleted.
         if target.generic.is_none() {
-            let cache = &controller.shared.caches.secrets;
-            let version = if cache.is_stale() {
-                let secret = Target::read(&controller.shared, object, spec).await?.secret;
-                secret.and_then(|secret| secret.metadata.resource_version)
-            } else {
-                cache.get_versioned(&key).map(|(version, _)| version)
-            };
+            let version = self.target_version(&key).await?;
             let seen = version
                 .as_ref()
                 .and_then(|it| controller.with_memory(object, |memory| memory.seen(&key, it)));
-            let is_known = fingerprint.is_some() && seen.is_some_and(|it| it.content == fingerprint);
+            let has_same_content = fingerprint.is_some() && seen.is_some_and(|it| it.content == fingerprint);
             let exists = version.is_some() || stored.target.is_some();
             match machine::fetched(product.is_empty, spec.target.deletion, spec.target.creation, exists) {
                 Step::Leave(ending) if ending != Ending::DeletionRefused => return Ok(ending.into()),
-                Step::Write { .. } if is_known && earlier.is_empty() && stored.current().is_none() => {
+                Step::Write { .. }
+                    if has_same_content && earlier_targets.is_empty() && stored.current().is_none() =>
+                {
                     return Ok(End::written(&key.name).with_delivery(Delivery::Complete));
                 }
                 _ if exists || product.is_empty && spec.target.deletion == DeletionPolicy::Delete => {
@@ -530,7 +567,8 @@ impl Refresh<'_> {
             }
         }
 
-        // The generated values were chosen for the target as it was at the start of the refresh.
+        // Start again if the target's generated values have changed since the start of the refresh, because the new
+        // ones were chosen for the target as it was then.
         if writer::generates(spec)
             && spec.target.creation != CreationPolicy::None
             && !stored.describes(target.secret.as_ref())
@@ -538,8 +576,10 @@ impl Refresh<'_> {
             return Ok(Ending::Conflict.into());
         }
 
+        // Decide. `own` is what this process last knew to be its part of the Secret. Values that a user has undone are
+        // held back, except in a first sync, or in an unscheduled refresh after an edit has requested them again.
         let mut observed =
-            Observed::read(&controller.shared, (object, spec), stored, target, &earlier).await?;
+            Observed::read(&controller.shared, (object, spec), stored, target, &earlier_targets).await?;
         observed.own = controller.with_memory(object, |memory| memory.own.clone());
         observed.undone = credential_status.undone.as_ref().filter(|undone| {
             matches!(why, Why::Due | Why::Expiring)
@@ -552,12 +592,26 @@ impl Refresh<'_> {
             Err(refusal) => return Ok(refused(&key.name, &refusal)),
         };
 
+        // Log in with the credentials that have changed, and act only if that passes.
         let changed = |entry| Change::generated(entry, stored.current(), product.generation.as_ref());
         let changes = generators.iter().filter_map(changed).collect();
         Ok(match self.check(&mut decision, &target, changes).boxed().await {
             Ok(()) => controller.act((object, spec), decision, &target, stored, fingerprint).await,
             Err(end) => end,
         })
+    }
+
+    /// The resourceVersion of the target Secret `key`, if that exists. It comes from the cache unless that is stale.
+    async fn target_version(self, key: &ObjectKey) -> Result<Option<String>, ApiError> {
+        let Self { controller, object, spec, .. } = self;
+        let cache = &controller.shared.caches.secrets;
+        let version = if cache.is_stale() {
+            let secret = Target::read(&controller.shared, object, spec).await?.secret;
+            secret.and_then(|secret| secret.metadata.resource_version)
+        } else {
+            cache.get_versioned(key).map(|(version, _)| version)
+        };
+        Ok(version)
     }
 
     /// Tries the credentials that `decision` would deliver, and adds the result to its write.

@@ -66,8 +66,9 @@ impl Controller {
         Ok(())
     }
 
-    /// Removes the owner reference of `object` from one Secret if the policy `keeps_target`, or passes the Secret
-    /// to a successor if it would otherwise be garbage-collected.
+    /// Removes the owner reference of `object` from one Secret if its creation policy is no longer Owner, which
+    /// `keeps_target` says. If the Secret would instead be garbage-collected with `object`, passes it to a successor:
+    /// another ExternalSecret that has the same target.
     async fn release_secret(
         &self,
         object: &ExternalSecret,
@@ -81,10 +82,11 @@ impl Controller {
         let labels = released.metadata.labels.get_or_insert_default();
         references.retain(|it| !is_anchor(it));
 
+        // Give up the ownership if the Secret is to stay, or has a successor.
         let is_owner = references.iter().any(|it| it.uid == object.uid);
-        let is_collected =
+        let would_be_collected =
             is_owner && !keeps_target && Propagation::shown(&object.finalizers) != Some(Propagation::Orphan);
-        let successor = self.successor(object, key, secret).filter(|_| is_collected);
+        let successor = self.successor(object, key, secret).filter(|_| would_be_collected);
         if is_owner && keeps_target || successor.is_some() {
             references.retain(|it| it.uid != object.uid);
             labels.remove(OWNER_LABEL);
@@ -92,13 +94,13 @@ impl Controller {
         if let Some(successor) =
             successor.as_ref().filter(|it| it.creation().is_none_or(|it| it == CreationPolicy::Owner))
         {
-            // The Secret should be deleted with a successor that never syncs. The reference is no controller
-            // reference, because that would pass for the successor's first write.
+            // Make the successor an owner, so that the Secret is deleted with it even if it never syncs. The reference
+            // is no controller reference, because that would pass for the successor's first write.
             references.push(OwnerReference { controller: None, ..controller_reference(successor) });
             labels.insert(OWNER_LABEL.to_owned(), hash::owner_label(&key.namespace, &successor.key.name));
         }
         // A Secret that stays must not keep the tracking labels for which a deployment tool would prune it.
-        if !is_collected || successor.is_some() {
+        if !would_be_collected || successor.is_some() {
             bookkeeping::correct(object, &secret.metadata, &mut released.metadata);
         }
 

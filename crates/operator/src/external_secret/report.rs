@@ -113,6 +113,9 @@ impl Controller {
         let spec = object.spec.as_deref().ok();
         let started = end.since.unwrap_or(started);
         let conclusion = conclusion_of(object, end.ending);
+
+        // Build the new status. An ending that would be Ready reports the expiry instead if the expired credential is
+        // still in the target. The binding names the Secret that was written.
         let keeps_expired_values = has_expired
             && end.delivery != Delivery::Complete
             && matches!(
@@ -124,30 +127,13 @@ impl Controller {
         } else {
             self.status_after(object, &end)
         };
-        if let Some(binding) = end.binding {
-            new.binding = binding;
+        if let Some(binding) = &end.binding {
+            new.binding.clone_from(binding);
         }
 
-        // The memory tracks failures, and ends the pause of a login check once a refresh has succeeded.
-        let is_delayed = matches!(end.ending, Ending::Delayed { .. });
-        let only_waits = is_delayed || matches!(end.ending, Ending::Held | Ending::AwaitsRotation);
-        let pause = self.with_memory(object, |memory| {
-            memory.failed = !conclusion.refreshed;
-            let earlier = memory.failing.take();
-            if memory.failed && !only_waits && is_annotated(object) {
-                memory.failing = Some(Failing::after(
-                    earlier,
-                    object.synced_version(None),
-                    &end.detail,
-                    self.shared.clock.now(),
-                ));
-            }
-            memory.pause.take_if(|_| conclusion.refreshed);
-            memory.accepted.take_if(|_| conclusion.refreshed);
-            let pause = memory.pause.as_ref().filter(|_| is_delayed || end.ending == Ending::LoginFailed);
-            pause.map(|it| it.next_look(self.shared.clock.monotonic()))
-        });
+        let login_pause = self.remember_end(object, &end, conclusion);
 
+        // If the attempt counts as a refresh, record its time and the version of the object that it has synced.
         if conclusion.refreshed {
             // The status holds only whole seconds.
             new.refresh_time = Timestamp::from_second(started.as_second()).ok();
@@ -162,8 +148,9 @@ impl Controller {
             self.shared.probes.syncs.succeeded(&subject);
         }
 
+        // Requeue with a back-off, at the next scheduled refresh, or after a lasting failure within one interval.
         Ok(match (conclusion.next, spec) {
-            (Next::BackOff, _) => pause.map_or(Outcome::Retry, Outcome::After),
+            (Next::BackOff, _) => login_pause.map_or(Outcome::Retry, Outcome::After),
             (Next::AtInterval, Some(spec)) => {
                 let snapshot = Snapshot::new(spec, &new, &new.synced, self.shared.clock.now());
                 let snapshot = Snapshot { refresh_time: Some(started), ..snapshot }.spread(&object.key);
@@ -176,6 +163,29 @@ impl Controller {
                 Outcome::After(due.unwrap_or(spec.interval).min(spec.interval))
             }
             _ => Outcome::After(DEFAULT_INTERVAL),
+        })
+    }
+
+    /// Remembers whether the refresh has failed and, for a rotation, since when. A success ends the waits of the login
+    /// check. After a failed or delayed login check, returns the time until the next reconcile.
+    fn remember_end(&self, object: &ExternalSecret, end: &End, conclusion: Conclusion) -> Option<Duration> {
+        let is_delayed = matches!(end.ending, Ending::Delayed { .. });
+        let only_waits = is_delayed || matches!(end.ending, Ending::Held | Ending::AwaitsRotation);
+        self.with_memory(object, |memory| {
+            memory.failed = !conclusion.refreshed;
+            let earlier = memory.failing.take();
+            if memory.failed && !only_waits && is_annotated(object) {
+                memory.failing = Some(Failing::after(
+                    earlier,
+                    object.synced_version(None),
+                    &end.detail,
+                    self.shared.clock.now(),
+                ));
+            }
+            memory.pause.take_if(|_| conclusion.refreshed);
+            memory.accepted.take_if(|_| conclusion.refreshed);
+            let pause = memory.pause.as_ref().filter(|_| is_delayed || end.ending == Ending::LoginFailed);
+            pause.map(|it| it.next_look(self.shared.clock.monotonic()))
         })
     }
 }

@@ -106,8 +106,9 @@ impl CredentialStatus {
 }
 
 impl Controller {
-    /// Takes the next step of the rotation of `object`, reads when its credentials expire, and updates its metrics
-    /// and its Rotation object. Without credentials or a rotation, it sends no request.
+    /// Takes the next step of the rotation of `object`, and updates its metrics and its Rotation object. Returns what
+    /// its credentials mean for the next refresh: when they are due or expire, and what holds the refresh. Without
+    /// credentials or a rotation, it sends no request.
     pub(super) async fn credential_status(
         &self,
         object: &ExternalSecret,
@@ -118,42 +119,45 @@ impl Controller {
             return Ok(CredentialStatus::default());
         };
 
+        // Read the rotation's settings from the annotations, and look for a mistake in them. Most mistakes do not count
+        // in an emergency: while a credential that is named as leaked still has its GeneratorState.
         let policy = Policy::of(&self.shared, object, spec);
         let states = &self.shared.caches.generator_states;
-        let is_recorded = |name: &String| states.get(&ObjectKey::new(&object.key.namespace, name)).is_some();
-        let is_emergency = policy.leaked.iter().any(is_recorded);
-        let share = Share::of(&object.annotations);
+        let is_unrevoked = |name: &String| states.get(&ObjectKey::new(&object.key.namespace, name)).is_some();
+        let is_emergency = policy.leaked.iter().any(is_unrevoked);
         let invalid = first_mistake(object, spec, is_emergency);
         let mut credential_status =
             CredentialStatus { retirement: policy.retirement, invalid, ..CredentialStatus::default() };
 
-        // The caches show whether there is anything to track, so that an ordinary ExternalSecret costs no request.
+        // Return if the caches show nothing to track, so that an ordinary ExternalSecret costs no request. The Rotation
+        // object is then empty or absent. The memory covers credentials that the cache does not show.
         let secrets = &self.shared.caches.secrets;
         let has_companion =
             secrets.get(&companion::key(object)).is_some_and(|it| it.controller == object.uid);
         let has_credentials = secrets.get(&object.target()).is_some_and(|it| it.has_credentials);
-        let has_moved = has_moved(&self.shared, object, spec);
-        let was_exported = self.with_memory(object, |memory| memory.has_credentials);
-        let has_nothing_to_track =
-            !(policy.rotates() || has_companion || has_credentials || was_exported || has_moved);
+        let has_moved_server = has_moved(&self.shared, object, spec);
+        let remembers_credentials = self.with_memory(object, |memory| memory.has_credentials);
+        let has_nothing_to_track = !(policy.rotates()
+            || has_companion
+            || has_credentials
+            || remembers_credentials
+            || has_moved_server);
         if spec.target.manifest.is_some() || has_nothing_to_track {
             self.show_unrecorded(object);
             return Ok(credential_status);
         }
 
         let target = self.shared.api.get::<Secret>(&SECRETS, &object.target()).await?;
-        // Under Orphan, no repair would record the lease of a store again.
-        let has_lost_lease = was_exported
-            && spec.is_periodic()
-            && !(spec.has_generators() || spec.target.immutable)
-            && spec.target.creation == CreationPolicy::Orphan
-            && !(policy.rotates() || has_companion)
-            && target.as_ref().is_some_and(|it| it.annotation(HASH_ANNOTATION).is_none());
-        if has_lost_lease {
+        let has_rotation = policy.rotates() || has_companion;
+
+        // If the target no longer says when the lease of a store's value expires, have the stores read again now.
+        if remembers_credentials && !has_rotation && has_lost_lease_expiry(spec, target.as_ref()) {
             credential_status.due.insert(STORES.to_owned(), self.shared.clock.now());
             return Ok(credential_status);
         }
 
+        // Take the rotation's step, or without a rotation only look at the credentials. The step is blocked if the
+        // companion cannot be written. Its `record` is the rotation's progress, which the companion stores.
         let mut rotator = Rotator {
             owner: Owner { shared: &self.shared, object, spec, policy: &policy },
             searches: &self.searches,
@@ -161,40 +165,49 @@ impl Controller {
             refreshes: self.refreshes(object, spec, target.as_ref()),
             was_blocked: self.with_memory(object, |memory| memory.was_blocked),
         };
-        let step = if policy.rotates() || has_companion {
+        let step = if has_rotation {
             Box::pin(rotator.rotate(target)).await?
         } else {
             rotator.without_rotation(target).await?
         };
         self.with_memory(object, |memory| memory.was_blocked = step.is_blocked);
+        // The rotation's history now has the cause of the last delivery, so forget it.
         if step.record.is_some() {
             self.with_memory(object, |memory| memory.trigger = Trigger::Unknown);
         }
 
-        let Step { credentials, terms, record, undone, deadlines, hold, is_blocked, reserved } = step;
+        // Pass on what the refresh has to respect: the values that a user has undone, the credentials that it must not
+        // retire (`reserved`), and the reason why it has to wait (`hold`).
+        let Step { credentials, terms: lease_terms, record, undone, deadlines, hold, is_blocked, reserved } =
+            step;
         credential_status.deadlines = deadlines;
         credential_status.undone = undone;
         credential_status.reserved = reserved;
-        let current = record.as_ref().and_then(Rotation::current);
-        if current.is_some_and(|it| policy.leaked_generations.contains(&it.number)) {
-            credential_status.has_leaked_values = true;
-            credential_status.invalid = first_mistake(object, spec, true);
-        }
-        credential_status.read(spec, &credentials, &terms, share.unwrap_or_default());
-        // A credential whose generator has a new address is due at once, unless an undo has chosen the former
-        // address.
-        let is_replaceable = !writer::never_refreshes(spec) && !spec.target.immutable;
-        if has_moved && credential_status.undone.is_none() && is_replaceable {
-            let moved = self.moved_entries(object, &credentials);
-            credential_status.due.extend(moved.map(|key| (key, Timestamp::UNIX_EPOCH)));
-        }
         credential_status.hold = hold;
         credential_status.is_blocked = is_blocked;
         if policy.rotates() || record.is_some() {
             credential_status.companion = companion::key(object).name;
         }
 
-        // A rotation whose companion cannot be written has no record, and is shown as stuck.
+        // It is an emergency too if the target's own generation is named as leaked.
+        let current = record.as_ref().and_then(Rotation::current);
+        if current.is_some_and(|it| policy.leaked_generations.contains(&it.number)) {
+            credential_status.has_leaked_values = true;
+            credential_status.invalid = first_mistake(object, spec, true);
+        }
+
+        // Note when each credential expires. It is due for replacement after a share of its lifetime.
+        let lifetime_share = Share::of(&object.annotations).unwrap_or_default();
+        credential_status.read(spec, &credentials, &lease_terms, lifetime_share);
+        // A credential whose generator now points at another server is due at once, unless an undo has chosen the
+        // former one.
+        let is_replaceable = !writer::never_refreshes(spec) && !spec.target.immutable;
+        if has_moved_server && credential_status.undone.is_none() && is_replaceable {
+            let moved = self.moved_entries(object, &credentials);
+            credential_status.due.extend(moved.map(|key| (key, Timestamp::UNIX_EPOCH)));
+        }
+
+        // Update the metrics and the Rotation object. A blocked rotation has no record, and is shown as stuck.
         let mut blocked = Rotation::default();
         blocked.stuck = true;
         let record = record.or(is_blocked.then_some(blocked));
@@ -279,6 +292,15 @@ impl Controller {
 fn first_mistake(object: &ExternalSecret, spec: &Spec, is_emergency: bool) -> Option<String> {
     let mut errors = settings::errors(object, spec).into_iter();
     errors.find(|error| !is_emergency || error.name == CHECK).map(|error| error.message)
+}
+
+/// Whether an Orphan `target` with values from stores has lost the operator's annotations, and with them the expiry of
+/// any lease. Drift causes no refresh under Orphan, so nothing else would write them before the interval ends.
+fn has_lost_lease_expiry(spec: &Spec, target: Option<&Secret>) -> bool {
+    spec.is_periodic()
+        && !(spec.has_generators() || spec.target.immutable)
+        && spec.target.creation == CreationPolicy::Orphan
+        && target.is_some_and(|it| it.annotation(HASH_ANNOTATION).is_none())
 }
 
 /// The cause of a refresh, as a rotation's history records it. `replaced` says why the refresh has replaced its

@@ -61,7 +61,10 @@ impl Own {
 }
 
 /// Whether `secret` is managed and still has what `owner` wrote, whatever became of the keys of others.
-/// `remembered` adds what this process last saw of it.
+///
+/// The evidence is `remembered`, which is the part of `owner` as this process last saw it; the provenance annotation,
+/// which describes the last write of `owner` with its keys and their hash; and the annotation with the hash of all
+/// values. Only some specs, such as those with generators, need a provenance annotation.
 pub(crate) fn is_intact(
     owner: &ExternalSecret,
     spec: &Spec,
@@ -71,7 +74,7 @@ pub(crate) fn is_intact(
     if secret.label(MANAGED_LABEL) != Some("true") {
         return false;
     }
-    let stored = secret.annotation(HASH_ANNOTATION);
+    let annotated_hash = secret.annotation(HASH_ANNOTATION);
     if remembered.is_some_and(|own| own.is_in(secret)) {
         return true;
     }
@@ -84,12 +87,13 @@ pub(crate) fn is_intact(
         return false;
     }
 
-    // Another ExternalSecret that drops the keys of this one also renews the hash.
-    let were_dropped = |record: &Option<Provenance>| {
+    // Whether keys of `owner` are gone. The hash may not show it, because another ExternalSecret that drops them also
+    // renews the hash.
+    let were_dropped = |last_write: &Option<Provenance>| {
         let lacks = |keys: &[String]| keys.iter().any(|key| !secret.data.contains_key(key));
-        match (remembered, record) {
+        match (remembered, last_write) {
             (Some(own), _) => lacks(&own.keys),
-            (None, Some(record)) => lacks(record.keys()),
+            (None, Some(last_write)) => lacks(last_write.keys()),
             // A write of equal values manages no key either, so this may cause a needless refresh.
             (None, None) => {
                 spec.is_periodic()
@@ -100,12 +104,14 @@ pub(crate) fn is_intact(
         }
     };
 
-    // The provenance annotation describes the last write of `owner`, with its keys and their hash.
+    // The first arm that applies decides.
     match Provenance::of(secret, owner) {
-        Some(record) if record.is_in(secret) => !record.is_superseded(owner, spec),
-        record if spec.target.creation.keeps_foreign_keys() && were_dropped(&record) => false,
-        _ if stored == Some(&hash::data_hash(&secret.data)) => true,
-        _ if stored.is_some() && stored == written_hash(owner, secret).as_deref() => true,
+        // The values are those of the last write, unless that is from a backup and its credentials may be revoked.
+        Some(last_write) if last_write.is_in(secret) => !last_write.is_superseded(owner, spec),
+        last_write if spec.target.creation.keeps_foreign_keys() && were_dropped(&last_write) => false,
+        // The hash matches all values, or just those that `owner` has written.
+        _ if annotated_hash == Some(&hash::data_hash(&secret.data)) => true,
+        _ if annotated_hash.is_some() && annotated_hash == written_hash(owner, secret).as_deref() => true,
         Some(_) => false,
         // The hash covers keys of others, so a mismatch does not show that a value was lost.
         None => {
@@ -174,6 +180,8 @@ pub(crate) fn build(
     if spec.target.immutable {
         secret.immutable = Some(true);
     }
+
+    // Replace the content, unless the Secret exists and is to be immutable.
     let mut dropped = Vec::new();
     if existing.is_none() || !spec.target.immutable {
         // What `owner` wrote earlier is removed first, so that whatever the content no longer has is gone.
@@ -184,27 +192,24 @@ pub(crate) fn build(
             dropped = secret.data.keys().cloned().collect();
             secret.data.clear();
         } else if spec.target.template.is_none() {
-            // The ExternalSecret's own metadata is no request to replace that of others.
-            let copied = Owned::of_any(&secret);
-            // With one of our labels, `kubectl apply --prune` would take a Secret that others have applied for ours.
-            let is_applied = secret.annotation(LAST_APPLIED).is_some();
-            content.labels.retain(|name, _| {
-                secret.label(name).is_none() && !is_applied || copied.labels.contains(name)
-            });
-            content
-                .annotations
-                .retain(|name, _| secret.annotation(name).is_none() || copied.annotations.contains(name));
+            keep_foreign_metadata(&secret, &mut content);
         }
         content.apply(spec, &mut secret);
+        // If no value changes, keep kubectl's inherited label and annotation, so that they alone cause no write.
         if let Some(existing) = existing.filter(|it| it.data == secret.data && spec.target.template.is_none())
         {
             keep_inherited_claims(existing, &mut secret.metadata);
         }
+        // Report the keys of others that are lost, if no operator has written the Secret before.
         dropped.retain(|key| !was_managed && !secret.data.contains_key(key));
     }
 
+    // Set the owner reference and the operator's labels and hash. Remove the tracking labels for which a deployment
+    // tool would prune a Secret that `owner` does not own.
     mark(&mut secret.metadata, owner, creation, hash::data_hash(&secret.data))?;
     correct_marks(owner, existing.map(|it| &it.metadata), &mut secret.metadata);
+
+    // Refuse a change that the API server would reject for an immutable Secret.
     if let Some(existing) = existing
         && existing.immutable == Some(true)
         && (existing.data != secret.data
@@ -216,6 +221,21 @@ pub(crate) fn build(
 
     let own = Own::of(&secret, own_keys);
     Ok(Wanted { secret, own, dropped })
+}
+
+/// Removes from `content` the labels and annotations that would replace those of others in a shared `secret`. Without a
+/// template they are only copies of the ExternalSecret's own metadata, which is no request to replace anything. Those
+/// that an ExternalSecret has written may be replaced.
+fn keep_foreign_metadata(secret: &Secret, content: &mut Rendered) {
+    let copied = Owned::of_any(secret);
+    // With one of our labels, `kubectl apply --prune` would take a Secret that others have applied for ours.
+    let is_applied = secret.annotation(LAST_APPLIED).is_some();
+    content
+        .labels
+        .retain(|name, _| secret.label(name).is_none() && !is_applied || copied.labels.contains(name));
+    content
+        .annotations
+        .retain(|name, _| secret.annotation(name).is_none() || copied.annotations.contains(name));
 }
 
 /// Removes the tracking labels and annotations that a target has inherited from `owner`, unless `owner` owns it. A
@@ -297,6 +317,7 @@ fn take_ownership(
     // `is_anchor` matches a second owner reference that an earlier release has added.
     references.retain(|reference| !is_anchor(reference));
     let controller = references.iter().position(|reference| reference.controller == Some(true));
+    // This compares names, so it also matches an earlier ExternalSecret of the same name.
     let is_ours = |reference: &OwnerReference| names(reference, owner);
     if let Some(current) = controller.map(|index| &references[index])
         && group(current) == GROUP
@@ -323,8 +344,8 @@ fn take_ownership(
             None => references.push(wanted),
         }
     } else {
-        // The reference of a predecessor with the same name is stale too. The owner label shows it, even if it is
-        // no controller reference.
+        // Remove the reference to `owner`, and that to a predecessor with the same name. The owner label shows the
+        // latter, even if it is no controller reference.
         let label = metadata.labels.as_ref().and_then(|labels| labels.get(OWNER_LABEL));
         let is_labelled = label == Some(&hash::owner_label(&owner.key.namespace, &owner.key.name));
         references.retain(|reference| {
@@ -333,8 +354,8 @@ fn take_ownership(
         });
     }
 
-    // Drop the references that a deleted ExternalSecret has added for its successor, or the Secret could be deleted
-    // with a successor that never wrote it.
+    // Drop the references that a deleted ExternalSecret has added for its successor, which block the owner's deletion
+    // but name no controller. Otherwise the Secret could be deleted with a successor that never wrote it.
     references.retain(|reference| {
         !(is_external_secret(reference)
             && reference.controller.is_none()

@@ -25,6 +25,7 @@ use crate::internal::{self, GENERATED, Lifetime};
 impl Controller {
     /// Updates the indexes and queues an ExternalSecret that has changed, unless only its status has.
     pub(crate) fn changed(&self, change: &Change<'_, ExternalSecret>) {
+        // Keep the last synced version of an edited object, until the edit has synced too.
         self.shared.caches.note_edit(change);
         if let (Some(old), Some(new)) = (&change.old, &change.new)
             && !needs_reconcile(old, new)
@@ -41,6 +42,7 @@ impl Controller {
             }
         }
 
+        // If it was deleted or has another target now, wake the other writers of the old target.
         if let (Some(old), None) = (&change.old, &change.new) {
             self.target_abandoned(old);
         }
@@ -50,12 +52,15 @@ impl Controller {
         {
             self.target_abandoned(old);
         }
+
+        // If an annotation asks for a refresh, the next one must not reuse a store's cached response.
         if let (Some(old), Some(new)) = (&change.old, &change.new)
             && requests_refresh(&old.annotations, &new.annotations)
         {
             self.with_memory(new, |memory| memory.is_requested = true);
         }
 
+        // Queue it. A lane is the part of the queue for the objects that use the same stores and kinds of generator.
         let urgency = match (&change.old, &change.new) {
             (_, None) => Urgency::Deletion,
             (_, Some(new)) if new.deleting => Urgency::Deletion,
@@ -101,12 +106,15 @@ impl Controller {
     /// Updates the indexes for a Secret that has changed, and queues the ExternalSecrets that it concerns. One of
     /// Coffer's own Secrets is also queued to be checked for deletion.
     pub(crate) fn secret_changed(&self, change: &Change<'_, SecretMeta>) {
+        // Index the Secret by the label that names the ExternalSecret which created it.
         for (meta, present) in [(&change.old, false), (&change.new, true)] {
             if let Some(meta) = meta.as_ref().filter(|meta| !meta.created_by.is_empty()) {
                 self.indexes.lock().set(&Link::OwnerLabel(&meta.created_by), change.key, present);
             }
         }
 
+        // Only Coffer's own Secrets have a `lifetime`, and `sweeps` is the queue that checks whether it is over. When a
+        // Secret is deleted, the record of its generated values is checked.
         match &change.new {
             Some(meta) if meta.lifetime.is_some() => {
                 self.sweeps.add(change.key.clone(), (), Urgency::Periodic)
@@ -121,6 +129,9 @@ impl Controller {
             self.wake(change.key, &Link::Secret(name), &|_| true);
         }
 
+        // Queue the ExternalSecrets that have this Secret as their target, unless the event is of a version that they
+        // know or are writing. A Secret that no operator manages concerns only those that are waiting for it or have
+        // failed.
         let managed = [&change.old, &change.new].into_iter().flatten().any(|meta| meta.managed);
         // A Secret that no operator manages concerns only the ExternalSecrets that are waiting for it or have
         // failed.
@@ -134,8 +145,10 @@ impl Controller {
             is_concerned && !self.is_own_echo(&object.key, change)
         });
 
+        // Queue the ExternalSecret whose companion this is.
         self.wake(change.key, &Link::Companion(&change.key.name), &|_| true);
-        // An ExternalSecret whose annotation was removed is not in that index, and can still undo.
+        // One whose `coffer.dev/retire` was removed is not in that index, and can still undo. It is found by the
+        // companion's name, as long as it has a Rotation object.
         let owner =
             change.key.name.strip_suffix(".previous").map(|name| ObjectKey::new(&change.key.namespace, name));
         if let Some(owner) = owner
@@ -146,6 +159,7 @@ impl Controller {
             self.queue.add(owner.key.clone(), owner.lane(), Urgency::Fresh);
         }
 
+        // Queue those that use the Secret otherwise, as in `templateFrom`.
         self.related_changed(SECRETS.kind, change.key, managed);
     }
 

@@ -92,13 +92,17 @@ impl<'a> Import<'a> {
     /// Reconstructs the generated values from the target, so that they are kept instead of generated again. Returns
     /// `None` if it has none.
     pub(super) async fn run(&self) -> Result<Option<Generation>, ApiError> {
+        // Start from the record, with the time of the write that the target shows, and match its entries to the
+        // generators in the spec.
         let sources = writer::sources(self.spec);
         let mut generation = self.schedule();
-        let mut known = triggers::values(&generation.entries, &sources);
+        let mut recorded_entries = triggers::values(&generation.entries, &sources);
         generation.entries.clear();
-        // An entry with unchanged keys stays. A changed token of unknown origin is doubted, and so issued again.
+
+        // An entry whose keys are unchanged stays. A changed token that is not from the ExternalSecret's latest write
+        // is marked as `doubted`, and so issued again. Any other entry is recovered from the target.
         for source in sources {
-            generation.entries.extend(match known.remove(&source.index) {
+            generation.entries.extend(match recorded_entries.remove(&source.index) {
                 Some(entry) if entry.keys.is_disjoint(&self.changed) => Some(entry),
                 Some(entry) if entry.class == Class::Token && !self.is_latest => {
                     Some(Entry { doubted: true, ..entry })
@@ -111,28 +115,34 @@ impl<'a> Import<'a> {
         let texts = self.view.resolver.template_sources(&self.owner.key.namespace, template).await;
         let texts = texts.map_err(|error| ApiError::unreachable(error.to_string()))?;
 
-        // The results of random calls, and opaque entries, whose generator output is unknown, can be imported only as
-        // rendered keys.
-        let mut rendered = match self.recorded {
+        // Find the keys that can be imported only as they were rendered: those with the result of a random template
+        // call (`drawn_keys`), and those of opaque entries, whose generator output is unknown. If that covers all drawn
+        // keys, the recorded random credentials (`draws`) are outdated.
+        let mut rendered_only_keys = match self.recorded {
             Some(recorded) => &recorded.drawn_keys & &self.changed,
             None => self.random_keys(&texts).await,
         };
-        if generation.drawn_keys.is_subset(&rendered) {
+        if generation.drawn_keys.is_subset(&rendered_only_keys) {
             generation.draws.retain(|call, _| !coffer_template::Draws::is_credential(call));
         }
-        generation.drawn_keys.extend(rendered.clone());
-        rendered.extend(generation.entries.iter().filter(|it| it.opaque).flat_map(|it| it.keys.clone()));
+        generation.drawn_keys.extend(rendered_only_keys.clone());
+        rendered_only_keys
+            .extend(generation.entries.iter().filter(|it| it.opaque).flat_map(|it| it.keys.clone()));
 
-        // Record the hashes of all generated keys, and the values of those that are imported as rendered.
-        let mut taken = self.target.data.clone();
-        taken.retain(|key, value| !value.expose().is_empty() && generation.keys().any(|it| it == key));
+        // Record the hashes of the generated keys, by which a later edit is noticed. In a first import, or if a hash
+        // shows that an operator wrote the values (`is_vouched`), do so for all of the ExternalSecret's keys.
+        let mut generated_data = self.target.data.clone();
+        generated_data
+            .retain(|key, value| !value.expose().is_empty() && generation.keys().any(|it| it == key));
         if self.is_vouched || self.recorded.is_none() {
             generation.hashes = digests(&self.own);
         }
-        generation.hashes.extend(digests(&taken));
-        taken.retain(|key, _| rendered.contains(key));
-        if !taken.is_empty() {
-            generation.imported.values.extend(taken);
+        generation.hashes.extend(digests(&generated_data));
+
+        // Import the rendered keys, with digests of the template's parts (`recipes`) that show a later edit of those.
+        generated_data.retain(|key, _| rendered_only_keys.contains(key));
+        if !generated_data.is_empty() {
+            generation.imported.values.extend(generated_data);
             generation.imported.recipes = opaque::recipes(self.spec, &texts);
         }
 
@@ -175,6 +185,9 @@ impl<'a> Import<'a> {
 
     /// Recovers from the target what the generator entry `source` has issued. `known` is its recorded entry. Returns
     /// `None` if nothing shows that it has put a value into the target.
+    ///
+    /// If the generator's output cannot be recovered, the entry is *opaque*: it names only the target's keys that were
+    /// rendered from it.
     async fn entry(&self, source: Source, known: Option<Entry>) -> Result<Option<Entry>, ApiError> {
         let Self { view, owner, spec, target, .. } = *self;
         let Some((_, reference)) = spec.generators().find(|(index, _)| *index == source.index) else {
@@ -184,23 +197,22 @@ impl<'a> Import<'a> {
             Err(generator::Unresolved::Api(error)) => return Err(error),
             resolved => resolved.ok(),
         };
-        let recorded = known.as_ref().filter(|it| !it.opaque).map(|it| it.values.keys().cloned().collect());
-        let names: Option<Vec<String>> = recorded.or_else(|| probe::names(resolved.as_ref()?));
 
-        let credential = Credentials::of(&target.metadata, &owner.key.name)
-            .and_then(|mut it| it.entries.remove(&source.index.to_string()));
+        // The names in the generator's output, such as `password`, come from the record or follow from its kind.
+        let recorded_names =
+            known.as_ref().filter(|it| !it.opaque).map(|it| it.values.keys().cloned().collect());
+        let output_names: Option<Vec<String>> = recorded_names.or_else(|| probe::names(resolved.as_ref()?));
+
         let kind = resolved.as_ref().map_or(reference.kind.as_str(), |it| it.kind());
-        let revocable = self.is_revocable(&source, kind).await?;
-        let class = Class::of_value(kind, revocable || credential.is_some(), spec.is_periodic());
-        // A doubted token may no longer be valid, and is issued again.
-        let doubted =
-            class == Class::Token && !(self.is_latest && (self.is_vouched || self.provenance.is_none()));
-        let mut entry = Entry { source, class, credential, revocable, doubted, ..Entry::default() };
+        let mut entry = self.entry_without_values(source, kind).await?;
+        let Entry { class, revocable, doubted, .. } = entry;
 
-        // The first choice is the offsets in the provenance annotation, which describes the last write.
+        // The first choice is the offsets in the provenance annotation, which describes the last write. `has_spec` says
+        // that the present spec's generators are known to have produced the target.
         let located = self.provenance.as_ref().and_then(|it| it.recover(&entry.source, target));
-        let has_run = self.has_spec || known.is_some() || located.is_some() || revocable;
-        // The annotation may locate only those values of a token that the template has used.
+        let generator_has_run = self.has_spec || known.is_some() || located.is_some() || revocable;
+        // The offsets override a recorded entry only if a hash shows that an operator wrote the values. They do not
+        // serve for a token with a template, because they may locate only the values that it has used.
         let located = located.filter(|_| {
             (self.is_vouched || known.is_none())
                 && (class == Class::Password || spec.target.template.is_none())
@@ -208,18 +220,24 @@ impl<'a> Import<'a> {
         if let Some((values, keys)) = located {
             return Ok(Some(Entry { values, keys: keys.into_iter().collect(), ..entry }));
         }
+
+        // Without a sign that this generator has run, a record or an annotation that does not list it rules it out.
         let rules_it_out =
             |provenance: &Provenance| !provenance.is_generated() || !provenance.generated.is_empty();
-        if !has_run && (self.recorded.is_some() || self.provenance.as_ref().is_some_and(rules_it_out)) {
+        if !generator_has_run
+            && (self.recorded.is_some() || self.provenance.as_ref().is_some_and(rules_it_out))
+        {
             return Ok(None);
         }
 
-        // The second choice is the keys in which the template puts each value unchanged.
-        if let Some(names) = names {
-            let mut slots = probe::slots(&view.resolver, owner, spec, entry.source.index, &names).await;
+        // The second choice is the slots: the places in the keys where the template puts each value unchanged. Changed
+        // keys are tried first. `own` has only the keys that the ExternalSecret is known to have written.
+        if let Some(output_names) = output_names {
+            let mut slots =
+                probe::slots(&view.resolver, owner, spec, entry.source.index, &output_names).await;
             slots.sort_by_key(|slot| !self.changed.contains(&slot.key));
-            let data = if has_run || self.is_restored { &target.data } else { &self.own };
-            for name in &names {
+            let data = if generator_has_run || self.is_restored { &target.data } else { &self.own };
+            for name in &output_names {
                 let mut filled = slots.iter().filter(|it| {
                     it.name == *name && data.get(&it.key).is_some_and(|it| !it.expose().is_empty())
                 });
@@ -227,9 +245,10 @@ impl<'a> Import<'a> {
                 entry.keys.insert(slot.key.clone());
                 entry.values.extend(slot.read(data).map(|value| (name.clone(), value)));
             }
-            if entry.values.len() == names.len() {
+            if entry.values.len() == output_names.len() {
                 return Ok(Some(entry));
             }
+            // The target has none of the keys with a slot, so there is nothing to import.
             if entry.keys.is_empty() && !slots.is_empty() {
                 return Ok(known);
             }
@@ -240,14 +259,33 @@ impl<'a> Import<'a> {
         entry.keys = rendered.keys().cloned().collect();
         entry.values = SecretMap::new();
         let template = spec.target.template.as_deref();
-        let fits = template.is_some_and(|it| it.data.keys().all(|key| self.own.contains_key(key)));
+        let has_all_template_keys =
+            template.is_some_and(|it| it.data.keys().all(|key| self.own.contains_key(key)));
         match template {
             None if spec.data_from.len() == 1 && entry.source.rewrite.is_empty() => entry.values = rendered,
             _ => entry.opaque = true,
         }
+
+        // Without a sign that the generator has run, the keys are only a guess. Accept it for a doubted token, which is
+        // issued again anyway, or if the keys fit the template and an annotation or a first sync explains them.
         let is_plausible = doubted
-            || (fits || !entry.opaque) && (self.provenance.is_some() || owner.status.synced.is_empty());
-        Ok(Some(entry).filter(|it| !it.keys.is_empty() && (has_run || is_plausible)))
+            || (has_all_template_keys || !entry.opaque)
+                && (self.provenance.is_some() || owner.status.synced.is_empty());
+        Ok(Some(entry).filter(|it| !it.keys.is_empty() && (generator_has_run || is_plausible)))
+    }
+
+    /// The entry for `source`, whose generator has this `kind`, with all but its values and keys: whether it is a
+    /// password or a token, its credential, and whether that gets revoked or may be invalid already.
+    async fn entry_without_values(&self, source: Source, kind: &str) -> Result<Entry, ApiError> {
+        let Self { owner, spec, target, .. } = *self;
+        let credential = Credentials::of(&target.metadata, &owner.key.name)
+            .and_then(|mut it| it.entries.remove(&source.index.to_string()));
+        let revocable = self.is_revocable(&source, kind).await?;
+        let class = Class::of_value(kind, revocable || credential.is_some(), spec.is_periodic());
+        // A doubted token may no longer be valid, and is issued again.
+        let doubted =
+            class == Class::Token && !(self.is_latest && (self.is_vouched || self.provenance.is_none()));
+        Ok(Entry { source, class, credential, revocable, doubted, ..Entry::default() })
     }
 
     /// Whether the value of `source`, whose generator has this `kind`, is a credential that gets revoked.

@@ -26,8 +26,11 @@ pub(crate) struct NextGeneration {
 }
 
 impl NextGeneration {
-    /// Starts the next generation with the `stored` values that stay. `expiring` has the indexes of the entries whose
-    /// credentials are due by their own expiry. If `may_be_due` is false, the interval replaces nothing.
+    /// Starts the next generation with the `stored` values that a refresh keeps. The generators of all other entries
+    /// then run again.
+    ///
+    /// `expiring` has the `dataFrom` indexes of the credentials that are due by their own expiry. If `may_be_due` is
+    /// false, as while the `syncWindows` are closed, the end of the interval replaces nothing.
     pub(crate) fn new(
         (owner, spec): (&ExternalSecret, &Spec),
         stored: &Stored,
@@ -35,34 +38,42 @@ impl NextGeneration {
         may_be_due: bool,
         now: Timestamp,
     ) -> Self {
+        // Find the trigger that replaces all current values, if any: the target was deleted, the interval is over, or
+        // there is a new request, which is an annotation that asks for new values. An immutable target that exists has
+        // none.
         let requests = writer::requests(owner, spec);
-        let is_frozen = spec.target.immutable && stored.target.is_some();
+        let is_immutable = spec.target.immutable && stored.target.is_some();
         let trigger_of = |generation: &Generation, is_target_deleted| {
             let occasion = Occasion { writer: &owner.key, requests: &requests, is_target_deleted, now };
             triggers::trigger(generation, &occasion)
-                .filter(|it| !is_frozen && (may_be_due || *it != Trigger::Due))
+                .filter(|it| !is_immutable && (may_be_due || *it != Trigger::Due))
         };
         let trigger =
             stored.current().and_then(|it| trigger_of(it, stored.location == Location::DeletedTarget));
-        let uid = stored.target.as_ref().and_then(|it| it.metadata.uid.clone()).unwrap_or_default();
+        let target_uid = stored.target.as_ref().and_then(|it| it.metadata.uid.clone()).unwrap_or_default();
 
-        // Only the passwords of a pending generation are reused. Its tokens may have been revoked as undelivered.
+        // A pending generation was recorded, but its delivery was not. It can be used if no trigger applies to it
+        // either, but only its passwords: its tokens may have been revoked as undelivered.
         let mut pending =
-            stored.section.pending.clone().filter(|it| trigger_of(it, it.target_uid != uid).is_none());
+            stored.section.pending.clone().filter(|it| trigger_of(it, it.target_uid != target_uid).is_none());
         if let Some(pending) = &mut pending {
             pending.entries.retain(|entry| entry.class == Class::Password);
         }
 
+        // Keep the current generation, or else the pending one. Drop the credentials that are expiring, and the tokens
+        // that may no longer be valid (`doubted`).
         let mut kept =
             stored.current().filter(|_| trigger.is_none()).cloned().or(pending).unwrap_or_default();
         kept.entries.retain(|entry| {
-            is_frozen || !entry.doubted && !expiring.contains(entry.source.index.to_string().as_str())
+            is_immutable || !entry.doubted && !expiring.contains(entry.source.index.to_string().as_str())
         });
+
+        // An edit may have moved or removed generators, so match the entries to those in the present spec.
         kept.entries = triggers::values(&kept.entries, &writer::sources(spec)).into_values().collect();
 
         let generation = Generation {
             writer_uid: owner.uid.clone(),
-            target_uid: uid,
+            target_uid,
             requests,
             interval: writer::interval(spec),
             ..kept

@@ -44,9 +44,10 @@ pub(super) fn recipes(spec: &Spec, sources: &TemplateSources) -> BTreeMap<String
     template.data.iter().map(|(key, text)| (key.clone(), recipe(text))).chain([from]).collect()
 }
 
-/// Lets a template render although some generated values are known only in their rendered form. Removes the parts that
-/// need them, and keeps those keys as they were imported from the target. Fails if such a part has to be rendered
-/// again. `data` has the values that are known, and `issued` has the new ones among them.
+/// Lets a template render although some generated values are opaque: known only in their rendered form. Returns the
+/// spec without the template parts that need them, and the keys of those parts as they were imported from the target.
+/// Fails if such a part has to be rendered again, because it was edited or uses a new value. `data` has the values that
+/// are known, and `issued` has the newly generated ones among them.
 pub(crate) async fn reduce(
     engine: &Engine,
     generation: &Generation,
@@ -61,18 +62,23 @@ pub(crate) async fn reduce(
     // A recipe is a digest of one part of the template, and shows whether that was edited since the import.
     let recipes = recipes(spec, sources);
     let is_edited = |part: &str| imported.recipes.get(part) != recipes.get(part);
-    let is_drawn = |key: &String| generation.drawn_keys.contains(key) && imported.values.contains_key(key);
-    let lacks_entry = generation.entries.iter().any(|entry| entry.opaque);
+    let has_imported_random_value =
+        |key: &String| generation.drawn_keys.contains(key) && imported.values.contains_key(key);
+    let lacks_generator_output = generation.entries.iter().any(|entry| entry.opaque);
 
-    // Start with the imported keys that `template.data` has not rendered.
+    // Start with the imported keys that `template.data` has not rendered, and so have no recipe.
     let mut kept = imported.values.clone();
     kept.retain(|key, _| {
-        !imported.recipes.contains_key(key) && !recipes.contains_key(key) && (lacks_entry || is_drawn(key))
+        !imported.recipes.contains_key(key)
+            && !recipes.contains_key(key)
+            && (lacks_generator_output || has_imported_random_value(key))
     });
 
+    // Drop those of them that the refresh writes from known values, or no longer writes. Without a template, nothing
+    // else is left to do.
     let mut spec = spec.clone();
     let Some(template) = spec.target.template.as_deref_mut() else {
-        if lacks_entry && kept.is_empty() {
+        if lacks_generator_output && kept.is_empty() {
             return Err(Opaque("the target".to_owned()));
         }
         kept.retain(|key, _| !data.contains_key(key));
@@ -84,9 +90,11 @@ pub(crate) async fn reduce(
         kept.clear();
     }
 
-    // A `templateFrom` that writes data is skipped as a whole, which works only while its output would be the same.
+    // Remove each `templateFrom` that writes data and may need an opaque value. It is skipped as a whole, which works
+    // only while its output would be the same.
     for from in &mut template.template_from {
-        if Section::parse(&from.target) == Some(Section::Data) && (lacks_entry || !kept.is_empty()) {
+        if Section::parse(&from.target) == Some(Section::Data) && (lacks_generator_output || !kept.is_empty())
+        {
             if is_edited(TEMPLATE_FROM) || !issued.is_empty() {
                 return Err(Opaque(TEMPLATE_FROM.to_owned()));
             }
@@ -96,8 +104,8 @@ pub(crate) async fn reduce(
 
     // Each key of `template.data` that needs an unknown value keeps its imported value.
     for (key, text) in &mut template.data {
-        if is_drawn(key) && probe::is_random(engine, text)
-            || lacks_entry && probe::needs_more(engine, text, data).await
+        if has_imported_random_value(key) && probe::is_random(engine, text)
+            || lacks_generator_output && probe::needs_more(engine, text, data).await
         {
             let value =
                 imported.values.get(key).filter(|_| !is_edited(key) && !probe::mentions(text, issued));
@@ -108,7 +116,7 @@ pub(crate) async fn reduce(
 
     // Labels and annotations are not imported, so none of them may need an unknown value.
     for (name, text) in template.metadata.labels.iter().chain(&template.metadata.annotations) {
-        if lacks_entry && probe::needs_more(engine, text, data).await {
+        if lacks_generator_output && probe::needs_more(engine, text, data).await {
             return Err(Opaque(format!("the label or annotation {name}")));
         }
     }

@@ -101,8 +101,9 @@ impl Generate for Fixed {
     }
 }
 
-/// Finds where the template puts the values `names` of the generator entry `index`, by rendering it with placeholders,
-/// so that they can be read back from the target. Positions that fill a whole key come first. This reads no store.
+/// Finds where the template puts the values `names` of the generator at `dataFrom[index]`, so that they can be read
+/// back from the target. It renders the template with stand-ins, which are recognizable placeholders, and looks for
+/// them in the output. Positions that fill a whole key come first. This reads no store.
 pub(super) async fn slots(
     resolver: &Resolver,
     owner: &ExternalSecret,
@@ -111,35 +112,39 @@ pub(super) async fn slots(
     names: &[String],
 ) -> Vec<Slot> {
     // Fetch this entry alone, which applies its rewrites to the stand-ins.
-    let mut fixed = Fixed(stand_ins(names.to_vec()));
-    let mut alone = spec.clone();
-    alone.data = Box::default();
-    alone.data_from = Box::new([spec.data_from[index].clone()]);
-    let fetched = resolver.fetch(owner, &alone, Freshness::within(WINDOW), Some(&mut fixed)).await;
-    let data = fetched.map(|it| it.data).unwrap_or_default();
+    let mut stand_in_generator = Fixed(stand_ins(names.to_vec()));
+    let mut single_entry_spec = spec.clone();
+    single_entry_spec.data = Box::default();
+    single_entry_spec.data_from = Box::new([spec.data_from[index].clone()]);
+    let fetched = resolver
+        .fetch(owner, &single_entry_spec, Freshness::within(WINDOW), Some(&mut stand_in_generator))
+        .await;
+    let stand_in_data = fetched.map(|it| it.data).unwrap_or_default();
 
-    // Render the keys that mention one of them.
+    // Collect the keys that would hold a stand-in: those that are copied without a template, and those whose template
+    // mentions one. In the template's input, `STORED` takes the place of each value from a store.
     let template = spec.target.template.as_deref();
-    let mut rendered = data.clone();
+    let mut rendered = stand_in_data.clone();
     rendered.retain(|key, _| template.is_none_or(|it| it.keeps_fetched() && !it.data.contains_key(key)));
     let mut input =
         SecretMap::from_iter(spec.data.iter().map(|it| (it.secret_key.to_string(), STORED.to_vec().into())));
-    input.extend(data.clone());
+    input.extend(stand_in_data.clone());
     for (key, text) in template.map(|it| it.data.clone()).unwrap_or_default() {
-        if mentions(&text, &data) {
+        if mentions(&text, &stand_in_data) {
             // With a condition, the output for a stand-in says nothing about that for the store's value.
-            let has_logic =
+            let has_condition =
                 ["if", "with", "range", "default", "ternary"].iter().any(|it| words(&text).contains(it));
-            let values = if has_logic { &data } else { &input };
+            let values = if has_condition { &stand_in_data } else { &input };
             if let Some(output) = render(&resolver.engine, &text, values).await {
                 rendered.insert(key, output);
             }
         }
     }
 
+    // Each stand-in that appears unchanged is a slot, which is described by the constant texts around it.
     let mut slots = Vec::new();
     for (key, output) in &rendered {
-        for (name, stand_in) in &fixed.0 {
+        for (name, stand_in) in &stand_in_generator.0 {
             let Some(start) = memchr::memmem::find(output.expose(), stand_in.expose()) else { continue };
             let before = constants(&output.expose()[..start]);
             let after = constants(&output.expose()[start + stand_in.len()..]);

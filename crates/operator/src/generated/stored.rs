@@ -1,5 +1,7 @@
 //! The generated values that an ExternalSecret has: its section of the record, brought up to date with its target.
 
+use std::sync::Arc;
+
 use coffer_model::secret::{Secret, SecretMap};
 use coffer_providers::budget::Budget;
 use coffer_resolver::spec::{CreationPolicy, ExternalSecret, Spec};
@@ -99,8 +101,9 @@ impl Stored {
         Ok(stored)
     }
 
-    /// Reads the generated values of `owner` from the record that is named after `subject`, and brings them up to date
-    /// with `target`.
+    /// Reads the generated values of `owner` from the record of the target that `subject` names, and brings them up to
+    /// date with `target`. The record has a `current` generation, which was delivered, and may have a `pending` one,
+    /// which was saved ahead of a write.
     async fn at(
         view: &View,
         owner: &ExternalSecret,
@@ -111,39 +114,38 @@ impl Stored {
         let mut record = Record::read(&view.api, subject).await?;
         let neighbours = writer::neighbours(&view.caches.external_secrets, owner, subject);
 
-        // The record has a section for each ExternalSecret that writes the target. Take the owner's own, or else that
-        // of a departed one which it continues.
-        let mut departed =
-            record.sections.iter().filter(|(name, _)| neighbours.iter().all(|it| it.key.name != **name));
-        let predecessor =
-            departed.find(|(_, section)| continues(owner, spec, section)).map(|(name, _)| name.clone());
+        // Take the part of the record that is the owner's or its predecessor's. `deletion` is set if the ExternalSecret
+        // that wrote it has been deleted.
         let has_same_name = record.sections.contains_key(&owner.key.name);
-        let section =
-            record.sections.remove(&owner.key.name).or_else(|| record.sections.remove(&predecessor?));
-        let Section { mut current, mut pending, deletion } = section.unwrap_or_default();
+        let Section { mut current, mut pending, deletion } =
+            take_section(&mut record, (owner, spec), &neighbours).unwrap_or_default();
 
         // A pending generation that the target has was delivered, although that was not recorded.
-        let found = target.as_ref().map(|it| digests(&it.data)).unwrap_or_default();
-        let has =
-            |it: &Generation, key: &String| found.contains_key(key) && found.get(key) == it.hashes.get(key);
-        let is_new = |key: &String| current.as_ref().is_none_or(|it| !has(it, key));
+        let target_hashes = target.as_ref().map(|it| digests(&it.data)).unwrap_or_default();
+        let target_has = |it: &Generation, key: &String| {
+            target_hashes.contains_key(key) && target_hashes.get(key) == it.hashes.get(key)
+        };
+        let is_new = |key: &String| current.as_ref().is_none_or(|it| !target_has(it, key));
         let delivered = pending.take_if(|it| {
-            it.keys().any(|key| has(it, key) && is_new(key))
-                || !it.hashes.is_empty() && it.hashes.keys().all(|key| has(it, key))
+            it.keys().any(|key| target_has(it, key) && is_new(key))
+                || !it.hashes.is_empty() && it.hashes.keys().all(|key| target_has(it, key))
         });
         current = delivered.or(current);
 
-        let uid = target.as_ref().and_then(|it| it.metadata.uid.clone());
-        let mut is_in_target = current
-            .as_ref()
-            .is_some_and(|it| Some(&it.target_uid) == uid.as_ref() || it.keys().any(|key| has(it, key)));
+        // The current values were written to this target if it has the recorded UID, or still has one of them.
+        let target_uid = target.as_ref().and_then(|it| it.metadata.uid.clone());
+        let mut is_in_target = current.as_ref().is_some_and(|it| {
+            Some(&it.target_uid) == target_uid.as_ref() || it.keys().any(|key| target_has(it, key))
+        });
 
-        // The passwords of a deleted writer either pass to this one or are left behind.
+        // If the target has gone with a deleted ExternalSecret, its passwords either pass to this one or are left
+        // behind.
         let mut left_behind = SecretMap::new();
         match deletion.filter(|_| !is_in_target) {
             Some(deletion) if deletion.passes_to(owner, has_same_name) => {
                 current.iter_mut().chain(&mut pending).for_each(Generation::erase_tokens);
-                // A hook stays the same writer, so an annotation that it has gained is a request.
+                // One that a deployment tool has recreated, such as a hook, stays the same writer. It keeps the record
+                // of served requests, so an annotation that it has gained asks for new values.
                 if has_same_name {
                     current = current.map(|it| Generation { writer_uid: owner.uid.clone(), ..detached(it) });
                 }
@@ -155,6 +157,8 @@ impl Stored {
             None => {}
         }
 
+        // Take over the generation of another ExternalSecret. The owner's present annotations do not ask for new
+        // values, and `detached` marks the revocable tokens to be issued again.
         if let Some(inherited) = current.take_if(|it| it.writer_uid != owner.uid) {
             current = Some(Generation {
                 writer_uid: owner.uid.clone(),
@@ -168,7 +172,9 @@ impl Stored {
         let import = target
             .as_ref()
             .and_then(|it| Import::new(view, (owner, spec), &neighbours, it, current.as_ref()));
-        // A Secret that someone has created in place of the target is not an edit of its values.
+        // A Secret that someone has created in place of the target is not an edit of its values, unless a hash shows
+        // that an operator wrote them (`is_vouched`). After an edit by hand, the replaced passwords are returned for a
+        // backup.
         if let Some(import) = import.filter(|it| it.is_vouched || is_in_target || current.is_none()) {
             let imported = Budget::current().for_rehearsal().scope(Box::pin(import.run())).await;
             let imported = imported.map_err(|error| Error::Api(subject.name.clone(), error))?;
@@ -179,6 +185,7 @@ impl Stored {
             is_in_target = true;
         }
 
+        // Note where the current values are. The recorded UID of the target later shows that it was deleted.
         let location = match &mut current {
             Some(current) if is_in_target => {
                 // While a predecessor still controls the target, its deletion is not a request for new values.
@@ -186,7 +193,7 @@ impl Stored {
                 let has_other_owner = owners.any(|it| {
                     it.controller == Some(true) && it.kind == "ExternalSecret" && it.uid != owner.uid
                 });
-                current.target_uid = uid.filter(|_| !has_other_owner).unwrap_or_default();
+                current.target_uid = target_uid.filter(|_| !has_other_owner).unwrap_or_default();
                 Location::Target
             }
             Some(current) if !current.target_uid.is_empty() => Location::DeletedTarget,
@@ -254,6 +261,21 @@ async fn note_issuers(view: &View, (owner, spec): (&ExternalSecret, &Spec), gene
             entry.issuer = resolved.ok().and_then(|it| it.digest());
         }
     }
+}
+
+/// Removes from `record` the section that `owner` uses. The record has one for each ExternalSecret that writes the
+/// target. This is the owner's own, or else that of a departed one which it continues. `neighbours` are the other
+/// present writers.
+fn take_section(
+    record: &mut Record,
+    (owner, spec): (&ExternalSecret, &Spec),
+    neighbours: &[Arc<ExternalSecret>],
+) -> Option<Section> {
+    let mut departed =
+        record.sections.iter().filter(|(name, _)| neighbours.iter().all(|it| it.key.name != **name));
+    let predecessor =
+        departed.find(|(_, section)| continues(owner, spec, section)).map(|(name, _)| name.clone());
+    record.sections.remove(&owner.key.name).or_else(|| record.sections.remove(&predecessor?))
 }
 
 /// Whether `owner` takes over the generated values in `section` from an ExternalSecret that no longer writes the

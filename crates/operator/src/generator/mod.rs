@@ -261,7 +261,9 @@ fn checked_settings(view: &View, resource: &Resource, object: &Object) -> Result
     Err(Unresolved::Failed(format!("{} {name:?}: {error}", resource.kind)))
 }
 
-/// The last [`Cause`] of a failure that a generator has reported through its context.
+/// Tells the caller of a generator why the call has failed, so that it can react, as by revoking an old credential if
+/// the server allows no more. The returned error has only a message, so the generator also reports a machine-readable
+/// [`Cause`] to the [`ProviderContext`] that it was called with. [`with_last_cause`] stores the latest one here.
 #[derive(Clone, Default)]
 pub(crate) struct LastCause(Arc<Mutex<Option<Cause>>>);
 

@@ -118,6 +118,7 @@ pub fn run(
     let api = Api::new(config.client.clone());
     let view = options::view(&config, &options, api, Arc::new(Metrics::new(&config.metrics)));
     async move {
+        // Fill the caches, and remove the finalizers of saved credentials, which ESO never would.
         let caches = &view.caches;
         let namespace = &config.namespace;
         let keep = |object| caches.keep_external_secret(object, &view.resolver.engine);
@@ -127,6 +128,8 @@ pub fn run(
             release_saved_credentials(&view).await?;
         }
 
+        // Find out what ESO would do with each object. Outside a dry run, first give the Secrets that Coffer keeps for
+        // an ExternalSecret an owner, and delete its Rotation object.
         let pushes = push_secrets(&view, namespace).await?;
         let mut findings = Vec::new();
         for object in caches.external_secrets.select("", |_, it| Some(it.clone())) {
@@ -141,25 +144,29 @@ pub fn run(
             findings.push((object, finding));
         }
 
-        // One hash covers all writers of a Secret, and a new one would hide the damage of another.
+        // Several ExternalSecrets can write one Secret, so each Secret gets one result. One that is damaged (gone, or
+        // perhaps lacking a value) for any writer is at risk from the start, because a new hash would hide that damage.
         let damaged = findings.iter().filter(|(_, finding)| matches!(finding, Finding::Damaged));
-        let mut results = BTreeMap::from_iter(damaged.map(|(object, _)| (object.target(), at_risk(DAMAGED))));
+        let mut results_by_secret =
+            BTreeMap::from_iter(damaged.map(|(object, _)| (object.target(), at_risk(DAMAGED))));
         let examined = findings.len() + pushes.len();
         let mut items = Vec::new();
+        // Report the features of each ExternalSecret that ESO lacks, and then its finding. If only the hash annotation
+        // of its Secret is outdated, renew that, so that ESO sees no reason to refresh.
         for (object, finding) in findings {
             let extensions = extensions::of_external_secret(&view.api, &object).await;
             let entry = |extension| Entry::new(&EXTERNAL_SECRETS, &object.key, extension_risk(extension));
             items.extend(extensions.into_iter().map(entry));
 
             let key = object.target();
-            let result = match (finding, results.get(&key)) {
+            let result = match (finding, results_by_secret.get(&key)) {
                 (Finding::InOrder, _) => continue,
                 (Finding::Risk(why), _) => at_risk(why),
                 (_, Some(known)) => known.clone(),
                 (Finding::Damaged, None) => at_risk(DAMAGED),
                 (Finding::Outdated { version, hash }, None) => {
                     let result = renew(&view.api, &key, (&version, &hash), dry_run).await;
-                    results.entry(key).or_insert(result).clone()
+                    results_by_secret.entry(key).or_insert(result).clone()
                 }
             };
             items.push(Entry::new(&EXTERNAL_SECRETS, &object.key, result));
@@ -235,8 +242,12 @@ enum Finding {
 }
 
 /// Finds out whether ESO would refresh `object` right after the switch, and whether that could replace a value.
+///
+/// `InOrder` means that ESO would do the same as this operator, and `Outdated` that only the hash annotation of the
+/// Secret would cause a refresh. `Damaged` means that the Secret is gone or may lack a value.
 async fn examine(api: &Api, object: &ExternalSecret) -> Result<Finding, ApiError> {
     let risk = |why: &str| Ok(Finding::Risk(why.to_owned()));
+    // The state of the object, or one of its generators, can be a risk whatever the target has.
     if object.deleting {
         return risk(DELETING);
     }
@@ -255,7 +266,8 @@ async fn examine(api: &Api, object: &ExternalSecret) -> Result<Finding, ApiError
         None => api.get::<Secret>(&SECRETS, &object.target()).await?,
     };
 
-    // An early refresh only reads the store again.
+    // An early refresh is harmless for an object that generates nothing and reads its store periodically anyway. For
+    // any other, an edit that is not synced yet is a risk, unless the object never refreshes.
     if spec.is_periodic() && !writer::generates(spec) {
         return Ok(Finding::InOrder);
     }
@@ -270,19 +282,21 @@ async fn examine(api: &Api, object: &ExternalSecret) -> Result<Finding, ApiError
         return risk("its target is no Secret and was not checked; ESO syncs it if its hash differs");
     }
 
-    // Without a record, this operator also reads the store again once it has restarted.
-    let may_have_record = provenance::is_needed(spec)
+    // ESO refreshes a Secret that is missing, or lacks its label or the hash of its data. That counts as damage only if
+    // the Secret may have a provenance, the annotation that describes its last write. Without one, this operator also
+    // reads the store again once it has restarted.
+    let may_have_provenance = provenance::is_needed(spec)
         || spec.unsearched_template().is_some()
         || secret.as_ref().is_some_and(|it| Provenance::of(it, object).is_some());
-    let unless_intact = if may_have_record { Finding::Damaged } else { Finding::InOrder };
-    let Some(secret) = secret else { return Ok(unless_intact) };
+    let finding_if_not_intact = if may_have_provenance { Finding::Damaged } else { Finding::InOrder };
+    let Some(secret) = secret else { return Ok(finding_if_not_intact) };
     let hash = hash::data_hash(&secret.data);
     Ok(if secret.label(MANAGED_LABEL) == Some("true") && secret.annotation(HASH_ANNOTATION) == Some(&hash) {
         Finding::InOrder
     } else if target::is_intact(object, spec, &secret, None) {
         Finding::Outdated { version: secret.resource_version().to_owned(), hash }
     } else {
-        unless_intact
+        finding_if_not_intact
     })
 }
 

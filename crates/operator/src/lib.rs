@@ -101,9 +101,10 @@ async fn operate(config: OperatorConfig, options: Options, stop: CancellationTok
         Some(limit) => limit.apply(config.client.clone(), clock.clone(), stop.clone()),
         None => config.client.clone(),
     });
-    let (recorder, writer) = events::channel("external-secrets", api.clone(), clock.clone());
-    writer.export(&config.metrics);
+    let (recorder, event_writer) = events::channel("external-secrets", api.clone(), clock.clone());
+    event_writer.export(&config.metrics);
 
+    // Build the state that all controllers share.
     let metrics = Arc::new(metrics::Metrics::new(&config.metrics));
     let health = options.health.clone().unwrap_or_default();
     let mut view = options::view(&config, &options, api, metrics.clone());
@@ -123,6 +124,7 @@ async fn operate(config: OperatorConfig, options: Options, stop: CancellationTok
         idle: tokio::sync::watch::Sender::new(options.idle_on_standby),
     });
 
+    // Export the health checks, and prepare the leader election if there is one.
     let probes = &shared.probes;
     probes.health.export(&config.metrics);
     let election = config.leader_election.map(|election| {
@@ -132,22 +134,33 @@ async fn operate(config: OperatorConfig, options: Options, stop: CancellationTok
         election
     });
 
-    // The watches and the event writer outlast `stop`, because draining controllers need them.
-    let end = CancellationToken::new();
+    // Start the background tasks. They and the watches have a token of their own and outlast `stop`, because draining
+    // controllers need them. Dropping `end_guards` cancels it.
+    let background_stop = CancellationToken::new();
     let notifications_end = stop.child_token();
-    let end_guards = [end.clone().drop_guard(), notifications_end.clone().drop_guard()];
+    let end_guards = [background_stop.clone().drop_guard(), notifications_end.clone().drop_guard()];
     let mut tasks = JoinSet::new();
-    tasks.spawn(probes.task("events", &end, writer.run(end.clone())));
-    let expiry = end.clone().run_until_cancelled_owned(shared.resolver.expire_reads());
-    tasks.spawn(probes.task("read-cache", &end, expiry.map(drop)));
+    tasks.spawn(probes.task("events", &background_stop, event_writer.run(background_stop.clone())));
+    let expiry = background_stop.clone().run_until_cancelled_owned(shared.resolver.expire_reads());
+    tasks.spawn(probes.task("read-cache", &background_stop, expiry.map(drop)));
     if options.idle_on_standby {
         let follow = standby::follow(shared.clone(), Api::new(config.client.clone()));
-        tasks.spawn(probes.task("standby", &end, end.clone().run_until_cancelled_owned(follow).map(drop)));
+        tasks.spawn(probes.task(
+            "standby",
+            &background_stop,
+            background_stop.clone().run_until_cancelled_owned(follow).map(drop),
+        ));
     }
 
-    let watches =
-        Watches { shared: shared.clone(), client: config.client, namespace: config.namespace, stop: end };
-    let reconcile = controllers(&watches, &mut tasks, &config.metrics, options.leader_task);
+    // Start the watches. Once their caches are filled, serve notifications and run the controllers. After `stop`, those
+    // get `DRAIN_TIMEOUT` to finish.
+    let watches = Watches {
+        shared: shared.clone(),
+        client: config.client,
+        namespace: config.namespace,
+        stop: background_stop,
+    };
+    let run_controllers = controllers(&watches, &mut tasks, &config.metrics, options.leader_task);
     let serve = async {
         if stop.run_until_cancelled(watches.synced()).await.is_none() {
             return Ended::Shutdown;
@@ -159,8 +172,8 @@ async fn operate(config: OperatorConfig, options: Options, stop: CancellationTok
         }
         config.synced.cancel();
         match election {
-            None => reconcile(stop.clone()).map(|()| Ended::Shutdown).await,
-            Some(election) => election.run(stop.clone(), reconcile).await,
+            None => run_controllers(stop.clone()).map(|()| Ended::Shutdown).await,
+            Some(election) => election.run(stop.clone(), run_controllers).await,
         }
     };
     let ended = shutdown::within(DRAIN_TIMEOUT, &*clock, &stop, serve).await.unwrap_or_else(|| {
@@ -191,37 +204,46 @@ fn controllers(
     leader_task: Option<LeaderTask>,
 ) -> impl FnOnce(CancellationToken) -> BoxFuture<'static, ()> + use<> {
     let shared = watches.shared.clone();
+    // Create each controller with its queue. A queue tells its tenants apart by a digest of the namespace.
     let namespace = |key: &ObjectKey| hash::digest(&key.namespace);
-    let secrets_queue = shared.queue("externalsecret", namespace);
+    let external_secrets_queue = shared.queue("externalsecret", namespace);
     let store_kinds = Controllers::new("secretstore").and("clustersecretstore", |key: &StoreKey| key.cluster);
     let stores_queue = shared.queue_for(store_kinds, |key: &StoreKey| hash::digest(&key.namespace));
     let states_queue = shared.queue("generatorstate", namespace);
-    let secrets = external_secret::controller::Controller::new(watches.clone(), secrets_queue.clone());
+    let external_secrets =
+        external_secret::controller::Controller::new(watches.clone(), external_secrets_queue.clone());
     let stores = Arc::new(store::controller::Controller::new(shared.clone(), stores_queue.clone()));
     let has_pushes = shared.settings.push_secrets;
     let pushes = has_pushes.then(|| push_secret::controller::Controller::new(shared.clone(), registry));
 
-    let parents = cluster::controllers(watches, registry);
-    watches.spawn(tasks, &secrets, &stores, pushes.as_ref());
-    for controller in &parents {
+    // Start the watches now, so that a replica that does not lead has full caches too.
+    let cluster_controllers = cluster::controllers(watches, registry);
+    watches.spawn(tasks, &external_secrets, &stores, pushes.as_ref());
+    for controller in &cluster_controllers {
         let plural = format!("{}s", controller.name());
         tasks.spawn(watches.task(&plural, controller.clone().watch(watches.clone())));
     }
-    let credentials = credential::controller::Controller::new(shared.clone(), states_queue.clone());
-    watches.spawn_generator_states(tasks, credentials.clone(), secrets.clone());
+    let generator_states = credential::controller::Controller::new(shared.clone(), states_queue.clone());
+    watches.spawn_generator_states(tasks, generator_states.clone(), external_secrets.clone());
 
     move |stop: CancellationToken| {
-        let swept = shared.clone();
-        let first_look = stop.clone().run_until_cancelled_owned(secrets.clone().first_look());
-        let reconciled = secrets.clone();
-        let syncs = secrets_queue.run(stop.clone(), move |work| reconciled.clone().reconcile(work));
-        let sweeps =
-            secrets.sweeps.clone().run(stop.clone(), move |work| sweeper::reconcile(swept.clone(), work));
-        let generators = stop.clone().run_until_cancelled_owned(credentials.clone().follow_generators());
-        let rotations = secrets.mirror.clone().run(stop.clone());
+        // Build a future for each loop. Besides the queues, `first_look` checks the Secrets of the synced
+        // ExternalSecrets once, `sweeps` deletes the operator's own Secrets when they expire, `generators` polls the
+        // generators for edits, and `rotations` writes the Rotation objects.
+        let sweeper_shared = shared.clone();
+        let first_look = stop.clone().run_until_cancelled_owned(external_secrets.clone().first_look());
+        let reconciled = external_secrets.clone();
+        let syncs = external_secrets_queue.run(stop.clone(), move |work| reconciled.clone().reconcile(work));
+        let sweeps = external_secrets
+            .sweeps
+            .clone()
+            .run(stop.clone(), move |work| sweeper::reconcile(sweeper_shared.clone(), work));
+        let generators = stop.clone().run_until_cancelled_owned(generator_states.clone().follow_generators());
+        let rotations = external_secrets.mirror.clone().run(stop.clone());
         let validations = stores_queue.run(stop.clone(), move |work| stores.clone().reconcile(work));
-        let states = states_queue.run(stop.clone(), move |work| credentials.clone().reconcile(work));
+        let states = states_queue.run(stop.clone(), move |work| generator_states.clone().reconcile(work));
 
+        // Name the loops for the health checks, and add the optional ones.
         let mut controllers = vec![
             ("sweeper", sweeps.boxed()),
             ("generators", generators.map(drop).boxed()),
@@ -233,7 +255,7 @@ fn controllers(
         if let Some(pushes) = pushes {
             controllers.push(("pushsecret", pushes.run(stop.clone()).boxed()));
         }
-        for parent in parents {
+        for parent in cluster_controllers {
             controllers.push((parent.name(), parent.run(stop.clone()).boxed()));
         }
         if let Some(task) = leader_task {
@@ -242,7 +264,8 @@ fn controllers(
 
         let probed =
             controllers.into_iter().map(|(name, controller)| shared.probes.task(name, &stop, controller));
-        // In one task, the work of any queue would poll all the others, and delay the renewal of the Lease.
+        // Run each loop in a task of its own. In one task, the work of any queue would poll all the others, and delay
+        // the renewal of the Lease.
         JoinSet::from_iter(probed.map(within_term)).join_all().map(drop).boxed()
     }
 }

@@ -182,6 +182,7 @@ impl Default for Options {
 
 /// Builds the [`View`] for a configuration, with empty caches. `calls` counts the calls to stores.
 pub(crate) fn view(config: &OperatorConfig, options: &Options, api: Api, calls: Arc<dyn Calls>) -> View {
+    // Configure the resolver, which reads values from stores and renders templates.
     let mut resolver = coffer_resolver::Config::new(api.clone(), config.clock.clone(), config.random.clone());
     resolver.providers.clone_from(&config.providers);
     resolver.ambient = options.ambient.clone().unwrap_or(resolver.ambient);
@@ -195,6 +196,8 @@ pub(crate) fn view(config: &OperatorConfig, options: &Options, api: Api, calls: 
     let store_fields = Arc::new(StoreFields::new(api.clone(), config.clock.clone()));
     resolver.write_check = Some(store_fields.clone());
 
+    // Collect the settings of the controllers. An empty `config.namespace` means that the operator serves all
+    // namespaces.
     let settings = Settings {
         concurrent: config.concurrent,
         concurrent_total: options.concurrent_total,

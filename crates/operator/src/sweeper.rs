@@ -40,12 +40,14 @@ async fn sweep(shared: &Shared, work: &Work<ObjectKey>) -> Result<Outcome, ApiEr
     let Some((version, meta)) = shared.caches.secrets.get_versioned(key) else { return Ok(Outcome::Done) };
     let now = shared.clock.now();
 
+    // Each arm returns if the Secret has to stay. One without a lifetime is not the operator's own.
     match meta.lifetime.as_deref() {
         None => return Ok(Outcome::Done),
         Some(Lifetime::Until(end) | Lifetime::OfTarget(_, _, Some(end))) if now < *end => {
             return Ok(Outcome::After(schedule::span(now, *end)));
         }
         Some(Lifetime::Until(_)) => {}
+        // The Secret lives as long as a GeneratorState. The API server has to confirm that it is gone.
         Some(Lifetime::OfState(name)) => {
             let state = ObjectKey::new(&key.namespace, name);
             if shared.caches.generator_states.get(&state).is_some() {
@@ -57,18 +59,23 @@ async fn sweep(shared: &Shared, work: &Work<ObjectKey>) -> Result<Outcome, ApiEr
             saved::remove_finalizer(&shared.api, key).await?;
             return internal::delete(&shared.api, key, "").await.map(|()| Outcome::Done);
         }
+        // The Secret is a record of generated values. It lives while its target exists or an ExternalSecret names that,
+        // and then until `end` if it has passwords.
         Some(Lifetime::OfTarget(name, created, end)) => {
             let target = ObjectKey::new(&key.namespace, name);
             if shared.caches.secrets.get(&target).is_some() {
                 return Ok(Outcome::Done);
             }
 
-            // A restore may create the target after its record. Fresh work comes from a deletion, and so does not wait.
+            // A restore may create the target after its record, so a young record waits. Work with the urgency `Fresh`
+            // comes from a deletion, and so does not.
             let may_await_restore =
                 work.urgency != Urgency::Fresh && schedule::span(*created, now) < RESTORE_TIMEOUT;
             if may_await_restore || is_needed(shared, &target).await? {
                 return Ok(Outcome::After(POLL_INTERVAL));
             }
+            // The first time that the target is found gone, keep the passwords for seven more days. A foreign or
+            // damaged record is deleted at once.
             if end.is_none() {
                 match keep_passwords(shared, &target, &version).await {
                     Ok(outcome) => return Ok(outcome),

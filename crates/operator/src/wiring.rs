@@ -17,6 +17,9 @@ use crate::{external_secret, push_secret, store};
 impl Watches {
     /// Starts the watches of PushSecrets, ExternalSecrets, stores, Secrets and namespaces. Each passes its changes
     /// to the controllers that they concern.
+    ///
+    /// `secrets`, `stores` and `pushes` are the controllers of ExternalSecrets, stores and PushSecrets. `feed` fills a
+    /// cache with what its `keep` function extracts from each object, and calls back at each change.
     pub(crate) fn spawn(
         &self,
         tasks: &mut JoinSet<()>,
@@ -28,6 +31,7 @@ impl Watches {
             tasks.spawn(self.task("pushsecrets", pushes.clone().watch(self.clone())));
         }
 
+        // Watch ExternalSecrets. The controller of the stores that they use is told too.
         let caches = &self.shared.caches;
         let controller = secrets.clone();
         let shared = self.shared.clone();
@@ -43,6 +47,8 @@ impl Watches {
             },
         ));
 
+        // Watch both kinds of store, but ClusterSecretStores only if the operator serves all namespaces. `validated`
+        // says whether the store controller is turned on for the kind.
         for (resource, cache, validated) in [
             (&SECRET_STORES, &caches.secret_stores, self.shared.settings.secret_stores),
             (&CLUSTER_SECRET_STORES, &caches.cluster_stores, self.shared.settings.cluster_stores),
@@ -76,6 +82,7 @@ impl Watches {
             });
         }
 
+        // Watch the metadata of Secrets, and that of namespaces if the operator serves all of them.
         let controller = secrets.clone();
         let secrets = secrets.clone();
         let stores = stores.clone();

@@ -43,6 +43,8 @@ impl Child {
     /// Parses an object of the child kind. Returns `None` if no parent of this kind controls it or has inherited
     /// it.
     pub(super) fn parse(kind: &Kind, mut meta: Meta, object: &Json) -> Option<Box<Self>> {
+        // Find the parent: the controlling owner, or else the first one that waits. A parent that wants this child
+        // while another has it waits as an owner that is not the controller.
         let owners = &object["metadata"]["ownerReferences"];
         let list = owners.as_array()?;
         let waiting: Vec<&Json> =
@@ -60,16 +62,7 @@ impl Child {
         let mut conditions = object["status"]["conditions"].as_array().into_iter().flatten();
         let ready = conditions.find(|condition| condition["type"] == "Ready");
         // A child can be Ready without having delivered all its values, and must then not replace a predecessor.
-        let has_delivered = if kind.is_external_secret() {
-            let is_bound = object["status"]["binding"]["name"].as_str().is_some_and(|name| !name.is_empty());
-            ready.is_some_and(|ready| {
-                let is_whole =
-                    Received::decode(ready["message"].as_str().unwrap_or_default()) != Received::Part;
-                is_whole && (ready["reason"] == "ResourceSynced" || ready["reason"] == SYNCED && is_bound)
-            })
-        } else {
-            object["status"]["syncedPushSecrets"].as_object().is_some_and(|stores| !stores.is_empty())
-        };
+        let has_delivered = has_delivered(kind, object, ready);
 
         Some(Box::new(Self {
             readiness: match ready.and_then(|ready| ready["status"].as_str()) {
@@ -200,6 +193,20 @@ impl Child {
         owners.retain(|owner| !(is_parent(kind, owner) && removed.iter().any(|name| owner["name"] == *name)));
         owners.extend(added);
         (owners != *current).then_some(owners)
+    }
+}
+
+/// Whether the status of the child `object` shows that an ExternalSecret has written all its values, or that a
+/// PushSecret has pushed to a store. `ready` is its Ready condition.
+fn has_delivered(kind: &Kind, object: &Json, ready: Option<&Json>) -> bool {
+    if kind.is_external_secret() {
+        let is_bound = object["status"]["binding"]["name"].as_str().is_some_and(|name| !name.is_empty());
+        ready.is_some_and(|ready| {
+            let is_whole = Received::decode(ready["message"].as_str().unwrap_or_default()) != Received::Part;
+            is_whole && (ready["reason"] == "ResourceSynced" || ready["reason"] == SYNCED && is_bound)
+        })
+    } else {
+        object["status"]["syncedPushSecrets"].as_object().is_some_and(|stores| !stores.is_empty())
     }
 }
 

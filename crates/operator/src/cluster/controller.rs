@@ -213,6 +213,8 @@ impl Controller {
 
     /// Passes the children of a deleted parent to their successors, deletes the others, and removes the finalizers.
     /// As in upstream, a ClusterPushSecret leaves the children without a successor to the garbage collector.
+    ///
+    /// A successor is another parent that wants the same child.
     async fn finalize(&self, object: &Parent) -> Result<Outcome, ApiError> {
         let parent = &object.meta;
         if !parent.has_finalizer(self.kind.finalizer) {
@@ -222,8 +224,9 @@ impl Controller {
 
         let mut report = Report::default();
         let mut children = self.children_of(object);
-        // Children can also pass to a parent that seems to have a typo in its selector. An orphaning deletion destroys
-        // nothing, so it needs no such parent.
+        // Pass on the children that have a successor. A cascading deletion would destroy the values of the rest, so
+        // those can also pass to a parent that seems to have a typo in its selector. Whether a child has the only copy
+        // of a value is part of that guess.
         let cascades = !parent.has_finalizer("orphan");
         if cascades && self.kind.is_external_secret() {
             for child in &mut children {
@@ -235,7 +238,8 @@ impl Controller {
             unwanted = self.pass_on_misspelled(parent, unwanted, &mut report).await?;
         }
 
-        // A child is too destructive if its own policy deletes its values, but the parent's would leave them.
+        // A cascading deletion deletes the remaining ExternalSecrets. PushSecrets only get `deletionPolicy: None` if
+        // they are "too destructive": their own policy deletes their values, but the parent's would leave them.
         if !self.kind.is_external_secret() {
             for child in unwanted.iter().filter(|child| child.is_too_destructive) {
                 self.leave_values(&child.key, &mut report).await;
@@ -245,8 +249,10 @@ impl Controller {
                 self.delete_child(removal, &mut report).await;
             }
         }
+        // Remove the parent's finalizer from every namespace.
         self.hold_namespaces(parent, |_| false, &mut report).await;
 
+        // The parent keeps its own finalizer until no step needs a retry.
         if report.retry {
             let kind = self.kind.parent.kind;
             tracing::warn!(name = parent.name, errors = ?report.failed, "could not clean up a {kind}");
@@ -288,15 +294,16 @@ impl Controller {
         let needs_finalizer = self.needs_finalizer(parent, spec);
         meta.set_finalizer(&self.shared.api, &self.kind.parent, self.kind.finalizer, needs_finalizer).await?;
 
+        // Write the child into each selected namespace. `written` gets the readiness of those that are now current.
         let name = spec.child_name(meta);
-        let targets = self.namespaces.select("", |key, namespace| {
+        let selected = self.namespaces.select("", |key, namespace| {
             (spec.selects(namespace) && !namespace.is_deleting()).then(|| key.name.clone())
         });
-        let targets = BTreeSet::from_iter(targets);
+        let selected = BTreeSet::from_iter(selected);
         let mut report = Report::default();
         let mut written = BTreeMap::new();
         let desired = child::desired(self.kind, meta, spec, name);
-        for namespace in &targets {
+        for namespace in &selected {
             let readiness =
                 self.write_child(meta, &ObjectKey::new(namespace, name), &desired, &mut report).await;
             if let Some(readiness) = readiness {
@@ -307,22 +314,18 @@ impl Controller {
         // Find out which of the unwanted children have the only copy of a value.
         let mut children = self.children_of(parent);
         let target = child::target(self.kind, &spec.child, name);
-        for child in &mut children {
-            let is_wanted = child.key.name == name && targets.contains(&child.key.namespace);
-            let has_heir = child.target == target && targets.contains(&child.key.namespace);
-            if self.kind.is_external_secret() && !is_wanted {
-                child.has_only_copy = self.has_only_copy(child, &mut report);
-            }
-            child.has_only_copy |= !is_wanted && !has_heir && self.rarely_generates(&child.key);
-        }
+        self.mark_only_copies(&mut children, name, &target, &selected, &mut report);
 
         // The writes can take long, and a spec that was corrected in the meantime must not delete anything.
         if self.parents.get(&meta.key()).is_none_or(|current| current.meta.generation != meta.generation) {
             return Ok(crate::api::object::stale());
         }
-        self.stop_waiting(meta, name, &targets, &mut report).await;
 
-        // An unwanted child is held, passed to another parent, or deleted.
+        // Stop waiting to inherit those children of other parents that this one no longer wants.
+        self.stop_waiting(meta, name, &selected, &mut report).await;
+
+        // Remove the unwanted children. `goal` describes the wanted ones, and `recorded` the namespace selectors that
+        // the parent has accepted before, so that a new one can be suspected of a typo.
         let namespaces = self.namespaces.select("", |_, namespace| Some(namespace.clone()));
         let recorded = meta.annotations.get(SELECTORS).map(String::as_str);
         let goal = Goal::Children {
@@ -333,33 +336,22 @@ impl Controller {
             target: target.as_deref(),
             written: &written,
         };
-        let too_destructive: BTreeSet<ObjectKey> =
-            children.iter().filter(|child| child.is_too_destructive).map(|child| child.key.clone()).collect();
-        let decision = removal::decide(goal, children);
-        for (key, hold) in &decision.held {
-            report.held(self.kind, key, hold);
-            if !self.kind.is_external_secret() && too_destructive.contains(key) {
-                self.leave_values(key, &mut report).await;
-            }
-        }
-        for removal in self.pass_on(meta, decision.removals, Removal::key, &mut report).await? {
-            self.delete_child(removal, &mut report).await;
-        }
-        if let Some(selectors) = decision.record {
-            self.record_selectors(meta, &selectors, &mut report).await;
-        }
+        self.remove_unwanted(meta, goal, children, &mut report).await?;
         if report.conflict {
             return Ok(crate::api::object::stale());
         }
 
+        // Keep the parent's finalizer on exactly the provisioned namespaces. Here too, a conflict means that a cache
+        // was behind, so the reconcile is retried.
         let provisioned = report.provisioned.clone();
         self.hold_namespaces(meta, |namespace| provisioned.contains(&namespace.name), &mut report).await;
         if report.conflict {
             return Ok(crate::api::object::stale());
         }
 
+        // Report the result, and schedule the next reconcile.
         self.write_status(parent, report.status(name), "", report.message()).await?;
-        if targets.is_empty() {
+        if selected.is_empty() {
             self.warn_about_empty_selection(meta, spec);
         }
         if !report.failed.is_empty() {
@@ -370,6 +362,53 @@ impl Controller {
             Duration::ZERO => Outcome::Done,
             refresh => Outcome::After(schedule::period(&meta.name, refresh, self.shared.clock.now())),
         })
+    }
+
+    /// Holds, passes to another parent or deletes each of the `children` that `goal` does not want. Then records the
+    /// namespace selectors that the parent has accepted, if those have changed.
+    async fn remove_unwanted(
+        &self,
+        parent: &Meta,
+        goal: Goal<'_>,
+        children: Vec<Existing>,
+        report: &mut Report,
+    ) -> Result<(), ApiError> {
+        let too_destructive: BTreeSet<ObjectKey> =
+            children.iter().filter(|child| child.is_too_destructive).map(|child| child.key.clone()).collect();
+        let decision = removal::decide(goal, children);
+        for (key, hold) in &decision.held {
+            report.held(self.kind, key, hold);
+            if !self.kind.is_external_secret() && too_destructive.contains(key) {
+                self.leave_values(key, report).await;
+            }
+        }
+        for removal in self.pass_on(parent, decision.removals, Removal::key, report).await? {
+            self.delete_child(removal, report).await;
+        }
+        if let Some(selectors) = decision.record {
+            self.record_selectors(parent, &selectors, report).await;
+        }
+        Ok(())
+    }
+
+    /// Works out `has_only_copy` for the `children` that the parent no longer wants. It wants a child called `name` in
+    /// each `selected` namespace, and an ExternalSecret among those writes the Secret `target`.
+    fn mark_only_copies(
+        &self,
+        children: &mut [Existing],
+        name: &str,
+        target: &Option<String>,
+        selected: &BTreeSet<String>,
+        report: &mut Report,
+    ) {
+        for child in children {
+            let is_wanted = child.key.name == name && selected.contains(&child.key.namespace);
+            let has_successor = child.target == *target && selected.contains(&child.key.namespace);
+            if self.kind.is_external_secret() && !is_wanted {
+                child.has_only_copy = self.has_only_copy(child, report);
+            }
+            child.has_only_copy |= !is_wanted && !has_successor && self.rarely_generates(&child.key);
+        }
     }
 
     /// Whether `parent` needs its finalizer. ESO never removes one from a ClusterPushSecret, so that kind gets it
@@ -411,6 +450,8 @@ impl Controller {
                 }
             }
             Some(Some(child)) => {
+                // Report the name as taken, and wait to inherit the child by becoming its second owner, unless this
+                // parent's spec could delete pushed values that the child would leave.
                 report.taken(self.kind, key, Some(child.parent.as_str()));
                 let waits = !child.is_endangered_by(self.kind, &desired["spec"]);
                 self.set_waiting(parent, key, waits, report).await;

@@ -47,6 +47,8 @@ async fn of_kind(view: &View, kind: &'static Kind, scope: &str) -> Result<Vec<Ch
 }
 
 /// Lists the parents, the children and the namespaces, and compares what each parent wants with what exists.
+///
+/// `scope` is the namespace whose children count, or "" for all.
 async fn compare(view: &View, kind: &'static Kind, scope: &str) -> Result<Vec<ChildEntry>, ApiError> {
     let parents = match all_parents(&view.api, kind).await {
         // The CRD is optional.
@@ -57,7 +59,7 @@ async fn compare(view: &View, kind: &'static Kind, scope: &str) -> Result<Vec<Ch
         return Ok(Vec::new());
     }
     if scope.is_empty() {
-        // Only to find the parents' unknown fields.
+        // The result is discarded: listing makes `view` note the unknown fields of the parents, which the plan reports.
         list(view, &kind.parent, "", &Informer::<()>::default(), |_| None).await?;
     }
 
@@ -70,22 +72,22 @@ async fn compare(view: &View, kind: &'static Kind, scope: &str) -> Result<Vec<Ch
     for parent in &parents {
         let meta = &parent.meta;
         // Each child counts as removed until the parent turns out to want it.
-        let own = children.select("", |key, child| {
+        let own_children = children.select("", |key, child| {
             let is_own = child.as_deref().is_some_and(|it| it.parent == meta.name && !it.deleting);
             is_own.then(|| (key.clone(), ChildChange::Remove))
         });
-        let mut changes = BTreeMap::from_iter(own);
+        let mut changes = BTreeMap::from_iter(own_children);
         if !meta.is_deleting() {
             // An invalid spec changes nothing.
             let Ok((spec, _)) = &parent.spec else { continue };
             let name = spec.child_name(meta);
             let desired = child::desired(kind, meta, spec, name);
             let wanted = namespaces.select("", |_, namespace| {
-                (["", &namespace.name].contains(&scope)
-                    && spec.selects(namespace)
-                    && !namespace.is_deleting())
-                .then(|| ObjectKey::new(&namespace.name, name))
+                let is_in_scope = ["", &namespace.name].contains(&scope);
+                (is_in_scope && spec.selects(namespace) && !namespace.is_deleting())
+                    .then(|| ObjectKey::new(&namespace.name, name))
             });
+            // A wanted child is created if it is missing, and updated if this parent has it and would edit it.
             for key in wanted {
                 let is_own = changes.remove(&key).is_some();
                 let change = match children.get(&key).as_deref() {

@@ -34,6 +34,8 @@ pub(crate) async fn make_way(
         return Ok(false);
     }
 
+    // Look for a parent that could need the values: a `successor`, which wants a child of this name here, or one whose
+    // policy leaves the values of a deleted child.
     let api = &shared.api;
     let parents = match all_parents(api, kind).await {
         // Without the CRD or the permission, no parent gets a child.
@@ -41,44 +43,49 @@ pub(crate) async fn make_way(
         parents => parents?,
     };
     let living = Vec::from_iter(parents.iter().filter(|parent| !parent.meta.is_deleting()));
-    let waiting = waiting_parent(shared, living.clone(), key).await?;
-    // A foreground deletion, or that of the namespace, deletes a child that has not got the last edit of its parent.
-    let leaves = |parent: &&Parent| parent.spec.as_ref().is_ok_and(|(spec, _)| !destroys(kind, &spec.child));
-    if waiting.is_none() && !parents.iter().any(|parent| leaves(&parent)) {
+    let successor = waiting_parent(shared, living.clone(), key).await?;
+    // The child's own policy may differ, because a foreground deletion, or that of the namespace, deletes a child that
+    // has not got the last edit of its parent.
+    let leaves_values =
+        |parent: &&Parent| parent.spec.as_ref().is_ok_and(|(spec, _)| !destroys(kind, &spec.child));
+    if successor.is_none() && !parents.iter().any(|parent| leaves_values(&parent)) {
         return Ok(false);
     }
 
-    // Read the object again, to see whether its own parent or a waiting one needs the values.
-    let read = async || {
+    // Read the object again, and find its own parent. If it is gone or was recreated, nothing is left to do.
+    let read_object = async || {
         let object = shared.look_up(resource, key).await?.map(Object::into_json).unwrap_or_default();
         Ok::<_, ApiError>(Meta::of(&object).filter(|meta| meta.uid == uid).map(|meta| (meta, object)))
     };
-    let Some((meta, object)) = read().await? else { return Ok(true) };
+    let Some((meta, object)) = read_object().await? else { return Ok(true) };
     let reference = meta.reference(resource);
     let owners = object["metadata"]["ownerReferences"].as_array().cloned().unwrap_or_default();
     let owns = |parent: &&Parent| owners.iter().any(|owner| owner["uid"] == parent.meta.uid);
     let child = Child::parse(kind, meta, &object);
-    let own = parents
+    let own_parent = parents
         .iter()
         .filter(owns)
         .find(|it| child.as_ref().is_some_and(|child| child.parent == it.meta.name));
 
-    let text = match waiting {
-        _ if destroys(kind, &object["spec"]) && own.as_ref().is_some_and(leaves) => {
+    // Decide whether the values stay, and word the reason for the event.
+    let text = match successor {
+        _ if destroys(kind, &object["spec"]) && own_parent.as_ref().is_some_and(leaves_values) => {
             format!("its values stay, as the policy of its {} says", kind.parent.kind)
         }
         // Deleting the child of a parent that still exists is a request for new values.
-        Some(parent) if own.is_none_or(|it| it.meta.is_deleting()) => {
+        Some(parent) if own_parent.is_none_or(|it| it.meta.is_deleting()) => {
             format!("its values stay for the child of {} {parent}", kind.parent.kind)
         }
         _ => return Ok(false),
     };
 
+    // Make the deletion an orphaning one, and remove the finalizer. The garbage collector edits the same list, so a
+    // conflict is retried.
     api.delete_orphaning(resource, key, Preconditions { uid, resource_version: "" }).await?;
     shared.recorder.record(&reference, Severity::Normal, "HandedOver", text);
     let mut result = Ok(());
     for _ in 0..ATTEMPTS {
-        let Some((meta, _)) = read().await? else { return Ok(true) };
+        let Some((meta, _)) = read_object().await? else { return Ok(true) };
         result = meta.set_finalizer(api, resource, finalizer, false).await.map(drop);
         if !result.as_ref().is_err_and(ApiError::is_conflict) {
             break;

@@ -88,7 +88,11 @@ pub(super) enum Hold {
 }
 
 /// Sorts the `children` that `goal` does not want into those to delete and those to hold.
+///
+/// A held child stays although it is unwanted. A removal that `orphans` deletes the child, but leaves its values. A
+/// successor is the child that takes over in the same namespace after a rename.
 pub(super) fn decide(goal: Goal<'_>, children: Vec<Existing>) -> Decision {
+    // A deleted parent wants no children, and holds none.
     let Goal::Children { spec, name, recorded, namespaces, target, written } = goal else {
         let removals =
             children.into_iter().map(|child| Removal { orphans: child.is_too_destructive, child }).collect();
@@ -97,11 +101,12 @@ pub(super) fn decide(goal: Goal<'_>, children: Vec<Existing>) -> Decision {
 
     let namespaces: BTreeMap<&str, &Meta> =
         namespaces.iter().map(|namespace| (namespace.name.as_str(), &**namespace)).collect();
-    // A term is one selector or namespace name. A new one that matches no namespace may be a typo.
-    let known: BTreeSet<&str> = recorded.unwrap_or_default().split(',').collect();
+    // Look for a typo. A term is one selector or namespace name in the spec, and `recorded` has the digests of those
+    // that the parent has accepted before. A new one that matches no namespace is suspect.
+    let accepted: BTreeSet<&str> = recorded.unwrap_or_default().split(',').collect();
     let terms = spec.terms();
-    let unmatched = terms.iter().find(|term| {
-        !known.contains(term.digest().as_str())
+    let possible_typo = terms.iter().find(|term| {
+        !accepted.contains(term.digest().as_str())
             && !namespaces.values().any(|namespace| !namespace.is_deleting() && term.matches(namespace))
     });
 
@@ -116,6 +121,7 @@ pub(super) fn decide(goal: Goal<'_>, children: Vec<Existing>) -> Decision {
                     continue;
                 }
                 orphans = target.is_some() && child.target.as_deref() == target;
+                // The old child waits until its successor is written and ready.
                 match written.get(&child.key.namespace) {
                     Some(_) if child.has_only_copy => Some(Hold::OnlyCopyRenamed),
                     // A successor with the same Secret cannot become ready before its predecessor is gone.
@@ -123,7 +129,8 @@ pub(super) fn decide(goal: Goal<'_>, children: Vec<Existing>) -> Decision {
                     _ => Some(Hold::NoSuccessor),
                 }
             }
-            _ => match unmatched {
+            // Its namespace is not selected.
+            _ => match possible_typo {
                 Some(term) => Some(Hold::UnmatchedTerm(term.problem())),
                 None => child.has_only_copy.then_some(Hold::OnlyCopyDeselected),
             },
@@ -134,7 +141,8 @@ pub(super) fn decide(goal: Goal<'_>, children: Vec<Existing>) -> Decision {
         }
     }
 
-    // The terms of a new parent stay new until one matches, because it may yet inherit children.
+    // Accept the present terms, unless one holds a child: `decision.record` is the new value for `recorded`. The terms
+    // of a new parent stay new until one matches, because it may yet inherit children.
     let has_matched = recorded.is_some() || namespaces.values().any(|namespace| spec.selects(namespace));
     if has_matched && !decision.held.iter().any(|(_, hold)| matches!(hold, Hold::UnmatchedTerm(_))) {
         let digests: BTreeSet<String> = terms.iter().map(Term::digest).collect();

@@ -186,12 +186,15 @@ pub fn run_with_consent(
     let view = options::view(&config, &options, api, Arc::new(Metrics::new(&config.metrics)));
 
     async move {
+        // Fill the caches. Before any store is contacted, ask for consent about the borrowers: the SecretStores that
+        // would send the caller's identity elsewhere.
         list_all(&view, &namespace).await?;
         let borrowers = note_stores(&view).await;
         if !consent(borrowers).await {
             view.resolver.connections.withhold_identity();
         }
 
+        // Rehearse the next refresh of each ExternalSecret: work out its result without writing anything.
         let objects = view.caches.external_secrets.select("", |_, object| Some(object.clone()));
         let rehearsal = rehearse::Rehearsal::new(&view, validate_stores);
         let entries = futures::stream::iter(0..objects.len()).map(|index| rehearsal.entry(&objects[index]));
@@ -200,6 +203,8 @@ pub fn run_with_consent(
             fields::mark_unsupported(&view, object, entry);
         }
 
+        // Note which login checks isolation would forbid, and collect the extensions: the features in use that ESO
+        // lacks.
         let mut extensions = Vec::new();
         for object in &objects {
             if view.manages(object) {
@@ -210,7 +215,8 @@ pub fn run_with_consent(
             }
         }
 
-        // `demands` collects the Secrets that the operator would create, to check them against quotas and policies.
+        // Rehearse the PushSecrets. `demands` collects the Secrets that the operator would create for both kinds, to
+        // check them against quotas and policies.
         let mut demands = Demands::default();
         objects.iter().for_each(|object| demands.add_external_secret(&view, object));
         let pushes =
@@ -218,6 +224,7 @@ pub fn run_with_consent(
         view.resolver.connections.close().await;
         let push_secrets_unknown = pushes.as_ref().err().map(|error| error.message.clone());
 
+        // Find the children that the cluster kinds would create, update or remove, and assemble the report.
         let children = if has_cluster_stores(&view, &namespace) {
             cluster::pending::changes(&view, &namespace).await
         } else {

@@ -38,6 +38,8 @@ pub(super) async fn run(
     }
 
     let objects = cache.select("", |_, object| Some(object.clone()));
+    // If only PushSecrets use ClusterSecretStores, those are not cached yet. List them, with the namespaces and Secrets
+    // that they may refer to.
     let caches = &view.caches;
     if caches.cluster_stores.is_empty()
         && super::has_cluster_stores(view, namespace)
@@ -48,6 +50,7 @@ pub(super) async fn run(
         list(view, &SECRETS, "", &caches.secrets, keep_secret).await?;
     }
 
+    // Collect the features that ESO lacks from each PushSecret's generator.
     for object in &objects {
         let Some(generator) = object.spec.as_ref().ok().and_then(|it| it.selector.generator_ref.as_ref())
         else {
@@ -64,6 +67,7 @@ pub(super) async fn run(
         );
     }
 
+    // Rehearse each PushSecret. A push that may back up the value that it replaces needs one more Secret.
     objects.iter().for_each(|object| demands.add_push_secret(view, object));
     let entries =
         futures::stream::iter(0..objects.len()).map(|index| rehearse(view, &cache, &objects[index]));

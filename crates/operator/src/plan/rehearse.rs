@@ -141,9 +141,12 @@ impl<'a> Rehearsal<'a> {
 
     /// Works out what the next refresh would do to the target, with the generated values that are stored. `stand_ins`
     /// gives placeholders instead of running a generator. A replacement at the interval does not count as a change.
+    ///
+    /// `Ok` and `Err` are both results for the report; `Err` only lets `?` end the rehearsal early.
     async fn rehearse(&self, observed: &Observed<'_>, mut stand_ins: StandIns) -> Result<Finding, Finding> {
         let view = self.view;
         let Observed { object, spec, stored, now, .. } = observed;
+        // Read the texts that the template refers to, and check it.
         let template = spec.target.template.as_deref();
         let sources =
             view.resolver.template_sources(&object.key.namespace, template).await.map_err(unknown)?;
@@ -155,6 +158,8 @@ impl<'a> Rehearsal<'a> {
                 .map_err(unknown)?;
         }
 
+        // `next` has the stored generated values that the refresh would keep. `is_out_of_date` says whether it would
+        // run at once, for a reason other than the interval.
         let mut next = NextGeneration::new((object, spec), stored, &BTreeSet::new(), false, *now);
         next.follow_edits(spec, &stand_ins.0);
         let is_out_of_date = is_out_of_date(observed);
@@ -165,10 +170,13 @@ impl<'a> Rehearsal<'a> {
                 produce::fetch(view, (object, spec), &next, Freshness::within(WINDOW), &mut stand_ins)
                     .await
                     .map_err(unknown)?;
+            // An up-to-date target is not compared if it has no next refresh, or that cannot be rehearsed.
             if let Some(found) = at_rest(observed, &next).filter(|_| !is_out_of_date) {
                 return Ok(found);
             }
 
+            // Check what would stop a real refresh before a generator runs: the target has another controller, or it is
+            // missing and should be restored from a backup.
             match &observed.target.secret {
                 Some(secret) if next.issues(spec) && spec.target.creation != CreationPolicy::None => {
                     target::check_controller(object, spec, secret).map_err(unknown)?
@@ -183,6 +191,7 @@ impl<'a> Rehearsal<'a> {
                 }
             }
 
+            // If a generator has neither stored values nor placeholders, there is nothing to render and compare.
             let (_, issued) = &values;
             let needs_generator = next.generation.entries.len() + issued.len() < spec.generators().count();
             if needs_generator {
@@ -195,6 +204,7 @@ impl<'a> Rehearsal<'a> {
                 });
             }
 
+            // Render the target, and describe what the controller would do with it.
             let existing = observed.target.object();
             match produce::render(view, (object, spec), next.clone(), values, &sources, existing).await {
                 Ok(product) => return Ok(describe(observed, &product, decide(observed, &product))),
@@ -298,6 +308,7 @@ fn at_rest(Observed { object, spec, target, .. }: &Observed<'_>, next: &NextGene
 /// Turns the `decision` of a rehearsed refresh into its verdict, the keys that would change, and notes for the
 /// reader.
 fn describe(observed: &Observed<'_>, product: &Product, decision: Result<Decision, Refusal>) -> Finding {
+    // A refresh that would be refused is unsupported if it is forbidden, and otherwise unknown.
     let Decision { actions, ending } = match decision {
         Ok(decision) => decision,
         Err(Refusal::Held(hold @ Hold::Forbidden(_))) => return unsupported(hold),
@@ -305,6 +316,7 @@ fn describe(observed: &Observed<'_>, product: &Product, decision: Result<Decisio
         Err(refusal) => return unknown(refusal),
     };
 
+    // The first note says how the refresh would end. `existing` is the present target, or null if there is none.
     let existing = observed.target.object().cloned().unwrap_or_else(|| json!(observed.target.secret));
     let note = match ending {
         Ending::NothingToWrite => {
@@ -324,6 +336,7 @@ fn describe(observed: &Observed<'_>, product: &Product, decision: Result<Decisio
     };
     let mut notes = Vec::from_iter(note.map(str::to_owned));
 
+    // Derive the verdict from the actions. `compare` gives that of a write, and sets `keys` to what it would change.
     let mut verdict = Verdict::Unchanged;
     let mut keys = BTreeSet::new();
     let mut compare = |wanted: &Json| {
@@ -348,6 +361,7 @@ fn describe(observed: &Observed<'_>, product: &Product, decision: Result<Decisio
         }
     }
 
+    // Add notes on generated values that are known only in their rendered form, and on a random template.
     if product.generation.as_ref().is_some_and(|it| !it.imported.values.is_empty()) {
         notes.push(OPAQUE.to_owned());
     }

@@ -117,8 +117,12 @@ pub(crate) fn expand<'a>(
     is_target: &dyn Fn(&StoreRef) -> bool,
     engine: &Engine,
 ) -> Result<Vec<Write<'a>>, EntryError> {
+    // `meter` limits the work that one spec can cause; `spend` and `charged` fail once that is used up.
     let meter = &engine.meter();
     let mut writes = Vec::new();
+
+    // Expand the `dataTo` rules for this store. `origins` has the rule and source key behind each remote key, so that a
+    // duplicate can name both. A write without a source key is a bundle: several keys in one value.
     let mut origins = HashMap::new();
     let rules = spec.data_to.iter().filter(|rule| rule.store_ref.as_ref().is_some_and(is_target));
     for (index, rule) in rules.enumerate() {
@@ -148,6 +152,7 @@ pub(crate) fn expand<'a>(
         }
     }
 
+    // Add the explicit entries. One that converts key names costs work for each key of the source.
     for entry in &spec.data {
         let steps = if entry.conversion_strategy == Conversion::None { 1 } else { KEY_STEPS * data.len() };
         meter.spend(steps)?;

@@ -54,34 +54,38 @@ pub(crate) struct PushSecret {
 }
 
 impl PushSecret {
+    /// Parses a PushSecret for the cache, and decodes the receipts in its status into its `ledger`. An invalid spec is
+    /// kept as an error, so that the object can still be reported and finalized.
     pub(crate) fn parse(meta: Meta, object: &Json) -> Self {
-        let json = &object["spec"];
+        let spec_json = &object["spec"];
         let digest = |json: Json| hash::json_hash(&json)[..8].to_owned();
-        let interval = interval(json);
+        let interval = interval(spec_json);
         let status = Status::deserialize(&object["status"]).unwrap_or_default();
         // The ownership to assume for the status entries that ESO has written without a receipt.
-        let legacy =
-            if json["updatePolicy"] == "IfNotExists" { Ownership::Uncertain } else { Ownership::Legacy };
+        let legacy_ownership =
+            if spec_json["updatePolicy"] == "IfNotExists" { Ownership::Uncertain } else { Ownership::Legacy };
         let mut owners = object["metadata"]["ownerReferences"].as_array().into_iter().flatten();
 
-        // Under an interval of 0, only an edit causes a push. `request` is a digest of the parts whose edit counts.
-        let request_with = |counts: fn(&str) -> bool| {
+        // Under an interval of 0, only an edit causes a push. `request` is a digest of the parts whose edit counts: the
+        // spec without `deletionPolicy`, and the annotations that request a push or adopt values.
+        let digest_with_annotations = |counts: fn(&str) -> bool| {
             let mut annotations = meta.annotations.clone();
-            let mut fields = json.as_object().cloned().unwrap_or_default();
+            let mut fields = spec_json.as_object().cloned().unwrap_or_default();
             annotations.retain(|name, _| counts(name));
             fields.remove("deletionPolicy");
             digest(json!([annotations, fields]))
         };
         let request = matches!(interval, Ok(Duration::ZERO))
-            .then(|| request_with(|name| is_request(name) || name == ADOPT));
+            .then(|| digest_with_annotations(|name| is_request(name) || name == ADOPT));
 
-        let mut ledger = Ledger::decode(&status.synced_push_secrets, legacy);
+        let mut ledger = Ledger::decode(&status.synced_push_secrets, legacy_ownership);
         if let Some(request) = &request {
-            // Convert the digests of earlier releases. Up to 0.1.1, each of Coffer's own names counted, even a
+            // Each receipt has the `request` of its push. Convert those that earlier releases computed from other
+            // annotations, so that an upgrade causes no push. Up to 0.1.1, each of Coffer's own names counted, even a
             // mistyped one.
-            ledger.rename_request(&request_with(|name| !is_bookkeeping(name)), request);
+            ledger.rename_request(&digest_with_annotations(|name| !is_bookkeeping(name)), request);
             ledger.rename_request(
-                &request_with(|name| !is_bookkeeping(name) || is_of_tool_unknown_in_0_1_0(name)),
+                &digest_with_annotations(|name| !is_bookkeeping(name) || is_of_tool_unknown_in_0_1_0(name)),
                 request,
             );
         }
@@ -89,7 +93,7 @@ impl PushSecret {
         Self {
             spec: interval.clone().and_then(|_| parse_spec(object)).map(Arc::new),
             interval: interval.unwrap_or_default(),
-            deletion_policy: DeletionPolicy::deserialize(&json["deletionPolicy"]).unwrap_or_default(),
+            deletion_policy: DeletionPolicy::deserialize(&spec_json["deletionPolicy"]).unwrap_or_default(),
             ledger,
             status,
             created: object["metadata"]["creationTimestamp"].as_str().and_then(|time| time.parse().ok()),
@@ -99,7 +103,7 @@ impl PushSecret {
                 .map(str::to_owned),
             version: hash::synced_version(meta.generation, &meta.labels, &meta.annotations),
             request,
-            template: digest(json!([json["template"]["data"], json["template"]["templateFrom"]])),
+            template: digest(json!([spec_json["template"]["data"], spec_json["template"]["templateFrom"]])),
             meta,
         }
     }

@@ -8,8 +8,8 @@ use coffer_runtime::events::Severity;
 use serde_json::json;
 
 use super::decide::{Decision, Step};
-use super::deletion::{Proof, Removal};
-use super::observed::{Content, Marker, Target, WayBack};
+use super::deletion::{Proof, Reason, Removal};
+use super::observed::{Content, Marker, Target, Want, WayBack};
 use super::remote::Remote;
 use super::status::StatusWriter;
 use super::stores::Stores;
@@ -48,14 +48,18 @@ struct Write<'d> {
 impl Actor<'_, '_> {
     /// Performs the step of `decision` for each wanted address, and returns their errors together. A step that fails
     /// holds up no other remote secret.
+    ///
+    /// A `target` is one such address with the value for it.
     pub(super) async fn push(&mut self, decision: &Decision<'_>) -> Result<(), Error> {
+        // Collect the writes, and handle the steps that write nothing.
         let mut errors = decision.errors.clone();
         let mut writes = Vec::new();
         // The addresses whose receipts still need the store's version and identity of the remote secret.
         let mut unconfirmed = Vec::new();
         for (target, step) in &decision.steps {
-            // An address that is wanted again must not be handed to another PushSecret.
             let known = self.status.ledger.get(&target.next.key()).cloned();
+            // Clear `stale`, which marks a receipt as unwanted: an address that is wanted again must not be handed to
+            // another PushSecret.
             if let Some(known) = &known {
                 self.status.ledger.put(Receipt { stale: false, ..known.clone() });
             }
@@ -63,37 +67,14 @@ impl Actor<'_, '_> {
             match *step {
                 Step::Write { ownership, keep } => writes.push(Write { target, ownership, keep }),
                 Step::Skip(ownership) => {
-                    let receipt = self.skipped(target, ownership);
-                    let is_new = target.prior.as_ref().is_none_or(|prior| {
-                        (prior.ownership, &prior.input, &prior.version)
-                            != (ownership, &receipt.input, &receipt.version)
-                    });
-                    if target.has(Content::Equal)
-                        && Ownership::Equal <= ownership
-                        && (is_new || self.stores.object.has_failed())
-                    {
+                    if self.record_skip(target, ownership) {
                         unconfirmed.push(*target);
                     }
-                    self.status.ledger.put(receipt);
                 }
                 Step::Withhold => {}
                 Step::Fail(ref error) => {
-                    // The receipt shows the rival that the address is wanted. Across namespaces, that counts only
-                    // if the store has let this PushSecret see the address.
-                    let may_claim = match error {
-                        Error::Refused(Refusal::Rival(_, rival)) => {
-                            rival.is_in_own_namespace() || !target.has(Content::Unknown)
-                        }
-                        _ => false,
-                    };
-                    if may_claim && known.is_none() {
-                        let Receipt { store, entry, location, .. } = &target.next;
-                        self.status.ledger.put(Receipt::new(
-                            store,
-                            entry,
-                            location.clone(),
-                            Ownership::Skipped,
-                        ));
+                    if known.is_none() {
+                        self.claim_from_rival(target, error);
                     }
                     errors.push(error.clone());
                 }
@@ -103,10 +84,12 @@ impl Actor<'_, '_> {
         // Nothing is written before the displaced values are backed up, and the status says which writes are intended.
         self.keep_displaced(&mut writes, &mut errors).await?;
         self.record_intents(&writes).await?;
+
+        // Write each remote secret.
         for writes in grouped(writes, |it| Some((it.target.next.store.clone(), it.target.location.whole()))) {
             let remote = self.stores.open(&writes[0].target.next.store).await?;
-            // If one of the entries is for the whole secret, the order of the writes matters, so they stay
-            // separate.
+            // Its properties go in one request if the store can do that. If one of the entries is for the whole secret,
+            // the order of the writes matters, so they stay separate.
             let joins =
                 remote.joins_properties() && writes.iter().all(|it| it.target.location.parent().is_some());
             for request in writes.chunks(if joins { writes.len() } else { 1 }) {
@@ -117,11 +100,41 @@ impl Actor<'_, '_> {
             }
         }
 
-        // This comes last, because each write of a property changes the version of the others.
+        // Read the versions and identities last, because each write of a property changes the version of the others.
         for target in unconfirmed {
             errors.extend(self.confirm(target).await.err());
         }
         if errors.is_empty() { Ok(()) } else { Err(Error::Push(errors)) }
+    }
+
+    /// Gives `target` a receipt if `error` says that a rival has written its address, which shows the rival that the
+    /// address is wanted. Across namespaces, that counts only if the store has let this PushSecret see the address.
+    fn claim_from_rival(&mut self, target: &Target, error: &Error) {
+        let may_claim = match error {
+            Error::Refused(Refusal::Rival(_, rival)) => {
+                rival.is_in_own_namespace() || !target.has(Content::Unknown)
+            }
+            _ => false,
+        };
+        if may_claim {
+            let Receipt { store, entry, location, .. } = &target.next;
+            self.status.ledger.put(Receipt::new(store, entry, location.clone(), Ownership::Skipped));
+        }
+    }
+
+    /// Updates the receipt of an address that this push does not write. Returns whether it still needs the store's
+    /// version and identity: the address has the source's value, and the receipt has changed or the last push has
+    /// failed.
+    fn record_skip(&mut self, target: &Target, ownership: Ownership) -> bool {
+        let receipt = self.skipped(target, ownership);
+        let is_new = target.prior.as_ref().is_none_or(|prior| {
+            (prior.ownership, &prior.input, &prior.version) != (ownership, &receipt.input, &receipt.version)
+        });
+        let needs_confirmation = target.has(Content::Equal)
+            && Ownership::Equal <= ownership
+            && (is_new || self.stores.object.has_failed());
+        self.status.ledger.put(receipt);
+        needs_confirmation
     }
 
     /// The receipt for an address that this push does not write. Unless the store has the source's value, the receipt
@@ -152,34 +165,39 @@ impl Actor<'_, '_> {
 
     /// Backs up the remote values that `writes` will displace, and says in events where. If that fails for a value,
     /// all writes to its remote secret are removed from `writes`, and the cause is added to `errors`.
+    ///
+    /// The `keep` of a write says how: as a version in the store, or as a copy in a Secret. `CopyIfOwn` copies only a
+    /// value that this PushSecret has pushed itself.
     async fn keep_displaced(
         &mut self,
         writes: &mut Vec<Write<'_>>,
         errors: &mut Vec<Error>,
     ) -> Result<(), Error> {
-        let mut copy = SecretMap::new();
-        let mut copied = Vec::new();
-        let mut failed = Vec::new();
+        let mut backup = SecretMap::new();
+        let mut backup_keys = Vec::new();
+        let mut not_backed_up = Vec::new();
         for &Write { target, keep, ownership } in writes.iter() {
             let Some(keep) = keep else { continue };
             let remote = self.stores.open(&target.next.store).await?;
-            let at = &target.location.address;
-            // Some stores replace the whole secret, whatever the property.
+            let address = &target.location.address;
+            // Some stores replace the whole secret, whatever the property. Their address has no `part`, and the whole
+            // secret is backed up.
             let mut entry = target.next.entry.clone();
-            entry.route.remote_ref.property.retain(|_| !at.part.is_empty());
+            entry.route.remote_ref.property.retain(|_| !address.part.is_empty());
 
             // A store that keeps old versions is its own backup.
             let version = if keep == WayBack::Version { remote.version(&entry).await } else { String::new() };
             if !version.is_empty() {
                 self.warn(
                     VALUE_REPLACED,
-                    &format!("replacing the value of {at}; the store keeps it as version {version}"),
+                    &format!("replacing the value of {address}; the store keeps it as version {version}"),
                 );
                 continue;
             }
 
             // Otherwise the value is copied. One that cannot be read may be replaced only by a PushSecret that is
-            // entitled to it.
+            // entitled to it. For someone else's value (`Adopted`), that takes the adopt annotation or the store's
+            // marker of a pushed value.
             let is_entitled = ownership != Ownership::Adopted
                 || self.stores.object.adopts()
                 || target.stored.as_ref().is_ok_and(|it| it.marker == Marker::Present);
@@ -188,28 +206,31 @@ impl Actor<'_, '_> {
                 if keep == WayBack::CopyIfOwn && !is_own { Ok(None) } else { remote.value(&entry).await };
             match value {
                 Ok(Some(value)) => {
-                    let key = copy_key(&entry.id(), copy.len());
-                    copy.insert(key.clone(), value);
-                    copied.push((target, key));
+                    let key = copy_key(&entry.id(), backup.len());
+                    backup.insert(key.clone(), value);
+                    backup_keys.push((target, key));
                 }
                 Ok(None) if is_entitled => self.warn(
                     VALUE_REPLACED,
-                    &format!("replacing the value of {at}, which the store does not return"),
+                    &format!("replacing the value of {address}, which the store does not return"),
                 ),
                 unread => {
-                    errors.push(unread.err().unwrap_or_else(|| Refusal::NoWayBack(at.clone().into()).into()));
-                    failed.push(target.location.whole());
+                    errors.push(
+                        unread.err().unwrap_or_else(|| Refusal::NoWayBack(address.clone().into()).into()),
+                    );
+                    not_backed_up.push(target.location.whole());
                 }
             }
         }
 
-        // All copied values go into one Secret.
-        if !copy.is_empty() {
+        // Save all copied values in one Secret, and name it in an event for each.
+        if !backup.is_empty() {
             let view = self.stores.view;
             let labels = view.own_labels(&self.stores.object.meta.labels);
-            match crate::internal::replaced::keep(view, &subject(&self.stores.object), &copy, &labels).await {
+            match crate::internal::replaced::keep(view, &subject(&self.stores.object), &backup, &labels).await
+            {
                 Ok(name) => {
-                    for (target, key) in copied {
+                    for (target, key) in backup_keys {
                         let way_back = match &name {
                             Some(name) => format!("Secret {name} keeps it as {key} for seven days"),
                             None => "there is no copy, because the API server has denied it".to_owned(),
@@ -222,12 +243,12 @@ impl Actor<'_, '_> {
                 }
                 Err(error) => {
                     errors.push(Arc::new(error).into());
-                    failed.extend(copied.iter().map(|(target, _)| target.location.whole()));
+                    not_backed_up.extend(backup_keys.iter().map(|(target, _)| target.location.whole()));
                 }
             }
         }
 
-        writes.retain(|it| !failed.contains(&it.target.location.whole()));
+        writes.retain(|it| !not_backed_up.contains(&it.target.location.whole()));
         Ok(())
     }
 
@@ -316,57 +337,70 @@ impl Actor<'_, '_> {
         if decision.removals.is_empty() {
             return Ok(true);
         }
+        // Mark the receipts as unwanted in the status before anything is deleted.
         self.give_up(&Vec::from_iter(decision.removals.iter().map(|(receipt, _)| *receipt))).await?;
+
+        // Collect the values to delete, and those that stay in their stores for good. Handle the rest at once: `Forget`
+        // only drops the receipt, and `Postpone` keeps it for the next push.
         let mut errors = Vec::new();
-        let mut proofs = Vec::new();
-        let mut left = Vec::new();
+        let mut deletions = Vec::new();
+        let mut left_in_store = Vec::new();
         let mut is_complete = true;
         for (receipt, removal) in &decision.removals {
             is_complete &= matches!(removal, Ok(Removal::Delete(_) | Removal::Forget));
             match removal {
                 Err(error) => errors.push(Error::At(receipt.describe(), Box::new(error.clone()))),
-                Ok(Removal::Delete(proof)) => proofs.push(proof),
+                Ok(Removal::Delete(proof)) => deletions.push(proof),
                 Ok(Removal::Forget) => self.status.ledger.remove(receipt),
-                Ok(Removal::Retain) => left.push(*receipt),
+                Ok(Removal::Retain) => left_in_store.push(*receipt),
                 Ok(Removal::Postpone(reason)) => self.postpone(receipt, reason),
                 Ok(Removal::Leave(reason)) => {
                     self.warn(LEFT_IN_STORE, &format!("did not delete {}: {reason}", receipt.describe()));
-                    left.push(*receipt);
+                    left_in_store.push(*receipt);
                 }
-                Ok(Removal::HandOver(want, reason)) => {
-                    self.keep_generated_tokens(&[receipt]).await?;
-                    let has_passed = self
-                        .status
-                        .hand_over(receipt, want)
-                        .await
-                        .map_err(Error::api("pass a receipt to another PushSecret"))?;
-                    self.keep_copied_tokens(&[receipt]).await?;
-                    self.status.ledger.remove(receipt);
-                    let message = format!("did not delete {}: {reason}", receipt.describe());
-                    if has_passed {
-                        let meta = &self.stores.object.meta;
-                        self.status.all.event(meta, Severity::Normal, "HandedOver", &message);
-                    } else {
-                        self.warn(LEFT_IN_STORE, &format!("{message}; {NO_RECEIPT} {ADOPT}: \"true\""));
-                    }
-                }
+                Ok(Removal::HandOver(want, reason)) => self.hand_over(receipt, want, reason).await?,
             }
         }
-        // A value is not deleted if it shares its history with one whose removal could not be decided.
+
+        // Delete the values, one remote secret at a time. Spare those that may be in the same remote secret as one
+        // whose removal could not be decided, because they share its earlier versions.
         let undecided = decision.removals.iter().filter(|(_, removal)| removal.is_err());
-        let failed = Vec::from_iter(undecided.filter_map(|(receipt, _)| receipt.location.as_ref()));
-        proofs.retain(|proof| !failed.iter().any(|at| at.shares_history(proof.location())));
-        for proofs in by_secret(proofs) {
-            match self.delete(&proofs, &mut left).await {
+        let undecided_addresses =
+            Vec::from_iter(undecided.filter_map(|(receipt, _)| receipt.location.as_ref()));
+        deletions.retain(|proof| !undecided_addresses.iter().any(|at| at.shares_history(proof.location())));
+        for deletions in by_secret(deletions) {
+            match self.delete(&deletions, &mut left_in_store).await {
                 Ok(is_gone) => is_complete &= is_gone,
                 Err(error) => {
-                    errors.push(Error::At(proofs[0].unwanted().receipt.describe(), Box::new(error)))
+                    errors.push(Error::At(deletions[0].unwanted().receipt.describe(), Box::new(error)))
                 }
             }
         }
 
-        self.leave(&left).await?;
+        // Drop the receipts of the values that stay for good.
+        self.leave(&left_in_store).await?;
         if errors.is_empty() { Ok(is_complete) } else { Err(Error::Deletion(errors)) }
+    }
+
+    /// Passes `receipt` to the other PushSecret that wants its address, instead of deleting the value, and says so in
+    /// an event. The credentials in the value are marked to stay valid.
+    async fn hand_over(&mut self, receipt: &Receipt, want: &Want, reason: &Reason) -> Result<(), Error> {
+        self.keep_generated_tokens(&[receipt]).await?;
+        let has_passed = self
+            .status
+            .hand_over(receipt, want)
+            .await
+            .map_err(Error::api("pass a receipt to another PushSecret"))?;
+        self.keep_copied_tokens(&[receipt]).await?;
+        self.status.ledger.remove(receipt);
+        let message = format!("did not delete {}: {reason}", receipt.describe());
+        if has_passed {
+            let meta = &self.stores.object.meta;
+            self.status.all.event(meta, Severity::Normal, "HandedOver", &message);
+        } else {
+            self.warn(LEFT_IN_STORE, &format!("{message}; {NO_RECEIPT} {ADOPT}: \"true\""));
+        }
+        Ok(())
     }
 
     /// Marks `receipts` as stale in the status, which shows other PushSecrets that they are unwanted. Before a

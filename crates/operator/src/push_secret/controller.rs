@@ -200,6 +200,9 @@ impl Controller {
         let object = reconcile.object();
         let key = object.meta.key();
         let started = self.shared.clock.monotonic();
+
+        // Update the finalizer. An invalid spec is only reported, and a status from a backup is first marked as
+        // unsynced.
         reconcile.status.keep_finalizer(None).await?;
         if let Err(error) = &object.spec {
             return self.fail(reconcile, error).await.map(|_| Outcome::Done);
@@ -210,19 +213,21 @@ impl Controller {
             return reconcile.status.save(unsynced).await.map(|()| Outcome::After(Duration::ZERO));
         }
 
-        // Under an interval of 0, an edit of labels or of the deletion policy requests no push. `request` is a digest
-        // of the parts of the manifest that do, and each receipt records it.
-        let is_served = object.request.is_some()
+        // Under an interval of 0, an edit of labels or of the deletion policy requests no push, and is just marked as
+        // synced. `request` is a digest of the parts of the manifest that do request one, and each receipt records it.
+        let has_pushed_request = object.request.is_some()
             && object.pushed().is_some()
             && !object.ledger.is_empty()
             && object.ledger.receipts().all(|it| it.request == object.request);
-        let needs_no_push = is_served && !object.is_synced() && !object.has_failed();
+        let needs_no_push = has_pushed_request && !object.is_synced() && !object.has_failed();
         let status = if needs_no_push { json!({"syncedResourceVersion": object.version}) } else { json!({}) };
-        // This also saves the receipts that were imported.
+        // This also saves the receipts that were converted from ESO, an earlier release or a backup.
         reconcile.status.save(status).await?;
 
-        let due = object.next_push(self.shared.clock.now()).filter(|_| !needs_no_push);
-        let is_waiting = due.is_some_and(|it| !it.is_zero());
+        // Look for a reason to push ahead of the schedule: a failure, a changed store, or a changed source or
+        // interrupted push from before this process's first one. `mark_changed` notes that such a push is waiting.
+        let until_due = object.next_push(self.shared.clock.now()).filter(|_| !needs_no_push);
+        let is_waiting = until_due.is_some_and(|it| !it.is_zero());
         let has_missed_push = || {
             !self.all.source_changes.has_pushed(&key)
                 && (is_waiting && self.missed_change(&object) || self.was_interrupted(&object))
@@ -230,14 +235,19 @@ impl Controller {
         if object.has_failed() || has_changed_store(&reconcile.observer.stores) || has_missed_push() {
             self.all.source_changes.mark_changed(&key);
         }
-        let search = if is_waiting { self.search(&object, started).await } else { None };
-        match due.into_iter().chain(self.all.source_changes.wait(&key, started)).chain(search).min() {
+
+        // Push only if a wait is over, and otherwise return the shortest. The waits are for the schedule, for the rate
+        // limit of pushes after a change, and for the next search for Secrets that newly match the label selector.
+        let until_search = if is_waiting { self.search(&object, started).await } else { None };
+        let until_change_is_pushed = self.all.source_changes.wait(&key, started);
+        match until_due.into_iter().chain(until_change_is_pushed).chain(until_search).min() {
             Some(Duration::ZERO) => {}
             // Any other outcome would reset the backoff of a failing push.
             _ if object.has_failed() => return Ok(Outcome::Retry),
             wait => return Ok(wait.map_or(Outcome::Done, Outcome::After)),
         }
 
+        // Push. A change that was waiting for this push keeps waiting if it fails.
         let has_changed = self.all.source_changes.begin(&key, started);
         let outcome = self.push(reconcile, cancelled).await;
         if has_changed && matches!(outcome, Ok(Outcome::Retry) | Err(_)) {
@@ -295,11 +305,14 @@ impl Controller {
     ) -> Result<Outcome, ApiError> {
         let object = reconcile.object();
         let mut last_push = self.shared.clock.now();
+        // A shutdown leaves the push a short time to finish. `cancelled` only ends its wait for a computation, and it
+        // then counts as skipped.
         let push = Box::pin(self.bounded(reconcile.observer.stores.stop, reconcile.push()));
         let finished = Budget::current().interruptible(cancelled.cancelled(), push).await;
 
+        // Word the result. `report` records the event of a Ready condition, and returns its status patch.
         let mut status = json!({});
-        let mut success = None;
+        let mut success_message = None;
         match finished.unwrap_or(Ok(Finished::Skipped)) {
             Err(error) => return self.fail(reconcile, &error).await,
             Ok(Finished::Skipped) => {}
@@ -314,11 +327,13 @@ impl Controller {
             }
             Ok(Finished::NoSource) => {
                 self.all.event(&object.meta, Severity::Warning, "NoSource", NO_SOURCE);
-                success = Some(format!("{SYNCED}. {NO_SOURCE}"));
+                success_message = Some(format!("{SYNCED}. {NO_SOURCE}"));
             }
+            // `kept` says that an address keeps another value than the source's. If generated values have an interval
+            // of their own, the next push counts from its start, `since`.
             Ok(Finished::Pushed { kept, since }) => {
                 last_push = since.filter(|since| object.created <= Some(*since)).unwrap_or(last_push);
-                success = Some(match object.replaces() {
+                success_message = Some(match object.replaces() {
                     false => format!("{SYNCED}. {UNCHANGED}"),
                     true if kept && object.writes_once() => format!(
                         "{SYNCED}. {UNCHANGED} To replace them with new values, change the force-sync annotation."
@@ -328,7 +343,8 @@ impl Controller {
             }
         }
 
-        if let Some(message) = success {
+        // After a success, the object counts as synced. It is Ready unless a pushed credential has expired.
+        if let Some(message) = success_message {
             status = match self.expired(&reconcile.status.ledger) {
                 Some(message) => self.report(&object, (false, EXPIRED, &message)),
                 None => self.report(&object, (true, "Synced", &message)),

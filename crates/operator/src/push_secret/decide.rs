@@ -90,70 +90,99 @@ pub(super) fn decide(observed: &Observed) -> Decision<'_> {
 
 /// Decides whether a push writes, skips or fails at one address, given what its store has. The manifest wins, unless
 /// the value is meant to stay, another PushSecret has written it, or it could not be backed up.
+///
+/// `content` says how the remote value relates to the source and to the address's earlier receipt. A write or a skip
+/// has the [`Ownership`] for the next receipt, and `keep` says how the displaced value is backed up.
 fn step(object: &PushSecret, target: &Target, Stored { content, marker }: Stored) -> Result<Step, Refusal> {
     use Ownership::{Adopted, Created, Equal, Inherited, Intended, Skipped};
 
-    let at = || Box::new(target.location.address.clone());
+    let address = || Box::new(target.location.address.clone());
     let prior = target.prior.as_ref().filter(|_| content != Content::Recreated);
-    // `claim` is the ownership that the address's receipt has now, and `continued` is what it has after another write.
-    let claim = prior.map_or(Skipped, |it| it.ownership);
-    let continued = match claim {
+    // Work out the ownership. `Skipped` is no claim at all, and `Intended` means that the address was empty and a write
+    // may have followed. `Inherited` is for a write where this operator had not written before.
+    let ownership_now = prior.map_or(Skipped, |it| it.ownership);
+    let ownership_after_write = match ownership_now {
         Intended => Created,
-        _ if claim.is_written() => claim,
+        _ if ownership_now.is_written() => ownership_now,
         _ => Inherited,
     };
-    let write = |ownership| Ok(Step::Write { ownership, keep: None });
-    let is_entitled = claim.is_pushed() || object.adopts();
+    let write_without_backup = |ownership| Ok(Step::Write { ownership, keep: None });
+    // A PushSecret that has pushed here before, or has the adopt annotation, may overwrite a rival or go without a
+    // backup.
+    let is_entitled = ownership_now.is_pushed() || object.adopts();
 
-    // These cases displace nobody's value.
+    // First the cases that displace nobody's value. `Erased` is a generated value that only the stores still have, and
+    // `Recovered` one that was read back from them.
     match content {
-        Content::Valueless => return Err(Refusal::Valueless(at())),
-        // Following the source would take new random values, which only the interval or a request may replace.
+        Content::Valueless => return Err(Refusal::Valueless(address())),
+        // The source has changed, but following it would take new random values, which only the interval or a request
+        // may replace.
         _ if target.is_outdated
             && !object.writes_once()
             && matches!(target.value, Value::Erased | Value::Recovered) =>
         {
-            return Err(Refusal::Outdated(at()));
+            return Err(Refusal::Outdated(address()));
         }
+        // The address has a value, and the manifest calls for no write, as under `IfNotExists`.
         _ if exists(target) && stays(object, target) => {
-            let has_written = claim == Intended && content == Content::Equal;
-            return Ok(Step::Skip(if has_written { Created } else { claim }));
+            let has_written = ownership_now == Intended && content == Content::Equal;
+            return Ok(Step::Skip(if has_written { Created } else { ownership_now }));
         }
-        Content::Unknown if !object.replaces() => return Err(Refusal::MayExist(at())),
-        _ if target.value == Value::Erased => return Err(Refusal::Erased(at())),
-        Content::Absent => return write(if claim.is_written() { claim } else { Created }),
-        // An equal value is written only so that its tags follow the spec.
-        Content::Equal if is_repeated(object, target) => return Ok(Step::Skip(claim)),
-        Content::Equal if claim.may_be_pushed() => return write(continued),
-        Content::Equal if object.adopts() => return write(Adopted),
-        Content::Equal if marker == Marker::Present => return write(Equal),
+        Content::Unknown if !object.replaces() => return Err(Refusal::MayExist(address())),
+        _ if target.value == Value::Erased => return Err(Refusal::Erased(address())),
+        Content::Absent => {
+            return write_without_backup(if ownership_now.is_written() { ownership_now } else { Created });
+        }
+        // An equal value is written only so that its tags follow the spec. That is needless if the push `is_repeated`:
+        // the last one had the same manifest, source and store.
+        Content::Equal if is_repeated(object, target) => return Ok(Step::Skip(ownership_now)),
+        Content::Equal if ownership_now.may_be_pushed() => {
+            return write_without_backup(ownership_after_write);
+        }
+        Content::Equal if object.adopts() => return write_without_backup(Adopted),
+        Content::Equal if marker == Marker::Present => return write_without_backup(Equal),
         Content::Equal => return Ok(Step::Skip(Equal)),
         // An ExternalSecret is about to copy this value into the source. Repeating the last push would undo that
         // rotation.
         Content::Changed if target.feeds_source && is_repeated(object, target) => {
-            return Ok(Step::Skip(claim));
+            return Ok(Step::Skip(ownership_now));
         }
         _ => {}
     }
 
     // From here on, the write may replace another value.
     if let Some(rival) = target.rival.clone().filter(|_| !is_entitled) {
-        return Err(Refusal::Rival(at(), rival));
+        return Err(Refusal::Rival(address(), rival));
     }
     if marker == Marker::Missing {
-        return Err(Refusal::Unmarked(at()));
+        return Err(Refusal::Unmarked(address()));
     }
+
+    // The value is ours if the store shows it unchanged, or its receipt counts it as such without evidence. Ours is
+    // backed up only if the write `discards` something worth keeping. Another value needs a `way_back`, a means of
+    // backup, unless the PushSecret is entitled to it, had found it equal, or the marker shows that it was pushed.
     let is_ours =
         content == Content::Unchanged || content == Content::Different && prior.is_some_and(Receipt::vouches);
     match target.way_back {
         _ if content == Content::Unknown => {
-            write(if claim == Skipped && object.adopts() { Adopted } else { continued })
+            write_without_backup(if ownership_now == Skipped && object.adopts() {
+                Adopted
+            } else {
+                ownership_after_write
+            })
         }
-        keep if is_ours => Ok(Step::Write { ownership: continued, keep: keep.filter(|_| discards(target)) }),
-        None | Some(WayBack::CopyIfOwn) if !is_entitled && claim != Equal && marker != Marker::Present => {
-            Err(Refusal::NoWayBack(at()))
+        keep if is_ours => {
+            Ok(Step::Write { ownership: ownership_after_write, keep: keep.filter(|_| discards(target)) })
         }
-        keep => Ok(Step::Write { ownership: if claim.is_pushed() { continued } else { Adopted }, keep }),
+        None | Some(WayBack::CopyIfOwn)
+            if !is_entitled && ownership_now != Equal && marker != Marker::Present =>
+        {
+            Err(Refusal::NoWayBack(address()))
+        }
+        keep => Ok(Step::Write {
+            ownership: if ownership_now.is_pushed() { ownership_after_write } else { Adopted },
+            keep,
+        }),
     }
 }
 

@@ -69,6 +69,9 @@ impl<'a> Proof<'a> {
 
 /// Decides what becomes of one `unwanted` address. `wanted` has the addresses of the current entries, with their
 /// ownership after the push.
+///
+/// `Forget` drops only the receipt. `Retain` and `Leave` keep the value, `Postpone` also keeps the receipt for the next
+/// push, and `HandOver` gives that to another PushSecret.
 pub(super) fn decide<'a>(
     observed: &Observed,
     wanted: &[(&Location, Ownership)],
@@ -93,7 +96,8 @@ pub(super) fn decide<'a>(
     // From here on, the policy is `Delete`. A value that is absent anyway is not reported as left behind.
     let leave =
         |reason| Ok(if content == Some(Content::Absent) { Removal::Forget } else { Removal::Leave(reason) });
-    let needed = |user| match Reason::StillNeeded(user) {
+    // A value that someone needs is postponed if its receipt can stay in the status, and otherwise left.
+    let keep_for = |user| match Reason::StillNeeded(user) {
         reason if unwanted.can_wait => Ok(Removal::Postpone(reason)),
         reason => leave(reason),
     };
@@ -104,8 +108,9 @@ pub(super) fn decide<'a>(
         return leave(Reason::Changed);
     }
 
-    // First, does anything still need the value? Once a whole secret is shared by properties, its receipt would
-    // delete those of others.
+    // First, does anything still need the value? That may be a current entry, another PushSecret (`wants`), or
+    // something else in the cluster (`user`). An address takes the value over if the two overlap, unless it is only a
+    // property of it: once a whole secret is shared by properties, its receipt would delete those of others.
     let takes_over = |at: &Location| at.overlaps(location) && at.parent().as_ref() != Some(location);
     // An address that was not empty may be this one under another server name.
     let may_be_same = |at: &Location, ownership: Ownership| {
@@ -115,12 +120,14 @@ pub(super) fn decide<'a>(
     };
     let wanted_by = |want: &Want| User::PushSecret(object.name_of(&want.owner));
     if wanted.iter().any(|(at, _)| takes_over(at)) {
-        return needed(User::Entry);
+        return keep_for(User::Entry);
     }
     if let Some(want) = unwanted.wants.iter().find(|it| it.receipt.location.as_ref().is_some_and(takes_over))
     {
+        // The other PushSecret gets the receipt, unless our source is only missing and a store still leads to the
+        // address.
         return if unwanted.lacks_source && !matches!(unwanted.stored, Ok(None)) {
-            needed(wanted_by(want))
+            keep_for(wanted_by(want))
         } else {
             Ok(Removal::HandOver(want, Reason::StillNeeded(wanted_by(want))))
         };
@@ -140,24 +147,26 @@ pub(super) fn decide<'a>(
         }
     }
     if let Some(user) = &unwanted.user {
-        return needed(user.clone());
+        return keep_for(user.clone());
     }
 
     // Second, is the value ours, and unchanged?
     let Some((store, Stored { content, marker })) = unwanted.stored.as_ref().map_err(Error::clone)? else {
         return leave(Reason::Unverifiable(Doubt::Store));
     };
-    // The versions of an adopted secret are the way back to the value that was displaced.
+    // An `Adopted` value was written over someone else's, and its earlier versions are the backup of that. So only the
+    // adopt annotation lets it be deleted.
     if *marker == Marker::Missing || receipt.ownership == Ownership::Adopted && !object.adopts() {
         return leave(Reason::NotOurs);
     }
-    // An edit must not delete a value that was written once and that the source cannot give again.
+    // An edit must not delete a value that was written once and that the source cannot give again. A PushSecret that
+    // `seeds` only fills empty addresses.
     let is_reproducible = matches!(content, Content::Equal | Content::Absent) || unwanted.lacks_source;
     if observed.occasion == Occasion::Push
         && !is_reproducible
         && (object.seeds() || object.writes_once() && !receipt.ownership.is_written())
     {
-        return needed(User::OnlyCopy);
+        return keep_for(User::OnlyCopy);
     }
 
     match observed.occasion {

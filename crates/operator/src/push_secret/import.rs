@@ -32,15 +32,20 @@ struct Origin {
 /// Returns `object` with the receipts from ESO, an earlier release or a backup converted to the present form. The
 /// caller has to save them, because the conversion relies on the spec as it is before the next edit.
 pub(super) async fn import(view: &View, object: Arc<PushSecret>) -> Arc<PushSecret> {
+    // Select the receipts in the stores of this operator's class: all of them if the status is from a backup, and
+    // otherwise those that ESO or an earlier release has written.
     let is_restored = object.is_restored();
-    let is_ours = |it: &Receipt| view.store(&object.store_key(&it.store)).is_none_or(|it| view.is_ours(&it));
-    let old =
-        Vec::from_iter(object.ledger.receipts().filter(|it| is_ours(it) && (is_restored || is_earlier(it))));
+    let is_of_our_class =
+        |it: &Receipt| view.store(&object.store_key(&it.store)).is_none_or(|it| view.is_ours(&it));
+    let to_convert = Vec::from_iter(
+        object.ledger.receipts().filter(|it| is_of_our_class(it) && (is_restored || is_earlier(it))),
+    );
     let Ok(spec) = &object.spec else { return object };
-    if old.is_empty() {
+    if to_convert.is_empty() {
         return object;
     }
 
+    // The values are generated if there is a generator, or the template may call a random function.
     let is_generated = object.has_generator()
         || match &spec.template {
             Some(template) if calls_random_function(template, None) => true,
@@ -53,29 +58,36 @@ pub(super) async fn import(view: &View, object: Arc<PushSecret>) -> Arc<PushSecr
 
     let generation = generation(&object, view.clock.now());
     let mut imported = PushSecret::clone(&object);
-    for mut receipt in old.into_iter().cloned() {
+    for mut receipt in to_convert.into_iter().cloned() {
         if is_earlier(&receipt) {
-            let origin = origin(&receipt);
-            if is_generated && !receipt.stale || origin.is_some() {
-                let Origin { due, expires, .. } = origin.unwrap_or_default();
-                let id = if receipt.stale { 0 } else { generation.id };
-                receipt.generation = Some(GenerationStamp { id, due, expires, ..generation.clone() });
-            }
-            if object.is_synced() && !receipt.stale {
-                receipt.request.clone_from(&object.request);
-            }
-            // Its entry was removed under deletionPolicy None.
-            if receipt.earlier.contains_key("exempt") {
-                receipt.ownership = Ownership::Skipped;
-            }
-            receipt.read_back |= receipt.earlier.contains_key("readBackUnknown");
-            receipt.earlier.clear();
+            upgrade(&mut receipt, &object, is_generated, &generation);
         }
-        // The store may have newer values than the backup.
+        // Forget which version of the source a restored receipt has pushed, because the store may have newer values
+        // than the backup.
         receipt.input.iter_mut().filter(|_| is_restored).for_each(|input| input.version.clear());
         imported.ledger.put(receipt);
     }
     Arc::new(imported)
+}
+
+/// Converts a `receipt` of ESO or an earlier release, whose old members are in `receipt.earlier`. `is_generated` says
+/// whether `object` pushes generated values, and `generation` is the one to assume for them.
+fn upgrade(receipt: &mut Receipt, object: &PushSecret, is_generated: bool, generation: &GenerationStamp) {
+    let origin = origin(receipt);
+    if is_generated && !receipt.stale || origin.is_some() {
+        let Origin { due, expires, .. } = origin.unwrap_or_default();
+        let id = if receipt.stale { 0 } else { generation.id };
+        receipt.generation = Some(GenerationStamp { id, due, expires, ..generation.clone() });
+    }
+    if object.is_synced() && !receipt.stale {
+        receipt.request.clone_from(&object.request);
+    }
+    // Its entry was removed under deletionPolicy None.
+    if receipt.earlier.contains_key("exempt") {
+        receipt.ownership = Ownership::Skipped;
+    }
+    receipt.read_back |= receipt.earlier.contains_key("readBackUnknown");
+    receipt.earlier.clear();
 }
 
 /// Whether ESO or an earlier release of Coffer has written `receipt`.

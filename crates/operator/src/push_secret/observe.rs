@@ -95,9 +95,14 @@ impl<'a> Observer<'a> {
     }
 
     /// Works out the wanted and the unwanted addresses, locks them, and reads what their stores have.
+    ///
+    /// A target is an address that the spec wants, with the value for it. An unwanted address has only a receipt.
     pub(super) async fn observe(&mut self, occasion: Occasion) -> Result<Observed, Error> {
+        // Bring the receipts' addresses up to date: ESO records none, and one in AWS may gain or lose its account.
         Box::pin(self.locate_legacy()).await;
         Box::pin(accounts::follow(&mut self.stores)).await?;
+
+        // Only a push has targets. It also looks for a store selector or `dataTo` rule that matches nothing.
         let object = self.stores.object.clone();
         let mut observed = Observed {
             object: object.clone(),
@@ -115,6 +120,8 @@ impl<'a> Observer<'a> {
             observed.unmatched = self.unmatched().await?;
         }
 
+        // All other receipts of this operator's class are unwanted, unless an error may hide a target, or the label
+        // selector matches no source.
         let wanted = BTreeSet::from_iter(observed.targets.iter().map(|it| it.next.key()));
         let mut unwanted = Vec::new();
         if observed.errors.is_empty() && occasion != Occasion::NoSource {
@@ -125,32 +132,41 @@ impl<'a> Observer<'a> {
 
         // Under the locks, each target gets its rival, its prior receipt, and what its store has.
         for target in &mut observed.targets {
-            let remote = self.stores.open(&target.next.store).await?;
-            target.rival = users::rival(self.cache, &object, target);
-            let left = || object.ledger.left_at(&target.location).filter(|_| target.rival.is_none());
-            target.prior = object.ledger.best(&remote.id, &target.location).cloned().or_else(left);
-            target.is_outdated =
-                target.prior.as_ref().is_some_and(|it| self.values.has_same_source(it) == Some(false));
-
-            let writer = Box::pin(users::source_writer(&mut self.stores, &target.next)).await;
-            target.feeds_source =
-                writer.iter().flat_map(|it| &it.spec).any(|it| it.is_periodic() && !it.target.immutable);
-            // The Secret can outlive its ExternalSecret.
-            target.next.read_back = writer.is_some()
-                || target.prior.as_ref().is_some_and(|it| it.read_back)
-                    && target.secret.annotations.contains_key(HASH_ANNOTATION);
-
-            let stated =
-                target.prior.as_ref().and_then(|it| it.restated.as_ref().or(it.entry.metadata.as_ref()));
-            target.next.restated =
-                stated.filter(|it| Some(*it) != target.next.entry.metadata.as_ref()).cloned();
-            target.stored = Box::pin(self.examine_target(&remote, target)).await;
+            self.complete_target(&object, target).await?;
         }
 
+        // The unwanted addresses are examined only if every wanted one could be read.
         if observed.targets.iter().all(|it| it.stored.is_ok()) {
             observed.unwanted = Box::pin(self.examine_unwanted(&observed, unwanted)).await?;
         }
         Ok(observed)
+    }
+
+    /// Fills in the rival of `target`, its prior receipt, whether an ExternalSecret syncs its source from the same
+    /// address, and what its store has.
+    async fn complete_target(&mut self, object: &PushSecret, target: &mut Target) -> Result<(), Error> {
+        let remote = self.stores.open(&target.next.store).await?;
+        target.rival = users::rival(self.cache, object, target);
+        // Without a rival, a receipt that was recently given up counts too.
+        let left = || object.ledger.left_at(&target.location).filter(|_| target.rival.is_none());
+        target.prior = object.ledger.best(&remote.id, &target.location).cloned().or_else(left);
+        target.is_outdated =
+            target.prior.as_ref().is_some_and(|it| self.values.has_same_source(it) == Some(false));
+
+        let writer = Box::pin(users::source_writer(&mut self.stores, &target.next)).await;
+        target.feeds_source =
+            writer.iter().flat_map(|it| &it.spec).any(|it| it.is_periodic() && !it.target.immutable);
+        // The Secret can outlive its ExternalSecret.
+        target.next.read_back = writer.is_some()
+            || target.prior.as_ref().is_some_and(|it| it.read_back)
+                && target.secret.annotations.contains_key(HASH_ANNOTATION);
+
+        // Remember the entry's earlier metadata if that differs, because the remote secret may still have its
+        // settings.
+        let stated = target.prior.as_ref().and_then(|it| it.restated.as_ref().or(it.entry.metadata.as_ref()));
+        target.next.restated = stated.filter(|it| Some(*it) != target.next.entry.metadata.as_ref()).cloned();
+        target.stored = Box::pin(self.examine_target(&remote, target)).await;
+        Ok(())
     }
 
     /// Resolves the addresses of the entries that ESO has listed. One that fails stays unresolved, and is reported
@@ -169,13 +185,17 @@ impl<'a> Observer<'a> {
     async fn add_targets(&mut self, observed: &mut Observed) -> Result<(), Error> {
         for source in &self.values.sources {
             // Stores that get the same selection of keys share it, so each selection counts once against the limit.
-            let mut distinct = vec![source.secret.clone()];
+            let mut distinct_selections = vec![source.secret.clone()];
             for store in self.stores.selected.clone() {
                 let remote = self.stores.open(&store_id(&store.key)).await;
                 let Ok(remote) = remote.map_err(|error| observed.errors.push(error)) else { continue };
 
-                let charge = Budget::current().temporary();
-                let mut size = 0;
+                // What the expansion of the entries charges against the limit is temporary. It is replaced below by
+                // `kept_bytes`, the size of what the targets keep.
+                let temporary_charge = Budget::current().temporary();
+                let mut kept_bytes = 0;
+                // Without the values, as before a generator has run, the entries are only an estimate. Each comes with
+                // its selection: the source as the provider receives it.
                 let entries = match self.values.state {
                     Value::Known => self.stores.entries(&store, &source.secret).await,
                     _ => self.stores.likely_entries(&store, &source.secret).await,
@@ -183,25 +203,25 @@ impl<'a> Observer<'a> {
                 for (entry, secret) in
                     entries.map_err(|error| observed.errors.push(error)).unwrap_or_default()
                 {
-                    let known = distinct
+                    let same_selection = distinct_selections
                         .iter()
                         .find(|it| Arc::ptr_eq(it, &secret) || it.data == secret.data)
                         .cloned();
-                    if known.is_none() {
-                        size += budget::size(&secret.data);
-                        distinct.push(secret.clone());
+                    if same_selection.is_none() {
+                        kept_bytes += budget::size(&secret.data);
+                        distinct_selections.push(secret.clone());
                     }
-                    match self.target(&remote, source, &entry, known.unwrap_or(secret)).await {
+                    match self.target(&remote, source, &entry, same_selection.unwrap_or(secret)).await {
                         Ok(target) => {
-                            size += target.next.size();
+                            kept_bytes += target.next.size();
                             observed.targets.push(target);
                         }
                         Err(error) => observed.errors.push(remote.write_failed(&entry, error)),
                     }
                 }
 
-                drop(charge);
-                Budget::current().keep(size).await?;
+                drop(temporary_charge);
+                Budget::current().keep(kept_bytes).await?;
             }
         }
         Ok(())
@@ -357,23 +377,30 @@ impl<'a> Observer<'a> {
         receipts: Vec<Receipt>,
     ) -> Result<Vec<Unwanted>, Error> {
         let object = &observed.object;
-        let is_ending = matches!(observed.occasion, Occasion::Deletion { .. });
+        let is_being_deleted = matches!(observed.occasion, Occasion::Deletion { .. });
         let deletes = object.deletes() && !receipts.is_empty();
-        let caches = self.stores.view.caches.require_current().and(Stale::check("pushsecrets", self.cache));
+        // Only `deletionPolicy: Delete` needs evidence. `wants` has the addresses of other PushSecrets that may be the
+        // same as these, which outdated caches could miss.
+        let caches_are_current =
+            self.stores.view.caches.require_current().and(Stale::check("pushsecrets", self.cache));
         let wants =
             if deletes { users::wants(&self.stores, self.cache, &receipts).await? } else { Vec::new() };
 
         let mut all = Vec::new();
         for receipt in receipts {
+            // Find out whether the source Secret or key is missing, and so may return. Generated values that are merely
+            // no longer in the cluster do not count.
             let source = self.source_of(&receipt).await;
-            let lacks_source = !is_ending
+            let lacks_source = !is_being_deleted
                 && source.is_none()
                 && (self.values.generation.is_none() && receipt.generation.is_none()
                     || self.values.lacks_source());
+
+            // Read what the store has, and find a `user`: something other than a PushSecret that needs the value.
             let mut stored = Ok(None);
             let mut user = None;
             if deletes {
-                stored = match caches {
+                stored = match caches_are_current {
                     Ok(()) => self.examine_receipt(&receipt, source.as_deref()).await,
                     Err(stale) => Err(Error::api("tell who needs the value")(stale.into())),
                 };
@@ -381,7 +408,9 @@ impl<'a> Observer<'a> {
             }
             all.push(Unwanted {
                 wants: wants.iter().filter(|want| users::concerns(object, &receipt, want)).cloned().collect(),
-                can_wait: !is_ending && self.stores.get(&receipt.store).is_some_and(|it| !it.deleting),
+                // The receipt can stay in the status, unless that would hold up the deletion of the PushSecret or its
+                // store.
+                can_wait: !is_being_deleted && self.stores.get(&receipt.store).is_some_and(|it| !it.deleting),
                 // After an edit of the spec, the entry is gone for good.
                 lacks_source: lacks_source
                     && (self.values.lacks_source()
@@ -514,29 +543,35 @@ impl<'a> Observer<'a> {
 
     /// Finds generated values for the addresses that need some, after Coffer has erased its own copy of them at their
     /// delivery. It reads them back from other addresses, or plans a new generation. Returns whether to observe again.
+    ///
+    /// `targets` are the addresses that the spec wants. Values are either passwords, or tokens that a service has
+    /// issued.
     async fn find_values(
         &mut self,
         Observed { object, targets, errors, .. }: &Observed,
     ) -> Result<bool, Error> {
         // An address that cannot be read may have the values.
-        let unread = Vec::from_iter(
+        let read_errors = Vec::from_iter(
             errors.iter().cloned().chain(targets.iter().filter_map(|it| it.stored.clone().err())),
         );
 
         let Some(generation) = self.values.generation.clone() else { return Ok(false) };
-        // A password that was only found, as after a reinstall, counts too. Such a token may be revoked by its issuer.
-        let counts_found = !self.values.are_tokens();
-        let mut holders = Vec::from_iter(object.ledger.receipts().filter(|receipt| {
-            (counts_found || receipt.ownership.may_be_pushed())
+        // Collect the receipts of the addresses that have this generation, the pushed ones first. A password that was
+        // only found there, as after a reinstall, counts too. A found token does not, because its issuer may revoke it.
+        let accepts_found_values = !self.values.are_tokens();
+        let mut receipts_with_values = Vec::from_iter(object.ledger.receipts().filter(|receipt| {
+            (accepts_found_values || receipt.ownership.may_be_pushed())
                 && receipt.generation.as_ref().is_some_and(|it| it.id == generation.id)
         }));
-        holders.sort_by_key(|it| !it.ownership.may_be_pushed());
-        if holders.is_empty() && !unread.is_empty() {
-            return Err(Error::Push(unread));
+        receipts_with_values.sort_by_key(|it| !it.ownership.may_be_pushed());
+        if receipts_with_values.is_empty() && !read_errors.is_empty() {
+            return Err(Error::Push(read_errors));
         }
 
+        // Plan new values if no address can have the old ones.
         let is_target = |it: &&Receipt| targets.iter().any(|target| target.next.location == it.location);
-        if unread.is_empty() && !targets.iter().any(exists) && holders.iter().all(is_target) {
+        if read_errors.is_empty() && !targets.iter().any(exists) && receipts_with_values.iter().all(is_target)
+        {
             // It is the first push, or the values were deleted everywhere.
             self.values.renew(self.stores.view, false);
             return Ok(true);
@@ -545,14 +580,17 @@ impl<'a> Observer<'a> {
         // Read the erased values back from the addresses that have them, for the targets that lack them.
         let lacking = Vec::from_iter(targets.iter().filter(|it| !(exists(it) && stays(object, it))));
         let is_erased = |values: &Values, it: &Target| values.value_of(&it.next.entry) == Value::Erased;
-        // What this push finds has no receipt yet.
+        // A value that this push finds at a target and leaves there has no receipt yet, so `next` stands in for one.
         let is_found = |target: &&Target| {
             target.has(Content::Different)
                 && target.prior.as_ref().is_none_or(|it| !it.ownership.may_be_pushed())
         };
-        let found =
-            Vec::from_iter(targets.iter().filter(is_found).filter(|it| counts_found && stays(object, it)));
-        for holder in holders.into_iter().chain(found.into_iter().map(|it| &it.next)) {
+        let found_targets = Vec::from_iter(
+            targets.iter().filter(is_found).filter(|it| accepts_found_values && stays(object, it)),
+        );
+        for holder in receipts_with_values.into_iter().chain(found_targets.into_iter().map(|it| &it.next)) {
+            // Read an address only if it has a key that is still missing ("" is the whole source), and was rendered by
+            // the same template.
             let key = holder.source_key();
             let is_useful = lacking
                 .iter()
@@ -563,7 +601,7 @@ impl<'a> Observer<'a> {
         }
 
         // A token that could not be read back is simply issued again.
-        if unread.is_empty()
+        if read_errors.is_empty()
             && self.values.are_tokens()
             && !object.writes_once()
             && lacking.iter().any(|it| is_erased(&self.values, it))

@@ -35,6 +35,7 @@ pub fn render(
     sources: &TemplateSources,
     engine: &Engine,
 ) -> Result<Vec<Rendered>, String> {
+    // Build the source Secret, and apply the template to it. `sources` has the texts that the template refers to.
     let spec = parse_spec(manifest).map_err(|error| error.to_string())?;
     let engine = &engine.with_meter(&Meter::default());
     let mut secret = SourceSecret { data: data.clone(), ..SourceSecret::default() };
@@ -43,6 +44,7 @@ pub fn render(
     }
     let secret = Arc::new(secret);
 
+    // Expand the spec into its writes for each store.
     let mut rendered = Vec::new();
     for store in &spec.secret_store_refs {
         let name = match &store.label_selector {
@@ -58,6 +60,7 @@ pub fn render(
             write.check_key().map_err(|error| error.to_string())?;
             let route = write.entry.route.clone();
             let secret = write.secret(&secret);
+            // `Push` is what a provider receives. Only its value is needed here, so it has no destination.
             let push = Push {
                 secret: &secret,
                 secret_key: &route.secret_key,

@@ -67,6 +67,8 @@ impl<'a> Reconcile<'a> {
     }
 
     /// Observes, generates the values that are needed, writes to the stores, and then removes what is unwanted.
+    ///
+    /// `all` is the state that the reconciles of all PushSecrets share, and a `ledger` has the receipts of one.
     pub(super) async fn push(&mut self) -> Result<Finished, Error> {
         let all = self.status.all;
         let object = self.object();
@@ -74,12 +76,15 @@ impl<'a> Reconcile<'a> {
         if observed.occasion == Occasion::SourceDeleted && object.ledger.is_empty() {
             return Ok(Finished::Skipped);
         }
-        // A receipt may have been handed over during the wait for a lock.
+        // Start over if the receipts have changed: another PushSecret may have handed one over during the wait for a
+        // lock.
         if all.cache.get(&object.meta.key()).is_some_and(|now| now.ledger != self.status.current.ledger) {
             all.push_again(&object);
             return Ok(Finished::Skipped);
         }
 
+        // Note which source Secrets were read. If they contain revocable credentials (tokens), add the finalizer before
+        // any is pushed. Then run the generator, if a write needs its values.
         let secrets = &self.observer.values.secrets;
         all.source_changes
             .read(&object.meta.key(), secrets.iter().map(|it| it.secret.name.clone()).collect());
@@ -87,20 +92,23 @@ impl<'a> Reconcile<'a> {
         self.status.keep_finalizer(Some(has_tokens)).await.map_err(Error::api("update the finalizer"))?;
         let observed = Box::pin(self.store_values(observed)).await?;
 
+        // Decide and act. The status starts from the observed receipts, and stops listing the values that were left in
+        // a store more than a day ago.
         let decision = decide(&observed);
         self.status.ledger = observed.object.ledger.clone();
         self.status.ledger.expire_left(all.shared.clock.now());
         Box::pin(self.actor().push(&decision)).await?;
         let is_complete = Box::pin(self.actor().remove(&decision)).await?;
 
-        // Two addresses can name one value in ways that no provider reveals. Another push restores what went missing.
-        let may_be_wanted = |removal: &Removal<'_>| match removal {
+        // Push again if a deleted address may be an alias of a wanted one, which restores what went missing. Two
+        // addresses can name one value in ways that no provider reveals.
+        let may_have_deleted_wanted = |removal: &Removal<'_>| match removal {
             Removal::Delete(proof) => {
                 observed.targets.iter().any(|it| it.location.may_alias(proof.location()))
             }
             _ => false,
         };
-        if decision.removals.iter().flat_map(|(_, removal)| removal).any(may_be_wanted) {
+        if decision.removals.iter().flat_map(|(_, removal)| removal).any(may_have_deleted_wanted) {
             all.push_again(&object);
         }
 
@@ -108,6 +116,7 @@ impl<'a> Reconcile<'a> {
             Occasion::NoSource => Finished::NoSource,
             Occasion::SourceDeleted => Finished::SourceDeleted { is_complete },
             _ => {
+                // Older credentials are retired only if every address has the new values.
                 let kept = decision.keeps_other_values();
                 Box::pin(self.end_delivery(!kept && !observed.targets.is_empty())).await?;
                 Finished::Pushed {

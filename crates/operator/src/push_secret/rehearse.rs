@@ -93,18 +93,20 @@ async fn deletion(mut observer: Observer<'_>) -> Vec<Effect> {
 async fn effects(observer: &mut Observer<'_>, observed: &Observed) -> Vec<Effect> {
     let decision = decide(observed);
     let mut effects = Vec::from_iter(decision.steps.iter().map(|(target, step)| step_effect(target, step)));
+    // That a `dataTo` rule matches no key is not certain while the generator has yet to run.
     let is_certain = |error: &&Error| {
         observer.values.state != Value::Upcoming || !matches!(error, Error::Refused(Refusal::NoKey(_)))
     };
     effects.extend(decision.errors.iter().filter(is_certain).map(|error| failure(None, error)));
 
+    // Describe the unwanted addresses whose values stay, and collect those to delete.
     let first_removal = effects.len();
-    let mut proofs = Vec::new();
+    let mut deletions = Vec::new();
     for (receipt, removal) in &decision.removals {
         let leave = |detail: &str| effect(Action::Leave, Some(receipt), detail);
         match removal {
             Err(error) => effects.push(failure(Some(receipt), error)),
-            Ok(Removal::Delete(proof)) => proofs.push(proof),
+            Ok(Removal::Delete(proof)) => deletions.push(proof),
             Ok(Removal::Retain) if observed.occasion != Occasion::Push => {
                 effects.push(leave("deletionPolicy is None"))
             }
@@ -121,10 +123,12 @@ async fn effects(observer: &mut Observer<'_>, observed: &Observed) -> Vec<Effect
         }
     }
 
-    for proofs in by_secret(proofs) {
-        let stay =
-            async { observer.stores.open(proofs[0].store()).await?.keeps_last_of(&proofs).await }.await;
-        effects.extend(proofs.iter().map(|proof| match (&stay, Some(&proof.unwanted().receipt)) {
+    // Describe the deletions for each remote secret. Its properties stay together if the store would keep the last of
+    // them to save the earlier versions. Finally, sort all removals by address.
+    for deletions in by_secret(deletions) {
+        let must_stay =
+            async { observer.stores.open(deletions[0].store()).await?.keeps_last_of(&deletions).await }.await;
+        effects.extend(deletions.iter().map(|proof| match (&must_stay, Some(&proof.unwanted().receipt)) {
             (Err(error), receipt) => failure(receipt, error),
             (Ok(true), receipt) => effect(Action::Leave, receipt, &Leftover::Irrecoverable.to_string()),
             (_, receipt) if proof.unwanted().keeps_history => {

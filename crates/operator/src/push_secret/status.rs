@@ -82,16 +82,52 @@ impl<'a> StatusWriter<'a> {
 
     /// Passes `receipt` on to the PushSecret that still wants its address, so that the last one deletes the value.
     /// Returns `false` if that one is in another namespace and is not entitled to the receipt.
+    ///
+    /// That PushSecret is the heir. `want` names it, and has its own receipt for the address, which may only overlap
+    /// this one.
     pub(super) async fn hand_over(&self, receipt: &Receipt, want: &Want) -> Result<bool, ApiError> {
         let heir = self.all.cache.get(&want.owner.meta.key());
         let heir = heir
             .filter(|it| it.meta.uid == want.owner.meta.uid && !it.meta.is_deleting())
             .ok_or_else(gone)?;
 
-        // Adapt the receipt to the store and entry of the heir, which is the PushSecret that gets it. What it says
-        // about the source holds only in this namespace.
-        let is_exact = receipt.location == want.receipt.location;
         let is_local = heir.meta.namespace == self.current.meta.namespace;
+        let mut passed = self.adapt_to_heir(receipt, want, &heir, is_local);
+
+        // Add it to the heir's receipts, unless the heir has written the address itself or has a claim that is as
+        // strong.
+        let mut ledger = heir.ledger.clone();
+        let mut is_entitled = true;
+        match ledger.get(&passed.key()) {
+            Some(known) if known.ownership.is_written() || passed.ownership <= known.ownership => {}
+            // Another tenant that has only skipped the address gets no receipt, so that it backs the value up when it
+            // overwrites it. One that `seeds` never overwrites.
+            Some(known) if !is_local && known.ownership == Ownership::Skipped && !heir.seeds() => {
+                is_entitled = false;
+            }
+            known => {
+                passed.request = known.and_then(|it| it.request.clone());
+                passed.stale &= known.is_none_or(|it| it.stale);
+                ledger.put(passed);
+            }
+        }
+
+        // Write the heir's status, and queue it. It first gets the finalizer if it deletes its values, or this one
+        // contains a revocable credential.
+        let mut writer = Self::new(self.all, heir.clone());
+        if heir.deletes() || pushed::is_copy(receipt) {
+            writer.set_finalizer(true).await?;
+        }
+        // A conflict is not retried here, because the heir may no longer want the address.
+        writer.write(&ledger, json!({})).await?;
+        self.all.push_again(&heir);
+        Ok(is_entitled)
+    }
+
+    /// Adapts `receipt` to the store and entry with which `heir` wants its address. What it says about the source holds
+    /// only if the heir `is_local`, that is, in the same namespace.
+    fn adapt_to_heir(&self, receipt: &Receipt, want: &Want, heir: &PushSecret, is_local: bool) -> Receipt {
+        let is_exact = receipt.location == want.receipt.location;
         let fresh = heir.fresh_generation(self.all.shared.clock.now());
         let mut passed = Receipt { store: want.receipt.store.clone(), stale: !is_exact, ..receipt.clone() };
         if is_exact {
@@ -112,30 +148,7 @@ impl<'a> StatusWriter<'a> {
             // without evidence.
             passed.version.get_or_insert_default();
         }
-
-        let mut ledger = heir.ledger.clone();
-        let mut is_entitled = true;
-        match ledger.get(&passed.key()) {
-            Some(known) if known.ownership.is_written() || passed.ownership <= known.ownership => {}
-            // Another tenant gets no receipt, so that it backs the value up when it overwrites it.
-            Some(known) if !is_local && known.ownership == Ownership::Skipped && !heir.seeds() => {
-                is_entitled = false;
-            }
-            known => {
-                passed.request = known.and_then(|it| it.request.clone());
-                passed.stale &= known.is_none_or(|it| it.stale);
-                ledger.put(passed);
-            }
-        }
-
-        let mut writer = Self::new(self.all, heir.clone());
-        if heir.deletes() || pushed::is_copy(receipt) {
-            writer.set_finalizer(true).await?;
-        }
-        // A conflict is not retried here, because the heir may no longer want the address.
-        writer.write(&ledger, json!({})).await?;
-        self.all.push_again(&heir);
-        Ok(is_entitled)
+        passed
     }
 
     /// Sends one patch with the fields in `status` and the difference to `ledger`, unless it would be empty.

@@ -52,46 +52,57 @@ pub(super) fn rival(
 /// The addresses of other PushSecrets that may be the same as those of `unwanted`, which this one is about to delete.
 /// One that has not pushed its spec yet, as during a rename, has no receipts to show that, so its entries are resolved
 /// here.
+///
+/// For a PushSecret of another namespace, that is only a claim, which counts once it is proven.
 pub(super) async fn wants(
     stores: &Stores<'_>,
     cache: &Informer<PushSecret>,
     unwanted: &[Receipt],
 ) -> Result<Vec<Want>, Error> {
     let object = &stores.object;
-    let keys = BTreeSet::from_iter(unwanted.iter().map(Receipt::remote_key));
+    let unwanted_keys = BTreeSet::from_iter(unwanted.iter().map(Receipt::remote_key));
     let mut wants = Vec::new();
     let mut claims = Vec::new();
     for owner in cache.select("", |_, other| object.lives_beside(other).then(|| other.clone())) {
+        // Start with those receipts of the other PushSecret, `owner`, that resemble an unwanted one.
         let mut receipts = Vec::from_iter(
             owner.ledger.current().filter(|it| unwanted.iter().any(|own| resembles(own, it))).cloned(),
         );
-        let is_recorded = owner.is_synced()
+        let has_complete_receipts = owner.is_synced()
             && !owner.ledger.is_empty()
             && owner.ledger.receipts().all(|it| it.location.is_some());
         let mut entries = owner.spec.iter().flat_map(|spec| &spec.data);
-        let has_key = entries.any(|entry| keys.contains(entry.route.remote_ref.remote_key.as_str()));
+        let names_unwanted_key =
+            entries.any(|entry| unwanted_keys.contains(entry.route.remote_ref.remote_key.as_str()));
 
-        if !is_recorded && owner.meta.namespace == object.meta.namespace {
+        // If the receipts do not cover its spec, add the addresses that it intends to write. In this namespace, they
+        // are resolved at once, under a budget that limits the work.
+        if !has_complete_receipts && owner.meta.namespace == object.meta.namespace {
             let mut theirs = Stores::select(stores.view, owner.clone(), stores.stop);
             let budget = Budget::current().for_rehearsal();
             receipts.extend(budget.clone().scope(Box::pin(intentions(&mut theirs, unwanted))).await);
-            // Its own push would exceed any other limit too.
+            // Fail only if that work has timed out waiting for memory, which may pass. Any other limit would stop the
+            // push of `owner` too.
             if budget.exceeded() == Some(Limit::Wait) {
                 return Err(Limit::Wait.into());
             }
-        } else if !is_recorded && (has_key || !receipts.is_empty()) {
+        } else if !has_complete_receipts && (names_unwanted_key || !receipts.is_empty()) {
             claims.push(proven_claims(stores, owner.clone(), unwanted));
         }
         wants.extend(receipts.into_iter().map(|receipt| Want { owner: owner.clone(), receipt }));
     }
 
+    // Check all claims at once.
     let claims = join_all(claims).await;
     if stores.stop.is_cancelled() {
         return Err(Error::Stopping);
     }
-    // The period belongs to this object, so no claimant can extend it.
-    let end = object.meta.deleted_at().and_then(|it| it.checked_add(PROOF_PERIOD).ok());
-    if claims.iter().any(|it| it.is_undecided) && end.is_some_and(|end| stores.view.clock.now() < end) {
+    // An undecided claim holds up a deleted PushSecret for `PROOF_PERIOD`. That counts from its own deletion, so no
+    // claimant can extend it.
+    let claims_deadline = object.meta.deleted_at().and_then(|it| it.checked_add(PROOF_PERIOD).ok());
+    if claims.iter().any(|it| it.is_undecided)
+        && claims_deadline.is_some_and(|end| stores.view.clock.now() < end)
+    {
         return Err(Error::ClaimPending);
     }
     wants.extend(claims.into_iter().flat_map(|it| it.proven));
@@ -229,9 +240,10 @@ pub(super) async fn external_secret(
 
 /// Whether `reader` may read the value of `receipt`. An invalid spec or a failing store does not rule that out.
 async fn reads(stores: &mut Stores<'_>, reader: &ExternalSecret, receipt: &Receipt) -> bool {
+    // With an invalid spec, it counts as a reader if it has ever synced.
     let Ok(spec) = &reader.spec else { return reader.status.refresh_time.is_some() };
     let view = stores.view;
-    let to = &receipt.entry.route.remote_ref;
+    let pushed = &receipt.entry.route.remote_ref;
 
     // Collect the store, the remote key and the property of everything that the spec reads.
     let mut reads = Vec::from_iter(
@@ -243,20 +255,24 @@ async fn reads(stores: &mut Stores<'_>, reader: &ExternalSecret, receipt: &Recei
     for from in &spec.data_from {
         match &from.source {
             Source::Extract(read) => reads.push((from.store.as_ref(), &read.remote.key, &read.property)),
-            // Each provider has its own meaning of a path, and only the store knows the tags.
-            Source::Find(find) if budget.clone().scope(may_find(find, &to.remote_key)).await => {
-                reads.push((from.store.as_ref(), &to.remote_key, ""));
+            // A `find` counts if its name pattern may match. Its path and tags are ignored: each provider has its own
+            // meaning of a path, and only the store knows the tags.
+            Source::Find(find) if budget.clone().scope(may_find(find, &pushed.remote_key)).await => {
+                reads.push((from.store.as_ref(), &pushed.remote_key, ""));
             }
             _ => {}
         }
     }
 
-    // The keys need not be equal, because one of the stores may add a prefix.
+    // Keep the reads whose key and property may be the pushed ones. The keys need not be equal, because one of the
+    // stores may add a prefix.
     reads.retain(|(_, key, property)| {
-        (key.ends_with(&to.remote_key) || to.remote_key.ends_with(key))
-            && (property.is_empty() || to.property.is_empty() || *property == to.property)
+        (key.ends_with(&pushed.remote_key) || pushed.remote_key.ends_with(key))
+            && (property.is_empty() || pushed.property.is_empty() || *property == pushed.property)
     });
 
+    // Resolve each of those through the reader's store, and compare the address with the receipt's. A store of another
+    // provider cannot lead there.
     for (store, key, _) in reads {
         let Some(store) = store.or(spec.store.as_ref()).map(|it| it.key(&reader.key.namespace)) else {
             continue;

@@ -159,23 +159,29 @@ impl Controller {
             }
         };
 
+        // Validate the store. Also note whether it would work in an isolated namespace, and enter it in `users` under
+        // each Secret with its credentials, so that a change of that Secret validates it again.
         self.shared.note_store(&store).await;
         let verdict = self.validate(&store).await;
         for secret in self.shared.resolver.connections.credentials_of(key).await {
             self.users.lock().entry(secret).or_default().insert(key.clone());
         }
 
-        self.event(&store, verdict.event.0, verdict.ready.1, &verdict.event.1);
+        // Report the verdict in events, the metrics and the log.
+        let (_, reason, _) = verdict.ready;
+        let (severity, text) = &verdict.event;
+        self.event(&store, *severity, reason, text);
         self.warn_about_maintenance(&store);
         if let Some(warning) = &store.retry_warning {
             self.event(&store, Severity::Warning, "InvalidRetrySettings", warning);
         }
         if !verdict.failed {
             self.shared.probes.syncs.succeeded(&crate::context::probes::subject(kind, &object));
-        } else if self.shared.probes.sync_failed(kind, &object, &verdict.event.1) {
-            tracing::warn!(store = %key, error = verdict.event.1, "a store could not be validated");
+        } else if self.shared.probes.sync_failed(kind, &object, text) {
+            tracing::warn!(store = %key, error = text, "a store could not be validated");
         }
 
+        // Write the status, and schedule a retry or the next validation.
         let written = self.write(&store, &verdict).await;
         match written.inspect(|()| crate::api::object::updated(&self.shared, kind, &object)) {
             Ok(()) if verdict.failed => Outcome::Retry,
@@ -269,6 +275,8 @@ impl Controller {
     /// Patches the store's status with `verdict`, unless it has that already. The error is the outcome of the
     /// reconcile.
     async fn write(&self, store: &Store, verdict: &Verdict) -> Result<(), Outcome> {
+        // Build the Ready condition, and export it as a metric. A failure's message gets its cause: a missing Cargo
+        // feature, or the text of the verdict's event.
         let (ready, reason, message) = verdict.ready;
         let message = match &verdict.feature {
             Some(feature) => {
@@ -284,6 +292,7 @@ impl Controller {
             self.metrics(&store.key).condition(name, namespace, condition);
         }
 
+        // Patch only what has changed.
         let mut status = json!({});
         if conditions != store.conditions {
             status["conditions"] = json!(conditions);

@@ -75,7 +75,8 @@ pub(crate) async fn check(
     Err((hindrance, format!("{why}; to skip this check, annotate it with {SKIP_POD_CHECKS}=true")))
 }
 
-/// Why the workload's pods could not be replaced, or `None` if no check finds a reason.
+/// Why the pods of the workload `member` could not be replaced by a restart with `method`, or `None` if no check finds
+/// a reason. The checks that cannot be run are added to `skipped`.
 async fn refusal(
     api: &Api,
     member: &Member<'_>,
@@ -83,6 +84,7 @@ async fn refusal(
     skipped: &mut Skipped,
 ) -> Result<Option<String>, ApiError> {
     let controller = member.controller;
+    // A DaemonSet must have no pods on nodes that would not take a new one.
     let workload = read_workload(api, controller).await?;
     if let Some(why) = workload.as_ref().and_then(placement::misscheduled) {
         return Ok(Some(why));
@@ -101,12 +103,12 @@ async fn refusal(
     let Some(workload) = workload.filter(|it| it.template().is_object()) else { return Ok(None) };
     let mut pod = pod_from_template(controller, &workload);
 
-    // While a pause or a partition holds back a release, an evicted pod returns in its own revision. The first and
-    // the last live pod are tested as samples of those revisions.
+    // While a pause or a partition holds back a release, an evicted pod returns in its own revision, and not in that of
+    // the template. Test the successors of the first and the last live pod as samples of those revisions.
     let is_held = matches!(controller.obstacle, Some(Obstacle::Paused | Obstacle::Partitioned));
-    let live =
+    let held_pods =
         if is_held && !controller.is_updated { claims::live_pods(api, member).await? } else { Vec::new() };
-    for sample in live.first().into_iter().chain(live.iter().skip(1).next_back()) {
+    for sample in held_pods.first().into_iter().chain(held_pods.iter().skip(1).next_back()) {
         let mut earlier = successor_of(sample, &pod);
         if let Some(why) = pod_refusal(api, member, &mut earlier, Revision::Earlier, skipped).await? {
             return Ok(Some(format!("its pods return in an earlier revision; {why}")));
@@ -117,7 +119,7 @@ async fn refusal(
     if let Some(why) = pod_refusal(api, member, &mut pod, Revision::Template, skipped).await? {
         return Ok(Some(why));
     }
-    let template = live.is_empty().then_some(&pod["spec"]);
+    let template = held_pods.is_empty().then_some(&pod["spec"]);
     shortage(api, member, template, adds_replica_set, skipped).await
 }
 
@@ -159,9 +161,11 @@ fn successor_of(live: &Object, from_template: &Json) -> Json {
     pod
 }
 
-/// Why the namespace's LimitRanges or quotas would keep the new pods out, even after the old ones are gone.
+/// Why the namespace's LimitRanges or quotas would keep out the new pods of the workload `member`, even after the old
+/// ones are gone.
 ///
-/// `template` is the spec of the new pods. Without one, the pods return with their own specs.
+/// `template` is the spec of the new pods. Without one, the pods return with their own specs. The checks that cannot be
+/// run are added to `skipped`.
 async fn shortage(
     api: &Api,
     member: &Member<'_>,
@@ -169,7 +173,8 @@ async fn shortage(
     adds_replica_set: bool,
     skipped: &mut Skipped,
 ) -> Result<Option<String>, ApiError> {
-    // A dry run has already been tested against the LimitRanges, even if a quota has then rejected it.
+    // The LimitRanges are checked below only if no pod could be created in a dry run. The API server tests such a pod
+    // against them, even if a quota then rejects it.
     let lacks_dry_run = skipped.lacks_dry_run;
     // Lists one resource. If that is forbidden, it notes `check` as skipped and returns `None`.
     let mut read = async |resource: Resource, check: &'static str| {
@@ -186,35 +191,39 @@ async fn shortage(
     };
     let quotas = read(QUOTAS, "its quotas (Coffer may not list them)").await?.unwrap_or_default();
     let ranges = read(LIMIT_RANGES, "its LimitRanges (Coffer may not list them)").await?;
-    let has_ranges = ranges.is_some();
+    let could_list_ranges = ranges.is_some();
     let ranges = ranges.unwrap_or_default();
     if quotas.is_empty() && ranges.is_empty() {
         return Ok(None);
     }
 
-    // `old` has the specs of the live pods, whose share of the quotas the restart frees.
-    let old = claims::specs(api, member).await?;
-    let specs = template.map_or_else(|| Vec::from_iter(&old), |it| vec![it]);
-    if lacks_dry_run && let Some(resource) = specs.iter().find_map(|it| quota::out_of_range(it, &ranges)) {
+    // `old_specs` has the specs of the live pods, whose share of the quotas the restart frees.
+    let old_specs = claims::specs(api, member).await?;
+    let new_specs = template.map_or_else(|| Vec::from_iter(&old_specs), |it| vec![it]);
+    if lacks_dry_run && let Some(resource) = new_specs.iter().find_map(|it| quota::out_of_range(it, &ranges))
+    {
         return Ok(Some(format!("a LimitRange does not allow the {resource} of its pods")));
     }
-    if let Some(why) = rival(api, member.controller, &quotas, &ranges, &old, skipped).await? {
+
+    // Another workload that is waiting for a quota could take what the old pods free.
+    if let Some(why) = rival(api, member.controller, &quotas, &ranges, &old_specs, skipped).await? {
         return Ok(Some(why));
     }
 
+    // Check that the new pods state the resources that each quota requires, and fit into it.
     let obstacle = |spec: &Json| {
         let spec = quota::with_defaults(spec, &ranges);
         quotas.iter().find_map(|quota| {
             let name = &quota.metadata.name;
-            if has_ranges && let Some(resource) = quota::unstated(quota, &spec, &old) {
+            if could_list_ranges && let Some(resource) = quota::unstated(quota, &spec, &old_specs) {
                 return Some(format!("the quota {name} requires {resource} of each container"));
             }
-            let resource = quota::shortage(quota, &spec, &old, adds_replica_set)?;
+            let resource = quota::shortage(quota, &spec, &old_specs, adds_replica_set)?;
             Some(format!("the quota {name} has too little {resource} left"))
         })
     };
     // Each spec is tested as if all pods had it, so only an obstacle for every one of them counts.
-    Ok(specs.into_iter().map(obstacle).collect::<Option<Vec<_>>>().and_then(|mut all| all.pop()))
+    Ok(new_specs.into_iter().map(obstacle).collect::<Option<Vec<_>>>().and_then(|mut all| all.pop()))
 }
 
 /// Describes another workload that is waiting for one of the `quotas`, and would race for what the `old` pods free.
@@ -270,6 +279,8 @@ enum Revision {
 
 /// Why no node would take `pod`, or why the API server rejects it in a dry run. A pod that is admitted is replaced by
 /// the server's response, which has the defaults of admission.
+///
+/// `pod` stands for a new pod of the workload `member`. The checks that cannot be run are added to `skipped`.
 async fn pod_refusal(
     api: &Api,
     member: &Member<'_>,
@@ -288,6 +299,7 @@ async fn pod_refusal(
         Err(error) => return Err(error),
     }
 
+    // Create the pod in a dry run.
     let namespace = controller.key().namespace;
     let request = http::Request::post(format!("{}?dryRun=All", PODS.path(&namespace, "", "")))
         .header("content-type", "application/json")
@@ -301,6 +313,8 @@ async fn pod_refusal(
         Err(error) => error,
     };
 
+    // The dry run has failed. Tell a rejection from an unknown result. The server's message may quote values, so those
+    // are removed. The code 0 means that there was no response.
     match classify(&error) {
         DryRunFailure::QuotaExceeded => {
             // The dry run counts the old pods too, so check whether the new ones fit once those are gone.
@@ -313,6 +327,7 @@ async fn pod_refusal(
         DryRunFailure::Rejected => Ok(Some(without_values(&error.message))),
         DryRunFailure::Unknown if error.code == 0 => Err(error),
         DryRunFailure::Unknown => Err(ApiError { message: without_values(&error.message), ..error }),
+        // Without a dry run, Coffer makes the checks that it can make itself.
         DryRunFailure::NotPossible => {
             skipped.lacks_dry_run = true;
             skipped.push(match error.code {

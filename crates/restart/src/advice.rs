@@ -57,7 +57,8 @@ impl Planner<'_> {
         groups.into_iter().map(|(workload, holders)| self.decision(workload, &holders)).collect()
     }
 
-    /// Derives the advice for one `workload` from `holders`, which are its pods' uses of the traced objects.
+    /// Derives what `coffer trace` advises for one `workload`: whether it needs a restart, and whether that would work.
+    /// `holders` are its pods' uses of the traced Secrets and ConfigMaps, each with the trace's verdict in `consumer`.
     fn decision<'p>(&self, workload: &'p ObjectRef, holders: &[&Holder<'p>]) -> Decision<'p> {
         let decision = |action, message: &str| Decision {
             workload,
@@ -78,6 +79,7 @@ impl Planner<'_> {
             return decision(Action::Blocked, &format!("missing {missing}: a restart would fail"));
         }
 
+        // If pods need a restart, say how to get one. The reason is that of a certain verdict, if there is one.
         let stale: Vec<_> = holders.iter().copied().filter(|it| it.consumer.needs_restart).collect();
         if let Some(worst) = stale.iter().map(|it| &it.consumer).max_by_key(|consumer| consumer.certain) {
             let reason = format!("{}: {}", worst.verdict.label(worst.certain), worst.message);
@@ -92,13 +94,14 @@ impl Planner<'_> {
             let may_be_stuck = it.consumer.evidence == Evidence::None && !it.pod.terminating;
             it.kind == UseKind::File && !self.options.files_read_once && !may_be_stuck
         };
-        let open = holders.iter().filter(|it| it.consumer.verdict != Verdict::Current);
-        let (action, message) = match open.min_by_key(|it| updates_itself(it)) {
+        let not_current = holders.iter().filter(|it| it.consumer.verdict != Verdict::Current);
+        let (action, message) = match not_current.min_by_key(|it| updates_itself(it)) {
             None => (Action::NotNeeded, "current"),
             Some(holder) if updates_itself(holder) => (Action::NotNeeded, "the kubelet updates its files"),
             Some(holder) => (Action::Unknown, holder.consumer.message.as_str()),
         };
 
+        // Mention a crashing pod, if there is one.
         match (action, crash(holders.iter().map(|it| it.pod), self.inventory.now.as_second())) {
             (_, None) => decision(action, message),
             (Action::Unknown, Some(crash)) => decision(action, &crash),

@@ -153,41 +153,47 @@ impl Engine {
             .insert(member.name.clone(), status);
     }
 
-    /// Decides on one namespace, saves the record, and carries the decisions out. An error means that the record
-    /// could not be saved, and that nothing was restarted.
+    /// Decides which workloads of one namespace to restart, saves its restart record, and carries the decisions out. An
+    /// error means that the record could not be saved, and that nothing was restarted.
     pub(crate) async fn advance(&mut self, snapshot: &Snapshot<'_>) -> Result<Round, ApiError> {
         let mut stored = snapshot.observed.stored.clone();
-        // `proofs` has an entry for each workload that is to be restarted or lose a pod, and has passed the checks.
-        let (mut plan, proofs) = self.checked_plan(snapshot).await;
+        // `startable` has the index of each workload that is to be restarted or lose a pod, and has passed the checks.
+        // `moved` collects those for which that was done, and `is_unfinished` notes that a write has failed.
+        let (mut plan, startable) = self.checked_plan(snapshot).await;
         let mut moved = BTreeMap::new();
         let mut is_unfinished = false;
         let is_all_at_once = self.policy.max_parallel == 0;
         if self.policy.is_dry_run {
             moved.extend(
-                proofs.into_iter().map(|(index, it)| (snapshot.members[index].name.clone(), it.skipped)),
+                startable.into_iter().map(|(index, it)| (snapshot.members[index].name.clone(), it.skipped)),
             );
             return Ok(Round { plan, moved, is_unfinished, is_all_at_once });
         }
 
-        // The attempts are saved before any workload is touched, so that a crash loses none.
+        // Save the attempts before any workload is touched, so that a crash loses none. `publish` makes the plan
+        // available to the decisions in other namespaces.
         self.save(&mut stored, &plan).await?;
         self.publish(plan.clone());
 
         for (index, member) in snapshot.members.iter().enumerate() {
-            // If the record could not be saved, the workload's annotation has to keep the pending changes.
+            // Work out the workload's annotation. If the record is kept only in memory, which `stored.refusal` says,
+            // the controller has to keep the pending changes there. A command has `asked_at`, and does not.
             let mut annotation = Annotation::after(member, &plan.record, stored.refusal.is_none());
             if stored.refusal.is_some() && self.policy.asked_at.is_none() {
                 annotation.add_changes(member);
             }
-            let Some(proof) = proofs.get(&index) else {
+
+            // A workload that is not to move only gets its annotation updated.
+            let Some(checked) = startable.get(&index) else {
                 is_unfinished |= !self.annotate(member, &plan.record, &annotation).await;
                 continue;
             };
 
+            // Restart the workload or evict a pod. If that fails, the failure becomes its status.
             let decision = &mut plan.decisions[index];
-            match self.act(proof, member, decision, &annotation, &mut plan.record.attempts).await {
+            match self.act(checked, member, decision, &annotation, &mut plan.record.attempts).await {
                 Ok(()) => {
-                    moved.insert(member.name.clone(), proof.skipped.clone());
+                    moved.insert(member.name.clone(), checked.skipped.clone());
                     self.outages.iter().for_each(|it| it.succeeded(&subject(member)));
                 }
                 Err(error) => {
@@ -304,13 +310,15 @@ impl Engine {
         annotation: &Annotation,
         attempts: &mut Vec<Attempt>,
     ) -> Result<(), ApiError> {
+        // Find the attempt that was saved for this restart.
         let Some(index) = attempts.iter().rposition(|it| it.is_of(&member.name) && it.restart.is_some())
         else {
             return Ok(());
         };
 
         let started = attempts[index].started;
-        // The patch also marks the objects of which a node may give new pods cached, earlier values.
+        // Evict the pod, or else build the patch that starts the restart. The patch also marks the Secrets and
+        // ConfigMaps that were created again, of which a node may give new pods cached, earlier values.
         let mut patch = unverified::patch(member, &proof.skipped.recreated);
         match &decision.status {
             Status::Evict { pod, .. } => {
@@ -328,12 +336,14 @@ impl Engine {
             _ => {}
         }
 
+        // Send the patch, together with Coffer's `annotation` on the progress.
         let result = self.patch(proof.controller(), annotation, patch).await;
         match &result {
             Ok(()) => {
                 attempts[index].state = State::Running;
                 self.last_start = Some(self.clock.monotonic());
             }
+            // The patch was certainly not applied, so there is no attempt.
             Err(error) if is_refusal(error) || is_dead_webhook(error) || error.is_conflict() => {
                 attempts.remove(index);
             }

@@ -71,11 +71,15 @@ pub(crate) async fn refusal(api: &Api, member: &Member<'_>, spec: &Json) -> Resu
 /// Why the scheduler would not put a pod with this `spec` and the `added` tolerations on `node`: a cordon, a taint or
 /// missing labels. A rule that Coffer does not know counts as met.
 fn obstacle(node: &Object, spec: &Json, added: &[Json]) -> Option<&'static str> {
+    // Evaluate the taints. A toleration without a key or an effect matches any. The taints that follow the node's
+    // conditions, which start with `CONDITION`, are ignored because they pass.
     let is_tolerated = |taint: &Json| {
         items(&spec["tolerations"]).iter().chain(added).any(|it| {
-            let has = |field: &str| filled(&it[field]).is_none_or(|text| taint[field] == text);
+            let matches_taint = |field: &str| filled(&it[field]).is_none_or(|text| taint[field] == text);
             let is_equal = matches!(string(&it["operator"]), "" | "Equal");
-            has("key") && has("effect") && (!is_equal || string(&it["value"]) == string(&taint["value"]))
+            matches_taint("key")
+                && matches_taint("effect")
+                && (!is_equal || string(&it["value"]) == string(&taint["value"]))
         })
     };
     let repels = |taint: &Json| {
@@ -86,7 +90,7 @@ fn obstacle(node: &Object, spec: &Json, added: &[Json]) -> Option<&'static str> 
 
     // Evaluate the node selector and the required node affinity.
     let labels = &node.metadata.labels;
-    let holds = |rule: &Json| {
+    let is_met = |rule: &Json| {
         let value = labels.get(string(&rule["key"]));
         let is_listed = value.is_some_and(|it| items(&rule["values"]).contains(it));
         match string(&rule["operator"]) {
@@ -99,14 +103,15 @@ fn obstacle(node: &Object, spec: &Json, added: &[Json]) -> Option<&'static str> 
     };
     let required = &spec["affinity"]["nodeAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"];
     let terms = items(&required["nodeSelectorTerms"]);
-    let matches = members(&spec["nodeSelector"]).all(|(key, value)| labels[key] == *value)
-        && (terms.is_empty() || terms.iter().any(|it| items(&it["matchExpressions"]).iter().all(holds)));
+    let has_labels = members(&spec["nodeSelector"]).all(|(key, value)| labels[key] == *value)
+        && (terms.is_empty() || terms.iter().any(|it| items(&it["matchExpressions"]).iter().all(is_met)));
 
+    // Return the first obstacle. A cordon acts like a taint that a pod can tolerate.
     let cordon = json!({"key": format!("{CONDITION}unschedulable"), "effect": "NoSchedule"});
     [
         (node.spec["unschedulable"] == true && !is_tolerated(&cordon), "is cordoned"),
         (items(&node.spec["taints"]).iter().any(repels), "has a taint that it does not tolerate"),
-        (!matches, "lacks the labels that it requires"),
+        (!has_labels, "lacks the labels that it requires"),
     ]
     .into_iter()
     .find_map(|(applies, why)| applies.then_some(why))

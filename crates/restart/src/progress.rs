@@ -34,7 +34,11 @@ pub(crate) enum Progress<'a> {
 }
 
 /// How far a `restart` of the workload `member` has come since it began at the Unix time `started`: complete, reverted,
-/// failed or still rolling. Without a `probation`, the new pods only have to become available.
+/// failed or still rolling. A rolling one names the pod that Coffer can evict now, if any.
+///
+/// Without a `probation`, the new pods only have to become available. `may_evict` allows the eviction of a pod that
+/// holds up a StatefulSet's own rollout. `member.controller` is the workload's spec and status, in which `wanted` is
+/// the number of replicas and `is_updated` means that its pods are of the present template.
 pub(crate) fn of<'a>(
     member: &Member<'a>,
     started: i64,
@@ -51,11 +55,12 @@ pub(crate) fn of<'a>(
         outdated.contains(pod.name.as_str())
             && (pod.created < started || (by_template && pod.restarted_at != controller.restarted_at))
     };
-    let behind = member.live().filter(|pod| is_behind(pod)).count();
+    let behind_count = member.live().filter(|pod| is_behind(pod)).count();
+    // `trouble` describes a pod that is not healthy, and `unproven` one that has not stayed ready for the probation.
     let trouble = |pod: &Pod| trouble(pod, probation, now);
     let unproven = |pod: &Pod| symptoms::unproven(pod, probation?, now);
 
-    // A new pod that keeps failing fails the restart.
+    // A new pod that still fails after a grace period fails the restart. For health, the verdict `Stale` means failed.
     let troubled =
         member.live().filter(|pod| started <= pod.created).filter_map(|pod| Some((pod, trouble(pod)?)));
     let worst = troubled.max_by_key(|(pod, (verdict, _))| (*verdict, -pod.created));
@@ -65,12 +70,13 @@ pub(crate) fn of<'a>(
     }
 
     // The restart goes no further until a new pod has passed the probation.
-    let new = || member.live().filter(|pod| started <= pod.created);
+    let new_pods = || member.live().filter(|pod| started <= pod.created);
     // A pod that was being replaced at the start is trying the value too.
-    let is_early = |pod: &Pod| restart.method == Method::Eviction && !is_behind(pod) && !pod.health.is_down();
-    let mut trying = member.live().filter(|pod| started <= pod.created || is_early(pod));
+    let is_early_replacement =
+        |pod: &Pod| restart.method == Method::Eviction && !is_behind(pod) && !pod.health.is_down();
+    let mut trying = member.live().filter(|pod| started <= pod.created || is_early_replacement(pod));
     if symptom.is_none()
-        && !new().any(|pod| unproven(pod).is_none())
+        && !new_pods().any(|pod| unproven(pod).is_none())
         && let Some(why) = trying.find_map(unproven)
     {
         return Progress::Rolling(why, None);
@@ -78,19 +84,27 @@ pub(crate) fn of<'a>(
 
     // The restart was undone if the workload no longer has its timestamp, as after a rollback.
     let is_undone = restart.method == controller.method && controller.restarted_at < Some(started);
-    if is_undone && 0 < behind && symptom.is_none() && (controller.is_updated || !by_template) {
+    if is_undone && 0 < behind_count && symptom.is_none() && (controller.is_updated || !by_template) {
         return Progress::Reverted;
     }
 
-    let done = member.live().filter(|pod| !is_behind(pod) && trouble(pod).is_none()).count();
+    // The restart is complete once no pod is behind, and enough are healthy and available.
+    let done_count = member.live().filter(|pod| !is_behind(pod) && trouble(pod).is_none()).count();
     let is_available = symptom.is_none() && controller.wanted <= controller.available;
-    if behind == 0 && controller.wanted <= done && is_available && (controller.is_updated || !by_template) {
+    if behind_count == 0
+        && controller.wanted <= done_count
+        && is_available
+        && (controller.is_updated || !by_template)
+    {
         return Progress::Complete;
     }
 
     // Pods remain to be replaced. Find out whether Coffer has to evict one.
-    let mut state =
-        format!("{} of {} replaced and ready", done.min(controller.wanted), count(controller.wanted, "pod"));
+    let mut state = format!(
+        "{} of {} replaced and ready",
+        done_count.min(controller.wanted),
+        count(controller.wanted, "pod")
+    );
     state.extend(symptom.iter().chain(&controller.refusal).map(|symptom| format!("; {symptom}")));
     // A pod is replaced only while no new one is in trouble, and none is absent or terminating. A StatefulSet may
     // lack pods, because it does not create those after one that does not work.
@@ -101,6 +115,8 @@ pub(crate) fn of<'a>(
     let broken =
         member.live().filter(|pod| may_replace && is_broken(pod, started)).min_by_key(|pod| ordinal(pod));
 
+    // In a restart by evictions, Coffer picks each pod. It takes a healthy one only while all replicas are available.
+    // In any other restart, it evicts only a broken pod for which a StatefulSet's controller is waiting.
     if restart.method == Method::Eviction {
         let is_at_full_strength = is_available && controller.wanted <= member.pods.len();
         // As a StatefulSet's controller does, start at the last pod.

@@ -140,40 +140,41 @@ pub(crate) fn out_of_range(spec: &Json, ranges: &[Object]) -> Option<String> {
     // Only a quota counts a pod's overhead.
     spec.as_object_mut().and_then(|it| it.remove("overhead"));
     let containers = || CONTAINERS.iter().flat_map(|list| items(&spec[*list]));
-    // `own` returns a container's request and limit of one resource, and `total` those of the whole pod.
-    let own = |container: &Json, name: &str| FIELDS.map(|it| amount(&container["resources"][it][name]));
-    let total = |name: &str| {
+    // `amounts_of` returns a container's request and limit of one resource, and `pod_total` those of the whole pod.
+    let amounts_of =
+        |container: &Json, name: &str| FIELDS.map(|it| amount(&container["resources"][it][name]));
+    let pod_total = |name: &str| {
         FIELDS.map(|it| Some(usage(&spec, &format!("{it}.{name}"))).filter(|it| Quantity::of(0) < *it))
     };
 
     // A container's request must not exceed its limit.
-    let contradicted = containers().flat_map(|container| {
+    let above_limit = containers().flat_map(|container| {
         members(&container["resources"]["requests"]).map(|it| it.0).filter(
-            move |name| matches!(own(container, name), [Some(request), Some(limit)] if limit < request),
+            move |name| matches!(amounts_of(container, name), [Some(request), Some(limit)] if limit < request),
         )
     });
 
     // The containers have to fit into the amounts of the whole pod.
     let parts = json!({"initContainers": spec["initContainers"], "containers": spec["containers"]});
     let names = FIELDS.iter().flat_map(|it| members(&spec["resources"][*it])).map(|it| it.0);
-    let overflowing = names.filter(|name| {
-        let [request, limit] = own(&spec, name);
+    let above_pod_amounts = names.filter(|name| {
+        let [request, limit] = amounts_of(&spec, name);
         let sum = usage(&parts, &format!("requests.{name}"));
         request.or(limit).is_some_and(|it| it < sum)
-            || limit.is_some_and(|limit| containers().any(|it| Some(limit) < own(it, name)[1]))
+            || limit.is_some_and(|limit| containers().any(|it| Some(limit) < amounts_of(it, name)[1]))
     });
 
     // Each container, or the pod's total, has to keep the bounds of the LimitRanges.
-    let refused = ranges.iter().flat_map(|it| items(&it.spec["limits"])).flat_map(|rule| {
+    let out_of_bounds = ranges.iter().flat_map(|it| items(&it.spec["limits"])).flat_map(|rule| {
         let names = BOUNDS.iter().flat_map(|it| members(&rule[*it])).map(|it| it.0);
         names.filter(|name| match string(&rule["type"]) {
-            "Container" => containers().any(|it| breaks(rule, name, own(it, name))),
-            "Pod" => breaks(rule, name, total(name)),
+            "Container" => containers().any(|it| breaks(rule, name, amounts_of(it, name))),
+            "Pod" => breaks(rule, name, pod_total(name)),
             _ => false,
         })
     });
 
-    contradicted.chain(overflowing).chain(refused).next().cloned()
+    above_limit.chain(above_pod_amounts).chain(out_of_bounds).next().cloned()
 }
 
 /// Whether a request and a limit break the `rule` of a LimitRange. Each bound needs the amount that it is about.

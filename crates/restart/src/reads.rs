@@ -41,15 +41,17 @@ pub(crate) struct Read<'a> {
     pub(crate) is_updated: bool,
 }
 
-/// Works out which versions `pod` can have of each key in `record`, with one entry for each use and key. `named` has
-/// the objects that its workload's annotations name, which every container is presumed to read through the API.
-pub(crate) fn of<'a>(pod: &'a Pod, named: &[&Input], record: &'a Record, now: i64) -> Vec<Read<'a>> {
+/// Works out which versions of each key `pod` can have, by comparing its containers' start times with the history in
+/// the restart `record`. There is one entry for each use and key. `annotated` has the Secrets and ConfigMaps that its
+/// workload's annotations name, which every container is presumed to read through the API.
+pub(crate) fn of<'a>(pod: &'a Pod, annotated: &[&Input], record: &'a Record, now: i64) -> Vec<Read<'a>> {
+    // Gather the uses that the annotations imply, except in finished init containers, and those that the spec states.
     let containers = pod.containers.iter().filter(|(_, run)| !matches!(run, Run::Initialized(_)));
     let implied =
-        Vec::from_iter(containers.flat_map(|(name, _)| named.iter().map(|it| Use::implicit(it, name))));
+        Vec::from_iter(containers.flat_map(|(name, _)| annotated.iter().map(|it| Use::implicit(it, name))));
     let stated =
         pod.uses.iter().filter(|it| it.is_read_by_container() && !pod.ignores(it)).map(|it| (it, true));
-    let is_coming = symptoms::is_coming(pod, now);
+    let is_about_to_start = symptoms::is_coming(pod, now);
 
     let mut reads = Vec::new();
     for (usage, is_stated) in stated.chain(implied.iter().map(|it| (it, false))) {
@@ -71,9 +73,10 @@ pub(crate) fn of<'a>(pod: &'a Pod, named: &[&Input], record: &'a Record, now: i6
             Some(((other.kind.resource().plural, other.name), keys))
         }));
         let names = Vec::from_iter(history.keys.keys().map(String::as_str));
-        let used = BTreeSet::from_iter(usage.bindings(&names, &OtherKeys::new()).into_values());
+        let used_keys = BTreeSet::from_iter(usage.bindings(&names, &OtherKeys::new()).into_values());
 
-        for (key, versions) in history.keys.iter().filter(|(key, _)| used.contains(*key)) {
+        // For each used key, find the `oldest` and the `newest` version that the container can have.
+        for (key, versions) in history.keys.iter().filter(|(key, _)| used_keys.contains(*key)) {
             let Some(present) = versions.last() else { continue };
             // The newest version that was written early enough to have reached the container for certain.
             let certain = versions.iter().rfind(|it| it.since < pod.created || it.since + margin <= at);
@@ -88,8 +91,10 @@ pub(crate) fn of<'a>(pod: &'a Pod, named: &[&Input], record: &'a Record, now: i6
                 oldest: certain.or(versions.first().filter(|it| it.since <= at)),
                 newest: match has_started {
                     true => versions.iter().rfind(|it| it.since <= at),
-                    false => is_coming.then_some(present),
+                    false => is_about_to_start.then_some(present),
                 },
+                // Whether the spec shows that the key reaches the container, whether the container keeps the value that
+                // it has, and whether the kubelet updates it.
                 is_received: is_stated && usage.delivers(key, &overrides),
                 is_kept: run != Run::Stopped,
                 is_updated: usage.kind == UseKind::File && matches!(run, Run::Running(_)),

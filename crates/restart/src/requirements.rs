@@ -74,6 +74,7 @@ async fn check_inputs(
 
     let mut recreated = BTreeSet::new();
     for (input, keys) in required(member, method).into_iter().filter(|it| is_checked(&it.0)) {
+        // Read the object. `keys` has the keys that the pods require, or is `None` if the whole object is optional.
         let is_required = keys.is_some();
         let found = match Secret::get(client, input.kind, &ObjectKey::new(&namespace, &input.name)).await {
             Ok(Some(found)) => found,
@@ -88,6 +89,7 @@ async fn check_inputs(
             return Err((Hindrance::Blocked, format!("{input} is being deleted: a restart could fail")));
         }
 
+        // If the restart is to deliver this object, look for a deleted, immutable one of the same name.
         if member.stale.contains(&input) {
             match predecessor(client, &input, &found, member, record).await {
                 Predecessor::Harmless => {}
@@ -102,6 +104,7 @@ async fn check_inputs(
             }
         }
 
+        // Check that it has the required keys.
         let absent = Vec::from_iter(keys.into_iter().flatten().filter(|key| !found.data.contains_key(key)));
         if !absent.is_empty() {
             return Err(missing(format!("{} of {input}", text::keys(&absent))));

@@ -153,6 +153,8 @@ pub fn run_with(
         engine.trusted_namespaces = controls.trusted_namespaces.clone();
         engine.outages = Some(Outages::new("restart", clock.clone()).exported(&controls.metrics));
 
+        // Each `Outages` tracks one kind of request that keeps failing. A round reconciles the namespaces that are
+        // `due`.
         let restarter = Restarter {
             notices: Notices::new(recorder, controls.listener.clone(), &controls.metrics),
             watch_outages: Outages::grouped("restart-watch", clock.clone()).exported(&controls.metrics),

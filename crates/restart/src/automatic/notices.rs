@@ -158,8 +158,8 @@ impl Notices {
         let decisions = &round.plan.decisions;
         self.export(round, refusal);
 
-        // `earlier` has the reason that was last reported for each workload, so that repetitions are dropped.
-        let earlier = self.reported.lock().remove(namespace).unwrap_or_default();
+        // `last_reasons` has the reason that was last reported for each workload, so that repetitions are dropped.
+        let last_reasons = self.reported.lock().remove(namespace).unwrap_or_default();
         let mut reported = BTreeMap::new();
         let mut is_halt_reported =
             decisions.iter().any(|it| it.has_failed && matches!(it.status, Status::Failed(_)));
@@ -168,30 +168,34 @@ impl Notices {
                 continue;
             }
 
+            // Work out the workload's event and remember its reason. Only a restart is reported twice in a row.
             let uid = &member.controller.uid;
-            let news = news(member, decision, round);
-            let last = earlier.get(uid).copied();
-            if let Some(reason) = news.as_ref().map(|(reason, _)| *reason).or(last) {
+            let event = news(member, decision, round);
+            let last_reason = last_reasons.get(uid).copied();
+            if let Some(reason) = event.as_ref().map(|(reason, _)| *reason).or(last_reason) {
                 reported.insert(uid.clone(), reason);
             }
-            let Some((reason, message)) = news else { continue };
-            let is_repetition = reason != Reason::Restarted && Some(reason) == last;
+            let Some((reason, message)) = event else { continue };
+            let is_repetition = reason != Reason::Restarted && Some(reason) == last_reason;
             if is_repetition {
                 continue;
             }
 
+            // Emit the Kubernetes event.
             let workload = member.name.clone();
             let is_normal = matches!(reason, Reason::Restarted | Reason::RestartPostponed);
             let severity = if is_normal { Severity::Normal } else { Severity::Warning };
             self.recorder.record(&member.controller.reference(), severity, reason.name(), &message);
 
-            // Every halted workload gets an event, but the log and the listener get one notice for a halt. It is
-            // that of the workload which has failed, unless that has been reverted or deleted.
+            // A workload is halted if it is left alone because another has not worked with the value. The log and the
+            // listener get only one notice for that: the failed workload's, or else that of the first halted one.
             if matches!(decision.status, Status::Halted { .. })
                 && std::mem::replace(&mut is_halt_reported, true)
             {
                 continue;
             }
+
+            // Log the notice, count it, and pass it to the listener.
             match is_normal {
                 true => tracing::info!(namespace, workload, detail = message, "{}", reason.name()),
                 false => tracing::warn!(namespace, workload, detail = message, "{}", reason.name()),
@@ -236,13 +240,14 @@ impl Notices {
     }
 }
 
-/// The reason and the message of the Kubernetes event to emit for the `decision` on a workload. Returns `None` for
-/// routine states, such as a rollout in progress or a short wait.
+/// The reason and the message of the Kubernetes event to emit for the `decision` on the workload `member`. `round` is
+/// the result of reconciling its namespace. Returns `None` for routine states, such as a rollout in progress or a short
+/// wait.
 fn news(member: &Member<'_>, decision: &Decision, round: &Round) -> Option<(Reason, String)> {
     let text = decision.describe();
     let plan = &round.plan;
     // Whether any workload of the namespace is restarting or about to.
-    let is_moving = || {
+    let is_any_moving = || {
         plan.decisions
             .iter()
             .any(|it| it.status.is_moving() || matches!(it.status, Status::Waiting(Wait::Delay(_))))
@@ -255,26 +260,28 @@ fn news(member: &Member<'_>, decision: &Decision, round: &Round) -> Option<(Reas
         })
     };
     // Whether a failure keeps the change from other workloads. It may not if all restart at once.
-    let halts =
+    let failure_halts_others =
         !round.is_all_at_once || plan.decisions.iter().any(|it| matches!(it.status, Status::Halted { .. }));
 
     Some(match &decision.status {
+        // `moved` has the workload only if its restart did begin, with the checks that had to be skipped.
         Status::Start(_) => {
             (Reason::Restarted, format!("{}{}", decision.reason, round.moved.get(&member.name)?))
         }
         Status::Rolling(_) if is_slow() => (Reason::RestartSlow, text),
+        // A wait is reported only if it may be long, or is for a workload in another namespace.
         Status::Waiting(Wait::Window(_) | Wait::Budget | Wait::Retry(_)) => (Reason::RestartPostponed, text),
         Status::Waiting(Wait::Cooldown(end)) if member.now + START_UP < *end => {
             (Reason::RestartPostponed, text)
         }
-        Status::Waiting(Wait::Wave(_)) if !is_moving() => (Reason::RestartPostponed, text),
+        Status::Waiting(Wait::Wave(_)) if !is_any_moving() => (Reason::RestartPostponed, text),
         Status::Waiting(Wait::Turn(by) | Wait::RollingFirst(by))
             if by.namespace != decision.workload.namespace =>
         {
             (Reason::RestartPostponed, text)
         }
         Status::Halted { .. } => (Reason::RestartHalted, text),
-        Status::Failed(_) if decision.has_failed && halts => {
+        Status::Failed(_) if decision.has_failed && failure_halts_others => {
             let advice = "the change is halted until this workload works or the value is corrected";
             (
                 Reason::RestartHalted,

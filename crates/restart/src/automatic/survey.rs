@@ -106,11 +106,15 @@ impl Restarter {
         store: &Store,
         namespace: &str,
     ) -> Result<Option<Observation>, ApiError> {
-        // `wanted` has the objects that can cause a restart, and `rotations` the version changes in CSI mounts.
+        // Start from the watches' caches. `wanted` has the Secrets and ConfigMaps that can cause a restart, and
+        // `rotations` the last version change in the CSI mounts of each SecretProviderClass.
         let Cached { workloads, wanted, rotations, record } = self.cached(namespace);
         if !self.selects(namespace).await? {
             return Ok(None);
         }
+
+        // Load the restart record, unless the watch's first list has supplied it. It has no version if it was never
+        // saved.
         let stored = match record {
             Some(listed) => Stored::new(namespace, listed.as_deref())?,
             None => store.load(namespace).await?,
@@ -119,13 +123,15 @@ impl Restarter {
             return Ok(None);
         }
 
-        // Bring the record up to date with the objects that workloads may be restarted for.
+        // Bring the record up to date: forget the objects that no workload reads, and add the changes in CSI mounts.
         let mut observed = Observation::new(namespace, stored);
         let now = self.options.clock.now().as_second();
         observed.record.prune(|input| workloads.iter().any(|it| it.may_read(input)), now);
         for (class, [old, new]) in &rotations {
             note_rotation(&mut observed.record, class, [old, new], now);
         }
+
+        // Note which recorded objects have been deleted, and the present version of the others.
         let deleted = observed.record.inputs.keys().filter(|input| {
             !wanted.contains_key(*input)
                 && workloads.iter().any(|it| self.choice(it, input, None) != Choice::Excluded)
@@ -139,7 +145,8 @@ impl Restarter {
             self.note(&mut observed, input, cached, is_optional).await?;
         }
 
-        // Read pods only for the workloads that an unfinished change concerns.
+        // Read pods only for the workloads that an unfinished change concerns, according to the record or the
+        // workloads' annotations. Then read the further objects that their restarts would deliver.
         let annotated = workloads.iter().flat_map(|it| Annotation::of(it).into_inputs());
         let unfinished = BTreeSet::from_iter(observed.record.unfinished().cloned().chain(annotated));
         observed.inventory =

@@ -169,7 +169,9 @@ impl Restarter {
     /// Watches the Secrets or the ConfigMaps into the cache. It schedules a namespace to be reconciled when its restart
     /// record changes, or an object that can restart a workload.
     fn watch_inputs<'a>(&'a self, kind: InputKind, listed: &'a CancellationToken) -> BoxFuture<'a, ()> {
-        // Keep digests only of the objects that can restart a workload, and the whole record only until its first use.
+        // `reduce` turns an object into what is cached: the digests of its values if it can restart a workload, and
+        // otherwise nothing. The Secret with the restart record is set aside whole, until the namespace is first
+        // reconciled.
         let reduce = move |object: DynamicObject| {
             let input = Input::new(kind, object.metadata.name.clone()?);
             let namespace = object.metadata.namespace.clone()?;
@@ -185,11 +187,13 @@ impl Restarter {
             content
         };
 
+        // `changed` receives each change of an object, where `new` is `None` for a deletion.
         let changed = move |Change { key, new, .. }: Change<'_, Option<Arc<Content>>>| {
             let input = Input::new(kind, &key.name);
             let new = new.as_deref().cloned();
             self.cache(&key.namespace, |cache| {
                 if is_record(&input) {
+                    // Reconcile if the record is deleted, or the namespace has unfinished work or was never reconciled.
                     // `coffer restart` may have changed the record, so that a failure no longer blocks other workloads.
                     let is_waiting = self.due.lock().contains_key(&key.namespace);
                     cache.listed_record.take_if(|_| new.is_none());
@@ -199,6 +203,7 @@ impl Restarter {
                     return;
                 }
 
+                // Update the cache, and reconcile at once if an object that can restart a workload may have changed.
                 let old = match &new {
                     Some(new) => cache.objects.insert(input.clone(), new.clone()),
                     None => cache.objects.remove(&input),

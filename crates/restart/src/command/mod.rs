@@ -243,9 +243,9 @@ impl Command<'_> {
         }
     }
 
-    /// Runs the rollout in rounds, each of which reads the cluster and starts the restarts that are due. It ends when
-    /// nothing is left to do, nothing has moved for too long, or it times out. `absent` has the excluded workloads that
-    /// do not exist.
+    /// Runs the rollout in rounds, each of which reads the namespaces in `scope` and starts the restarts that are due.
+    /// It ends when nothing is left to do, nothing has moved for too long, or it times out. `absent` has the workloads
+    /// that the user has excluded and that do not exist.
     async fn run(
         &self,
         mut scope: Scope,
@@ -256,6 +256,8 @@ impl Command<'_> {
         let clock = &self.options.clock;
         let mut engine = Engine::new(Api::new(self.client.clone()), clock.clone(), self.policy());
         let begun = clock.monotonic();
+
+        // Read the cluster once, stop if the rollout cannot begin, and fix the time at which it was asked for.
         let first = self.gather(&engine.store, &scope).await?;
         if let Some(refusal) = self.refusal(&first, absent) {
             return Ok(refusal);
@@ -268,20 +270,21 @@ impl Command<'_> {
         let mut evidence = Ok(first);
         let mut round_began = begun;
         let mut last_unhindered = begun;
-        let mut rewrites = 0;
+        let mut write_retries = 0;
         let why = loop {
+            // Run a round on what was read. The result says whether a write has failed and should be repeated.
             let result = match evidence {
                 Ok(evidence) => self.round(&mut engine, &evidence, &mut tally).await,
                 Err(error) => Err(error),
             };
             // Once nothing can move any more, finish, after a few more rounds if a write has failed.
-            if let Ok(is_unfinished) = result
+            if let Ok(has_failed_write) = result
                 && (request.dry_run || !tally.continues())
             {
-                if !is_unfinished || rewrites == REWRITES {
+                if !has_failed_write || write_retries == REWRITES {
                     return Ok(tally.finish(None, progress));
                 }
-                rewrites += 1;
+                write_retries += 1;
             }
 
             // A namespace in which nothing is left to do is not read again.
@@ -290,6 +293,7 @@ impl Command<'_> {
             scope.retain(|it, _| !(result == Ok(false) && tally.is_done(it) && is_idle(it)));
             tally.show(result.err(), progress);
 
+            // Give up if failing requests or a disruption budget have prevented all progress for too long.
             let now = clock.monotonic();
             if !tally.is_hindered() {
                 last_unhindered = now;
@@ -300,7 +304,9 @@ impl Command<'_> {
                 );
             }
 
-            let left = request
+            // Pause and read the cluster for the next round, unless the timeout comes first. An incomplete list is an
+            // error.
+            let time_left = request
                 .timeout
                 .map_or(Duration::MAX, |limit| limit.saturating_sub(now.saturating_sub(begun)));
             let pause = engine.plans.values().find_map(Plan::hurry).unwrap_or(PAUSE);
@@ -316,7 +322,7 @@ impl Command<'_> {
             };
             evidence = tokio::select! {
                 biased;
-                () = clock.sleep(left), if request.timeout.is_some() => break "the time ran out".to_owned(),
+                () = clock.sleep(time_left), if request.timeout.is_some() => break "the time ran out".to_owned(),
                 evidence = next => evidence,
             };
         };

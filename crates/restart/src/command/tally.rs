@@ -79,32 +79,38 @@ impl<'a> Tally<'a> {
     ) {
         let Findings { holders, problems } = findings;
 
-        // Each step starts as the advice of a trace, which the round's decision then overrides.
+        // The report has one step for each workload. It starts as the advice that `coffer trace` would give for the
+        // pods in `holders`, which the round's decision then overrides.
         let planner =
             Planner { inventory: &snapshot.observed.inventory, options: self.options, referrers: &[] };
         let steps = planner.decide(&holders).into_iter().map(|it| (it.workload.clone(), it.into())).collect();
         let mut outcome = Outcome { steps, decisions: Vec::new(), problems };
 
         for (member, mut decision) in snapshot.members.iter().zip(round.plan.decisions) {
-            // A workload without triggers is not restarted by this command.
+            // Skip a workload that this command restarts for no Secret or ConfigMap.
             if member.triggers.is_empty() {
                 continue;
             }
+
+            // If the command has no restart to do or follow, the workload is idle, unless `--wait` awaits one of its
+            // pods.
             if !decision.is_selected || decision.status == Status::Idle {
                 let status = self.awaited(member, &holders).unwrap_or(Status::Idle);
                 decision = Decision { status, has_failed: false, has_work: false, ..decision };
             }
 
             // A workload is in `moved` if this round has restarted it, with the checks that had to be skipped.
-            let skipped = round.moved.get(&member.name);
-            if let Some(skipped) = skipped {
-                self.note_start(member, &decision, skipped);
+            let skipped_checks = round.moved.get(&member.name);
+            if let Some(skipped_checks) = skipped_checks {
+                self.note_start(member, &decision, skipped_checks);
             }
 
-            // Find a Secret or ConfigMap that was created again, so that a node may still serve its earlier values.
-            let marked = skipped.into_iter().flat_map(|it| &it.recreated).chain(&member.unverified);
-            let doubted = marked.into_iter().find(|it| member.triggers.contains(it));
-            if let Some((action, message)) = self.action(member, &decision, doubted) {
+            // Write the workload's step. It mentions a Secret or ConfigMap that was created again, because a node may
+            // still serve its earlier values.
+            let all_recreated =
+                skipped_checks.into_iter().flat_map(|it| &it.recreated).chain(&member.unverified);
+            let recreated = all_recreated.into_iter().find(|it| member.triggers.contains(it));
+            if let Some((action, message)) = self.action(member, &decision, recreated) {
                 let fix =
                     self.fix(&decision, action).filter(|_| !member.stale.is_empty()).unwrap_or_default();
                 outcome.steps.insert(
@@ -160,31 +166,31 @@ impl<'a> Tally<'a> {
         outage(member).filter(|_| is_starting).map(Status::Rolling)
     }
 
-    /// The action and the message that the report shows for a workload, or `None` to keep the advice of a trace.
-    /// `doubted` is a Secret or ConfigMap that was created again, so that nodes may give new pods its cached earlier
-    /// values.
+    /// The action and the message that the report shows for the workload `member`, or `None` to keep what `coffer
+    /// trace` would advise. `recreated` is a Secret or ConfigMap that was created again, so that nodes may give new
+    /// pods its cached earlier values.
     fn action(
         &self,
         member: &Member<'_>,
         decision: &Decision,
-        doubted: Option<&Input>,
+        recreated: Option<&Input>,
     ) -> Option<(Action, String)> {
         let Request { wait, dry_run, .. } = self.request;
         let status = &decision.status;
-        // `started` has the reason for the restart, if this command has begun one.
-        let started = self.started.get(&decision.workload).cloned();
+        // This is set only if this command has begun a restart of the workload, or would in a dry run.
+        let restart_reason = self.started.get(&decision.workload).cloned();
         let text = decision.describe();
 
         // Without `--wait`, a rollout that needs nothing more from Coffer counts as done.
         let is_left_rolling = is_rolling(status) && !(*wait || decision.has_work);
         let is_done =
             (is_left_rolling && !dry_run) || (*status == Status::Idle && member.live().next().is_some());
-        if let Some(input) = doubted.filter(|_| is_done) {
+        if let Some(input) = recreated.filter(|_| is_done) {
             return Some((Action::Unknown, unverified::describe(input)));
         }
 
-        Some(match (status, started) {
-            // The workload was failing before the change, so nothing shows whether it works with the value.
+        Some(match (status, restart_reason) {
+            // If a workload that was not restarted is crashing or down, nothing shows whether it works with the value.
             (Status::Idle, None) if *wait => {
                 let crash = advice::crash(users(member).map(|it| it.0), member.now)
                     .filter(|_| self.request.inputs.is_some());
@@ -208,6 +214,7 @@ impl<'a> Tally<'a> {
             }
             (Status::Waiting(Wait::Retry(_)) | Status::Failed(_), _) => (Action::Failed, text),
             (Status::Waiting(_) | Status::Halted { .. }, _) => {
+                // If none of the pods that use the value is serving, the message says so first.
                 (Action::Blocked, outage(member).into_iter().fold(text, |text, it| format!("{it}; {text}")))
             }
             (Status::Stuck(hindrance, _), _) => match hindrance {
@@ -306,6 +313,7 @@ impl<'a> Tally<'a> {
         cut_short: Option<(String, String)>,
         progress: &mut dyn FnMut(&str),
     ) -> Reports {
+        // Keep the last round's error for the message, and bring the progress display up to date if there was one.
         let cause = self.error.take().map(|error| format!(": {error}")).unwrap_or_default();
         if !self.shown.is_empty() {
             self.show(None, progress);
@@ -314,13 +322,14 @@ impl<'a> Tally<'a> {
         // The culprits are the workloads that have failed with a value, or that keep others from their restart.
         let mut culprits =
             BTreeSet::from_iter(self.decisions().filter(|it| it.has_failed).map(|it| it.workload.clone()));
+        // The hindrance describes the first workload that needs a person.
         let hindered = self.decisions().find(|it| it.phase().needs_person());
         let hindrance = hindered.map(|it| format!("{}: {}", it.workload, it.describe()));
         let mut has_failed = !culprits.is_empty();
         for outcome in self.outcomes.values_mut() {
             for decision in &outcome.decisions {
-                // A restart of this command that halts others without a failure on record has ended before it
-                // worked.
+                // The workload `by` has halted this one. If that is not known to have failed and this command restarted
+                // it, report that its restart ended before it worked.
                 if let Status::Halted { by, trouble, .. } = &decision.status
                     && culprits.insert(by.clone())
                     && self.started.contains_key(by)
@@ -352,8 +361,9 @@ impl<'a> Tally<'a> {
                 .push(format!("the rollout is unfinished, because {why}{cause}"));
         }
 
+        // Build the report of each namespace.
         let reports = self.outcomes.into_iter().map(|(namespace, Outcome { mut steps, problems, .. })| {
-            // After a failure, evictions would not take place either.
+            // Suggest no command for a manual step after a failure, because evictions would not take place either.
             if !culprits.is_empty() {
                 for step in steps.values_mut().filter(|it| it.action == Action::Manual) {
                     step.fix.clear();
@@ -363,6 +373,7 @@ impl<'a> Tally<'a> {
         });
         let reports = Reports::new(reports.collect());
 
+        // Add what concerns the whole rollout. `self.refusal` says why a restart record could not be saved.
         let warning = |why| {
             format!(
                 "the restart record was not saved, so a failure will not outlast a rollback or a deletion: {why}"

@@ -31,10 +31,12 @@ const MAX_EXPIRING: usize = 64;
 /// workload that has been given new values, until it works or fails with them.
 pub(super) fn update(facts: &Facts<'_>) -> Vec<Attempt> {
     let members = &facts.snapshot.members;
+    // Drop the attempts that were saved for a restart whose patch never reached the workload.
     let mut attempts = facts.record.attempts.clone();
     attempts.retain_mut(|it| it.state != State::Starting || confirm(facts, it));
 
-    // Add the attempts that the record does not have yet.
+    // Add the attempts that the record does not have yet: failures in annotations, restarts by others, values that pods
+    // got without a restart, and other namespaces' attempts with the same values.
     for member in members {
         import_failures(facts, member, &mut attempts);
     }
@@ -44,10 +46,17 @@ pub(super) fn update(facts: &Facts<'_>) -> Vec<Attempt> {
     }
     copy_from_other_namespaces(facts, &mut attempts);
 
-    // Split off what the command excludes, so that it no longer holds back other workloads.
-    let lifted = Vec::from_iter(attempts.iter_mut().filter_map(|it| exclude(facts, it)));
-    attempts.splice(..0, lifted);
+    // Split off what the user has excluded with `--exclude`, so that it no longer holds back other workloads.
+    let excluded = Vec::from_iter(attempts.iter_mut().filter_map(|it| exclude(facts, it)));
+    attempts.splice(..0, excluded);
 
+    follow_all(facts, &mut attempts);
+    expire(facts, &mut attempts);
+    attempts
+}
+
+/// Updates each attempt that is past its start from its workload's pods, and ends those that cannot continue.
+fn follow_all(facts: &Facts<'_>, attempts: &mut [Attempt]) {
     // The newest attempts come first, so that a later restart of a workload ends its earlier attempts.
     let mut restarted = BTreeSet::new();
     for attempt in attempts.iter_mut().rev().filter(|it| it.state != State::Starting) {
@@ -68,14 +77,12 @@ pub(super) fn update(facts: &Facts<'_>) -> Vec<Attempt> {
             }
         }
 
-        // Only the failure of a restart in this namespace outweighs the success of another workload.
+        // Drop the values that have worked in any workload. Only a restart in this namespace that was not abandoned
+        // keeps them, because its failure outweighs another workload's success.
         if attempt.is_unplanned || attempt.namespace.is_some() || attempt.state == State::Abandoned {
             attempt.values.retain(|it| !facts.tried.contains(it));
         }
     }
-
-    expire(facts, &mut attempts);
-    attempts
 }
 
 /// If the command excludes the workload of `attempt`, stops the attempt from holding back other workloads.
@@ -199,32 +206,22 @@ fn import_failures(facts: &Facts<'_>, member: &Member<'_>, attempts: &mut Vec<At
 /// Adds an attempt for a restart of the workload `member` that the record lacks, so that other workloads wait for its
 /// result too. Such a restart is in the workload's annotation, or comes from `kubectl rollout restart`.
 fn adopt_restart(facts: &Facts<'_>, member: &Member<'_>, attempts: &mut Vec<Attempt>) {
+    // Find both kinds of restart, each with its start time.
     let controller = member.controller;
-    let own = attempts.iter().rfind(|it| it.is_of(&member.name) && it.restart.is_some());
+    let last_attempt = attempts.iter().rfind(|it| it.is_of(&member.name) && it.restart.is_some());
     let annotated = Annotation::of(controller).attempt.map(|it| (it.started, it.restart));
 
-    // A restart by hand counts for the changes before it that the pods lack, and for those of the last attempt.
-    let is_effective = controller.obstacle.is_none_or(|it| it == Obstacle::Degraded);
-    let by_hand = controller.restarted_at.filter(|_| is_effective).and_then(|started| {
-        let causes =
-            member.lacking().filter(|it| member.stale.contains(it.input) && it.present.since < started);
-        let inputs = causes.map(|it| it.input).chain(own.into_iter().flat_map(Attempt::inputs));
-        let restart = Restart {
-            method: controller.method,
-            resumed: None,
-            wanted: None,
-            inputs: inputs.cloned().collect(),
-        };
-        (!restart.inputs.is_empty()).then_some((started, restart))
-    });
+    let by_hand = restart_by_hand(member, last_attempt);
 
     // Take the later of the two, if it is newer than every restart on record.
-    let known = facts.record.attempts.iter().filter(|it| it.is_of(&member.name) && !it.is_unplanned);
-    let known = known.map(|it| it.started).max();
-    let found = by_hand.into_iter().chain(annotated).filter(|it| known < Some(it.0) && it.0 <= facts.now);
+    let last_recorded = facts.record.attempts.iter().filter(|it| it.is_of(&member.name) && !it.is_unplanned);
+    let last_recorded = last_recorded.map(|it| it.started).max();
+    let found =
+        by_hand.into_iter().chain(annotated).filter(|it| last_recorded < Some(it.0) && it.0 <= facts.now);
     let Some((started, restart)) = found.max_by_key(|it| it.0) else { return };
 
-    // The attempt has the values from the time of the restart, except those that have worked and that no pod lacks.
+    // The attempt has the values from the time of the restart, except those that the workload's pods do not use, and
+    // those that have worked somewhere and that no pod lacks.
     let mut values: Values =
         restart.inputs.iter().flat_map(|it| values_at(facts.record, it, started)).collect();
     values.retain(|value| {
@@ -244,31 +241,44 @@ fn adopt_restart(facts: &Facts<'_>, member: &Member<'_>, attempts: &mut Vec<Atte
     });
 }
 
+/// The time of the workload's last restart, as by `kubectl rollout restart`, and a description of that restart.
+///
+/// It counts for the earlier changes that the pods lack, and for those of `last_attempt`. Returns `None` if there are
+/// no such changes, or if the workload's controller would not replace its pods, as when it is paused.
+fn restart_by_hand(member: &Member<'_>, last_attempt: Option<&Attempt>) -> Option<(i64, Restart)> {
+    let controller = member.controller;
+    let is_effective = controller.obstacle.is_none_or(|it| it == Obstacle::Degraded);
+    controller.restarted_at.filter(|_| is_effective).and_then(|started| {
+        let causes =
+            member.lacking().filter(|it| member.stale.contains(it.input) && it.present.since < started);
+        let inputs = causes.map(|it| it.input).chain(last_attempt.into_iter().flat_map(Attempt::inputs));
+        let restart = Restart {
+            method: controller.method,
+            resumed: None,
+            wanted: None,
+            inputs: inputs.cloned().collect(),
+        };
+        (!restart.inputs.is_empty()).then_some((started, restart))
+    })
+}
+
 /// Opens an attempt for new values that have reached the pods of `member` without a restart by Coffer, as after a drain
 /// or a release. Other workloads then wait to see whether those values work.
 fn note_deliveries(facts: &Facts<'_>, member: &Member<'_>, attempts: &mut Vec<Attempt>) {
-    let own = || attempts.iter().filter(|it| it.is_of(&member.name) && it.state != State::Abandoned);
+    let own_attempts = || attempts.iter().filter(|it| it.is_of(&member.name) && it.state != State::Abandoned);
     // The workload's attempts whose pods are failing now.
-    let troubled = Vec::from_iter(own().filter(|it| it.trouble.is_some() && member.trouble(it).is_some()));
+    let troubled =
+        Vec::from_iter(own_attempts().filter(|it| it.trouble.is_some() && member.trouble(it).is_some()));
 
     let mut values = Values::new();
     let mut started = facts.now;
-    // Collect the values of the pods that have not yet stayed ready for the probation.
+    // Collect the values of the pods that have not yet stayed ready for the probation. A `read` is one container's use
+    // of one key.
     for read in member.reads.iter().filter(|it| it.is_received) {
         if symptoms::unproven(read.pod, facts.policy.probation, facts.now).is_none() {
             continue;
         }
-        // A pod that was failing already says nothing about a value, unless that may be the correction.
-        let is_excused = if facts.record.was_broken(read.input, &member.name) {
-            true
-        } else if troubled.is_empty() {
-            read.pod.created < read.present.since
-                && read.pod.health.has_images()
-                && was_failing(read.pod, read.present.since, facts.now)
-        } else {
-            troubled.iter().all(|it| it.is_ignored || !it.concerns(read.input))
-        };
-        if is_excused {
+        if was_failing_before(facts, member, read, &troubled) {
             continue;
         }
 
@@ -276,7 +286,8 @@ fn note_deliveries(facts: &Facts<'_>, member: &Member<'_>, attempts: &mut Vec<At
         let is_awaited = facts.policy.awaits_all && member.triggers.contains(read.input);
         for value in read.present_values().filter(|it| read.may_have(it) && !facts.tried.contains(it)) {
             let matters = is_awaited || find_same(&facts.lacked, &value).is_some();
-            if matters && own().all(|it| !it.values.contains(&value)) {
+            if matters && own_attempts().all(|it| !it.values.contains(&value)) {
+                // The attempt begins when the first container can have got one of its values.
                 started = started.min(read.at.max(read.present.since + 1));
                 values.insert(value);
             }
@@ -291,6 +302,26 @@ fn note_deliveries(facts: &Facts<'_>, member: &Member<'_>, attempts: &mut Vec<At
             is_unplanned: true,
             ..Attempt::default()
         });
+    }
+}
+
+/// Whether the pod of `read` was failing before it got the key's present value, so that it says nothing about that
+/// value. `troubled` has the workload's attempts whose pods are failing. A change of one of their objects may be the
+/// correction, so it still has to be tried.
+fn was_failing_before(
+    facts: &Facts<'_>,
+    member: &Member<'_>,
+    read: &Read<'_>,
+    troubled: &[&Attempt],
+) -> bool {
+    if facts.record.was_broken(read.input, &member.name) {
+        true
+    } else if troubled.is_empty() {
+        read.pod.created < read.present.since
+            && read.pod.health.has_images()
+            && was_failing(read.pod, read.present.since, facts.now)
+    } else {
+        troubled.iter().all(|it| it.is_ignored || !it.concerns(read.input))
     }
 }
 
@@ -348,11 +379,13 @@ fn received<'r>(attempt: &Attempt, reads: impl Iterator<Item = &'r Read<'r>>) ->
 
 /// Updates the state of `attempt` from the pods of its workload `member`, and removes the values that have worked.
 fn follow(facts: &Facts<'_>, member: &Member<'_>, attempt: &mut Attempt) {
+    // A pod whose crash or slow start the attempt's values can have caused, with a description.
     let trouble = member.trouble(attempt);
     let started = attempt.started;
     let now = facts.now;
 
-    // No round has seen the end of this restart, and a crash so much later says nothing about its values.
+    // End a trouble-free attempt that is over a day old and has no older pod left. Coffer has missed its end, and a
+    // crash so much later says nothing about its values.
     if attempt.trouble.is_none() && started + MEMORY < now && member.live().all(|pod| started <= pod.created)
     {
         attempt.values.clear();
@@ -363,15 +396,19 @@ fn follow(facts: &Facts<'_>, member: &Member<'_>, attempt: &mut Attempt) {
     let is_proof = |read: &&Read<'_>| trouble.is_none() && (attempt.is_unplanned || started <= read.at);
     let proven = received(attempt, member.working(facts.policy.probation).filter(is_proof));
     // There is no progress if the pods got the values without a restart, or if the restart has ended.
+
+    // Update the state. `progress` is `None` if the pods got the values without a restart, or if that has ended.
     match (progress(facts, member, attempt), trouble) {
         (Some(progress), trouble) => {
+            // Once all values are proven, an earlier failure no longer counts.
             if !proven.is_empty() && proven == attempt.values {
                 (attempt.state, attempt.trouble) = (State::Running, None);
             }
             follow_restart(facts, member, attempt, progress, trouble.map(|it| it.1));
         }
         (None, Some((pod, symptom))) if attempt.state == State::Running => {
-            // Drains and autoscalers often remove a pod that is merely slow, so that is no trouble yet.
+            // The attempt fails if the pod is down after a short grace period for a crash, or else after the workload's
+            // deadline. Until then a slow pod is not noted, because drains and autoscalers often remove one.
             let crashes = pod.health.has_failed(now);
             let limit = if crashes { GRACE } else { member.controller.deadline };
             if pod.health.is_down() && started + limit <= now {
@@ -381,18 +418,20 @@ fn follow(facts: &Facts<'_>, member: &Member<'_>, attempt: &mut Attempt) {
                 attempt.trouble.get_or_insert(symptom);
             }
         }
+        // No pod has the values any more.
         (None, _) if member.trying(attempt).is_empty() => end(attempt),
         (None, _) => {}
     }
 
-    // A running restart keeps its values, because its later pods can still fail on them.
+    // Remove the proven values. A running restart keeps them, because its later pods can still fail on them.
     if attempt.restart.is_none() || attempt.state != State::Running {
         attempt.values.retain(|it| !proven.contains(it));
     }
 }
 
-/// Sets the state of an `attempt` with a restart from that restart's `progress`. `trouble` describes a pod's
-/// symptom that the attempt's values can have caused.
+/// Sets the state of an `attempt` of the workload `member` from the `progress` of its restart. `trouble` describes a
+/// pod's symptom that the attempt's values can have caused. An attempt fails only with such trouble, and is stalled if
+/// anything else holds it up.
 fn follow_restart(
     facts: &Facts<'_>,
     member: &Member<'_>,
@@ -404,7 +443,8 @@ fn follow_restart(
     let is_stalled = progress::is_stalled(member, attempt, facts.policy.probation);
     let Some(restart) = &mut attempt.restart else { return };
 
-    // Track the wanted pods until a new one has worked, so that a scale-down cannot hide a failure.
+    // While evictions meet trouble, remember the highest number of replicas, so that a scale-down cannot hide a
+    // failure. Forget it once a new pod has worked.
     if restart.method == Method::Eviction && trouble.is_some() {
         restart.wanted = restart.wanted.max(Some(member.controller.wanted));
     } else if member.working(facts.policy.probation).any(|it| started <= it.pod.created) {
@@ -416,13 +456,16 @@ fn follow_restart(
     {
         trouble = Some(why.clone());
     }
+
+    // The attempt keeps its first trouble.
     let is_troubled = trouble.is_some();
     attempt.trouble = attempt.trouble.take().or(trouble);
 
     attempt.state = match progress {
         Progress::Complete => {
+            // Remove the values that the pods now have. If a pod is still stale without a newer change, the restart had
+            // no effect. It then stays on record as stalled, so that it is not repeated for ever.
             attempt.values = &attempt.values - &received(attempt, member.reads.iter());
-            // A restart without effect stays on record, so that it is not repeated for ever.
             let has_newer = member.reads.iter().any(|it| started <= it.present.since);
             if member.stale.is_empty() || has_newer {
                 return end(attempt);

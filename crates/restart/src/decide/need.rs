@@ -120,10 +120,14 @@ impl<'a> Need<'a> {
     }
 
     /// Decides what the workload needs, regardless of the others, and gathers the facts by which restarts are ordered.
+    ///
+    /// `self.own` has the workload's attempts, and `self.causes` the Secrets and ConfigMaps for which it needs a
+    /// restart.
     fn decision(&self) -> Decision {
         let Self { facts, member, .. } = *self;
-        let restart = self.own.iter().copied().rfind(|it| it.restart.is_some());
-        let (status, attempt) = match restart {
+        // Work out the status, and the attempt that it is about. `is_due` means that a new restart is to begin.
+        let restarting = self.own.iter().copied().rfind(|it| it.restart.is_some());
+        let (status, attempt) = match restarting {
             Some(attempt) => (self.during_restart(attempt), Some(attempt)),
             None => self.without_restart(),
         };
@@ -141,49 +145,58 @@ impl<'a> Need<'a> {
         let is_failing = attempt.is_some_and(|it| it.trouble.is_some() && !it.is_ignored);
         let is_repair = match is_due {
             true => self.is_urgent || has_failure || is_failing,
-            false => has_failure && restart.is_some_and(Attempt::is_running),
+            false => has_failure && restarting.is_some_and(Attempt::is_running),
         };
 
         // A restart is risky if it stops all pods for values with which no pod has worked yet.
         let untried = &member.lacked() - &facts.tried;
         let is_risky = member.risks_downtime() && !untried.is_empty();
 
-        // Work is left for Coffer if it has to evict stale pods, restart again, or remove an obstructing pod.
-        let evicts = match (&status, restart.and_then(|it| it.restart.as_ref())) {
-            (Status::Start(method), _) => *method == Method::Eviction,
-            (_, Some(it)) => it.method == Method::Eviction,
-            _ => true,
-        };
-        let started = restart.filter(|_| !is_due).map_or(facts.now, |it| it.started);
-        let has_newer = !is_due && restart.is_some_and(|it| self.has_newer_value(it));
-        let has_work =
-            (evicts && !self.causes.is_empty()) || has_newer || progress::is_obstructed(member, started);
+        let has_work = self.has_work(&status, restarting, is_due);
+        let is_troubled = advice::crash(member.live(), facts.now).is_some()
+            || member.live().any(|pod| pod.health.is_down() && pod.created + START_UP <= facts.now);
 
         Decision {
             workload: member.controller.object.clone(),
             inputs,
             reason: self.reason.clone(),
+            // Whether this command or controller is responsible for the restart.
             is_selected: !self.causes.is_empty() || attempt.is_some_and(|it| answers_for(member, it)),
             has_failed: attempt.is_some_and(Attempt::halts)
                 && matches!(status, Status::Failed(_) | Status::Stuck(Hindrance::Reverted, _)),
             is_repair,
             is_cut_over: self.is_cut_over(),
             has_work,
+            // The lowest rank restarts first.
             rank: Rank {
                 can_wait: !is_repair || (is_risky && !self.is_urgent),
                 wave: member.controller.schedule.wave.unwrap_or_default(),
                 is_risky,
-                is_troubled: advice::crash(member.live(), facts.now).is_some()
-                    || member.live().any(|pod| pod.health.is_down() && pod.created + START_UP <= facts.now),
+                is_troubled,
                 restarted: member.controller.restarted_at,
             },
+            // Other namespaces recognize the untried values by these.
             digests: untried.iter().filter_map(|it| facts.digests.get(it).copied()).collect(),
+            // A canary restarts without downtime, so it can try the values for a workload that cannot.
             is_canary: !member.controller.has_downtime
                 && !self.causes.is_empty()
                 && (is_due || attempt.is_none_or(|it| !it.is_ignored)),
             untried,
             status,
         }
+    }
+
+    /// Whether Coffer has to evict stale pods, restart the workload again, or remove a pod that obstructs its rollout.
+    /// `restarting` is the attempt whose restart has not ended, and `is_due` means that a new restart is to begin.
+    fn has_work(&self, status: &Status, restarting: Option<&Attempt>, is_due: bool) -> bool {
+        let evicts = match (status, restarting.and_then(|it| it.restart.as_ref())) {
+            (Status::Start(method), _) => *method == Method::Eviction,
+            (_, Some(it)) => it.method == Method::Eviction,
+            _ => true,
+        };
+        let started = restarting.filter(|_| !is_due).map_or(self.facts.now, |it| it.started);
+        let has_newer = !is_due && restarting.is_some_and(|it| self.has_newer_value(it));
+        (evicts && !self.causes.is_empty()) || has_newer || progress::is_obstructed(self.member, started)
     }
 
     /// The status of a workload with no restart under way, and the attempt that the status is about, if any.
@@ -220,22 +233,28 @@ impl<'a> Need<'a> {
     /// The status of a workload whose `attempt` has a restart that has not ended. The workload keeps rolling, is stuck
     /// or has failed, or is due for another restart.
     fn during_restart(&self, attempt: &Attempt) -> Status {
-        let Self { facts: Facts { policy, .. }, member, .. } = *self;
+        let Self { facts: Facts { policy, .. }, member: workload, .. } = *self;
         let progress =
-            attempts::progress(self.facts, member, attempt).filter(|_| attempt.state != State::Starting);
+            attempts::progress(self.facts, workload, attempt).filter(|_| attempt.state != State::Starting);
         let Some(progress) = progress else { return Status::Rolling("restarting".to_owned()) };
 
         // Another restart needs a stale pod, and either a value or a command that is newer than this restart.
-        let is_due = !self.causes.is_empty();
-        let has_newer = self.has_newer_value(attempt);
-        let is_asked_again = is_due && Some(attempt.started) < policy.asked_at;
+        let is_stale = !self.causes.is_empty();
+        let has_newer_value = self.has_newer_value(attempt);
+        let is_asked_again = is_stale && Some(attempt.started) < policy.asked_at;
         // A restart by evictions is repeated by evictions.
         let evictions =
             attempt.restart.as_ref().map(|it| it.method).filter(|it| *it == Method::Eviction && policy.evict);
 
-        // `Rolling` has a pod if that can be evicted now. Only a caller that is responsible for the attempt evicts it.
+        // Only a command or controller that restarts the workload for one of the attempt's objects evicts its pods.
+        let is_responsible = answers_for(workload, attempt);
+        // A pod is in trouble with a value that has been replaced since.
+        let needs_correction = self.is_urgent;
+
+        // `Rolling` has a pod if that can be evicted now. `self.due` asks for a new restart, optionally by a method.
         match progress {
-            Progress::Complete | Progress::Reverted if has_newer || is_asked_again => self.due(None),
+            // The restart is over. It is repeated only for something newer, or by evictions if it was undone.
+            Progress::Complete | Progress::Reverted if has_newer_value || is_asked_again => self.due(None),
             Progress::Complete => {
                 Status::Stuck(Hindrance::Rejected, format!("after its restart, it is still {}", self.reason))
             }
@@ -244,28 +263,33 @@ impl<'a> Need<'a> {
                     Hindrance::Reverted,
                     format!("it was rolled back before it had worked: {trouble}"),
                 ),
-                None if policy.evict && is_due => self.due(Some(Method::Eviction)),
+                None if policy.evict && is_stale => self.due(Some(Method::Eviction)),
                 None => Status::Stuck(
                     Hindrance::Reverted,
                     "its restart was reverted, probably by its owner or a GitOps tool, and is not repeated"
                         .to_owned(),
                 ),
             },
-            Progress::Failed(_) | Progress::Rolling(_, Some(_)) if has_newer => self.due(evictions),
+            // A newer value starts it again after a failure, or between two evictions. It interrupts any other rollout
+            // only in a rotation whose old value is about to stop working, for a correction, in a cut-over or after a
+            // stall.
+            Progress::Failed(_) | Progress::Rolling(_, Some(_)) if has_newer_value => self.due(evictions),
             Progress::Rolling(..) if self.is_superseded(attempt) => self.due(evictions),
             Progress::Rolling(..)
-                if has_newer && (self.is_urgent || self.is_cut_over() || attempt.state == State::Stalled) =>
+                if has_newer_value
+                    && (needs_correction || self.is_cut_over() || attempt.state == State::Stalled) =>
             {
                 self.due(evictions)
             }
-            Progress::Failed(why) => Status::Failed(why + advice::hazard(member)),
-            Progress::Rolling(state, Some(_)) if !policy.evict && answers_for(member, attempt) => {
+            // Otherwise, report where the restart stands, or evict the next pod.
+            Progress::Failed(why) => Status::Failed(why + advice::hazard(workload)),
+            Progress::Rolling(state, Some(_)) if !policy.evict && is_responsible => {
                 Status::Stuck(Hindrance::NeedsEviction, format!("its evictions are unfinished: {state}"))
             }
-            Progress::Rolling(_, Some(_)) if member.controller.keeps_only_pod => {
+            Progress::Rolling(_, Some(_)) if workload.controller.keeps_only_pod => {
                 Status::Stuck(Hindrance::OnlyPod, format!("{}; {ONLY_POD}", self.reason))
             }
-            Progress::Rolling(progress, Some(pod)) if answers_for(member, attempt) => {
+            Progress::Rolling(progress, Some(pod)) if is_responsible => {
                 Status::Evict { pod: pod.name.clone(), progress }
             }
             Progress::Rolling(state, _) if attempt.state == State::Stalled => Status::Stalled(state),
@@ -298,6 +322,9 @@ impl<'a> Need<'a> {
 
     /// The status of a workload that needs a restart: it starts, waits for a time, or is stuck until a person acts. It
     /// chooses the method of the restart unless `method` is given.
+    ///
+    /// `self.is_urgent` means that the restart is a correction: a pod is in trouble with a value that has been replaced
+    /// since.
     fn due(&self, method: Option<Method>) -> Status {
         let Self { facts: Facts { policy, now, .. }, member, reason, is_urgent, .. } = self;
         let controller = member.controller;
@@ -308,8 +335,9 @@ impl<'a> Need<'a> {
             return Status::Stuck(Hindrance::OnlyPod, format!("{reason}; {obstacle}{ONLY_POD}"));
         }
 
-        // An obstacle, such as `OnDelete`, leaves only evictions. An unavailable pod is none if this restart corrects
-        // its value, because a rolling update replaces that pod first.
+        // Choose the method. An obstacle, such as `OnDelete`, leaves only evictions, and only a command evicts the pods
+        // of a paused workload. `Degraded` means that a pod is unavailable. That does not hinder a correction, because
+        // a rolling update replaces that pod first.
         let method = match controller.obstacle.filter(|it| !(*is_urgent && *it == Obstacle::Degraded)) {
             None => method.unwrap_or(controller.method),
             Some(obstacle) if policy.evict && (policy.asked_at.is_some() || obstacle != Obstacle::Paused) => {
@@ -337,6 +365,9 @@ impl<'a> Need<'a> {
         } else {
             Ok(None)
         };
+
+        // Start, unless the annotation for the wave or the window is invalid, the change is dated in the future, the
+        // window is closed, or a cooldown or delay has yet to pass.
         match controller.schedule.wave.and(window) {
             Err(invalid) => Status::Stuck(Hindrance::Blocked, invalid.to_string()),
             _ if self.lacking().any(|it| now + MAX_SKEW < it.present.since) => {

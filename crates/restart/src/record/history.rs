@@ -94,29 +94,35 @@ impl Record {
     /// Adds a version of the Secret or ConfigMap `input` to its history, with an entry for each key whose value has
     /// changed. A change that its metadata does not date, such as a removal, is dated `now`.
     pub fn note(&mut self, input: &Input, content: &Content, now: i64) {
-        let is_first = !self.inputs.contains_key(input);
-        let new = || History { since: content.written, ..History::default() };
-        let history = self.inputs.entry(input.clone()).or_insert_with(new);
+        let is_new_object = !self.inputs.contains_key(input);
+        let new_history = || History { since: content.written, ..History::default() };
+        let history = self.inputs.entry(input.clone()).or_insert_with(new_history);
 
+        // Visit each key that the object has or had. `entry` is `None` for one that it no longer has.
         let present = content.entries.iter().map(|it| it.key.to_string());
         for key in BTreeSet::from_iter(present.chain(history.keys.keys().cloned())) {
             let entry = content.entry(&key);
 
-            // A key that is new to the record starts with its absence, or with an unknown value if it is known to
-            // have had one.
-            let versions = history.keys.entry(key.clone()).or_insert_with(|| match is_first {
+            // Start the history of a key that has none. In a new object, it starts with an unknown value if the key is
+            // known to have changed. In a known object, it starts with the key's absence. `self.key` keys the
+            // fingerprints.
+            let versions = history.keys.entry(key.clone()).or_insert_with(|| match is_new_object {
                 true => Vec::from_iter(entry.filter(|it| it.has_changed).map(|_| Version::default())),
                 false => vec![Version::new(&self.key, input, &key, None, history.since)],
             });
 
-            let last = versions.last().map(|it| it.since);
-            let dated = entry.map(|it| it.changed).filter(|time| last < Some(*time));
-            let version = Version::new(&self.key, input, &key, entry, dated.unwrap_or(now));
+            // Append the present version if it differs from the last. Pods may then lack it, and the note of the
+            // workloads that were failing before the previous change no longer applies.
+            let last_change = versions.last().map(|it| it.since);
+            let stated_time = entry.map(|it| it.changed).filter(|time| last_change < Some(*time));
+            let version = Version::new(&self.key, input, &key, entry, stated_time.unwrap_or(now));
             if versions.last().is_none_or(|it| !it.is_same(&version)) {
-                history.is_undelivered |= last.is_some();
+                history.is_undelivered |= last_change.is_some();
                 history.broken.clear();
                 versions.push(version);
-                // A command that is still running queues its workloads again. A halted one awaits this correction.
+                // The queue shows where each workload stands. Drop the entries that only a command has added, because
+                // it adds them again if it is still running. A halted or failed workload stays, since it awaits this
+                // correction.
                 if let Some(queue) = self.queues.get_mut(input) {
                     queue.retain(|_, it| !it.is_asked || Phase::Halted <= it.phase);
                 }

@@ -11,7 +11,8 @@ use parking_lot::Mutex;
 /// The start of a read, and the comparison with the stores or the reason why they could not be read.
 pub type Outcome = Arc<(Timestamp, Result<Comparison, String>)>;
 
-/// The number of paths of unreadable versions that are cached. The cache is cleared when it is full.
+/// The most request paths that are remembered for earlier resource versions of Secrets that the API server cannot
+/// decrypt, so that they are not requested again. Adding another path first forgets them all.
 const MAX_UNREADABLE: usize = 1024;
 
 /// Recent comparisons with external stores. They contain no values.

@@ -149,13 +149,16 @@ impl Push {
     fn new(object: &Object) -> Self {
         let status: push_secret::Status = eso::decode_partly(&object.status);
         let entries = status.synced_push_secrets.values().flat_map(BTreeMap::values);
-        // Coffer's receipts in the status name the Secret and version behind each pushed value. Each is paired with
-        // whether the PushSecret has stopped writing to its address.
+        // Gather Coffer's receipts, which name the Secret and version behind each pushed value. Each is paired with
+        // whether the value is left at an address to which the PushSecret no longer writes. That is so for a stale
+        // receipt under `RECORDS`, and for all under `SHELF`.
         let records = entries.filter_map(|entry| entry.metadata.as_ref()).flat_map(|metadata| {
             let left = items(&metadata[push_secret::SHELF]).iter().map(|it| (&it["receipt"], true));
             items(&metadata[push_secret::RECORDS]).iter().map(|it| (it, it["stale"] == true)).chain(left)
         });
 
+        // `sources` gets the names of the pushed Secrets, and `left` the name and version behind each value that is
+        // left.
         let mut sources = BTreeSet::new();
         let mut left = BTreeSet::new();
         for (record, is_left) in records {
@@ -166,6 +169,7 @@ impl Push {
             }
         }
 
+        // List the remote keys that it has written. The status groups them by store, as `KIND/NAME`.
         let mut destinations = Vec::new();
         for (store, entries) in status.synced_push_secrets {
             let (kind, name) = store.split_once('/').unwrap_or_default();

@@ -90,7 +90,8 @@ impl Target {
         let mut specs = vec![object.template()["spec"].clone()];
         let path = |resource: &Resource| format!("{}?{}", resource.path(namespace, "", ""), list::PAGED);
 
-        // Add the templates of its active ReplicaSets or Jobs, and note by name which ones are its own.
+        // Add the templates of its active ReplicaSets or Jobs. `between` is that kind, if the workload has one between
+        // itself and its pods. `is_own` notes for each listed name whether it belongs to this workload.
         let between = self.intermediate();
         let mut is_own = BTreeMap::new();
         if let Some(resource) = &between {
@@ -122,7 +123,8 @@ impl Target {
             }
         };
         match list::each(client, &path(&kinds::PODS), &mut visit).await {
-            // The report on any of its Secrets cannot list pods either, and will say so.
+            // If pods may not be listed, a template that uses a Secret is enough. The report on that Secret cannot list
+            // pods either, and will say so.
             Err(Error::Api(status)) if status.code == 403 && !uses::of(&specs[0]).is_empty() => Ok(specs),
             Err(Error::Api(mut status)) => {
                 status.message = format!("the Secrets of {self} are unknown: {}", status.message);

@@ -118,14 +118,15 @@ impl Watch<'_> {
         }
     }
 
-    /// Lists and watches one API `version` of the resource. It returns only if the cluster does not serve that
-    /// version.
+    /// Lists and watches one API `version` of the resource, passes each event to `apply`, and tells `progress` whether
+    /// the watch works. It returns only if the cluster does not serve that version.
     async fn follow<K: Watchable>(
         &self,
         version: &Resource,
         apply: &impl Fn(Event<K>),
         progress: &mut Progress<'_>,
     ) {
+        // Of all Kubernetes events, only failed mounts are needed.
         let mut config = Config::default().page_size(PAGE);
         if self.resource == EVENTS {
             config = config.fields("reason=FailedMount");
@@ -137,16 +138,19 @@ impl Watch<'_> {
         while let Some(update) = progress.next(&mut updates).await {
             let follows_list =
                 std::mem::replace(&mut has_just_listed, matches!(update, Update::Event(Event::InitDone)));
-            // A 403 right after a list means that the caller may list but not watch. It then polls, if that is allowed.
             match update {
                 Update::Event(event) => apply(event),
+                // `outages` tracks the resources whose requests keep failing.
                 Update::Current => self.outages.succeeded(version.plural),
+                // A 403 right after a list means that Coffer may list but not watch. It then polls, if allowed.
                 Update::Failed(error) if error.code == 403 && self.may_poll && follows_list => {
                     self.outages.succeeded(version.plural);
                     progress.enter(Phase::Watching);
                     self.clock.sleep(POLL).await;
                 }
                 Update::Failed(error) => {
+                    // Stop if the version is not served, and otherwise report the failure. A 410 only calls for a new
+                    // list.
                     if self.is_absent(&error).await {
                         return;
                     }

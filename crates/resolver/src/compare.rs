@@ -180,12 +180,15 @@ async fn compare(
     spec: &Spec,
     secret: &Secret,
 ) -> Result<Comparison, Error> {
+    // Read the stores. If a sync would fail because they lack an entry, there is nothing to compare.
     let fetched = match resolver.fetch(object, spec, Freshness::within(WINDOW), None).await {
         Ok(fetched) => fetched,
         Err(error) if error.kind() != ErrorKind::Absent => return Err(error.into()),
         Err(error) => return Ok(Comparison { blocked: true, ..Comparison::with_absent(spec, error.absent) }),
     };
 
+    // Start the result with the remote versions, the absent entries, and the values that a template would receive.
+    // `is_partial` means that the stores lack an entry, even an optional one.
     let versions = fetched.versions.known().into_iter().map(|(key, version)| (key.into(), version.into()));
     let mut found =
         Comparison { versions: versions.collect(), ..Comparison::with_absent(spec, fetched.absent) };
@@ -201,12 +204,14 @@ async fn compare(
         return Ok(found);
     }
 
+    // Render the data that a sync would write (`wanted`), and then once more with the other clock (`again`).
     let sources = resolver.template_sources(&object.key.namespace, template).await?;
     let wanted = resolver.render(object, spec, fetched.data.clone(), &sources).await?.data;
-    // A sync renders only once, so the second rendering gets a budget of its own.
+    // A sync renders only once, so the second rendering does not count against its limits on memory and computation.
     let again = render::budgeted(object, spec, fetched.data, &sources, shifted_engine);
     let again = Budget::current().for_rehearsal().scope(again).await?.data;
 
+    // Compare each key. One that has another value counts as differing only if both renderings agree.
     for (key, value) in &wanted {
         match secret.data.get(key) {
             None => found.added += 1,
@@ -216,7 +221,8 @@ async fn compare(
         }
     }
 
-    // Find the keys that a sync would remove. Generated keys are missing from `wanted` too, and do not count.
+    // Add the keys that this ExternalSecret wrote and that a sync would remove. Generated keys are missing from
+    // `wanted` too, and do not count. Nor does a store's key that a generator overrides.
     if spec.has_generators() {
         let mixed = MixedKeys::of(object, spec, secret, &wanted, is_partial);
         found.differing.retain(|key| mixed.is_stored(key));
@@ -228,7 +234,8 @@ async fn compare(
     }
     found.removed = found.differing.iter().filter(|key| !wanted.contains_key(*key)).cloned().collect();
 
-    // A merge leaves the key of an absent entry in place if somebody else has written it too.
+    // A key also differs if the Secret still has it although its store does not. A merge leaves such a key in place if
+    // somebody else has written it too, so the step above can miss it.
     if template.is_none_or(|it| it.keeps_fetched()) && !spec.has_generators() {
         for (index, entry) in spec.data.iter().enumerate() {
             let key = &*entry.secret_key;

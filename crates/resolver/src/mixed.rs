@@ -21,8 +21,11 @@ pub struct MixedKeys {
 }
 
 impl MixedKeys {
-    /// Classifies the keys of `secret`. `stored` is what the stores return now, and `is_partial` means that they lack
-    /// an entry.
+    /// Classifies the keys of `secret`, which the ExternalSecret `owner` fills from both stores and generators. A key
+    /// is `overridden` if a generator replaces a store's value, `dropped` if it came from a store that no longer has
+    /// it, and `uncertain` if nothing shows whether it is generated.
+    ///
+    /// `stored` is what the stores return now, and `is_partial` means that they lack an entry.
     pub fn of(
         owner: &ExternalSecret,
         spec: &Spec,
@@ -30,7 +33,8 @@ impl MixedKeys {
         stored: &SecretMap,
         is_partial: bool,
     ) -> Self {
-        // A later entry of `dataFrom` overrides an earlier one, and `data` overrides them all.
+        // Find the first and last entry of `dataFrom` that reads a store. A later entry overrides an earlier one, and
+        // `data` overrides them all.
         let first_store = spec.data_from.iter().position(FromEntry::reads_store);
         let last_store = spec.data_from.iter().rposition(FromEntry::reads_store);
         // A key is contested if the Secret's value differs from the stores', and a generator could have overridden it.
@@ -43,17 +47,20 @@ impl MixedKeys {
         let mut unstored = managed::own_keys(owner, spec, secret);
         unstored.retain(|key| !stored.contains_key(key));
         let has_unstored = !unstored.is_empty();
-        // If the spec names every stored key and the stores have them all, the remaining keys must be generated.
+        // If no `dataFrom` reads a store and no entry is absent, these keys must all be generated, so forget them.
         unstored.retain(|_| is_partial || first_store.is_some());
 
+        // An annotation on the Secret says which generator wrote which key. Without that, the keys stay uncertain.
         let Some(generated) = generated_keys(owner, spec, secret) else {
-            // Without keys of their own, the generators must have filled those of a store.
+            // If no key is left for the generators, they must have overridden those of a store.
             if !has_unstored && spec.generators().any(|(index, _)| first_store < Some(index)) {
                 unstored.extend(stored.keys().filter(|key| is_contested(key)).cloned());
             }
             return Self { uncertain: unstored, ..Self::default() };
         };
 
+        // A generated key was not dropped. If it is contested, the generator's position decides whether it certainly
+        // overrides the stores.
         let mut mixed = Self::default();
         for (index, key) in generated {
             unstored.remove(&key);

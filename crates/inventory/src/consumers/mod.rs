@@ -306,8 +306,10 @@ impl<'a, 's> Evaluator<'a, 's> {
         }
     }
 
-    /// Infers which value a use holds, from the node's report if there is a usable one, and otherwise from times.
+    /// Infers whether `usage`, one use of the Secret by `pod`, holds the present value. The evidence is the report in
+    /// which Coffer's node lists what it has delivered, if there is a usable one, and otherwise timestamps.
     fn find(&self, pod: &Pod, usage: &Use) -> Finding {
+        // First settle the cases in which there is no value to compare.
         if pod.finished {
             return Finding::holds_nothing("the pod has finished");
         }
@@ -327,6 +329,7 @@ impl<'a, 's> Evaluator<'a, 's> {
             );
         }
 
+        // Compare what the use holds with the Secret's history.
         let reported =
             pod.reported(usage).filter(|reported| self.report_decides(reported, pod, usage, secret));
         let finding = match reported {
@@ -337,8 +340,8 @@ impl<'a, 's> Evaluator<'a, 's> {
             return finding;
         }
 
-        // A lost node, or one that may cache a deleted, immutable Secret of this name, casts doubt on any better
-        // finding.
+        // Any finding but "stale" is in doubt if the pod's node has stopped reporting (`silence`), or may still cache a
+        // deleted, immutable Secret of this name (`frozen`).
         let kind = self.kind;
         match &pod.silence {
             Some(why) if reported.is_some() || !finding.certain => {
@@ -446,7 +449,8 @@ impl<'a, 's> Evaluator<'a, 's> {
         }
     }
 
-    /// The finding from comparing the times of the pod and its container with those at which the used keys changed.
+    /// Infers whether `usage`, one use of the Secret by `pod`, holds the present value, by comparing the times of the
+    /// pod and its container with those at which the used keys changed.
     fn by_time(&self, pod: &Pod, usage: &Use, secret: &Timeline) -> Finding {
         // `present` is a read that takes place now, and `start` one at a container's start. `fixed` evaluates a value
         // that is read once, and `following` one that the kubelet updates. The worst of the used keys decides.
@@ -468,6 +472,7 @@ impl<'a, 's> Evaluator<'a, 's> {
             },
             _ if usage.container.is_empty() => Finding::holds_nothing("no container mounts the volume"),
             (_, None) => Finding::unknown("the node has not reported the container's state"),
+            // An init container that has finished holds nothing itself, so it is at most likely to be stale.
             (_, Some(Run::Initialized(at))) => match worst(&|key| start(at).fixed(key, secret)) {
                 Finding { state: State::Stale, evidence, message, .. } => Finding::likely(
                     State::Stale,
@@ -476,10 +481,13 @@ impl<'a, 's> Evaluator<'a, 's> {
                 ),
                 finding => finding,
             },
+            // A running container keeps the value from its start in a variable, a subPath mount or a file that it reads
+            // once.
             (_, Some(Run::Running(at))) if self.is_fixed(pod, usage) => {
                 let finding = worst(&|key| start(at).fixed(key, secret));
                 let is_reached = match finding.state {
-                    // The changed key may not be among those that reach the container.
+                    // The changed key may not reach the container, if a `subPathExpr` selects the keys or a later
+                    // source can override them. The finding is then not certain.
                     State::Stale => {
                         !usage.is_expression
                             && (self.inventory.presumes_no_overrides || usage.overriders().is_empty())
@@ -488,7 +496,8 @@ impl<'a, 's> Evaluator<'a, 's> {
                 };
                 Finding { certain: finding.certain && is_reached, ..finding }
             }
-            // A container that is reported as waiting may have started a moment ago.
+            // What remains is a file that the kubelet updates, or a container that is not running. That is judged like
+            // such a file, because it may have started a moment ago. `obstacle` says why the kubelet may not update it.
             (kind, Some(_)) => {
                 let finding = worst(&|key| present.following(key, secret));
                 let reads_at_next_start =

@@ -82,14 +82,16 @@ pub struct Container<'a> {
 }
 
 impl Container<'_> {
-    /// Reads the variables or files of the use `stated` in the container, and compares them with `secret`. `keys` are
-    /// those that the Secret has or had. The error says why the container could not be read.
+    /// Reads, through exec, the variables or files that a container gets from `secret`, and compares them with it.
+    /// `stated` is that use as the pod spec states it, and `keys` are those that the Secret has or had. The error says
+    /// why the container could not be read.
     pub(super) async fn compare(
         &self,
         stated: &Use,
         secret: &Secret,
         keys: &[&str],
     ) -> Result<Finding, String> {
+        // Read the container's environment if the use is a variable, or a `subPathExpr` (`is_expression`).
         let mut usage = stated.clone();
         let mut environment = SecretBytes::default();
         if usage.kind == UseKind::Environment || usage.is_expression {
@@ -115,6 +117,7 @@ impl Container<'_> {
             return Ok(Finding::certain(State::Current, Evidence::Exec, message));
         }
 
+        // Compare each variable or file with its key. An absent one matches a key that has been removed.
         let mut differing = BTreeSet::new();
         for (target, key) in bindings {
             let held = match usage.kind {

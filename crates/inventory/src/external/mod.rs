@@ -124,9 +124,11 @@ fn target_of<'a>(external: &'a Object, spec: &'a Spec) -> &'a str {
 }
 
 impl External {
-    /// Reduces an ExternalSecret, and returns it with the key of its target. Returns `None` if it writes no Secret.
+    /// Extracts what a trace needs from the ExternalSecret `object`, and returns it with the namespace and name of its
+    /// target. Returns `None` if it writes no Secret.
     pub fn new(object: &Object, now: Timestamp) -> Option<(ObjectKey, Self)> {
         let metadata = &object.metadata;
+        // Decode the spec, or as much as possible of an invalid one.
         let decoded = eso::decode::<Spec>(&object.spec);
         let spec = match &decoded {
             Ok(spec) => spec,
@@ -139,6 +141,7 @@ impl External {
             return None;
         }
 
+        // Describe where each entry's value comes from. An annotation has the remote versions at the last sync.
         let versions =
             serde_json::from_str(string(&metadata.annotations[SOURCE_VERSIONS])).unwrap_or_default();
         let store =
@@ -147,7 +150,8 @@ impl External {
         let refresh_interval = spec.refresh_interval.clone().unwrap_or_default();
         let target = ObjectKey::new(&metadata.namespace, target_of(object, spec));
 
-        // `checked` is the validated form for comparisons with the store, and `unpinned` the same without version pins.
+        // `checked` is the ExternalSecret in the form that is compared with its stores. If an entry pins a remote
+        // version, `unpinned` is the same without such pins.
         let unpinned = entries.iter().any(|it| it.pinned).then(|| checked(object, Ok(without_pins(spec))));
         let unpinned = unpinned.flatten().map(Box::new);
         let checked = checked(object, decoded)?;

@@ -66,7 +66,8 @@ pub enum Run {
 }
 
 impl Pod {
-    /// Reduces a pod. Only its uses of the kinds in `inputs` are kept.
+    /// Extracts what traces and restarts need from the pod `object`. `inputs` has the kinds, such as Secret and
+    /// ConfigMap, whose uses by the pod are kept.
     pub fn new(object: &Object, inputs: &[InputKind]) -> Self {
         let metadata = &object.metadata;
         let spec = PodSpec::of(&object.spec);
@@ -87,6 +88,7 @@ impl Pod {
         let reporting = Condition::of(object, report::CONDITION);
         let report = filled(&metadata.annotations[report::ANNOTATION]).filter(|_| reporting.is_present);
 
+        // Find whether and since when each container runs, and the variables and volumes that use those kinds.
         let containers = runs(&status);
         let run = |container: &str| containers.iter().find(|(name, _)| name == container).map(|it| it.1);
         let uses = uses::of_kinds(&spec, inputs, &run);

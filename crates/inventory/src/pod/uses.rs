@@ -412,6 +412,8 @@ fn volume_uses(
     containers: &[(&Container<'_>, Option<Run>)],
     uses: &mut Vec<Use>,
 ) {
+    // `split` adds a copy of a use for each Secret or ConfigMap that its parts name. The first parts are the Secrets
+    // with which the volume's driver logs in.
     let base = Use { kind: UseKind::File, volume: volume.name.to_owned(), ..base.clone() };
     for secret in &volume.credentials {
         split(
@@ -421,12 +423,13 @@ fn volume_uses(
         );
     }
 
-    // Each subPath mount is a use of its own. Of the whole mounts, the first becomes `whole`, or `initialized` if it is
-    // in an init container that has finished.
+    // `parts` says where the volume's files come from. Each subPath mount is a use of its own. The mounts of the whole
+    // volume are collected in `mounts`, and the first of them becomes the use `whole`.
     let parts = files(volume);
     let mut mounts = Vec::new();
     let mut whole = None;
-    // An init container may have passed on the files that the others see updated.
+    // A whole mount in a finished init container goes here instead, because that container may have passed on old files
+    // while the others see them updated.
     let mut initialized = None;
     for (container, run) in containers {
         for mount in container.volume_mounts.iter().filter(|mount| mount.name == volume.name) {
@@ -444,6 +447,7 @@ fn volume_uses(
                 mounts.push(mount);
                 let first =
                     if matches!(run, Some(Run::Initialized(_))) { &mut initialized } else { &mut whole };
+                // The container's other mounts below this one cover some of the volume's files.
                 let covered = mount_points_below(container, &mounted.mount_path);
                 first.get_or_insert(Use { covered, ..mounted });
             } else {

@@ -513,17 +513,20 @@ impl Timeline {
 fn periods(key: &str, versions: &[(&Secret, BTreeMap<String, key_changes::Change>)]) -> Vec<Period> {
     let mut periods: Vec<Period> = Vec::with_capacity(versions.len());
     let mut previous: Option<&Secret> = None;
+    // Go from the oldest version to the newest.
     for (version, changes) in versions.iter().rev() {
         let value = version.data.get(key);
         let change = changes.get(key);
         // The latest time at which the key can have changed, according to this version's metadata.
         let bound = change.map(|change| change.time.as_second());
-        // If any time moved in this write, it dates the whole write, including removals.
+        // If the latest time in `managedFields` has advanced since the previous version, it dates the whole write,
+        // including removals, and is preferred.
         let written =
             version.written().filter(|now| previous.and_then(Secret::written).is_some_and(|old| old < *now));
         let since = written.or(bound);
 
-        // An unchanged value extends the last period, and a new one starts another.
+        // An unchanged value extends the last period, and a new one starts another. `evidence` says what dates a
+        // period: the operator's note of the change, `managedFields`, or only the Secret's earlier versions.
         match periods.last_mut() {
             Some(period) if previous.is_some_and(|previous| previous.data.get(key) == value) => {
                 period.since = period.since.or(since);
@@ -543,7 +546,8 @@ fn periods(key: &str, versions: &[(&Secret, BTreeMap<String, key_changes::Change
         previous = Some(version);
     }
 
-    // Nothing dates the absence of a key that was added later, but the whole version has a time.
+    // If the key was added later, the oldest period is its absence. No change dates that, so use the time at which the
+    // oldest version was written.
     if let ([oldest, _, ..], Some((version, _))) = (periods.as_mut_slice(), versions.last())
         && !version.data.contains_key(key)
     {

@@ -117,7 +117,8 @@ impl Controller {
         self.obstacle == Some(Obstacle::Paused) && self.wanted == 0
     }
 
-    /// Reduces a workload of the kind `resource`. Only its uses of the kinds in `inputs` are kept.
+    /// Extracts from `object`, a workload of the kind `resource`, how it can be restarted and how far its rollout is.
+    /// `inputs` has the kinds, such as Secret and ConfigMap, whose uses by its template are kept.
     pub fn new(resource: Resource, object: &Object, inputs: &[InputKind]) -> Self {
         let metadata = &object.metadata;
         let spec = WorkloadSpec::of(object);
@@ -142,6 +143,7 @@ impl Controller {
             (spec.is_paused, Obstacle::Paused),
             (spec.updates_on_delete, Obstacle::OnDelete),
             (spec.partition.is_some(), Obstacle::Partitioned),
+            // A parallel StatefulSet is fully updated, but only some of its pods are available.
             (is_parallel && (1..wanted).contains(&available) && wanted <= updated, Obstacle::Degraded),
         ];
         let obstacle = obstacles.into_iter().find_map(|(applies, why)| applies.then_some(why));
@@ -170,18 +172,22 @@ impl Controller {
             skips_pod_checks: metadata.annotations[SKIP_POD_CHECKS] == "true",
             wanted,
             available,
-            // A DaemonSet has one pod for each node in any case.
+            // Its only pod is not evicted unless an annotation allows that. A DaemonSet is exempt, because it has one
+            // pod for each node in any case.
             keeps_only_pod: (wanted, available) == (1, 1)
                 && resource != DAEMON_SETS
                 && metadata.annotations[EVICT_ONLY_POD] != "true",
+            // Whether a rollout may stop all pods at once, and whether it may stop any before a new one is ready.
             has_downtime: spec.recreates || (wanted == 1 && !surges) || (1..=unavailable).contains(&wanted),
             stops_first: 0 < unavailable
                 || resource == STATEFUL_SETS
                 || (resource == kinds::DEPLOYMENTS && !surges),
+            // Whether a rollout is under way, so that only some of the pods are updated.
             is_releasing: obstacle.is_none() && (1..present).contains(&updated) && !has_given_up,
             is_updated: replicas.are_updated(),
             deadline: spec.progress_deadline_seconds.unwrap_or(DEADLINE),
             stalled_at: status.progressing.last_update.filter(|_| is_observed && has_given_up),
+            // Why its controller cannot create pods, without any value that the message quotes.
             refusal: Some(status.replica_failure.message)
                 .filter(|it| !it.is_empty())
                 .map(refusal::without_values),

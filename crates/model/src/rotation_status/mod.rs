@@ -135,10 +135,11 @@ pub struct Owner<'a> {
 }
 
 impl Status {
-    /// Computes the status from a companion's `record`. The caller adds the leftovers and the conditions' transition
-    /// times.
+    /// Computes the status of a Rotation object from its ExternalSecret `owner`, and from `record`, the rotation's
+    /// progress as the companion Secret stores it. The caller adds the leftovers and the conditions' transition times.
     pub fn new(owner: &Owner<'_>, record: &Rotation) -> Self {
-        // A generation is listed until it has ended, and the server has confirmed any revocation.
+        // List the generations whose credentials may still be valid: those that have not ended, and those with a
+        // GeneratorState whose revocation the server has not confirmed.
         let is_unconfirmed =
             |generation: &Generation| generation.states.iter().any(|name| record.unconfirmed.contains(name));
         let may_be_valid =
@@ -152,7 +153,8 @@ impl Status {
                 failed: generation.failed,
             }));
 
-        // A request that the operator has not picked up yet already counts as the first stage of the next rotation.
+        // If no rotation is in progress, a request that the operator has not picked up yet already counts as the first
+        // stage of the next one.
         let is_waiting = owner.is_pending && !owner.is_paused && record.is_at_rest();
         let stage = if is_waiting { Stage::Issuing } else { record.stage };
         let reason = Reason::of(owner, record, stage);
@@ -175,6 +177,7 @@ impl Status {
                 is_stuck: record.stuck,
                 has_unconfirmed: !record.unconfirmed.is_empty(),
                 is_emergency_possible: record.emergency_obstacle.is_none(),
+                // The leaked credentials that the last emergency rotation could not revoke.
                 shortfall: owner.shortfall.clone(),
             },
             ..Self::default()

@@ -77,7 +77,9 @@ impl Reason {
         ["Ready", "Reconciling", STALLED].map(condition).into()
     }
 
-    /// The message of the conditions, which names the problem and the command that shows more about it.
+    /// The message of a Rotation's conditions for this reason, which names the problem and the command that shows more
+    /// about it. `record` is the rotation's stored progress. An emergency is a rotation that revokes a leaked
+    /// credential.
     fn message(
         self,
         Owner { namespace, name, shortfall, ready, .. }: &Owner<'_>,

@@ -74,6 +74,7 @@ impl Resolver {
         freshness: Freshness,
         generators: Option<&mut dyn Generate>,
     ) -> Result<Fetched, FetchError> {
+        // `absent` collects the entries that their stores lack, and `optional` handles those that may be missing.
         let reader = Reader::new(self, owner, spec, freshness);
         let mut absent = AbsentEntries { spec, entries: Vec::new(), first: None };
         let mut optional = OptionalReads::new(self, owner, spec);
@@ -115,9 +116,11 @@ impl Resolver {
         // `append` would rebuild the whole map for each entry.
         data.extend(maps.into_iter().chain([values]).flatten());
 
+        // Add what was learned while reading, such as warnings, remote versions and the entries that gave no value.
         let search_warnings = reader.take_warnings();
         let expires = reader.expires();
         let (unmatched, mut stores, versions) = reader.finish();
+        // If generators ran and there is no data, note that, so that it is not mistaken for a deletion in a store.
         stores.has_empty_generator |= data.is_empty() && has_generators;
         let skipped =
             Skipped::new(spec, &optional.absent, &[&absent.entries, stores.empty_entries()].concat());

@@ -117,6 +117,9 @@ fn too_long() -> Error {
 
 /// Merges the JSON objects in the values of `map`. The strategy `JSON` adds the result under the key `merge.into`,
 /// and any other replaces `map` with its members.
+///
+/// This is the `merge` of a rewrite in `dataFrom`. `meter` enforces the refresh's limits: `spend` charges computation,
+/// and `fits` and `keep` account for memory.
 fn merge_values(meter: &Meter, merge: &Merge, mut map: SecretMap) -> Result<SecretMap, Error> {
     meter.spend(map.len().saturating_mul(merge.priority.len()) / 16)?;
 
@@ -131,7 +134,7 @@ fn merge_values(meter: &Meter, merge: &Merge, mut map: SecretMap) -> Result<Secr
         }
     }
 
-    // Merge the members. `meter` enforces the refresh's limits on memory and computation.
+    // Merge the members, and note the names that several objects have.
     let mut merged = BTreeMap::new();
     let mut conflicts = Vec::new();
     let mut bytes_read = 0;
@@ -159,6 +162,7 @@ fn merge_values(meter: &Meter, merge: &Merge, mut map: SecretMap) -> Result<Secr
         return Err(invalid(format!("conflicts: {}", conflicts.join(", "))));
     }
 
+    // Write the result as one JSON value, or else as one key for each member.
     let unreadable =
         || invalid("failed to unmarshal JSON: a value is out of range or nested too deeply".to_owned());
     if merge.strategy == "JSON" {

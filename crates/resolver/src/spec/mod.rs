@@ -303,6 +303,7 @@ impl ExternalSecret {
         let uid = metadata.uid.unwrap_or_default();
         let generation = metadata.generation.unwrap_or_default();
 
+        // Reuse or parse the spec. `object.problem` is an error that was already found while the object was read.
         let spec = match earlier {
             Some(cached) if cached.uid == uid && cached.generation == generation => cached.spec.clone(),
             _ if let Some(problem) = object.problem => {
@@ -311,6 +312,7 @@ impl ExternalSecret {
             _ => parse::parse_spec(&object.spec, engine).map(Arc::new),
         };
 
+        // Split off the annotation with the remote versions, and free spare capacity, because the result is cached.
         let mut annotations = metadata.annotations.unwrap_or_default();
         let source_versions = annotations.remove(SOURCE_VERSIONS);
         let mut status: Status = eso::decode_partly(&object.status);
@@ -331,6 +333,7 @@ impl ExternalSecret {
             finalizers,
             deleting: metadata.deletion_timestamp.is_some(),
             is_applied_by_argo_cd: object.managers.iter().any(|it| bookkeeping::argo_cd::is_manager(it)),
+            // Keep what an invalid spec still says about its target, so that a typo does not get the Secret deleted.
             intended: spec.is_err().then(|| Box::new(Intended::of(&object.spec["target"]))),
             spec,
             status,

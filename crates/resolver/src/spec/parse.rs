@@ -30,8 +30,13 @@ impl Spec {
     }
 }
 
-/// Validates `raw` and applies its defaults. The digests cover `spec`, the JSON that `raw` was decoded from.
+/// Validates `raw`, the spec of an ExternalSecret, and applies its defaults. `spec` is the JSON that it was decoded
+/// from.
+///
+/// A spec that generates values, by generators or by a template's random functions, also gets digests of that JSON. The
+/// operator compares them to recognize the edits that call for new values.
 fn checked(raw: declared::Spec, spec: &Json, engine: Option<&Engine>) -> Result<Spec, Error> {
+    // Validate the schedule, and raise a short interval to the minimum.
     let interval = floored(raw.interval()?);
     let refresh = match raw.refresh_policy.as_str() {
         "" | "Periodic" => RefreshPolicy::Periodic,
@@ -41,7 +46,7 @@ fn checked(raw: declared::Spec, spec: &Json, engine: Option<&Engine>) -> Result<
     };
     raw.sync_windows.as_deref().map(SyncWindows::check).transpose()?;
 
-    // A spec that generates values gets digests, by which the operator recognizes the edits that call for new ones.
+    // Find out whether the spec generates values. Random functions count only without periodic refreshes.
     let has_generators =
         raw.data_from.iter().flat_map(|entry| &entry.source_ref).any(|source| source.generator_ref.is_some());
     let is_periodic = refresh == RefreshPolicy::Periodic && !interval.is_zero();
@@ -51,9 +56,11 @@ fn checked(raw: declared::Spec, spec: &Json, engine: Option<&Engine>) -> Result<
     let has_sources =
         raw.target.template.as_deref().is_some_and(|template| template.sources().next().is_some());
 
+    // The first digest covers the spec without its defaults. The second covers only what affects the values, so it also
+    // omits the policies, the schedule and, where possible, the target's literal labels and annotations.
     let digests = || {
-        // The name is left out: the record is on the target itself, and a renamed ExternalSecret has to spell out a
-        // target name that used to be the default.
+        // The target's name is left out. The digests are stored on the target itself, and a renamed ExternalSecret has
+        // to spell out a target name that used to be the default.
         let mut spec = spec.clone();
         spec.get_mut("target").and_then(Json::as_object_mut).and_then(|it| it.remove("name"));
         let spec = without_defaults(&spec);

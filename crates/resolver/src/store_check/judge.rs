@@ -115,8 +115,11 @@ fn earlier_step(name: StepName, attempt: &Attempt<'_>) -> Step {
     step(name, status, &detail, "")
 }
 
-/// Returns the step at which the check ended: the one that failed or is unknown, or else the login.
+/// Returns the step at which the check of a store ended: the one that failed or is unknown, or else the login.
+/// `attempt` has how the provider's login ended, and the requests and lookups of Kubernetes objects that it made.
 fn last_step(attempt: &Attempt<'_>) -> Step {
+    // Return at once for an invalid spec or a success. `Probed` means that the provider's validation did not contact
+    // the store, so a test key was read instead, with the given error if any.
     let error = match &attempt.ending {
         Ending::InvalidSpec(why) => return invalid_spec(why),
         Ending::Valid | Ending::Probed(None | Some(ProviderError::NotFound)) if !attempt.has_server() => {

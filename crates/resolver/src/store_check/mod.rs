@@ -145,6 +145,7 @@ async fn check(config: &Config, access: Arc<dyn observe::Objects>, store: &Store
     let log = Log::default();
     let mut warnings = Vec::new();
 
+    // Validate the spec and log in, without retries. `ending` says how far that got.
     let ending = match validate_spec(store, &scope, &mut warnings) {
         Err(why) => Ending::InvalidSpec(why.to_string()),
         Ok((provider, spec)) => {
@@ -170,6 +171,8 @@ async fn check(config: &Config, access: Arc<dyn observe::Objects>, store: &Store
         warnings.push("only the namespaces in spec.conditions may use it, which was not checked".to_owned());
     }
 
+    // Judge each step from the log, and redact its details. The first step that failed or is unknown decides the
+    // result.
     let provider = store.provider.as_ref().map(|(key, _)| key.clone()).unwrap_or_default();
     let attempt = Attempt {
         provider: coffer_providers::registry::store(&provider),
@@ -182,6 +185,7 @@ async fn check(config: &Config, access: Arc<dyn observe::Objects>, store: &Store
     let stop = steps.iter().find(|step| matches!(step.status, Status::Failed | Status::Unknown));
     let (status, step) = stop.map_or((Status::Passed, None), |step| (step.status, Some(step.name)));
 
+    // Warn if the check has passed although the store's status says otherwise.
     let unready =
         store.conditions.iter().find(|condition| condition.kind == "Ready" && condition.status == "False");
     if let Some(condition) = unready.filter(|_| status == Status::Passed) {

@@ -294,6 +294,7 @@ impl Connections {
         namespace: &str,
         fresh: bool,
     ) -> Result<Connection, ProviderError> {
+        // Drop the connections that nobody uses, and find the store's provider.
         self.sweep();
         let (provider, spec) = self.borrow_provider(store)?;
         let namespace = if store.key.cluster { namespace } else { &store.key.namespace };
@@ -303,18 +304,19 @@ impl Connections {
             namespace: namespace.to_owned(),
         };
 
-        // A slot caches one login. A ClusterSecretStore needs one for each namespace if its references resolve in the
-        // caller's namespace, and otherwise shares one.
+        // Lock the slot that caches the login. A ClusterSecretStore needs one for each namespace if its references
+        // resolve in the caller's namespace (`is_referent`), and otherwise shares one.
         let mut shared = !provider.is_referent(spec, &scope);
         let mut slot = self.lock(store, (!shared).then_some(namespace)).await;
-        // The references that were resolved override the provider's estimate.
+        // That was the provider's estimate. Switch slots if the last login did depend on its caller's namespace.
         if shared && slot.current(store).is_some_and(|attempt| attempt.context.is_per_namespace()) {
             drop(slot);
             shared = false;
             slot = self.lock(store, Some(namespace)).await;
         }
 
-        // `epoch` counts the store's edits, and `pauses` has the waits that its throttling has caused.
+        // Return the cached login or failure if it still applies. `epoch` counts the store's edits, and `pauses` has
+        // the waits that its throttling has caused.
         let (epoch, pauses) = self
             .with_state(&store.key, |state| (state.epoch(), state.pauses_of((!shared).then_some(namespace))));
         if let Some(result) = slot.reusable(store, epoch, self.clock.monotonic(), fresh) {
@@ -344,6 +346,8 @@ impl Connections {
             writing: previous.map(|previous| previous.writing.clone()).unwrap_or_default(),
         });
 
+        // Cache the result, count consecutive failures for the back-off, and close the old connection once it is
+        // unused.
         slot.failures = if result.is_err() { slot.failures.saturating_add(1) } else { 0 };
         let attempt = LoginAttempt {
             uid: store.uid.clone(),

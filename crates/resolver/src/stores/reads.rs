@@ -138,6 +138,9 @@ impl Reads {
 
     /// Returns a recent enough result of the same read on this connection, or else calls `read` and caches its
     /// result.
+    ///
+    /// A cached read must have begun no earlier than `since`, and a cached value at most `max_age` ago. With a
+    /// `max_age` of zero, earlier failures are ignored too.
     pub(crate) async fn get<Fut>(
         &self,
         connection: u64,
@@ -148,6 +151,7 @@ impl Reads {
     where
         Fut: Future<Output = Result<ReadResult, ProviderError>>,
     {
+        // Drop old results, and lock this read's entry, so that concurrent callers share one request.
         let called_at = self.clock.monotonic();
         self.sweep_if_due(called_at);
         let entry = self.entries.lock().entry((connection, read_key)).or_default().clone();
@@ -168,12 +172,13 @@ impl Reads {
             }
         }
 
-        // No sweep reaches this entry while the read hangs, so the old value is dropped now.
+        // Read from the store. The old value is dropped first, because no sweep reaches a locked entry if the read
+        // hangs.
         state.last.take_if(|last| last.result.is_ok());
         let began = self.clock.monotonic();
         let result = read().await;
-        // A failure for lack of budget is not shared: another caller has another budget, and may be in another
-        // namespace.
+        // Do not cache a failure if this refresh has used up its own limits: another caller has another budget, and may
+        // be in another namespace.
         if result.is_err() && Budget::current().is_exhausted() {
             return result;
         }

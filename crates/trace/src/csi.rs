@@ -55,8 +55,8 @@ pub async fn classes(
     Ok(classes)
 }
 
-/// Compares the versions that pods have mounted, for each of the SecretProviderClasses `classes`. A failed request
-/// gives an unknown verdict.
+/// For each of the SecretProviderClasses `classes` of the Secrets Store CSI driver, compares the versions of the
+/// secrets that its pods have mounted. A failed request gives an unknown verdict.
 pub async fn mounts(
     client: &Client,
     namespace: &str,
@@ -69,7 +69,8 @@ pub async fn mounts(
         return Vec::new();
     }
 
-    // The status of a finished pod stays until the pod is deleted. If this list fails, all statuses count.
+    // Find the finished pods, to skip them below: the driver's status object for a pod stays until the pod is deleted.
+    // If this list fails, all statuses count.
     let mut finished = BTreeSet::new();
     let mut note_finished = |pod: Object| {
         if matches!(string(&pod.status["phase"]), "Succeeded" | "Failed") {
@@ -79,6 +80,8 @@ pub async fn mounts(
     let pods_path = format!("{}?{}", kinds::PODS.path(namespace, "", ""), list::PAGED);
     _ = list::each(client, &pods_path, &mut note_finished).await;
 
+    // Group the driver's status objects, which have the mounted versions, by class. A 404 means that the driver is not
+    // installed, which is no failure.
     let mut add = |Object { status, .. }| {
         if let Some(statuses) = classes.get_mut(string(&status["secretProviderClassName"]))
             && !finished.contains(string(&status["podName"]))

@@ -148,11 +148,12 @@ impl Cache {
         Some((entry.clone(), starts))
     }
 
-    /// Reads a report once one of the concurrent slots is free, stores the result in `entry`, and sets the time of the
-    /// next read.
+    /// Reads the console's report on `subject` once one of the concurrent slots (`turns`) is free, stores the result in
+    /// `entry`, and sets the time of the next read.
     async fn update(self: Arc<Self>, subject: Subject, entry: watch::Sender<Snapshot>) {
         let _turn = self.turns.acquire().await;
         let started = self.clock.monotonic();
+        // The usual time between two reads, which is longer for the more expensive reports.
         let pause = self.refresh.saturating_mul(match subject {
             Subject::Secret { .. } | Subject::Rotations { .. } | Subject::Keys(_) => 1,
             Subject::Overview { .. } | Subject::Installation { .. } => 2,
@@ -162,9 +163,12 @@ impl Cache {
         let result = read(&*self.reports, &subject).await;
         let now = self.clock.monotonic();
         let took = now.saturating_sub(started);
-        // A slow report is read less often, even if something supersedes it.
+        // The least time until the next read. It grows with the duration of this one, so that a slow report is read
+        // less often, even if it is `superseded`: known from another report to be out of date.
         let rest = self.refresh.max(took * REST);
 
+        // Store the result. The next read is at `due`, or already at `rested` if the report gets superseded. The last
+        // document stays after a failure, unless the report is now forbidden or absent.
         let before = entry.borrow().key_state();
         entry.send_modify(|snapshot| {
             snapshot.reading = false;
@@ -180,7 +184,7 @@ impl Cache {
                 }
                 Err(failure) => {
                     match failure.cause {
-                        // The duration of a timeout is no reason to delay the recovery.
+                        // Retry at the base interval: the duration of a timeout is no reason to delay the recovery.
                         Cause::Disconnected => snapshot.due = now.saturating_add(self.refresh),
                         Cause::Forbidden | Cause::Absent => snapshot.document = None,
                         Cause::Failed => {}
@@ -190,7 +194,7 @@ impl Cache {
             }
         });
 
-        // After a change of the keys, the audit is repeated early.
+        // If this report shows a change of the encryption keys, have the audit of encryption repeated early.
         let after = entry.borrow().key_state();
         if subject == Subject::Keys(Site::Local)
             && before != after

@@ -36,12 +36,14 @@ pub(crate) async fn run(flags: &Apiserver) -> Result<Exit, Failure> {
     let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
     let random: Arc<dyn Random> = Arc::new(SystemRandom::new());
 
-    // `review` collects the warnings about flags that have no effect, which are printed after the start.
+    // Check the flags. `review` collects warnings, such as about flags without effect, which are printed after the
+    // start. `customization` has the admission plugins, the controllers and the serving options.
     let mut review = flags.unhonoured.review.clone();
     let gates = review.feature_gates(&flags.feature_gates);
     let customization = Customization::load(flags, &mut review)?;
     check_storage_flags(flags)?;
 
+    // Load the credentials and the serving certificate, which is reloaded when its files change.
     let [(certificate_flag, certificate_file), (key_flag, key_file)] = flags.serving_files();
     let security = security(flags)?;
     let certificate = certificate::from_pem(
@@ -56,6 +58,7 @@ pub(crate) async fn run(flags: &Apiserver) -> Result<Exit, Failure> {
 
     let encryption = load_encryption(flags, FeatureGates::parse(&gates)?, &clock, &random).await?;
 
+    // Set up authentication and authorization, and warn if the CA that pods get does not verify the certificate.
     let mut access = access::load(flags, &security, &clock, &random, &encryption.metrics).await?;
     access.keep_root_ca(certificate.clone(), clock.clone());
     if customization.controllers.contains(OptionalController::RootCa)
@@ -88,6 +91,7 @@ pub(crate) async fn run(flags: &Apiserver) -> Result<Exit, Failure> {
     options.clock = clock;
     options.random = random;
 
+    // Start the server and its controllers, and serve requests in the background.
     let mut control_plane = ControlPlane::start(options).map_err(|error| startup_failure(flags, error))?;
     review.ignored.iter().for_each(|message| say(&format!("coffer: {message}")));
     let server = control_plane.server.clone();
@@ -96,7 +100,8 @@ pub(crate) async fn run(flags: &Apiserver) -> Result<Exit, Failure> {
     let announcement =
         Announcement::start(&control_plane, format!("{} ({address})", crate::environment::host_name()));
 
-    // This future ends only with an error, so the server otherwise runs until a signal arrives.
+    // Report when the server is ready. This future ends only with an error, so the server otherwise runs until a signal
+    // arrives.
     let ready = async {
         control_plane.wait_ready().await?;
         control_plane.publish_endpoint();
@@ -111,6 +116,7 @@ pub(crate) async fn run(flags: &Apiserver) -> Result<Exit, Failure> {
         failed = ready => failed.map(|()| Exit::Done),
     };
 
+    // Shut down. An error of the serving task takes precedence over one from the wait above.
     announcement.end().await;
     control_plane.stop().await;
     match serving.await {

@@ -125,6 +125,7 @@ async fn gather(global: &Global, flags: &Audit) -> Result<(Location, Findings), 
         configs.extend(encryption::readers(Some(file), &random).await?);
     }
 
+    // Reject a wrong prefix or identity before the store is opened. Identities are private keys that open an escrow.
     let prefix = &flags.store.etcd.etcd_prefix;
     let invalid = |error| Failure::usage(format!("--etcd-prefix: {error}"));
     Auditor::new(prefix, None).map_err(invalid)?;
@@ -144,7 +145,8 @@ async fn gather(global: &Global, flags: &Audit) -> Result<(Location, Findings), 
     let auditor = |prefix: &str| Auditor::with_configs(prefix, configs.clone()).map_err(invalid);
     let Findings { mut report, escrow } = audit_location(&location, &auditor(prefix)?, flags).await?;
 
-    // kine writes a health key that belongs to no resource.
+    // If etcd or the file has neither Secrets nor namespaces under the prefix, add what is under OpenShift's prefixes.
+    // `is_empty` ignores keys that belong to no resource, such as the health key of kine, a substitute for etcd.
     let is_empty = |report: &Report| report.copies.iter().all(|copies| copies.resource.is_empty());
     let lacks_cluster =
         report.copies.iter().all(|copies| copies.resource != "secrets" && copies.resource != "namespaces");

@@ -26,11 +26,13 @@ pub(crate) async fn run(flags: &KmsPlugin) -> Result<Exit, Failure> {
     let random: Arc<dyn Random> = Arc::new(SystemRandom::new());
     let path = socket_path(&flags.listen)?;
 
+    // Open the backend that has the key, and test it. `state` describes the result for the startup message.
     let metrics = Arc::new(Registry::default());
     let plugin = Plugin::new(backend(flags, &random).await?, Arc::new(SystemClock::new()), &metrics);
     let state = match plugin.check().await {
         Ok(key) => format!("under key {key}"),
-        // A pod that exits is restarted up to five minutes later, which would prolong an outage of the backend.
+        // With a health endpoint, keep running. A pod that exits is restarted up to five minutes later, which would
+        // prolong an outage of the backend.
         Err(error) if flags.healthz_addr.0.is_some() => {
             tracing::warn!(%error, "the backend is unhealthy");
             "without a working key".to_owned()
@@ -38,6 +40,7 @@ pub(crate) async fn run(flags: &KmsPlugin) -> Result<Exit, Failure> {
         Err(error) => return Err(backend_failure(&error)),
     };
 
+    // Listen on the Unix socket. `socket` stands for its file, and is `None` for an abstract socket.
     let (listener, socket) = bind(&path).map_err(|error| match &error {
         SocketError::InUse(_) => {
             Failure::problem(&error).next("stop it, or specify another path with --listen")
@@ -144,6 +147,7 @@ async fn backend(flags: &KmsPlugin, random: &Arc<dyn Random>) -> Result<Arc<dyn 
         clock: Arc::new(SystemClock::new()),
     };
 
+    // Log in with an AppRole if its two files are given, and otherwise with the token file.
     let transit = match flags.transit_role_id_file.clone().zip(flags.transit_secret_id_file.clone()) {
         Some((role_id, secret_id)) => {
             Transit::with_app_role(config, AppRole::new(&flags.transit_approle_mount, role_id, secret_id))

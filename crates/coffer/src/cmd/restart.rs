@@ -15,6 +15,7 @@ use crate::{client, put, say};
 
 /// Restarts the workloads that hold an old value, or with `--status` lists the restarts that are under way.
 pub(crate) async fn run(global: &Global, flags: &Restart) -> Result<Exit, Failure> {
+    // Check the targets. An *input* is a Secret or ConfigMap that workloads read.
     let usage =
         |why: &str| Failure::usage(why).next("write it as: coffer restart secret/NAME [-n NAMESPACE]");
     let targets = target::parse(&flags.targets).map_err(|why| usage(&why))?;
@@ -25,6 +26,7 @@ pub(crate) async fn run(global: &Global, flags: &Restart) -> Result<Exit, Failur
         return Err(usage("with --all-namespaces, name the Secret instead of its ExternalSecret"));
     }
 
+    // Resolve the targets to their inputs. Without targets, `None` stands for every Secret that the workloads use.
     let mut request = Request::default();
     request.excluded = flags.exclude.iter().map(|it| parse_exclusion(it)).collect::<Result<_, _>>()?;
     let server = client::connect(global).await?;
@@ -51,7 +53,7 @@ pub(crate) async fn run(global: &Global, flags: &Restart) -> Result<Exit, Failur
     request.probation = flags.probation;
     request.wait = flags.wait;
     request.dry_run = flags.dry_run;
-    // A Standby gets its workloads from the Active, so they have to be restarted there.
+    // Refuse to restart on a Standby site. It gets its workloads from the Active, so they have to be restarted there.
     if !flags.dry_run {
         require_active(
             Site::read(&Api::new(client.clone()), &*options.clock).await,
@@ -59,11 +61,13 @@ pub(crate) async fn run(global: &Global, flags: &Restart) -> Result<Exit, Failur
         )?;
     }
 
+    // Restart the workloads, and print the progress.
     let mut progress = |line: &str| say(&format!("coffer: {}", printable(line)));
     let reports = restart::roll(client, &request, &options, &mut progress).await;
     let reports = reports.map_err(|error| trace::failed(&server, &error))?;
     reports.warnings.iter().for_each(|it| progress(it));
 
+    // Print the report on each input. Without `--all-namespaces`, a single one in JSON or YAML is not put in a list.
     let kind = request.inputs.iter().flatten().next().map_or(InputKind::Secret, |it| it.kind);
     let kind = if kind == InputKind::ConfigMap { "ConfigMap" } else { "Secret" };
     put(&match (global.output, reports.items.as_slice()) {

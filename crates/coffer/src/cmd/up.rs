@@ -118,6 +118,8 @@ pub(crate) struct LocalCluster {
 
 impl LocalCluster {
     /// Starts the API server, waits until it is ready, and then starts the operator, the key manager and the node.
+    /// `timing` sets the pace of the rotation of encryption keys, and `recipients` can open the escrow, the encrypted
+    /// copy of those keys in the store.
     pub(crate) async fn start_with(
         options: LocalClusterOptions,
         timing: RotationFlags,
@@ -127,12 +129,15 @@ impl LocalCluster {
         let random: Arc<dyn Random> = Arc::new(SystemRandom::new());
         let audit_log = audit_log::open(&options.audit_log)?;
         let data = DataDir::open(&options.data_dir)?;
+        // With a container runtime, the node gets a server of its own, and `kubelets` is the API server's client for
+        // it.
         let (node_server, kubelets) = node::settings::private_server(&options.runtime).await?;
         let runs_containers = node_server.is_some();
         if !runs_containers {
             node::check_unused(&data.node())?;
         }
 
+        // Bind the port, and open the API server's database (`kv`) with its encryption keys.
         let listener = bind(options.listen, "--listen").await?;
         let address = listener.local_addr().map_err(Failure::problem)?;
         let (kv, encryption) =
@@ -149,6 +154,7 @@ impl LocalCluster {
         let account_key = file("service-account.key")?;
         let security = SecurityConfig::of(ca.expose(), account_key.expose(), ISSUER, &address.to_string());
 
+        // Start the API server. `components` lets its health check include the parts that start below.
         let mut server = ServerOptions::new(Clusters::one(kv.clone()), encryption, security);
         server.prefix.clone_from(&options.etcd.etcd_prefix);
         server.clock = clock.clone();
@@ -172,12 +178,14 @@ impl LocalCluster {
         control_plane.wait_ready().await?;
         let client = |user| kube::Client::new(control_plane.server.in_process(user), "default");
 
-        // The runtime is checked before the operator starts, so that a rejected start interrupts no work.
+        // Prepare the node. That checks the container runtime before the operator starts, so that a rejected start
+        // interrupts no work.
         let node_client = client(node_user(&options.node_name));
         let metrics = control_plane.metrics.clone();
         let node = node::config(node_client, options.node_name.clone(), data.node(), metrics);
         let settings = node::settings::embedded(&options.runtime, node_server, &node).await?;
 
+        // Install the CRDs, and start the operator. It has its own token and task set, so that it can be stopped apart.
         operator::install(&client(admin()), "its own API server", &*clock, operator::V1beta1::Stored).await?;
         let operator_parts = operator::Parts {
             client: client(service_account("coffer-operator")),

@@ -25,7 +25,8 @@ const DATA_LINK: &str = "..data";
 /// How often the paths are read even without a notification, in case the system has missed a change.
 const POLL_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Watches until a signal arrives. Exits with 3 if a path is missing at the start, or if the command cannot be run.
+/// Watches files until a signal arrives. After a change, it runs the command, or prints the changed paths if there is
+/// none. Exits with 3 if a path is missing at the start, or if the command cannot be run.
 pub(crate) async fn run(flags: &Watch) -> Result<Exit, Failure> {
     if let Some(program) = flags.command.first() {
         require_program(program)?;
@@ -60,7 +61,8 @@ pub(crate) async fn run(flags: &Watch) -> Result<Exit, Failure> {
                     put(&format!("{}\n", path.display()))?;
                 }
             }
-            // Several paths of one volume change together, so the command runs once for all of them.
+            // Several paths of one volume change together, so the command runs once for all of them. `execute` returns
+            // false if a signal has asked to stop.
             (_, [program, arguments @ ..]) => {
                 if !execute(program, arguments, &mut signals).await? {
                     break;

@@ -155,8 +155,11 @@ fn tally(problem_count: u64, stale_count: u64, live: u64) -> String {
 }
 
 /// Formats the overall verdict, followed by `advice` and by notes on wrong keys and on plaintext in the history.
+/// `configuration` is the result of checking the server's encryption file, or `None` if that found nothing to report.
 fn verdict(report: &Report, configuration: Option<Health>, advice: Option<String>, paint: Paint) -> String {
     let mut out = String::new();
+    // `report.copies` has counts of stored values, by resource and key. Live values are the present revisions, and
+    // stale ones are not under the key that now encrypts.
     let live: u64 = report.copies.iter().map(|copies| copies.live).sum();
     let stale_count: u64 = report.copies.iter().map(|copies| copies.old_key).sum();
     let problem_count = report.findings.len() as u64;
@@ -199,6 +202,7 @@ fn verdict(report: &Report, configuration: Option<Health>, advice: Option<String
         ),
     };
 
+    // Explain the errors that come from the cipher itself.
     let is_cipher_error = |reason: &str| CIPHER_ERRORS.iter().any(|error| reason.contains(error));
     let has_wrong_key = report
         .findings
@@ -214,6 +218,7 @@ fn verdict(report: &Report, configuration: Option<Health>, advice: Option<String
         let _ = writeln!(out, "{advice}");
     }
 
+    // Warn about earlier revisions of Secrets that are unencrypted, which is what the provider `identity` means.
     let history: u64 = report
         .copies
         .iter()

@@ -48,6 +48,8 @@ pub(crate) fn exported(global: &Global, exported: &Exported) -> Result<(), Failu
         _ => by_output(global, exported, &format!("{}\n{summary}\n", columns(&rows, "")), &names)?,
     }
 
+    // Warn about what the export lacks: keys that stay in a KMS, keys whose absence the user has accepted, the causes
+    // for which more may be missing (`unknown`), and the keys that are known to be missing.
     for plugin in &exported.plugins {
         say(&format!("coffer: warning: the key of {plugin} stays in its KMS; back it up there"));
     }

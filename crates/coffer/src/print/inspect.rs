@@ -11,6 +11,8 @@ pub(crate) fn render(explained: &Explained, paint: Paint) -> String {
     let mut out = String::new();
     let row = |name: &str, text: String| vec![name.to_owned(), escaped(&text)];
 
+    // Show what can be read without a key. `key` names the encryption key, `envelope` is the wrapping that a KMS
+    // provider adds, and `parts` are the sections of the stored bytes.
     let mut rows = Vec::new();
     if !explained.etcd_key.is_empty() {
         rows.push(row("key in etcd", explained.etcd_key.clone()));

@@ -113,6 +113,7 @@ fn holders(plan: &Plan) -> String {
 
 /// Returns the warnings that are printed with a request for a rotation, such as the holders that an emergency breaks.
 pub(crate) fn notices(plan: &Plan) -> Vec<String> {
+    // `coverage` says what the request will replace and revoke.
     let coverage = &plan.coverage;
     let mut notices = Vec::new();
     if coverage.adds_annotation {
@@ -121,11 +122,13 @@ pub(crate) fn notices(plan: &Plan) -> Vec<String> {
              while it stays, each new value is a rotation, so add it to your manifest"
         ));
     }
-    // The operator records leases only while the ExternalSecret has that annotation.
+    // The operator records Vault's leases only while the ExternalSecret has that annotation, and needs the record to
+    // revoke one.
     if !coverage.unrecorded.is_empty() {
         notices.push("of the leases from before the annotation, only the present one is revoked".to_owned());
     }
 
+    // An emergency revokes without waiting for the holders, so name them. Also warn if there is no login check.
     let revokes = !coverage.revokes.is_empty();
     if coverage.emergency && revokes {
         notices.push(format!("holders that fail until they have the new value: {}", holders(plan)));
@@ -296,7 +299,8 @@ pub(crate) struct Notes<'a> {
 
 /// Formats the final report of `coffer rotate`: the generations, the result, and what is left for the user to do.
 pub(crate) fn report(rotation: &Rotation, position: &Position, notes: &Notes<'_>, now: Timestamp) -> String {
-    // `remainder` is what the rotation has not replaced or revoked. It is known only after a success.
+    // Begin with the result, or with the stage that the rotation has reached and what it waits for. `remainder` is what
+    // the rotation has not replaced or revoked. It is known only after a success.
     let remainder = notes.remainder;
     let mut text = match (position.stage, remainder) {
         (Stage::Finished, None) => return generations(rotation, now),
@@ -317,7 +321,8 @@ pub(crate) fn report(rotation: &Rotation, position: &Position, notes: &Notes<'_>
         text += "\nNot checked: hand-made copies in other namespaces, because this one is isolated. \
                  An administrator finds them with coffer trace.";
     }
-    // Keys such as a host or a port are not expected to change, so they are not reported.
+    // Name the keys that the rotation has left unchanged, except public ones such as a host or a port, which are not
+    // expected to change.
     let table = coffer_trace::ReferenceTable::built_in();
     let keys = Vec::from_iter(
         remainder.iter().flat_map(|it| &it.unchanged_keys).filter(|key| !table.is_public(key)).cloned(),
@@ -341,10 +346,12 @@ pub(crate) fn report(rotation: &Rotation, position: &Position, notes: &Notes<'_>
             printable(&rotation.revoked_copies.join(", "))
         );
     }
+    // A spare generation is an earlier one that is kept for an undo.
     if let Some(spare) = rotation.undoable(now).filter(|it| it.spare) {
         text += &format!("\nUntil the next rotation, --undo can restore generation {}.", spare.number);
     }
 
+    // Put the table of generations first, and then the warning about a value that no login check has tested.
     let caution = notes.untested.map(|it| untested("has tested", it)).unwrap_or_default();
     format!("{}\n{caution}{text}\n", generations(rotation, now))
 }

@@ -50,6 +50,7 @@ pub(crate) async fn load(
         variables: environment::variables(),
     };
 
+    // Apply the flags for service account tokens.
     let AuthenticationFlags { proxy, service_accounts: accounts, .. } = &flags.authentication;
     let mut access = Access::default();
     access.max_token_expiration = accounts.service_account_max_token_expiration.filter(|max| !max.is_zero());
@@ -61,6 +62,7 @@ pub(crate) async fn load(
         );
     }
 
+    // Set up the authorizers, the JWT issuers and the webhook that reviews tokens.
     authorizers(&mut access, &flags.authorization, &services).await?;
     issuers(&mut access, &flags.authentication, security, &services).await?;
     if let Some(kubeconfig) = &flags.authentication.authentication_token_webhook_config_file {
@@ -84,6 +86,7 @@ pub(crate) async fn load(
         })?;
     }
 
+    // Load the CAs that verify the certificates of clients and of an authenticating proxy.
     let clients = authority("--client-ca-file", flags.client_ca_file.as_deref(), clock).await?;
     access.set_authorities(clients, front_proxy(proxy, clock).await?).map_err(Failure::usage)?;
     Ok(access)
@@ -144,6 +147,8 @@ async fn issuers(
     const ANONYMOUS: &str = "anonymous: Forbidden: --anonymous-auth flag cannot be set when anonymous field is \
         configured in authentication configuration file";
 
+    // Take the configuration from the file or from the flags. `security.issuers` are the issuers of service account
+    // tokens, which it must not repeat.
     let oidc = oidc(flags.oidc.clone())?;
     let file = load_watched("--authentication-config", flags.authentication_config.as_deref()).await?;
     let config = match &file {
@@ -153,7 +158,8 @@ async fn issuers(
             let unreadable = format!("failed to load authentication configuration from file {:?}", file.name);
             match error {
                 Rejected::Decode(_) => rejected(file, &unreadable, &error),
-                // `coffer config check` does not know the flags, so it would find nothing.
+                // The file is valid by itself, so it clashes with those issuers. The usual advice to run
+                // `coffer config check` would not help, because that does not know the flags.
                 _ if authentication::parse(file.content.expose(), &[]).is_ok() => {
                     Failure::problem(format!("invalid authentication configuration: {error}"))
                         .next("an issuer's url must differ from every --service-account-issuer")
@@ -163,6 +169,7 @@ async fn issuers(
         })?,
     };
 
+    // Apply the configuration, and reload the `--oidc-ca-file` when it changes.
     if config.anonymous.is_some() && flags.anonymous_auth.is_some() {
         return Err(Failure::usage(ANONYMOUS));
     }

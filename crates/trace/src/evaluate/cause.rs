@@ -179,22 +179,27 @@ pub(super) enum Replacement<'a> {
 }
 
 impl fmt::Display for Cause<'_> {
-    /// Writes the message of the finding, without the command that fixes it.
+    /// Writes the message of the finding, a problem or doubt in the report on a Secret, without the command that fixes
+    /// it. Most causes bring their own text.
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::StuckChange(change) => write!(out, "{}: {}", change.title, change.message),
             Self::Sync(external, cause) => cause.describe(external, out),
             Self::Owner(cause) => cause.describe(out),
+            // The origin is the Secret from which this one is copied.
             Self::OriginDiffers(description) => out.write_str(description),
             Self::OriginUnknown(description) => {
                 write!(out, "{description}; use --skip-source to check only this copy")
             }
             Self::Object(subject, cause) => cause.describe(subject, out),
             Self::Expiry(description) => out.write_str(description),
+            // The last change of the key has lost all or part of its value.
             Self::Loss { key, loss } => out.write_str(&loss.describe(key)),
             Self::AtRest(cause) => cause.describe(out),
             Self::PodsNotListed { error } => write!(out, "the consumers are unknown: {error}"),
+            // A list request has left a gap in the search.
             Self::List(gap) => write!(out, "{gap}"),
+            // It is unknown which value some pods have, or a key that they require is missing.
             Self::Use(uses) => write!(out, "{uses}: {}", uses.first.consumer.message),
             Self::StaleUse(uses, replacement) => replacement.describe(*uses, out),
             Self::Unhealthy { first: Holder { pod, consumer, .. }, pods } => {
@@ -205,6 +210,7 @@ impl fmt::Display for Cause<'_> {
                 }
                 write!(out, " is {}: {}", consumer.label(), consumer.message)
             }
+            // A workload lacks pods with the Secret.
             Self::Vacancy(vacancy) => write!(out, "{vacancy}"),
             Self::MissingForReference { object, usage, missing } => {
                 write!(out, "{object} ({usage}): missing {missing}")
@@ -213,10 +219,12 @@ impl fmt::Display for Cause<'_> {
                 write!(out, "{}: {}", copy.object, copy.message)
             }
             Self::Copy(copy) => write!(out, "{} in {}: {}", copy.object, copy.namespace(), copy.message),
+            // An object has an old value only where normally nothing reads it, such as in its status.
             Self::OldValueInRecord { name, usage } => write!(out, "{name}: {usage}"),
             Self::UncheckedHolder { name, holder } => {
                 write!(out, "{name} may hold an old value, which trace cannot check ({})", holder.usage)
             }
+            // The old value that the user gave in a file was found nowhere.
             Self::OldValueNotFound { has_changed: true } => write!(
                 out,
                 "{OLD_VALUE_NOT_FOUND}: the Secret's history has other earlier values, so the file may be wrong"
@@ -231,7 +239,8 @@ impl fmt::Display for Cause<'_> {
 }
 
 impl SyncCause<'_> {
-    /// Writes the message of a finding about the ExternalSecret `external`.
+    /// Writes the message of a finding about the ExternalSecret `external`. `evidence` describes the comparison of the
+    /// Secret with its stores. With `follows_undo`, the message also warns that a rotation was undone before.
     fn describe(&self, external: &ObjectRef, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::NotReady { why } => write!(out, "{external} is not ready: {why}"),
@@ -240,6 +249,7 @@ impl SyncCause<'_> {
                 "{external} is overdue: its last sync was at {last_sync}; check that the operator is running"
             ),
             Self::Outdated => write!(out, "{external} was changed after its last sync"),
+            // The Secret is immutable, and the operator reports that it lacks the store's values.
             Self::Frozen { message } => write!(out, "{external}: {message}"),
             Self::NeverRefreshes { was_edited, evidence } => {
                 let edit = if *was_edited { ", which was edited" } else { "" };

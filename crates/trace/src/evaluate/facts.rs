@@ -213,7 +213,8 @@ pub struct Trace {
 }
 
 impl Trace {
-    /// Builds the report on a Secret or ConfigMap from the gathered `facts` and the `conclusion` drawn from them.
+    /// Builds the report on a Secret or ConfigMap from the gathered `facts` and the `conclusion` drawn from them. It
+    /// judges nothing itself, and mostly moves their fields into place.
     pub(crate) fn new(
         Subject { kind, key, secret, timeline, .. }: &Subject,
         facts: Facts<'_>,
@@ -238,13 +239,17 @@ impl Trace {
         let lines = |severity: Severity| {
             findings.iter().filter(|it| it.severity == severity).map(ToString::to_string).collect()
         };
+        // `holders` are the uses by pods, and `kinds` says of each whether it is a variable, a volume and so on.
         let kinds = facts.holders.iter().map(|holder| holder.kind).collect();
         let starts = starts::of(&facts.holders);
         let stale_reads = starts::stale_reads(&facts.holders);
+        // Whether pods have tried the latest value.
         let Adoption { is_in_use, is_untried } = Adoption::of(&facts, timeline.as_ref());
 
         let mut sources = facts.sources.into_iter().map(|(_, source)| source);
-        // `Life` is the documented report. The typed facts for which it has no field go beside it.
+        // `Life` is the part of the report that is documented and printed. `sources` are the ExternalSecrets that write
+        // the Secret, `vacancies` the workloads that lack pods with it, and `searched` the list requests that were
+        // sent.
         #[expect(deprecated, reason = "released fields stay filled")]
         let life = Life {
             namespace: key.namespace.clone(),
@@ -273,6 +278,8 @@ impl Trace {
             summary,
         };
 
+        // Add the facts for which `Life` has no field. A standing says how urgently a person is needed, an outlook
+        // whether a finding will end by itself, and `under_way` has the unfinished rotations and restarts.
         let owner_conditions = facts.owner_status.map(|status| status.conditions).unwrap_or_default();
         let lifetimes = secret.as_ref().map(|secret| &secret.lifetimes);
         Self {

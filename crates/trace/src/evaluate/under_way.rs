@@ -127,7 +127,8 @@ impl UnderWay {
     pub(crate) fn rotation(companion: &Companion, options: &Options) -> Option<Self> {
         let Companion { target, owner, rotation, .. } = companion;
         let Rotation { stage, obstacle, stalled, .. } = rotation;
-        // The other states override some fields of this one. `obstacle` is what the rotation waits for.
+        // Describe a rotation that is making progress; the other states override some of these fields. `obstacle` is
+        // what it waits for, `standing` how urgently it needs a person, and `restarts` which workloads it will restart.
         let in_progress = Self {
             kind: ChangeKind::RotationInProgress,
             standing: Standing::InProgress,
@@ -141,7 +142,8 @@ impl UnderWay {
         let change = match RotationVerdict::of(rotation) {
             RotationVerdict::Ready => return None,
             RotationVerdict::Paused => Self { kind: ChangeKind::RotationPaused, ..in_progress },
-            // The cause is not an old value in some pod, so it changes no verdict of trace.
+            // The rotation needs a person for the reason in `stalled`. That is not an old value in some pod, so it
+            // changes no verdict of trace. A rotation at rest has finished, or only waits for the time to revoke.
             RotationVerdict::Stalled => Self {
                 standing: if rotation.is_at_rest() { Standing::Current } else { Standing::InProgress },
                 kind: ChangeKind::RotationStalled,
@@ -149,7 +151,7 @@ impl UnderWay {
                 message: stalled.clone(),
                 ..in_progress
             },
-            // The present stage cannot end until a person acts.
+            // The present stage cannot end until a person acts, so the Secret counts as stale.
             RotationVerdict::Stuck => {
                 let subject = ObjectRef::new(kinds::EXTERNAL_SECRETS.kind, &target.namespace, owner);
                 let since =

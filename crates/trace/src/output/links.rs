@@ -45,10 +45,12 @@ fn link(part: Part, object: &str, parent: &str, (verdict, label): Status) -> Lin
 }
 
 impl Life {
-    /// Returns the links of the diagram: the stores, ExternalSecrets, Secret, stored copy, workloads and pods.
-    /// Workloads and pods are ordered worst first.
+    /// Returns the links of the chain from the stores to the pods, for a diagram. Each link is one object with its
+    /// state: the stores, ExternalSecrets, Secret, its copy in etcd, workloads and pods. Workloads and pods are ordered
+    /// worst first.
     pub fn links(&self) -> Vec<Link> {
         let mut links = Vec::new();
+        // Each source is an ExternalSecret that writes the Secret. Add its stores, and then itself.
         for source in self.sources() {
             let mut stores: Vec<&str> = source.entries.iter().map(|entry| entry.store.as_str()).collect();
             stores.sort_unstable();
@@ -67,7 +69,8 @@ impl Life {
         links.push(link(Part::Secret, &format!("Secret/{}", self.name), "", self.secret_status()));
         links.push(link(Part::AtRest, "", "", at_rest(&self.at_rest)));
 
-        // Each workload, and then each pod, gets the state of its most urgent use of the Secret.
+        // Each workload, and then each pod, gets the state of its most urgent use of the Secret. `name` returns the
+        // object's name and that of its parent in the diagram.
         for (part, name) in [(Part::Workload, workload as fn(&Consumer) -> (&str, &str)), (Part::Pod, pod)] {
             let mut worst = BTreeMap::new();
             for consumer in &self.consumers {
@@ -76,7 +79,8 @@ impl Life {
                 *known = ranked.max(*known);
             }
 
-            // Only a workload without live pods is worse than all its uses.
+            // A workload without live pods has the verdict unknown. Show that, unless one of its uses is at least as
+            // urgent.
             let unknown = self.workloads.iter().filter(|it| it.verdict == Verdict::Unknown);
             for workload in unknown.filter(|_| part == Part::Workload) {
                 let vacant = (Urgency::Unknown, (Verdict::Unknown, "no pod runs"));

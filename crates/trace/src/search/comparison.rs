@@ -33,6 +33,7 @@ pub(crate) async fn check<'a>(
     let outline = secret.map(Secret::outline);
     let hides_stores = |search: &Search| search.resource.ends_with("secretstores") && search.is_incomplete();
 
+    // Begin the report (`source`) with the ExternalSecret's status and a description of its store.
     let mut sources = Vec::new();
     for external in inventory.writers(key) {
         let mut source = Source { edited: external.was_edited(outline.as_ref()), ..external.source.clone() };
@@ -43,6 +44,7 @@ pub(crate) async fn check<'a>(
             None => STORE_NOT_FOUND.to_owned(),
         };
 
+        // Read the stores and compare, or reuse a recent comparison. `outcome` has its time and its result.
         let outcome = if subject.unreadable {
             Arc::new((options.clock.now(), Err("the Secret is unreadable".to_owned())))
         } else {
@@ -52,7 +54,8 @@ pub(crate) async fn check<'a>(
             (time, Ok(comparison)) => {
                 source.compared = text::time(time.as_second());
                 apply(&mut source, comparison);
-                // `templated` has the values that the stores feed into the template. An old one can hide in its output.
+                // `templated` has the values that the stores feed into the template. Note if an old value that is
+                // searched for is among them, since the template's output can hide it.
                 let mut searches = options.value_search.iter().zip(secret);
                 let renders_old_value =
                     searches.any(|(it, secret)| it.is_hidden(&comparison.templated, &secret.data));
@@ -67,7 +70,8 @@ pub(crate) async fn check<'a>(
             source.evidence += &format!("; the last sync reported {absent}");
         }
 
-        // Before a revocation, also compare the Secret with the newest versions of the values that the spec pins.
+        // In a wait, which precedes a revocation, also compare the Secret with the newest versions of the values that
+        // the spec pins. `unpinned` is the ExternalSecret without those pins.
         if let Some((unpinned, secret)) = external.unpinned.as_deref().zip(secret)
             && options.mode().waits()
             && source.verdict == Verdict::Current

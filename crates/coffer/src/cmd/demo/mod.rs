@@ -38,6 +38,7 @@ pub(crate) async fn run(global: &Global, flags: &Demo) -> Result<Exit, Failure> 
     let started = clock.monotonic();
     let mut narrator = Narrator { paint: Paint::new(global.color), step: 0 };
 
+    // `--dr` runs the other demo instead: disaster recovery with two sites.
     if flags.dr {
         let outcome =
             Box::pin(dr::run(global, &mut narrator, &directory.path, flags.once, &mut signals)).await;

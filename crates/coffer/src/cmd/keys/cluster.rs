@@ -105,9 +105,11 @@ impl<'a> Cluster<'a> {
         loop {
             let result = self.confirmed(false).await;
             let now = self.clock.monotonic();
+            // `trouble` is what keeps the manager from finishing, if anything, and how long that is tolerated.
             let trouble = match result {
                 Ok(report) if is_finished(&report, request)? => {
-                    // An idle manager gets a little time for its last checks, so that the result is not unknown.
+                    // A finished manager may still be "settling": it lacks a result such as that of its audit. Wait up
+                    // to `PROBLEM_TIMEOUT` for that, so that the report does not say unknown.
                     if !is_settling(&report) || PROBLEM_TIMEOUT <= now - *idle_at.get_or_insert(now) {
                         return Ok(report);
                     }
@@ -133,6 +135,7 @@ impl<'a> Cluster<'a> {
                     .next("the manager continues; follow it with: coffer keys status --wait"));
             }
 
+            // Poll less often as the wait gets longer.
             self.clock
                 .sleep(((now - started) / 5).clamp(Duration::from_millis(200), Duration::from_secs(1)))
                 .await;

@@ -25,8 +25,10 @@ const NO_RESPONSE: &str = "the API server did not respond in 30 seconds";
 pub(super) async fn run(global: &Global, flags: &Export) -> Result<Exit, Failure> {
     let out = flags.out.as_deref().filter(|_| !flags.dry_run);
     out.map_or(Ok(()), require_new)?;
+    // `protection` says whether the file is encrypted, and to whom.
     let protection = protection(flags)?;
 
+    // Collect the keys from the given files and, unless offline, from the cluster.
     let mut collection = read_files(flags)?;
     // `coverage` says which keys the cluster uses that the collection lacks, and what could not be checked.
     let (api, coverage) = match flags.offline {
@@ -34,6 +36,8 @@ pub(super) async fn run(global: &Global, flags: &Export) -> Result<Exit, Failure
         false => read_cluster(global, &mut collection).await,
     };
 
+    // Summarize the export. `roots` counts the root secrets from which keys are derived, `plugins` names the KMS
+    // plugins, whose keys cannot be exported, and `unknown` has the reasons why more keys may be missing.
     let (allowed_missing, missing) =
         coverage.missing.into_iter().partition(|key| flags.allow_missing.contains(&key.name));
     let mut exported = Exported {
@@ -48,6 +52,7 @@ pub(super) async fn run(global: &Global, flags: &Export) -> Result<Exit, Failure
         recorded: false,
     };
 
+    // Write the file, unless this is a dry run.
     if let Some(out) = out {
         let now = SystemClock::new().now();
         let written = match is_stdout(out) {

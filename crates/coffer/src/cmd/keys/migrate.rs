@@ -20,12 +20,14 @@ use crate::{client, put, say};
 const PERMISSIONS: &str =
     "migration needs list and patch on each resource in all namespaces; select another user with --context";
 
-/// Rewrites the stored objects under the write key, and prints the counts. Exits with 1 if one could not be rewritten.
+/// Rewrites the stored objects under the write key, the key with which the API server now encrypts, and prints the
+/// counts. Exits with 1 if one could not be rewritten.
 pub(super) async fn run(global: &Global, flags: &Migrate) -> Result<Exit, Failure> {
     let server = client::connect(global).await?;
-    // kube-apiserver usually denies this request, so a failure only means that the keys are unknown.
+    // `drift` compares the keys that the server has loaded with those in its configuration file. kube-apiserver usually
+    // denies this request, so a failure only means that the keys are unknown.
     let drift = stored::drift(&server).await.ok().flatten();
-    // `drift` compares the keys that the server has loaded with those in its configuration file.
+    // `require_loaded` fails if the server has not loaded the present version of that file.
     let require_loaded = || stored::require_loaded(drift.as_ref(), &[]);
     if drift.as_ref().is_some_and(|drift| !drift.only_in_memory(&[]).is_empty()) {
         // Migrating would put more objects under a key that a restart loses.
@@ -42,6 +44,7 @@ pub(super) async fn run(global: &Global, flags: &Migrate) -> Result<Exit, Failur
     }
     let objects = resources(&server, &flags.resources, configured).await?;
 
+    // Resume from the checkpoint file, which keeps the progress of an earlier run.
     let mut progress = Progress::new(&server.url, &objects.resources(), flags.dry_run);
     if let Some(file) = &flags.checkpoint {
         progress = load_checkpoint(file, progress)?;
@@ -49,7 +52,8 @@ pub(super) async fn run(global: &Global, flags: &Migrate) -> Result<Exit, Failur
         save(file, &progress).map_err(|error| unusable("write", file, &error))?;
     }
 
-    // Up to here there is no progress to report, so a signal simply ends the process.
+    // Rewrite the objects until that is done or a signal arrives, which leaves `ended` as `None`. Up to here there was
+    // no progress to report, so a signal simply ended the process.
     let mut signals = Signals::listen()?;
     let options = Options { rate: flags.rate, clock: Arc::new(SystemClock::new()) };
     let mut bar = Bar::items("rewriting");
@@ -64,6 +68,7 @@ pub(super) async fn run(global: &Global, flags: &Migrate) -> Result<Exit, Failur
     drop(bar);
     put(&format_progress(&progress, global)?)?;
 
+    // Turn the way in which the run ended into an exit code. `next` is the advice that a failure gets.
     let next = match &ended {
         Some(Err(Stopped::List { error, .. } | Stopped::Forbidden { error, .. })) => match error.error.code {
             401 => client::CHECK_CREDENTIALS.to_owned(),

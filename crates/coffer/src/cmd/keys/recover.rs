@@ -26,6 +26,7 @@ pub(super) fn run(global: &Global, flags: &Recover) -> Result<Exit, Failure> {
     let out = flags.out.as_deref().filter(|_| !flags.dry_run);
     out.map_or(Ok(()), require_new)?;
 
+    // Collect the keys from the given files, and warn about the parts that are damaged.
     let files = KeyFiles {
         configs: &flags.config,
         nodes: &[],
@@ -48,6 +49,7 @@ pub(super) fn run(global: &Global, flags: &Recover) -> Result<Exit, Failure> {
         warn_of(&collection.damage()[reported..]);
     }
 
+    // Find out which of these keys the backup needs, and build the configuration from them.
     let sources = collection.into_sources(flags.etcd_prefix.clone());
     let mut bar = Progress::items("reading");
     let mut total = 0;
@@ -69,11 +71,13 @@ pub(super) fn run(global: &Global, flags: &Recover) -> Result<Exit, Failure> {
         Failure::problem(error).next(other_prefix(backup, &flags.etcd_prefix).unwrap_or_default())
     })?;
 
+    // Print the result, unless standard output is needed for the configuration, and then what remains to be done.
     if !out.is_some_and(is_stdout) {
         print::keys::recovered(global, &recovered)?;
     }
     explain(&recovered);
 
+    // Write the configuration, unless it would be of no use.
     let complete = recovered.missing_keys().is_empty();
     match out {
         Some(out) if recovered.decrypted.is_empty() && recovered.plugins.is_empty() => {

@@ -28,11 +28,13 @@ const OTHERS: u32 = 0o077;
 pub(super) async fn create(cluster: &Cluster<'_>, flags: &RootCreate) -> Result<Exit, Failure> {
     let file = flags.root_file.display();
     let secret = format!("kube-system/{}", flags.name);
+    // `installed` is the root that the Secret has already, if any. `check` only turns an error into a `Failure`.
     let installed = cluster.check(control::read_root(&cluster.api, &flags.name).await)?;
     let is_new = !flags.root_file.exists();
     let root =
         if is_new { cluster.check(generate(&SystemRandom::new()))? } else { read_file(&flags.root_file)? };
 
+    // Never replace an installed root. Only the Active site may generate one, since its Standby needs the same.
     if installed.as_ref().is_some_and(|installed| *installed != root) {
         return Err(Failure::problem(format!(
             "Secret {secret} exists, and {file} does not contain its root"
@@ -52,6 +54,7 @@ pub(super) async fn create(cluster: &Cluster<'_>, flags: &RootCreate) -> Result<
         say(&format!("coffer: generated {file}; back it up outside the cluster, and use it on both sites"));
     }
 
+    // Create the Secret if it is missing, and print what was done.
     let text = match (&installed, flags.dry_run) {
         (Some(_), _) => format!("Secret {secret} already equals {file}.\n"),
         (None, true) => {

@@ -62,10 +62,11 @@ pub(super) async fn manager(cluster: Cluster<'_>, flags: &flags::Run) -> Result<
     Ok(Exit::Done)
 }
 
-/// Runs the agent that maintains one node's encryption file, until a signal arrives.
+/// Runs the agent that maintains the EncryptionConfiguration file of one node's API server, until a signal arrives.
 pub(super) async fn agent(cluster: Cluster<'_>, flags: &flags::Agent) -> Result<Exit, Failure> {
     // The escrow is a copy of the keys inside etcd, encrypted to these recipients, so that a backup has its keys.
     let recipients = recipients(&flags.escrow)?;
+    // Fail early if the file cannot be read.
     NodeFile::read(&flags.config).map_err(|error| {
         Failure::unreachable(error)
             .next("specify the API server's --encryption-provider-config with --config")
@@ -75,6 +76,7 @@ pub(super) async fn agent(cluster: Cluster<'_>, flags: &flags::Agent) -> Result<
         return escrow_only(cluster.api, node, recipients, flags).await;
     }
 
+    // Keep the recipients on disk beside that file, so that they outlast this process.
     let advice = if recipients.is_unset() {
         ""
     } else {
@@ -102,6 +104,7 @@ pub(super) async fn agent(cluster: Cluster<'_>, flags: &flags::Agent) -> Result<
         clock: Arc::new(cluster.clock),
     };
 
+    // Serve the probes and metrics, and run the agent. With recipients, a `Keeper` keeps the escrow up to date.
     let metrics = Arc::default();
     let (health, stop) = start("agent", flags.listen, &metrics).await?;
     if !recipients.is_unset() {

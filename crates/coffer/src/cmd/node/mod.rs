@@ -34,6 +34,8 @@ pub(crate) async fn run(global: &Global, flags: &Node) -> Result<Exit, Failure> 
     let name = flags.hostname_override.clone().unwrap_or_else(host_name);
     let stop = CancellationToken::new();
 
+    // Combine the flags and the configuration file. Once the node has started, it tells `location` where it keeps
+    // Secret volumes. `runtime` describes the container runtime, if there is one.
     let (started, location) = oneshot::channel();
     let mut config = config(client, name.clone(), root.clone(), Arc::default());
     config.started = Some(started);
@@ -52,7 +54,7 @@ pub(crate) async fn run(global: &Global, flags: &Node) -> Result<Exit, Failure> 
 
     let node = coffer_node::run_with(config, settings, stop.clone());
     tokio::pin!(node);
-    // The node reports where it keeps Secret volumes once it has started. This future never ends.
+    // Print the startup message once the node has started. This future never ends.
     let announce = async {
         if let Ok(location) = location.await {
             let root = root.display();
@@ -73,7 +75,7 @@ pub(crate) async fn run(global: &Global, flags: &Node) -> Result<Exit, Failure> 
             stop.cancel();
             node.await.map_err(|error| failure(&url, &error))?;
             if runtime.is_none() {
-                // No container holds the files, and nobody would keep them current.
+                // Remove the volumes' files: no container holds them, and nobody would keep them current.
                 clear(&name, &root).await?;
             }
             signals::ended();

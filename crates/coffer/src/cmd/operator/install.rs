@@ -48,7 +48,8 @@ pub(crate) async fn install(
         let names = Names::of(&crd);
         match write(client, &crd).await {
             Ok(()) => written.push(names),
-            // A role may name only ESO's CRDs, and the operator works with those alone.
+            // Only warn if a CRD that Coffer adds to ESO's is forbidden. An RBAC role may name only ESO's CRDs, and the
+            // operator works with those alone.
             Err(Error::Api(status)) if status.code == 403 && is_own(&crd) => {
                 crate::say(&format!("Warning: cannot install the CRD {}: {}", names.crd, status.message));
             }
@@ -57,7 +58,7 @@ pub(crate) async fn install(
     }
 
     let deadline = clock.monotonic() + SERVING_TIMEOUT;
-    // Polling for all at once would slow the server that is preparing them.
+    // Wait for each CRD in turn. Polling for all at once would slow the server that is preparing them.
     for names in &written {
         let name = &names.crd;
         while !is_served(client, names).await.map_err(|error| failed(name, error))? {

@@ -53,12 +53,14 @@ pub(crate) async fn run(global: &Global, flags: &Operator) -> Result<Exit, Failu
         return Err(Failure::usage(conflict).next("name that namespace in --rotation-namespaces"));
     }
 
+    // Check the flags, and connect. `process` has this program's metrics, health checks and signal to stop.
     let process = Process::new(global, &flags.process)?;
     let restarts = flags.enable_restarts.then(|| Restarts::new(global, &flags.restarts)).transpose()?;
     let configuration = process::configuration(global)?.with_metrics(&process.metrics);
     let election = election(&flags.election, &configuration.namespace)?;
     let Server { client, url } = start::connect(&configuration, &SystemClock::new()).await?;
 
+    // Turn the flags into the operator's settings, including those of restarts and rotations.
     let (mut config, mut options) = settings(global, flags, client.clone());
     config.leader_election = election;
     config.metrics = process.metrics.clone();
@@ -85,6 +87,8 @@ pub(crate) async fn run(global: &Global, flags: &Operator) -> Result<Exit, Failu
         Some(flags.trusted_namespaces.clone()),
     );
 
+    // Serve the probes, the metrics and, if enabled, the stores' notifications of changes. The operator is ready once
+    // its caches are filled, which it signals by cancelling `synced`. `endpoints` is text for the banner.
     let clock = config.clock.clone();
     let synced = config.synced.clone();
     process.health.add("caches", move || synced.is_cancelled());
@@ -100,6 +104,7 @@ pub(crate) async fn run(global: &Global, flags: &Operator) -> Result<Exit, Failu
         install(&client, &url, &*clock, served).await?;
     }
 
+    // Run the operator. The banner is the message that says that it has started.
     let banner = start::Banner {
         server: url,
         namespace: config.namespace.clone(),

@@ -40,7 +40,8 @@ fn is_operator_limited() -> bool {
         .any(|flag| flag.starts_with("--namespace") || flag.starts_with("-n"))
 }
 
-/// Prints what this operator would change in the cluster. Exits with 1 unless the switch is known to change nothing.
+/// Prints what this operator would change if it took over from ESO. Exits with 1 unless the switch is known to change
+/// nothing. `ambient` says which stores may log in with the caller's own cloud identity.
 pub(super) async fn run(
     global: &Global,
     flags: &Operator,
@@ -49,10 +50,12 @@ pub(super) async fn run(
     let server = client::connect(global).await?;
     let api = Api::new(server.client.clone());
     let (mut config, options) = super::settings(global, flags, server.client);
+    // An operator that is limited to one namespace does not serve ClusterSecretStores.
     config.enable_cluster_store_reconciler &= !is_operator_limited();
     let namespace = ObjectKey::new("", &config.namespace);
 
-    // The plan reads the stores, and some would log in with the caller's cloud identity, which needs consent.
+    // Compute the plan. It reads the stores, and the `borrowers` among them would log in with the caller's cloud
+    // identity, which needs consent.
     let consent: plan::Consent = Box::new(move |borrowers| Box::pin(lends_identity(ambient, borrowers)));
     let report = plan::run_with_consent(config, options, consent).await.map_err(|error| {
         Failure::unreachable(format!("{}: {error}", server.url)).next(match error.code {
@@ -64,7 +67,8 @@ pub(super) async fn run(
         })
     })?;
 
-    // An empty report reads as "nothing changes". A user who may not read namespaces gets no warning.
+    // Warn about misspelt namespaces, since an empty report reads as "nothing changes". A user who may not read
+    // namespaces gets no warning.
     if report.items.is_empty()
         && !namespace.name.is_empty()
         && matches!(api.get::<IgnoredAny>(&NAMESPACES, &namespace).await, Ok(None))
@@ -77,6 +81,7 @@ pub(super) async fn run(
         }
     }
 
+    // Find ESO's kinds that are in use but that this operator would not read. `kinds_unknown` says why that failed.
     let (unsupported_kinds, kinds_unknown) = match unsupported_kinds(api.client(), &namespace.name).await {
         Ok(kinds) => (kinds, None),
         Err(why) => (Vec::new(), Some(why)),
@@ -144,6 +149,8 @@ async fn unsupported_kinds(client: &kube::Client, namespace: &str) -> Result<Vec
             .map(|crd| (text(&crd["metadata"]["name"]), text(&crd["spec"]["versions"][0]["name"]))),
     );
 
+    // Sort the served kinds of ESO's groups into those that are served in our version (`known`), and those that are
+    // served in another one (`others`). A kind can be in both.
     let groups = client.list_api_groups().await.map_err(|error| failed("API groups", error))?.groups;
     let mut known = BTreeSet::new();
     let mut others = BTreeMap::new();

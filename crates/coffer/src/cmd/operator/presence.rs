@@ -140,8 +140,9 @@ pub(crate) async fn is_served(api: &Api, namespace: &str, clock: &dyn Clock) -> 
     Ok(scopes.iter().any(|scope| scope.selects(&labels)))
 }
 
-/// Adds a leader task to `options` that announces the operator's [`Scope`] on a Lease. It uses the Lease of the
-/// leader election, which the operator may already write, or else creates one in the namespace `home`.
+/// Makes the leading operator announce its [`Scope`] on a Lease: its version, where it rotates credentials, and which
+/// namespaces are `trusted`. It uses the Lease of the leader election, which the operator may already write, or else
+/// creates one in the namespace `home`.
 pub(super) fn announce(
     config: &OperatorConfig,
     options: &mut Options,
@@ -149,6 +150,7 @@ pub(super) fn announce(
     home: &str,
     trusted: Option<Vec<String>>,
 ) {
+    // Work out where the operator rotates. If it serves only one namespace, the other listed ones do not count.
     let rotations = options.rotations.as_ref();
     let only_namespace = Some(config.namespace.clone()).filter(|it| !it.is_empty());
     let mut namespaces = rotations.map(|it| it.namespaces.clone()).unwrap_or_default();
@@ -158,7 +160,8 @@ pub(super) fn announce(
     }
     let selector = rotations.and_then(|it| it.namespace_selector.as_ref()).map(ToString::to_string);
 
-    // Without an election, the name has a hash of the scope, so that different operators get different Leases.
+    // Choose the Lease. Without an election, its name has a hash of the scope, so that different operators get
+    // different Leases.
     let (lease, holder) = match &config.leader_election {
         Some(election) => (election.lease.clone(), election.identity.clone()),
         None if rotations.is_some() => {
@@ -183,10 +186,11 @@ pub(super) fn announce(
         scope: Scope { holder, namespaces, selector, trusted, version, only_namespace },
     });
 
-    // There is only one leader task, so this one also runs the one that was set before.
+    // `options` has room for only one task that runs while this replica leads, so the new one runs both the announcer
+    // and the `other` task that was set before.
     let other = options.leader_task.take();
     let task: LeaderTask = Arc::new(move |stop: CancellationToken| {
-        // The liveness probe has to notice if the other task ends early.
+        // If the other task ends early, stop the announcer too, so that the liveness probe notices.
         let stop = stop.child_token();
         let other = OptionFuture::from(other.as_ref().map(|task| {
             let ended = stop.clone();

@@ -25,7 +25,7 @@ use crate::client::Server;
 use crate::exit::{Exit, Failure};
 use crate::say;
 
-/// Runs until a signal arrives or the leadership is lost.
+/// Runs the controller that restarts workloads with an old value, until a signal arrives or the leadership is lost.
 pub(crate) async fn run(global: &Global, flags: &Restarter) -> Result<Exit, Failure> {
     let process = Process::new(global, &flags.process)?;
     process.ignore_rate_limit();

@@ -68,10 +68,11 @@ pub(super) async fn ending_of_password(subject: &Subject) -> Option<(String, Str
 }
 
 /// Returns the message and the advice for the `outcome` of a requested rotation or undo, or `None` if the report
-/// already says everything.
+/// already says everything. `subject` is the ExternalSecret, and builds the commands that the advice suggests.
 fn explain(subject: &Subject, progress: &Progress, outcome: &Outcome) -> Option<Failure> {
     let rotation = &progress.rotation;
     let secret = quote(&format!("secret/{}", rotation.target));
+    // The command with which a user checks that nobody holds an old value, before revoking it by hand.
     let trace = subject
         .command("trace", &format!("{secret} --wait --verify --files-read-once --old-value-file FILE"));
 

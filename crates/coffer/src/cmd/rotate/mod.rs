@@ -77,6 +77,7 @@ pub(super) async fn run(global: &Global, flags: &Rotate) -> Result<Exit, Failure
         return list::run(global, flags).await;
     }
 
+    // `subject` is the ExternalSecret to act on. `--revoke-leftover` only revokes one credential that has no record.
     let mut subject = Subject::find(global, &flags.target, "rotate").await?;
     if let Some(name) = &flags.revoke_leftover {
         return tokio::select! {
@@ -91,7 +92,8 @@ pub(super) async fn run(global: &Global, flags: &Rotate) -> Result<Exit, Failure
     }
     subject.is_dry_run = flags.dry_run;
 
-    // The watch outlives `work`, so that its last progress can be reported after a timeout or an error.
+    // Send the request, and watch the rotation until it has an outcome or the time is up. A dry run has no `follower`
+    // of its progress. The watch outlives `work`, so that its last progress can be reported after a timeout or error.
     let mut watch = None;
     let work = async {
         let Some(follower) = request(global, flags, &subject).await? else { return Ok(None) };
@@ -104,7 +106,8 @@ pub(super) async fn run(global: &Global, flags: &Rotate) -> Result<Exit, Failure
     let result = result.unwrap_or_else(|| Err(timed_out(flags, &subject, watch.as_ref())));
     let Some(progress) = watch.and_then(|it| it.last) else { return result.map(|_| Exit::Done) };
 
-    // `Left` means that rotation was turned off. A rejected request has no rotation to report.
+    // Print the report, and derive the exit code from the outcome. `Left` means that rotation was turned off. A
+    // rejected request has no rotation to report.
     match &result {
         Ok(Some(Outcome::Left)) if global.output == Output::Table => {
             put("The last rotated credential has ended, and rotation is off.\n")?;
@@ -223,14 +226,16 @@ async fn report(
     let Progress { rotation, position, remainder, outcome, failure, .. } = progress;
     let has_succeeded = matches!(outcome, Some(Outcome::Finished | Outcome::Delivered));
 
-    // A new value that has passed no login check gets a warning.
+    // A new value that has passed no login check gets a warning, which names the workloads that have no readiness probe
+    // to test it either. A value that an undo `restores` is not new.
     let mut untested = None;
     if has_succeeded && rotation.current().is_some_and(|it| !it.logged_in && it.restores.is_none()) {
         untested = Some(Untested::find(global, subject).await);
     }
     let untested = untested.as_ref();
 
-    // `remainder` is what the rotation has not replaced or revoked.
+    // Collect what the report needs to know about this command's outcome. `remainder` is what the rotation has not
+    // replaced or revoked, and a `Shortfall` is why an emergency rotation has left the leaked credential valid.
     let mut notes =
         print::Notes { remainder: has_succeeded.then_some(remainder), untested, ..Default::default() };
     notes.is_delivered = !flags.status
@@ -246,7 +251,8 @@ async fn report(
     if flags.status && global.output == Output::Table {
         put(&crate::print::rotations::history(rotation, now))?;
     }
-    // The operator also takes a first generation through the stages, but that is no rotation.
+    // If nothing has changed and there is no earlier generation, the table shows only the generations. The operator
+    // also takes a first generation through the stages, but that is no rotation. `position` has the present stage.
     let is_unchanged =
         matches!(outcome, Some(Outcome::Unchanged | Outcome::Shortfall(Shortfall::StillDelivered)));
     let has_no_rotation = is_unchanged && rotation.previous().is_empty();
@@ -266,6 +272,8 @@ async fn report(
         )?,
     })?;
 
+    // Warn about a failure, about what would stop an emergency rotation, about workloads that read the password but not
+    // the user name, and about leftover credentials.
     if let Some(failure) = failure {
         say(&format!("coffer: {}", printable(failure)));
     }

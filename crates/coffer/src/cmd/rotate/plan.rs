@@ -26,7 +26,9 @@ pub(crate) struct Plan {
     /// The objects that hold a present value. They are searched only for a dry run or an emergency.
     pub(crate) holders: Vec<String>,
     pub(crate) not_checked: Vec<String>,
-    /// Why a kind cannot be searched for holders, keyed by the acknowledgement that would let a rotation ignore it.
+    /// Why each resource could not be listed in the search for holders. The key has the form `List/RESOURCE`. An
+    /// administrator can add it to the operator's `--rotation-acknowledged-holders`, so that rotations proceed without
+    /// searching that resource.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) unsearched: BTreeMap<String, String>,
     /// The holders that the operator cannot see because the namespace is isolated. They are found only in a dry run.

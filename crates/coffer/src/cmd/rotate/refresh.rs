@@ -20,19 +20,22 @@ pub(crate) async fn run(global: &Global, flags: &Refresh) -> Result<Exit, Failur
     subject.request_refresh().await?;
 
     let key = &subject.object.key;
-    // The last reason for waiting. Each new one is printed, unless every refresh has it.
+    // Poll until the ExternalSecret has synced. `obstacle` is the last reason for waiting. Each new one is printed,
+    // unless it is routine, which means that every refresh has it.
     let mut obstacle = Pending::Sync;
     let wait = async {
         loop {
             subject.clock.sleep(POLL_INTERVAL).await;
             let current = subject.current().await?;
-            // Removing the annotation requests nothing, so a sync after that may have kept the generated values.
+            // The request is the annotation `FORCE_SYNC`, so fail if that is gone. Removing it requests nothing, so a
+            // sync after that may have kept the generated values.
             if !current.annotations.contains_key(FORCE_SYNC) {
                 return Err(Failure::problem(format!(
                     "somebody has removed the annotation {FORCE_SYNC} of ExternalSecret {key}, so it may not have been refreshed"
                 )));
             }
-            // A tool that puts an earlier value back would make the old status look current.
+            // Also keep waiting while the status names the same sync as before the request. A tool that puts the
+            // annotation's earlier value back would make that old status look current.
             let is_undone = current.status.synced == subject.object.status.synced;
             let why = Pending::of_sync(&current).or(is_undone.then_some(Pending::Sync));
             let Some(why) = why else { return Ok::<_, Failure>(current) };
@@ -52,7 +55,7 @@ pub(crate) async fn run(global: &Global, flags: &Refresh) -> Result<Exit, Failur
         }
     };
 
-    // ESO also reports Ready if it has deleted the target, or has none to merge into.
+    // Fail if the sync wrote nothing. ESO also reports Ready if it has deleted the target, or has none to merge into.
     if let Some(ready) =
         Condition::ready(&synced.status.conditions).filter(|it| !it.reason.ends_with("Synced"))
     {

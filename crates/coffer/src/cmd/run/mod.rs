@@ -56,6 +56,7 @@ impl<'a> Runner<'a> {
         check_names(flags)?;
         let Server { client, url } = Server::of(local_server::configuration(global)?).await?;
 
+        // Translate the flags into a request for the objects that supply variables and files.
         let key = |object: &Input| Key {
             kind: if object.kind == InputKind::Secret { Kind::Secret } else { Kind::ConfigMap },
             namespace: client.default_namespace().to_owned(),
@@ -68,6 +69,7 @@ impl<'a> Runner<'a> {
         request.mounts = flags.mount.iter().map(key).collect();
         request.watch = flags.restart_on_change || !flags.mount.is_empty();
 
+        // Read those objects. The subscription also watches them if `request.watch` is set.
         let clock = Arc::new(SystemClock::new());
         let mut subscription =
             Subscription::start(client, clock.clone(), request).await.map_err(|error| {
@@ -87,7 +89,8 @@ impl<'a> Runner<'a> {
                 .next("check the name and the key, or select another namespace with -n"));
         }
 
-        // From here on, no signal ends the process before its files are removed.
+        // Write the mounted files. Signals are caught first, so that none ends the process before its files are
+        // removed.
         let signals = child::signals().map_err(Failure::problem)?;
         let mut directory = (!flags.mount.is_empty()).then(create_directory).transpose()?;
         if let Some(directory) = &mut directory {

@@ -133,10 +133,12 @@ impl Advice<'_> {
         vec![format!("{problem}:"), self.kubectl(&annotate)]
     }
 
-    /// Lists what the user has to do before applying the manifests.
+    /// Lists what the user has to do before applying the manifests that `coffer setup` proposes. Each item is a
+    /// sentence, followed by its commands.
     fn preparations(&self) -> Vec<Item> {
         let mut items = vec![self.administrator_statements()];
 
+        // Ask for what the cluster lacks: a Secret with the database administrator's login, and an operator.
         if !self.surroundings.has_admin_secret {
             let create = format!(
                 "create secret generic {} --from-literal=username={ADMINISTRATOR} --from-literal=password=...",
@@ -152,6 +154,8 @@ impl Advice<'_> {
             )]);
         }
 
+        // The rest depends on where the new login goes: to a new Secret, into the application's present Secret
+        // (`Merged`), or through that Secret's own ExternalSecret (`Edited`).
         let secret = self.application.name();
         match &self.proposal.destination {
             Destination::NewSecret { name, reason } => {
@@ -196,11 +200,13 @@ impl Advice<'_> {
                 ),
             ]),
             Engine::Mysql => {
+                // A GRANT reads the database's name as a pattern, so its wildcards are escaped.
                 let pattern = grant_pattern(&login.database);
                 let database = identifier(login.engine, &pattern);
                 lines.extend([
                     format!("CREATE USER {admin} IDENTIFIED BY '...';"),
                     format!("GRANT CREATE USER, PROCESS ON *.* TO {admin};"),
+                    // If rotations alternate between two users, the account has to grant them their privileges.
                     if self.proposal.changes_name {
                         format!("GRANT ALL ON {database}.* TO {admin} WITH GRANT OPTION;")
                     } else {

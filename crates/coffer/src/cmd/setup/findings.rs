@@ -37,7 +37,8 @@ pub(super) struct Findings {
 }
 
 impl Findings {
-    /// Sorts the workloads that read the login by what the rotations of `proposal` would do to them.
+    /// Sorts the workloads that read the database login from the Secret of `application` by what the rotations of
+    /// `proposal` would do to them.
     pub(super) fn of(
         application: &Application,
         proposal: &Proposal,
@@ -45,6 +46,7 @@ impl Findings {
     ) -> Self {
         let secret = application.name();
         let keys = application.keys();
+        // The keys with the user name and the password, or `None` if the user name never changes.
         let login_keys = login_keys(application, proposal, engine);
         // The keys that get a template are those that a rotation changes.
         let reads_login = |container: Container<'_>| {
@@ -54,6 +56,7 @@ impl Findings {
         let mut findings = Self::default();
         let affected = |it: &&Consumer| !it.ignores(secret) && it.containers().any(reads_login);
         for consumer in application.consumers.iter().filter(affected) {
+            // A workload that runs the database itself is listed apart, because each rotation would restart it.
             let readers = consumer.containers().filter(|it| reads_login(*it));
             let (servers, clients): (Vec<_>, Vec<_>) = readers.partition(|it| is_server(*it, proposal));
             if !servers.is_empty() {
@@ -65,7 +68,9 @@ impl Findings {
                 continue;
             }
 
-            // A consumer that reads the password but not the changing user name could not log in.
+            // A consumer that reads the password but not the changing user name could not log in: now, or at its next
+            // run if it is a finished Job. The others follow the rotation, with an interruption if their only pod
+            // stops.
             match login_keys.as_ref().and_then(|it| it.password_only(consumer)) {
                 Some(finding) if consumer.has_finished() => findings.failing_later.push(finding),
                 Some(finding) => findings.failing.push(finding),

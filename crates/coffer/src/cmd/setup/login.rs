@@ -94,6 +94,7 @@ fn find_password(application: &Application, flags: &Setup) -> Result<(String, St
     let values = application.texts();
     let in_connection_string = |text| Some(ConnectionString::parse(text)?.field(Part::Password)?.value());
 
+    // If the user has named the key, its value is the password or a connection string that contains it.
     if let Some(key) = &flags.password_key {
         let text = values.get(key.as_str()).ok_or_else(|| {
             Failure::usage(format!("Secret {secret} has no key {key} with a text"))
@@ -112,9 +113,12 @@ fn find_password(application: &Application, flags: &Setup) -> Result<(String, St
     // Otherwise each key that may hold a password is a clue, and the most reliable ones decide.
     let mut clues = Clues::default();
     for (key, text) in values.iter().filter(|(key, _)| !flags.keep_key.iter().any(|it| it == *key)) {
+        // `labels` are the names of the key, and of the variables that get it, which suggest a password.
         let labels = application.names_of(key);
         let labels = Vec::from_iter(labels.iter().filter(|it| names::part(it) == Some(Part::Password)));
 
+        // Rate the clue. A connection string is the strongest, then a name such as `DB_PASSWORD`, then a plain
+        // `password`. A key of another account, such as `root-password`, is the weakest.
         let (value, strength) = match in_connection_string(text) {
             Some(password) => (password, Strength::ConnectionString),
             None if labels.is_empty() || resembles_connection_string(text) => continue,
@@ -127,6 +131,8 @@ fn find_password(application: &Application, flags: &Setup) -> Result<(String, St
         clues.add(Part::Password, value, strength, key);
     }
 
+    // Take the strongest clue. If its name mentions no database, several keys may have that password, and `choose_key`
+    // picks the database's.
     match clues.decide(Part::Password, "--password-key")? {
         Some(clue) if clue.strength == Strength::Unspecific => {
             Ok((choose_key(application, &clues)?, clue.value.clone()))

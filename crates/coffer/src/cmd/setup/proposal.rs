@@ -80,14 +80,17 @@ impl Proposal {
         let existing = application.external_secret.as_ref();
         existing.map(require_editable).transpose()?;
 
+        // Work out the present login, and the templates that write a generated one to the same keys of the Secret.
         let login = Login::find(application, flags)?;
-        // A PostgreSQL user has only one password, so two users take turns there. `--role` selects that for MySQL too.
+        // `changes_name` means that two users take turns. PostgreSQL needs that, because a user has only one password
+        // there, and `--role` selects it for MySQL too.
         let changes_name = login.engine == Engine::Postgresql || flags.role;
         let prefix = if existing.is_some() { PREFIX } else { "" };
         let builder =
             TemplateBuilder { application, login: &login, changes_name, prefix, kept_keys: &flags.keep_key };
         let templates = builder.templates()?;
 
+        // Edit the Secret's own ExternalSecret, or create one. `destination` says which Secret it writes, and how.
         let (mut external_secret, destination) = match existing {
             Some(existing) => edited(existing, &templates),
             None => created(application, &templates),
@@ -103,6 +106,7 @@ impl Proposal {
                 .next("remove the password from it, and run this command again"));
         }
 
+        // Build the DatabaseLogin, the generator that creates the logins with the account in `admin_secret`.
         let admin_secret =
             flags.admin_secret.clone().unwrap_or_else(|| format!("{}-admin", application.name()));
         let mut spec = json!({
@@ -223,6 +227,7 @@ fn edited(existing: &Json, templates: &Templates) -> (Json, Destination) {
     let mut spec = existing["spec"].clone();
     let entries = |spec: &Json, field: &str| spec[field].as_array().cloned().unwrap_or_default();
 
+    // Add the templates of the keys that contain the login.
     let template = &mut spec["target"]["template"];
     let earlier_templates = template["data"].as_object().cloned().unwrap_or_default();
     let has_template_from = template["templateFrom"].as_array().is_some_and(|it| !it.is_empty());
@@ -236,7 +241,8 @@ fn edited(existing: &Json, templates: &Templates) -> (Json, Destination) {
         template["data"][key] = text.as_str().into();
     }
 
-    // An entry that has only fed the login's keys would keep reading the old password from its store.
+    // Drop the entries of `data` that have only fed the login's keys, since they would keep reading the old password
+    // from their store. `keys` are the keys of the Secret that an entry feeds, through a template or directly.
     let is_obsolete = |entry: &Json| {
         let name = entry["secretKey"].as_str().unwrap_or_default();
         let users =
@@ -249,6 +255,8 @@ fn edited(existing: &Json, templates: &Templates) -> (Json, Destination) {
     };
     let data = Vec::from_iter(entries(&spec, "data").into_iter().filter(|it| !is_obsolete(it)));
     let mut data_from = entries(&spec, "dataFrom");
+    // Note what the user has to be told. `tool` is the deployment tool that applies the ExternalSecret. If it has other
+    // generators, its schedule is kept, because a new one would also replace their values.
     let edit = Edit {
         tool: tool(&metadata_of(existing)),
         keeps_schedule: data_from.iter().any(|it| it["sourceRef"]["generatorRef"].is_object()),
@@ -256,7 +264,7 @@ fn edited(existing: &Json, templates: &Templates) -> (Json, Destination) {
         adds_outputs: keeps_fetched,
     };
 
-    // The generator's outputs get a prefix, so that they do not collide with the fetched values.
+    // Add the generator. Its outputs get a prefix, so that they do not collide with the fetched values.
     let mut entry = generator_entry(&existing["metadata"]["name"]);
     entry["rewrite"] = json!([{"regexp": {"source": "^(.+)$", "target": format!("{PREFIX}$1")}}]);
     data_from.push(entry);

@@ -65,6 +65,7 @@ async fn follow(
 ) -> Result<Exit, Failure> {
     let clock = SystemClock::new();
     let mut steps = Vec::<Entry>::new();
+    // The procedure reports its progress to `show`, which prints it and collects the steps for the result.
     let mut show = |entry: &Entry| {
         if !flags.dry_run {
             say(lines(entry).trim_end());
@@ -79,6 +80,8 @@ async fn follow(
     run.dry_run = flags.dry_run;
     let result = Box::pin(procedure(run)).await;
 
+    // Print the result. After a failure, only JSON, YAML and the steps of a dry run are printed. `established` says
+    // whether the procedure was really carried out, and has succeeded.
     let has_plan = flags.dry_run && !steps.is_empty();
     let is_document = matches!(global.output, Output::Json | Output::Yaml);
     if result.is_ok() || has_plan || is_document {

@@ -76,7 +76,8 @@ fn data(flags: &Template) -> Result<SecretMap, Failure> {
     Ok(data)
 }
 
-/// Renders each ExternalSecret and PushSecret in `input`. If `readable`, UTF-8 values are not encoded in base64.
+/// Renders each ExternalSecret and PushSecret in `input` without a cluster, with `data` in place of the values that it
+/// would read. If `readable`, UTF-8 values are not encoded in base64.
 fn manifests(
     input: &Input,
     flags: &Template,

@@ -41,6 +41,8 @@ pub(super) fn report(
     let is_old = |time: &str| seconds_since(time, now).is_some_and(|age| limit.as_secs().cast_signed() < age);
     let examined = listing.secrets.iter().filter(|it| it.row.exists && it.row.secret_type != HELM_RELEASE);
 
+    // Collect the Secrets that are or may be too old. Of the others, count those without an exact age (`undated`), and
+    // those dated only by a version in the store, which may have left some fields unchanged (`versioned`).
     let mut secrets = Vec::new();
     let mut undated = 0;
     let mut versioned = 0;

@@ -31,6 +31,7 @@ pub(crate) async fn run(global: &Global, flags: &Trace) -> Result<Exit, Failure>
         .map_err(|why| Failure::usage(why).next("write it as: coffer trace secret/NAME [-n NAMESPACE]"))?;
     check_flags(flags, &targets)?;
 
+    // `--value-file` searches the cluster for a value, and needs no targets.
     let mut options = with_source(options(global, &flags.consumers), &flags.source);
     if let Some(file) = &flags.value_file {
         return locate(global, &value("--value-file", file)?, &options).await;
@@ -51,7 +52,7 @@ pub(crate) async fn run(global: &Global, flags: &Trace) -> Result<Exit, Failure>
                 "name the Secret that had the value, or search for it with: coffer trace --value-file FILE",
             ));
     }
-    // A wait precedes a revocation, so the pods of copies count too, and a named Secret has to exist.
+    // A wait precedes a revocation, so the pods of copies count too, and the named Secrets (`awaited`) have to exist.
     if flags.wait {
         options.follow_copies = true;
         options.probation = wait::PROBATION;
@@ -60,11 +61,14 @@ pub(crate) async fn run(global: &Global, flags: &Trace) -> Result<Exit, Failure>
             target::secrets(client, namespace, &named).await.map_err(|error| failed(&server, &error))?;
     }
 
+    // With a `single` Secret or ConfigMap, JSON and YAML have one report instead of a list. `classes` are the
+    // SecretProviderClasses that the targets mount through the CSI driver.
     let single = matches!(targets.as_slice(), [target] if target.is_one_secret() || is_config_map(target));
     let classes = csi::classes(client, namespace, &targets).await;
     let classes = classes.map_err(|error| failed(&server, &error))?;
     let request = Request { global, flags, server, classes, course, single, options };
 
+    // Run the selected mode. The last one traces the targets once.
     if let Some(limit) = flags.older_than {
         return ages::report(&request.listing().await?, limit, request.options.clock.now(), global.output);
     }

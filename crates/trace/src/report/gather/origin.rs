@@ -32,12 +32,15 @@ impl Tracer<'_> {
     /// Follows the Secrets from which `root` is copied, directly or not, and describes the first that is not current.
     /// Those that cannot be followed are added to `gaps`, the report's list of what was not checked.
     pub(super) async fn origin(&self, root: &Subject, gaps: &mut Vec<String>) -> Option<(Verdict, String)> {
+        // A supplier is a Secret from which another takes values, through a mirroring controller or the `kubernetes`
+        // provider. `through` describes how.
         let mut pending = self.suppliers(root);
         let mut seen = BTreeSet::from([root.key.clone()]);
 
         while let Some(supplier) = pending.pop() {
             let Supplier { key, through, .. } = &supplier;
             let found = |verdict, result: &str| Some((verdict, format!("{through} from {key}, {result}")));
+            // The isolation of namespaces can forbid a look at the supplier's values.
             if !self.options.may_compare_secret(key) {
                 gaps.push(format!("the source {key}"));
                 continue;
@@ -52,6 +55,7 @@ impl Tracer<'_> {
                 ));
             }
 
+            // Read the supplier. If it may be in another cluster, the Secret of that name here proves nothing.
             let read = Subject::read(self.client, key.clone()).await;
             if supplier.may_be_in_another_cluster(&read, &root.key) {
                 gaps.push(format!("the source of {key}"));
@@ -79,7 +83,8 @@ impl Tracer<'_> {
                 continue;
             }
 
-            // That Secret must in turn be in sync with its own store. Its pods do not matter here.
+            // The supplier must in turn be in sync with its own store, and its own suppliers are followed next. Its
+            // pods do not matter here, so it is traced with an empty inventory.
             let trace = self.trace_of_other(&subject, &Inventory::default(), Acknowledged::default()).await;
             if let Some(obstacle) = trace.life.obstacle() {
                 return found(trace.life.verdict, &format!("where {obstacle}"));

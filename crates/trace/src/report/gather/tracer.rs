@@ -93,8 +93,8 @@ impl<'a> Tracer<'a> {
         facts
     }
 
-    /// Gathers the facts about a value's way from its source to the pods and other objects that use it, among the
-    /// listed objects in `local`. Copies are not searched for.
+    /// Gathers the facts about the way of `subject`, a Secret or ConfigMap, from its source to the pods and other
+    /// objects that use it, among the listed objects in `local`. Copies are not searched for.
     pub(super) async fn delivery<'l>(&self, subject: &Subject, local: &'l Inventory) -> Facts<'l>
     where
         'a: 'l,
@@ -103,7 +103,8 @@ impl<'a> Tracer<'a> {
         let Subject { kind, key, .. } = subject;
         let secret = subject.secret.as_ref();
 
-        // The namespace's record of restarts helps to date the Secret's changes, and shows the pending restarts.
+        // Build the timeline, which says when each key has changed. The namespace's record of restarts helps to date
+        // the changes, and shows the pending restarts.
         let mut record = None;
         if secret.is_some() && !local.searched.is_empty() {
             record = Record::read(client, &key.namespace).boxed().await;
@@ -111,6 +112,8 @@ impl<'a> Tracer<'a> {
         let timeline = self.timeline(subject, record.as_ref());
         let timeline = timeline.as_ref();
 
+        // Describe the object itself, and compare a Secret with its stores. `referrers` are the objects other than pods
+        // that name it, and `broken` the workloads that were failing before a rotation began.
         let mut facts = Facts {
             secret: secret.zip(timeline).map(|(secret, timeline)| SecretFacts::of(secret, timeline)),
             owner: secret.and_then(Secret::owner),
@@ -123,12 +126,14 @@ impl<'a> Tracer<'a> {
         if *kind == InputKind::Secret {
             facts.sources = comparison::check(client, options, inventory, subject).await;
         }
+        // If the object could not be read, nothing shows that it lacks a key.
         if subject.unreadable {
             facts.referrers.iter_mut().for_each(|referrer| referrer.missing = None);
         }
         self.add_owner_status(&mut facts).await;
 
-        // Decide which value each pod has.
+        // Decide which value each pod has. The object is `dispensable` if it does not exist, nothing requires it, and
+        // no ExternalSecret should write it.
         let search =
             PodSearch { client, options, inventory: local, subject, timeline, broken: &facts.broken };
         let pods = search.run(&facts.referrers).await;

@@ -136,13 +136,15 @@ impl Families {
     /// Sets the totals of each namespace, and returns the number of namespaces that have no series of their own.
     fn set_namespaces(&self, state: &State, settings: &Settings) -> usize {
         let is_complete = state.is_complete();
+        // The best verdict that a Secret can get. Without reading values, the monitor cannot call one current.
         let best = if settings.metadata_only { "unchecked" } else { "current" };
 
+        // Add up the Secrets of each namespace. The namespaces beyond the limit share the label `OTHER_NAMESPACES`.
         let mut all = BTreeMap::<&str, Totals>::new();
         let mut seen = 0;
         let mut previous = None;
         for (key, status) in state.statuses() {
-            // The statuses are sorted by namespace.
+            // `seen` counts the namespaces, which works because the statuses are sorted by namespace.
             if previous.replace(&key.namespace) != Some(&key.namespace) {
                 seen += 1;
             }
@@ -158,6 +160,7 @@ impl Families {
             totals.expiring += usize::from(status.expiring.is_some());
         }
 
+        // Replace all series of each metric with these totals.
         let verdicts = all.iter().flat_map(|(name, totals)| {
             totals.verdicts.iter().map(|(verdict, number)| ([*name, *verdict], *number as f64))
         });

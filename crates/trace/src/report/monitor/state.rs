@@ -197,12 +197,14 @@ impl State {
         Vec::from_iter(self.entries.keys().cloned()).iter().for_each(|key| self.schedule_soon(key));
     }
 
-    /// Applies a write or deletion of a Secret, and schedules the evaluation of every Secret that it affects.
+    /// Applies a write of a Secret, or its deletion if `secret` is `None`, to the monitor's state, and schedules the
+    /// evaluation of every Secret that it affects.
     pub(super) fn replace_secret(&mut self, key: &ObjectKey, mut secret: Option<Arc<Watched>>, now: i64) {
         self.schedule_soon(key);
         let old = self.entries.get(key).and_then(|it| it.secret.clone());
 
-        // Without values, the times of changes that the new metadata no longer shows have to be carried over.
+        // If the monitor reads only metadata, it dates the changes of keys from `managedFields`. Carry over the times
+        // that the old version showed and the new one no longer does.
         if let Some((old, new)) =
             old.as_ref().zip(secret.as_mut()).filter(|it| it.0.outline.timeline.metadata_only)
         {
@@ -211,7 +213,8 @@ impl State {
             }
         }
 
-        // A companion has the state of a rotation, so its change affects the rotated Secret.
+        // If this Secret is or was a companion, which has the state of a rotation, update the index of companions and
+        // evaluate the rotated Secret again.
         if let Some(companion) = old.as_ref().and_then(|it| it.companion.as_ref()) {
             self.companions.remove(&(companion.target.clone(), key.name.clone()));
             self.schedule_soon(&companion.target);
@@ -221,14 +224,17 @@ impl State {
             self.schedule_soon(&companion.target);
         }
 
-        // This Secret has the state of the namespace's restarts.
+        // The Secret `RECORD` has the state of the namespace's restarts, which affects the Secrets that are not
+        // current.
         if key.name == RECORD {
             self.schedule_not_current(&key.namespace);
         }
 
+        // Store the new version, and date its keys with the changes that the monitor has seen itself (`history`).
         let mut timeline = secret.as_ref().map(|it| it.outline.timeline.clone());
         if let Some(entry) = self.entries.get_mut(key) {
-            // The revisions in the first list help to detect keys that were removed before the monitor started.
+            // During the first list of Secrets, note each one's resource version and the oldest of all. They help to
+            // detect keys that were removed before the monitor started.
             if !self.has_secrets
                 && let Some(listed) = secret.as_ref().and_then(|it| Listed::new(&it.outline))
             {
@@ -329,8 +335,8 @@ impl State {
         true
     }
 
-    /// Returns the Secret's status and the time of its next evaluation, or `None` if it neither exists nor is
-    /// expected.
+    /// Returns the status of the Secret `key` and the time of its next evaluation, or `None` if it neither exists nor
+    /// is expected. `entry` is what the monitor remembers about it.
     fn evaluate(
         &mut self,
         key: &ObjectKey,
@@ -346,20 +352,23 @@ impl State {
             _ => AT_ONCE,
         };
 
+        // Build an inventory of only those objects, and add what only a watch can know about the pods and the Secret.
         let mut inventory = Inventory::of(key, objects.into_iter(), self.has_nodes);
         inventory.presumes_no_overrides = true;
         inventory.pods.iter_mut().for_each(|pod| pod.birth = self.births.of(pod));
         inventory.deletions.extend(entry.deleted.map(|time| (key.clone(), time)));
 
+        // The outline describes the Secret and the times of its changes, without values. It is `None` for an absent
+        // one.
         let mut outline = entry.outline(&inventory.users(key), self.oldest);
-        // A kubelet may still serve an earlier, immutable Secret of this name.
+        // Keep track of the nodes whose kubelet may still serve an earlier, immutable Secret of this name.
         let nodes = std::mem::take(&mut entry.caching_nodes).among(&inventory, key, outline.as_ref());
         if !nodes.is_empty() {
             entry.caching_nodes = CachingNodes::Nodes(nodes.clone());
             inventory.frozen_nodes.insert(key.clone(), nodes);
         }
 
-        // The companions have the state of the Secret's rotations.
+        // Collect in `records` what is under way for the Secret, beginning with the rotations in its companions.
         let mut records = Records::default();
         for (_, name) in self.companions.range((key.clone(), String::new())..).take_while(|it| it.0 == *key) {
             let companion =
@@ -367,7 +376,8 @@ impl State {
             companion.into_iter().for_each(|it| records.add(it, options));
         }
 
-        // The restart record dates the values more exactly, and shows which workloads are queued.
+        // The namespace's record of restarts dates the values more exactly. If it is recent and agrees with the
+        // Secret's present values, it also shows which workloads are queued for a restart.
         if let Some(stored) = self.secret(&ObjectKey::new(&key.namespace, RECORD))
             && let (Some(record), Some(outline)) = (&stored.record, &mut outline)
             && let Some(content) = entry.secret.as_ref().and_then(|it| it.content.as_ref())
@@ -383,7 +393,8 @@ impl State {
         }
         outline.iter_mut().for_each(|it| it.timeline.merge_earlier_values());
 
-        // A mirror that is older than its source is not behind if both have the same values.
+        // If the Secret is a mirror of another, `lag` says why it may be behind. Being older than its source does not
+        // count if both have the same values.
         let is_equal = |source| {
             self.secret(source).zip(entry.secret.as_ref()).is_some_and(|(it, own)| it.has_same_values(own))
         };

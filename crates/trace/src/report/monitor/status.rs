@@ -89,13 +89,16 @@ impl Status {
             ..
         } = listed;
 
+        // Take the expiry of the Secret's certificate, unless its renewal is still to be expected.
         let expiry = secret
             .filter(|it| !it.awaits_renewal(inventory.now, options.expiry_warning))
             .and_then(|it| it.certificate_expiry);
-        // An ExternalSecret once wrote the Secret, and none does now.
+        // Orphaned means that an ExternalSecret once wrote the Secret, and none does now. `row.sync` is empty without a
+        // writer, and `edited` is set if the Secret has an operator's hash of its data.
         let is_orphaned = row.sync.is_empty()
             && secret.is_some_and(|it| it.was_synced && it.edited.is_some())
             && inventory.failure(&kinds::EXTERNAL_SECRETS).is_none();
+        // Check the expiry of the credential, both in the Secret itself and in the `records` of its rotations.
         let mut expiries = secret.and_then(|it| it.credential_expiry).into_iter().chain(records.expires);
         let has_expired = expiries.any(|it| lifetimes::finding(it, inventory.now).is_some());
 

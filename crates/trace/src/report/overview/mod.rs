@@ -53,12 +53,15 @@ pub fn listing<'a>(
     options: &'a Options,
 ) -> BoxFuture<'a, Result<Listing, Error>> {
     Box::pin(async move {
+        // List the pods and other objects that use Secrets. `absent` begins with every Secret that they expect, and
+        // loses each one that is seen below. `records` has the rotations and restarts under way for each Secret.
         let inventory = Inventory::read(client, &*options.clock, namespace, &kinds::all()).await;
         let mut absent = inventory.expected();
         let OwnSecrets { mut records, restarts, is_partial } =
             OwnSecrets::read(client, namespace, options).await?;
 
-        // Each Secret becomes a row as it is listed, unless that takes further requests.
+        // `visit` turns each Secret into a row as it is listed, or into a draft if its row takes further requests, such
+        // as to a store. Coffer's own Secrets get no row.
         let mut rows = Vec::new();
         let mut drafts = Vec::new();
         let mut mirrors = Mirrors::default();
@@ -69,6 +72,8 @@ pub fn listing<'a>(
                 return;
             }
 
+            // The outline describes the Secret without its values. A wait dates its changes with what earlier rounds
+            // saw.
             let key = secret.key();
             let mut outline = secret.outline();
             if options.mode().waits() {
@@ -82,7 +87,8 @@ pub fn listing<'a>(
 
             let mirroring = Mirroring::of(&secret, &options.reference_table);
             mirrors.replace(&key, mirroring.as_deref(), Some(&outline.timeline));
-            // The Secret is not kept, so save what the search for references will need from it.
+            // The Secret is not kept, so save what the search for references will need from it: the holders that its
+            // metadata implies, such as its owner, and those that a person has acknowledged as harmless.
             let acknowledged = Acknowledged::new(options, &key.namespace, Some(&secret));
             let records = records.remove(&key).unwrap_or_default();
             from_metadata.insert(key, (holders::implied(&secret, &options.reference_table), acknowledged));
@@ -95,6 +101,7 @@ pub fn listing<'a>(
             }
         };
 
+        // List the Secrets, and then complete the drafts. `unread` counts the Secrets whose stores were not read.
         let mut path = format!("{}?{}", SECRETS.path(namespace, "", ""), list::PAGED);
         if let Some(selector) = &options.selector {
             path.push_str("&labelSelector=");
@@ -104,7 +111,7 @@ pub fn listing<'a>(
         let (examined, unread) = closer_look::rows(drafts, client, &inventory, options).await;
         rows.extend(examined);
 
-        // A list in a misspelt namespace is empty rather than an error.
+        // Fail for a misspelt namespace, in which a list is empty rather than an error.
         if rows.is_empty()
             && !namespace.is_empty()
             && let Err(Error::Api(status)) =
@@ -132,11 +139,13 @@ pub fn listing<'a>(
         for listed in &mut rows {
             let key = ObjectKey::new(&listed.row.namespace, &listed.row.name);
             let Some((implied, acknowledged)) = from_metadata.remove(&key) else { continue };
+            // A mirror's source can be called missing only where every Secret was listed, so not with a selector.
             let whole = options.selector.is_none().then_some(namespace);
             if let Some(lag) = mirrors.lag(&key, whole) {
                 listed.note_lag(&lag);
             }
 
+            // Add the objects that name the Secret and whose value trace cannot check.
             let found = matches.of(&key, implied, inventory.has_consumer(&key));
             listed.row.references += found.len();
             listed.unchecked_holders =
@@ -144,6 +153,7 @@ pub fn listing<'a>(
             listed.note_holders(&inventory, options);
         }
 
+        // Give each problem the command that fixes it, and sum up.
         rows.iter_mut().for_each(|listed| listed.advise(options));
         Ok(Listing { unread_stores: unread, ..conclude(rows, inventory, matches, options, namespace) })
     })

@@ -196,7 +196,8 @@ impl From<Overview> for Listing {
     }
 }
 
-/// Evaluates the Secret `key` into a row of the list of all Secrets. `secret` is `None` if it does not exist.
+/// Evaluates the Secret `key` into a row of the list of all Secrets. `secret` describes it without its values, and is
+/// `None` if it does not exist. `records` has its rotations and restarts, and `inventory` the objects that use it.
 pub(crate) fn row(
     inventory: &Inventory,
     options: &Options,
@@ -204,6 +205,7 @@ pub(crate) fn row(
     secret: Option<&Outline>,
     records: &Records,
 ) -> ListedSecret {
+    // Start with a row that is current. The timeline says when each key has changed.
     let timeline = secret.map(|secret| &secret.timeline);
     let references = inventory.references(key, timeline);
     let row = Row {
@@ -227,7 +229,8 @@ pub(crate) fn row(
         ..ListedSecret::default()
     };
 
-    // Each check adds findings, which can only make the verdict worse.
+    // Each check adds findings, which can only make the verdict worse. The first ones cover the rotations and restarts
+    // under way, the ExternalSecrets that write the Secret, and the PushSecrets that read it.
     listed.check_changes(records, options);
     let sync = listed.check_sync(inventory, key, secret);
     listed.row.sync = sync.map_or("", SyncState::name);
@@ -235,6 +238,7 @@ pub(crate) fn row(
         listed.check_pushes(&references, timeline, inventory);
     }
 
+    // Check the users of the Secret. The evaluator decides which value each pod has.
     let evaluator = Evaluator::new(inventory, options.for_consumers(), key, timeline);
     // Vacancies are workloads that should have pods with the Secret and lack them.
     let vacancies = vacancy::find(InputKind::Secret, &key.name, timeline, inventory, &references);
@@ -244,6 +248,8 @@ pub(crate) fn row(
     listed.check_pods(&evaluator, behind, records, inventory, options);
     listed.check_vacancies(&vacancies, records);
 
+    // Check the expiry of certificates and credentials. `note` adds a finding's text and verdict to the row, and
+    // `report` adds a problem for a person to inspect.
     if let Some(secret) = secret {
         listed.check_certificate(secret, inventory, options);
     }
@@ -446,7 +452,9 @@ impl ListedSecret {
         }
     }
 
-    /// Notes the objects that lack the Secret or a key. Only those that need it now affect the verdict.
+    /// Notes the objects that lack the Secret or a key. Only those that need it now affect the verdict. `evaluator` has
+    /// the uses by pods, `references` those by other objects, and `has_writer` says whether an ExternalSecret should
+    /// write the Secret.
     fn check_missing(
         &mut self,
         references: Vec<Referrer<'_>>,
@@ -454,6 +462,7 @@ impl ListedSecret {
         timeline: Option<&Timeline>,
         has_writer: bool,
     ) {
+        // Collect each object with `what` it is missing, and `report` a problem for those that need it.
         let mut needed = BTreeSet::new();
         let mut unneeded = BTreeSet::new();
         for (pod, usage) in
@@ -477,7 +486,8 @@ impl ListedSecret {
             }
         }
 
-        // Without a `timeline`, the Secret does not exist. That is a problem if an ExternalSecret should write it.
+        // Add one finding, for the most serious case. Without a `timeline`, the Secret does not exist, which is a
+        // problem if an ExternalSecret should write it.
         self.missing = !needed.is_empty() || timeline.is_none() && has_writer;
         if let Some((object, what)) = needed.pop_first() {
             let more =
@@ -508,6 +518,8 @@ impl ListedSecret {
         let mut sync = None;
         for external in inventory.writers(key) {
             let source = &external.source;
+            // Only the first problem that applies counts. `note` and its variants add a finding's text and verdict to
+            // the row, and `report` adds a problem for a person to inspect.
             let problems = [
                 (!source.ready, SyncState::Failed, "failed to sync"),
                 (external.is_overdue(inventory.now), SyncState::Overdue, "is overdue"),
@@ -536,6 +548,7 @@ impl ListedSecret {
                     };
                     self.report(state.problem(), Some(&external.object), since);
                 }
+                // No problem is known, but in a Secret with several writers an edit can look like another one's write.
                 None => {
                     sync = sync.or(Some(SyncState::Synced));
                     if external.may_hide_edit(secret) {
@@ -549,6 +562,8 @@ impl ListedSecret {
             }
         }
 
+        // No ExternalSecret was found, but the Secret has an operator's hash of its data, which is when `edited` is
+        // set.
         if sync.is_none() && secret.is_some_and(|secret| secret.edited.is_some()) {
             self.note(Verdict::Unknown, "its ExternalSecret is gone or cannot be listed");
         }

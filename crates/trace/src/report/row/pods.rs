@@ -46,8 +46,10 @@ impl ListedSecret {
         inventory: &Inventory,
         options: &Options,
     ) {
-        // The number of pods and whether all are certain, by standing, verdict and the label of their health.
+        // `groups` collects the pods that are not current, for the findings at the end. It has their number and whether
+        // all are certain, by standing (how urgently a person is needed), verdict and the label of their health.
         let mut groups = BTreeMap::new();
+        // `all` has the verdict on each use of the Secret, in the order of `evaluator.uses`. Take them pod by pod.
         let mut all = holders(evaluator, records);
         for uses in evaluator.uses.chunk_by(|one, other| one.0.name == other.0.name) {
             let holders = Vec::from_iter(all.by_ref().take(uses.len()));
@@ -55,24 +57,28 @@ impl ListedSecret {
             let pod = uses[0].0;
             let workload = &pod.workload;
 
+            // Find the pod's `worst` use. A verdict is lowered if the pod is unhealthy, or if its workload is marked as
+            // possibly served from a node's cache. The standing also depends on whether a `restart` is under way or
+            // queued.
             let restart = under_way::restart_of(&records.under_way, workload)
                 .max(records.queued.get(workload).copied());
             let holders = holders
                 .into_iter()
                 .map(|it| it.with_mark(inventory).with_health(inventory, options.probation));
             let rated = holders.map(|it| (under_way::standing_of_use(&it, restart), it.consumer));
-            // `standing` says whether a person has to act on the pod's `worst` use.
             let Some((standing, worst)) =
                 rated.max_by_key(|(standing, it)| (it.verdict, *standing, it.certain))
             else {
                 continue;
             };
 
+            // A pod that is current but `behind` stays in that set, and is counted as unknown after the loop.
             if worst.verdict == Verdict::Current && behind.contains(worst.pod.as_str()) {
                 continue;
             }
             behind.remove(worst.pod.as_str());
 
+            // Count the pod under its verdict, and under at most one more specific state.
             self.row.pods += 1;
             self.row.stale_pods += usize::from(worst.verdict == Verdict::Stale);
             self.row.unknown_pods += usize::from(worst.verdict == Verdict::Unknown);
@@ -86,7 +92,8 @@ impl ListedSecret {
             }
 
             let standing = if is_failing { Standing::Stale } else { standing };
-            // `check_missing` has reported a missing Secret or key already.
+            // Report a pod that is not current and add it to its group, unless `check_missing` has already reported
+            // that its Secret or key is missing.
             let is_noted = worst.state == State::Missing && self.row.verdict == Verdict::Stale;
             if worst.verdict != Verdict::Current && !is_noted {
                 if is_failing {

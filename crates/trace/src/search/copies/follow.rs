@@ -253,8 +253,10 @@ impl Follower<'_> {
         links
     }
 
-    /// Reads and compares each Secret that is expected to be a copy of `root`, then the copies of those, and adds them
-    /// to `found`. `start` has the values of `root` and the links to its direct copies.
+    /// Reads and compares each Secret that is expected to be a copy of `root`, the traced Secret, then the copies of
+    /// those, and adds them to `found`. A *link* is a reason to expect one Secret's values in another, its target.
+    /// `start` has the values of `root` and the links to its direct copies, and `index` is the position of `root` among
+    /// the traced Secrets.
     async fn follow(&self, root: &Subject, index: usize, start: (SecretMap, Vec<Link>), found: &mut Found) {
         let mut pending = vec![start];
         while let Some((data, mut links)) = pending.pop() {
@@ -262,13 +264,15 @@ impl Follower<'_> {
             let mut by_target = BTreeMap::<_, Vec<_>>::new();
             links.iter().for_each(|link| by_target.entry(&link.target).or_default().push(link));
 
+            // Read the targets. `subject` is the result of the read, which also succeeds for an absent Secret.
             for (key, subject) in self.read(&links, found).await {
                 let is_absent = subject.as_ref().is_ok_and(|it| it.secret.is_none());
                 // A push may have gone to another cluster, so an absent target proves nothing.
                 if is_absent && by_target[&key].iter().all(|it| it.may_be_elsewhere) {
                     continue;
                 }
-                // A wait examines the pods of an absent copy, because they may keep a value. A report does not.
+                // A one-off report only notes that a copy was deleted. A wait goes on to examine the pods of an absent
+                // copy, because they may keep a value.
                 if !self.options.mode().waits() && subject.as_ref().is_ok_and(Subject::is_absent) {
                     if let Some(deleted) = self.deleted_copy(&key) {
                         found.insert(deleted.copy.object.clone(), deleted);
@@ -276,6 +280,8 @@ impl Follower<'_> {
                     continue;
                 }
 
+                // Add the copy as current until the comparison below says otherwise, and queue the links to its own
+                // copies. A Secret in another namespace is left out if only its own claim says that it is a copy.
                 let argument = format!("secret/{}", key.name);
                 let fix = Some(self.options.command("coffer trace", &key.namespace, &[&argument]));
                 let mut copy = OtherCopy {
@@ -497,7 +503,8 @@ impl Follower<'_> {
     }
 
     /// Adds the PushSecrets of `source` to `found`, and returns a link to each Secret that should receive one of their
-    /// pushes. `secret` is the present version of `source`, and `is_root` says whether that is the traced Secret.
+    /// pushes. A link is a reason to expect the values of `source` in that Secret. `secret` is the present version of
+    /// `source`, and `is_root` says whether that is the traced Secret or only a copy of it.
     fn push_links(&self, source: &Subject, secret: &Secret, is_root: bool, found: &mut Found) -> Vec<Link> {
         let changed = source.timeline.as_ref().and_then(Timeline::last_change);
         let version = secret.metadata.resource_version.as_deref().unwrap_or_default();
@@ -505,6 +512,7 @@ impl Follower<'_> {
         let mut links = Vec::new();
         for referrer in self.inventory.references(&source.key, source.timeline.as_ref()) {
             let Usage::Pushed(push) = referrer.usage else { continue };
+            // Decide whether the PushSecret has pushed the last change. A former one no longer selects `source`.
             let (verdict, message) = if referrer.is_former {
                 (Verdict::Unknown, "it no longer selects the Secret, and its stores keep an earlier push")
             } else {
@@ -517,13 +525,15 @@ impl Follower<'_> {
                 found.insert(copy.object.clone(), Followed { copy, subject: None });
             }
 
-            // `arrival` below needs the time since which the store has had the change.
+            // Find the time since which the store has had the change, if it has. A link's `arrival` uses that to judge
+            // a target whose values may not be compared, because of the isolation of namespaces.
             let times = changed.zip(push.refreshed).filter(|_| verdict == Verdict::Current);
             let first_push = times.map(|(changed, latest)| {
                 self.options.copies.first_push(&source.key, changed, referrer.object, latest)
             });
 
-            // The destinations of a PushSecret that no longer selects `source` may belong to another Secret by now.
+            // Link to the target of each ExternalSecret that reads what was pushed. Skip a former PushSecret, whose
+            // destinations may belong to another Secret by now. `through` describes the way for the report.
             for destination in push.destinations.iter().filter(|_| !referrer.is_former) {
                 let through = format!("{} pushes {}", referrer.object, source.key);
                 for reader in remote::after_push(self.inventory, destination) {

@@ -79,8 +79,11 @@ impl ForcedDeletions {
         self.is_partial.load(Relaxed)
     }
 
-    /// Replays the pod events of `namespace` up to the present. The server ends a watch on time even if events are
-    /// left, so only an empty watch or a recent event shows that all were read.
+    /// Replays the watch events of the pods in `namespace` up to the present, to find those that were deleted by force.
+    /// `written` is the revision from which to read if the server does not say which events it still has.
+    ///
+    /// The server ends a watch on time even if events are left, so only an empty watch or a recent event shows that all
+    /// were read.
     async fn catch_up(
         &self,
         client: &Client,
@@ -88,12 +91,14 @@ impl ForcedDeletions {
         written: Option<u64>,
         now: i64,
     ) -> Result<(), ApiError> {
+        // `latest` is the revision to reach. `cursors` has the revision that earlier watches of each path have reached.
         let path = kinds::PODS.path(namespace, "", "");
         let list: Object = list::get(client, &format!("{path}?limit=1")).await?;
         let latest: u64 = list.metadata.resource_version.parse().unwrap_or_default();
         let is_first = !self.cursors.lock().contains_key(&path);
 
-        // The server also ends a watch without an error if its first event expires meanwhile.
+        // Send short watches until one has caught up. An empty watch directly after a 410 proves nothing
+        // (`may_expire`), because the server also ends a watch without an error if its first event expires meanwhile.
         let mut may_expire = false;
         for _ in 0..MAX_WATCHES {
             // The first watch starts at revision 1. If that is too old, the error may name the oldest available one.
@@ -104,7 +109,8 @@ impl ForcedDeletions {
                     (reached, reached == start && is_sure || latest <= reached)
                 }
                 Err(Error::Api(status)) if status.code == 410 => {
-                    // The oldest event is also the next to go.
+                    // The events at `start` have expired, so skip ahead. The oldest event is also the next to go, so a
+                    // retry skips a tenth of the rest too. `is_partial` notes that a deletion may have been missed.
                     let margin =
                         |oldest: u64| if start == 1 { 0 } else { latest.saturating_sub(oldest) / 10 };
                     let oldest = oldest_revision(&status.message).map(|it| it + margin(it));

@@ -61,8 +61,8 @@ pub struct Location {
     pub workloads: Vec<String>,
 }
 
-/// Searches all namespaces for the forms of one value, or only `namespace` if that is forbidden. Failures are part of
-/// the report.
+/// Searches all namespaces for one value, or only `namespace` if that is forbidden. `values` has the forms that the
+/// value may take, such as with and without quotes. Failures are part of the report.
 pub fn locate<'a>(
     client: &'a Client,
     namespace: &'a str,
@@ -70,6 +70,8 @@ pub fn locate<'a>(
     options: &'a Options,
 ) -> BoxFuture<'a, Locations> {
     Box::pin(async move {
+        // `visit` searches one object of any kind, which it gets in the form of a Secret. It adds the keys that have
+        // the value to `found`, and what it cannot search to `unread`.
         let mut found = BTreeMap::<_, BTreeSet<_>>::new();
         let mut unread = Vec::new();
         let mut visit = |kind: &str, object: &Secret, rest: Rest<'_>| {
@@ -81,7 +83,8 @@ pub fn locate<'a>(
                 unread.push(format!("the gzipped values of {kind} {key} beyond {}", views::limits()));
             }
 
-            // The rest of the object is searched only if its data does not have the value.
+            // The rest of the object, such as its labels (`settings`) and status (`records`), is searched only if its
+            // data does not have the value. `Views` are the decoded forms of a text.
             if keys.is_empty() {
                 let Parts { settings, records } = rest();
                 let parts = [&settings, &records].into_iter().flat_map(Views::of);
@@ -93,6 +96,7 @@ pub fn locate<'a>(
             }
         };
 
+        // Visit the built-in objects, and then the custom resources. `searched` collects the list requests.
         let scope = Scope::new([namespace], &options.searched_namespaces);
         let mut searched = scan::each(client, &scope, Objects::All, &mut visit, &mut |_, _, _| ()).await;
         let mut custom = |reference: ObjectRef, object: &Json| {
@@ -107,7 +111,8 @@ pub fn locate<'a>(
         }
         searched.extend(custom);
 
-        // The pods of a namespace are listed once, for all its Secrets that have the value.
+        // Describe each object that has the value, and for a Secret its users. The pods of a namespace are listed once,
+        // for all its Secrets that have the value.
         let found =
             Vec::from_iter(found.into_iter().map(|((kind, key), keys)| (kind, key, Vec::from_iter(keys))));
         let mut locations = Vec::new();
@@ -122,6 +127,8 @@ pub fn locate<'a>(
             locations.extend(group.iter().map(|(kind, key, keys)| location(&inventory, kind, key, keys)));
         }
 
+        // Decide the verdict. Finding nothing proves little if something was unread, or if the given file has several
+        // fields of which any may be the credential (`is_unclear`).
         locations.sort();
         let is_unclear = values.iter().any(Value::has_unnamed_fields);
         let (verdict, result) = match locations.len() {

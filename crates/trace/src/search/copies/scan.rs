@@ -50,9 +50,10 @@ pub(super) type Rest<'a> = &'a dyn Fn() -> Parts;
 
 /// Lists the built-in objects that can contain a value, and returns the list requests.
 ///
-/// `visit` gets each object in the form of a Secret, with its kind. A pod is passed under the name of its workload,
-/// which can therefore occur more than once. `visit_program` then gets each pod or controller itself, with its kind
-/// and its workload.
+/// `visit` gets each object in the form of a Secret, with its kind and a function that returns its other parts, such as
+/// labels. For a pod or controller (a *program*), the data is the literal text in its pod spec. A pod is passed under
+/// the name of its workload, which can therefore occur more than once. `visit_program` then gets each pod or controller
+/// itself, with its kind and its workload.
 pub(super) async fn each(
     client: &Client,
     scope: &Scope<'_>,
@@ -77,7 +78,8 @@ pub(super) async fn each(
     searched
         .extend(list::everywhere(client, CONFIG_MAPS.plural, &CONFIG_MAPS, scope, "", &mut config_map).await);
 
-    // Deployments are listed before their ReplicaSets, and Jobs before their pods.
+    // Visit the pods and controllers. Deployments are listed before their ReplicaSets, and Jobs before their pods, so
+    // these maps are filled in time: the CronJob of each Job, and the revision of each paused Deployment.
     let mut cron_jobs = HashMap::new();
     let mut paused = HashMap::new();
     for resource in kinds::PROGRAMS.into_iter().chain([kinds::REPLICA_SETS, kinds::REPLICATION_CONTROLLERS]) {
@@ -233,8 +235,8 @@ struct Revision {
 }
 
 impl Scan {
-    /// Searches the built-in objects in `scope`. `needles` has the current and old values of each traced Secret, and
-    /// `readers` collects the pods that read a store themselves.
+    /// Searches the built-in objects in `scope` for the values of the traced Secrets. `needles` has the current and old
+    /// values of each of them, and `readers` collects the pods that read a store themselves.
     pub(crate) async fn read(
         client: &Client,
         scope: &Scope<'_>,
@@ -242,11 +244,14 @@ impl Scan {
         needles: &[Needles],
         mut readers: Readers,
     ) -> Self {
+        // List the CSI driver's SecretProviderClasses for `readers`. `classes` has only the requests, for the report.
         let classes = readers.read_classes(client, scope).await;
         let table = &*options.reference_table;
         let mode = options.mode();
         let reads_containers = mode.waits() && options.verify;
 
+        // `visit` searches one object of any kind, which it gets in the form of a Secret, and adds the results to
+        // `scan`. An input is a Secret or ConfigMap, and `rest` returns the parts of the object outside its data.
         let mut scan =
             Self { contained: needles.iter().map(|_| BTreeMap::new()).collect(), ..Self::default() };
         let sieve = Sieve::new(needles.iter().collect());
@@ -258,13 +263,13 @@ impl Scan {
                 scan.writes.insert(reference(), LastWrite::of(object));
             }
 
-            // A companion has the earlier values on purpose, and so do the programs that accept them.
+            // Skip a companion: it has the earlier values on purpose, and so do the programs that accept them.
             if object.is_companion() {
                 scan.companions.insert(reference());
                 return;
             }
             if object.secret_type == HELM_RELEASE {
-                // Releases are large, so they are searched only for a given value.
+                // Helm's releases are large, so they are searched only for a value that a person gave.
                 if mode.has_given_value() {
                     scan.note_release(object, needles);
                 }
@@ -283,11 +288,14 @@ impl Scan {
             for index in candidates {
                 let needles = &needles[index];
                 let mut found = needles.search(&entries);
+                // The name of a key in a Secret or ConfigMap can contain a given value too.
                 let mut names = needles.search_names(&object.data);
                 names.retain(|it| is_input && !found.old.contains(it));
                 found.old.extend(names);
 
-                // The rest of the object is searched only for old values, and only if its data has none.
+                // The rest of the object is searched only for old values, and only if its data has none. A match in
+                // `records`, its status and kubectl's annotation, is kept apart, because normally nothing acts on
+                // those.
                 if found.old.is_empty() && needles.knows_old_value() {
                     let (settings, records) = &*rest;
                     if settings.iter().any(|(_, views)| views.is_cut) {
@@ -299,6 +307,7 @@ impl Scan {
                     }
                 }
 
+                // Keep the result. A workload is visited for each of its pods too, and a match of an old value stays.
                 if !(found.current.is_empty() && found.old.is_empty()) {
                     let known = scan.contained[index].entry(reference()).or_default();
                     if known.old.is_empty() {
@@ -307,6 +316,7 @@ impl Scan {
                 }
             }
 
+            // Note a Secret that declares itself a mirror of another.
             if let Some((controller, source)) = table.mirrored_from(object).filter(|_| kind == SECRETS.kind) {
                 scan.mirrors.entry(source).or_default().insert((key, controller.to_owned()));
             }
@@ -330,7 +340,8 @@ impl Scan {
         let mut searched = each(client, scope, Objects::Active, &mut visit, &mut visit_program).await;
         searched.extend(classes);
 
-        // Some controllers are listed after their pods.
+        // Give each pod the Secrets that its workload is annotated to ignore. That has to wait until now, because some
+        // controllers are listed after their pods.
         for pod in &mut pods {
             pod.ignored_secrets = ignored_secrets.get(&pod.workload).cloned().unwrap_or_default();
         }

@@ -62,17 +62,19 @@ impl<'a> Views<'a> {
         data.iter().map(|(key, value)| (key.as_str(), Self::within(value.expose(), &mut budget))).collect()
     }
 
-    /// Decodes `plain` layer by layer, so that an encoded value can be found in it, as far as the `budget` of its
-    /// object allows. Each result is a *view*.
+    /// Decodes `plain` layer by layer, so that an encoded value can be found in it. Each result is a *view*. `budget`
+    /// limits the bytes that this may produce for one Kubernetes object, and `is_cut` is set if that was too little.
     fn within(plain: &'a [u8], budget: &mut Budget) -> Self {
         let mut views = Self { plain, decoded: Vec::new(), is_cut: false };
+        // `unpack` decompresses gzip, and `streams` remembers what it has seen, so that nothing is unpacked twice.
         let mut streams = Vec::new();
         if plain.starts_with(&GZIP) {
             let unpacked = views.unpack(plain, &mut streams, budget);
             views.decoded.extend(unpacked);
         }
 
-        // Each round decodes the views that the previous one has added. `layer` has their positions in `all`.
+        // Each round decodes the views that the previous one has added. `layer` has their positions in `all`, which
+        // yields `plain` and then the decoded views.
         let mut layer = views.decoded.len()..views.decoded.len() + 1;
         for depth in 0..MAX_DEPTH {
             for position in layer.clone() {
@@ -81,6 +83,7 @@ impl<'a> Views<'a> {
                     if view.len() < MIN_BYTES || views.all().any(|known| known == view.expose()) {
                         continue;
                     }
+                    // Keep the view and what it unpacks to. The first round does not count against `budget.nested`.
                     match budget.nested.checked_sub(if 0 < depth { view.len() } else { 0 }) {
                         Some(left) => {
                             budget.nested = left;

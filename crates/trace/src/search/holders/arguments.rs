@@ -19,8 +19,9 @@ pub(super) struct Argument<'a> {
     pub(super) confidence: Confidence,
 }
 
-/// Finds the `wanted` names in the flags and literal variables of a pod's containers, if the name of that flag or
-/// variable suggests a Secret. If it suggests a certificate, only a value of the form `NAMESPACE/NAME` counts.
+/// Finds the names of the `wanted` Secrets in the flags and literal variables of a pod's containers, if the name of
+/// that flag or variable suggests a Secret. If it suggests a certificate, only a value of the form `NAMESPACE/NAME`
+/// counts.
 pub(super) fn of<'a>(pod_spec: &'a Json, wanted: &Wanted) -> Vec<Argument<'a>> {
     let mut found = Vec::new();
     for container in items(&pod_spec["initContainers"]).iter().chain(items(&pod_spec["containers"])) {
@@ -36,12 +37,14 @@ pub(super) fn of<'a>(pod_spec: &'a Json, wanted: &Wanted) -> Vec<Argument<'a>> {
             .iter()
             .map(|it| ("variable", (string(&it["name"]), string(&it["value"]))));
 
+        // `label` is the name of the flag or variable, and `by_name` how surely its words suggest a Secret, if at all.
         for (what, (label, values)) in flags.map(|pair| ("argument", pair)).chain(variables) {
             let label_words = words::split(label);
             let is_certificate =
                 label_words.iter().any(|it| it.starts_with("cert") || it == "tls" || it == "ssl");
             let by_name = words::of_string(&label_words);
-            // A word with one dash can be a flag with its value, as in `-pVALUE`.
+            // `usage` describes the place for the report. It leaves out a label that may contain a value: a long one,
+            // or a word with one dash, as in `-pVALUE`.
             let is_quotable =
                 label.len() <= MAX_LABEL && (label.starts_with("--") || !label.starts_with('-'));
             let usage = || {
@@ -49,6 +52,7 @@ pub(super) fn of<'a>(pod_spec: &'a Json, wanted: &Wanted) -> Vec<Argument<'a>> {
                 format!("{what} {quoted}of container {}", string(&container["name"]))
             };
 
+            // The value can be a list, in which each item is `NAME` or `NAMESPACE/NAME`.
             for value in values.split(',').map(|value| value.trim_matches(['"', '\'', ';'])) {
                 let (namespace, name) =
                     value.split_once('/').map_or((None, value), |(first, name)| (Some(first), name));
@@ -58,7 +62,7 @@ pub(super) fn of<'a>(pod_spec: &'a Json, wanted: &Wanted) -> Vec<Argument<'a>> {
                     && namespace != Some("")
                     && wanted.has(name)
                 {
-                    // A variable in this position is the pod's namespace by convention.
+                    // A variable in this position, such as `$(POD_NAMESPACE)`, is the pod's namespace by convention.
                     let namespace = namespace.filter(|it| !it.starts_with('$'));
                     found.push(Argument { namespace, name, usage: usage(), confidence });
                 }

@@ -146,9 +146,11 @@ impl Walk<'_, '_> {
         }
     }
 
-    /// Records `text`, the value of `field`, as a possible reference to each traced Secret that it may name: directly,
-    /// or with the prefix and suffix of a rule in the reference table.
+    /// Records `text`, the value of `field` in the object `parent` of a custom resource, as a possible reference to
+    /// each traced (`wanted`) Secret that it may name. It can name one directly, or through a *rule*: an entry of the
+    /// reference table that describes a known field, and can add a prefix and suffix to get the Secret's name.
     fn string(&mut self, field: &str, text: &str, parent: &Json) {
+        // Split off a stated namespace, and return early if the rest cannot name a traced Secret.
         let (stated, name) =
             text.split_once('/').map_or((None, text), |(namespace, name)| (Some(namespace), name));
         let is_derived = |rule: &&FieldRule| self.wanted.has(&rule.secret_name(name));
@@ -157,10 +159,11 @@ impl Walk<'_, '_> {
             return;
         }
 
+        // Choose one rule for each Secret name that this field can yield. `steps` lead from the root to the field.
         let path = path(&self.steps);
         let mut rules: Vec<_> =
             self.rules.iter().rev().filter(|rule| rule.path == path).map(|it| Some(*it)).collect();
-        // The last rule for each name counts, and without a rule for the string itself it is guessed.
+        // The last rule in the table wins. `None` stands for the string itself, as a guess if no rule yields that name.
         rules.push(None);
         let derived = |rule: &Option<&FieldRule>| rule.map_or(name.to_owned(), |it| it.secret_name(name));
         rules.sort_by_key(derived);
@@ -177,7 +180,8 @@ impl Walk<'_, '_> {
             let own =
                 if in_any_namespace { "" } else { self.object.namespace.as_deref().unwrap_or_default() };
 
-            // A `namespace` next to a plain string can belong to something else, such as a chart's target.
+            // A `namespace` next to a plain string can belong to something else, such as a chart's target, so the
+            // object's own namespace is tried too.
             let mut namespaces = vec![stated.or(from_sibling).unwrap_or(own)];
             let may_be_unrelated = stated.is_none()
                 && field != "name"
@@ -186,6 +190,9 @@ impl Walk<'_, '_> {
                 namespaces.push(own);
             }
 
+            // Record a candidate for each namespace with a traced Secret of that name. It is rated later, by the
+            // `shape` of the field and by the role (such as reading or writing) that it inherits from a rule for a
+            // field above it.
             for namespace in namespaces.into_iter().filter(|it| !self.wanted.named(it, &name).is_empty()) {
                 self.found.push(Candidate {
                     object: self.object.clone(),

@@ -49,6 +49,8 @@ pub(crate) fn search<'a>(
 ) -> BoxFuture<'a, Matches> {
     Box::pin(async move {
         let table = &*options.reference_table;
+        // The searcher collects the results of all lists. Its `sieve` cheaply rules out the objects that have none of
+        // the values, and `revokes` says that a person gave an old value, which widens the search.
         let searcher = Searcher {
             client,
             scope,
@@ -62,12 +64,14 @@ pub(crate) fn search<'a>(
             mentions: Mutex::default(),
         };
 
+        // Discover the custom kinds. If that fails for some API groups, `outages` says which ones are unavailable.
         let (mut custom, undiscovered) = discover(client, table).await;
         let outages = if undiscovered.is_empty() { BTreeMap::new() } else { outages(client).await };
         // A kind whose references are known already is listed again only to search it for old values.
         let knows_old_value = values.iter().any(|it| it.needles.knows_old_value());
         custom.retain(|it| knows_old_value || !has_known_references(it));
 
+        // Prepare the lists in groups. Each has a name for the report, its failures so far, and the lists to run.
         let annotated = kinds::ANNOTATED.into_iter().filter(|_| searcher.revokes);
         let groups = [
             (
@@ -84,7 +88,8 @@ pub(crate) fn search<'a>(
             ("RBAC rules", Vec::new(), GRANTS.map(|it| searcher.grants(it).boxed()).into()),
         ];
 
-        // Each group of lists that is incomplete becomes one gap in the report.
+        // Run the lists. A group with an incomplete list, or with a CRD that could not be read, becomes a gap: an item
+        // in the report of what was not checked.
         let mut searched = Vec::new();
         let mut gaps = Vec::new();
         for (group, mut results, lists) in groups {
@@ -104,6 +109,7 @@ pub(crate) fn search<'a>(
             gaps.push("other namespaces".to_owned());
         }
 
+        // Add the weaker evidence: RBAC rules that name a Secret (`grants`), and objects that only mention one.
         let mut matches = Matches { searched, gaps, outages, ..searcher.matches.into_inner() };
         let grants = searcher.grants.into_inner();
         grants.resolve(wanted, &mut matches);
@@ -247,6 +253,8 @@ impl Searcher<'_> {
     /// Searches the objects of one custom kind for references and old values, and returns the requests that it sent.
     async fn custom(&self, resource: Resource) -> Vec<Search> {
         let name = full_name(&resource);
+        // `rules` describe the fields of this kind that are known to name Secrets. With `is_known`, trace has found the
+        // kind's references already, and only searches it for old values.
         let rules = self.table.fields_of(&resource);
         let is_known = has_known_references(&resource);
 
@@ -256,11 +264,13 @@ impl Searcher<'_> {
             if !is_known {
                 found.extend(fields::candidates(&resource, &object, &rules, self.wanted));
                 let has_ended = matches!(string(&object["status"]["phase"]), "Succeeded" | "Completed");
+                // Before a person revokes a value, even a mention of the Secret's name in a longer text is noted.
                 if self.revokes && !has_ended {
                     self.note_mentions(&fields::reference(&resource, &object), &Texts::of_custom(&object));
                 }
             }
-            // The sieve selects the traced Secrets whose values the object may contain.
+            // Search the object for old values. The sieve cheaply selects the traced Secrets whose values it may
+            // contain.
             let parts = LazyCell::new(|| Parts::of(&object));
             for index in self.sieve.candidates(|| &parts) {
                 let values @ OldValues { key, .. } = &self.values[index];
@@ -271,6 +281,7 @@ impl Searcher<'_> {
         };
         let mut searches = list::everywhere(self.client, name, &resource, self.scope, "", &mut visit).await;
 
+        // Read the kind's CRD, if rating one of the strings needs its schema.
         let mut definition = Json::Null;
         if found.iter().any(fields::Candidate::needs_schema) {
             // The server's cache has the CRD of a kind that it serves, and a read from there costs a third of one
@@ -284,6 +295,7 @@ impl Searcher<'_> {
             }
         }
 
+        // Rate each string, and keep those that do refer to a Secret.
         let version = items(&definition["spec"]["versions"]).iter().find(|it| it["name"] == resource.version);
         let schema = version.map_or(&Json::Null, |it| &it["schema"]["openAPIV3Schema"]);
         for candidate in found {

@@ -57,7 +57,8 @@ pub(super) fn run(global: &Global, flags: &Check) -> Result<Exit, Failure> {
                 .into_iter()
                 .filter(|problem| !is_about_placeholder(manifest, problem)),
         );
-        // A reference in a manifest that is itself invalid or incomplete may only be an effect of that.
+        // Check what the manifest refers to, and its consumers. Skip that for an invalid manifest or a Kustomize patch,
+        // whose broken references may only be an effect of its being wrong or incomplete.
         if !manifest.is_patch && problems.iter().all(|problem| problem.severity != Severity::Error) {
             problems.extend(references::check(manifest, &index, &engine));
             problems.extend(consumers::check(manifest, &index, &engine));
@@ -68,6 +69,7 @@ pub(super) fn run(global: &Global, flags: &Check) -> Result<Exit, Failure> {
         findings.add(manifest, problems);
     }
 
+    // Print the report. `checked` counts the manifests of the operator's kinds, and `other` all other documents.
     let other = manifests.len() - checked + unparsed;
     let report =
         Report::new(findings, report::Counts { checked, other, charts: sources.charts }, flags.strict);

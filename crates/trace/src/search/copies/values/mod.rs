@@ -573,8 +573,11 @@ impl ValueSearch {
         (taken, all.next().is_some())
     }
 
-    /// Returns the current and old values of `subject` to search for, and keeps them for later traces of the same wait.
+    /// Returns the *needles* of the Secret `subject`: its current and old values, which other objects are searched for.
+    /// The values are remembered, so that later traces of the same wait still know them after a change.
     pub(crate) fn needles(&self, subject: &Subject, table: &ReferenceTable) -> Needles {
+        // `given` has the old values that a person gave in files, and `fields` the parts of those files that the Secret
+        // has replaced since.
         let (fields, omits_fields) =
             subject.secret.as_ref().map(|it| self.fields(&it.data)).unwrap_or_default();
         let mut needles = Needles {
@@ -584,7 +587,9 @@ impl ValueSearch {
             ..Needles::default()
         };
 
-        // Collect the values of every known version, starting with the present one if the Secret exists.
+        // Collect the values of every known version, starting with the present one (`age` 0) if the Secret exists. Then
+        // come its earlier versions, kubectl's last-applied annotation, unretired generations and deleted Secrets of
+        // this name (`former`), and issued values that it no longer has. `seen` keeps all, and `last` those of `age` 0.
         let applied = subject.secret.as_ref().map(manifests::applied_values).unwrap_or_default();
         let mut seen = self.seen.lock();
         let Seen { all: seen, last } = seen.entry(subject.key.clone()).or_default();
@@ -594,6 +599,7 @@ impl ValueSearch {
         let replaced = self.replaced(subject);
         let versions = versions.chain(former).chain(&replaced);
         for (age, data) in versions.enumerate() {
+            // Note whether a given value was ever in the Secret, so that the report can warn about a wrong file.
             if self.has_unfound_value() {
                 needles.note_given(&Views::of(data));
             }
@@ -636,7 +642,7 @@ impl ValueSearch {
             }
         }
 
-        // A value is old if it was seen and is no longer current, or if a person gave it.
+        // A value is old if it was seen and is no longer current or ignored, or if a person gave it.
         let old = seen.iter().filter(|(key, value)| {
             needles.current.get(key) != Some(value) && !needles.is_current(key, value)
         });
@@ -786,22 +792,26 @@ impl Needles {
         (is_found || !entries[0].1.is_cut).then_some(is_found)
     }
 
-    /// Returns which of the `entries` of one object contain an old value, and which others a current one. Each entry is
-    /// a key, with its value in all decoded forms.
+    /// Returns which of the `entries` of one object contain an old value of the traced Secret, and which others a
+    /// current one. Each entry is a key, with its value in all decoded forms. A `Needle` is a value that is searched
+    /// for.
     pub(super) fn search(&self, entries: &[(&str, Views<'_>)]) -> Contained {
+        // Mark the values that a person gave as found, if they are here.
         self.note_given(entries);
         let has = |value: &Needle| entries.iter().any(|(_, views)| value.is_in(views));
 
         let mut found = Contained::default();
         for (name, views) in entries {
+            // Whether this entry contains the old `value`, and that shows the object to be out of date.
             let is_old = |(key, value): &(Option<String>, Needle)| {
                 // `key` is where the Secret had the old value, or `None` if a person gave it. `successor` is there now.
                 let successor = key.as_ref().map(|key| self.current.get(key));
-                // A value that has moved to another key, such as `previous`, belongs in an up-to-date copy, but not
-                // under the key that it has left.
+                // A value that has moved to another key of the Secret, such as `previous`, belongs in an up-to-date
+                // copy, which also has the successor. It does not belong under the key that it has left.
                 let has_new =
                     |new: &Needle| if key.as_deref() == Some(*name) { new.is_in(views) } else { has(new) };
-                // A whole value that is left inside another one has not moved there.
+                // A key with `PART` names a credential inside a value, such as the password in a URL. A whole value
+                // that is left inside another one has not moved there.
                 let is_part = key.as_ref().is_some_and(|key| key.contains(PART));
                 let has_moved = || {
                     successor.is_some_and(|it| it.is_none_or(has_new))
@@ -810,6 +820,8 @@ impl Needles {
                             .iter()
                             .any(|(other, it)| it == value && (is_part || !other.contains(PART)))
                 };
+                // A new password can be the old one with a few more bytes, so a match within the new one does not
+                // count.
                 let extension = || self.current.values().find(|it| it.extends(value));
                 value.is_outside(successor.unwrap_or_else(extension), views) && !has_moved()
             };

@@ -69,6 +69,9 @@ pub fn canonical(text: &str, numbers: Numbers, html: bool) -> Option<String> {
     Some(out)
 }
 
+/// Appends the JSON value `text` to `out` without spaces and with sorted keys. `numbers` says whether numbers keep
+/// their text or pass through a float, and `html` escapes `<`, `>` and `&`. Returns `None` if the value is invalid, or
+/// has more than `depth` levels.
 fn write_canonical(text: &str, numbers: Numbers, html: bool, depth: usize, out: &mut String) -> Option<()> {
     let depth = depth.checked_sub(1)?;
     match text.as_bytes().first()? {

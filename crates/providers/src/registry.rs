@@ -15,7 +15,7 @@ macro_rules! entries {
     };
 }
 
-/// The built-in stores.
+/// The built-in stores. `entries!` includes each only if the Cargo feature before its arrow is enabled.
 pub fn stores() -> Vec<StoreEntry> {
     entries! { StoreEntry;
         "akeyless" => crate::stores::akeyless::Akeyless,

@@ -61,6 +61,8 @@ impl fmt::Display for Reliance {
 
 /// Describes the part of `spec` that may make a store or generator of this `kind` log in with the operator's own
 /// identity, such as its pod's token. Errors and warnings quote it.
+///
+/// `first` returns the first of the given fields that is set, and `lacks` says that none is.
 pub(crate) fn identity_field(kind: &str, spec: &Json) -> Option<&'static str> {
     let auth = &spec["auth"];
     // Each arm recognizes the settings with which one provider turns to the operator's credentials or metadata service.

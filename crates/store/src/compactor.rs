@@ -75,6 +75,7 @@ impl Compactor {
         let Round { version, revision } = self.round;
         let key = Bytes::from_static(COMPACT_KEY);
 
+        // Claim the turn if the key's version is still the one that this server last saw, and otherwise read the key.
         let claim_round = Txn {
             compare: vec![Compare::Version(key.clone(), version)],
             success: vec![Op::Put {
@@ -86,6 +87,7 @@ impl Compactor {
         };
         let response = self.kv.txn(claim_round).await?;
 
+        // This server has the turn. The callback `compacted` announces the revision to which the store was compacted.
         if response.succeeded {
             self.round = Round { version: version + 1, revision: response.revision };
             // The first round only records the store's revision.

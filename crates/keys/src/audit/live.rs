@@ -23,6 +23,8 @@ pub async fn audit(
     auditor: &Auditor,
     progress: &mut (dyn FnMut(u64, u64) + Send),
 ) -> Result<Report, KvError> {
+    // `tally` has the report's totals. `suspects` are undecryptable values that may have been moved from another etcd
+    // key: some providers bind a value to the key under which it was written.
     let mut tally = Tally::default();
     let mut suspects = Suspects::default();
     let mut done = 0;
@@ -35,7 +37,8 @@ pub async fn audit(
                 let key = &*String::from_utf8_lossy(&item.key);
                 let info = auditor.describe(key, &item.value);
                 let verdict = auditor.classify(&info, key, &item.value);
-                // An undecryptable value is kept as a suspect, because it may have been moved from another etcd key.
+                // Count the value in the report's row for its resource, provider and key, and keep it if it is a
+                // suspect.
                 suspects.note(&info, &verdict, key, &item.value);
                 let group = tally.group(&info);
                 tally.count_live(group, key, info.name, item.value.len(), verdict);
@@ -45,7 +48,8 @@ pub async fn audit(
         }
         revision.get_or_insert(pages.revision);
 
-        // A user who may read only the prefix cannot watch all keys. The audit then omits the history.
+        // Count the replaced and deleted values that the store still has. That needs a watch of all keys, which a user
+        // who may read only the prefix cannot open. The audit then omits the history.
         has_history &=
             count_old_revisions(kv, pages.revision, auditor, &mut tally, &mut || progress(done, done))
                 .await
@@ -90,6 +94,7 @@ async fn count_old_revisions(
             Err(error) => futures::stream::iter([Err(error)]).boxed(),
         };
 
+        // Count each event's previous value, if it is below the audited prefix, in its row (`group`) of the report.
         while seen < until {
             match messages.next().await.ok_or(KvError::Timeout)? {
                 Ok(WatchMessage::Created(_)) => {}

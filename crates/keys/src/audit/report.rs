@@ -169,6 +169,7 @@ impl Tally {
             return self.last;
         }
 
+        // Look the row up in the map, under its resource, provider, key name and key ID, joined by NULs.
         self.lookup_key.clear();
         if let Some(resource) = info.resource {
             // Writing to a string cannot fail.

@@ -88,6 +88,8 @@ impl<R: ReadAt> History for Snapshot<R> {
 
 /// Audits a backup: classifies the newest value of each etcd key, and counts the replaced ones. Each record is also
 /// passed to `observe` once.
+///
+/// A record is one revision of one etcd key. `progress` gets the amount that was read and the total of all passes.
 pub(crate) fn read(
     snapshot: &dyn History,
     auditor: &Auditor,
@@ -116,6 +118,7 @@ pub(crate) fn read(
         &mut |read, length| progress(read, passes * length),
     )?;
 
+    // Without encryption keys there is no second pass, and the verdicts of the first make the report.
     if !decrypts {
         for (key, newest) in index.into_newest() {
             let Some(group) = newest.group else { continue };

@@ -95,11 +95,13 @@ impl Auditor {
 
     /// Classifies a value that [`Self::describe`] has described, and decrypts it if the auditor has keys.
     pub(super) fn classify(&self, info: &ValueInfo<'_>, key: &str, stored: &[u8]) -> Verdict {
+        // The API server's own bookkeeping, such as its allocated IP ranges, is not judged.
         let Some(resource) = info.resource.filter(StoredResource::has_api) else { return Verdict::Good };
         let provider = info.under.as_ref().map(|under| under.provider);
         let is_plaintext = provider == Some(Provider::Identity);
         let is_secret = resource == StoredResource::SECRETS;
 
+        // Without an EncryptionConfiguration, only plaintext and the prefix (`info.under`) can be judged.
         let Some(transformers) = self.config(resource) else {
             return match is_plaintext {
                 true if is_secret => Verdict::Plaintext,
@@ -109,6 +111,7 @@ impl Auditor {
             };
         };
 
+        // Decrypt the value as an API server would, and explain the failures that the configuration causes.
         let transformer = transformers.transformer_for(resource.group, resource.resource);
         let plain = match transformer.from_storage(stored, key.as_bytes()) {
             Ok(plain) => plain,
@@ -124,7 +127,8 @@ impl Auditor {
             Err(error) => return Verdict::Undecryptable(error.0),
         };
 
-        // aescbc authenticates nothing, so damage can show only when the whole object is decoded.
+        // Judge the plaintext. `plain.stale` means that a write would now store the value differently. aescbc
+        // authenticates nothing, so damage can show only when the whole object is decoded.
         let is_damaged =
             || provider == Some(Provider::AesCbc) && decode_object(plain.bytes.expose()).is_none();
         match content_problem(key, resource, plain.bytes.expose()) {

@@ -62,6 +62,7 @@ impl Collection {
             self.keys.add_entry(entry).filter(|_| has_check_value).ok_or_else(|| damaged("keys", index))?;
         }
 
+        // A root is a secret from which keys are derived.
         for (index, entry) in list("roots")?.iter().enumerate() {
             self.add_root(decode_root(entry).ok_or_else(|| damaged("roots", index))?);
         }
@@ -71,6 +72,7 @@ impl Collection {
             self.keys.add_plugin(entry).ok_or_else(|| format!("plugins[{index}] is not a KMS provider"))?;
         }
 
+        // Each configuration is the list of rules of one EncryptionConfiguration, also called a layout.
         for (index, rules) in list("configurations")?.iter().enumerate() {
             let rules = Vec::<Rule>::deserialize(rules);
             self.keys

@@ -220,6 +220,7 @@ impl Collection {
         // former keys.
         let (current, earlier) = Escrows::read(backup).map_err(Error::rejected)?.parts(&root);
 
+        // Take the keys, and the rules of the EncryptionConfiguration (its layout), from each part that decrypts.
         let mut found = false;
         let mut found_current = false;
         let mut failure = None;

@@ -30,6 +30,7 @@ pub(super) async fn verify_conditions(
         return None;
     }
 
+    // `replace` swaps the stored condition `Reconciled` for the result of one of the two checks below.
     let is_healthy = conditions.iter().all(|condition| condition.status == "True");
     let mut replace = |status: &str, reason: &str, message: String| {
         conditions.retain(|condition| condition.kind != "Reconciled");
@@ -42,6 +43,7 @@ pub(super) async fn verify_conditions(
         });
     };
 
+    // First check: the server can list the resources that the manager and the agents need for a repair.
     if let Some((code, failure)) = failing_list(api).await {
         let message =
             format!("{failure}; if etcd was restored and this lasts, delete nothing, and {RECOVER}");
@@ -50,7 +52,8 @@ pub(super) async fn verify_conditions(
         return None;
     }
 
-    // A server whose start time the status does not list has started since it was written.
+    // Second check, only for a healthy status: the server's start time is among those that the status lists. Otherwise
+    // the server has started since the status was written.
     let known = servers.filter(|_| is_healthy)?;
     let message = match server_start_micros(api).await {
         Ok(started) => {

@@ -27,12 +27,14 @@ pub async fn effects(api: &Api, wanted: &Json, file: Option<&[Rule]>) -> Result<
     let spec = Spec::deserialize(&wanted["spec"]).map_err(Error::rejected)?;
     let policy = spec.policy(false).map_err(Error::Rejected)?;
 
+    // First come the changes to the CRDs and to the object itself.
     let mut lines = vec!["Install or update the 3 CRDs of cluster.alauda.io.".to_owned()];
     match &current {
         Some(config) => describe_changes("spec", &config.object["spec"], &wanted["spec"], &mut lines),
         None => lines.push("Create the EtcdEncryptionConfig default.".to_owned()),
     }
 
+    // If a KMS owns the keys, Coffer only re-encrypts objects.
     if spec.follows_kms() {
         lines.push(format!(
             "Rewrite the objects that the KMS plugin encrypts, {} a second, whenever some are not under its current key ID.",
@@ -42,6 +44,7 @@ pub async fn effects(api: &Api, wanted: &Json, file: Option<&[Rule]>) -> Result<
         return Ok(lines);
     }
 
+    // The remaining effects are those of a rotation, which first settings, a new lineage or a new resource start.
     let old_policy = current.as_ref().and_then(|config| config.spec.policy(false).ok());
     // The lineage identifies how keys are created: randomly, or derived for some group and dimension.
     let starts_rotation = old_policy.is_none_or(|old| {
@@ -61,7 +64,8 @@ pub async fn effects(api: &Api, wanted: &Json, file: Option<&[Rule]>) -> Result<
     let reported = reports.first().map(|(_, report)| &report.rules[..]);
     let rules = file.or(reported).or(escrows.first().map(|escrow| &escrow.record.rules[..]));
 
-    // An escrow may be older than the file, so one that names no plugin does not prove that there is none.
+    // Warn that the rotation may have to wait, if the server uses a KMS plugin and the rules do not say for what. An
+    // escrow may be older than the file, so one that names no plugin does not prove that there is none.
     let names_plugin = rules.into_iter().flatten().flat_map(|rule| &rule.keys).any(KeyId::is_kms);
     let is_kms_use_known = file.or(reported).is_some() || names_plugin;
     if !is_kms_use_known && !policy.replace_kms && uses_kms(api).await {
@@ -72,6 +76,7 @@ pub async fn effects(api: &Api, wanted: &Json, file: Option<&[Rule]>) -> Result<
     }
     lines.extend(describe_rotation(&spec, &policy, rules));
 
+    // Random keys cannot be derived again, so without an escrow they are lost with the nodes.
     let has_escrow = match &current {
         Some(config) => !escrow_recipients(config).is_empty(),
         None => !escrows.is_empty(),

@@ -112,13 +112,15 @@ pub fn recover(scan: Scan<'_>, mut sources: Sources, random: Arc<dyn Random>) ->
     let root = clean_prefix(&sources.prefix).map_err(Error::rejected)?;
     let known: Vec<KeyId> = sources.keys.keys().cloned().collect();
 
-    // The first pass collects the key names that the values use, and the seed bundles that can yield those keys.
+    // The first pass collects the key names that the values use, and the seed bundles: the public inputs from which
+    // keys are derived with a root secret.
     let mut inventory = Inventory::default();
     each_object(scan, &root, &mut |resource, _, value| inventory.add(resource, value, &known))?;
     if inventory.prefixes.is_empty() {
         return Err(Error::Rejected(format!("the backup has no encrypted value under {root}")));
     }
 
+    // Derive the bundles' keys, and fail if no known key is one that the backup uses.
     let skipped_bundles = sources.derive(&inventory.bundles);
     if !sources.keys.keys().any(|key| inventory.prefixes.contains(&key.prefix)) {
         let cause = skipped_bundles
@@ -134,10 +136,12 @@ pub fn recover(scan: Scan<'_>, mut sources: Sources, random: Arc<dyn Random>) ->
     let mut search = KeySearch::new(&sources.keys, &inventory.prefixes, &random);
     each_object(scan, &root, &mut |resource, key, value| search.add(resource, key, value))?;
 
+    // Write the configuration. `generated` is a new write key, for a rule in which no known key is safe to write with.
     let (rules, generated) = rules::choose(&mut sources.keys, &inventory, &search.usage, &*random)?;
     let content = sources.keys.render(CONFIGURATION_NAME, &rules, "Recovered by coffer keys recover.")?;
     let transformers = offline_transformers(CONFIGURATION_NAME, &content, random)?;
 
+    // Start the result. The pass below fills in the counts and the unreadable values.
     let keys = distinct(rules.iter().flat_map(|rule| &rule.keys));
     let plugin = |key: &KeyId| {
         Some(Plugin { name: key.to_string(), endpoint: sources.keys.plugin(key)?.endpoint.clone() })
@@ -169,9 +173,10 @@ pub fn recover(scan: Scan<'_>, mut sources: Sources, random: Arc<dyn Random>) ->
             return;
         }
 
+        // Count the failure, and list the value unless it merely needs a KMS plugin.
         let needs_plugin = recovered.has_plugin(&name);
         *recovered.undecryptable.entry(name).or_default() += 1;
-        // The right key is there, but an earlier aescbc key of the same name yields garbage first.
+        // A value is shadowed if its key is there, but an earlier aescbc key of the same name yields garbage first.
         recovered.shadowed += u64::from(search.can_read(key, value));
         if !needs_plugin && recovered.unreadable.len() < MOST_LISTED_VALUES {
             recovered.unreadable.push(String::from_utf8_lossy(key).into_owned());

@@ -246,6 +246,7 @@ impl Report {
         let Config { spec, status, .. } = config;
         let state = &status.rotation;
         let policy = spec.policy(config.paused()).ok();
+        // A user's request is pending until the manager has recorded its ID in the status.
         let pending_request = config.request().map(|(id, _)| id.to_owned()).filter(|id| *id != state.request);
 
         // The stored phase is outdated if the manager has not yet acted on new settings, a request, a pause or a

@@ -138,6 +138,8 @@ async fn revisions_to_compare(link: &Link) -> Result<(Revision, Revision), Error
 
 /// Compares the replicated keys of both sites' etcd once. It also searches the Standby for objects whose owners are
 /// gone, and for Services that share an address or a node port.
+///
+/// `link` has the connections to the Active's etcd (the source) and the Standby's (the target).
 pub(super) async fn check(link: &Link, rules: &Rules) -> Result<Differences, Error> {
     require_data(link).await?;
     require_active(link).await?;
@@ -155,6 +157,8 @@ pub(super) async fn check(link: &Link, rules: &Rules) -> Result<Differences, Err
         ..Differences::default()
     };
 
+    // Compare each range of replicated keys. `record` notes a difference. Each key that the source has is also counted
+    // under the rule that selects it, and the first value that the Standby could not read becomes the `problem`.
     for span in rules.stages().concat() {
         let mut diff = Diff::new(span, source_revision, target_revision);
         while let Some(entries) = diff.next(link, rules).await? {
@@ -173,6 +177,7 @@ pub(super) async fn check(link: &Link, rules: &Rules) -> Result<Differences, Err
         }
     }
 
+    // Finally, check for an allow list that matches nothing, for orphans, and for conflicting Services.
     if found.problem.is_none() {
         found.problem = left_out::nothing_selected(link, rules).await?;
     }
@@ -288,13 +293,15 @@ impl Differences {
             if explained { self.left_to_controllers += 1 } else { finding.add(item) }
         };
 
-        // `writer` is the site whose encryption key protects the target's value.
+        // Record the difference. `writer` is the site whose encryption key protects the target's value. Values whose
+        // bytes differ are compared again after decryption, and `lacks_keys` notes that the check had no keys for that.
         let (source, target, writer) = match entry {
             Entry::Missed(source) => {
                 add(&mut self.missed, &source, explained);
                 return Some(source);
             }
-            // A seed bundle stays after the Active has deleted it, because backups may need the key derived from it.
+            // A seed bundle, the public input from which a key is derived, stays after the Active has deleted it,
+            // because backups may need that key.
             Entry::Surplus(target) if target.key.starts_with(&link.key(BUNDLES)) => return None,
             Entry::Surplus(target) => {
                 add(&mut self.surplus, &target, explained);

@@ -59,7 +59,10 @@ impl PairEvidence {
     /// Reads each site's checkpoint, which records how far replication to it has come, and works out whether the
     /// target's still applies. With `drop_inherited`, the rules that the source had as a Standby are not added to
     /// `rules`.
+    ///
+    /// The source is the Active's etcd, and the target the Standby's. The rules say which etcd keys are replicated.
     pub(super) async fn read(link: &Link, rules: &Rules, drop_inherited: bool) -> Result<Self, Error> {
+        // Read both checkpoints and cluster IDs. `rejected` will say why the target's checkpoint does not apply.
         let (stored, target_revision, mut rejected) = match Checkpoint::read(link).await {
             Ok((stored, revision)) => (stored, revision, None),
             Err(Error::NewSource(cause)) => (None, link.target_revision().await?, Some(cause)),
@@ -69,8 +72,9 @@ impl PairEvidence {
         let source = cluster_id(link, Side::Source).await?;
         let target = cluster_id(link, Side::Target).await?;
 
-        // `peer` is the source's own checkpoint, from its time as a Standby. The target's checkpoint records the
-        // revision of `peer` that it saw, so a later `peer` shows that data has since flowed the other way.
+        // `peer` is the source's own checkpoint, from its time as a Standby, and `reversed` says that it was the
+        // target's Standby. The target's checkpoint records the revision of `peer` that it saw (`peer_at`), so a later
+        // `peer` shows that data has since flowed the other way.
         let reversed = peer.as_ref().is_some_and(|peer| !target.is_empty() && peer.source == target);
         let peer_at = peer.as_ref().map_or(0, |peer| peer.stored_at);
         let record = stored.as_ref().and_then(|stored| stored.record.as_ref());
@@ -86,7 +90,8 @@ impl PairEvidence {
         let was_active_since = reversed && record.is_some_and(|record| record.peer_at < peer_at);
         let stored_at = stored.as_ref().map_or(0, |stored| stored.stored_at);
 
-        // The target's checkpoint applies unless the source was replaced or restored, or the target was promoted.
+        // The target's checkpoint applies, and becomes `established`, unless the source was replaced or restored, or
+        // the target was promoted.
         let mut established = None;
         let mut is_restored = false;
         if let Some(checkpoint) = stored {
@@ -102,7 +107,7 @@ impl PairEvidence {
             }
         }
 
-        // The rules that the source had as a Standby are inherited, unless the user has dropped them.
+        // The rules that the source had as a Standby (its scope) are inherited, unless the user has dropped them.
         let source_scope = match &peer {
             Some(peer) => peer.scope(link, Side::Source).await?,
             None => None,
@@ -113,7 +118,8 @@ impl PairEvidence {
             None => rules.clone(),
         };
 
-        // In a failback, the source's checkpoint shows which of the target's values it had received.
+        // In a failback, which copies data back to the former Active, the source's checkpoint shows which of the
+        // target's values it had received.
         let received = match peer.filter(|peer| reversed && peer.complete && established.is_none()) {
             Some(peer) => verify_opposite(link, peer).await?,
             None => None,

@@ -63,7 +63,8 @@ pub(super) async fn run(writer: &Writer<'_>, mut checkpoint: Checkpoint) -> Resu
     let mut rechecked_at = alive_at;
     loop {
         let mut backlog = watcher.next().await;
-        // The Active's encryption keys have changed, and they decide which values the Standby can read.
+        // Write the backlog, the events that have arrived, while the watcher reads on. If the Active's encryption keys
+        // have changed, they are read again first, because they decide which values the Standby can read.
         if backlog.keys_changed {
             writer.refresh().await?;
         }
@@ -76,7 +77,8 @@ pub(super) async fn run(writer: &Writer<'_>, mut checkpoint: Checkpoint) -> Resu
         replicator.metrics.applied(reached);
 
         let now = link.clock.monotonic();
-        // Ignored events advance the checkpoint too, or compaction would overtake it.
+        // Save the checkpoint now and then, even without data. Events that the rules ignore must advance it too, or
+        // compaction would overtake it.
         let is_save_due = backlog.failure.is_some() || now >= saved_at + replicator.options.poll_interval;
         if is_save_due && checkpoint.revision < reached {
             checkpoint.revision = reached;
@@ -87,8 +89,9 @@ pub(super) async fn run(writer: &Writer<'_>, mut checkpoint: Checkpoint) -> Resu
             return Err(failure);
         }
 
-        // A PersistentVolume that was held back is retried when its claim is written, but it may also wait for a
-        // namespace or an owner. Keys that only the Standby had may be gone by now.
+        // Periodically retry the PersistentVolumes that were held back: the write of a claim retries its volume, but
+        // that may also wait for a namespace or an owner. Also recheck the keys that only the Standby had (`surplus`),
+        // which may be gone by now.
         if now >= rechecked_at + replicator.options.poll_interval * RECHECK_INTERVAL {
             VolumeGuard::new(writer).admit(None).await?;
             replicator.surplus.recheck(link, writer.rules).await?;

@@ -87,8 +87,8 @@ impl Witnesses {
         }
     }
 
-    /// Checks that the source still shows these recorded changes. Fails with [`Error::NewSource`] if it has lost one,
-    /// which means that it was restored from a backup.
+    /// Checks that the source still shows these witnesses: the last changes that the replicator saw, each of one etcd
+    /// key. Fails with [`Error::NewSource`] if it has lost one, which means that it was restored from a backup.
     ///
     /// `checkpoint` is the source's revision that the target has reached, and `latest` the source's current one.
     pub(super) async fn verify(

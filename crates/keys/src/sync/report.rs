@@ -41,6 +41,8 @@ pub async fn check_with_standby(
 
 /// Compares the sites until they are consistent or `wait` has passed. With `standby`, it also tests that the Standby's
 /// API server can decrypt what it stores.
+///
+/// `rules` say which etcd keys are replicated from the Active (the source) to the Standby (the target).
 async fn compare(
     link: &Link,
     rules: &Rules,
@@ -53,13 +55,15 @@ async fn compare(
     loop {
         let mut evidence = PairEvidence::read(link, rules, false).await?;
         let mut found = check::check(link, &evidence.rules).await?;
-        // The replicator records its rules in the target. If they differ, the sites must match under those too.
+        // The replicator records its rules (its scope) in its checkpoint in the target, which is `established` if it
+        // applies to this source. If the rules differ, the sites must match under those too.
         let recorded = evidence.established.as_ref().and_then(|pair| pair.scope.as_ref());
         if let Some(scope) = recorded.filter(|scope| found.consistent && **scope != evidence.rules.scope()) {
             evidence.rules = scope.rules().clone();
             found = Differences { recorded_rules: true, ..check::check(link, &evidence.rules).await? };
         }
 
+        // Add notes for the user on what the rules leave out, and on flags that differ from the replicator's.
         found.left_out.extend(evidence.no_longer_replicated());
         let other_flags =
             recorded.map(|scope| scope.rules().describe_flags()).filter(|flags| *flags != given);
@@ -72,6 +76,7 @@ async fn compare(
             found.problem = refusal(&Error::NewSource(cause));
         }
 
+        // The test of decryption and the search for a cause are skipped while another attempt will follow.
         let is_last_attempt = deadline <= link.clock.monotonic();
         if let Some(standby) = standby.filter(|_| found.consistent || is_last_attempt) {
             found.record_readability(readability::prove(link, &evidence.rules, standby).await?);

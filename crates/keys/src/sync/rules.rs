@@ -300,6 +300,9 @@ impl Rules {
     }
 
     /// Decides whether an etcd key is replicated, and returns the rule or the default that decides it.
+    ///
+    /// A sync prefix is a rule that replicates the keys below it. If they would be replicated anyway, it starts an
+    /// allow list: keys without a sync rule are then left out.
     pub fn explain(&self, key: &[u8]) -> Decision<'_> {
         let built_in =
             |replicated, reason, pattern| Decision { replicated, reason, pattern, origin: BUILT_IN };
@@ -318,7 +321,9 @@ impl Rules {
             return built_in(true, "KMS probe", KMS_PROBE);
         }
 
-        // Every rule but a sync prefix overrides the local (unreplicated) namespaces and the defaults for kinds.
+        // Pick the matching rule of the highest precedence, and among those the most specific. A sync rule that reaches
+        // an excluded key only through a wildcard `overreaches`, and does not count. Every rule but a sync prefix
+        // overrides the local (unreplicated) namespaces and the defaults for kinds.
         let matching = self.rules.iter().filter(|rule| rule.matches(key) && !self.overreaches(rule, key));
         let rule = matching.min_by_key(|rule| (rule.kind, std::cmp::Reverse(rule.literal().len())));
         if let Some(rule) = rule.filter(|rule| rule.kind != RuleKind::SyncPrefix) {
@@ -330,7 +335,8 @@ impl Rules {
             return Decision { origin, ..built_in(false, "local namespace", namespace) };
         }
 
-        // A sync prefix overrides the default for a kind only if it names that kind.
+        // Some kinds are left out by default. A sync prefix, whose path is `named`, overrides that only if it names the
+        // kind.
         let named = rule.map_or("", |rule| &rule.pattern[self.root.len()..]);
         if let Some(kind) = Kind::of(path).filter(|kind| !kind.is_named_by(named))
             && let Some(reason) = self.defaults.excludes(kind)

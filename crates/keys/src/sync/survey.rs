@@ -217,18 +217,21 @@ impl Survey {
         )
     }
 
-    /// Returns the permission for the full copy, and the keys that only the target has and that the copy will leave
-    /// there.
+    /// Turns this survey of both sites' etcd into the permission for a full copy from the source to the target. Also
+    /// returns the keys that only the target has and that the copy will leave there.
     ///
     /// Fails if replication must wait for approval, and `approval` is not the ID of this plan.
     pub(super) fn permit(mut self, approval: Option<&PlanId>) -> Result<(Permit, BTreeSet<Bytes>), Error> {
-        // `endangered` has the keys whose overwriting or deletion could lose data.
+        // Approval is needed if the whole copy `stops` without it, or for the `endangered` keys, whose overwriting or
+        // deletion could lose data.
         let needed = self.stops() || !self.endangered.is_empty();
         let approved = needed && approval.is_some_and(|id| id.digest == self.id.digest);
         if self.stops() && !approved {
             return Err(Error::Unapproved(Box::new(self.plan())));
         }
 
+        // Build the record in the copy's checkpoint. Its witnesses are the source's last changes, by which a later run
+        // detects a restore, and `carried` has the fields that it takes over from the stored checkpoint.
         let evidence = &self.classifier.evidence;
         let mut record =
             CopyRecord { witnesses: std::mem::take(&mut self.witnesses), ..evidence.carried.clone() };
@@ -258,6 +261,7 @@ impl Survey {
         }
         record.marks.truncate(MAX_MARKS);
 
+        // The checkpoint is incomplete until the copy has ended.
         let checkpoint = Checkpoint {
             source: evidence.source.clone(),
             revision: self.revision,
@@ -267,6 +271,8 @@ impl Survey {
             stored_at: 0,
         };
 
+        // A surplus key stays unless its deletion was approved. `Harm::Demote` deletes nothing: such a key only shows
+        // that the target is in use.
         self.surplus.retain(|key| self.endangered.get(key).is_none_or(|harm| *harm == Harm::Demote));
         Ok((
             Permit { classifier: self.classifier, approved: Arc::new(self.endangered), checkpoint },

@@ -90,7 +90,7 @@ impl<'a> VolumeGuard<'a> {
         let mut changes = Vec::with_capacity(received.len());
         let mut leaving = HashSet::new();
         for change in received {
-            // The claims of the Standby's own Pods are left alone.
+            // Drop a change that would delete or replace the ephemeral claim of one of the Standby's own Pods.
             if self.hits_ephemeral_claim(change).await? && !leaving.contains(&change.key) {
                 continue;
             }

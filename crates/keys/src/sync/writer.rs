@@ -174,7 +174,8 @@ impl<'a> Writer<'a> {
     ) -> Result<bool, Error> {
         let link = self.link;
         let mut success = batch::operations(changes);
-        // Writing a key resolves an earlier rejection of its size. The checkpoint lists the unresolved keys.
+        // Add the checkpoint to the operations. It lists the keys whose values the target has rejected as too large,
+        // except those that this transaction writes, which are `resolved` if it succeeds.
         let resolved: Vec<String> = {
             let withheld = self.replicator.withheld.lock();
             let keys = changes.iter().filter(|_| !withheld.oversized.is_empty());
@@ -187,7 +188,8 @@ impl<'a> Writer<'a> {
             resolved
         };
 
-        // The claim is the revision at which this process registered in the owner key as the only writer.
+        // Build the transaction's conditions. `claim` is the revision at which this process registered in the owner key
+        // as the only writer, and `gate` has the encryption keys against which the changes were checked.
         let mut compare = vec![Compare::ModRevision(owner_key(link), self.claim), gate.unchanged(link)];
         compare.extend(absent.iter().map(|key| Compare::ModRevision(key.clone(), 0)));
         // A restored target can still have the claim, so the previous checkpoint is compared too. That is not possible
@@ -206,7 +208,8 @@ impl<'a> Writer<'a> {
             return Ok(true);
         }
 
-        // Find out which comparison has failed.
+        // Find out which comparison has failed. If it is neither the claim nor the checkpoint, read the encryption keys
+        // again for the caller's next attempt.
         let owner = link.get(Side::Target, owner_key(link)).await?;
         if owner.as_ref().is_none_or(|owner| owner.mod_revision != self.claim) {
             return Err(lost_claim(owner.as_ref(), self.claim));

@@ -133,6 +133,7 @@ async fn serve(mut config: NodeConfig, settings: Settings, stop: CancellationTok
         None => tmpfs::choose(&*config.mounter, &config.root, &config.memory_candidates, &config.instance)?,
     };
 
+    // Build the agent, the state that all of the node's tasks share.
     let started = config.started.take();
     let strategy = settings.file.config_map_and_secret_change_detection_strategy;
     // The manager caches the pods' Secrets and ConfigMaps, and sends the key of each change to `changed`.
@@ -162,6 +163,7 @@ async fn serve(mut config: NodeConfig, settings: Settings, stop: CancellationTok
         stop,
     });
 
+    // Register the Node, and tell a waiting caller where the volumes are.
     tokio::select! {
         () = agent.stop.cancelled() => return Ok(()),
         registered = agent.register() => registered?,
@@ -171,7 +173,8 @@ async fn serve(mut config: NodeConfig, settings: Settings, stop: CancellationTok
         let _ = started.send(agent.place.clone());
     }
 
-    // These tasks never end by themselves. `count` updates the gauges.
+    // Run the node. `dispatch` passes changes to the pods' tasks, and returns only if the watch of pods ends. The
+    // background tasks never end by themselves. `count` updates the gauges.
     let background = async {
         tokio::join!(
             agent.heartbeats(),
@@ -186,6 +189,7 @@ async fn serve(mut config: NodeConfig, settings: Settings, stop: CancellationTok
         _ = background => Err(NodeError::WatchEnded),
     };
 
+    // Stop the pods' tasks, and wait for them.
     agent.stop.cancel();
     agent.workers.close();
     agent.workers.wait().await;

@@ -47,6 +47,8 @@ impl Agent {
 
     /// Updates a pod once: reads its Secrets and ConfigMaps, writes its volumes, and writes its status. Whatever cannot
     /// be completed schedules another such round in `state`.
+    ///
+    /// `ended` interrupts the requests to the API server.
     pub(super) async fn sync(&self, handle: &PodHandle, state: &mut PodState, ended: &CancellationToken) {
         let uid = handle.uid.as_str();
         let pod = handle.pod();
@@ -61,6 +63,7 @@ impl Agent {
             return;
         }
 
+        // With a container runtime, the pod's directories have to be set up first.
         if self.settings.runtime.is_some()
             && let Err(error) = storage::prepare(self, uid, &pod)
         {
@@ -68,7 +71,8 @@ impl Agent {
             return state.schedule_round(now + RETRY);
         }
 
-        // A volume's replaced versions stay briefly for their readers. Those whose time is up are removed now.
+        // Bring the volumes up to date. A volume's replaced (retired) versions stay briefly for their readers, and
+        // those whose time is up are removed first.
         self.remove_retired(state).await;
         let mut volumes = Volumes::new();
         for source in source::written(&pod) {
@@ -89,6 +93,7 @@ impl Agent {
             // has queried the runtime.
             return;
         }
+        // Write the pod's status, unless the same patch was sent last time.
         let patch = self.publish(handle, &objects, volumes, state);
         if state.reported.as_ref() == Some(&patch) {
             return;
@@ -138,6 +143,7 @@ impl Agent {
             lost.push(mount.message());
         }
 
+        // Derive the pod's status. `waiting` has the reason for each container that could not start without a runtime.
         let problems = problems(&consumers, &volumes, waiting.values().chain(&lost));
         let mut shared = handle.shared.lock();
         let status = match self.settings.runtime {
@@ -151,6 +157,7 @@ impl Agent {
             state.reported = None;
         }
 
+        // Keep the stale uses, and the earliest issue and expiry of the tokens, for the gauges.
         shared.stale =
             consumers.iter().filter(|consumer| consumer.state == ConsumerState::Stale).cloned().collect();
         let issued = state.tokens.values().map(|token| token.issued).min();

@@ -101,6 +101,7 @@ impl Agent {
                 }
             }
 
+            // If a refresh has failed, the cached token serves until it expires.
             let value = match (cache.get(&spec), failure) {
                 (None, failure) => Err(format!("failed to fetch token: {}", failure.unwrap_or_default())),
                 (Some(token), Some(failure)) if now > token.expires => {
@@ -164,6 +165,7 @@ impl Agent {
         let issued = response.status.and_then(|status| Some((status.token?, status.expiration_timestamp?.0)));
         let (token, expires) = issued.ok_or(TokenError::NoToken)?;
 
+        // A random offset spreads the refreshes of tokens that were issued together.
         let mut jitter = [0_u8; 4];
         self.config.random.fill(&mut jitter).map_err(|error| TokenError::Random(error.to_string()))?;
         Ok(IssuedToken {

@@ -63,6 +63,8 @@ enum VolumeError {
 impl Agent {
     /// Brings one volume up to date, and emits a `FailedMount` event if that fails. While the API server's response
     /// about one of its objects is outstanding, the event is held back until `stage` is overdue.
+    ///
+    /// `objects` has the pod's Secrets and ConfigMaps. The result says what the volume holds after this attempt.
     pub(super) async fn sync_volume(
         &self,
         uid: &str,
@@ -75,10 +77,12 @@ impl Agent {
         let volume = source.name.as_str();
         let directory = VolumeDirectory::new(&self.pod_directory(uid), source);
         if !directory.has_version() && state.checkpoint.volumes.remove(volume).is_some() {
-            // The directory or the whole tmpfs is gone, and perhaps the checkpoint with it.
+            // The checkpoint, which records the versions of Secrets in each volume, listed files that are gone. Its own
+            // file may be gone too, with the whole tmpfs, so it must be saved again.
             state.saved_checkpoint = None;
         }
 
+        // Write the files. An object is an error here while the API server has not yet responded about it.
         let awaits_response = named_objects(source, objects).any(|object| object.is_err());
         let mounts = mounts_of(pod, volume);
         let update = match self.update_volume(pod, source, &directory, objects, state).await {
@@ -95,7 +99,8 @@ impl Agent {
             }
         };
 
-        // These are the versions of the Secrets that the files were written from, if any were ever written.
+        // Describe the volume. `held` has the versions of the Secrets that the files were written from, if any were
+        // ever written, and `consumers` says whether each is current. `id` lets a replaced directory be detected later.
         let held = state.checkpoint.volumes.get(volume);
         Materialised {
             consumers: consumers(
@@ -181,10 +186,13 @@ impl Agent {
         payload: &Payload,
         state: &mut PodState,
     ) -> Result<bool, VolumeError> {
+        // `mount_points` are the paths in the volume that have to stay free for the containers' other mounts.
         let mount_points = self.mount_points(pod, name, volume, payload)?;
         // Fail if the pod's volumes would exceed their size limit.
         reserve(&mut state.sizes, name, payload)?;
 
+        // Prepare the inputs of the blocking task below. The random suffix is for the name of the new version's
+        // directory.
         let directory = volume.path.as_path();
         let files = self.config.files.clone();
         let volume = volume.clone();
@@ -194,11 +202,13 @@ impl Agent {
         self.config.random.fill(&mut suffix).map_err(|error| VolumeError::Random(error.to_string()))?;
         let group = fs_group(pod);
 
-        // The writer removes the versions that are not named here.
+        // Retired versions are replaced ones that readers may still be opening. The writer keeps the newest of them,
+        // which are named here, and removes the others.
         let of_volume = state.retired.iter().rev().filter(|retired| retired.volume == directory);
         let retired: BTreeSet<String> =
             of_volume.take(RETIRED_VERSIONS).map(|retired| retired.name.clone()).collect();
 
+        // `Flipped` means that the link `..data` now points to a new version. The old one is scheduled for removal.
         let write = move || -> Result<Written, VolumeError> {
             volume.create().map_err(|cause| VolumeError::Directory { path: volume.path.clone(), cause })?;
             let writer = AtomicWriter { files: &*files, directory: &volume.path, group, retired: &retired };

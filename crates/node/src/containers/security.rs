@@ -110,6 +110,7 @@ pub(super) fn of_container(
         None => profile("Unconfined", None),
     };
 
+    // The CPUs' thermal throttle counters are hidden from the container, along with the fixed list of masked paths.
     let cpus = std::fs::read_dir("/sys/devices/system/cpu").into_iter().flatten().flatten();
     let throttle_counters = cpus.map(|cpu| cpu.path().join("thermal_throttle")).filter(|path| path.exists());
 

@@ -166,7 +166,8 @@ impl Supervisor<'_> {
         self.warn_about(&config, &security);
 
         let name = &container.name;
-        // The count of short runs is stored on the container, so that its back-off survives a restart of the node.
+        // Number this run, and count the short runs before it. The count is stored on the container, so that its
+        // back-off survives a restart of the node.
         let previous = self.observed.latest(name);
         let attempt = previous.map_or(0, |run| run.attempt + 1);
         let crashes = previous.map_or(0, |run| plan::crashes(run, container) + 1);
@@ -193,7 +194,8 @@ impl Supervisor<'_> {
         };
         let sandbox_config = Some(self.sandbox_config()?);
 
-        // `fixed` has what each container got from Secrets at its start.
+        // Add this container's `uses` of Secrets to `fixed`, which has what each container got at its start, and save
+        // that. Then create the directory for its log.
         let fixed = &mut self.handle.shared.lock().fixed;
         for used in &uses {
             fixed.record(used);

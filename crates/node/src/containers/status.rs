@@ -53,6 +53,8 @@ impl From<ImageError> for Waiting {
 
 impl Supervisor<'_> {
     /// Builds the pod's status as a strategic merge patch. `final_phase` is set once the pod has ended.
+    ///
+    /// `observed` is what the runtime has reported, and `latest` gives a container's most recent run.
     pub(super) fn status(&self, final_phase: Option<FinalPhase>) -> Json {
         let Self { spec, observed, .. } = self;
         let initialized = plan::initializing(spec, observed).is_none();
@@ -98,6 +100,7 @@ impl Supervisor<'_> {
             "containerStatuses": statuses(&spec.containers, false),
         });
 
+        // Add `hostIP` and `podIP` with their lists. `$patch: replace` keeps a list from being merged with the old one.
         for (field, ips) in [("hostIP", vec![self.runtime.node_ip.to_string()]), ("podIP", self.ips())] {
             if let Some(first) = ips.first() {
                 status[field] = json!(first);

@@ -279,6 +279,8 @@ impl Supervisor<'_> {
     }
 
     /// Starts a container, unless it is in back-off after a crash or after a failed start.
+    ///
+    /// `set_waiting` takes the reason of an event, and the waiting state for the container's status.
     async fn try_start(&mut self, container: &Container) {
         let name = &container.name;
         if let Some(run) = self.observed.latest(name) {
@@ -291,7 +293,8 @@ impl Supervisor<'_> {
         }
 
         let objects = self.agent.objects(self.handle).await;
-        // This check precedes the pull and has no back-off, so that the container starts as soon as its Secret exists.
+        // Check that the container's environment and mounts can be built from the pod's Secrets and ConfigMaps. This
+        // precedes the pull and has no back-off, so that the container starts as soon as its Secret exists.
         if let Err(error) = self.configure(container, &objects) {
             return self.set_waiting(name, "Failed", error.into());
         }
@@ -304,6 +307,7 @@ impl Supervisor<'_> {
         let mut failures =
             self.failures.remove(name).filter(|failures| failures.inputs == inputs).unwrap_or_default();
 
+        // Start the container if that back-off is over. During it, a repeatedly failed pull shows as ImagePullBackOff.
         if failures.retry_at <= clock.monotonic() {
             let Err(waiting) = self.start(container, &objects).await else {
                 self.waiting.remove(name);
@@ -320,6 +324,7 @@ impl Supervisor<'_> {
             self.set_waiting(name, "BackOff", WaitingReason::ImagePullBackOff.with(message));
         }
 
+        // `pause` is the time until the pod's containers are reconciled again, which must be in time for the retry.
         self.pause = self.pause.min(failures.retry_at.saturating_sub(clock.monotonic()));
         self.failures.insert(name.clone(), failures);
     }

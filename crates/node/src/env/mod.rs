@@ -133,6 +133,7 @@ pub fn resolve(pod: &Pod, container: &Container, sources: &dyn Sources) -> Resul
         }
     }
 
+    // A literal value can refer to earlier variables, and to those of Services, as `$(NAME)`.
     for variable in container.env.iter().flatten() {
         let literal = variable.value.as_deref().unwrap_or_default();
         if !literal.is_empty() {
@@ -169,6 +170,7 @@ fn value_from(
         return Ok(Some(SecretBytes::from(pod_field(pod, &field.field_path)?)));
     }
 
+    // A key of a ConfigMap and one of a Secret are read alike.
     let map = from
         .config_map_key_ref
         .as_ref()
@@ -191,6 +193,7 @@ fn value_from(
             .map_err(EnvError);
     }
 
+    // The only source left is a key in a file of variables.
     let selector =
         from.file_key_ref.as_ref().ok_or_else(|| EnvError("valueFrom has no known source".to_owned()))?;
     match reader.sources.file_key(selector).map_err(EnvError)? {

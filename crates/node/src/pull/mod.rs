@@ -108,6 +108,7 @@ impl Puller {
             return use_cached(image);
         }
 
+        // The candidates are the credentials for this repository: from the pod's Secrets, the node and its plugins.
         let candidates = self.candidates(agent, pod, objects, repository).await;
         if let Some(image) = cached
             && self.has_pulled_before(&candidates, image)
@@ -201,6 +202,9 @@ impl Puller {
 
     /// Pulls an image with each candidate credential until one succeeds, and records that one, so that pods which have
     /// it may use the cached image.
+    ///
+    /// `records` keeps on disk who may use each image. A credential's `grant` says which pods may, once it has pulled
+    /// one.
     async fn pull(
         &self,
         agent: &Agent,

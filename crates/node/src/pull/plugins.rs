@@ -240,6 +240,8 @@ impl Provider {
     }
 
     /// Returns the plugin's credentials for a repository, from the cache or else by running the plugin.
+    ///
+    /// The plugin is an image credential provider, and `caller` is the identity with which it is called.
     async fn provide(
         &self,
         clock: &dyn Clock,
@@ -274,6 +276,7 @@ impl Provider {
         let lifetime = response["cacheDuration"].as_str().map(parse_non_negative).transpose();
         let lifetime = lifetime.map_err(|_| PluginError::InvalidCacheDuration)?;
 
+        // Each credential gets the caller's `grant`, which says which pods may use an image that it has pulled.
         let mut credentials = keyring::of_entries(&response["auth"])?;
         // A cache that the pods of a service account share must not hand one pod's token to another.
         let is_cache_shared = self

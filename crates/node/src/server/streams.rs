@@ -97,6 +97,7 @@ pub(super) async fn proxy(
         .filter(|_| url.scheme_str() == Some("http"))
         .ok_or_else(|| failed("it is not plain HTTP"))?;
 
+    // Copy the request with only the headers that the upgrade needs.
     let mut forwarded =
         Request::builder().method(request.method()).uri(url.path()).header(HOST, address.as_str());
     for (name, value) in request.headers() {
@@ -112,6 +113,7 @@ pub(super) async fn proxy(
     tokio::spawn(connection.with_upgrades());
     let mut response = sender.send_request(forwarded).await.map_err(failed)?;
 
+    // Once both connections are upgraded, a task relays bytes until they close or the node stops.
     if response.status() == StatusCode::SWITCHING_PROTOCOLS {
         let upgrades =
             futures::future::try_join(hyper::upgrade::on(&mut request), hyper::upgrade::on(&mut response));

@@ -136,6 +136,8 @@ impl Size {
 }
 
 /// Computes the files of one source of a projected volume.
+///
+/// `size` counts the volume's bytes before they are copied, because a small pod can list one large key many times.
 fn source_payload(
     projection: &VolumeProjection,
     default_mode: i32,

@@ -292,10 +292,14 @@ impl Budget {
     /// Runs a computation, such as a template, within the reconcile's limits. `work` counts its steps and memory on the
     /// meter that it gets. It runs first on the caller's thread, and starts over on a background thread if it needs
     /// more. If it exceeds a limit of the reconcile, its result is discarded and the limit is returned.
+    ///
+    /// There are three limits: steps of computation, memory during the work, and data that the reconcile keeps
+    /// afterwards.
     pub async fn run<T: Send + 'static>(
         &self,
         work: impl Fn(&Meter) -> T + Send + Sync + 'static,
     ) -> Result<T, Limit> {
+        // `pool` has the background threads. `inline` counts the steps on the caller's thread since it last yielded.
         let Seat { pool, namespace, inline, .. } = &*self.0.seat;
         let work = Arc::new(move |meter: &Meter| METER.sync_scope(meter.clone(), || work(meter)));
         // Each stage has a thread (`None` for the caller's), an allowance of steps, and one of memory.
@@ -313,6 +317,7 @@ impl Budget {
                 tokio::task::yield_now().await;
             }
 
+            // Give the meter the stage's allowances, as far as the reconcile has steps and room for data left.
             let (thread, allowance, memory) = stages[stage];
             let left = limits::STEPS.saturating_sub(self.0.steps.load(Relaxed));
             // A reconcile is admitted once it has one of the few permits to hold much data.
@@ -323,6 +328,7 @@ impl Budget {
             let meter = Meter::new(steps, memory, data);
             let _cancel = CancelOnDrop(meter.clone());
 
+            // Run the work on the stage's thread.
             let result = match thread {
                 None => {
                     let result = work(&meter);

@@ -207,6 +207,8 @@ impl HttpClient {
                 server.record_served(now);
             }
 
+            // Retry after a delay if the request may be repeated and there is time. Otherwise return the result, with
+            // the memory (`room`) that is reserved for it.
             let repeatable = match request.repeat {
                 Repeat::Never => false,
                 Repeat::IfUnexecuted => unexecuted,

@@ -6,6 +6,7 @@ use super::sql::{Database, Engine, TlsMode};
 use super::{Credential, Service};
 use crate::contract::{Result, config};
 
+/// Parses a PostgreSQL, MySQL or HTTPS URL into the service to log in to, and the credential if the URL has one.
 pub(super) fn parse(url: &str) -> Result<(Service, Option<Credential>)> {
     let url = url.trim();
     // A scheme can name a driver, as in `postgresql+asyncpg`.
@@ -23,6 +24,7 @@ pub(super) fn parse(url: &str) -> Result<(Service, Option<Credential>)> {
         _ => return Err(config("the URL must start with postgresql://, mysql:// or https://")),
     };
 
+    // Split the rest, which has the form `USER:PASSWORD@HOST:PORT/NAME?QUERY`. An IPv6 host is in brackets.
     let (user, rest) = rest.rsplit_once('@').unwrap_or(("", rest));
     if user.contains(['/', '?']) {
         return Err(config("the URL has a \"/\", \"?\" or \"@\" that must be percent-encoded"));
@@ -35,7 +37,7 @@ pub(super) fn parse(url: &str) -> Result<(Service, Option<Credential>)> {
     };
 
     let mut database = Database::new(engine, host, port, decode(name)?)?;
-    // The other parameters are for the application's driver.
+    // Only the TLS mode is read from the query. The other parameters are for the application's driver.
     for (key, value) in form_urlencoded::parse(query.as_bytes()) {
         if matches!(&*key, "sslmode" | "ssl-mode" | "sslMode") {
             database.tls = match &*value.to_ascii_lowercase() {

@@ -169,6 +169,7 @@ impl Transport {
         headers.extend(self.impersonation.clone());
         headers.extend(login.credentials.authorization.clone().map(|value| (AUTHORIZATION, value)));
 
+        // Take a connection from the pool. An upgrade, as for exec, needs a separate client.
         let watch = is_watch(request);
         let Connection { client, lifetime, .. } = if headers.contains_key(UPGRADE) {
             login.pool.upgrading_client(self.clock.monotonic())?

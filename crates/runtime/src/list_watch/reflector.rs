@@ -206,6 +206,9 @@ impl<'a> Reflector<'a> {
 
     /// Waits for the next event of a watch, and records its resourceVersion. A new watch also reports, once, that it
     /// has delivered the changes that were missed.
+    ///
+    /// Returns the reflector's next state, and the update for its consumer, if any. `position` is where a watch would
+    /// resume.
     async fn read_watch<K: Watchable>(&mut self, mut watch: Watch<K>) -> Step<K> {
         let event = match watch.progress {
             // The server ends each watch after `duration`, so a longer silence means that the connection is dead.
@@ -216,6 +219,7 @@ impl<'a> Reflector<'a> {
                 }
             }
             // A new watch is up to date if it directly follows a list, has passed the version `goal`, or is quiet.
+            // `catch_up` reports that.
             Progress::CaughtUp => return self.catch_up(watch),
             Progress::CatchingUp(goal) if goal < self.position.number() => return self.catch_up(watch),
             Progress::CatchingUp(_) => tokio::select! {
@@ -225,6 +229,7 @@ impl<'a> Reflector<'a> {
             },
         };
 
+        // Convert the event. `note_object` remembers the newest change, whose later absence reveals a restore of etcd.
         let (version, event) = match event {
             Some(Ok(WatchEvent::Added(object) | WatchEvent::Modified(object))) => {
                 self.position.note_object(object.meta(), true);

@@ -298,12 +298,17 @@ where
 
     /// Ends the run of `key`, frees its slot, and schedules it as `next` says. Returns the delay that `next` stands
     /// for, or `None` for [`Next::Forget`].
+    ///
+    /// A slot is the right to run within a concurrency limit. A lane groups the keys of one store, and its tenants,
+    /// such as namespaces, take turns.
     pub fn done(&mut self, key: &K, next: Next, now: Duration) -> Option<Duration> {
         let entry = self.entries.get_mut(key)?;
         let Place::Running { slot, since, again, later } = entry.place else { return None };
         entry.place = Place::Idle;
         let lane = entry.lane.clone();
 
+        // Free the slot. Except after a deletion, which has slots of its own, tell the lane that the run has ended, and
+        // record whether it was slow.
         self.slots.release(slot);
         if slot.pool != Pool::Deletion {
             if let Some(state) = self.lanes.get_mut(&lane) {
@@ -313,6 +318,7 @@ where
         }
         self.drop_empty_lane(&lane);
 
+        // A retry waits for its back-off. Any other outcome resets the count of failures.
         let wait = match next {
             Next::Forget => None,
             Next::After(delay) => Some(delay),

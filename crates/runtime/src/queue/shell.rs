@@ -184,6 +184,8 @@ where
     /// tasks.
     ///
     /// A panic in the handler ends neither the queue nor the process; it counts as a failure.
+    ///
+    /// The `meter`, if the queue has one, records its metrics.
     pub async fn run<F, Fut>(self: Arc<Self>, shutdown: CancellationToken, handler: F)
     where
         F: Fn(Work<K>) -> Fut,

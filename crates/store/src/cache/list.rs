@@ -65,6 +65,8 @@ impl Cache {
 
     /// Returns the objects of `view` that `part` selects, as one page of a list. Fails if it encounters an object that
     /// cannot be decrypted or decoded.
+    ///
+    /// `view` is the watch cache at one revision. `part` has the key range, the selectors, and the limit (0 for none).
     pub(crate) fn page(&self, view: &View, part: &Part<'_>) -> Result<Page, Status> {
         let everything = part.predicate.is_everything();
         // Without selectors, the number of matching objects is known in advance.
@@ -98,6 +100,8 @@ impl Cache {
             ControlFlow::Continue(())
         });
 
+        // Count the list for the metrics, and fail if any object was unreadable. If the limit has cut the list short,
+        // `rest` has the last object's `<namespace>/<name>` and, without selectors, the number of remaining objects.
         let listed = Listed { fetched, evaluated: 0, returned: items.len() };
         self.objects.counts.cache_lists.add(listed);
         unreadable.finish(&self.objects.resource)?;

@@ -88,7 +88,8 @@ impl Watch {
             return Err(state.not_ready(cache.clock().monotonic()));
         }
 
-        // `position` is the sequence number of the last change in the history that the watch will not send.
+        // Choose where the watch starts: with all current objects (`initial`), or in the history of changes after the
+        // revision `start.after`. `position` is the sequence number of the last change that the watch will not send.
         let (initial, revision, position) = if start.initial {
             (Some(state.objects.clone()), state.revision, state.history.next_sequence() - 1)
         } else {
@@ -132,6 +133,7 @@ impl Watch {
         };
         watch.check_readable()?;
 
+        // If the client wants bookmarks, start their timer. The `last` one comes shortly before the watch times out.
         if start.bookmarks {
             let now = cache.clock().monotonic();
             let last = start.timeout.map(|timeout| now + timeout.saturating_sub(BOOKMARK_BEFORE_END));

@@ -225,6 +225,8 @@ impl Shared {
             Ok((state.visible, begin()?))
         })?;
 
+        // Collect the wanted changes. The table has one row for each change, ordered by revision. `next` is the
+        // revision at which the following chunk starts.
         let rows = snapshot.open_table(ROWS)?;
         let mut history = History { events: Vec::new(), next: visible + 1 };
         let mut bytes = 0;
@@ -252,6 +254,7 @@ impl Shared {
             history.events.push(KvEvent { kv: row.kv, previous: None, deleted: row.deleted });
         }
 
+        // Ask the index for each key's row just before its change, and load those rows after releasing the lock.
         if previous {
             let state = self.state.read();
             if from < state.compacted {

@@ -128,6 +128,7 @@ impl Writer {
             self.back_off();
         }
 
+        // Reopen the database, which rolls back unsynced writes. Its count of commits shows whether this one survived.
         self.reopen();
         let rolled_back = self.health.disk != DiskState::RollbackFailed;
         if rolled_back && self.commits_on_disk() == Some(self.commits + 1) {
@@ -144,6 +145,7 @@ impl Writer {
         };
         self.undo_in_memory(&batch);
 
+        // Reply with the error, except to the commands that free space and can now be retried.
         let mut retries = Vec::new();
         for reply in batch.replies {
             match reply.into_retry() {

@@ -242,6 +242,7 @@ fn scan<E: From<io::Error>>(
         return Err(io::Error::other(message).into());
     }
 
+    // The rest of the header has the revision, the last lease ID, and the numbers of leases and rows that follow.
     let revision = input.number()?;
     let last_lease = input.number()?;
     let leases: u64 = input.number()?;
@@ -250,6 +251,7 @@ fn scan<E: From<io::Error>>(
         visit(Item::Lease(input.number()?, input.number()?))?;
     }
 
+    // A row is one change of a key. It is stored under its revision, which cannot be later than the snapshot's.
     let mut row = Vec::new();
     for _ in 0..rows {
         let key: RowKey = (input.number()?, input.number()?);
@@ -262,6 +264,7 @@ fn scan<E: From<io::Error>>(
         visit(Item::Row(key, &row, record(key, &row).map_err(|_| malformed())?))?;
     }
 
+    // The SHA-256 of all that was read must follow, and end the file.
     let computed = input.hasher.clone().finalize();
     if input.array::<32>()? != *computed || input.reader.read(&mut [0])? != 0 {
         return Err(io::Error::other("the snapshot is damaged: its checksum does not match").into());

@@ -381,6 +381,8 @@ impl Writer {
             };
         }
 
+        // A command that frees space keeps a copy of itself with its reply, for a retry if the commit finds the disk
+        // full.
         match command {
             Command::Txn(txn, reply) => {
                 let retry = (!may_grow_store(&txn)).then(|| txn.clone());

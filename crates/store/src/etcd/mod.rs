@@ -181,6 +181,8 @@ impl EtcdKv {
             wait: reconnect.wait,
         };
 
+        // Ask all endpoints until one responds or the wait is over. Later calls start with the first that has
+        // responded.
         let mut deadline = None;
         loop {
             let responses =
@@ -275,6 +277,8 @@ impl EtcdKv {
                 }
             }
 
+            // A failed call moves on to the next endpoint if it had no effect, or if it is safe to repeat and the fault
+            // was the endpoint's.
             match self.with_timeout(call(Arc::clone(endpoint))).await {
                 Ok(response) => {
                     self.preferred.store(index, Ordering::Relaxed);

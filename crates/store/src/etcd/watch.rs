@@ -78,6 +78,7 @@ pub(super) fn run(
     &kv::WatchRequest { from, progress, previous, .. }: &kv::WatchRequest,
     requester: Arc<ProgressRequester>,
 ) -> WatchStream {
+    // etcd can send changes that precede the watch's starting point. Those before `first_wanted` are dropped.
     let first_wanted = first_revision(from, &first);
     let state = Some((responses, requester, endpoint));
 
@@ -93,6 +94,7 @@ pub(super) fn run(
                         continue;
                     }
 
+                    // The first events can lack the previous values that were asked for, so those are read separately.
                     let read = |request| range(&endpoint, request);
                     if previous && let Err(error) = add_previous(&mut events, read).await {
                         return Some((Err(error), None));

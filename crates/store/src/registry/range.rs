@@ -153,6 +153,7 @@ async fn read_pages(
             }
         }
 
+        // Stop at the end of the range or at the limit, and otherwise continue after the last key.
         if !page.more {
             break remaining;
         }
@@ -165,6 +166,7 @@ async fn read_pages(
         page_size = page_size.max((page_size * 2).min(MAX_PAGE));
     };
 
+    // Fail if any object was unreadable. A list that stopped at its limit gets a token with which to continue.
     unreadable.finish(&objects.resource)?;
     let mut list = List { items, revision, continue_token: String::new(), remaining: None };
     if let Some(last) = stopped_at {

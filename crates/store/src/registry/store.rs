@@ -237,6 +237,8 @@ impl Store {
         listed: &mut Listed,
     ) -> Result<List, Status> {
         let key = self.key(&request.namespace, name)?;
+        // Read the key at the requested revision, where 0 means the latest. `revision` is the one that the list
+        // reports.
         let (found, revision) = match at {
             ListAt::Exact(exact) => {
                 let (kv, current) =
@@ -260,6 +262,7 @@ impl Store {
             }
         };
 
+        // Decrypt and decode the object, and keep it if the selectors match. An unreadable one fails the list.
         let mut items = Vec::new();
         if let Some(kv) = found {
             let mut unreadable = super::error::UnreadableList::default();
@@ -546,6 +549,8 @@ impl Store {
         let bypasses_cache =
             (is_consistent && !self.shared.kv.supports_progress()) || (is_bounded && !self.cache.ready());
 
+        // Wait until the cache has reached the required revision, and serve the list from it. `consistent_read` counts
+        // a list of the most recent state for the metrics: whether it succeeded, and whether it fell back to the store.
         let mut is_cache_behind = false;
         if !bypasses_cache {
             self.cache.wait_ready().await?;

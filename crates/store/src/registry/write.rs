@@ -91,6 +91,7 @@ impl Store {
                 return Err(self.objects.resource.not_found(name));
             }
 
+            // Check the preconditions, and compute the new object.
             let object = self.decode_state(&state)?;
             let object = match self.check_preconditions(&key, name, preconditions, object.as_ref()) {
                 Ok(()) => updater.update(Current { object, revision: state.revision() }).await,
@@ -109,6 +110,7 @@ impl Store {
                 },
             };
 
+            // Skip the write if it would change nothing.
             let plain = self.objects.encode(Cow::Owned(object))?;
             // `stale` means that a write would encrypt the object differently, as after a key rotation.
             if !state.stale && has_same_bytes(&state, &plain) {
@@ -127,6 +129,8 @@ impl Store {
                 }
             }
 
+            // Write the object, if its revision is still the expected one. `lease_for(0)` applies the resource's TTL,
+            // if any.
             let put = Op::Put {
                 key: key.bytes(),
                 value: self.objects.encrypt(&key, &plain)?,
@@ -149,6 +153,8 @@ impl Store {
         check: &mut dyn DeleteCheck,
     ) -> Result<Arc<Stored>, Status> {
         let key = self.key(namespace, name)?;
+        // The first attempt starts from the cached object, if any. `state.confirmed` says whether it came from the
+        // store.
         let mut state = match self.expect_cached(&key) {
             Some(state) => state,
             None => self.read(&key).await?,

@@ -70,6 +70,8 @@ impl Source {
 
     /// Returns a Vault token, from its file or by an AppRole login. After a rejected login, the same role ID and secret
     /// ID are sent again only after a pause, and changed ones at once.
+    ///
+    /// `rejection` remembers the last rejected login between calls.
     pub(super) async fn token(
         &self,
         client: &Client,
@@ -85,6 +87,7 @@ impl Source {
             return Err(last.error.clone());
         }
 
+        // Log in. A success and an outage return here, so `failure` is a rejection.
         let path = format!("auth/{}/login", role.mount);
         let [role_id, secret_id] = ids.each_ref().map(|id| String::from_utf8_lossy(id.expose()));
         let body = json!({"role_id": role_id, "secret_id": secret_id});

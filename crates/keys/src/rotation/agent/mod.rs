@@ -155,6 +155,8 @@ impl Agent {
 
     /// Reads the node's encryption file and the API server's metrics, writes the key manager's plan to the file, and
     /// records it all in `report`. If only the request for the metrics fails, that error is returned inside `Ok`.
+    ///
+    /// The plan, in `orders`, says which keys the file should have. `memory` is what the agent keeps between updates.
     async fn update(
         &self,
         config: &Config,
@@ -168,13 +170,18 @@ impl Agent {
         // The generation is the version of the plan. While it is 0, the file is only reported.
         let generation = orders.plan.generation;
 
+        // Scrape the metrics, which show which file the server has loaded, unless the report already proves that and no
+        // heartbeat is due. The challenge is a token of the manager's, which the report repeats to show that it is
+        // fresh.
         let needs_scrape = is_heartbeat_due || !is_proof_current(config, report, &layout, generation);
         let (scrape, failure) = if needs_scrape { self.scrape().await } else { (None, None) };
         report.observe(&layout, scrape.as_ref(), &config.status.challenge);
 
         let now = self.clock.now();
-        // Padding appends an empty line to force a reload, which is how a server that publishes no hash proves that it
-        // has the file. While the manager follows a KMS, the file is the administrator's and is left alone.
+        // Decide whether to pad the file: to append an empty line, which forces a reload. That is needed if the
+        // server's last load was too close to the file's change to show which came first, or if a server that publishes
+        // no hash is overdue to load it. While the manager follows a KMS, the file is the administrator's and is left
+        // alone.
         let may_pad = !config.spec.follows_kms() && report.loaded_hash != layout.hash;
         let must_pad = match &scrape {
             Some(Scrape::Read(metrics)) if may_pad => {
@@ -188,6 +195,8 @@ impl Agent {
             _ => false,
         };
 
+        // Fetch the planned keys that the node lacks, and write the file. A failed fetch matters only if the write
+        // fails.
         let list_error = self.fetch_missing_keys(&mut file, &orders.plan.keys).await.err();
         let rules = report.next_rules(orders);
         let write = move || {

@@ -53,6 +53,8 @@ pub(super) fn check(platform: &Platform) -> Finding {
 }
 
 /// Detects a distribution that writes the EncryptionConfiguration itself, and so would undo Coffer's key rotation.
+///
+/// `owns` builds the failure for a distribution that controls the file, with advice on what to do instead.
 fn self_hosted(platform: &Platform) -> Option<Concern> {
     let version = platform.version.as_deref().unwrap_or_default();
     let nodes = platform.control_plane.as_deref().unwrap_or_default();
@@ -65,6 +67,7 @@ fn self_hosted(platform: &Platform) -> Option<Concern> {
         )
     };
 
+    // OpenShift shows in its API group, and Talos in the nodes' OS image.
     let mut groups = platform.groups.iter().flat_map(|list| list["groups"].as_array()).flatten();
     if groups.any(|group| group["name"] == "config.openshift.io") {
         return Some(owns("OpenShift", "set spec.encryption of the APIServer named cluster instead"));
@@ -73,6 +76,7 @@ fn self_hosted(platform: &Platform) -> Option<Concern> {
         return Some(owns("Talos", "manage the keys in the machine configuration instead"));
     }
 
+    // Kubespray shows in the name of the encryption file that an API server's Pod is given.
     let pods = platform.pods.as_deref().unwrap_or_default();
     if pods.iter().any(|pod| flag(pod, CONFIG_FLAG).is_some_and(|path| path.ends_with(KUBESPRAY_FILE))) {
         return Some(failed(
@@ -81,6 +85,7 @@ fn self_hosted(platform: &Platform) -> Option<Concern> {
         ));
     }
 
+    // k3s and RKE2 show in the server's version. Any other cluster passes.
     let (name, program) = [("k3s", "k3s"), ("RKE2", "rke2")]
         .into_iter()
         .find(|(_, program)| version.contains(&format!("+{program}")))?;

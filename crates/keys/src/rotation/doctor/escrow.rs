@@ -6,7 +6,10 @@ use crate::rotation::layout::{distinct, names};
 
 /// Checks that backups of etcd contain the encryption keys. Each node's agent keeps them in a Lease, encrypted to age
 /// recipients (the escrow), and confirms regularly that this copy is current.
+///
+/// Returns the evidence that the check has passed, or else the first concern.
 pub(super) fn check(site: &Site) -> Finding {
+    // `known` ends the check as unknown if the Leases could not be read.
     let escrows = known(&site.escrows)?;
     if escrows.is_empty() {
         return Err(warning(

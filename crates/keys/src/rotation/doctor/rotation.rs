@@ -135,7 +135,10 @@ fn agents(site: &Site) -> Finding {
 
 /// Checks that one node's agent has proven which keys its API server has loaded. The key manager requires the same
 /// before it changes the write key or removes a key.
+///
+/// `report` is what the agent of the node `name` has reported, and `all` has every node's name and report.
 fn agent(name: &str, report: &NodeStatus, all: &[(String, NodeStatus)]) -> Result<(), Concern> {
+    // Two agents that report the same server process cannot both be reading their own server.
     let shares = |other: &NodeStatus| report.process().is_some() && other.process() == report.process();
     if let Some((twin, _)) = all.iter().find(|(twin, other)| twin != name && shares(other)) {
         return Err(failed(
@@ -144,8 +147,10 @@ fn agent(name: &str, report: &NodeStatus, all: &[(String, NodeStatus)]) -> Resul
         ));
     }
 
+    // The agent must have written the encryption file, and the server must have loaded it.
     match report.state {
-        // If the server has loaded the file, this state only repeats the condition `Derived`, which has its own check.
+        // If the server has loaded the file, this state only says that a key could not be derived. The condition
+        // `Derived` says so too, and has its own check.
         DeployState::UpdateFailed if report.loaded_generation.is_some() => {}
         DeployState::UpdateFailed | DeployState::RestartFailed => {
             return Err(failed(

@@ -89,6 +89,8 @@ pub(super) fn reload(site: &Site) -> Finding {
 /// Checks that each API server would see a new encryption file. The agent replaces the file by renaming, which a
 /// container notices only if it mounts the directory.
 pub(super) fn mount(site: &Site) -> Finding {
+    // First look for mistakes in the servers' static Pods. `mounts` gives a Pod's encryption file and mount points, and
+    // `pods_where` the names of the Pods that match, if any.
     let fix = "mount the file's directory into the API server's container, not the file";
     let mounts_only_file = |pod: &Json| mounts(pod).is_some_and(|(file, mounts)| mounts.contains(&file));
     if let Some(names) = pods_where(site, mounts_only_file) {
@@ -119,11 +121,14 @@ pub(super) fn mount(site: &Site) -> Finding {
         ));
     }
 
+    // The Pods are proof if every server has one, and each shows where its file is.
     if pods_show_all(site) && pods_where(site, |pod| mounts(pod).is_none()).is_none() {
         return Ok("every static Pod mounts the file's directory".to_owned());
     }
 
-    // An edit in place also reaches a file that is mounted alone, so only the reload of a replaced file is proof.
+    // Otherwise a reload is proof, if every server has loaded the current version (`generation`) of the key manager's
+    // plan, and so a file that an agent has replaced. An edit in place would also reach a file that is mounted alone.
+    // The metrics are from one server, so `only_server` passes only if there is no other.
     let has_loaded_plan = |config: &Config| {
         let reports = config.nodes();
         let generation = config.status.rotation.plan.generation;

@@ -95,6 +95,7 @@ impl Site {
     /// Reads everything that the doctor's checks need from one cluster. A request that fails or takes more than 15
     /// seconds makes only the checks that need it unknown.
     pub async fn read(api: &Api, clock: &dyn Clock) -> Self {
+        // `fact` runs one read with the timeout, and turns its failure into an unknown result that names what was read.
         let get = async |what, resource: &Resource, namespace, name| {
             fact(clock, what, api.get::<Json>(resource, &ObjectKey::new(namespace, name))).await
         };
@@ -113,6 +114,7 @@ impl Site {
             (config, root)
         };
 
+        // Read what concerns the servers and their keys. The escrow is each node's encrypted copy of its keys.
         let (platform, (config, root), metrics, health_checks, running_servers, missing_crds, escrows) = tokio::join!(
             Platform::read(api, clock),
             settings,
@@ -135,7 +137,8 @@ impl Site {
             get("the admission policy bindings", &BINDINGS, "", FENCE),
         );
 
-        // Without settings, unreadable values suggest that etcd was restored to a time before rotation was set up.
+        // Without settings, look for values that the server cannot read. They suggest that etcd was restored to a time
+        // before rotation was set up, so that the servers lack its keys.
         let unreadable = match config {
             Ok(None) => fact(clock, "", async { Ok(orphaned_file(api).await) }).await.ok().flatten(),
             _ => None,

@@ -101,6 +101,9 @@ impl Collection {
 
     /// Lists the encryption keys that the cluster knows of and this export lacks. `underived` are the seed bundles
     /// whose key could not be derived from any known root secret.
+    ///
+    /// A seed bundle is the public input from which one key is derived. A check value is a digest that identifies a
+    /// key.
     fn missing(&self, config: Option<&Config>, underived: &[Json]) -> Vec<Missing> {
         let reports = config.map(Config::nodes).unwrap_or_default();
         // Maps each key in the agents' reports or in the manager's plan to the nodes that have it.
@@ -116,6 +119,7 @@ impl Collection {
             holders.entry(key).or_default();
         }
 
+        // Of these, the keys that have a check value and are not in the export are missing.
         holders.retain(|key, _| !key.check_value.is_empty() && !self.keys.has(key));
         let identified = holders.iter().map(|(key, nodes)| Missing {
             name: key.to_string(),
@@ -139,6 +143,7 @@ impl Collection {
             }
         }
 
+        // Any node may have a key that is known only by name. The root secret comes last, if the export lacks it too.
         let nodes: Vec<String> = reports.iter().map(|(node, _)| node.clone()).collect();
         let named = names.into_iter().map(|name| Missing { name, check_value: None, nodes: nodes.clone() });
         identified.chain(named).chain(config.and_then(|config| self.missing_root(config))).collect()

@@ -137,6 +137,7 @@ impl Members {
         let failed = |reason, message: String| Some(Concern::Failed(Problem::new(reason, message)));
         let unknown = |reason, message: String| Some(Concern::Unknown(Problem::new(reason, message)));
 
+        // Each node's agent must read a server of its own, and must not have failed to get its file loaded.
         for (name, report) in &self.reports {
             if let Some(other) = self.agent_of_same_server(name, report) {
                 let message = format!(

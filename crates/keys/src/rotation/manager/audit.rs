@@ -22,6 +22,9 @@ use crate::rotation::machine::{Counts, Usage, View};
 ///
 /// Returns the number of values by key, the keys of each resource, and the etcd keys of the first values that are not
 /// under the write key.
+///
+/// `view` is the key manager's picture of the nodes and the rotation. An encryption key is identified here by the
+/// prefix that it gives to stored values, whereas the parameter `prefix` is that of all etcd keys.
 pub(super) async fn count(
     api: &Api,
     kv: &dyn Kv,
@@ -39,7 +42,7 @@ pub(super) async fn count(
     let mut counts = Counts::new();
     let mut usage = Usage::new();
     let mut stale = Vec::new();
-    // Whether each resource that has a stored value is managed.
+    // For each resource that has a stored value: whether it is managed, which means that Coffer rotates its keys.
     let mut seen_resources = BTreeMap::new();
     for range in ranges(&root, view) {
         let mut pages = Pages::new(&range, false);
@@ -58,6 +61,7 @@ pub(super) async fn count(
                     continue;
                 }
 
+                // Count the value under its encryption key, and name it if it is among the first under an old one.
                 let prefix = prefix_of(&item.value, &held);
                 check.add(&prefix, &item.key, &item.value);
                 let is_stale = write_key.is_some_and(|write_key| write_key.prefix != prefix);

@@ -269,6 +269,8 @@ fn approval_delay_sufficient(observed: &Observed, view: &View<'_>) -> Option<Fin
 
 /// Computes the condition `Paired`: returns why the Standby may be unable to read what the Active writes with local
 /// keys.
+///
+/// Local keys are those in the encryption file, as opposed to a KMS. `None` means that nothing is wrong.
 fn paired(observed: &Observed, view: &View<'_>, status: &Status) -> Option<Finding> {
     // `view.peer` has the keys that the other site publishes. First come the problems that either site can see.
     let mismatch = view.peer.and_then(|peer| match view.role {
@@ -276,13 +278,15 @@ fn paired(observed: &Observed, view: &View<'_>, status: &Status) -> Option<Findi
         Role::Standby => pair::mismatch(peer, &status.keyring),
     });
 
-    // `KeyNotLoaded` is ignored here, because every rotation has a period in which the Standby is still loading.
+    // Add the problem that the replicator has reported. `KeyNotLoaded` is ignored, because every rotation has a period
+    // in which the Standby is still loading.
     let reported =
         observed.peer.problem.clone().filter(|problem| problem.reason != pair::Reason::KeyNotLoaded);
     if let Some(problem) = mismatch.or(reported) {
         return Some(failed(&format!("{:?}", problem.reason), problem.message));
     }
 
+    // In a pair, the file must not encrypt a resource with keys that rotation does not manage.
     if let Some(name) = view.peer.and_then(|_| unmanaged_resource(view)) {
         let message =
             format!("the file encrypts {name}; add it to spec.resources so that it can be replicated");
@@ -301,12 +305,14 @@ fn paired(observed: &Observed, view: &View<'_>, status: &Status) -> Option<Findi
             .then(|| unknown("StandbyNotReady", "no Standby has reported in the last 5 minutes"));
     };
 
+    // The Standby must have the key with which the Active writes now.
     let is_missing = |key: &&KeyId| !standby.holds(&key.prefix, &key.check_value);
     if let Some(write) = view.state.plan.write.as_ref().filter(is_missing) {
         return Some(failed("StandbyNotReady", format!("the Standby has not loaded the write key {write}")));
     }
 
-    // The next write key is a problem only if the Standby has had five minutes to load it.
+    // The next write key (`target`) counts once this site's servers have loaded it (`prepared`). It is a problem only
+    // if the Standby has had five minutes to load it.
     let target = view.state.target.as_ref().filter(|target| target.prepared)?;
     let key = target.key.as_ref().filter(is_missing)?;
     (!is_recent(target.added_at, view.now, STALE_AFTER)).then(|| {

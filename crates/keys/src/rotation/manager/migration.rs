@@ -46,9 +46,11 @@ pub(super) async fn advance(
     // A checkpoint keeps the names of only the first failures, so the others are carried over as a number.
     let unnamed_failures = failed_before.saturating_sub(progress.failed());
 
+    // Rewrite the objects that this site owns, at the configured rate. On a Standby, that omits the replicated ones.
     let options = Options { rate: observed.config.spec.rate(), clock: manager.clock.clone() };
     let objects = OwnObjects { client, observed };
-    // The run stops after the first page that had an object, and so skips empty pages.
+    // The callback interrupts the run after the first page that had an object, which shows as `Stopped::Keep`. Empty
+    // pages are thus skipped.
     let done = progress.done();
     let mut stop_after_page =
         |now: &Progress| if now.done() == done { Ok(()) } else { Err(io::ErrorKind::Interrupted.into()) };

@@ -89,6 +89,9 @@ pub(super) struct Peer {
 impl Observed {
     /// Completes one observation for the key manager: reads the API servers and the other site's state, and combines
     /// them with the settings, role and keys that the caller has read.
+    ///
+    /// `role` says whether this site is the Active or the Standby, and `marker` is the ConfigMap that makes it a
+    /// Standby.
     pub(super) async fn read(
         api: &Api,
         clock: &dyn Clock,
@@ -97,9 +100,11 @@ impl Observed {
         keys: Result<Keys, ApiError>,
     ) -> Result<Self, ApiError> {
         let now = clock.now();
+        // `members` has the agents' reports, and `departed` names the silent agents whose nodes have left the cluster.
         let (members, departed) = nodes::read(api, &config, now).await?;
 
-        // One value that a server cannot decrypt breaks every list of its resource, and the pass must repair that.
+        // If the keys could not be listed, continue without them, and keep the cause in `unlisted`. One value that a
+        // server cannot decrypt breaks every list of its resource, and the manager must be able to repair that.
         let (Keys { secrets, derivation }, unlisted) = match keys {
             Ok(keys) => (keys, None),
             Err(error) => (Keys::default(), Some(secrets_unreadable(&config, &error))),
@@ -113,7 +118,8 @@ impl Observed {
         };
         let peer = Peer { replicating: is_replicating(api, now).await?, ..peer };
 
-        // The state machine gets only the IDs of keys, and never their bytes.
+        // Prepare the state machine's input, which has only the IDs of keys and never their bytes. A bundle is the
+        // public seed from which one key is derived.
         let bundles = derivation.bundles.iter().map(|bundle| Bundle {
             revision: bundle.revision,
             key: bundle.key.as_ref().map(|key| key.id.clone()).map_err(Problem::clone),

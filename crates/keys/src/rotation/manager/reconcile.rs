@@ -84,14 +84,15 @@ impl<'a> Leader<'a> {
     async fn reconcile(&mut self) -> Result<Duration, Error> {
         let Manager { api, clock, .. } = self.manager;
         let Some(mut observed) = self.observe().await? else { return Ok(Duration::MAX) };
-        // The agents' encrypted copies of their keys must stay readable in backups.
+        // Each agent reports an encrypted copy of its keys (its escrow). If encryption at rest would hide these copies
+        // in backups, write them to an etcd key of their own.
         escrow::copy_if_encrypted(self.manager, &mut observed).await;
         if observed.config.spec.follows_kms() {
             return self.follow_kms(&observed).await;
         }
 
-        // The guard runs the state machine, and returns a step that is safe to perform. A problem that only the manager
-        // can see, such as a missing permission, replaces that step.
+        // Choose the step and perform it. The guard runs the state machine, and returns a step that it has `cleared` as
+        // safe. A problem that only the manager can see, such as a missing permission, replaces that step.
         let cleared = self.guard.step(&observed.view(), &observed.members, observed.unlisted.as_ref());
         let mut cleared = match self.obstacle(&observed, cleared.step()).await {
             Some(problem) => Cleared::from(problem),
@@ -102,6 +103,7 @@ impl<'a> Leader<'a> {
             cleared = Problem::new("StepFailed", error.to_string()).into();
         }
 
+        // Build the status. The migration is the rewriting of all objects under the new key.
         let step = cleared.step();
         self.conclude_migration(&observed, step);
         let mut status = summary::status(&observed, &self.guard, &cleared, self.migration.clone());
@@ -119,6 +121,7 @@ impl<'a> Leader<'a> {
         self.write_status(&observed.config, status, &observed.departed).await?;
         states?;
 
+        // After an action, the next step follows at once. A wait sets no timer, unless it is for removing old keys.
         result.map(|()| match step {
             Step::Wait(Wait::PruneDelay) => observed.policy.prune_delay,
             Step::Wait(_) => Duration::MAX,

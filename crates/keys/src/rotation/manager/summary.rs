@@ -219,6 +219,7 @@ pub(super) fn log_changes(before: &Status, after: &Status) {
 /// Publishes the key manager's status as Prometheus gauges. A replica that does not lead passes `None`, which removes
 /// all series.
 pub(super) fn export(registry: &Registry, status: Option<(&Config, &Status)>) {
+    // Each of these collects the series of one gauge. `number` adds a series with its label values.
     let mut revision = Counted::default();
     let mut phase = Counted::default();
     let mut healthy = Counted::default();
@@ -258,6 +259,7 @@ pub(super) fn export(registry: &Registry, status: Option<(&Config, &Status)>) {
         }
     }
 
+    // Replace all series of each gauge, so that those which no longer apply disappear.
     let gauge = |name, help, labels: &'static [&'static str], series| {
         registry.gauge(name, help, labels).replace(series)
     };

@@ -38,6 +38,8 @@ impl StoredObjects {
 /// Finds the objects that have no owner left at this revision of the target, and still exist a moment later.
 ///
 /// Copies of the source's objects, and keys that the rules ignore, are not reported.
+///
+/// The target is the Standby's etcd, and the source the Active's. `gate` decrypts values, as far as it has their keys.
 pub(super) async fn find(
     link: &Link,
     rules: &Rules,
@@ -73,6 +75,7 @@ pub(super) async fn find(
         }
     }
 
+    // The candidates are the objects whose owners are all certainly gone.
     dependents.retain(|(_, owners)| owners.iter().all(|owner| stored.lacks(owner)));
     if !dependents.is_empty() {
         // The garbage collector may be about to delete them.

@@ -220,6 +220,8 @@ pub(super) fn distinct(active: &Facts, standby: &Facts) -> Result<(), Stopped> {
 }
 
 /// Returns the steps of `coffer sync pair` that remain, or the reason why the sites must not be paired.
+///
+/// `active` and `standby` are what was read from each site, and `state` is what concerns both.
 pub(super) fn pair(active: &Facts, standby: &Facts, state: &PairState) -> Result<Vec<Step>, Stopped> {
     distinct(active, standby)?;
     // The marker is the ConfigMap that makes a site a Standby.
@@ -233,11 +235,14 @@ pub(super) fn pair(active: &Facts, standby: &Facts, state: &PairState) -> Result
         ));
     }
 
+    // Fail unless the second site may become a Standby; `proof` has the reason why it may. `derives` says for each site
+    // whether it already derives its encryption keys from a root secret.
     let proof = Demotable::prove(active, standby, state)?;
     let derives = check_lineages(active, standby, state.group.as_deref())?;
 
-    // For a complete pair, the command only repairs and verifies. Otherwise it also marks the Standby, and records
-    // the end of the pairing.
+    // For a complete pair, the command only repairs and verifies. Otherwise it also marks the Standby, and records the
+    // end of the pairing. A marker is settled if it notes neither a planned failover's handover nor an unfinished
+    // pairing, and `past.established` means that the Standby is a proven replica of this Active.
     let has_begun = standby.is_pairing_with(active);
     let has_settled_marker =
         standby.marker.as_ref().is_some_and(|marker| marker.handover.is_none() && marker.pairing.is_none());
@@ -247,7 +252,8 @@ pub(super) fn pair(active: &Facts, standby: &Facts, state: &PairState) -> Result
     let mut steps = Vec::new();
     let mut add = |needed: bool, step| steps.extend(needed.then_some(step));
     let sites = [(Role::Active, active), (Role::Standby, standby)];
-    // An interrupted failover has left a record that stops replicators.
+    // An interrupted failover has left a record of the promotion, which stops replicators until it is withdrawn. It may
+    // also have left the Active's key rotation paused, which `EndPause` undoes below.
     add(standby.marker.is_some() && standby.promotion.is_some(), Step::Withdraw);
     // The fence is the admission policy that keeps whichever site is the Standby from running Jobs.
     for (role, site) in sites {
@@ -256,6 +262,7 @@ pub(super) fn pair(active: &Facts, standby: &Facts, state: &PairState) -> Result
     add(is_incomplete && !has_begun, Step::Mark(proof));
     add(state.abandoned_pause, Step::EndPause);
 
+    // `past.rejected` means that the Standby's record of earlier replication does not apply to this Active.
     let awaits_replicator = !standby.replicating || state.past.rejected;
     let resumes = is_incomplete && standby.rotation.as_ref().is_some_and(|rotation| rotation.paused);
     if state.unmanaged {
@@ -275,12 +282,15 @@ pub(super) fn pair(active: &Facts, standby: &Facts, state: &PairState) -> Result
         add(!derives, Step::Configure(role));
     }
 
+    // Wait for each site's key manager and agents, and for the manager to take the site's role.
     let [active_keys, standby_keys] = [active, standby].map(|site| site.rotation.clone().unwrap_or_default());
     for (role, rotation) in [(Role::Active, &active_keys), (Role::Standby, &standby_keys)] {
         add(!rotation.has_manager || !rotation.has_agents, Step::AwaitServices(role));
         add(rotation.has_manager && rotation.role != Some(role), Step::AwaitRole(role));
     }
 
+    // Resume the Standby's key rotation, wait for a derived key and for replication, compare the sites, and show the
+    // user what is not replicated.
     add(resumes, Step::Resume);
     add(is_incomplete && !standby.replicating && !active_keys.settled, Step::AwaitDerivedKey);
     add(awaits_replicator, Step::AwaitReplicator);
@@ -332,7 +342,8 @@ pub(super) fn failover(standby: &Facts, active_site: &ActiveSite<'_>) -> Result<
         (Some(marker), promotion) => {
             steps = steps_before_promotion(standby, active_site)?;
             let proof = Promotable(marker.uid.clone());
-            // Announcing writes that record, which stops the replicators.
+            // Announcing writes that record, which stops the replicators. Once none holds the Lease, `Promote` deletes
+            // the marker.
             let unannounced = promotion.is_none() || steps.contains(&Step::Withdraw);
             if unannounced {
                 steps.push(Step::Announce(proof.clone()));
@@ -351,7 +362,8 @@ pub(super) fn failover(standby: &Facts, active_site: &ActiveSite<'_>) -> Result<
         steps.push(Step::AwaitLifting);
     }
     steps.push(Step::Wake);
-    // The wait for the manager comes last, because it may be down and no other step needs it.
+    // The wait for the key manager to take the role Active comes last, because it may be down and no other step needs
+    // it.
     if standby.rotation.as_ref().is_some_and(|rotation| rotation.role != Some(Role::Active)) {
         steps.push(Step::AwaitPromotion);
     }

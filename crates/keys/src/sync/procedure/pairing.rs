@@ -194,7 +194,10 @@ impl<'a> Pairing<'a> {
 
     /// Adds to `entry` the commands that start what key rotation still lacks on the site: an agent next to each API
     /// server, and the key manager.
+    ///
+    /// `entry` is the step of the pairing as it is shown to the user.
     async fn describe_services(&self, site: &Site, entry: &mut Entry) -> Result<(), Stopped> {
+        // Take the nodes' names from the status of key rotation (`report`), or else from what is known of the site.
         let report = site.report().await?;
         let known = report.iter().flat_map(|report| &report.nodes);
         // A node has the hash of its encryption file only once its agent has reported.
@@ -226,6 +229,7 @@ impl<'a> Pairing<'a> {
             )];
         }
 
+        // A missing or outdated status means that no key manager is running.
         if report.is_none_or(|report| !report.is_current(self.link.clock.now())) {
             entry.commands.push(site.manager_command());
             // The marker ConfigMap makes the site a Standby, and a manager exits when its site's role changes.

@@ -215,6 +215,8 @@ fn is_equivalent<'a>(path: &str, mut source: Object<'a>, mut target: Object<'a>)
         // Whether a Job has finished must be equal, because it would run again on a site that missed its end.
         let is_finished = resource == "jobs" && status.is_some_and(|status| is_finished(&status));
 
+        // Strip what is particular to a resource: a ClusterRole's aggregated rules, a ControllerRevision's number, the
+        // site's CA in a token's Secret, and the replicas of a scaled workload.
         match resource {
             "clusterroles" if body.count(AGGREGATION_RULE) > 0 => drop(body.remove(RULES)),
             "controllerrevisions" if is_generated => drop(body.remove(REVISION)),

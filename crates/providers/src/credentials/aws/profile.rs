@@ -120,6 +120,9 @@ impl Profiles {
     }
 
     /// Follows `source_profile` from the profile `selected` to one that has credentials.
+    ///
+    /// The result has the first credentials (`base`), and the roles to assume with them, in order. `Base::Host` stands
+    /// for the credentials of the container or instance.
     fn chain(&self, selected: &str, context: &ProviderContext) -> Result<Chain> {
         let mut name = selected.to_owned();
         let mut roles = Vec::new();
@@ -139,6 +142,7 @@ impl Profiles {
                 return Err(invalid("is part of a source_profile cycle"));
             }
 
+            // Reject a setting that Coffer lacks, unless the profile simply uses its access key.
             let role = profile.role();
             let unsupported = UNSUPPORTED.into_iter().find(|setting| profile.0.contains_key(*setting));
             if let Some(setting) = unsupported.filter(|_| key.is_none() || role.is_some()) {
@@ -148,6 +152,8 @@ impl Profiles {
                 )));
             }
 
+            // Only a role with a `source_profile` continues the loop. Each role goes to the front, because the walk
+            // runs from the role that is assumed last to the first.
             let [source_profile, source, token_file] =
                 ["source_profile", "credential_source", "web_identity_token_file"]
                     .map(|key| profile.text(key));

@@ -73,6 +73,8 @@ pub(super) async fn check_login(
 
 /// Creates or re-enables the database login that `state` names, with `password`, and writes its mark. Fails if somebody
 /// else has taken the name since it was chosen. Returns warnings.
+///
+/// The mark is Coffer's note on the login, which says who owns it. An emergency is the replacement of a leaked login.
 pub(super) async fn enable(
     mut server: Box<dyn Connection>,
     spec: &Spec,
@@ -83,6 +85,8 @@ pub(super) async fn enable(
     let namespace = context.namespace(None)?;
     let username = &state.username;
 
+    // Read the role's logins under a lock. `progress` says whether this one is absent, disabled, or already enabled by
+    // an earlier attempt.
     server.lock(&spec.role).await?;
     let logins = read_logins(&mut *server, spec, namespace).await?;
     let Some(progress) = logins.progress(state) else {
@@ -96,7 +100,8 @@ pub(super) async fn enable(
     // it a setting with which its successor fails the check, so an emergency's second attempt copies none.
     let is_repeated_emergency = state.claim.is_emergency && progress == Progress::Enabled;
     let predecessor = logins.predecessor(state).filter(|_| !is_repeated_emergency);
-    // The serial orders the namespace's logins, and a repeated attempt keeps its own.
+    // Build the new mark. The serial orders the namespace's logins, and a repeated attempt keeps its own. `due` is the
+    // time until which the operator promises to keep the login.
     let serial = last.filter(|it| it.state.id == state.id).map(|it| it.serial);
     let mark = Mark {
         namespace: namespace.to_owned(),
@@ -108,7 +113,8 @@ pub(super) async fn enable(
         is_retired: Some(false),
         leaked_at: None,
     };
-    // `copied` lists the PostgreSQL settings that Coffer has put on a login, as opposed to those that a person made.
+    // Have the server create or enable the login. `copied` lists the PostgreSQL settings that Coffer has put on a
+    // login, as opposed to those that a person made.
     let grant = Grant {
         username,
         password,

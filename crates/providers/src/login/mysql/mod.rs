@@ -95,6 +95,7 @@ async fn log_in(
 ) -> Result<Result<Conn, Error>> {
     let password = str::from_utf8(credential.password.expose())
         .map_err(|_| config("the password is not valid UTF-8"))?;
+    // A given CA replaces the built-in ones. The mode `require` encrypts without checking the certificate.
     let tls = SslOpts::default()
         .with_disable_built_in_roots(database.authority.is_some())
         .with_root_certs(database.authority.iter().map(|pem| pem.clone().into()).collect())
@@ -116,6 +117,7 @@ async fn log_in(
         // A server can ignore the character set of the handshake, and quoting depends on it.
         .init(vec!["SET NAMES utf8mb4, autocommit = 1, wait_timeout = 15"]);
 
+    // The outer error of an attempt is a failure to connect, after which the next address is tried.
     let attempt = |address: SocketAddr| {
         let login =
             Conn::new(options.clone().resolved_ips(Some(vec![address.ip()])).tcp_port(address.port()));

@@ -122,6 +122,9 @@ struct Plan {
 /// Decides which settings a PostgreSQL `login` gets when it is issued, since it inherits none. What somebody has set on
 /// it stays. Other settings come from the `predecessor` that it replaces, unless they were copies from the `role`, and
 /// else from the `role`. A copy whose source is gone is reset.
+///
+/// A setting's key applies to one database or, in its `general` form, to all. A value `disables` a user if it is a
+/// connection limit of 0, which must not spread to another. A change to `None` is a reset.
 fn plan(role: &Settings, login: &Login<'_>, predecessor: &Login<'_>) -> Plan {
     // Collect the value that each setting should have, with where it comes from.
     let mut wanted = BTreeMap::new();

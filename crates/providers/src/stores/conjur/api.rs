@@ -80,7 +80,8 @@ impl Api {
     async fn login_request(&self) -> Result<Request> {
         let context = &self.context;
         let account = segment(self.account()?)?;
-        // `label` keeps a user name, which comes from a Secret, out of errors.
+        // `request` builds the POST to one of Conjur's authenticators. Errors show its `label`, the URL without the
+        // identity, because a user name comes from a Secret.
         let request = |authenticator: &str, identity: &str| -> Result<Request> {
             let url = format!("{}/{authenticator}/{account}", self.spec.api_url());
             let identity =

@@ -23,6 +23,8 @@ impl StoreBackend for Conjur {
     const CAPABILITIES: Capabilities = Capabilities::ReadWrite;
     type Spec = Spec;
 
+    /// Checks that the URL and the login method's required fields are set, and that a store of this `scope` may use the
+    /// namespaces in its references. It has no warnings to return.
     fn validate(spec: &Spec, scope: &Scope) -> Result<Vec<String>> {
         if spec.url.is_empty() {
             return Err(config("conjur URL cannot be empty"));

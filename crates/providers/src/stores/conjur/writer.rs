@@ -27,6 +27,8 @@ impl SecretWriter for Api {
         true
     }
 
+    /// Writes the pushed values as variables of the policy that the remote key names. All are checked before the first
+    /// write, and unchanged ones are skipped.
     async fn push(&self, push: &Push<'_>) -> Result<()> {
         let key = &push.remote.key;
         let (parent, policy) = key.rsplit_once('/').ok_or_else(|| {

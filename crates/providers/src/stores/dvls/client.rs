@@ -50,12 +50,14 @@ impl Api {
             return Ok(Some(Location { vault, entry }));
         }
 
+        // The key is a folder and a name. The server separates folders with backslashes.
         let key = key.trim().replace('/', "\\");
         let (path, name) = key.rsplit_once('\\').unwrap_or(("", &key));
         if name.is_empty() {
             return Err(config("entry name cannot be empty"));
         }
 
+        // Search for the name, and fail if an entry in the response lacks its type or name.
         let mut entries =
             self.list("ListEntries", &format!("/{vault}/entry"), &[("name", name), ("path", path)]).await?;
         for entry in &entries {

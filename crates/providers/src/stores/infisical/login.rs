@@ -23,6 +23,7 @@ const KEY_VARIABLES: [&str; 2] =
 /// the body of its login request. `None` if it sets no such method.
 pub(super) async fn proof(auth: &Auth, context: &ProviderContext) -> Result<Option<(&'static str, Json)>> {
     let read = |selector| read(context, selector);
+    // Every method but the first yields its name, the ID of the Infisical identity, and the proof for that identity.
     let (method, identity, mut body) = if let Some(auth) = &auth.universal {
         let id = read(&auth.client_id).await?;
         let secret = read(&auth.client_secret).await?;

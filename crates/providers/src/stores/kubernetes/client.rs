@@ -74,6 +74,8 @@ impl SecretsClient for Client {
         self.search(find).await.map(|search| search.values)
     }
 
+    /// Returns the namespace's Secrets that match `find`, each as a JSON object of its values. Tags select by label,
+    /// and take precedence over a pattern for the name.
     async fn search(&self, find: &Find) -> Result<Search> {
         let pattern = match &find.name {
             _ if !find.tags.is_empty() => NamePattern::new("").await?,
@@ -109,7 +111,7 @@ impl SecretsClient for Client {
             };
             match self.api.for_each("ListSecrets", request, &["SecretList"], keep).await {
                 Err(error) if Budget::current().is_exhausted() => return Err(error),
-                // A page of large Secrets exceeds the size limit of a response.
+                // A page of large Secrets can exceed the size limit of a response. The single reads then take over.
                 Ok(()) | Err(ProviderError::Retryable(_)) => {}
                 Err(error) => return Err(error),
             }

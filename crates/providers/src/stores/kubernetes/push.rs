@@ -68,6 +68,7 @@ impl SecretWriter for Client {
         true
     }
 
+    /// Applies `pushes`, which all go to one remote Secret, and creates or updates that Secret in a single write.
     async fn push_properties(&self, pushes: &[Push<'_>]) -> Result<()> {
         let Some(push) = pushes.first() else { return Ok(()) };
         if push.remote.property.is_empty() && !push.secret_key.is_empty() {
@@ -76,6 +77,7 @@ impl SecretWriter for Client {
             ));
         }
 
+        // Compute the Secret as it should be. `resolve` returns an entry's options and the namespace that they select.
         let (_, namespace) = &self.resolve(&push.destination())?;
         let current = self.get(namespace, &push.remote.key).await?;
         let mut secret = current.clone().unwrap_or_else(|| Secret::named(&push.remote.key));
@@ -83,6 +85,7 @@ impl SecretWriter for Client {
             secret = updated(secret, push, &self.resolve(&push.destination())?.0)?;
         }
 
+        // Write it, unless nothing changes, or Kubernetes or an ExternalSecret would conflict with the result.
         match current {
             // A token's Secret names its ServiceAccount by UID, and Kubernetes deletes one that names another.
             None if secret.secret_type == "kubernetes.io/service-account-token"
@@ -248,7 +251,8 @@ fn updated(mut secret: Secret, push: &Push<'_>, options: &Options) -> Result<Sec
     let is_foreign = |(key, value): (&String, &SecretBytes)| {
         *key != push.remote.property && !source.data.values().any(|own| own == value)
     };
-    // Tools prune by label, so the source's labels would hand someone else's Secret to the source's owner.
+    // Somebody else's Secret does not get the source's labels and annotations. Tools prune by label, so the labels
+    // would hand it to the source's owner.
     if options.target_merge_policy != "Replace"
         && (found_empty || adds_to_existing && secret.values()?.iter().any(is_foreign))
     {
@@ -262,6 +266,8 @@ fn updated(mut secret: Secret, push: &Push<'_>, options: &Options) -> Result<Sec
         secret.metadata.annotations.insert(FOUND_EMPTY.to_owned(), "true".to_owned());
     }
 
+    // Replace all data, or set one key. A new key such as `a.b` is rejected if readers now get the member `b` of the
+    // JSON in `a` under that name, because it would hide that value.
     if push.remote.property.is_empty() {
         secret.data =
             source.data.iter().map(|(key, value)| (key.clone(), BASE64_STANDARD.encode(value))).collect();

@@ -67,11 +67,14 @@ impl SecretWriter for Client {
         true
     }
 
+    /// Writes `pushes`, which all go to one Vault secret, in a single write. An empty property stands for the whole
+    /// secret. The marker is the entry by which a secret shows that it was pushed, and a `versioned` mount is KV v2.
     async fn push_properties(&self, pushes: &[Push<'_>]) -> Result<()> {
         let Some(PushRef { key, property }) = pushes.first().map(|push| push.remote) else { return Ok(()) };
         let values = pushes.iter().map(Push::text).collect::<Result<Vec<_>>>()?;
         let properties: Vec<&str> = pushes.iter().map(|push| push.remote.property.as_str()).collect();
 
+        // Read the secret. Fail if a mount that should be KV v2 is v1, or if the secret exists without the marker.
         let _writing = self.writing.lock().await;
         let current = self.current(key).await?;
         self.check_engine(key, &current)?;
@@ -79,6 +82,7 @@ impl SecretWriter for Client {
             return Err(cloud::not_managed("secret not managed by external-secrets", key));
         }
 
+        // Compute the new fields, and stop if a read would return the same as now.
         let mut fields = updated(current.fields.as_ref(), property, values[0].expose())?;
         for (property, value) in properties.iter().zip(&values).skip(1) {
             fields = updated(Some(&fields), property, value.expose())?;
@@ -92,10 +96,13 @@ impl SecretWriter for Client {
             return Ok(());
         }
 
+        // If somebody has deleted the newest version, fail unless the new one keeps the keys of the last readable one.
         if self.mount.versioned && !property.is_empty() {
             self.check_restart(key, &current, &properties).await?;
         }
-        // The marker comes first: data without it could never be updated again.
+        // Write the metadata before the data, which could never be updated again without the marker. If a whole push
+        // changes the set of keys, `checkpoint` notes that, or a later deletion would take it for another writer's
+        // change.
         if self.mount.versioned && current.metadata[METADATA][MARKER] != OWNER {
             self.mark(key, &current, None).await?;
         }
@@ -104,7 +111,8 @@ impl SecretWriter for Client {
         }
 
         let response = self.store(key, fields, current.version).await?;
-        // KV v2 responds with the new version. KV v1 accepts any path, and responds with nothing.
+        // KV v2 responds with the new version. KV v1 accepts any path and responds with nothing, so an empty response
+        // calls for another check of the mount's version.
         if self.mount.versioned && response.expose().is_empty() {
             self.check_engine(key, &self.current(key).await?)?;
         }

@@ -41,6 +41,7 @@ impl AccessKey {
             headers.push(("x-security-token", text(token)?));
         }
 
+        // The message to sign has the time, the scope, and a hash of the request in its canonical form.
         let (names, lines): (Vec<_>, String) =
             headers.iter().map(|(name, value)| (*name, format!("{name}:{value}\n"))).unzip();
         let names = names.join(";");

@@ -105,6 +105,8 @@ impl Endpoint {
 
     /// Creates an endpoint whose templates see the Secrets in `references`, and also the given `secrets`, by their
     /// names.
+    ///
+    /// `dialect` chooses the rules for templates and redirects. `Upstream` stands for those of ESO.
     pub(crate) async fn with_values(
         spec: RequestSpec,
         references: Vec<TemplateSecret<SecretKeySelector>>,
@@ -118,6 +120,7 @@ impl Endpoint {
             )));
         }
 
+        // Read the Secrets, within the limit on their total size. Each must have the label that lets a webhook use it.
         let mut size = 0;
         for TemplateSecret { name, secret_ref } in references {
             check_label(&secret_ref, context).await?;
@@ -129,6 +132,7 @@ impl Endpoint {
             secrets.entry(name).or_default().extend(SecretMap::clone(&data));
         }
 
+        // Set up TLS, the timeout and, if the spec has it, NTLM authentication.
         let mut options =
             Options::from(Tls { authority: spec.trust.authority(context).await?, identity: None });
         options.timeout = timeout(&spec)?.unwrap_or(options.timeout);
@@ -139,6 +143,7 @@ impl Endpoint {
             ntlm = Some(Ntlm::new(auth, options.clone(), context).await?);
         }
 
+        // Under ESO's rules, a missing variable prints `<no value>`. Otherwise it is an error.
         let missing = if dialect == Dialect::Upstream { MissingKey::NoValue } else { MissingKey::Error };
         let engine = Engine::new(context.clock().clone(), context.random().clone()).with_missing_key(missing);
         Ok(Self {
@@ -270,6 +275,8 @@ impl Endpoint {
     }
 
     /// Sends a request and follows redirects. Headers, body and NTLM credentials never reach another host.
+    ///
+    /// Only an endpoint with ESO's rules (`Dialect::Upstream`) follows redirects. Any other returns the first response.
     async fn send(&self, operation: Operation<'_>, mut request: http::Request<Vec<u8>>) -> Result<Response> {
         let mut ntlm = self.ntlm.as_ref();
         for _ in 0..REDIRECT_LIMIT {
@@ -285,6 +292,8 @@ impl Endpoint {
                 return Ok(response);
             }
 
+            // Return a response that is no redirect. 307 and 308 keep the method and body, and the others continue with
+            // GET.
             let head = Answer {
                 status: response.status,
                 headers: response.headers.clone(),
@@ -341,6 +350,9 @@ impl Templates {
 
     /// Renders the templates of the URL, headers and body into a request, and returns it with the number of rendered
     /// bytes. `remote` has the variables under `.remoteRef`, and a given `body` replaces the body's template.
+    ///
+    /// `meter` limits the work of rendering. `lacks_member` finds `<no value>` in rendered text, and `require_members`
+    /// fails on it.
     fn request(
         &self,
         meter: &Meter,
@@ -368,6 +380,8 @@ impl Templates {
             }
         };
 
+        // Render the URL with escaped variables. HttpCredential's are passed as they are, because its URL escapes every
+        // value anyway.
         let escaped: SecretMap = match self.dialect {
             Dialect::Upstream | Dialect::Exchange => {
                 remote.iter().map(|(name, value)| (name.clone(), query_escape(value))).collect()

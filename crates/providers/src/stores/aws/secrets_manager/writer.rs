@@ -72,7 +72,9 @@ impl SecretWriter for SecretsManager {
         Some("uuid/")
     }
 
+    /// Writes the value to Secrets Manager: creates the secret, or updates one whose tags show that it was pushed.
     async fn push(&self, push: &Push<'_>) -> Result<()> {
+        // `desired` has the name, tags, policy and other settings that the PushSecret asks for.
         let desired = self.desired(push).await?;
         let value = match desired.metadata.secret_push_format.as_str() {
             "string" => push.text()?,
@@ -87,7 +89,7 @@ impl SecretWriter for SecretsManager {
             return Err(cloud::not_managed(NOT_MANAGED, &desired.name));
         }
         if !secret["DeletedDate"].is_null() {
-            // Its name stays taken until the recovery window is over.
+            // Cancel the scheduled deletion, because the name stays taken until the recovery window is over.
             let restored = self.api.call("RestoreSecret", &json!({"SecretId": desired.name})).await;
             restored.map_err(|failure| {
                 ProviderError::from(failure).context("cannot cancel the scheduled deletion of the secret")
@@ -106,6 +108,7 @@ impl SecretWriter for SecretsManager {
         }
         updated?;
 
+        // Update the description and the KMS key, if the PushSecret states others than the secret has.
         if let Some(mut input) = changed_details(&desired, &secret) {
             input["ClientRequestToken"] = json!(self.request_token()?);
             match self.api.call("UpdateSecret", &input).await {

@@ -55,6 +55,7 @@ impl Quotas {
     async fn charge(&self, request: &Admission<'_>, counted: &Counted, object: &Value) -> Result<(), Status> {
         let resource = GroupResource::new("", "resourcequotas");
         let namespace = &request.attributes.namespace;
+        // `demand` describes what this write would consume. `counted` says how its resource counts against a quota.
         let demand = || Demand { request, counted, object, now: self.clock.now() };
 
         // `limited` lists the resources that may be used only where a quota covers them.
@@ -66,6 +67,7 @@ impl Quotas {
             return Ok(());
         }
 
+        // Hold the namespace's lock while charging, so that this server's own requests do not conflict over its quotas.
         let _charging = self.lock(namespace).lock().await;
         let mut uncharged: Vec<String> = cached.iter().map(|quota| quota.name().to_owned()).collect();
         let mut last_error = None;

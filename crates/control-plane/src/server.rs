@@ -127,8 +127,8 @@ impl ControlPlane {
         let settings = options.storage;
         let selection = options.controllers;
 
-        // Open the storage. The guard blocks writes of Secrets while stored ones use a different key under the name of
-        // the key for new writes.
+        // Open the storage. `watched` is the file of the encryption configuration, if there is one. The guard blocks
+        // writes of Secrets while stored ones use a different key under the name of the key for new writes.
         let Configured { encryption, watched, metrics } = options.encryption;
         let (guard, transformers) =
             key_guard::Guard::new(&clusters, &prefix, encryption.current().transformers(), &clock);
@@ -139,6 +139,8 @@ impl ControlPlane {
             transformers,
             lease_reuse: settings.lease_reuse,
         });
+        // The foundation is the server without its request policy. It already gives access to the stored objects, which
+        // authentication and admission need.
         let foundation = Foundation::open(ApiServerConfig {
             storage: storage.clone(),
             clock: clock.clone(),
@@ -155,7 +157,7 @@ impl ControlPlane {
         let security = Security::with(security, &access, objects.clone(), clock.clone(), random.clone())
             .map_err(|error| Error::from_source(ErrorKind::Security, error))?;
 
-        // Add admission, the audit log and Coffer's own routes to the request policy.
+        // `policy` is what the server applies to each request. Add admission, the audit log and Coffer's own routes.
         let mut policy = policy::policy(&security);
         policy.kubelets = options.kubelets;
         policy.admission = options.admission.chain(Dependencies {
@@ -190,7 +192,8 @@ impl ControlPlane {
         let reconciler = |address| Reconciler::new(address, leases, &prefix, objects.clone(), clock.clone());
         let endpoints = options.endpoint.map(reconciler).transpose().map_err(invalid_prefix)?;
 
-        // Start the background tasks and the controllers.
+        // Start the background tasks: the reloading of the encryption and access settings, the watches that keep the
+        // RBAC and Node authorizers up to date, and the selected controllers.
         let stop = CancellationToken::new();
         let mut tasks = JoinSet::new();
         if let Some(watched) = watched {
@@ -209,6 +212,7 @@ impl ControlPlane {
             Survey { objects: objects.clone(), storage: storage.clone(), clusters, prefix, runs_controllers };
         tasks.spawn(storage.maintain(settings.compaction_interval, stop.clone()));
 
+        // This will hold the task that keeps the server among the endpoints of the Service `kubernetes`.
         let publishing = JoinSet::new();
         Ok(Self {
             server,

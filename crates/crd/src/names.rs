@@ -59,6 +59,8 @@ pub fn establish(definition: &Value, accepted: bool) -> Option<Verdict> {
 ///
 /// A name that another CRD of the group uses is not accepted. If several conflict, the last is reported.
 pub fn accept<'a>(definition: &Value, all: impl Iterator<Item = &'a Value>) -> (Value, Verdict) {
+    // The names that the group's CRDs have been granted: `resources` has the plural, singular and short ones, and
+    // `kinds` the kinds and list kinds. `check` passes a name that is free, or that this CRD has already.
     let (resources, kinds) = names_in_use(definition.str_at(&["spec", "group"]), all);
     let requested = |field: &str| definition.str_at(&["spec", "names", field]);
     let accepted = |field: &str| definition.str_at(&["status", "acceptedNames", field]);

@@ -31,6 +31,7 @@ impl Pruner {
         }
         match value {
             Value::Object(members) => {
+                // A whole resource, at the root or embedded, keeps its `apiVersion`, `kind` and `metadata`.
                 let is_resource = is_root || schema.is_some_and(|schema| schema.embedded_resource);
                 members.retain(|name, member| {
                     let is_meta_field = META_FIELDS.contains(&name.as_str());
@@ -38,7 +39,9 @@ impl Pruner {
                         return true;
                     }
 
-                    // `Some(None)` is a field that a boolean `additionalProperties` allows without a schema.
+                    // Descend into a known field, and remove any other. `Some(None)` is a field that a boolean
+                    // `additionalProperties` allows without a schema. `inside` extends the current path for its
+                    // closure.
                     let known = schema.and_then(|schema| match schema.property(name) {
                         Some(property) => Some(Some(property)),
                         None => schema.additional_schema(),
@@ -49,6 +52,7 @@ impl Pruner {
                             true
                         }
                         None => {
+                            // The removal is recorded, unless it is of a top-level `apiVersion`, `kind` or `metadata`.
                             if !is_meta_field || !self.path.is_empty() {
                                 self.inside(name, |pruner| pruner.pruned.push(pruner.path.clone()));
                             }

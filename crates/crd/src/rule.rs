@@ -208,6 +208,8 @@ pub(super) fn compile(rule: &RuleText<'_>, schema: &Schema, scope: &Scope, known
     let optional = rule.optional_old_self().unwrap_or(false);
     // The cost estimate takes the maximum sizes of strings, lists and maps from the schema.
     let sizes = SchemaSizes(&scope.declared);
+
+    // Parse and type-check the rule. With `optional`, the variable `oldSelf` is a CEL optional.
     let expression = match scope.environment(known.rule(text), optional).check(text) {
         Ok(expression) => expression,
         Err(issues) => {
@@ -220,6 +222,7 @@ pub(super) fn compile(rule: &RuleText<'_>, schema: &Schema, scope: &Scope, known
         return compiled;
     }
 
+    // Build the program, and estimate its cost in the worst case.
     compiled.uses_old_self = expression.uses("oldSelf");
     match expression.program() {
         Ok(program) => compiled.program = Some(program),

@@ -116,7 +116,9 @@ impl Checks<'_> {
         if !rule::has_rules(schema) {
             return;
         }
-        // The CEL type is computed at the outermost node that has a rule, and its children take theirs from it.
+        // `position` is what is known about this node from its ancestors, and `declared` its CEL type. That is computed
+        // at the outermost node that has a rule, and its children take theirs from it. `Outside` means that no such
+        // node has been reached yet.
         if matches!(position.declared, Declared::Outside) {
             let has_rules = schema.validations.is_some();
             position.declared = Declared::Outside.below(|_| None, tree, position.is_resource, has_rules);
@@ -126,6 +128,7 @@ impl Checks<'_> {
         // This is how often a child can occur in one object, which multiplies the cost of its rules.
         let cardinality =
             position.cardinality.zip(max_children(schema)).map(|(here, each)| here.saturating_mul(each));
+        // Builds the position of a child. `step` finds the child's CEL type in that of this node.
         let below = |step: &dyn Fn(&DeclaredType) -> Option<Arc<DeclaredType>>,
                      tree: &Value,
                      schema: &Schema| {
@@ -157,6 +160,7 @@ impl Checks<'_> {
             self.walk(tree, items, &path.child("items"), position);
         }
 
+        // Check this node's own rules, unless its schema has an error already.
         if schema.validations.is_some() && !self.has_schema_error(path) {
             self.check_rules(tree, schema, &path.child("x-kubernetes-validations"), position);
         }

@@ -48,6 +48,7 @@ pub(super) fn check_defaults(
         {
             errors.extend(rules.validate_default(default, schema, at.as_str(), budget));
         }
+        // The paths in the schema's errors are relative to the default, which itself appears as `<nil>`.
         errors.extend(found.into_iter().map(|mut error| {
             error.field = match error.field.as_str() {
                 "<nil>" => at.to_string(),
@@ -88,6 +89,8 @@ fn walk(schema: &Schema, path: &Path, position: Position, errors: &mut FieldErro
     check_keywords(schema, path, &position, errors);
     let child = Position { is_root: false, ..position.clone() };
 
+    // Check `additionalProperties`, which may restrict only an object without `properties`. A child's `no_defaults` is
+    // the reason, for the error message, why it must not have a default.
     let restricts_additional = matches!(schema.additional, Additional::Flag(false) | Additional::Schema(_));
     if restricts_additional && !schema.properties.is_empty() {
         let detail = "additionalProperties and properties are mutual exclusive";
@@ -113,6 +116,7 @@ fn walk(schema: &Schema, path: &Path, position: Position, errors: &mut FieldErro
         walk(property, &path.child("properties").key(name), child, errors);
     }
 
+    // The schemas in `not`, `allOf`, `oneOf` and `anyOf` count as children too.
     if let Some(rules) = &schema.rules {
         if let Some(not) = &rules.not {
             walk(not, &path.child("not"), child.clone(), errors);
@@ -248,6 +252,7 @@ fn check_map_list(schema: &Schema, path: &Path, errors: &mut FieldErrors) {
         return;
     };
 
+    // Each key must name a scalar property of the items, and be listed only once.
     if items.kind != "object" {
         let detail = "must be object if parent array's x-kubernetes-list-type is map";
         errors.push(FieldError::invalid(&path.child("items").child("type"), &items.kind, detail));
@@ -272,6 +277,7 @@ fn check_map_list(schema: &Schema, path: &Path, errors: &mut FieldErrors) {
         }
     }
 
+    // Every item must have its keys: items and keys are not nullable, and each key is required or has a default.
     check_not_nullable(items, "map", path, errors);
     for key in keys {
         let Some(property) = items.property(key) else { continue };

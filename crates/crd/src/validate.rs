@@ -251,7 +251,8 @@ fn check_object(
     errors: &mut FieldErrors,
 ) {
     let Some(members) = value.as_object() else { return };
-    // The root's `kind` and `apiVersion` come from the request, so they are never exempt as unchanged.
+    // `old` looks up a member's value before an update, because an unchanged value is exempt from errors. The root's
+    // `kind` and `apiVersion` come from the request, so they are never exempt.
     let old = |name: &str| {
         old.filter(|_| !(path.is_empty() && matches!(name, "kind" | "apiVersion")))
             .and_then(|old| old.get(name))
@@ -308,8 +309,8 @@ fn check_names(metadata: &Value, old: Option<&Value>, schema: &Schema, path: &st
 
 /// Validates `value` against the keywords `anyOf`, `oneOf`, `allOf` and `not`.
 fn check_composed(value: &Value, old: Option<&Value>, rules: &Rules, path: &str, errors: &mut FieldErrors) {
-    // Within an alternative, only unchanged children are exempt. If the value itself were, every alternative would
-    // match.
+    // `attempt` returns the errors of the value under one alternative. In an update, a value that equals `old` is
+    // normally exempt from errors. Here only its children are, or else every alternative would match.
     let attempt = |schema: &Schema| {
         let mut errors = FieldErrors::new();
         check_keywords(value, old, schema, path, false, &mut errors);
@@ -318,6 +319,7 @@ fn check_composed(value: &Value, old: Option<&Value>, rules: &Rules, path: &str,
     // Upstream reports these errors without their field, as `<nil>`.
     let composed = |rule: String| FieldError::invalid(&Path::new(NO_FIELD), "", format!("\"{path}\" {rule}"));
 
+    // If no alternative matches, the errors of the `closest` one, which has the fewest, are reported too.
     if !rules.any_of.is_empty() {
         let attempts: Vec<_> = rules.any_of.iter().map(attempt).collect();
         if attempts.iter().all(|errors| !errors.is_empty()) {

@@ -264,6 +264,9 @@ impl Validator {
                 let (Some(below), Some(schema_below)) = (&node.items, schema.items.as_deref()) else {
                     return;
                 };
+
+                // `below` has the rules for the items. An item's old value is looked up by its list-map keys, and
+                // `pair` has its new and its old value, if there is one.
                 let old = KeyedItems::new(schema, old.and_then(Value::as_array).unwrap_or_default());
                 for (index, item) in items.iter().enumerate() {
                     if self.budget < 0 {
@@ -321,6 +324,9 @@ impl Validator {
         if self.budget < 0 || node.rules.is_empty() {
             return;
         }
+
+        // `declared` is the node's CEL type, without which no rule can run. `abort` reports an error and ends the whole
+        // validation.
         let invalid = |detail: String| FieldError::invalid(&location.path(), &schema.kind, detail);
         let Some(declared) = &node.declared else {
             self.outcome.errors.push(invalid(format!("rule compiler initialization error: {UNDECLARED}")));
@@ -331,6 +337,7 @@ impl Validator {
             return;
         }
 
+        // The values of the CEL variables `self` and `oldSelf`.
         let variables = Variables {
             new: CelValue::view(value, declared),
             old: old.filter(|_| node.uses_old_self).map(|old| CelValue::view(old, declared)),
@@ -346,6 +353,7 @@ impl Validator {
                 continue;
             }
 
+            // Evaluate the rule, and take its cost from the budget. Any result but `true` is a violation.
             let (result, cost) = evaluate(program, &variables, rule.optional_old_self);
             if !self.charge(cost) {
                 self.abort(invalid(OUT_OF_BUDGET.to_owned()));
@@ -391,6 +399,7 @@ impl Validator {
         variables: &Variables<'_>,
         correlation: Correlation<'_, '_>,
     ) {
+        // The rule's `fieldPath` can point the error at a field below this node.
         let path = match rule.compiled.field_path.as_str() {
             "" => location.path(),
             below => location.child(below).path(),
@@ -398,6 +407,9 @@ impl Validator {
         let message = rule.compiled.message.as_ref();
         let message = message.map(|program| self.message(program, &rule.message_expression, variables));
 
+        // `Ended` means that the `messageExpression` has exceeded a cost limit, which is then the error. Otherwise the
+        // text is its result, else the rule's `message`, else a default, and the rule's `reason` selects the error's
+        // type.
         let error = match message {
             Some(Err(NoMessage::Ended(why))) => FieldError::invalid(&path, &schema.kind, why),
             message => {

@@ -211,6 +211,7 @@ fn built_in(
     create_only: &BTreeMap<String, Arc<dyn CreateOnly>>,
     has_kubelets: bool,
 ) -> Option<Resource> {
+    // `strategy` has the kind's own rules, such as its validation, and `wire` encodes and decodes its objects.
     let strategy: Arc<dyn Strategy> = if row.group == "apiextensions.k8s.io" {
         Arc::new(crate::resources::custom::DefinitionStrategy)
     } else {
@@ -218,6 +219,7 @@ fn built_in(
     };
     let wire = Wire::built_in(row.group, row.version, row.kind, Some(Arc::clone(&strategy)))?;
 
+    // Find what serves the resource: a store (`registry`), or a handler that takes a POST and stores nothing.
     let mut info = row.info();
     let registry = registries.get(&(info.group.clone(), info.plural.clone())).cloned();
     let handler = create_only.get(&coffer_types::status::qualified(&info.group, &info.plural)).cloned();
@@ -225,8 +227,8 @@ fn built_in(
         return None;
     }
 
-    // Keep only the subresources that this server can serve. A create-only handler takes a POST and stores nothing, as
-    // for `serviceaccounts/token`.
+    // Keep only the subresources that this server can serve. Some have a create-only handler of their own, such as
+    // `serviceaccounts/token`.
     let mut create_only_subresources = BTreeMap::new();
     info.subresources.retain(|subresource| {
         if matches!(

@@ -216,7 +216,7 @@ impl Security {
         let token_requests =
             LimitedTokenRequests { inner: token_requests, max_seconds: max_seconds.unwrap_or(i64::MAX) };
 
-        // The controllers. One of them sets `policy_ready` once the default roles are stored.
+        // The controllers. One of them sets `policy_ready` once the default RBAC roles are stored.
         let policy_ready = Arc::new(AtomicBool::new(false));
         let settings = controllers::Settings {
             root_ca: crate::authn::trust::certificates_only(&config.root_ca),

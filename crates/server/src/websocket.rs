@@ -153,6 +153,7 @@ async fn serve(
         }
     }
 
+    // Send a close frame, and wait a limited time for the client's.
     let close = async move {
         let frame = CloseFrame { code: CloseCode::Normal, reason: "".into() };
         if outgoing.send(Message::Close(Some(frame))).await.is_ok() {
@@ -164,7 +165,7 @@ async fn serve(
         () = clock.sleep(CLOSE_TIMEOUT) => return,
     }
 
-    // The library writes its reply to a client's close without flushing it.
+    // Shut the connection down, which flushes it. The library writes its reply to a client's close without flushing.
     tokio::select! {
         _ = connection.shutdown() => {}
         () = clock.sleep(CLOSE_TIMEOUT) => {}

@@ -156,7 +156,8 @@ impl ExpressionSet {
             return Ok((self.expressions.iter().map(|_| None).collect(), budget));
         }
 
-        // The activation caches the policy's variables and tracks the budget. The slots let a program read from it.
+        // `activation` is the state that the expressions share: the inputs, the cached values of the policy's
+        // variables, and the remaining CEL cost budget. `slots` is the view through which a compiled program reads it.
         let activation = scope.activation(input, access, budget);
         let slots = Slots {
             activation: &activation,

@@ -99,6 +99,7 @@ impl PodSecurity {
     /// Checks a pod or a workload's pod template against the Pod Security levels of its namespace, and returns the
     /// warning for the client, if any. Only pods are rejected.
     async fn check_pod(&self, request: &Admission<'_>, pod: &Value) -> Result<Option<String>, Status> {
+        // `recorder` writes the metrics and the audit annotations of this check.
         let recorder = Recorder { request, metrics: self.metrics.get() };
         let name = &request.attributes.namespace;
         let is_pod = request.attributes.resource == "pods";
@@ -126,6 +127,8 @@ impl PodSecurity {
             policy.enforce = Standard::default();
         }
 
+        // `errors` are the mistakes in the namespace's labels. Without any, and with no level that restricts pods, the
+        // default policy applies, which allows everything.
         let is_unrestricted = errors.is_empty() && namespace::restrictions(policy).is_empty();
         if is_unrestricted {
             return apply(&recorder, Policy::default(), pod, is_pod);
@@ -139,6 +142,7 @@ impl PodSecurity {
             return Ok(None);
         }
 
+        // A mistake in the labels is recorded, but does not stop the check. `apply` audits, enforces and warns.
         if !errors.is_empty() {
             recorder.error(false, format!("Failed to parse policy: {}", aggregate(&errors)));
         }

@@ -126,6 +126,8 @@ impl MutationPass<'_> {
         invocation: &Invocation,
         params: Option<&Value>,
     ) -> Result<(), Status> {
+        // Evaluate the match conditions on `view`, the request as the policy's expressions see it. An error counts as
+        // no match, and is kept as a denial unless the policy's `failurePolicy` ignores it.
         let context = self.matcher.request.context;
         let Some(view) = self.view(policy, invocation).await else { return Ok(()) };
         let namespace = self.matcher.namespace_object(Value::clone).await?;

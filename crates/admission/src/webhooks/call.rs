@@ -63,6 +63,7 @@ impl Webhooks {
             .as_ref()
             .map_err(|error| Failure::calling(format!("could not get REST client: {error}"), 500))?;
 
+        // Send the review and parse the response. A failure's code is the HTTP status that is recorded for the call.
         let call_failed =
             |cause: &str, code: u32| Failure::calling(format!("failed to call webhook: {cause}"), code);
         let body = review::encode_request(version, &uid, invocation, request, objects);

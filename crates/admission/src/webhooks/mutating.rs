@@ -39,7 +39,8 @@ impl Webhooks {
                 continue;
             }
 
-            // The object is copied only once a webhook matches.
+            // The patches go to a copy of the object, which is made only once a webhook matches. Convert it to the
+            // version that this webhook expects (`invocation.kind`).
             let copy = working_copy
                 .get_or_insert_with(|| WorkingCopy::new(request.context.forms, object.as_deref()));
             copy.convert(&invocation.kind, request.old).await.map_err(Status::internal)?;
@@ -56,6 +57,7 @@ impl Webhooks {
             self.apply_failure_policy(hook, index, request, outcome.map(drop), elapsed)?;
         }
 
+        // If any webhook has patched the copy, convert it back and let it replace the object.
         if let (Some(object), Some(copy)) = (object.as_deref_mut(), working_copy)
             && copy.is_patched
         {

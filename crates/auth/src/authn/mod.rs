@@ -251,7 +251,8 @@ impl Authenticator for Authn {
     }
 
     /// Identifies the user by a proxy's headers or a client certificate, and then by a bearer token. The first success
-    /// wins. A request without credentials is anonymous if `path` allows that.
+    /// wins. A request without credentials is anonymous if `path` allows that. Also returns the name of the
+    /// authenticator.
     async fn identify(
         &self,
         credentials: Credentials<'_>,

@@ -214,6 +214,7 @@ fn user(certificate: &X509Certificate<'_>, der: &[u8]) -> Result<Option<UserInfo
         }
     }
 
+    // The certificate's SHA-256 fingerprint identifies the credential, among the user's extra attributes.
     let mut id = "X509SHA256=".to_owned();
     for byte in digest(&SHA256, der).as_ref() {
         // Writing to a string cannot fail.

@@ -90,6 +90,7 @@ async fn check_binding(
         _ => None,
     };
 
+    // Ask whether the writer may `bind` this role.
     if let Some(resource) = resource {
         let bind = Attributes {
             user: attributes.user.clone(),
@@ -107,6 +108,7 @@ async fn check_binding(
         }
     }
 
+    // If not, the writer must hold every permission that the role grants.
     let rules = rbac.role_rules(kind, name, namespace)?;
     require_held(rbac, &attributes.user, namespace, &rules)
         .map_err(|reason| Status::forbidden(GROUP, &attributes.resource, object.name(), reason))

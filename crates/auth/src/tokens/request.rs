@@ -69,7 +69,7 @@ impl CreateOnly for TokenRequests {
 
         let audiences = strings(&response, &["spec", "audiences"]);
         // A pod's default projected token, recognized by its exact lifetime, may be extended for clients that never
-        // reload it. The response still reports the requested expiry.
+        // reload it. The requested expiry then becomes the claim `warn_after`, and the response still reports it.
         let mut lifetime = seconds;
         let only_for_this_server = audiences.iter().all(|audience| self.api_audiences.contains(audience));
         let is_default_pod_token =
@@ -79,6 +79,7 @@ impl CreateOnly for TokenRequests {
             lifetime = EXTENDED_SECONDS;
         }
 
+        // Add the standard JWT claims, and sign the token.
         let public = Public {
             issuer: self.issuer.clone(),
             subject: service_account_username(namespace, name),

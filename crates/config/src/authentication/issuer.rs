@@ -23,6 +23,8 @@ pub(super) fn read(value: &Value, path: &Path, reserved: &[String], errors: &mut
         egress_selector: optional("egressSelectorType"),
     };
 
+    // Both URLs must be plain HTTPS URLs. Each has one more rule, which `check_url` gets as a pair: whether it is
+    // violated, and its message.
     if issuer.url.is_empty() {
         errors.push(FieldError::required(&path.child("url"), ""));
     } else {

@@ -238,6 +238,7 @@ fn check_kms(kms: &Kms, path: &Path, reload: Reload, names: &BTreeSet<String>, e
             format!("invalid KMS provider name {name}, must not contain ':'"),
         ));
     }
+    // A v1 provider may repeat a name, unless the server reloads the configuration while it runs.
     if (reload == Reload::Automatic || !is_v1) && names.contains(name) {
         let detail = format!("duplicate KMS provider name {name}, names must be unique");
         errors.push(FieldError::invalid(&at, name, detail));

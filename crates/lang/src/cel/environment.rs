@@ -49,6 +49,8 @@ impl Environment {
         let mut validators = Vec::new();
         let mut macros = super::syntax::macros::STANDARD.to_vec();
 
+        // Merge the libraries. If several declare a function, it gets the overloads of all, and the first with each ID
+        // wins.
         for library in libraries {
             for function in library.functions {
                 match functions.get_mut(&*function.name) {

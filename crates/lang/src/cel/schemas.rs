@@ -129,6 +129,7 @@ fn object(schema: &Tree, root: bool, nullable: bool, name: &str) -> Option<Decla
         schema.get("properties").and_then(Tree::as_object)
     };
 
+    // Convert each property to a field, and skip those whose schema has no CEL type.
     for (property, schema) in properties.into_iter().flatten() {
         let embedded = flag(schema, "x-kubernetes-embedded-resource");
         let escaped = escape(property);

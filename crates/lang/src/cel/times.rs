@@ -313,6 +313,7 @@ pub(crate) fn go_error(text: &str, with_time: bool) -> String {
     let parts = if with_time { &PARTS[..] } else { &PARTS[..5] };
     let layout: String = parts.iter().map(|(name, _)| *name).collect();
 
+    // Match the text against each part, and collect the numbers. The first mismatch is the error.
     let mut rest = text;
     let mut numbers = Vec::new();
     for (name, digits) in parts {

@@ -176,16 +176,20 @@ impl<'p> Translator<'p> {
         Ok(Some(end))
     }
 
-    /// Translates what follows an opening parenthesis: a plain or named group, or flags.
+    /// Translates what follows the opening parenthesis at `start` in a Go pattern: a plain or named group, or flags.
+    /// The result, in the syntax of the `regex` crate, is appended to `out`.
     fn group(&mut self, start: usize) -> Result<(), String> {
         self.groups += 1;
         if self.groups > MAX_NESTING {
             return Err(format!("expression nests too deeply: `{}`", self.pattern));
         }
+
+        // At the start of a group, there is nothing that an operator such as `*` could repeat.
         self.repeatable = false;
         self.repeated = None;
         self.out.push('(');
 
+        // A capturing group: `(…)`, `(?P<name>…)` or `(?<name>…)`.
         let rest = self.rest();
         let Some(flags) = rest.strip_prefix('?') else {
             self.names.push("");
@@ -207,6 +211,7 @@ impl<'p> Translator<'p> {
             return Ok(());
         }
 
+        // Otherwise these are flags, as in `(?i-s)` or `(?i-s:…)`. Those after the `-` are cleared.
         let length = flags.find([':', ')']).unwrap_or(flags.len());
         let valid = flags[..length].bytes().all(|byte| matches!(byte, b'i' | b'm' | b's' | b'U' | b'-'));
         let (set, cleared) = flags[..length].split_once('-').unwrap_or((&flags[..length], ""));
@@ -217,7 +222,8 @@ impl<'p> Translator<'p> {
             return Err(format!("invalid or unsupported Perl syntax: `(?{}`", &flags[..end]));
         }
 
-        // Go accepts repeated flags and none at all. `u` is on anyway and keeps the list non-empty.
+        // Write each flag once. Go accepts repeated flags and none at all. `u` is on anyway and keeps the list
+        // non-empty.
         self.out.push_str("?u");
         self.out.extend("imsU".chars().filter(|flag| set.contains(*flag) && !cleared.contains(*flag)));
         if !cleared.is_empty() {
@@ -225,6 +231,7 @@ impl<'p> Translator<'p> {
             self.out.extend("imsU".chars().filter(|flag| cleared.contains(*flag)));
         }
 
+        // A `)` ends the group here, and a `:` begins its content.
         self.skip(length + 1);
         if flags[length..].starts_with(')') {
             self.out.push(')');
@@ -278,6 +285,7 @@ impl<'p> Translator<'p> {
     /// Translates an escape that has the same meaning inside and outside a character class. `start` is the position
     /// of the backslash, and `position` that of the `escaped` character after it.
     fn class_escape(&mut self, start: usize, position: usize, escaped: char) -> Result<Item, String> {
+        // One of Perl's classes, which are ASCII only in Go. The upper-case letter negates it.
         let perl = match escaped {
             'd' | 'D' => Some("0-9"),
             'w' | 'W' => Some("0-9A-Za-z_"),
@@ -334,6 +342,7 @@ impl<'p> Translator<'p> {
             '1'..='7' if !self.pattern[after..].starts_with(['0', '1', '2', '3', '4', '5', '6', '7']) => {
                 return Err(invalid(after));
             }
+            // A character in octal, with up to three digits.
             '0'..='7' => {
                 let digits: String =
                     self.pattern[position..].chars().take(3).take_while(|digit| digit.is_digit(8)).collect();

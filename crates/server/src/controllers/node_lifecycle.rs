@@ -135,7 +135,8 @@ impl NodeLifecycle {
 
         let mut actions = Vec::new();
         for node in self.nodes.iter().filter(|node| only.as_deref().is_none_or(|name| node.name() == name)) {
-            // A new heartbeat restarts the grace period.
+            // Any change of `fingerprint` is a new heartbeat. It starts a timer, after which the node counts as silent.
+            // `count` numbers the heartbeats, so that the timers of earlier ones are ignored.
             let lease = self.leases.get(LEASE_NAMESPACE, node.name());
             let renewal = lease.map(|lease| lease.str_at(&["spec", "renewTime"])).unwrap_or_default();
             let ready = condition(node, "Ready");
@@ -153,6 +154,7 @@ impl NodeLifecycle {
                 actions.push(Action::Later(grace, Box::new(silent)));
             }
 
+            // Set the conditions of a silent node to Unknown, unless they are already.
             let target = Target::of(&core("nodes"), node);
             let unknown = if heartbeat.silent { unknown_conditions(node) } else { Vec::new() };
             if !unknown.is_empty() {
@@ -161,7 +163,7 @@ impl NodeLifecycle {
                 continue;
             }
 
-            // A node that has not posted a status yet gets no taint.
+            // Make the taints match the Ready condition. A node that has not posted a status yet gets no taint.
             let Some(ready) = ready else { continue };
             let ready = ready.str_at(&["status"]);
             let key = taint_key(ready);
@@ -169,7 +171,8 @@ impl NodeLifecycle {
                 actions.push(Action::Edit(target, Edit::NodeTaints(key)));
             }
 
-            // A node with heartbeats reports on its pods itself, even while it is not ready.
+            // Mark the pods of a silent node as not ready. A node with heartbeats reports on its pods itself, even
+            // while it is not ready.
             if heartbeat.silent {
                 let pods = self.pods.iter().filter(|pod| pod.str_at(&["spec", "nodeName"]) == node.name());
                 actions.extend(pods.filter_map(mark_pod));

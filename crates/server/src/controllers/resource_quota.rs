@@ -92,7 +92,8 @@ impl ResourceQuotas {
     fn quota_changed(&mut self, change: Change) -> Vec<Action> {
         let had_no_quota = self.quotas.iter().next().is_none();
         let mut actions = Vec::new();
-        // `None` stands for a new list, after which every quota is counted.
+        // Apply the change to the cached quotas. `changed` is the quota that was added or modified, or `None` if all
+        // were listed anew, after which every quota is counted.
         let changed = match &change {
             Change::Reset(_) => None,
             Change::Applied(quota) => Some((**quota).clone()),
@@ -104,16 +105,19 @@ impl ResourceQuotas {
         };
         self.quotas.apply(change);
 
-        // Without quotas, no new watches were started for other resources.
+        // The first quota starts the watches of the resources that can be counted. None is started while there is no
+        // quota.
         if had_no_quota && self.quotas.iter().next().is_some() {
             actions.push(Action::Rewatch);
         }
 
-        // While only quotas are watched, the read follows the next `Event::Watching`.
+        // `counted` has the watched resources. If that is only the quotas themselves, counting has to wait for the next
+        // `Event::Watching`, which reports the new watches.
         if self.counted.len() <= 1 {
             return actions;
         }
 
+        // A count begins with an action that reads the objects which a namespace's quotas limit.
         match changed {
             None => actions.extend(self.read_all()),
             Some(quota) => {

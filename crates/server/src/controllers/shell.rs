@@ -50,6 +50,7 @@ enum WatchItem {
 /// Runs a controller until the future is dropped: watches its resources, passes it each change, timer and periodic
 /// resync, and performs the actions that it returns.
 pub async fn run(controller: Box<dyn Controller>, objects: Arc<dyn Objects>, clock: Arc<dyn Clock>) {
+    // `shell` performs the controller's actions, and keeps its timers and the state of its retries.
     let mut shell = Shell {
         controller,
         objects,
@@ -82,6 +83,8 @@ pub async fn run(controller: Box<dyn Controller>, objects: Arc<dyn Objects>, clo
             chosen_from = Some(served);
         }
 
+        // Wait for the next event: a change from a watch, a timer or the periodic resync. A watch that has ended is
+        // started again by the next iteration.
         let event = tokio::select! {
             Some(input) = inputs.next() => match input {
                 WatchItem::Changed(resource, change) => Event::Changed(resource, change),
@@ -149,6 +152,7 @@ impl Shell {
         }
 
         while let Some(first) = actions.pop_front() {
+            // If this is a deletion, note its resource and its start, to recognize a timeout below.
             let deleted = deleted_resource(&first).cloned();
             let started = self.clock.monotonic();
 
@@ -161,6 +165,7 @@ impl Shell {
                 batch.push(next);
             }
 
+            // Perform the batch. The controller can give each action a condition that its target must still meet.
             let performed = Vec::from_iter(batch.into_iter().map(|action| {
                 let precondition = self.controller.precondition(&action);
                 perform(&*self.objects, &*self.clock, action, precondition)
@@ -177,7 +182,8 @@ impl Shell {
                         let error = crate::cause::for_log(&status);
                         tracing::warn!(controller = name, error, "an action failed and will be retried");
                         failed = true;
-                        // Other resources must not wait for one timeout per object. The retry brings these back.
+                        // After a deletion has timed out, drop the queued deletions of the same resource, so that other
+                        // resources do not wait for one timeout per object. The retry brings them back.
                         let timed_out = 500 <= status.code && started + TIMED_OUT <= self.clock.monotonic();
                         if timed_out && deleted.is_some() {
                             actions.retain(|action| deleted_resource(action) != deleted.as_ref());

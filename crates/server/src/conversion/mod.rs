@@ -132,6 +132,7 @@ impl Converter {
             Status::plain(format!("conversion webhook for {source_type} failed: {why}"))
         };
 
+        // Send the objects in a ConversionReview, whose response must have as many.
         let client = self.client.as_ref().map_err(|why| failed(why.clone()))?;
         let body = review::request(review, &uid, api_version, &encoded).into();
         let response = client.post(body, CALL_TIMEOUT).await.map_err(|error| failed(error.text))?;
@@ -146,6 +147,7 @@ impl Converter {
             )));
         }
 
+        // Check each result against its original, fit it to the schema of the new version, and store it in its place.
         for (index, converted) in indices.iter().zip(converted) {
             let original = &mut objects[*index];
             let mut checked = review::check(original, converted, api_version).map_err(Status::plain)?;

@@ -161,7 +161,8 @@ impl View {
         events: Vec<Arc<Event>>,
         predicate: &dyn Predicate,
     ) -> Result<Vec<Arc<Event>>, Status> {
-        // With a selector, the previous state of each object must be converted too.
+        // Convert all objects in one go. With a selector, each event's previous state is converted too, and follows its
+        // object in the list.
         let has_selector = !predicate.is_everything();
         let objects: Vec<Arc<Stored>> = events
             .iter()
@@ -172,6 +173,8 @@ impl View {
             .collect();
         let mut converted_objects = self.convert_all(&objects).await?.into_iter();
 
+        // Hand the converted objects back to their events, in the same order. An event without an object, such as a
+        // bookmark, passes unchanged.
         let mut selected = Vec::with_capacity(events.len());
         for event in events {
             if event.object.is_none() {
@@ -183,6 +186,7 @@ impl View {
                 if has_selector && event.previous.is_some() { converted_objects.next() } else { None };
             let Some(object) = object else { continue };
 
+            // Choose what the watcher gets, by whether the object matched the selector before and after the change.
             let matches = |object: &Stored| !has_selector || predicate.matches(object);
             let (matched_before, matches_now) = match event.event_type {
                 EventType::Deleted => (matches(&object), false),
@@ -298,6 +302,7 @@ impl Registry for Converted {
                 (None, limit) => limit,
                 (Some(whole), limit) => limit - whole.items.len(),
             };
+            // Read the next page from the store. Later pages get their revision from the continue token.
             let mut page = self
                 .0
                 .stored
@@ -311,12 +316,14 @@ impl Registry for Converted {
                 })
                 .await?;
 
+            // Convert and filter the page. After filtering, the store's count of remaining items would be wrong.
             page.items = self.0.convert_all(&page.items).await?;
             if has_selector {
                 page.items.retain(|item| predicate.matches(item));
                 page.remaining = None;
             }
 
+            // Add the page to the result.
             token.clone_from(&page.continue_token);
             match &mut whole {
                 None => whole = Some(page),

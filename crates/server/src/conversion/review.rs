@@ -55,6 +55,7 @@ pub(crate) fn converted_objects(
     uid: &str,
     body: &[u8],
 ) -> Result<Vec<Value>, String> {
+    // The body must be a JSON object. Only in v1 are its type and its UID checked too.
     let tree = json::decode_untyped(body)
         .map_err(|_| "couldn't get version/kind; json parse error: the response is not JSON".to_owned())?;
     let mut review = tree.object;
@@ -118,6 +119,7 @@ pub(crate) fn check(original: &Value, mut converted: Value, desired: &str) -> Re
         return Err("Object 'Kind' is missing in '<content redacted>'".to_owned());
     }
 
+    // The object must have the requested version and the original's kind.
     let invalid =
         |why: String| format!("conversion webhook for {of} returned invalid object at index 0: {why}");
     if converted.api_version() != desired {
@@ -134,6 +136,7 @@ pub(crate) fn check(original: &Value, mut converted: Value, desired: &str) -> Re
         )));
     }
 
+    // It must keep its identity.
     for (what, expected, found) in [
         ("name", original.name(), converted.name()),
         ("namespace", original.namespace(), converted.namespace()),
@@ -166,6 +169,8 @@ fn restore_metadata(original: &Value, converted: &mut Value) -> Result<(), Strin
         Some(other) => return Err(format!("invalid metadata of type {} in input object", go_type(other))),
     };
 
+    // Copy the returned labels and annotations into the original's metadata. `field` is the returned map, and `before`
+    // the original one.
     for name in ["labels", "annotations"] {
         let field = match returned.remove(name) {
             None | Some(Value::Null) => {
@@ -188,6 +193,7 @@ fn restore_metadata(original: &Value, converted: &mut Value) -> Result<(), Strin
             }
         };
 
+        // All values must be strings. The full validation applies only to a map that the webhook has changed.
         if let Some((key, value)) = field.iter().find(|(_, value)| value.as_str().is_none()) {
             return Err(format!(
                 "metadata.{name}[{key}] must be a string, but is {} in converted object",

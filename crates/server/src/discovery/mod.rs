@@ -40,7 +40,8 @@ pub(crate) async fn dispatch(call: &mut Call) -> Result<Response<Body>, Status> 
         return Ok(answer.unwrap_or_else(respond::page_not_found));
     }
 
-    // Upstream's handlers of these paths accept every method.
+    // Reject a wrong method. A path takes only GET, or the method of its extra route, except for these paths, whose
+    // handlers accept every method upstream.
     let any_method = match parts.as_slice() {
         ["apis"] | ["metrics"] | ["openapi", ..] | [] => true,
         ["apis", group] => classic::group(&served, group).is_some(),
@@ -68,7 +69,8 @@ pub(crate) async fn dispatch(call: &mut Call) -> Result<Response<Body>, Status> 
         return Ok(response);
     }
 
-    // `routed` and `document` both send a discovery document, but `routed` checks `Accept` first.
+    // Serve the fixed paths. `classic` builds the discovery documents of single groups and versions. `routed` and
+    // `document` both send such a document, but `routed` checks `Accept` first.
     match parts.as_slice() {
         [] | ["index.html"] => Ok(index(call, &served)),
         ["version"] => negotiate::routable(&call.headers, false)

@@ -18,6 +18,8 @@ pub(super) async fn run(
     let info = &scope.resource.info;
     let wire = &scope.resource.wire;
     let api_version = info.api_version();
+
+    // Merge the configuration as this request's field manager. Without `force`, a conflict with another one fails.
     let mut outcome = scope
         .writer(&api_version)
         .apply(wire, &info.kind, live, applied, scope.options.force)
@@ -32,6 +34,7 @@ pub(super) async fn run(
     // Write the new `managedFields`.
     outcome.finish(&mut object);
 
+    // Ignore the duplicate keys, warn about them or fail, as the request's `fieldValidation` says.
     if !strict.is_empty() {
         let text = format!("error converting YAML to JSON: {}", strict.join(", "));
         match scope.options.validation {

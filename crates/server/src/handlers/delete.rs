@@ -66,6 +66,7 @@ async fn delete_unreadable(
     mut accepted: Accepted,
     options: &DeleteOptions,
 ) -> Result<Response<Body>, Status> {
+    // Besides `delete`, the user needs permission for a special verb.
     let mut attributes = call.attributes.clone();
     UNSAFE_DELETE_VERB.clone_into(&mut attributes.verb);
     let group = &resource.info.group;
@@ -96,6 +97,7 @@ async fn delete_unreadable(
         );
     }
 
+    // There is no object to return, so respond with a Status, even if the client has asked for a Table.
     let mut status = Value::from([("kind", "Status"), ("apiVersion", "v1")]);
     status.set(&["metadata"], Value::object());
     status.set(&["status"], "Success");
@@ -162,11 +164,14 @@ async fn attempt(scope: &mut Scope<'_>, options: &DeleteOptions) -> Result<Delet
     check_preconditions(scope, options, &object, &stored.revision.to_string())?;
     scope.deletion = Some(options.to_value());
 
+    // The result for an object that remains in the store after this request.
     let name = scope.name.clone();
     let uid = object.uid().to_owned();
     let still_present =
         |output: Output| Deleted { output, gone: false, name: name.clone(), uid: uid.clone() };
 
+    // Decide the first step. `version` is the `resourceVersion` that the final removal requires, and `marked` the
+    // object as this request has marked it, if the removal follows at once.
     let plan = plan(resource, options, &object, scope.server.clock.now());
     let mut version = options.resource_version.as_deref();
     let mut marked = None;
@@ -198,6 +203,7 @@ async fn attempt(scope: &mut Scope<'_>, options: &DeleteOptions) -> Result<Delet
                     .map(Output::Stored)
             };
 
+            // Return if the object has to stay. With `DeleteNow`, go on to remove it.
             match (result, marker.outcome) {
                 (Ok(output), MarkOutcome::Marked) => return Ok(still_present(output)),
                 // The required `resourceVersion` was checked when the mark was written, and the mark has changed it.
@@ -216,7 +222,7 @@ async fn attempt(scope: &mut Scope<'_>, options: &DeleteOptions) -> Result<Delet
         Plan::Now => {}
     }
 
-    // Nothing holds the object, so it is removed now.
+    // Nothing holds the object, so it is removed now. `FinalCheck` vets the state that the store is about to remove.
     if scope.options.dry_run {
         scope.admit_deletion(&object).await?;
         return Ok(Deleted { output: Output::Value(object), gone: true, name, uid });
@@ -231,6 +237,8 @@ async fn attempt(scope: &mut Scope<'_>, options: &DeleteOptions) -> Result<Delet
         (Err(status), Some(marked)) if status.code == 404 => marked,
         (Err(status), _) => return Err(status),
     };
+
+    // Free the cluster IPs of a removed Service.
     if service_addresses::is_service(scope) {
         service_addresses::release(scope.server, &object, None).await;
     }
@@ -250,6 +258,7 @@ pub(super) fn check_preconditions(
     version: &str,
 ) -> Result<(), Status> {
     let info = &scope.resource.info;
+    // Builds the error for the field `what`, in upstream's words.
     let conflict = |what: &str, wanted: &str, found: &str| -> Status {
         // Upstream checks these two kinds earlier, with a different message.
         let own_prefix = match info.kind.as_str() {
@@ -310,8 +319,9 @@ fn plan(resource: &Resource, options: &DeleteOptions, object: &Value, now: Times
     let grace = resource.strategy.grace_period(object, options.grace_period_seconds);
     let mut marked = object.clone();
     let mut graceful = false;
-    // Only pods have a grace period. `graceful` means that this request starts or shortens it. `Force` means that it is
-    // used up, so that only finalizers matter.
+    // Work out the deletion timestamp on `marked`, a copy of the object. Only pods have a grace period. `graceful`
+    // means that this request starts it (`NotDeleting`) or shortens it (`To`). `Force` means that it is used up, so
+    // that only finalizers matter.
     if let Some(grace) = grace {
         match grace_change(object, options.grace_period_seconds) {
             GraceChange::Pending => return Plan::Pending,
@@ -334,7 +344,8 @@ fn plan(resource: &Resource, options: &DeleteOptions, object: &Value, now: Times
         set_finalizers(&mut marked, wanted);
     }
     resource.strategy.prepare_deletion(&mut marked);
-    // An object that finalizers hold gets a deletion timestamp even without a grace period.
+    // `held` means that finalizers keep the object. It then gets a deletion timestamp even without a grace period. For
+    // a Namespace or a CRD, nothing but the timestamp is set.
     let held = !resource.strategy.is_released(&marked);
 
     if held && !graceful {
@@ -355,6 +366,7 @@ fn plan(resource: &Resource, options: &DeleteOptions, object: &Value, now: Times
         return Plan::Now;
     }
 
+    // Write the new grace period. If it is zero and no finalizer holds the object, the removal follows at once.
     let left = marked.at(&["metadata", "deletionGracePeriodSeconds"]).and_then(Value::as_i64).unwrap_or(0);
     Plan::Mark(Box::new(Marked { object: marked, then_delete: !held && left == 0 }))
 }

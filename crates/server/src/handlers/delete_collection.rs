@@ -25,6 +25,8 @@ pub(super) async fn handle(call: &mut Call, resource: &Arc<Resource>) -> Result<
     let options = ListOptions::parse(&call.query, false)?;
     let deletion = delete::read_options(call).await?.for_collection()?;
 
+    // Turn the options into a query: `at` is the revision to read, `name` the one name that the field selector
+    // requires, if any, and `predicate` the test of the selectors.
     let registry = resource.registry()?;
     let selection = Selection::parse(&options, resource)?;
     let namespace = call.storage_namespace(resource);
@@ -32,6 +34,7 @@ pub(super) async fn handle(call: &mut Call, resource: &Arc<Resource>) -> Result<
     let name = selection.name();
     let predicate = selection.into_predicate();
 
+    // Read the matching objects page by page. `deleted` collects the pages for the response.
     let mut deleted = None;
     let mut continue_token = options.continue_token.clone();
     let mut warnings = Vec::new();
@@ -48,6 +51,7 @@ pub(super) async fn handle(call: &mut Call, resource: &Arc<Resource>) -> Result<
             })
             .await?;
 
+        // Delete each object as a request of its own would. One that is gone already is no error.
         for item in &page.items {
             let write = WriteOptions { dry_run: deletion.dry_run, ..WriteOptions::default() };
             let mut scope = Scope::of_call(call, resource, write);

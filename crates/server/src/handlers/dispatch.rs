@@ -26,6 +26,7 @@ async fn route(call: &mut Call) -> Result<Response<Body>, Status> {
         return discovery::dispatch(call).await;
     }
 
+    // Look up the resource. If it is unknown, the error depends on whether its group is built in.
     let resources = call.server.resources.load();
     let group = call.info.group.clone();
     let version = call.info.version.clone();

@@ -85,6 +85,8 @@ impl Patch {
                 decoded.object.json_kind()
             )));
         }
+
+        // Note the unknown members of a JSON patch's operations, next to the parser's messages about duplicate keys.
         if let (Kind::Json, Value::Array(operations)) = (kind, &mut decoded.object) {
             decoded.strict_errors.extend(unknown_members(operations)?);
         }
@@ -104,6 +106,7 @@ impl Patch {
             )));
         }
 
+        // Ignore the unknown and duplicate fields, warn about them or fail.
         if !decoded.strict_errors.is_empty() {
             match scope.options.validation {
                 FieldValidation::Ignore => {}
@@ -163,6 +166,7 @@ impl Patch {
             return Ok(new);
         }
 
+        // The other types of patch work on the object as a client sees it in JSON.
         let mut document = patches::to_json_form(old);
         let patched = match self.kind {
             Kind::Json => {

@@ -108,7 +108,7 @@ pub(crate) async fn run(scope: &mut Scope<'_>, change: &Change, create: bool) ->
 }
 
 /// Makes one attempt at a PUT or a PATCH. If it drops the last finalizer of a terminating object, the object is removed
-/// instead.
+/// instead. With `create`, a missing object is created.
 async fn attempt(scope: &mut Scope<'_>, change: &Change, create: bool) -> Result<Done, Status> {
     let preconditions = match change {
         Change::Replace(object) if !object.uid().is_empty() => {
@@ -122,6 +122,9 @@ async fn attempt(scope: &mut Scope<'_>, change: &Change, create: bool) -> Result
     let name = scope.name.clone();
     let dry_run = scope.options.dry_run;
 
+    // The store calls `updater` with the stored object, to compute the new one. It leaves behind what is needed below:
+    // the cluster IPs that it has allocated (`claims`), the old and the new Service if those IPs change (`replaced`),
+    // and the object if it has lost its last finalizer (`released_object`).
     let mut updater = ObjectUpdater {
         scope,
         change,
@@ -281,6 +284,8 @@ impl ObjectUpdater<'_, '_> {
             Change::Patch(patch) => patch.apply(scope, &old).await?,
         };
 
+        // Update `managedFields`, which a server-side apply has done already, run mutating admission, and check the
+        // `resourceVersion`. Duplicate owner references are removed both before and after admission.
         scope.deduplicate_owners(&mut new, false);
         if !self.change.is_apply() {
             scope.record_manager(Some(&old), &mut new).await;
@@ -291,7 +296,7 @@ impl ObjectUpdater<'_, '_> {
         meta::take_over(&mut new, &old);
         scope.deduplicate_owners(&mut new, true);
 
-        // An earlier attempt may have claimed other addresses.
+        // Allocate the cluster IPs of a Service, after freeing those that an earlier attempt has claimed.
         std::mem::take(&mut self.claims).release(scope.server).await;
         self.claims = service_addresses::allocate(scope, &mut new, Some(&old)).await?;
 
@@ -306,6 +311,7 @@ impl ObjectUpdater<'_, '_> {
         // A write that changes only the timestamps of managed fields must be a no-op.
         ignore_timestamps(&mut new, &old);
 
+        // Validate the result, first by the kind's rules and then by validating admission.
         let mut warnings = Vec::new();
         let errors = strategy.validate_update_warning(&subresource, &new, &old, &mut warnings);
         scope.warnings.extend(warnings);
@@ -318,6 +324,9 @@ impl ObjectUpdater<'_, '_> {
             self.released_object = Some(new);
             return Err(Status::new(RELEASED, "", ""));
         }
+
+        // Keep both states of a Service whose cluster IPs change, so that the caller frees the old ones after the
+        // write.
         if service_addresses::changes_cluster_ips(scope, &old, &new) {
             self.replaced = Some(Box::new((old, new.clone())));
         }

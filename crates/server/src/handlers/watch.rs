@@ -38,6 +38,8 @@ const BATCH_BYTES: usize = 64 * 1024;
 pub(super) async fn handle(call: &mut Call, resource: &Arc<Resource>) -> Result<Response<Body>, Status> {
     let accepted = negotiate::accept_stream(&call.headers, resource.info.behaviour.offers)?;
     let options = ListOptions::parse(&call.query, true)?;
+
+    // For a Table, the client chooses how much of its object each row carries.
     let include = match accepted.shape {
         Shape::Table(_) => table::Include::parse(&call.query)?,
         _ => table::Include::Metadata,
@@ -46,6 +48,8 @@ pub(super) async fn handle(call: &mut Call, resource: &Arc<Resource>) -> Result<
     let from = revision(&options.resource_version).map_err(Status::plain)?;
     // `/watch/…/NAME` is a watch of one object.
     let name_in_path = call.info.parts.get(1).filter(|_| call.info.path.contains("/watch/")).cloned();
+
+    // The default timeout is random, so that clients do not all reconnect at once.
     let timeout = match options.timeout {
         Some(timeout) => timeout,
         None => MIN_WATCH + MIN_WATCH.mul_f64(random_fraction(call)?),
@@ -72,6 +76,7 @@ pub(super) async fn handle(call: &mut Call, resource: &Arc<Resource>) -> Result<
         })
         .await?;
 
+    // `frames` is the stream of encoded events. Its gauge counts the watch in the metrics while it lasts.
     let clock = &call.server.clock;
     let encoder = Encoder {
         resource: Arc::clone(resource),

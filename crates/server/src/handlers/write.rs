@@ -140,6 +140,8 @@ impl<'a> Scope<'a> {
             return Ok(());
         }
 
+        // Build the request that the plugins see. They run in an async block, so that their warnings are kept even if
+        // one of them fails.
         let attributes = self.admission_attributes(object.as_deref().or(old));
         let parts = self.admission_parts(&attributes, operation, object.as_deref());
         let mut warnings = Vec::new();

@@ -49,7 +49,8 @@ pub(super) struct Metrics {
 }
 
 impl Metrics {
-    /// Registers the metrics of KMS plugins under upstream's names.
+    /// Registers the metrics of KMS plugins under upstream's names. Each has a name, a help text and the names of its
+    /// labels, and a histogram also has the bounds of its buckets.
     pub(super) fn new(registry: &Registry, clock: Arc<dyn Clock>) -> Self {
         const KEY: &[&str] = &["transformation_type", "provider_name", "key_id_hash", "apiserver_id_hash"];
         Self {

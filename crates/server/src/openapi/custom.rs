@@ -17,6 +17,7 @@ pub(super) fn add(
     definition: Option<&Tree>,
     components: &mut Components,
 ) -> (String, String) {
+    // A schema's name begins with the reversed group, as in `com.example.v1.Widget`.
     let reversed: Vec<&str> = info.group.rsplit('.').collect();
     let package = format!("{}.{}", reversed.join("."), info.version);
     let name = format!("{package}.{}", info.kind);
@@ -25,6 +26,8 @@ pub(super) fn add(
     let object_meta = metadata_of("Namespace", components);
     let list_meta = metadata_of("NamespaceList", components);
 
+    // The kind's schema is the one that the CRD has for this version, with Kubernetes' extensions spelled out in plain
+    // OpenAPI, and with `apiVersion`, `kind` and `metadata`.
     let known = definition.and_then(|definition| of_version(definition, &info.version));
     let has_schema = known.is_some();
     let mut schema = known.unwrap_or_default();
@@ -40,6 +43,7 @@ pub(super) fn add(
     let kind_of = |kind: &str| json!([{ "group": info.group, "version": info.version, "kind": kind }]);
     schema.insert("x-kubernetes-group-version-kind".into(), kind_of(&info.kind));
 
+    // Build the list's schema. Both schemas name the fields that a field selector can use.
     let mut list_schema = json!({
             "type": "object",
             "required": ["items"],

@@ -59,6 +59,8 @@ pub(crate) async fn answer(call: &Call, served: &Served, path: &str) -> Result<R
         return Ok(response);
     }
 
+    // Build the document, with the group's CRDs if it has any. A URL with a hash always has the same content, so its
+    // response may be cached for good.
     let definitions = definitions(served, &group).await?;
     let bytes = document(served, &group, &version, &definitions);
     let mut response = tagged(call, hash, bytes, "application/json");

@@ -109,6 +109,7 @@ pub(super) fn add(
         body: None,
     };
 
+    // The resource's own paths: its collection, one object, and the list across all namespaces.
     add_path(&target(collection.clone(), Level::Collection, ""), &names, &verbs, paths);
     add_path(&target(format!("{collection}/{{name}}"), Level::Object, ""), &names, &verbs, paths);
     if info.namespaced && verbs.contains(&"list") {
@@ -117,6 +118,7 @@ pub(super) fn add(
         add_path(&all_namespaces, &names, &["list"], paths);
     }
 
+    // One path for each subresource. One without a version of its own has the resource's group and version.
     for subresource in &info.subresources {
         let group = if subresource.version.is_empty() { &info.group } else { &subresource.group };
         let version = if subresource.version.is_empty() { &info.version } else { &subresource.version };

@@ -120,6 +120,7 @@ fn property(owner: &'static Message, field: &Field, components: &mut Components)
                 }
                 set(&mut schema, "default", default);
             }
+            // `field.patch` has the field's merge markers. A type that is atomic itself needs no marker on the field.
             if field.patch.atomic && !matches!(one, Type::Message(message) if message.atomic) {
                 set(&mut schema, "x-kubernetes-map-type", "atomic".into());
             }
@@ -137,6 +138,7 @@ fn property(owner: &'static Message, field: &Field, components: &mut Components)
             match field.patch.list {
                 ListType::Set => set(&mut schema, "x-kubernetes-list-type", "set".into()),
                 ListType::Map => set(&mut schema, "x-kubernetes-list-type", "map".into()),
+                // Lists are atomic by default, which is published only if the field has an explicit marker (`listed`).
                 ListType::Atomic if field.patch.listed => {
                     set(&mut schema, "x-kubernetes-list-type", "atomic".into());
                 }

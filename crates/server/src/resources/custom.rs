@@ -172,6 +172,7 @@ impl CustomResources {
     /// Builds one resource for each served version of a CRD. If none is served, it keeps the storage version as
     /// `unserved` instead, so that the server can still delete the objects.
     fn resources(&mut self, definition: &Value) -> Result<Vec<Arc<Resource>>, String> {
+        // Open the store of the CRD's objects, unless one is open for its present spec.
         self.open(definition)?;
         let Opened { store, unserved } = self.opened.get_mut(definition.name()).ok_or("no store is open")?;
 
@@ -215,6 +216,7 @@ impl CustomResources {
             }));
         }
 
+        // If no version is served, the one resource built is the storage version's. Move it out of the result.
         *unserved = resources.pop_if(|_| !is_served);
         Ok(resources)
     }

@@ -49,12 +49,13 @@ impl CustomStore {
         let group = definition.str_at(&["spec", "group"]);
         let plural = definition.str_at(&["spec", "names", "plural"]);
         let namespaced = definition.str_at(&["spec", "scope"]) == "Namespaced";
-        // One codec for each version. That of the storage version encodes what is written.
+        // `wires` has one codec for each version. That of the storage version, `stored`, encodes what is written.
         let wires = wires(definition, namespaced, server, objects);
         let is_stored = |version: &Value| version.get("storage").and_then(Value::as_bool) == Some(true);
         let stored = definition::versions(definition).iter().position(is_stored);
         let stored = &wires[stored.ok_or("no version is stored")?];
 
+        // Open the store in place of the resource's earlier one.
         let codec = CustomCodec { stored: Arc::clone(stored) };
         let config = ResourceConfig {
             group: group.to_owned(),

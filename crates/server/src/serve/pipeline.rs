@@ -169,6 +169,7 @@ impl Pipeline {
             }
         };
 
+        // Turn an error into its response, and log it if it is the server's fault.
         let mut response = result.unwrap_or_else(|status| {
             if status.code >= 500 {
                 tracing::warn!(
@@ -180,6 +181,7 @@ impl Pipeline {
             record.reject(&status, &parts, &query)
         });
 
+        // Add the common headers and the warnings.
         let headers = response.headers_mut();
         if info.is_some() {
             headers.entry(CACHE_CONTROL).or_insert(HeaderValue::from_static("no-cache, private"));
@@ -208,6 +210,8 @@ impl Pipeline {
         if let Some(deadline) = record.deadline {
             response = limited_body::limit(response, record.slot, deadline, &self.server.clock);
         }
+
+        // If the request is audited, the response takes the audit entry along to complete it.
         match record.entry {
             Some(entry) => audited(response, entry, info.is_some_and(|info| is_long_running(&info))),
             None => response,
@@ -239,7 +243,8 @@ impl Pipeline {
         peer: &Peer,
         record: &mut RequestRecord,
     ) -> Result<Response<Body>, Status> {
-        // The declared length is checked before authentication, because the check is cheap.
+        // Reject a body that is declared too large, which is cheap enough to do before authentication, and work out the
+        // request's timeout.
         let deadline = if content_length(parts).is_some_and(|length| length > body::MAX_BODY as u64) {
             Err(body::too_large())
         } else {
@@ -253,6 +258,8 @@ impl Pipeline {
         let expires_at = deadline.map(|(limit, _)| self.server.clock.monotonic() + limit);
         record.deadline = expires_at;
 
+        // All remaining steps are one future, which the end of this function runs under the deadline. `record` collects
+        // what the caller needs for the response, the log and the audit entry.
         let run = async {
             let authenticated = self.authenticate(parts, info, peer).await;
             record.entry = self.entry(parts, info, peer, authenticated.as_ref().ok());
@@ -260,7 +267,8 @@ impl Pipeline {
             record.warnings.extend(authenticated.warnings);
             record.user = Some((authenticated.user.name.clone(), authenticator));
 
-            // An impersonated request needs several decisions, which a reload must not separate.
+            // Switch to the impersonated user, if there is one. That takes several authorization decisions, which use
+            // one snapshot of the authorizer, so that a reload cannot come between them.
             let impersonates = parts.headers.contains_key("impersonate-user");
             let snapshot = impersonates.then(|| self.server.authorizer.snapshot()).flatten();
             let authorizer = snapshot.as_deref().unwrap_or(&*self.server.authorizer);

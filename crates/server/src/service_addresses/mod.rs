@@ -220,7 +220,8 @@ async fn claim(
     let already_allocated =
         || invalid(format!("failed to allocate IP {wanted}: provided IP is already allocated"));
 
-    // A Service that the replicator has copied from another site has no IPAddress here.
+    // An IPAddress object normally reserves an address, but a Service that `coffer sync` has copied from another site
+    // has none here. So the addresses of the other Services are checked too.
     let others = other_services(scope, service).await?;
     let is_in_use =
         |address: &str| others.iter().any(|other| other.str_at(&["spec", "clusterIP"]) == address);

@@ -122,6 +122,7 @@ impl CustomWire {
             )));
         }
 
+        // The object must have this resource's kind and `apiVersion`.
         let mut object = tree.object;
         let api_version = object.api_version().to_owned();
         let kind = object.kind().to_owned();

@@ -21,6 +21,7 @@ impl Wire {
         }
 
         let api_version = info.api_version();
+        // `head` is the list without its items. `Part::Whole` stands for whole objects rather than only their metadata.
         let head = head(page, &api_version, &info.list_kind, Part::Whole, custom);
         // Custom resources cache their served JSON, which only has to be copied.
         if let (Self::Custom(wire), Media::Json) = (self, media)
@@ -33,6 +34,7 @@ impl Wire {
             return document(&head, custom, sources, media);
         }
 
+        // Otherwise, decode each object. Only custom resources keep their `kind` and `apiVersion` inside a list.
         let mut items = Vec::with_capacity(page.items.len());
         for stored in &page.items {
             let mut object = self.read(stored)?;
@@ -389,7 +391,8 @@ impl TranscodedList {
             Stage::Done => return Ok(false),
         };
 
-        // The remaining items as stored bytes, loaded into the CPU cache a few at a time.
+        // Write items from the index `next` on, until the chunk is full. `rest` yields their stored bytes, and loads
+        // them into the CPU cache a few items ahead.
         let mut prefetched = next;
         let rest = self.page.items[next..].iter().zip(next..).map_while(|(stored, index)| {
             if prefetched <= index {
@@ -413,6 +416,7 @@ impl TranscodedList {
         };
         next += written;
 
+        // Remember where the next call resumes, or else close the list.
         if next < self.page.items.len() {
             self.stage = Stage::Item(next);
             return Ok(true);

@@ -49,6 +49,9 @@ impl<'t> Reader<'t> {
     /// literal, or a part of the reference time `Mon Jan 2 15:04:05 MST 2006` that stands for the same part of the
     /// input.
     fn element(&mut self, element: &str) -> Option<()> {
+        // `number` reads a number with a length in the given range and at most the given value, so `01` needs two
+        // digits and `1` only one. `name` reads one of a list of names, or its first three letters, and returns its
+        // index.
         let width = element.len();
         match element {
             "January" | "Jan" => self.month = Some(self.name(&MONTHS, width == 3)? + 1),

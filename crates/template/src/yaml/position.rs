@@ -89,7 +89,7 @@ enum Next {
     Item(usize),
 }
 
-/// Visits every key and list item with its document and path.
+/// Visits every key and list item of a YAML stream, with the index of its document, its path and its position.
 fn walk(stream: &str, visit: &mut dyn FnMut(usize, &[String], Marker)) -> Result<(), (Marker, String)> {
     let mut document = 0;
     // What each enclosing collection expects next, from the outermost to the innermost.
@@ -103,6 +103,9 @@ fn walk(stream: &str, visit: &mut dyn FnMut(usize, &[String], Marker)) -> Result
             }
             kind => (*error.marker(), kind.to_string()),
         })?;
+
+        // For an event that starts a node, `key` is its text, in case it is a map's key, and `opens` is what it expects
+        // first if it is a collection.
         let (key, opens) = match event {
             Event::Scalar(text, ..) => (text.into_owned(), None),
             Event::Alias(_) => (String::new(), None),
@@ -119,6 +122,8 @@ fn walk(stream: &str, visit: &mut dyn FnMut(usize, &[String], Marker)) -> Result
             _ => continue,
         };
 
+        // Advance the enclosing collection. A key or a list item replaces the path from this depth on, and is visited.
+        // A map's value keeps the path of its key.
         let depth = open.len();
         if let Some(parent) = open.last_mut() {
             let (step, then) = match *parent {

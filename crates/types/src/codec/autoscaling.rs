@@ -96,6 +96,8 @@ pub fn to_v2(served: &Value) -> Value {
     };
     drop_annotations(&mut stored);
 
+    // The target metrics are those of the annotation, followed by the CPU percentage. With neither, the default
+    // percentage applies.
     let mut metrics: Vec<Value> =
         list_annotation(METRICS).unwrap_or_default().iter().map(|item| v2_metric(item, false)).collect();
     let percent = stored.remove(&["spec", "targetCPUUtilizationPercentage"]).filter(|item| !item.is_null());
@@ -106,6 +108,7 @@ pub fn to_v2(served: &Value) -> Value {
     }
     stored.set(&["spec", "metrics"], metrics);
 
+    // The current metrics are those of the annotation, or else only the CPU percentage.
     let used = stored.remove(&["status", "currentCPUUtilizationPercentage"]).filter(|item| !item.is_null());
     let current = match (list_annotation(CURRENT_METRICS), used) {
         (Some(current), _) => current.iter().map(|item| v2_metric(item, true)).collect(),
@@ -205,6 +208,9 @@ fn v1_source_json(field: &str, source: &Value, is_status: bool) -> String {
         ("target", "targetValue", "targetAverageValue", "targetAverageUtilization")
     };
     const ZERO: &str = "\"0\"";
+
+    // Read the parts as JSON text. `of` gives `None` for an unset amount, which `object` then omits. `amount_or_zero`
+    // and `json_or` are for the fields that Go always writes.
     let of = |name: &str| text(source, &[part, name]);
     let amount_or_zero = |name: &str| json_or(source, &[part, name], ZERO);
     let name = json_or(source, &["metric", "name"], "\"\"");
@@ -316,12 +322,15 @@ fn v2_metric(metric: &Value, is_status: bool) -> Value {
     converted
 }
 
-/// Converts the source of a metric, which is stored in its member `field`, from the layout of `v1` to that of `v2`.
+/// Converts the details of an autoscaler's metric from the layout of `v1` to that of `v2`. `field` is the member that
+/// holds them, such as `pods`. They are a current value if `is_status` is set, and else a target.
 fn v2_source(field: &str, source: &Value, is_status: bool) -> Value {
     let prefix = if is_status { "current" } else { "target" };
     let get = |name: &str| source.get(name).filter(|value| !value.is_null()).cloned();
     let of = |name: &str| get(&format!("{prefix}{name}"));
 
+    // Read the amounts, which `v1` names with the prefix, as in `targetValue`. The average of an `object` metric has no
+    // prefix. Its `targetValue` is always written, so that a zero beside an average means that it is unset.
     let mut value = of("Value");
     let mut average = of("AverageValue");
     let percent = of("AverageUtilization");

@@ -157,6 +157,8 @@ pub fn compact(out: &mut Vec<u8>, json: &[u8]) {
         return out.extend_from_slice(json);
     }
 
+    // Scan for bytes that must be escaped or dropped. The unchanged ones from `start` on are copied in one piece,
+    // before each such byte and at the end.
     let mut start = 0;
     let mut in_string = false;
     let mut at = 0;

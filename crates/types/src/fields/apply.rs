@@ -85,6 +85,7 @@ impl Apply<'_> {
         self.check_type(applied)?;
         let schema = self.write.schema().map_err(ApplyError::Failed)?;
 
+        // The merge works on untyped JSON trees. A new object starts out empty.
         let empty = self.empty(schema);
         let is_new = live.is_none();
         let live = match live {
@@ -103,8 +104,8 @@ impl Apply<'_> {
         };
 
         let is_kubectl = self.write.manager == KUBECTL;
-        // kubectl may take over the fields that it set with client-side apply, which takes a second, forced
-        // attempt.
+        // Merge. After a conflict, kubectl may take over the fields that it set with client-side apply and that nobody
+        // has changed since (`allowed`). If all conflicts are among them, a second, forced attempt follows.
         let managers_for_retry = is_kubectl.then(|| managers.clone());
         let outcome = match (self.merged(&live, applied, managers, self.force), managers_for_retry) {
             (Err(ApplyError::Conflicts(conflicts)), Some(managers)) => {
@@ -120,6 +121,7 @@ impl Apply<'_> {
         };
         let (object, managers) = outcome?;
 
+        // For kubectl, also return the configuration as text, for its last-applied annotation.
         let last_applied = is_kubectl.then(|| last_applied::text(applied));
         Ok(Applied { object, managers, last_applied })
     }
@@ -152,6 +154,7 @@ impl Apply<'_> {
             return Err(ApplyError::BadRequest("metadata.managedFields must be nil".to_owned()));
         }
 
+        // Both objects must fit the schema. Only the live one may have duplicate list items.
         let write = &self.write;
         let schema = write.schema().map_err(ApplyError::Failed)?;
         let failed = |which: &str, object: &Value, error: &dyn std::fmt::Display| {
@@ -160,6 +163,7 @@ impl Apply<'_> {
         validate(schema, applied, Duplicates::Refused).map_err(|error| failed("patch", applied, &error))?;
         validate(schema, live, Duplicates::Allowed).map_err(|error| failed("live", live, &error))?;
 
+        // Adapt the owned paths to the current schemas, and merge. `Cow::Borrowed` stands for an untouched `live`.
         let mut managers = write.reconcile_with_schemas(managers, live).map_err(ApplyError::Failed)?;
         let merged = if is_already_merged(schema, live, applied) {
             Cow::Borrowed(live)
@@ -169,7 +173,8 @@ impl Apply<'_> {
             Cow::Owned(merged)
         };
 
-        // The applier now owns exactly the fields of its configuration.
+        // The applier now owns exactly the fields of its configuration, except those that this write cannot set. Its
+        // entry keeps its previous time for now.
         let identity = write.identity(true);
         let key = identity.key();
         let set = write.without_reset_fields(field_set(schema, applied));
@@ -198,6 +203,8 @@ impl Apply<'_> {
             })?;
         }
 
+        // Finish the applier's entry: drop the fields that nobody may own, update its time only if the object has
+        // changed, and remove the entry if it is left without fields.
         let changed = matches!(object, Cow::Owned(_)) && !same(live, &object);
         if let Some(owned) = managers.0.get_mut(&key) {
             owned.set.remove_all(never_owned());

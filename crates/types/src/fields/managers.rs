@@ -110,13 +110,14 @@ impl Managers {
         Ok(Self(managers))
     }
 
-    /// Merges the oldest `Update` entries into one entry per API version, until at most [`UPDATE_ENTRIES_LIMIT`]
-    /// remain.
+    /// Merges the oldest `Update` entries of `managedFields` into one entry per API version, until at most
+    /// [`UPDATE_ENTRIES_LIMIT`] remain.
     pub(crate) fn cap(&mut self) {
         if self.0.len() <= UPDATE_ENTRIES_LIMIT {
             return;
         }
 
+        // List the time and the key of each `Update` entry, oldest first.
         let mut updaters: Vec<(String, String)> = self
             .0
             .iter()
@@ -133,6 +134,8 @@ impl Managers {
             }
             let Some(owned) = self.0.get(&key).cloned() else { continue };
             let version = owned.api_version.clone();
+            // The "bucket" is the entry, under a fixed manager name, that collects a version's old entries. It is
+            // needed only from the version's second entry on, so the first is merely remembered.
             let bucket = Identity {
                 manager: ANCIENT.to_owned(),
                 applied: false,

@@ -125,8 +125,9 @@ struct Interleaving<'m, 'a> {
 }
 
 impl Interleaving<'_, '_> {
-    /// Returns the merged list. `self.left` has the keys of the `live` items, and `self.right` those of the applied
-    /// ones.
+    /// Returns the merged list of a server-side apply. Applied items keep their order, and an item that only the live
+    /// list has stays between its neighbours. `self.left` has the keys of the `live` items, `self.right` those of the
+    /// applied ones, and `self.by_key` the applied items themselves.
     fn run(mut self, live: Vec<Value>) -> Result<Value, TypeErrors> {
         // A live item whose key is not unique is replaced by the applied one, and not merged with it.
         let mut count: BTreeMap<&PathElement, usize> = BTreeMap::new();
@@ -141,6 +142,7 @@ impl Interleaving<'_, '_> {
         let mut shared = self.right.iter().filter(|element| position.contains_key(element));
         let mut next_shared = shared.next();
 
+        // Walk both lists, with one cursor in each. `done` has the keys of the applied items that are in `out` already.
         let mut done: BTreeSet<&PathElement> = BTreeSet::new();
         let mut out = Vec::with_capacity(self.left.len().max(self.right.len()));
         let mut live_at = 0;

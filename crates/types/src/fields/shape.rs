@@ -123,6 +123,7 @@ impl<'a> Node<'a> {
         let map = |atomic| Some(MapShape { node: self, atomic });
         let none = Atom { map: None, scalar: None, list: None };
         match self {
+            // The first three cases are the types of built-in kinds.
             Self::Scalar(scalar) => Atom { scalar: Some(scalar), ..none },
             Self::Struct { atomic, .. } | Self::Map { atomic, .. } => Atom { map: map(atomic), ..none },
             Self::List { element, kind, keys } => {
@@ -133,6 +134,7 @@ impl<'a> Node<'a> {
                 };
                 Atom { list: Some(ListShape { item: of_type(element), items }), ..none }
             }
+            // A node of a CRD's schema. One without a `type` allows all three forms.
             Self::OpenApi { schema, .. } => {
                 let list = || Some(ListShape { item: self.open_api_item(), items: open_api_items(schema) });
                 let atomic = schema.str_at(&["x-kubernetes-map-type"]) == "atomic";
@@ -149,6 +151,7 @@ impl<'a> Node<'a> {
                     _ => scalar(ScalarType::Any),
                 }
             }
+            // The root of a custom resource.
             Self::CustomResource(schema) => {
                 let atomic = schema.str_at(&["x-kubernetes-map-type"]) == "atomic";
                 Atom { map: map(atomic), ..none }

@@ -42,6 +42,8 @@ type ParseFailure<'t> = (&'static str, Option<&'t str>);
 /// Parses an IPv4 address such as `10.0.0.1`, with the errors of Go's `netip.ParseAddr`.
 fn read_v4(text: &str) -> Result<Ipv4Addr, ParseFailure<'_>> {
     let bytes = text.as_bytes();
+    // `position` is the index of the octet being read, and `value` and `digits` are its value and length so far. An
+    // error has its reason and, for some reasons, the rest of the text from that point.
     let mut octets = [0; 4];
     let mut position = 0;
     let mut value = 0u32;

@@ -183,6 +183,7 @@ impl std::fmt::Display for Url {
             written.push_str(&self.opaque);
         }
 
+        // `force_query` keeps the `?` of an empty query.
         if self.force_query || !self.query.is_empty() {
             written.push('?');
             written.push_str(&self.query);
@@ -214,6 +215,7 @@ fn read(whole: &str, request: bool) -> Result<Url, String> {
         return Ok(url);
     }
 
+    // Split off the scheme and the query. `force_query` remembers a `?` with nothing after it.
     let (scheme, mut rest) = split_scheme(whole)?;
     url.scheme = scheme.to_ascii_lowercase();
     if rest.ends_with('?') && rest.matches('?').count() == 1 {
@@ -238,6 +240,7 @@ fn read(whole: &str, request: bool) -> Result<Url, String> {
         }
     }
 
+    // Read the user and the host after `//`. `omit_host` remembers a URL such as `file:/x`, which has no `//`.
     let has_authority = !url.scheme.is_empty() || !request && !rest.starts_with("///");
     if let Some(authority) = rest.strip_prefix("//").filter(|_| has_authority) {
         let end = authority.find('/').unwrap_or(authority.len());
@@ -247,6 +250,7 @@ fn read(whole: &str, request: bool) -> Result<Url, String> {
         url.omit_host = true;
     }
 
+    // Decode the path, and keep its original spelling only if escaping it again would give another.
     url.path = unescape(rest, Part::Path)?;
     if escape(&url.path, Part::Path) != rest {
         url.raw_path = rest.to_owned();
@@ -319,6 +323,7 @@ fn read_host(scheme: &str, host: &str) -> Result<String, String> {
             Ok(format!("[{name}]{port}"))
         }
         Some(_) => Err("invalid IP-literal".to_owned()),
+        // A name or an IPv4 address. The port starts at the first colon for HTTP, and at the last for other schemes.
         None => {
             if let Some(first) = host.find(':') {
                 let strict = matches!(scheme, "http" | "https");

@@ -49,6 +49,7 @@ fn merge_map(mut original: Map, mut patch: Map, message: Option<&'static Message
         Some(_) => return Err(StrategicError::Internal("unknown patch type in map".to_owned())),
     }
 
+    // Apply `$retainKeys` and `$setElementOrder`, which removes them from the patch.
     retain_keys(&mut original, &mut patch)?;
     set_element_order(&mut original, &mut patch, message)?;
 
@@ -62,6 +63,8 @@ fn merge_map(mut original: Map, mut patch: Map, message: Option<&'static Message
             original.remove(&key);
             continue;
         }
+
+        // Merge two objects or two lists by their field's schema. Any other value replaces the old one.
         let merged = match (original.remove(&key), value) {
             (Some(Value::Object(old)), Value::Object(new)) => {
                 let field = lookup(message, &key)?;

@@ -116,6 +116,8 @@ fn event(object: &Value, now: Timestamp) -> Vec<Value> {
     // `either` reads a field by its name in the core group, or else by its name in events.k8s.io.
     let either = |old: &[&str], new: &[&str]| or(object.str_at(old), object.str_at(new)).to_owned();
 
+    // Work out how long ago the event was first and last seen, and how often. `or` takes its second argument if the
+    // first is empty. A `series` overrides the last time and the count.
     let event_time = object.str_at(&["eventTime"]);
     let first = since(or(&either(&["firstTimestamp"], &["deprecatedFirstTimestamp"]), event_time), now);
     let last = either(&["lastTimestamp"], &["deprecatedLastTimestamp"]);
@@ -132,6 +134,7 @@ fn event(object: &Value, now: Timestamp) -> Vec<Value> {
     let name = either(&["involvedObject", "name"], &["regarding", "name"]);
     let target = if name.is_empty() { kind } else { format!("{kind}/{name}") };
 
+    // The source is the reporting component and its host or instance, from the older fields if they are set.
     let component = either(&["source", "component"], &["deprecatedSource", "component"]);
     let controller = either(&["reportingComponent"], &["reportingController"]);
     let host = either(&["source", "host"], &["deprecatedSource", "host"]);

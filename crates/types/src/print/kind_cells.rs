@@ -586,6 +586,7 @@ impl RowBuilder<'_> {
     fn flow(&self, kind: &str) -> Vec<Value> {
         match kind {
             "FlowSchema" => {
+                // The condition `Dangling` says whether the schema's priority level is missing.
                 let dangling = self.list(&["status", "conditions"]).iter();
                 let dangling = dangling.filter(|one| one.str_at(&["type"]) == "Dangling");
                 let dangling = dangling.map(|one| one.str_at(&["status"])).next().unwrap_or("?");
@@ -617,6 +618,7 @@ impl RowBuilder<'_> {
             "StorageVersionMigration" => {
                 let resource =
                     ["resource", "group"].map(|one| self.object.str_at(&["spec", "resource", one]));
+                // The state is the last of these three conditions that is true.
                 let state = self.list(&["status", "conditions"]).iter().rev();
                 let state = state.filter(|one| one.str_at(&["status"]) == "True");
                 let state = state.map(|one| one.str_at(&["type"]));

@@ -67,8 +67,8 @@ const CORE: Rules = Rules {
 const CORE_CLUSTER: MetaRules = MetaRules { namespaced: false, ..CORE.meta };
 const PLAIN: MetaRules = MetaRules { qualified_finalizers: false, ..CORE.meta };
 
-/// Returns the rules of a kind. One without rules of its own gets generic ones, for the scope that `namespaced`
-/// selects.
+/// Returns the rules of a kind: the functions that default, prepare and validate its objects on a write. A kind without
+/// rules of its own gets generic ones, for the scope that `namespaced` selects.
 pub fn rules(group: &str, kind: &str, namespaced: bool) -> Rules {
     // Each kind overrides parts of `CORE`, which checks only the metadata of a namespaced object. `CORE_CLUSTER` is for
     // cluster-scoped metadata, and `PLAIN` also allows finalizers without a domain.

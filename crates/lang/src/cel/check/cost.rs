@@ -70,7 +70,8 @@ const ONE: Range = Range::fixed(1);
 const ZERO: Range = Range::fixed(0);
 
 impl<'c> Estimator<'c> {
-    /// Estimates the cost of `expr`, and records the paths and sizes that enclosing expressions need.
+    /// Estimates the lowest and highest cost of evaluating `expr`, and records the paths and sizes that enclosing
+    /// expressions need.
     fn cost(&mut self, expr: &'c Expr) -> Range {
         match &expr.kind {
             Kind::Unspecified | Kind::Literal(_) => ZERO,
@@ -83,6 +84,7 @@ impl<'c> Estimator<'c> {
                 self.paths[expr.id as usize] = path;
                 ONE
             }
+            // `has(a.b)` costs only its operand.
             Kind::Select { operand, test: true, .. } => self.cost(operand),
             Kind::Select { operand, field, .. } => {
                 let sum = self.cost(operand);
@@ -169,12 +171,14 @@ impl<'c> Estimator<'c> {
         target: Option<&'c Expr>,
         arguments: &'c [Expr],
     ) -> Range {
+        // `dyn(x)` changes only the type, so its result has the sizes of `x`.
         if function == "dyn" && arguments.len() == 1 {
             let cost = self.cost(&arguments[0]);
             self.copy_sizes(expr, &arguments[0]);
             return ONE.plus(cost);
         }
 
+        // Estimate the arguments. A "node" is what the rules for an overload get to know about one, such as its size.
         let mut costs = Vec::with_capacity(arguments.len());
         let mut nodes = Vec::with_capacity(arguments.len());
         for argument in arguments {
@@ -182,6 +186,7 @@ impl<'c> Estimator<'c> {
             nodes.push(self.node(argument));
         }
 
+        // Look up the overloads that the type checker has found to fit the call.
         let overloads: Vec<&'c Overload> = match self.checked.reference(expr.id) {
             Reference::Call(found, positions) => {
                 positions.iter().filter_map(|position| found.overloads.get(usize::from(*position))).collect()
@@ -205,7 +210,7 @@ impl<'c> Estimator<'c> {
             None => None,
         };
 
-        // The estimate must cover every overload that the checker could not rule out.
+        // Widen the ranges of the cost and of the result's size, until they cover each of those overloads.
         let mut cost = Range::new(u64::MAX, 0);
         let mut size: Option<Range> = None;
         for overload in overloads {
@@ -215,6 +220,7 @@ impl<'c> Estimator<'c> {
             if let Some(own) = own.result_size {
                 size = Some(size.map_or(own, |size| size.union(own)));
             }
+            // The result of `a[i]` has the size and the schema path of the elements of `a`.
             if matches!(&*overload.id, "index_list" | "index_map") && !arguments.is_empty() {
                 let items = if overload.id == "index_list" { "@items" } else { "@values" };
                 size = self.entry_size(&arguments[0]).map(|entries| entries.value);
@@ -254,7 +260,9 @@ impl<'c> Estimator<'c> {
             return CallEstimate { cost: own.cost.plus(argument_cost), result_size: own.result_size };
         }
 
-        // The standard library's rules, by overload ID. Most costs grow with the length of a string argument.
+        // The standard library's rules, by overload ID. Most costs grow with the length of a string argument. `known`
+        // gives an argument's range of sizes. `of` makes an estimate from a cost, and `sized` from a cost and the
+        // result's size.
         let known = |node: &CostNode<'_>| node.computed_size.unwrap_or(Range::UNKNOWN);
         let own = match (&*overload.id, target, nodes) {
             ("string_format" | "format", Some(target), _) => {
@@ -322,6 +330,7 @@ impl<'c> Estimator<'c> {
                 _,
                 [left, right],
             ) => {
+                // A comparison reads no further than the end of the shorter operand.
                 let most = known(left).max.min(known(right).max);
                 CallEstimate::of(Range::new(u64::from(most > 0), most).times_factor(STRING_TRAVERSAL))
             }
@@ -334,6 +343,7 @@ impl<'c> Estimator<'c> {
     /// each element of the list or map.
     fn comprehension(&mut self, expr: &'c Expr, inner: &'c Comprehension) -> Range {
         let mut sum = self.cost(&inner.range).plus(self.cost(&inner.initial));
+        // Declare the accumulator, the variable with the intermediate result. It has the sizes of its initial value.
         let size = self.size(&inner.initial);
         let entries = self.entry_size(&inner.initial);
         let path = self.path(&inner.initial);
@@ -346,6 +356,7 @@ impl<'c> Estimator<'c> {
             return sum;
         }
 
+        // `inner.range` is the list or map that is iterated over. Find the sizes of its keys and values, if known.
         let outer_locals = self.locals.len();
         let range = self.entry_size(&inner.range);
         let is_list = match range {
@@ -368,6 +379,8 @@ impl<'c> Estimator<'c> {
             self.locals.push(Local { name: second.clone(), path, size: value, entries: None });
         }
 
+        // Estimate the condition and the step with the loop variables in scope, and the result without them. The first
+        // two count once for each element.
         let condition = self.cost(&inner.condition);
         let step = self.cost(&inner.step);
         self.locals.truncate(outer_locals);

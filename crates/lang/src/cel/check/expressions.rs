@@ -203,6 +203,8 @@ impl<'e> Checker<'e> {
         for argument in arguments.iter_mut() {
             self.check(argument);
         }
+
+        // Without a receiver, this calls a global function. `resolve` finds the overloads that fit the arguments.
         let Some(receiver) = target else {
             let name = function.strip_prefix('.').unwrap_or(function);
             let Some(found) = self.environment.function(name).cloned() else {
@@ -225,6 +227,7 @@ impl<'e> Checker<'e> {
             }
         }
 
+        // Otherwise, this is a method call.
         self.check(receiver);
         let receiver = receiver.id;
         match self.environment.function(function).cloned() {
@@ -284,6 +287,7 @@ impl<'e> Checker<'e> {
             return Type::Bool;
         }
 
+        // Collect the positions of the overloads that fit. `member` says that an overload is a method.
         let mut candidates = Vec::new();
         let mut result: Option<Type> = None;
         for (position, overload) in function.overloads.iter().enumerate() {
@@ -299,6 +303,7 @@ impl<'e> Checker<'e> {
             });
         }
 
+        // Record them for the later stages, or report that none fits.
         match result {
             Some(result) => {
                 self.references[id as usize] = Reference::Call(function.clone(), candidates);
@@ -409,6 +414,7 @@ impl<'e> Checker<'e> {
             },
         };
 
+        // Compare each value's type with the type that its field has (`wanted`).
         for field in fields {
             let value = self.check(&mut field.value);
             let wanted = if declared == Type::Error {
@@ -425,6 +431,7 @@ impl<'e> Checker<'e> {
                 self.field_type(field.id, name, &field.name).unwrap_or(Type::Error)
             };
 
+            // In `?field: value`, the value is an optional, whose content has to fit.
             let value = if field.optional { self.unwrap_optional(field.value.id, value) } else { value };
             if !self.mapping.assignable(&wanted, &value) {
                 self.report(
@@ -445,6 +452,8 @@ impl<'e> Checker<'e> {
         let range = self.check(&mut inner.range);
         let accumulator = self.check(&mut inner.initial);
         let range = self.mapping.substitute(&range, false);
+
+        // `scopes` is the stack of the variables in scope. The accumulator holds the loop's intermediate result.
         let outer_scopes = self.scopes.len();
         self.scopes.push((inner.accumulator.clone(), accumulator.clone()));
 
@@ -455,6 +464,7 @@ impl<'e> Checker<'e> {
             Type::List(element) => ((**element).clone(), Type::Dyn),
             Type::Map(entry) => (entry.0.clone(), entry.1.clone()),
             Type::Dyn | Type::Error | Type::Variable(_) => {
+                // This is called for its effect: it binds a type that is not inferred yet to `dyn`.
                 self.mapping.assignable(&Type::Dyn, &range);
                 (Type::Dyn, Type::Dyn)
             }
@@ -474,6 +484,7 @@ impl<'e> Checker<'e> {
             self.scopes.push((name.clone(), second));
         }
 
+        // The condition must be a boolean, and the step must yield the accumulator's next value.
         let condition = self.check(&mut inner.condition);
         self.assert_type(inner.condition.id, &Type::Bool, &condition);
         let step = self.check(&mut inner.step);

@@ -43,6 +43,7 @@ impl Validator<'_> {
             Kind::Unspecified | Kind::Literal(_) | Kind::Ident(_) => {}
             Kind::Select { operand, .. } => self.expr(operand),
             Kind::Call { function, target, arguments } => {
+                // The arguments of `format` may mix types, at any depth.
                 let outer = self.allows_mixed_types;
                 self.allows_mixed_types |= **function == *"format";
                 if let Some(target) = target {
@@ -54,6 +55,8 @@ impl Validator<'_> {
             }
             Kind::List { elements, optional } => {
                 elements.iter().for_each(|element| self.expr(element));
+                // Pair each element with whether it is optional (`?x`). For a list, only the first mismatch is
+                // reported.
                 let elements = elements
                     .iter()
                     .enumerate()

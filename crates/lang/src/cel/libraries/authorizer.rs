@@ -163,6 +163,9 @@ opaque!(
 /// Declares the CEL methods with which an expression builds an authorization check step by step, runs it with `check`,
 /// and reads the decision.
 pub(super) fn library() -> Library {
+    // Each closure declares a method with one overload, from its name, upstream's ID and its implementation.
+    // `with_string` is a method of the type `from` that takes a string, `of_decision` reads a part of a decision, and
+    // `narrowing` returns a copy of a resource check with one more attribute set.
     let with_string = |name: &'static str, id: &'static str, from: &str, to: Type, evaluate: Evaluate| {
         Function::new(name, vec![Overload::member(id, [Type::object(from), Type::String], to, evaluate)])
     };

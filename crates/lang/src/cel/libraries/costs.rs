@@ -249,8 +249,8 @@ fn estimate_equality(site: &CallSite<'_>) -> Option<CallEstimate> {
     Some(CallEstimate::of(cost))
 }
 
-/// Looks up the run-time cost of calls of `function`, if Kubernetes defines one. Each entry receives the overload's
-/// ID, the arguments starting with the receiver, and the result.
+/// Returns the function that computes the CEL cost of a call of `function` at run time, if Kubernetes defines one. It
+/// receives the overload's ID, the arguments starting with the receiver, and the result.
 fn cost(function: &str) -> Option<NamedCost> {
     Some(match function {
         "check" => |_, _, _| Some(AUTHORIZATION_CHECK_COST),
@@ -347,6 +347,8 @@ fn cost(function: &str) -> Option<NamedCost> {
             let format = format.downcast::<Format>()?;
             Some(regex_match_cost(text.cost_size(), format.regex_size))
         },
+        // Comparing a value of certain library types costs 1. For any other, `None` leaves the cost to the standard
+        // rules.
         "_==_" => |_, arguments, _| {
             let known = arguments.first().is_some_and(has_unit_equality);
             known.then_some(1)

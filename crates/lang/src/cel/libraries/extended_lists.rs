@@ -16,7 +16,8 @@ use crate::cel::value::{List, Value};
 /// The maximum length of the list that `lists.range` creates.
 const MAXIMUM_RANGE: i64 = 1_000_000;
 
-/// Declares the functions and macros of cel-go's extension for lists, such as `lists.range` and `sortBy`.
+/// Declares the functions and macros of cel-go's extension for lists, such as `lists.range` and `sortBy`. An overload's
+/// `estimate` predicts its cost at compile time, and `cost` computes it at run time.
 pub(super) fn library() -> Library {
     let list = || Type::list(Type::param("T"));
     Library {
@@ -50,6 +51,7 @@ pub(super) fn library() -> Library {
                 ],
             ),
             Function::new("sort", COMPARABLE.into_iter().map(|(_, element)| sorting(element)).collect()),
+            // The macro `sortBy` expands to a call of this function, which has one overload for each type of key.
             Function::new(
                 "@sortByAssociatedKeys",
                 COMPARABLE.into_iter().map(|(_, key)| sorting_by_keys(key)).collect(),

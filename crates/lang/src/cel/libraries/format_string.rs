@@ -118,6 +118,7 @@ fn parse_clause(text: &str) -> (Result<Clause, String>, &str) {
     let failed = |why: String| (Err(format!("could not parse formatting clause: {why}")), "");
     let Some(first) = text.bytes().next() else { return (Err(UNEXPECTED_END.to_owned()), "") };
 
+    // Read the optional precision, as in `%.2f`.
     let mut precision = None;
     let mut rest = text;
     if first == b'.' {
@@ -140,6 +141,7 @@ fn parse_clause(text: &str) -> (Result<Clause, String>, &str) {
         rest = after;
     }
 
+    // The next letter says how to format the argument.
     let clause = match rest.as_bytes()[0] {
         b's' => Clause::String,
         b'd' => Clause::Decimal,

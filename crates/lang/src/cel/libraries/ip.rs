@@ -12,6 +12,7 @@ use crate::cel::value::Value;
 /// Declares Kubernetes' CEL functions for IP addresses. Each overload has upstream's ID, its parameter types, its
 /// result type and its implementation.
 pub(super) fn library() -> Library {
+    // `of_text` declares a global function that takes a string, and `member` a method of an address.
     let of_text = |name: &'static str, id: &'static str, result: Type, evaluate: Evaluate| {
         Function::new(name, vec![Overload::global(id, [Type::String], result, evaluate)])
     };

@@ -11,6 +11,8 @@ use crate::cel::value::Value;
 
 /// Declares Kubernetes' CEL methods of lists, such as `isSorted`, `sum` and `indexOf`.
 pub(super) fn library() -> Library {
+    // `comparable` makes one overload for each element type that has an order. `element_and` makes the overload of a
+    // method that takes an element and returns its index.
     let comparable = |overload: fn(&str, Type) -> Overload| {
         COMPARABLE.into_iter().map(|(name, element)| overload(name, element)).collect::<Vec<_>>()
     };

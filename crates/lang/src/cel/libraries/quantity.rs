@@ -21,6 +21,8 @@ pub struct Quantity {
 
 /// Declares Kubernetes' CEL functions that parse, compare and add resource quantities such as `500Mi`.
 pub(super) fn library() -> Library {
+    // `declared` gives the CEL type of a quantity. The closures declare its methods: a `getter` takes no argument,
+    // `comparing` takes another quantity, and `calculating` takes either a quantity (`whole`) or an integer.
     let declared = Quantity::declared;
     let getter = |name: &'static str, id: &'static str, result: Type, evaluate: Evaluate| {
         Function::new(name, vec![Overload::member(id, [declared()], result, evaluate)])

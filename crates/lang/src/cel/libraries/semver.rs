@@ -29,6 +29,8 @@ enum Identifier {
 
 /// Declares Kubernetes' CEL functions that parse and compare semantic versions.
 pub(super) fn library() -> Library {
+    // `declared` gives the CEL type of a version. The closures declare its methods: `number` returns one of its parts,
+    // and `comparing` takes another version.
     let declared = Semver::declared;
     let number = |name: &'static str, id: &'static str, evaluate: Evaluate| {
         Function::new(name, vec![Overload::member(id, [declared()], Type::Int, evaluate)])

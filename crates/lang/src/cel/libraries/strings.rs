@@ -8,6 +8,8 @@ use crate::cel::value::{Text, Value};
 
 /// Declares the functions of cel-go's extension for strings, such as `split`, `replace` and `format`.
 pub(super) fn library() -> Library {
+    // Declares a method of strings that takes no argument and returns a string. `charged_string`, below, counts a new
+    // string against the evaluation's memory limit.
     let one = |name: &'static str, id: &'static str, evaluate: Evaluate| {
         Function::new(name, vec![Overload::member(id, [Type::String], Type::String, evaluate)])
     };

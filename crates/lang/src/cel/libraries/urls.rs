@@ -9,6 +9,7 @@ use crate::cel::value::{Entries, Map, Value};
 
 /// Declares Kubernetes' CEL functions that parse a URL and return its parts.
 pub(super) fn library() -> Library {
+    // Declares a method that returns one part of a URL. `charged_string` counts it against the memory limit.
     let part = |name: &'static str, id: &'static str, evaluate: Evaluate| {
         Function::new(name, vec![Overload::member(id, [url_type()], Type::String, evaluate)])
     };

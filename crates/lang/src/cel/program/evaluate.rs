@@ -141,6 +141,7 @@ impl<'v, 'a, 'b> Evaluator<'v, 'a, 'b> {
                 Ok(Value::Bool(!matches!(result, Ok(Value::Bool(false)))))
             }
             Node::Call(call) => self.call(call),
+            // `x in [constants]`, which was compiled into a set lookup.
             Node::InSet(operand, set) => {
                 let value = self.evaluate(operand)?;
                 Ok(Value::Bool(in_set(&value, set)))
@@ -307,7 +308,8 @@ impl<'v, 'a, 'b> Evaluator<'v, 'a, 'b> {
                     Err(error) => self.charge_failed_call(call, &[Value::Null], error),
                 }
             }
-            // Unless `in_turn` is set, the second argument is evaluated even if the first has failed.
+            // The second argument is evaluated even if the first has failed. A call with `in_turn` must stop at the
+            // first failure instead, and takes the general case below.
             [left, right] if !call.in_turn => {
                 let left = self.operand(left);
                 if left.as_ref().is_err_and(Error::ends_evaluation) {

@@ -208,6 +208,8 @@ impl<'v> Evaluator<'v, '_, '_> {
         filter: Option<&'v Node>,
         arguments: &'v [Node],
     ) -> Result<Value<'v>, Error> {
+        // `accumulated` is the map so far, or an error. `absorb(…)?` returns at once only for an exceeded limit or an
+        // interruption. An ordinary error goes into `accumulated`, and the loop continues. `spend` charges CEL cost.
         let mut accumulated: Result<Entries<'v>, Error> = Ok(Entries::default());
         self.each(fold, |evaluator| {
             if !evaluator.filter(filter, &mut accumulated)? {
@@ -215,6 +217,8 @@ impl<'v> Evaluator<'v, '_, '_> {
             }
 
             evaluator.spend(1)?;
+
+            // `transformMapEntry`: insert all entries of the map that the argument yields.
             if let [map] = arguments {
                 let inserted = absorb(evaluator.evaluate(map))?;
                 evaluator.spend(1)?;
@@ -226,7 +230,8 @@ impl<'v> Evaluator<'v, '_, '_> {
                 return Ok(Next::Continue);
             }
 
-            // This is charged like a call with three arguments, which ends at the first one that fails.
+            // `transformMap`: evaluate the key and the value, and insert them. This is charged like a call with three
+            // arguments (the map, the key and the value), which ends at the first one that fails.
             if accumulated.is_err() {
                 return Ok(Next::Continue);
             }

@@ -55,6 +55,7 @@ impl Planner<'_> {
                     Some(field) => field,
                     None => with_qualifier(operand, Key::Constant(Value::string(field.clone())), false),
                 };
+                // `test` means that the selection is the argument of `has`.
                 Ok(if *test { Node::Has(attribute) } else { Node::Attribute(attribute) })
             }
             Kind::Call { function, target, arguments } => {
@@ -211,6 +212,7 @@ impl Planner<'_> {
             };
         }
 
+        // Compile an ordinary call. If it converts a constant, as in `duration("1h")`, evaluate it once, now.
         let is_foldable = is_conversion(function) && matches!(nodes.as_slice(), [Node::Constant(_)]);
         let node = Node::Call(Box::new(self.plan_call(found, overload, nodes)?));
         if is_foldable {
@@ -234,6 +236,9 @@ impl Planner<'_> {
         arguments: Vec<Node>,
     ) -> Result<Call, Error> {
         let chosen = overload.map(|position| &function.overloads[position]);
+
+        // Find the position of the parameter that takes a regular expression, if there is one. A literal pattern there
+        // is compiled now, and shared through `patterns` with the other calls that use it.
         let parameter = match chosen {
             Some(chosen) => chosen.regex,
             None => function.overloads.iter().find_map(|overload| overload.regex),
@@ -261,7 +266,10 @@ impl Planner<'_> {
                 || regex.is_some()
                 || chosen.is_some_and(|chosen| chosen.id == "string_format"),
             arguments,
+            // The fast path of an operator on two integers.
             of_integers: crate::cel::standard::of_integers(&function.name),
+            // The sources of the call's cost: the overload itself, the environment's table by function name, and the
+            // standard library's rules.
             overload_cost: chosen.and_then(|chosen| chosen.cost),
             named_cost: (self.environment.costs().cost)(&function.name),
             standard_cost: chosen.map_or(StandardCost::One, |chosen| standard_cost(&chosen.id)),

@@ -11,6 +11,7 @@ use crate::cel::value::{Object, Text, Value};
 /// Declares CEL's type conversions, such as `int(x)` and `string(x)`, with one overload for each source type.
 pub(crate) fn functions() -> Vec<Function> {
     use Type::{Bool, Bytes, Double, Duration, Int, String, Timestamp, Uint};
+    // Declares one overload, from upstream's ID, the source and the result type, and the implementation.
     let one = |id: &'static str, from: Type, to: &Type, evaluate| {
         Overload::global(id, [from], to.clone(), evaluate)
     };

@@ -11,7 +11,8 @@ use crate::cel::types::Type;
 use crate::cel::value::{List, Value};
 
 /// Declares CEL's operators as functions. Each overload has upstream's ID, its parameter types, its result type and its
-/// implementation.
+/// implementation. Those with `replaced_by_planner` are declared only for the type checker: their calls are compiled
+/// into special nodes.
 pub(crate) fn functions() -> Vec<Function> {
     let a = || Type::param("A");
     let list = || Type::list(a());
@@ -121,6 +122,8 @@ fn replaced_by_planner<'v>(_: &mut Context<'_>, _: &[Value<'v>]) -> Result<Value
 fn arithmetic() -> Vec<Function> {
     use Type::{Bytes, Double, Duration, Int, String, Timestamp, Uint};
     let list = || Type::list(Type::param("A"));
+    // Declares one overload, from upstream's ID, the types of the operands and of the result, and the implementation.
+    // `unguarded` means that the implementation checks the operands' types itself.
     let binary = |id: &'static str, left: Type, right: Type, result: Type, evaluate| {
         Overload::global(id, [left, right], result, evaluate).unguarded()
     };

@@ -7,7 +7,9 @@ use crate::cel::times::Instant;
 use crate::cel::types::Type;
 use crate::cel::value::Value;
 
-/// Declares the functions and operators of CEL's optional values, such as `optional.of` and `hasValue`.
+/// Declares the functions and operators of CEL's optional values, such as `optional.of` and `hasValue`. Each overload
+/// has upstream's ID, its parameter types, its result type and its implementation. Those with `replaced_by_planner` are
+/// declared only for the type checker: their calls are compiled into special nodes.
 pub(crate) fn functions() -> Vec<Function> {
     let v = || Type::param("V");
     let k = || Type::param("K");

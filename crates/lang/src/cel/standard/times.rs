@@ -9,6 +9,7 @@ use crate::cel::value::Value;
 /// Declares the CEL methods that return a part of a timestamp or duration, such as `getHours`. Those of timestamps also
 /// have an overload that takes a time zone.
 pub(crate) fn functions() -> Vec<Function> {
+    // Declares a method of timestamps. `id` and `zoned` are upstream's IDs of its two overloads.
     let getter = |name: &'static str, id: &'static str, zoned: &'static str, evaluate: Evaluate| {
         Function::new(
             name,
@@ -46,6 +47,7 @@ pub(crate) fn functions() -> Vec<Function> {
         ),
     ];
 
+    // Four of the methods also apply to durations.
     let durations: [(&str, &'static str, Evaluate); 4] = [
         ("getHours", "duration_to_hours", hours),
         ("getMinutes", "duration_to_minutes", minutes),

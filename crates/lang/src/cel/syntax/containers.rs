@@ -24,6 +24,8 @@ impl Parser<'_, '_> {
         self.state = 150;
         self.stream.sync(OPT_EXPR.with(ends))?;
 
+        // Parse the elements, if a token follows that can start one (`OPT_EXPR`). `rule` runs the loop as a grammar
+        // rule of its own, which recovers from a syntax error. `depth` is that of the most deeply nested element.
         let mut elements = Vec::new();
         let mut optional = Vec::new();
         let mut depth = 0;
@@ -80,6 +82,8 @@ impl Parser<'_, '_> {
         self.state = 158;
         self.stream.sync(OPT_EXPR.with(ends))?;
 
+        // Parse the entries, if a token follows that can start one (`OPT_EXPR`). `rule` runs the loop as a grammar rule
+        // of its own, which recovers from a syntax error. `depth` is that of the most deeply nested key or value.
         let mut entries = Vec::new();
         let mut depth = 0;
         if OPT_EXPR.has(self.stream.token()) {
@@ -134,6 +138,7 @@ impl Parser<'_, '_> {
             name.push_str(self.stream.text(next));
         }
 
+        // The type's name is followed by a brace. `first_field` has the tokens that can start a field.
         let ends = Set::of(&[Comma, RightBrace]);
         let first_field = ESCAPE_IDENT.with(set(Question));
         self.state = 175;
@@ -142,6 +147,8 @@ impl Parser<'_, '_> {
         self.state = 177;
         self.stream.sync(first_field.with(ends))?;
 
+        // Parse the fields, if there are any. `rule` runs the loop as a grammar rule of its own, which recovers from a
+        // syntax error. `depth` is that of the most deeply nested value.
         let mut fields = Vec::new();
         let mut depth = 0;
         if first_field.has(self.stream.token()) {

@@ -4,6 +4,7 @@
 ///
 /// A numeric escape denotes a character in a string, and a single byte if `bytes` is set.
 pub(crate) fn unquote(literal: &str, bytes: bool) -> Result<Vec<u8>, &'static str> {
+    // Strip the `r` of a raw literal, normalize the line endings, and strip the single or triple quotes.
     let (raw, quoted) = match literal.as_bytes().first() {
         Some(b'r' | b'R') => (true, &literal[1..]),
         _ => (false, literal),
@@ -22,6 +23,7 @@ pub(crate) fn unquote(literal: &str, bytes: bool) -> Result<Vec<u8>, &'static st
         return Ok(inner.as_bytes().to_vec());
     }
 
+    // Copy the text up to each backslash, and decode the escape there. A `simple` one stands for a fixed byte.
     let mut out = Vec::with_capacity(inner.len());
     let mut rest = inner;
     while let Some(position) = rest.find('\\') {

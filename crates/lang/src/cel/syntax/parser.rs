@@ -679,6 +679,7 @@ impl Parser<'_, '_> {
                 parser.stream.expect(Minus, Set::of(&[Int, Float]))?;
             }
 
+            // Consume the literal's token, and convert its text to a value.
             let lexeme = parser.stream.current();
             parser.stream.expect(lexeme.token, Set::RULE_END)?;
             let text = parser.stream.text(lexeme);

@@ -177,6 +177,7 @@ impl Message {
 
 impl Shape {
     /// Appends the JSON `value` to `out` as the protobuf field `number`, in the encoding that this shape prescribes.
+    /// `put` writes a field of bytes, and `nested` a field with the message that its closure writes.
     fn write(self, number: u32, value: &Value, out: &mut Vec<u8>) {
         match self {
             Self::Text => put(number, value.as_str().unwrap_or_default().as_bytes(), out),

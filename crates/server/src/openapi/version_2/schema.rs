@@ -78,6 +78,8 @@ pub(super) fn convert(schema: &mut Value) {
         members.remove("type");
     }
 
+    // A nullable property cannot stay required. That is settled first, as converting the nested schemas drops
+    // `nullable`.
     unrequire_nullable(members);
     for (keyword, value) in members {
         match keyword.as_str() {

@@ -380,11 +380,12 @@ fn corrupt_position(text: &[u8]) -> usize {
     };
     let mut at = 0;
     loop {
+        // `filled` counts the digits of the current group, and `at` is the offset of the next byte.
         let mut filled = 0;
         while filled < 4 {
             at = skip_line_breaks(at);
             let Some(&byte) = text.get(at) else {
-                // The input ends inside a quantum.
+                // The input ends inside a group.
                 return at - filled.min(at);
             };
 

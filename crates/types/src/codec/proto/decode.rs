@@ -118,17 +118,21 @@ impl Decoder {
 
         let mut reader = Reader::new(bytes, message.name);
         while let Some(entry) = reader.next()? {
+            // Look the field up by its number, and skip an unknown one.
             let Some(index) = message.numbered(entry.number) else { continue };
             let field = &message.fields[index];
-            // The fields of an embedded Go struct appear directly in its parent. Unknown fields were skipped above.
+            // The fields of an embedded Go struct appear directly in its parent.
             if let Some(inlined) = field.inlined() {
                 self.message(inlined, expect_bytes(&entry, field)?, members, depth + 1)?;
                 continue;
             }
+
+            // Each occurrence replaces or merges into a single value, or adds to a list or a map.
             match field.shape {
                 Shape::One(kind) => {
                     let earlier = members.remove(field.json);
                     let value = self.one(kind, &entry, field, earlier, depth)?;
+                    // A zero value that the JSON form omits is not stored.
                     if !zero::leaves_out(field, &value) {
                         members.insert(field.json.to_owned(), value);
                     }

@@ -89,6 +89,7 @@ fn write_one(kind: Type, number: u32, value: &Value, out: &mut Vec<u8>) {
         }
         Type::Time => put_nested(out, number, |out| write_time(value, false, out)),
         Type::MicroTime => put_nested(out, number, |out| write_time(value, true, out)),
+        // Field 1 says whether it is a string, field 2 has the integer, and field 3 the string.
         Type::IntOrString => put_nested(out, number, |out| {
             let text = value.as_str();
             put_number(out, 1, u64::from(text.is_some()));

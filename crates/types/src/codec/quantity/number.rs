@@ -51,6 +51,8 @@ impl Quantity {
             return Ok(Self { number, format: Format::DecimalSi, text: Some(text.to_owned()) });
         }
 
+        // Split the text into its digits and its suffix. `exponent` is the power that the suffix stands for: of two for
+        // a binary one such as `Gi`, and otherwise of ten.
         let parts = split(text)?;
         let (exponent, format) = interpret(parts.suffix).ok_or(QuantityError::Suffix)?;
         let whole = parts.whole.len() as i64;
@@ -59,7 +61,8 @@ impl Quantity {
             return Err(QuantityError::Number);
         }
 
-        // Use 64 bits if the number fits.
+        // Use 64 bits if the number fits, which `spare_digits` estimates: it is negative if there are too many digits.
+        // The number is its digits, times `factor`, times ten to the power of `scale`.
         let (spare_digits, scale, factor) = match format {
             Format::BinarySi if fraction > 0 => (-1, 0, 1),
             // A binary exponent is about three tenths of it in decimal digits.
@@ -71,6 +74,7 @@ impl Quantity {
             let value: i64 = digits.parse().map_err(|_| QuantityError::Number)?;
             if let Some(value) = value.checked_mul(factor) {
                 let value = if parts.negative { -value } else { value };
+                // In some forms, the original text is kept, to be printed as it was written.
                 let text = is_kept(&parts, exponent, format).then(|| text.to_owned());
                 let number = Number::Fast { value, exponent: scale as i32 };
                 return Ok(Self { number, format, text });

@@ -115,6 +115,7 @@ impl<'a> Writer<'a> {
             let slots = &self.slots[start..end];
             // Most fields are absent or a single string. Those are handled here, without a call.
             match (field.shape, slots) {
+                // Skip a field that protobuf does not have, and any but the `only` one that was asked for.
                 _ if field.number == 0 || scope.only.is_some_and(|only| only != field.json) => {}
                 _ if let Some(revision) = revision
                     && field.json == "resourceVersion" =>
@@ -189,13 +190,15 @@ impl<'a> Writer<'a> {
         scope: Scope<'_>,
         out: &mut Vec<u8>,
     ) -> Result<()> {
+        // `last` is the field's final occurrence, which wins for a single value, or `None` if the field is absent.
         let last = self.slots[range.clone()].last().map(|slot| slot.payload);
         if let Some(inlined) = field.inlined() {
-            // A message that is split over several occurrences is rare. It fails here, and the decoder then merges
-            // it.
+            // The fields of an embedded Go struct appear directly in its parent. `single` fails for a message that is
+            // split over several occurrences. That is rare, and left to the full decoder.
             return self.fields(inlined, single(&self.slots[range])?, first, scope.inner(), out);
         }
 
+        // `key` writes the member's name. An `optional` field is a pointer in Go, so it is written even if it is zero.
         match field.shape {
             Shape::One(kind @ (Type::Time | Type::MicroTime)) if last.is_some() => {
                 let Some(Payload::Bytes(bytes)) = last else { return Err(mistyped()) };
@@ -232,6 +235,7 @@ impl<'a> Writer<'a> {
                     }
                 }
             }
+            // An absent list or map is omitted, or written as null.
             _ if last.is_none() && field.omit_empty => Ok(()),
             _ if last.is_none() => {
                 key(field, first, out);

@@ -63,6 +63,8 @@ impl<'a> Stream<'a> {
 
     /// Reads the next document, and returns its root and the messages about its duplicate keys.
     fn document(&mut self) -> Result<Option<(Node<'a>, Vec<String>)>> {
+        // `builder` assembles the tree from the parser's events. It has a stack of the open collections, and `attach`
+        // adds a finished node to the innermost. A node with an anchor (`&name`) is also stored for later aliases.
         let mut builder = Builder { open: Vec::new(), root: None, duplicates: Vec::new() };
         while let Some(next) = self.parser.next() {
             let (event, span) = next.map_err(|error| {

@@ -27,6 +27,8 @@ pub(super) fn validate(service: &Value, errors: &mut FieldErrors) {
     let addresses = list(service, &["spec", "clusterIPs"]);
     let headless = addresses.len() == 1 && addresses[0].as_str() == Some("None");
 
+    // A headless Service has the cluster IP `None`. `headless` reads that from `clusterIPs`, and `is_headless` from
+    // `clusterIP`. Such a Service needs no ports, and cannot be of a type that has node ports.
     if ports.is_empty() && !headless && kind != "ExternalName" {
         errors.push(FieldError::required(&spec.child("ports"), ""));
     }
@@ -212,6 +214,7 @@ pub(super) fn prepare_update(new: &mut Value, old: &Value) {
         drop_if_unchanged(new, "ipFamilyPolicy");
     }
 
+    // Drop the node ports of a type that no longer has any, unless the update has added a new one.
     let has_node_ports = |kind: &str| matches!(kind, "NodePort" | "LoadBalancer");
     if has_node_ports(&before) && !has_node_ports(&now) {
         let of = |service: &Value| -> BTreeSet<i64> {

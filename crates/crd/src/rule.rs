@@ -74,7 +74,9 @@ pub(super) struct StoredExpressions {
 }
 
 impl StoredExpressions {
-    /// Adds the expressions of a schema and all of its children.
+    /// Collects the CEL rules and message expressions of `schema` and all of its children. `schema` is from the stored
+    /// CRD that an update replaces, so the update may keep these expressions even if they call
+    /// [`STORED_ONLY_FUNCTIONS`].
     pub(super) fn add(&mut self, schema: &Schema) {
         let rules = schema.validations.as_ref().and_then(Value::as_array).unwrap_or_default();
         for rule in rules.iter().map(RuleText) {

@@ -54,24 +54,26 @@ impl FromStr for PlanId {
 #[serde(rename_all = "kebab-case")]
 #[non_exhaustive]
 pub enum Harm {
-    /// A key that was not replicated from this source gets the source's value.
+    /// An etcd key of the target that was not replicated from this source gets the source's value.
     Overwrite,
-    /// A replicated key gets a value that may be older.
+    /// A replicated etcd key of the target gets the source's value, which may be older.
     RollBack,
-    /// A first copy deletes a key that the source lacks.
+    /// The first full copy deletes an etcd key of the target that the source lacks.
     Delete,
-    /// The key stays, but it shows that the cluster that would become a Standby is in use.
+    /// A full copy leaves alone an etcd key that only the target has. The key shows that the cluster that would become
+    /// the Standby is in use, so source and target may be swapped.
     Demote,
-    /// An edit of a replicated key is undone.
+    /// A full copy undoes an edit that was made to a replicated etcd key on the target.
     Revert,
-    /// A later copy deletes a key that the source lacks.
+    /// A full copy after the first deletes an etcd key of the target that the source lacks.
     Prune,
-    /// A namespace, key or prefix is no longer replicated, because a flag that the previous replicator had is omitted.
+    /// A namespace, etcd key or prefix is no longer replicated, because a flag that the previous replicator had is
+    /// omitted.
     Abandon,
-    /// Copying back to a former Active overwrites a key that has not changed since it was replicated, or a run of a
-    /// CronJob.
+    /// Copying back to a former Active overwrites an etcd key that has not changed since it was replicated, or a run of
+    /// a CronJob.
     Update,
-    /// Copying back to a former Active deletes a key that has not changed since it was replicated, or a run of a
+    /// Copying back to a former Active deletes an etcd key that has not changed since it was replicated, or a run of a
     /// CronJob.
     Expire,
 }

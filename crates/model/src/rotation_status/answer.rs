@@ -34,8 +34,9 @@ pub(super) struct Detail {
 }
 
 impl Status {
-    /// Returns `Some(true)` if the command should exit with 0, `Some(false)` if with 1, and `None` if it should keep
-    /// waiting.
+    /// Answers a yes-or-no `question` about the rotation, such as whether it has ended successfully. `coffer rotate`
+    /// exits with 0 for `Some(true)`, and with 1 for `Some(false)`. Only [`Question::Finishes`] can give `None`, which
+    /// means that the rotation is still under way and the caller should keep waiting.
     pub fn answer(&self, question: Question) -> Option<bool> {
         let Detail { reason, is_finished, is_stuck, has_unconfirmed, is_emergency_possible, ref shortfall } =
             self.detail;

@@ -163,17 +163,22 @@ pub trait Inspection: Send {
         None
     }
 
-    /// Registers `listener`, which is called for each restart that this inspection begins.
+    /// Registers `listener`, which is called for each workload restart that [`Self::restart`] or
+    /// [`Self::restart_copies`] begins.
     fn on_restart(&mut self, _listener: RestartListener) {}
 
-    /// Makes [`Self::restart`] continue with the consumers of these Secrets.
+    /// Sets the copies of the rotated Secret whose stale consumers [`Self::restart`] also restarts, after those of the
+    /// rotated Secret itself. This call restarts nothing.
     fn include_copies(&mut self, _secrets: Vec<ObjectKey>) {}
 
-    /// Restarts only the consumers of these Secrets, concurrently. A later [`Self::restart`] sees the result.
+    /// Restarts the stale consumers of these copies of the rotated Secret now, for all copies concurrently. It is for
+    /// copies that cannot wait for their turn, because the earlier credential has ended or is about to. It reports
+    /// nothing, but a later [`Self::restart`] sees the result.
     async fn restart_copies(&mut self, _secrets: Vec<ObjectKey>) {}
 
-    /// Restarts the stale workloads, and describes each step to `progress`.
-    /// It is called again after a failure, and has to leave the others alone until the failed workload works.
+    /// Restarts the stale workloads of the rotated Secret, then those of the copies from [`Self::include_copies`], and
+    /// describes each step to `progress`. It is called again after a workload has failed. Unless the earlier credential
+    /// has ended or the rotation is urgent, it has to leave the others alone until that workload works.
     async fn restart(&mut self, progress: &mut (dyn for<'a> FnMut(&'a str) + Send)) -> Rollout;
 }
 

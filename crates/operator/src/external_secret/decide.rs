@@ -141,8 +141,10 @@ fn write(observed: &Observed<'_>, product: &Product, sweeps: bool) -> Result<Dec
         }
     };
 
-    // Build the write. `dropped` lists the keys of others that it removes from a Secret which no operator has written.
-    // Values that a user has undone are not delivered again.
+    // Build the write of a Secret, or of a `Generic` target: an object of the kind in `target.manifest`. Either gets
+    // `source_records`, the annotations that say which stores were read and what they lacked. `dropped` lists the keys
+    // that this ExternalSecret did not write and that a takeover removes, if the Secret lacks the `managed` label that
+    // Coffer and ESO set. Values that a user has undone are not delivered again.
     let mut ending = Ending::Synced;
     let (new_data, dropped, write) = match content {
         Content::Secret(content) => {

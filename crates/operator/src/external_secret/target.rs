@@ -153,7 +153,8 @@ pub(crate) struct Wanted {
     pub(crate) secret: Secret,
     /// The part of `secret` that the ExternalSecret writes.
     pub(crate) own: Own,
-    /// Keys of others that are dropped, from a Secret that no operator has written.
+    /// The keys that the ExternalSecret did not write and that this write removes, if the Secret lacks the `managed`
+    /// label that Coffer and ESO set.
     pub(crate) dropped: Vec<String>,
 }
 

@@ -305,12 +305,15 @@ impl Controller {
     ) -> Result<Outcome, ApiError> {
         let object = reconcile.object();
         let mut last_push = self.shared.clock.now();
-        // A shutdown leaves the push a short time to finish. `cancelled` only ends its wait for a computation, and it
-        // then counts as skipped.
+        // A shutdown (`stop`) leaves the push a short time to finish, after which it ends with an error. `cancelled`
+        // signals a shutdown too, or the PushSecret's deletion. It drops the push only while that waits for a
+        // background thread or for memory from the reconcile's `Budget`, and the push then counts as skipped.
         let push = Box::pin(self.bounded(reconcile.observer.stores.stop, reconcile.push()));
         let finished = Budget::current().interruptible(cancelled.cancelled(), push).await;
 
         // Word the result. `report` records the event of a Ready condition, and returns its status patch.
+        // `SourceDeleted` means that the source Secret that the spec names is gone. `NoSource` means that a label
+        // selector matches no Secret, which leaves nothing to push or delete, and so is a success.
         let mut status = json!({});
         let mut success_message = None;
         match finished.unwrap_or(Ok(Finished::Skipped)) {
@@ -329,8 +332,9 @@ impl Controller {
                 self.all.event(&object.meta, Severity::Warning, "NoSource", NO_SOURCE);
                 success_message = Some(format!("{SYNCED}. {NO_SOURCE}"));
             }
-            // `kept` says that an address keeps another value than the source's. If generated values have an interval
-            // of their own, the next push counts from its start, `since`.
+            // `kept` says that an address keeps another value than the source's. If the values are generated and are
+            // replaced at each refresh interval, `since` is when their current interval began. The next push counts
+            // from then, so that a push in between does not postpone their replacement.
             Ok(Finished::Pushed { kept, since }) => {
                 last_push = since.filter(|since| object.created <= Some(*since)).unwrap_or(last_push);
                 success_message = Some(match object.replaces() {

@@ -117,9 +117,11 @@ pub struct SavedLogin {
 /// Whether a cleanup could do without a deleted object that it needs to log in.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Deleted {
-    /// A cached or saved copy was used in its place.
+    /// A Secret that a revocation or deletion needs to log in was deleted, and its last values were used instead, from
+    /// the cache or from the [`SavedLogin`]. The server may no longer accept them.
     Copied,
-    /// There is no copy.
+    /// A Secret, ConfigMap or ServiceAccount that a revocation or deletion needs to log in was deleted and has no copy,
+    /// or a token for the ServiceAccount was refused.
     Lost,
 }
 

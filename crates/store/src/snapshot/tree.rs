@@ -31,11 +31,12 @@ impl PageSet {
     }
 }
 
-/// The location of the records in etcd's bucket `key`.
+/// Where the bbolt file of an etcd snapshot keeps etcd's bucket `key`, which has a record for each change of a key.
 pub(super) enum History {
-    /// There are few records, and they are stored in this page within the bucket's header.
+    /// The bucket with etcd's key changes is so small that bbolt stores its only leaf page inline, in the bucket's
+    /// header. These are the bytes of that page.
     Inline(Vec<u8>),
-    /// The records are stored in these leaf pages.
+    /// The bucket with etcd's key changes has pages of its own in the bbolt file. These are the IDs of its leaf pages.
     Pages(PageSet),
 }
 

@@ -125,24 +125,24 @@ pub enum Severity {
     Warning,
 }
 
-/// A position on a value's way from the store to the pods.
+/// The position on a value's way from the store to the pods that a finding, or a link of a trace report, is about.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Part {
-    /// An external store or a generator.
+    /// The start of a value's way to the pods: the external store or the generator that supplies it.
     Store,
     /// The ExternalSecret or other object that writes the Secret.
     Sync,
-    /// The Secret.
+    /// The traced Secret itself, as the position on a value's way between the object that writes it and the pods.
     #[default]
     Secret,
     /// The Secret's copy in the API server's storage.
     AtRest,
-    /// A controller of consuming pods, or a pod without one.
+    /// A controller of pods that consume the traced Secret, or such a pod without a controller.
     Workload,
-    /// A consuming pod.
+    /// The end of a value's way from the store: a pod that consumes the traced Secret.
     Pod,
-    /// Anything off that way: other objects that name the Secret, and copies of its values.
+    /// Anything off the way from the store to the pods: other objects that name the Secret, and copies of its values.
     Elsewhere,
 }
 

@@ -172,7 +172,8 @@ fn awaits_first_record(flags: &Rotate, subject: &Subject) -> bool {
 }
 
 /// Works out what the rotation or undo in `flags` will do, and fails if it must not be requested. `record` is the
-/// operator's record of earlier rotations.
+/// operator's record of the latest rotation and the earlier generations, as read from the companion Secret (not from
+/// the Rotation object).
 async fn prepare(
     global: &Global,
     flags: &Rotate,

@@ -31,7 +31,9 @@ impl Names {
         }
     }
 
-    /// Takes the account from the `role` that the login has assumed last, unless the store names one.
+    /// Takes the AWS account from `role`, the ARN of the role that the login has assumed last, unless a role in the
+    /// store's spec has already given the account. The account is part of the address of a pushed value, where it tells
+    /// apart secrets of the same name in different accounts.
     pub(super) fn in_account_of(self, role: Option<&str>) -> Self {
         match role.and_then(account) {
             Some(account) if self.account.is_empty() => Self { account: account.to_owned(), ..self },

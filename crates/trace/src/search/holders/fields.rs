@@ -35,17 +35,19 @@ enum Step {
 /// The structure around a string in a custom resource that equals the name of a traced Secret. It hints at whether the
 /// string is a reference.
 enum Shape {
-    /// It is a field or list item of its own.
+    /// The Secret's name is the whole value, or a list item, of a field that is not called `name`, as in
+    /// `secretName: db`. The fields next to it do not affect the shape.
     Plain,
-    /// It is the `name` of an object that states its kind.
+    /// The Secret's name is the `name` of an object that states a `kind`, or the `type` Secret or ConfigMap.
     Typed { is_secret: bool },
-    /// It is the `name` of an object with a `key`, as in Kubernetes' key selectors.
+    /// The Secret's name is the `name` of an object with a `key` and only [`REFERENCE_MEMBERS`], like a key selector.
     Selector,
-    /// It is the `name` of an object that has nothing else but a namespace.
+    /// The Secret's name is the `name` of an object that has nothing else but perhaps `namespace` and `optional`.
     Reference,
-    /// It is the `name` of a larger object.
+    /// The Secret's name is the custom resource's own name, or the `name` of an object that states no kind and has
+    /// fields besides [`REFERENCE_MEMBERS`].
     Named,
-    /// It is a part of a longer text that mentions a Secret.
+    /// The Secret's `NAMESPACE/NAME` is a part of a longer text that mentions a Secret.
     Embedded,
 }
 

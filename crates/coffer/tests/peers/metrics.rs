@@ -84,7 +84,8 @@ const REQUESTS: &[(&str, &str, &str)] = &[
     ("GET", "secrets?labelSelector=l%3Db", ""),
     ("GET", "secrets?fieldSelector=metadata.name%3Db", ""),
     ("GET", "secrets?limit=1", ""),
-    ("GET", "secrets?resourceVersion=1&resourceVersionMatch=Exact", ""),
+    // `FIRST` stands for the revision of the first write. An earlier one may be from before the cache was filled.
+    ("GET", "secrets?resourceVersion=FIRST&resourceVersionMatch=Exact", ""),
     // This revision is in the future, so the cache times out waiting for it.
     ("GET", "secrets?resourceVersion=99999999&resourceVersionMatch=NotOlderThan", ""),
     ("PATCH", "secrets/a", r#"{"metadata":{"labels":{"l":"a"}}}"#),
@@ -180,17 +181,19 @@ async fn scrape(client: &Client) -> Scrape {
     Scrape::parse(&client.request_text(request).await.expect("metrics"))
 }
 
+fn resource_version(object: &str) -> String {
+    let object: serde_json::Value = serde_json::from_str(object).expect("JSON");
+    object["metadata"]["resourceVersion"].as_str().expect("a version").to_owned()
+}
+
 /// A write starts from the cached object, so a stale cache would add requests to etcd.
 async fn wait_until_cached(client: &Client, path: &str, written: &str) {
-    let version = |text: &str| {
-        let object: serde_json::Value = serde_json::from_str(text).expect("JSON");
-        object["metadata"]["resourceVersion"].clone()
-    };
     let uri = format!("/api/v1/namespaces/default/{path}?resourceVersion=0");
     let until = std::time::Instant::now() + TIMEOUT;
     loop {
         let request = http::Request::get(uri.as_str()).body(Vec::new()).expect("a request");
-        if version(&client.request_text(request).await.expect("the cached object")) == version(written) {
+        let cached = client.request_text(request).await.expect("the cached object");
+        if resource_version(&cached) == resource_version(written) {
             return;
         }
         assert!(std::time::Instant::now() < until, "the cache has not seen the write to {path}");
@@ -202,7 +205,9 @@ async fn wait_until_cached(client: &Client, path: &str, written: &str) {
 async fn scrape_around_requests(kubeconfig: &Path) -> (Scrape, Scrape) {
     let client = client(kubeconfig).await;
     let before = scrape(&client).await;
+    let mut first_write: Option<String> = None;
     for (method, path, body) in REQUESTS {
+        let path = &path.replace("FIRST", first_write.as_deref().unwrap_or_default());
         let kind = if *method == "PATCH" { "application/merge-patch+json" } else { "application/json" };
         let request = http::Request::builder()
             .method(*method)
@@ -212,7 +217,9 @@ async fn scrape_around_requests(kubeconfig: &Path) -> (Scrape, Scrape) {
             .expect("a request");
         // Some requests fail on purpose, on both servers.
         let response = client.request_text(request).await;
-        if *method == "PATCH" {
+        if first_write.is_none() {
+            first_write = Some(resource_version(&response.expect("created")));
+        } else if *method == "PATCH" {
             wait_until_cached(&client, path, &response.expect("patched")).await;
         }
     }

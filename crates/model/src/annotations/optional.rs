@@ -60,7 +60,7 @@ pub fn mistakes(annotations: &Labels, spec: &Json) -> Vec<Mistake> {
     let unmatched = (1..).zip(items(annotations)).filter(|(_, item)| !valid_items.contains(*item));
     let describe = |(number, item): (usize, &str)| {
         let remedy = match secret_keys.contains(item) {
-            true => "it is a secretKey, so name the remoteRef.key of that entry instead",
+            true => "it is a secretKey, so name that entry's remoteRef instead, as KEY or KEY#PROPERTY",
             false => "name the key of a remoteRef or an extract, or KEY#PROPERTY",
         };
         let message = format!("item {number} of the annotation {OPTIONAL} matches no entry");

@@ -300,8 +300,8 @@ async fn an_item_without_an_entry_is_a_warning() {
     let mut manifest = object(&world, "es");
     manifest["kind"] = "ExternalSecret".into();
     let expected = [
-        "item 2 of the annotation coffer.dev/optional matches no entry; it is a secretKey, so name the remoteRef.key \
-         of that entry instead",
+        "item 2 of the annotation coffer.dev/optional matches no entry; it is a secretKey, so name that entry's \
+         remoteRef instead, as KEY or KEY#PROPERTY",
         "item 3 of the annotation coffer.dev/optional matches no entry; name the key of a remoteRef or an extract, \
          or KEY#PROPERTY",
     ];

@@ -83,7 +83,7 @@ def name(scenario: Scenario) -> str:
 def main(rotations: str, *selection: str) -> None:
     excludes = selection[0] == "--except"
     named = set(selection[1:] if excludes else selection)
-    known = {"tutorial", "databases", "pools", *PARTS, *CLUSTER_WIDE, *NAMESPACED}
+    known = {"tutorial", "databases", "pools", *SERVERS, *PARTS, *CLUSTER_WIDE, *NAMESPACED}
     known |= {name(it) for part in PARTS.values() for it in part}
     if unknown := named - known:
         sys.exit(f"unknown part {', '.join(unknown)}; choose from {', '.join(sorted(known))}")

@@ -5,8 +5,8 @@ use std::num::NonZeroU32;
 use crate::cluster::{Cluster, Maker, Setup};
 use crate::peers::install;
 
-/// The parts that need further peers.
-const PEERS: [(&str, &[&str]); 9] = [
+/// The parts and cases that need further peers.
+const PEERS: [(&str, &[&str]); 12] = [
     ("access-keys", &["moto", "weed"]),
     ("accounts", &["mysqld"]),
     ("applications", &["mysqld", "node-drivers", "postgres-18", "python-drivers"]),
@@ -15,6 +15,9 @@ const PEERS: [(&str, &[&str]); 9] = [
     ("drivers", &["go-drivers", "jdbc-drivers", "mysqld", "node-drivers", "python-drivers"]),
     ("hosted", &["mysqld", "pgbouncer", "postgres-18"]),
     ("isolation", &["coffer-12a8b946", "moto"]),
+    ("mysql", &["mysqld"]),
+    ("postgres", &["pgbouncer"]),
+    ("postgres-18", &["pgbouncer", "postgres-18"]),
     ("recipes", &["gitea", "meilisearch", "rabbitmq-server"]),
 ];
 

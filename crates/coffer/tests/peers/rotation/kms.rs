@@ -88,7 +88,15 @@ fn write_private(directory: &Path, content: &str) -> PathBuf {
 /// Starts a server and an agent for each plugin, and one manager.
 fn start(plugins: &[&Plugin]) -> Cluster {
     let files: Vec<String> = plugins.iter().map(|plugin| plugin.configuration()).collect();
-    Cluster::with_files(&files, if is_full() { files.len() } else { 0 })
+    if !is_full() {
+        return Cluster::with_files(&files, 0);
+    }
+
+    // Before 1.34, kube-apiserver proves that it has a file only by loading it seconds after its last change. The first
+    // start is too soon for that, and these agents may not force a reload.
+    let mut cluster = Cluster::with_files(&files, files.len());
+    cluster.restart_servers();
+    cluster
 }
 
 fn fill(cluster: &Cluster, collection: &str) {

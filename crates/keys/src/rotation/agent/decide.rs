@@ -208,6 +208,20 @@ impl NodeStatus {
             ),
         }
     }
+
+    /// Like [`Self::advice`], for a file that the agent only reads. A server without a hash may already run with that
+    /// file, and only the user can cause the reload that proves it.
+    pub(super) fn advice_for_read_only(&self, file: &str) -> String {
+        let advice = self.advice(file);
+        let publishes_hash = self.evidence.as_ref().is_some_and(|evidence| evidence.publishes_hash);
+        if publishes_hash || self.is_unconfigured() {
+            return advice;
+        }
+        format!(
+            "the API server publishes no hash of {file}, so only a load after the file's last change proves that it \
+             runs with it. Append an empty line to the file. If the server does not reload it then, {advice}"
+        )
+    }
 }
 
 /// Proof that a node's encryption file and API server have not changed since the manager decided to remove keys.
@@ -232,5 +246,27 @@ impl AuditedFile {
     /// The keys that the plan removes, except those with which another node still writes.
     fn removable(self, orders: &Orders) -> Vec<KeyId> {
         orders.plan.remove.iter().filter(|key| !orders.other_writers.contains(key)).cloned().collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_user_is_asked_for_an_empty_line_only_if_the_server_needs_a_reload_as_proof() {
+        let file = Layout { hash: "new".to_owned(), changed_at: 100, ..Layout::default() };
+        for (metrics, needs_reload) in [
+            (Metrics { loaded_at: Some(101), ..Metrics::default() }, true),
+            (Metrics { hash: Some("old".to_owned()), ..Metrics::default() }, false),
+            (Metrics::default(), false),
+        ] {
+            let mut report = NodeStatus::default();
+            report.observe(&file, Some(&Scrape::Read(metrics)), "");
+
+            let advice = report.advice_for_read_only("f");
+            assert_eq!(advice.contains("Append an empty line"), needs_reload, "{advice}");
+            assert!(advice.ends_with(&report.advice("f")), "{advice}");
+        }
     }
 }

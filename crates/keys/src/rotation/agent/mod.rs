@@ -262,9 +262,11 @@ impl Agent {
         memory.unloaded.take_if(|(hash, _)| *hash != report.config_hash);
         let (_, since) = memory.unloaded.get_or_insert_with(|| (report.config_hash.clone(), now));
         let is_late = *since + self.reload_timeout <= now || report.is_unconfigured();
+        let file = self.file.display().to_string();
         let message = match failure {
             Some(message) => message,
-            None if is_late => report.advice(&self.file.display().to_string()),
+            None if is_late && config.spec.follows_kms() => report.advice_for_read_only(&file),
+            None if is_late => report.advice(&file),
             None => "waiting for the API server to load the file".to_owned(),
         };
         (if is_late { DeployState::RestartFailed } else { DeployState::Updated }, message)

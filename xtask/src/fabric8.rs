@@ -14,6 +14,8 @@ pub(crate) fn conformance() -> anyhow::Result<()> {
     let directory = tempfile::tempdir()?;
 
     let mut plane = ControlPlane::start(directory.path(), &Options { upstream: true, ..Options::default() })?;
+    // fabric8 parses every key in PKCS #8 as RSA.
+    plane.pki.convert_to_sec1("admin")?;
     check(&plane.kubeconfig)?;
 
     let data = directory.path().join("coffer-data");

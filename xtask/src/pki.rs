@@ -79,6 +79,11 @@ impl Pki {
         self.openssl(&arguments)
     }
 
+    /// Rewrites `FILE.key` as an `EC PRIVATE KEY`, the form in which kubeadm writes such a key.
+    pub(crate) fn convert_to_sec1(&self, file: &str) -> anyhow::Result<()> {
+        self.openssl(&format!("ec -in {file}.key -out {file}.key"))
+    }
+
     /// Writes a kubeconfig that uses `FILE.crt`.
     pub(crate) fn kubeconfig(&self, file: &str, server: &str) -> anyhow::Result<PathBuf> {
         let text = format!(

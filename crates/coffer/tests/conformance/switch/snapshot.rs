@@ -16,6 +16,15 @@ const RESOURCES: [&str; 6] = [
     "v1alpha1/clusterpushsecrets",
 ];
 const PUSHED: [&str; 5] = ["properties", "rotating", "generated", "generated-first", "generated-child"];
+/// The annotations of a target that only Coffer writes. They record the absent entries, the refresh that generated a
+/// value, the edits of stores and the texts of a template.
+const COFFER_RECORDS: [&str; 5] = [
+    "coffer.dev/absent-",
+    "coffer.dev/credentials-",
+    "coffer.dev/provenance-",
+    "coffer.dev/stores-",
+    "coffer.dev/templates-",
+];
 
 /// Values by `KIND NAMESPACE/NAME FIELD`.
 pub(super) type Facts = BTreeMap<String, Json>;
@@ -99,17 +108,11 @@ impl Snapshot {
             secret["metadata"]["resourceVersion"].take();
         }
 
-        // Only Coffer records the refresh that generated a value.
         if let Some(annotations) = secret.pointer_mut("/metadata/annotations").and_then(Json::as_object_mut) {
-            annotations.retain(|key, _| {
-                !["coffer.dev/provenance-", "coffer.dev/credentials-"].iter().any(|it| key.starts_with(it))
-            });
-            // Only Coffer records the texts of a template and the edits of stores.
-            annotations.retain(|key, _| !key.starts_with("coffer.dev/templates-"));
-            annotations.retain(|key, _| !key.starts_with("coffer.dev/stores-"));
+            annotations.retain(|key, _| !COFFER_RECORDS.iter().any(|prefix| key.starts_with(prefix)));
         }
 
-        // ESO removes those records at its first refresh of a Secret that Coffer generated or took over.
+        // ESO removes Coffer's records at its first refresh of a Secret that Coffer generated or took over.
         // ESO 2.9 edits the stores, and Coffer then records them in a target that may be deleted.
         if ["/several-sources", "/merge", "/generated", "/template-from", "/partial"]
             .iter()

@@ -61,8 +61,7 @@ impl Pair {
             return;
         }
         if self.other.bundles != self.active.bundles {
-            self.other.bundles = self.active.bundles.clone();
-            self.other.bundles.iter_mut().for_each(|bundle| bundle.approved = false);
+            self.other.receive(&self.active.bundles);
         }
 
         self.backlog.extend(self.active.changes.drain(..));

@@ -68,6 +68,11 @@ fn a_standby_does_not_keep_pruning_the_write_key_of_one_node() {
 }
 
 #[test]
+fn a_rotation_whose_bundle_was_lost_before_its_first_use_creates_another() {
+    assert_eq!(simulate(5597, None).err(), None);
+}
+
+#[test]
 fn every_planted_mistake_is_caught() {
     // Each search starts at a seed that is known to catch the mistake.
     for (mistake, first, expected) in [

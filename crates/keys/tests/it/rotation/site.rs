@@ -89,6 +89,8 @@ pub(super) struct Site {
     pub(super) wall_offset: i64,
     /// The revisions for which this site has generated a key.
     pub(super) generated: Vec<u64>,
+    /// The revision of a rotation whose bundle was replaced before its key was derived. It may be generated again.
+    pub(super) unused_revision: Option<u64>,
     pub(super) mistake: Option<Mistake>,
     /// The administrator's copy of every key.
     pub(super) exported: Vec<KeyId>,
@@ -145,6 +147,7 @@ impl Site {
             seconds: 0,
             wall_offset: 0,
             generated: Vec::new(),
+            unused_revision: None,
             mistake: None,
             exported: File::original().keys().cloned().collect(),
             recipients: Vec::new(),
@@ -305,10 +308,8 @@ impl Site {
 
     /// Creates the key of a revision: its bundle if keys are derived, and otherwise its Secret.
     fn generate(&mut self, revision: u64, is_derived: bool) {
-        assert!(
-            self.role == Role::Active && (self.damaged || !self.generated.contains(&revision)),
-            "a second key_{revision}"
-        );
+        let is_free = self.unused_revision.take() == Some(revision) || !self.generated.contains(&revision);
+        assert!(self.role == Role::Active && (self.damaged || is_free), "a second key_{revision}");
         self.generated.push(revision);
 
         let key = KeyId::managed(revision, format!("{}{}", self.name, self.generated.len()));
@@ -348,6 +349,14 @@ impl Site {
             approved: false,
         });
         self.bundles.sort_by_key(|bundle| bundle.revision);
+    }
+
+    /// Replaces the bundles with those of the Active, as the replicator of this model does.
+    pub(super) fn receive(&mut self, bundles: &[Bundle]) {
+        self.bundles = bundles.iter().map(|bundle| Bundle { approved: false, ..bundle.clone() }).collect();
+
+        let has_no_key = |revision: &u64| self.secrets.iter().all(|key| key.revision() != Some(*revision));
+        self.unused_revision = self.state.target.as_ref().map(|target| target.revision).filter(has_no_key);
     }
 
     /// Rewrites one page through the second server. Returns the result after the last page.

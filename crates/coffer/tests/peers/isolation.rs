@@ -9,10 +9,11 @@ use coffer_sim::peers::{
 };
 use serde_json::{Value, json};
 
-use crate::memory::memory;
+use crate::memory::peak_of_data;
 
-/// The limit on the operator's peak memory, in KiB.
-const MEMORY_LIMIT: u64 = 200 * 1024;
+/// The limit on the operator's data, in KiB. It leaves 60 of the 200 MiB for the pages of the executable. They are not
+/// measured here, because the unoptimized build has far more of them than a release.
+const DATA_LIMIT: u64 = 140 * 1024;
 /// The number of namespaces with such objects. Each has its own store and queue lane, so all of them run at once.
 const BAD_NAMESPACES: usize = 6;
 const SLOW: &str = "{{ range until 40 }}{{ $_ := bcrypt $.value }}{{ end }}{{ .value }}";
@@ -121,7 +122,7 @@ fn the_worst_objects_of_one_tenant_stop_nothing_and_fit_in_200_mib() {
     let (mut first, _) = start("first");
     bad.iter().for_each(|namespace| create(&kubectl, namespace, bad_objects(namespace)));
     await_message(&kubectl, &bad[0], "pushsecret/deep", "limit of 100 levels");
-    let first_peak = memory(&first)[1];
+    let first_peak = peak_of_data(&first);
     stop(&mut first);
 
     // The second operator finds all of them in its first lists.
@@ -150,8 +151,8 @@ fn the_worst_objects_of_one_tenant_stop_nothing_and_fit_in_200_mib() {
     for namespace in &bad[1..] {
         kubectl.ok(&["delete", "externalsecrets,pushsecrets", "--all", "-n", namespace]);
     }
-    let peaks = [first_peak, memory(&second)[1]];
+    let peaks = [first_peak, peak_of_data(&second)];
     stop(&mut second);
-    assert!(peaks.iter().all(|peak| *peak < MEMORY_LIMIT), "peak memory in KiB: {peaks:?}");
-    writeln!(std::io::stderr(), "peak memory in KiB: {peaks:?}").expect("written");
+    assert!(peaks.iter().all(|peak| *peak < DATA_LIMIT), "peak data in KiB: {peaks:?}");
+    writeln!(std::io::stderr(), "peak data in KiB: {peaks:?}").expect("written");
 }

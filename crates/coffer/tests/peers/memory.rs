@@ -7,8 +7,18 @@ use crate::requests::client;
 
 /// The current and the peak resident memory of a process, in KiB.
 pub(crate) fn memory(process: &Process) -> [u64; 2] {
+    status(process, ["VmRSS:", "VmHWM:"])
+}
+
+/// The peak resident memory of a process without the pages of its executable and libraries, in KiB.
+pub(crate) fn peak_of_data(process: &Process) -> u64 {
+    let [peak, files] = status(process, ["VmHWM:", "RssFile:"]);
+    peak - files
+}
+
+fn status(process: &Process, fields: [&str; 2]) -> [u64; 2] {
     let text = std::fs::read_to_string(format!("/proc/{}/status", process.id())).expect("it runs");
-    ["VmRSS:", "VmHWM:"].map(|field| {
+    fields.map(|field| {
         let line = text.lines().find_map(|line| line.strip_prefix(field)).expect(field);
         line.trim().trim_end_matches(" kB").parse().expect("a number")
     })

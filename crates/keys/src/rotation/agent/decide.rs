@@ -219,7 +219,8 @@ impl NodeStatus {
         }
         format!(
             "the API server publishes no hash of {file}, so only a load after the file's last change proves that it \
-             runs with it. Append an empty line to the file. If the server does not reload it then, {advice}"
+             runs with it. Append an empty line to the file, or restart a server without automatic reload. But if the \
+             file's keys or providers have changed since the server loaded it, assume that {advice}"
         )
     }
 }

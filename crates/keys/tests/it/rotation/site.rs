@@ -89,7 +89,7 @@ pub(super) struct Site {
     pub(super) wall_offset: i64,
     /// The revisions for which this site has generated a key.
     pub(super) generated: Vec<u64>,
-    /// The revision of a rotation whose bundle was replaced before its key was derived. It may be generated again.
+    /// The revision of a rotation whose bundle was deleted before its key was derived. It may be generated again.
     pub(super) unused_revision: Option<u64>,
     pub(super) mistake: Option<Mistake>,
     /// The administrator's copy of every key.
@@ -351,12 +351,15 @@ impl Site {
         self.bundles.sort_by_key(|bundle| bundle.revision);
     }
 
-    /// Replaces the bundles with those of the Active, as the replicator of this model does.
+    /// Replaces the bundles with those of the Active. Unlike the real replicator, this also deletes bundles.
     pub(super) fn receive(&mut self, bundles: &[Bundle]) {
         self.bundles = bundles.iter().map(|bundle| Bundle { approved: false, ..bundle.clone() }).collect();
 
-        let has_no_key = |revision: &u64| self.secrets.iter().all(|key| key.revision() != Some(*revision));
-        self.unused_revision = self.state.target.as_ref().map(|target| target.revision).filter(has_no_key);
+        let is_unused = |revision: &u64| {
+            bundles.iter().all(|bundle| bundle.revision != *revision)
+                && self.secrets.iter().all(|key| key.revision() != Some(*revision))
+        };
+        self.unused_revision = self.state.target.as_ref().map(|target| target.revision).filter(is_unused);
     }
 
     /// Rewrites one page through the second server. Returns the result after the last page.

@@ -11,8 +11,8 @@ use serde_json::{Value, json};
 
 use crate::memory::peak_of_data;
 
-/// The limit on the operator's data, in KiB. It leaves 60 of the 200 MiB for the pages of the executable. They are not
-/// measured here, because the unoptimized build has far more of them than a release.
+/// The limit on the operator's peak memory without mapped files, in KiB. They are left out, because the unoptimized
+/// executable is much larger than a release.
 const DATA_LIMIT: u64 = 140 * 1024;
 /// The number of namespaces with such objects. Each has its own store and queue lane, so all of them run at once.
 const BAD_NAMESPACES: usize = 6;
@@ -98,7 +98,7 @@ fn stop(operator: &mut Process) {
 }
 
 #[test]
-fn the_worst_objects_of_one_tenant_stop_nothing_and_fit_in_200_mib() {
+fn the_worst_objects_of_one_tenant_stop_nothing_and_fit_in_140_mib_of_data() {
     let etcd = Etcd::start();
     let server = KubeApiserver::start_with_roles(&etcd, &ApiserverOptions::default());
     let kubectl = Kubectl::new(server.kubeconfig());

@@ -10,7 +10,8 @@ pub(crate) fn memory(process: &Process) -> [u64; 2] {
     status(process, ["VmRSS:", "VmHWM:"])
 }
 
-/// The peak resident memory of a process without the pages of its executable and libraries, in KiB.
+/// The peak resident memory of a process without the pages of its executable and libraries, in KiB. The result is too
+/// low by any such pages that were loaded after the peak.
 pub(crate) fn peak_of_data(process: &Process) -> u64 {
     let [peak, files] = status(process, ["VmHWM:", "RssFile:"]);
     peak - files

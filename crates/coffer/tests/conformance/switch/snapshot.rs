@@ -16,8 +16,7 @@ const RESOURCES: [&str; 6] = [
     "v1alpha1/clusterpushsecrets",
 ];
 const PUSHED: [&str; 5] = ["properties", "rotating", "generated", "generated-first", "generated-child"];
-/// The annotations of a target that only Coffer writes. They record the absent entries, the refresh that generated a
-/// value, the edits of stores and the texts of a template.
+/// The prefixes of a target's annotations that only Coffer writes. See `docs/contributing/internal-names.md`.
 const COFFER_RECORDS: [&str; 5] = [
     "coffer.dev/absent-",
     "coffer.dev/credentials-",

@@ -9,10 +9,10 @@
 //! - `predecessor`: a rotation becomes a cut-over if, and only if, the server rejects the login that its
 //!   holders have.
 
-use coffer_model::annotations::rotation::{Generation, ROTATE, Stage};
+use coffer_model::annotations::rotation::{Generation, REVOKE, ROTATE, Stage};
 use coffer_sim::random::SeededRandom;
 use coffer_types::time::Clock as _;
-use serde_json::json;
+use serde_json::{Value as Json, json};
 
 use super::faults::Faults;
 use super::pick;
@@ -43,6 +43,8 @@ struct Run<'a> {
     counts: &'a mut Counts,
     /// Whether the consumer has had a fixed name since before the operator's start.
     has_always_had_fixed_name: bool,
+    /// Whether an emergency has come during the takeover, so that it included the password that Coffer cannot revoke.
+    has_leaked_hand_made: bool,
     /// The steps so far, for the report of a violation.
     history: Vec<String>,
 }
@@ -74,8 +76,14 @@ impl<'a> Run<'a> {
         outside.clients.has_bystanders = random.one_in(2);
         drop(outside);
 
-        let run =
-            Self { site, random, counts, has_always_had_fixed_name: has_fixed_name, history: Vec::new() };
+        let run = Self {
+            site,
+            random,
+            counts,
+            has_always_had_fixed_name: has_fixed_name,
+            has_leaked_hand_made: false,
+            history: Vec::new(),
+        };
         run.set_fixed_name(has_fixed_name);
         run
     }
@@ -138,6 +146,9 @@ impl<'a> Run<'a> {
                 self.set_fixed_name(has_issued);
             }
             "emergency" if has_issued && let Ok(scope) = self.site.emergency_scope() => {
+                let is_hand_made = |it: &Generation| it.number == 1 && !it.fate.has_ended();
+                self.has_leaked_hand_made |= self.site.record().previous().iter().any(is_hand_made);
+
                 let live = self.site.live();
                 self.site.outside().leaked.extend(live.into_iter().map(value));
                 self.site.annotate(ROTATE, Vec::from_iter(scope.revokes).join(",").into());
@@ -235,6 +246,7 @@ impl<'a> Run<'a> {
         for _ in 0..RECOVERY_SECONDS / 50 {
             let delivered = self.site.services.delivered();
             self.site.outside().clients.program = delivered;
+            self.follow_advice();
             self.pass(50).await?;
 
             let is_finished =
@@ -243,7 +255,23 @@ impl<'a> Run<'a> {
                 return Ok(());
             }
         }
-        Err(format!("the rotation did not finish: {}", self.site.message()))
+        Err(format!("the rotation did not finish: {}: {}", self.site.condition(), self.site.message()))
+    }
+
+    /// Does what the manual asks for a stalled Rotation, but only if the run has given it a reason to stall.
+    fn follow_advice(&mut self) {
+        // A kill between an issue and the saving of its values leaves a login whose revocation cannot be checked.
+        let events = self.site.world.api.all("events");
+        let has_lost_values = self.history.iter().any(|step| step == "killed")
+            && events.iter().any(|it| it["message"].to_string().contains("its values were not saved"));
+
+        match self.site.condition().as_str() {
+            "Stalled EmergencyIncomplete" if self.has_leaked_hand_made => {
+                self.site.annotate(REVOKE, Json::Null)
+            }
+            "Stalled RevocationUnconfirmed" if has_lost_values => self.site.rotate(),
+            _ => {}
+        }
     }
 }
 
@@ -262,6 +290,13 @@ fn no_seed_breaks_an_application_or_holds_its_rotation_needlessly() {
     #[expect(clippy::print_stdout, reason = "the long run reports what it covered")]
     {
         println!("{seeds} runs: {total:?}");
+    }
+}
+
+#[test]
+fn a_rotation_that_needs_a_person_finishes_once_its_advice_is_followed() {
+    for seed in [56, 1576] {
+        assert_eq!(run(seed, None, &mut Counts::default()), Ok(()), "seed {seed}");
     }
 }
 

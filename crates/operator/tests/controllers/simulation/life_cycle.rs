@@ -657,9 +657,11 @@ impl Run<'_> {
         if let Some(lease) = just_revoked.difference(&self.here.issued).next() {
             return Err(format!("4: lease {lease} of another cluster was revoked"));
         }
-        if let [.., replaced, current] = record.generations.as_slice()
+        // If rotations have overtaken each other, pods may still have a generation before the replaced one.
+        if let [earlier @ .., replaced, current] = record.generations.as_slice()
             && current.cut_over
             && is_valid(replaced)
+            && earlier.iter().all(|it| it.fate.has_ended() || is_valid(it))
         {
             return Err("5: all workloads restart while their lease works".to_owned());
         }
@@ -743,6 +745,11 @@ fn an_interrupted_issue_on_a_lying_server_is_reported() {
 #[test]
 fn a_kill_while_a_credential_is_abandoned_loses_no_report() {
     assert_eq!(run(1686, None, true, &mut Counts::default()), Ok(()));
+}
+
+#[test]
+fn a_dead_credential_from_before_an_overtaken_rotation_ends_the_pacing() {
+    assert_eq!(run(654, None, true, &mut Counts::default()), Ok(()));
 }
 
 #[test]

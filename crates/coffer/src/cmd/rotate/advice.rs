@@ -135,8 +135,10 @@ fn explain(subject: &Subject, progress: &Progress, outcome: &Outcome) -> Option<
 fn explain_shortfall(subject: &Subject, progress: &Progress, shortfall: &Shortfall) -> Failure {
     let rotation = &progress.rotation;
     let has_credentials = rotation.generations.iter().any(|it| !it.states.is_empty());
+    // Removing the annotation during the rotation would withdraw the emergency.
+    let when = if rotation.is_at_rest() { "then" } else { "only after the rotation has finished," };
     let close = format!(
-        "then remove the annotation {REVOKE} of the ExternalSecret, which keeps its Rotation stalled"
+        "{when} remove the annotation {REVOKE} of the ExternalSecret, which keeps its Rotation stalled"
     );
 
     match shortfall {
@@ -161,7 +163,7 @@ fn explain_shortfall(subject: &Subject, progress: &Progress, shortfall: &Shortfa
             "earlier values are still valid, because Coffer cannot revoke those from: {}",
             printable(&sources.join(", "))
         ))
-        .next(format!("revoke them at their source; the other credentials are revoked\n  {close}")),
+        .next(format!("revoke them at their source; Coffer revokes only the other credentials\n  {close}")),
         _ if !has_credentials => Failure::problem("the store still has the leaked value, so nothing was replaced").next(format!(
             "change it in the store first, and run: {}\n  if the new value had arrived already, revoke the old one yourself; {close}",
             subject.rotate("--emergency")

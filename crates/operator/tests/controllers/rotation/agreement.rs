@@ -239,11 +239,17 @@ async fn a_shortfall_is_stalled_while_the_stages_go_on_and_after_them() {
     let site = Site::surveyed(with_password(leased("24h"))).await;
     let outcome = Outcome::Shortfall(Shortfall::Unrevocable(vec!["Password/p".to_owned()]));
     let views = ("Stalled EmergencyIncomplete", "rotation stalled", true);
+    let asks_for_removal =
+        || site.world.api.get("rotations", "ns", NAME).unwrap().to_string().contains("remove the annotation");
 
     let emergency = site.send_emergency(&site.coverage(true));
     site.check(site.follow_status(false), (outcome.clone(), Problem), views).await;
     assert!(!site.record().is_at_rest());
+    assert!(!asks_for_removal(), "that would withdraw the emergency");
+
     site.check(emergency, (outcome, Problem), views).await;
+    site.pass(100).await;
+    assert!(site.record().is_at_rest() && asks_for_removal());
 }
 
 #[tokio::test]

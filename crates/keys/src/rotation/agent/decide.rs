@@ -219,8 +219,8 @@ impl NodeStatus {
         }
         format!(
             "the API server publishes no hash of {file}, so only a load after the file's last change proves that it \
-             runs with it. Append an empty line to the file, or restart a server without automatic reload. But if the \
-             file's keys or providers have changed since the server loaded it, assume that {advice}"
+             runs with it. If the file's keys and providers are unchanged since the server loaded it, append an empty \
+             line to it, or restart a server without automatic reload. Otherwise assume that {advice}"
         )
     }
 }
@@ -266,7 +266,7 @@ mod tests {
             report.observe(&file, Some(&Scrape::Read(metrics)), "");
 
             let advice = report.advice_for_read_only("f");
-            assert_eq!(advice.contains("Append an empty line"), needs_reload, "{advice}");
+            assert_eq!(advice.contains("append an empty line"), needs_reload, "{advice}");
             assert!(advice.ends_with(&report.advice("f")), "{advice}");
         }
     }

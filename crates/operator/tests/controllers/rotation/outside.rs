@@ -61,6 +61,8 @@ pub(crate) enum Mistake {
     MisreadsLifetime,
     /// Every login check passes.
     TakesRejectionForLogin,
+    /// A login check passes only with the newest lease.
+    RejectsPredecessor,
     /// No login check confirms that a revocation has had an effect.
     TrustsRevocation,
     /// A restored GeneratorState lacks the UID that shows that it comes from another cluster.
@@ -462,7 +464,11 @@ impl Generator for Services {
     }
 
     fn needs_confirmation(&self) -> bool {
-        self.outside.lock().has_login_check && self.mistake != Some(Mistake::TrustsRevocation)
+        // A database shows whether it has disabled a login, so no failed login has to confirm that.
+        let outside = self.outside.lock();
+        outside.has_login_check
+            && outside.kind != Some("DatabaseLogin")
+            && self.mistake != Some(Mistake::TrustsRevocation)
     }
 
     fn relation(&self, issued: &Json, present: &Json) -> Relation {
@@ -533,8 +539,12 @@ impl Generator for Services {
             return Ok(None);
         }
         let login = |outside: &mut Outside, now| {
-            let works = outside.works(std::str::from_utf8(values["token"].expose()).unwrap(), now)
-                || self.mistake == Some(Mistake::TakesRejectionForLogin);
+            let token = std::str::from_utf8(values["token"].expose()).unwrap();
+            let works = match self.mistake {
+                Some(Mistake::TakesRejectionForLogin) => true,
+                Some(Mistake::RejectsPredecessor) if number(token) != Some(outside.leases.len()) => false,
+                _ => outside.works(token, now),
+            };
             outside.rejections += usize::from(!works);
             Some(if works { Outcome::Accepted } else { Outcome::Rejected("no such user".to_owned()) })
         };

@@ -246,7 +246,7 @@ impl<'a> Run<'a> {
         for _ in 0..RECOVERY_SECONDS / 50 {
             let delivered = self.site.services.delivered();
             self.site.outside().clients.program = delivered;
-            self.follow_advice();
+            self.close_emergency();
             self.pass(50).await?;
 
             let is_finished =
@@ -258,19 +258,14 @@ impl<'a> Run<'a> {
         Err(format!("the rotation did not finish: {}: {}", self.site.condition(), self.site.message()))
     }
 
-    /// Does what the manual asks for a stalled Rotation, but only if the run has given it a reason to stall.
-    fn follow_advice(&mut self) {
-        // A kill between an issue and the saving of its values leaves a login whose revocation cannot be checked.
-        let events = self.site.world.api.all("events");
-        let has_lost_values = self.history.iter().any(|step| step == "killed")
-            && events.iter().any(|it| it["message"].to_string().contains("its values were not saved"));
-
-        match self.site.condition().as_str() {
-            "Stalled EmergencyIncomplete" if self.has_leaked_hand_made => {
-                self.site.annotate(REVOKE, Json::Null)
-            }
-            "Stalled RevocationUnconfirmed" if has_lost_values => self.site.rotate(),
-            _ => {}
+    /// Acts as the person who has revoked the hand-made password after an emergency, and tells Coffer so. Any other
+    /// incomplete emergency stays stalled, and fails the run.
+    fn close_emergency(&mut self) {
+        let is_finished = self.site.record().stage == Stage::Finished;
+        if self.has_leaked_hand_made && is_finished && self.site.condition() == "Stalled EmergencyIncomplete"
+        {
+            self.site.annotate(REVOKE, Json::Null);
+            self.has_leaked_hand_made = false;
         }
     }
 }
@@ -294,7 +289,7 @@ fn no_seed_breaks_an_application_or_holds_its_rotation_needlessly() {
 }
 
 #[test]
-fn a_rotation_that_needs_a_person_finishes_once_its_advice_is_followed() {
+fn a_rotation_finishes_after_an_emergency_in_the_takeover_and_after_a_kill_in_an_issue() {
     for seed in [56, 1576] {
         assert_eq!(run(seed, None, &mut Counts::default()), Ok(()), "seed {seed}");
     }
@@ -308,6 +303,7 @@ fn planted_mistakes_are_caught() {
         (Mistake::MissesSessions, 1, "while a program held it"),
         (Mistake::CountsOwnSessions, 0, "needlessly"),
         (Mistake::TakesRejectionForLogin, 5, "predecessor: the restarts are paced"),
+        (Mistake::RejectsPredecessor, 0, "predecessor: all workloads restart"),
     ] {
         let catches = |seed: &u64| {
             run(*seed, Some(mistake), &mut Counts::default()).is_err_and(|found| found.contains(expected))

@@ -658,10 +658,11 @@ impl Run<'_> {
             return Err(format!("4: lease {lease} of another cluster was revoked"));
         }
         // If rotations have overtaken each other, pods may still have a generation before the replaced one.
+        let is_dead_fallback = |it: &Generation| !it.fate.has_ended() && !it.failed && !is_valid(it);
         if let [earlier @ .., replaced, current] = record.generations.as_slice()
             && current.cut_over
             && is_valid(replaced)
-            && earlier.iter().all(|it| it.fate.has_ended() || is_valid(it))
+            && !earlier.iter().any(is_dead_fallback)
         {
             return Err("5: all workloads restart while their lease works".to_owned());
         }
@@ -761,6 +762,7 @@ fn planted_mistakes_are_caught() {
         (Mistake::TrustsRevocation, 6, "3: "),
         (Mistake::TrustsRestoredRecords, 0, "4: "),
         (Mistake::HidesAbandonment, 2, "4: "),
+        (Mistake::RejectsPredecessor, 0, "5: "),
         (Mistake::LosesSavedValues, 2, "6: "),
         (Mistake::LosesFailedSurveys, 30, "status: Ready although the administrator"),
         (Mistake::LosesRotations, 0, "status: a rotated credential"),

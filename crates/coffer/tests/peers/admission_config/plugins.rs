@@ -63,11 +63,22 @@ async fn run(client: &Client, id: &str, step: &Value, log: &Path) -> Value {
 
     result["field"] = json!(step["show"].as_str().and_then(|pointer| body.pointer(pointer)));
     result["audit"] = until("the audit event", || annotations(log, id));
+    if let Some(path) = line.strip_prefix("PATCH ").filter(|_| step["code"] == 200) {
+        wait_until_cached(client, path, &body).await;
+    }
     if live() {
         // kube-apiserver's plugins see a write only after their informers have received it.
         tokio::time::sleep(Duration::from_millis(500)).await;
     }
     result
+}
+
+/// Waits until the watch cache has `object`. Both servers start an update from the cached object. If that is outdated,
+/// admission runs twice, and the response has the warnings of both runs.
+async fn wait_until_cached(client: &Client, path: &str, object: &Value) {
+    let version = object["metadata"]["resourceVersion"].as_str().expect("a version");
+    let request = http::Request::get(format!("{path}?resourceVersion={version}")).body(Vec::new());
+    client.request_text(request.expect("a request")).await.expect("the cached object");
 }
 
 fn annotations(log: &Path, id: &str) -> Option<Value> {

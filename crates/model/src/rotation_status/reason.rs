@@ -128,9 +128,10 @@ impl Reason {
                 format!("a store still delivers the leaked credential, so change it there; see: {status}")
             }
             // Removing the annotation now would withdraw the emergency before its revocations.
-            Self::EmergencyIncomplete if !record.is_at_rest() => {
-                format!("an emergency is under way, but cannot revoke everything; see: {status}")
-            }
+            Self::EmergencyIncomplete if !record.is_at_rest() => format!(
+                "an emergency cannot revoke everything; revoke the rest, but keep the annotation {REVOKE} until the \
+                 rotation has finished; see: {status}"
+            ),
             Self::EmergencyIncomplete => format!(
                 "an emergency could not revoke everything; revoke the rest, and remove the annotation {REVOKE}; see: {status}"
             ),

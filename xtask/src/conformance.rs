@@ -178,6 +178,7 @@ pub(crate) fn seeds() -> anyhow::Result<()> {
         "lang/peers::differential",
         "keys/it::rotation",
         "operator/controllers::simulation::every_",
+        "operator/controllers::simulation::applications::no_seed",
         "operator/controllers::simulation::life_cycle::no_seed",
         "operator/controllers::simulation::rotation::no_seed",
         "restart/simulation::the_invariants",

@@ -11,8 +11,8 @@ use serde_json::{Value, json};
 
 use crate::memory::peak_of_data;
 
-/// The limit on the operator's peak memory without mapped files, in KiB. It leaves 60 of the operator's 200 MiB for
-/// those files, which are not measured because the unoptimized executable is much larger than a release.
+/// The limit on the operator's peak memory without mapped files, in KiB. This test needs about 120 MiB. Mapped files
+/// are left out, because the unoptimized executable is much larger than a release.
 const DATA_LIMIT: u64 = 140 * 1024;
 /// The number of namespaces with such objects. Each has its own store and queue lane, so all of them run at once.
 const BAD_NAMESPACES: usize = 6;

@@ -43,7 +43,7 @@ struct Run<'a> {
     counts: &'a mut Counts,
     /// Whether the consumer has had a fixed name since before the operator's start.
     has_always_had_fixed_name: bool,
-    /// Whether an emergency has come during the takeover, so that it included the password that Coffer cannot revoke.
+    /// Whether an emergency that is still open has included the hand-made password, which Coffer cannot revoke.
     has_leaked_hand_made: bool,
     /// The steps so far, for the report of a violation.
     history: Vec<String>,
@@ -289,10 +289,8 @@ fn no_seed_breaks_an_application_or_holds_its_rotation_needlessly() {
 }
 
 #[test]
-fn a_rotation_finishes_after_an_emergency_in_the_takeover_and_after_a_kill_in_an_issue() {
-    for seed in [56, 1576] {
-        assert_eq!(run(seed, None, &mut Counts::default()), Ok(()), "seed {seed}");
-    }
+fn a_rotation_finishes_after_an_emergency_in_the_takeover() {
+    assert_eq!(run(56, None, &mut Counts::default()), Ok(()));
 }
 
 #[test]

@@ -657,7 +657,8 @@ impl Run<'_> {
         if let Some(lease) = just_revoked.difference(&self.here.issued).next() {
             return Err(format!("4: lease {lease} of another cluster was revoked"));
         }
-        // If rotations have overtaken each other, pods may still have a generation before the replaced one.
+        // If rotations have overtaken each other, pods may still have a generation before the replaced one. The
+        // operator never falls back on one that has failed.
         let is_dead_fallback = |it: &Generation| !it.fate.has_ended() && !it.failed && !is_valid(it);
         if let [earlier @ .., replaced, current] = record.generations.as_slice()
             && current.cut_over

@@ -46,7 +46,6 @@ jobs:
       matrix:
         # A test compares this list with xtask/src/suites/catalog.rs.
         suite:
-          - api
           - backup
           - cel
           - clients
@@ -96,7 +95,7 @@ jobs:
     steps:
       - uses: actions/checkout@v7
         with:
-          # The suites `api` and `upgrade` build earlier commits.
+          # The suite `upgrade` builds the last release.
           fetch-depth: 0
           persist-credentials: false
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"

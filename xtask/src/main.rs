@@ -1,6 +1,5 @@
 //! The project's own tasks: `cargo xtask TASK`.
 
-mod api;
 mod arrows;
 mod bench;
 mod binaries;

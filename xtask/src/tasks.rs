@@ -6,9 +6,9 @@ use clap::{Parser, Subcommand, ValueEnum};
 
 use crate::cluster::Maker;
 use crate::{
-    api, arrows, bench, chart, citations, clippy, cluster, conformance, crds, deny, dist, envtest, fuzz,
-    generate, gitops, keys, kms, kubernetes, lint, node, outages, peers, restart, rotate, site, suites,
-    templates, test, trace,
+    arrows, bench, chart, citations, clippy, cluster, conformance, crds, deny, dist, envtest, fuzz, generate,
+    gitops, keys, kms, kubernetes, lint, node, outages, peers, restart, rotate, site, suites, templates,
+    test, trace,
 };
 
 const ESO: &str = "COFFER_ESO=PATH makes `conformance providers`, `conformance switch` and `bench operator` run \
@@ -95,12 +95,6 @@ pub(crate) enum Task {
 
 #[derive(Subcommand)]
 pub(crate) enum Conformance {
-    /// Check the libraries' API against the released commits with cargo-semver-checks
-    Api {
-        /// Compare only with these
-        #[arg(value_parser = crate::peers::RELEASED, default_values = crate::peers::RELEASED)]
-        commits: Vec<String>,
-    },
     /// Run the demo from the archives, the images (needs root) and cargo install; compile the clients and crates
     Packages {
         /// Defaults to all
@@ -354,7 +348,6 @@ impl Task {
 impl Conformance {
     fn run(self) -> anyhow::Result<()> {
         match self {
-            Self::Api { commits } => api::conformance(&commits),
             Self::Packages { parts } => dist::conformance(&parts),
             Self::Install => chart::conformance(),
             Self::Kms(arguments) => kms::conformance(&arguments),
@@ -500,7 +493,7 @@ mod tests {
             ("conformance keys --kubernetes 1.2", ErrorKind::InvalidValue),
             ("conformance keys --seeds many", ErrorKind::ValueValidation),
             ("conformance --run", ErrorKind::MissingRequiredArgument),
-            ("conformance --stale api", ErrorKind::ArgumentConflict),
+            ("conformance --stale backup", ErrorKind::ArgumentConflict),
             ("conformance crds missing.json", ErrorKind::ValueValidation),
             ("bench sync 0", ErrorKind::ValueValidation),
         ] {

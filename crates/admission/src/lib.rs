@@ -97,43 +97,6 @@ pub struct Dependencies {
     pub rbac: Arc<Rbac>,
     /// Decides on the additional permissions that plugins require, such as `escalate`, `bind` and `approve`.
     pub authorizer: Arc<dyn Authorizer>,
-    /// The optional plugins to run in addition to those that [`Plugins`] selects.
-    pub enabled: Enabled,
-}
-
-/// Which of the optional admission plugins `--enable-admission-plugins` turns on.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Enabled {
-    /// Whether `OwnerReferencesPermissionEnforcement` runs, which requires permissions for changing an object's owners.
-    pub owner_references: bool,
-}
-
-impl Enabled {
-    /// Reads the names of `--enable-admission-plugins`.
-    ///
-    /// # Errors
-    /// Returns upstream's message for the first name that is not a known plugin.
-    #[deprecated(note = "use `selection::Selection::parse`")]
-    pub fn parse<'n>(names: impl IntoIterator<Item = &'n str>) -> Result<Self, String> {
-        let mut enabled = Self::default();
-        for name in names {
-            match name {
-                "OwnerReferencesPermissionEnforcement" => enabled.owner_references = true,
-                name if selection::DEFAULT.contains(&name) => {}
-                name => {
-                    let name = coffer_types::go::quote::go_quote(name);
-                    return Err(format!("enable-admission-plugins plugin {name} is unknown"));
-                }
-            }
-        }
-        Ok(enabled)
-    }
-}
-
-/// Returns the default plugins, without configuration. See [`Plugins`] for other chains.
-#[deprecated(note = "use `Plugins::chain`")]
-pub fn chain(dependencies: Dependencies) -> AdmissionChain {
-    Plugins::default().chain(dependencies)
 }
 
 /// Whether the request is for a resource of the core group, and not for one of its subresources.

@@ -70,7 +70,7 @@ impl Plugins {
 
     /// Builds the chain of enabled admission plugins, in upstream's order.
     pub fn chain(self, dependencies: Dependencies) -> AdmissionChain {
-        let Dependencies { objects, clock, random, rbac, authorizer, enabled } = dependencies;
+        let Dependencies { objects, clock, random, rbac, authorizer } = dependencies;
         // Each plugin gets its own handle to the shared dependencies.
         let objects = || objects.clone();
         let clock = || clock.clone();
@@ -81,7 +81,7 @@ impl Plugins {
 
         let on = |name| self.selection.contains(name);
         let namespaces = on("NamespaceLifecycle") || on("NamespaceExists");
-        let owners = enabled.owner_references || on("OwnerReferencesPermissionEnforcement");
+        let owners = on("OwnerReferencesPermissionEnforcement");
         let AdmissionConfiguration { pod_security, event_limits, limited_resources, .. } = self.config;
 
         // Each plugin is paired with whether it runs. `ParamAccess` and `RbacEscalation` cannot be disabled, because

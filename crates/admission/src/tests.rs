@@ -366,7 +366,6 @@ fn the_chain_is_in_order() {
         random: Arc::new(FixedRandom(0)),
         rbac: rbac.clone(),
         authorizer: rbac,
-        enabled: Enabled::default(),
     });
     assert_eq!(chain.len(), 17);
 

@@ -2,8 +2,8 @@
 
 use std::fmt;
 
+use coffer_inventory::verdict::Verdict;
 use coffer_keys::Health;
-use coffer_trace::Verdict;
 
 /// The exit codes that `coffer --help` documents.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -5,9 +5,9 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use coffer_auth::ports::{GroupResource, Objects};
 use coffer_server::controllers::SYSTEM_NAMESPACES;
 use coffer_server::health::HealthCheck;
-use coffer_server::ports::{GroupResource, Objects};
 
 pub(crate) struct Bootstrap {
     objects: Arc<dyn Objects>,

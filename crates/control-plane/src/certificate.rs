@@ -3,8 +3,8 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use coffer_auth::pki;
 use coffer_server::encryption::ConfigFile as _;
-use coffer_server::pki;
 use coffer_server::serve::tls::ServerCertificate;
 use coffer_types::SecretBytes;
 use coffer_types::time::Clock;

@@ -9,8 +9,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use coffer_auth::pki::{self, Client, Files, Wanted};
 use coffer_config::encryption::Reload;
-use coffer_server::pki::{self, Client, Files, Wanted};
 use coffer_server::serve::tls::ServerCertificate;
 use coffer_store::embedded::{DATA_FILE, Lock};
 use coffer_store::kv::Kv;
@@ -57,7 +57,6 @@ const RENEWAL_INTERVAL: Duration = Duration::from_secs(3600);
 
 /// The directory in which `coffer up` keeps its store, keys and certificates, locked against other processes.
 #[derive(Clone)]
-#[non_exhaustive]
 pub struct DataDir {
     path: PathBuf,
     _lock: Arc<Lock>,

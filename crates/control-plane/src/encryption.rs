@@ -18,7 +18,6 @@ use crate::watched_file::WatchedFile;
 
 /// How an encryption configuration is loaded.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct EncryptionSettings {
     /// The path of the EncryptionConfiguration file.
     pub file: PathBuf,
@@ -36,7 +35,6 @@ impl EncryptionSettings {
 }
 
 /// The loaded encryption configuration that a server starts with, and the file from which it is reloaded.
-#[non_exhaustive]
 pub struct Configured {
     pub(crate) encryption: Arc<Encryption>,
     /// The configuration file, or `None` if the server encrypts nothing.

@@ -8,7 +8,6 @@ type Source = Box<dyn std::error::Error + Send + Sync>;
 /// Why a store, key or server cannot be used. The message includes that of the source, and never a secret.
 #[derive(Debug, thiserror::Error)]
 #[error("{message}")]
-#[non_exhaustive]
 pub struct Error {
     kind: ErrorKind,
     message: String,
@@ -17,7 +16,6 @@ pub struct Error {
 
 /// The category of an [`Error`]. Failures that need different remedies have different kinds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum ErrorKind {
     /// A file that the settings name cannot be read.
     Unreadable(InputFile),
@@ -77,7 +75,6 @@ pub enum ErrorKind {
 
 /// A file that this crate reads on behalf of its caller.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum InputFile {
     /// etcd's certificate authority.
     EtcdCa,

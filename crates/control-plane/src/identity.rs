@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use coffer_auth::ports::{Change, GroupResource, Interest, Objects, UserInfo};
 use coffer_keys::rotation::Identity;
 use coffer_keys::rotation::agent::Metrics;
 use coffer_runtime::api::Api;
 use coffer_runtime::metrics::Registry;
-use coffer_server::ports::{Change, GroupResource, Interest, Objects, UserInfo};
 use coffer_types::time::Clock;
 use futures::StreamExt as _;
 use tokio::task::JoinHandle;
@@ -21,7 +21,6 @@ const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A background task that keeps a Lease for this server, from which the rotation of encryption keys learns that the
 /// server exists.
-#[non_exhaustive]
 pub struct Announcement {
     stop: CancellationToken,
     task: JoinHandle<()>,

@@ -10,7 +10,7 @@
 //! use coffer_control_plane::store::{self, EtcdSettings};
 //! use coffer_control_plane::{ControlPlane, DataDir, ServerOptions};
 //! use coffer_runtime::{clock::SystemClock, random::SystemRandom};
-//! use coffer_server::security::SecurityConfig;
+//! use coffer_server::access::SecurityConfig;
 //! use coffer_store::clusters::Clusters;
 //! use coffer_types::{random::Random, time::Clock};
 //!

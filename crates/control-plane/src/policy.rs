@@ -3,17 +3,18 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use coffer_auth::tokens::discovery::{self, Documents};
 use coffer_server::api::{Policy, Route};
 use coffer_server::health::HealthCheck;
 use coffer_server::security::Security;
-use coffer_server::tokens::discovery::{self, Documents};
+use coffer_server::serve::options::Options;
 use coffer_store::clusters::Clusters;
 use coffer_store::health::{DEFAULT_TIMEOUT, HealthCheck as StoreCheck};
 use coffer_types::time::Clock;
 
 /// Collects the authenticator, authorizer, admission plugins and token endpoints of `security`, from which a server is
 /// built. The caller adds health checks, the kubelet client and the audit log.
-pub(crate) fn policy(security: &Security) -> Policy {
+pub(crate) fn policy(security: &Security, serving: Options) -> Policy {
     Policy {
         authenticator: security.authn.clone(),
         authorizer: security.authorizer.clone(),
@@ -24,6 +25,7 @@ pub(crate) fn policy(security: &Security) -> Policy {
         health_checks: Vec::new(),
         kubelets: None,
         audit_log: None,
+        serving,
     }
 }
 

@@ -5,19 +5,19 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
+use coffer_admission::{Dependencies, Plugins};
+use coffer_auth::ports::Objects;
 use coffer_runtime::clock::SystemClock;
 use coffer_runtime::metrics::Registry as MetricsRegistry;
 use coffer_runtime::random::SystemRandom;
-use coffer_server::access::Access;
-use coffer_server::admission::{Dependencies, Plugins};
+use coffer_server::access::SecurityConfig;
 use coffer_server::api::{ApiServer, ApiServerConfig, Foundation};
 use coffer_server::audit_log::{AuditLog, Sink};
 use coffer_server::controllers::{self, Controller, OptionalController, Selection};
 use coffer_server::endpoints::Reconciler;
 use coffer_server::health::HealthCheck;
 use coffer_server::kubelet::Kubelets;
-use coffer_server::ports::Objects;
-use coffer_server::security::{Security, SecurityConfig};
+use coffer_server::security::Security;
 use coffer_server::serve::options::Options;
 use coffer_store::clusters::Clusters;
 use coffer_store::key::{DEFAULT_PREFIX, KeyError};
@@ -31,11 +31,10 @@ use tokio_util::sync::CancellationToken;
 use crate::bootstrap::Bootstrap;
 use crate::encryption::Configured;
 use crate::error::{Error, ErrorKind};
-use crate::key_guard;
 use crate::policy::{self, CheckTimeouts};
-use crate::routes;
 use crate::store::StorageSettings;
 use crate::takeover::Survey;
+use crate::{key_guard, routes};
 
 /// How long the server may take until every cache is filled.
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -45,7 +44,6 @@ const READY_POLL: Duration = Duration::from_millis(2);
 const DEFINITIONS_POLL: Duration = Duration::from_secs(1);
 
 /// The stores, keys and settings with which [`ControlPlane::start`] starts an API server.
-#[non_exhaustive]
 pub struct ServerOptions {
     clusters: Clusters,
     encryption: Configured,
@@ -54,8 +52,6 @@ pub struct ServerOptions {
     pub prefix: String,
     /// The storage encoding, the compaction interval and the timeouts of the store's health checks.
     pub storage: StorageSettings,
-    /// Authenticators and authorizers in addition to those of the security configuration.
-    pub access: Access,
     /// The admission plugins.
     pub admission: Plugins,
     /// Which of kube-controller-manager's loops run in this server. If none does, the server also creates none of
@@ -87,7 +83,6 @@ impl ServerOptions {
             security,
             prefix: DEFAULT_PREFIX.to_owned(),
             storage: StorageSettings::default(),
-            access: Access::default(),
             admission: Plugins::default(),
             controllers: Selection::default(),
             serving: Options::default(),
@@ -102,7 +97,6 @@ impl ServerOptions {
 }
 
 /// A running API server with its controllers.
-#[non_exhaustive]
 pub struct ControlPlane {
     /// The server, which serves a listener or clients in this process.
     pub server: ApiServer,
@@ -123,7 +117,7 @@ pub struct ControlPlane {
 impl ControlPlane {
     /// Builds an API server on its stores, and starts its controllers and background tasks. It does not listen yet.
     pub fn start(options: ServerOptions) -> Result<Self, Error> {
-        let ServerOptions { clusters, prefix, security, mut access, clock, random, .. } = options;
+        let ServerOptions { clusters, prefix, security: mut access, clock, random, .. } = options;
         let settings = options.storage;
         let selection = options.controllers;
 
@@ -132,7 +126,7 @@ impl ControlPlane {
         let Configured { encryption, watched, metrics } = options.encryption;
         let (guard, transformers) =
             key_guard::Guard::new(&clusters, &prefix, encryption.current().transformers(), &clock);
-        let storage = Storage::with(StorageConfig {
+        let storage = Storage::new(StorageConfig {
             clusters: clusters.clone(),
             clock: clock.clone(),
             prefix: &prefix,
@@ -146,7 +140,7 @@ impl ControlPlane {
             clock: clock.clone(),
             random: random.clone(),
             metrics: metrics.clone(),
-            service_range: security.service_range,
+            service_range: access.service_range,
             writing: settings.writing,
         })
         .map_err(invalid_prefix)?;
@@ -154,11 +148,11 @@ impl ControlPlane {
 
         // Set up authentication and authorization.
         adjust_access(&mut access, &clusters, &selection);
-        let security = Security::with(security, &access, objects.clone(), clock.clone(), random.clone())
+        let security = Security::new(&access, objects.clone(), clock.clone(), random.clone())
             .map_err(|error| Error::from_source(ErrorKind::Security, error))?;
 
         // `policy` is what the server applies to each request. Add admission, the audit log and Coffer's own routes.
-        let mut policy = policy::policy(&security);
+        let mut policy = policy::policy(&security, options.serving);
         policy.kubelets = options.kubelets;
         policy.admission = options.admission.chain(Dependencies {
             objects: objects.clone(),
@@ -166,7 +160,6 @@ impl ControlPlane {
             random,
             rbac: security.rbac.clone(),
             authorizer: security.authorizer.clone(),
-            enabled: Default::default(),
         });
         policy.audit_log =
             options.audit_log.map(|(rules, sink)| AuditLog::new(rules, sink, clock.clone(), &metrics));
@@ -185,7 +178,7 @@ impl ControlPlane {
         policy.health_checks.extend(policy::store_checks(&clusters, &clock, &prefix, timeouts));
         policy.health_checks.extend(encryption.health_checks());
         policy.health_checks.extend(options.health_checks);
-        let server = foundation.build_with(policy, options.serving);
+        let server = foundation.build(policy);
 
         // Each server keeps a key under `masterleases`, from which the endpoints of the Service `kubernetes` follow.
         let leases = clusters.of(StoredResource::of("", "masterleases")).clone();
@@ -276,7 +269,7 @@ impl ControlPlane {
 
 /// Adapts the server's settings: deleted namespaces wait for other servers if the store is etcd, Coffer's own roles are
 /// omitted if no optional controller runs, and old tokens are cleaned up only if that controller runs.
-fn adjust_access(access: &mut Access, clusters: &Clusters, selection: &Selection) {
+fn adjust_access(access: &mut SecurityConfig, clusters: &Clusters, selection: &Selection) {
     if clusters.all().iter().any(|kv| kv.embedded().is_none()) {
         access.share_store();
     }

@@ -12,7 +12,7 @@ use coffer_server::encryption::{Encryption, Vet};
 use coffer_store::clusters::{Clusters, Override};
 use coffer_store::compactor::DEFAULT_INTERVAL;
 use coffer_store::embedded::{DATA_FILE, Embedded, EmbeddedOptions};
-use coffer_store::etcd::{ConnectError, EtcdConfig, EtcdKv, Reconnect};
+use coffer_store::etcd::{ConnectError, EtcdConfig, EtcdKv};
 use coffer_store::health::DEFAULT_TIMEOUT;
 use coffer_store::kv::Kv;
 use coffer_store::registry::REUSE_DURATION;
@@ -30,7 +30,6 @@ static EMBEDDED: Mutex<Vec<Weak<Embedded>>> = Mutex::new(Vec::new());
 
 /// The addresses and TLS files for connecting to etcd.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct EtcdSettings {
     /// The client URLs. Without any, [`open`] uses the embedded store.
     pub servers: Vec<String>,
@@ -41,7 +40,6 @@ pub struct EtcdSettings {
 }
 
 /// How a server uses its store.
-#[non_exhaustive]
 pub struct StorageSettings {
     /// The storage encoding and the lifetime of Events.
     pub writing: Writing,
@@ -127,7 +125,7 @@ async fn connect(
     let clock = clock.clone();
     let config = etcd_config(&etcd, &clock)?;
     let reload = Arc::new(move || etcd_config(&etcd, &clock).map_err(|error| error.to_string()));
-    connect_with(config, Reconnect { wait: ETCD_WAIT, reload: Some(reload) }).await
+    open_etcd(EtcdConfig { wait: ETCD_WAIT, reload: Some(reload), ..config }).await
 }
 
 /// Connects a short-lived command to etcd. It fails immediately if etcd is down.
@@ -138,7 +136,7 @@ pub async fn connect_once(etcd: &EtcdSettings, clock: &Arc<dyn Clock>) -> Result
         config.dial_timeout = ETCD_WAIT;
         config.request_timeout = ETCD_WAIT;
     }
-    connect_with(config, Reconnect::default()).await
+    open_etcd(config).await
 }
 
 fn etcd_config(etcd: &EtcdSettings, clock: &Arc<dyn Clock>) -> Result<EtcdConfig, Error> {
@@ -153,10 +151,9 @@ fn etcd_config(etcd: &EtcdSettings, clock: &Arc<dyn Clock>) -> Result<EtcdConfig
     Ok(config)
 }
 
-async fn connect_with(config: EtcdConfig, reconnect: Reconnect) -> Result<Arc<dyn Kv>, Error> {
-    let store = EtcdKv::connect_with(config, reconnect)
-        .await
-        .map_err(|error| Error::from_source(connect_kind(&error), error))?;
+async fn open_etcd(config: EtcdConfig) -> Result<Arc<dyn Kv>, Error> {
+    let store =
+        EtcdKv::connect(config).await.map_err(|error| Error::from_source(connect_kind(&error), error))?;
     Ok(Arc::new(store))
 }
 

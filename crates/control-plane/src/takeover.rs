@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use coffer_server::ports::{GroupResource, Objects};
+use coffer_auth::ports::{GroupResource, Objects};
 use coffer_store::Storage;
 use coffer_store::clusters::Clusters;
 use coffer_store::key::clean_prefix;

@@ -34,7 +34,6 @@ const MAX_SYMLINKS: usize = 40;
 const REPLACED: &str = "the file is a bind mount whose source was replaced, so the new content is not visible: mount its directory";
 
 /// A file on disk whose changes are reported through [`ConfigFile`].
-#[non_exhaustive]
 pub struct WatchedFile {
     path: PathBuf,
     changed: Arc<Notify>,

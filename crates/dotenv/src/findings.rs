@@ -4,7 +4,6 @@ use std::fmt;
 
 /// A [`Problem`] or a [`Warning`], with its location.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct AtLine<T> {
     /// The line's number, from 1. For a value of several lines, it is the first.
     pub line: usize,
@@ -20,7 +19,6 @@ impl<T: fmt::Display> fmt::Display for AtLine<T> {
 
 /// Why a line is rejected. Each message ends with the remedy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum Problem {
     /// The bytes are in another encoding.
     #[error("the text is not UTF-8; save the file as UTF-8")]
@@ -77,7 +75,6 @@ pub enum Problem {
 
 /// Why an accepted line may not have the value that its author expects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum Warning {
     /// The name is assigned again, and the last value counts, as in every reader.
     #[error("this value replaces that of line {earlier}, which has the same name")]

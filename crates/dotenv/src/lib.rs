@@ -30,7 +30,6 @@ const BLANKS: [char; 2] = [' ', '\t'];
 
 /// The content of a valid file.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct EnvFile {
     /// The values by name. Each name is a valid key of a Secret.
     pub values: BTreeMap<String, SecretBytes>,

@@ -2,9 +2,9 @@
 
 use std::ops::RangeInclusive;
 
+use coffer_inventory::text::printable;
 use coffer_operator::holders::StaleCopy;
 use coffer_runtime::api::{ObjectKey, SECRETS};
-use coffer_trace::text::printable;
 use coffer_trace::{Finding, Outlook, Part, Severity, Trace, TracedCopy, Waived, Waiver};
 
 /// A finding that keeps a rotation from revoking the earlier values.

@@ -18,14 +18,14 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use coffer_model::eso::generator::{OWN_GROUP, OWN_KINDS};
-use coffer_operator::TrustedNamespaces;
 use coffer_operator::holders::{
     Holders, Inquiry, Inspection, PodAddress, RestartListener, Rollout, Sighting, StaleCopy,
 };
+use coffer_resolver::TrustedNamespaces;
+use coffer_restart::Request;
 use coffer_runtime::api::{ApiError, ObjectKey};
-use coffer_trace::gather::Passes;
-use coffer_trace::restart::Request;
-use coffer_trace::{Acknowledgement, Isolation, Options, ReferenceTable, ValueSearch, gather, wait};
+use coffer_trace::gather::{self, Passes};
+use coffer_trace::{Acknowledgement, Isolation, Options, ReferenceTable, ValueSearch, wait};
 use coffer_types::time::Clock;
 use kube::Client;
 
@@ -38,7 +38,6 @@ pub use self::workloads::workloads;
 
 /// Implements the operator's [`Holders`] with the traces and restarts of `coffer-trace`.
 #[derive(Clone)]
-#[non_exhaustive]
 pub struct Tracer {
     client: Client,
     clock: Arc<dyn Clock>,
@@ -112,10 +111,6 @@ pub fn searching(mut options: Options, secret: &str, rereads_files: bool) -> Opt
 
 #[async_trait]
 impl Holders for Tracer {
-    async fn has_consumers(&self, secret: &ObjectKey) -> bool {
-        gather::has_users(&self.client, secret, &*self.clock).await
-    }
-
     async fn is_consumed(&self, secret: &ObjectKey) -> Option<bool> {
         gather::is_used(&self.client, secret, &*self.clock).await
     }

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use coffer_inventory::input::{Input, InputKind, is_name};
+use coffer_inventory::text::printable;
+use coffer_inventory::verdict::Verdict;
 use coffer_model::ObjectRef;
-use coffer_trace::target::is_name;
-use coffer_trace::text::printable;
-use coffer_trace::{Input, InputKind, Trace, Verdict};
+use coffer_trace::Trace;
 
 /// The sorted names of the workloads and copies in `trace` whose verdict `counts` accepts, and of the
 /// unacknowledged holders that cannot be checked.

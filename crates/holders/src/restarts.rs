@@ -2,11 +2,13 @@
 
 use std::collections::HashMap;
 
+use coffer_inventory::input::{Input, InputKind};
+use coffer_inventory::text::printable;
 use coffer_operator::holders::{Inquiry, Rollout};
+use coffer_restart;
+use coffer_restart::{Action, Reports, Request, Step};
 use coffer_runtime::api::{ApiError, ObjectKey};
-use coffer_trace::restart::{self, Action, Reports, Request, Step};
-use coffer_trace::text::printable;
-use coffer_trace::{Input, InputKind, Options, Outlook};
+use coffer_trace::{Options, Outlook};
 use futures::future::join_all;
 use kube::Client;
 
@@ -153,12 +155,18 @@ impl Restarts {
 
         let mut failure: Option<Attempt> = None;
         loop {
-            let mut reports = match restart::roll(&self.client, &request, &self.options, progress).await {
-                Ok(reports) => reports,
-                Err(error) => {
-                    return Attempt::new(Rollout::Incomplete(ApiError::from(error).message), Outlook::Open);
-                }
-            };
+            let mut reports =
+                match coffer_restart::roll(&self.client, &request, &self.options.for_restarts(), progress)
+                    .await
+                {
+                    Ok(reports) => reports,
+                    Err(error) => {
+                        return Attempt::new(
+                            Rollout::Incomplete(ApiError::from(error).message),
+                            Outlook::Open,
+                        );
+                    }
+                };
 
             reports.culprits.retain(|it| !request.excluded.contains(it));
             let is_tolerated =

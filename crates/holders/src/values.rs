@@ -5,7 +5,6 @@ use coffer_trace::ReferenceTable;
 use coffer_types::SecretBytes;
 
 /// The built-in rules of the search for holders.
-#[doc(hidden)]
 pub struct SearchRules;
 
 impl ValueRules for SearchRules {
@@ -14,7 +13,7 @@ impl ValueRules for SearchRules {
     }
 
     fn names_credential(&self, key: &str) -> bool {
-        coffer_trace::names_credential(key)
+        coffer_inventory::words::names_credential(key)
     }
 
     fn is_public(&self, key: &str) -> bool {

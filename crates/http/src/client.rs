@@ -15,8 +15,7 @@ use crate::pool::Pool;
 use crate::resolve::{NameResolver, ReqwestResolver, SystemResolver};
 use crate::tls::{Trust, client_config};
 use crate::{
-    Answer, BodyGate, ErrorKind, HttpsError, Network, Options, Proxies, Tls, Transport, TransportError,
-    request_url,
+    Answer, BodyGate, ErrorKind, Network, Options, Proxies, Tls, Transport, TransportError, request_url,
 };
 
 /// The time limit of opening a connection, including the proxy and TLS handshakes.
@@ -32,10 +31,10 @@ pub struct SystemNetwork {
     proxies: Arc<Proxies>,
     clock: Arc<dyn Clock>,
     resolver: Arc<dyn NameResolver>,
-    shared: OnceLock<Result<Arc<Pool>, HttpsError>>,
+    shared: OnceLock<Result<Arc<Pool>, TransportError>>,
     /// The shared connections of the clients that may not reach local addresses. They need their own pool, because a
     /// connection in `shared` may lead to one.
-    shared_remote_only: OnceLock<Result<Arc<Pool>, HttpsError>>,
+    shared_remote_only: OnceLock<Result<Arc<Pool>, TransportError>>,
 }
 
 impl SystemNetwork {
@@ -57,7 +56,7 @@ impl SystemNetwork {
     }
 
     /// Creates a client with these options. It fails if their TLS material is invalid.
-    pub fn client(&self, options: Options) -> Result<Https, HttpsError> {
+    pub fn client(&self, options: Options) -> Result<Https, TransportError> {
         let has_default_tls = options.tls == Tls::default() && options.server_name.is_none();
         let pool = if has_default_tls && !options.single_connection && !options.grpc {
             let shared = if options.remote_only { &self.shared_remote_only } else { &self.shared };
@@ -78,7 +77,7 @@ impl SystemNetwork {
         })
     }
 
-    fn pool(&self, options: &Options) -> Result<Arc<Pool>, HttpsError> {
+    fn pool(&self, options: &Options) -> Result<Arc<Pool>, TransportError> {
         let mut trust = Trust::new(options.tls.authority.as_deref())?;
         if options.system_roots {
             trust = trust.with_system_roots();
@@ -115,7 +114,7 @@ impl SystemNetwork {
 
 #[async_trait]
 impl Network for SystemNetwork {
-    fn transport(&self, options: Options) -> Result<Arc<dyn Transport>, HttpsError> {
+    fn transport(&self, options: Options) -> Result<Arc<dyn Transport>, TransportError> {
         Ok(Arc::new(self.client(options)?))
     }
 
@@ -156,17 +155,11 @@ pub struct Https {
 }
 
 impl Https {
-    /// Creates a client with direct connections of its own.
-    #[deprecated(note = "use `SystemNetwork::client`, which also supports proxies and all options")]
-    pub fn new(tls: Tls, clock: Arc<dyn Clock>) -> Result<Self, HttpsError> {
-        SystemNetwork::new(Proxies::default(), clock).client(tls.into())
-    }
-
     /// Sends one request. A redirect is an error.
-    pub async fn send(&self, request: Request<Vec<u8>>) -> Result<Answer, HttpsError> {
+    pub async fn send(&self, request: Request<Vec<u8>>) -> Result<Answer, TransportError> {
         let response = self.exchange(request).await?;
         match response.status {
-            300..=303 | 305..=399 => Err(HttpsError::Redirect(response.status)),
+            300..=303 | 305..=399 => Err(TransportError::redirect(response.status)),
             _ => Ok(response),
         }
     }
@@ -177,8 +170,7 @@ impl Https {
         if self.remote_only && has_local_host(&url) {
             return Err(TransportError::local_address());
         }
-        let proxy =
-            self.proxies.select(&url).map_err(|error| TransportError::new(ErrorKind::InvalidProxy, error))?;
+        let proxy = self.proxies.select(&url)?;
         // Go announces an empty body, and some servers respond with 411 otherwise.
         if body.is_empty() && matches!(head.method, Method::POST | Method::PUT | Method::PATCH) {
             head.headers.insert(http::header::CONTENT_LENGTH, 0.into());
@@ -210,7 +202,7 @@ impl Https {
         let fits = |size: usize| size <= self.body_limit && gate.as_ref().is_none_or(|it| it.admits(size));
         let announced = usize::try_from(response.content_length().unwrap_or(0)).unwrap_or(usize::MAX);
         if !fits(announced) {
-            return Err(HttpsError::TooLarge.into());
+            return Err(TransportError::too_large());
         }
 
         let (mut head, mut frames) = http::Response::<reqwest::Body>::from(response).into_parts();
@@ -220,12 +212,12 @@ impl Https {
                 && let Some(trailers) = frame.trailers_ref()
             {
                 for (name, value) in trailers {
-                    head.headers.try_append(name, value.clone()).map_err(|_| HttpsError::TooLarge)?;
+                    head.headers.try_append(name, value.clone()).map_err(|_| TransportError::too_large())?;
                 }
             }
             let Some(chunk) = frame.data_ref() else { continue };
             if !fits(body.len() + chunk.len()) {
-                return Err(HttpsError::TooLarge.into());
+                return Err(TransportError::too_large());
             }
             body.extend_from_slice(chunk);
         }
@@ -235,14 +227,10 @@ impl Https {
 
 #[async_trait]
 impl Transport for Https {
-    async fn round_trip(&self, request: Request<Vec<u8>>) -> Result<Answer, HttpsError> {
-        Ok(self.exchange(request).await?)
-    }
-
     async fn exchange(&self, request: Request<Vec<u8>>) -> Result<Answer, TransportError> {
         tokio::select! {
             response = self.exchange_without_deadline(request) => response,
-            () = self.clock.sleep(self.timeout) => Err(HttpsError::TimedOut(self.timeout.as_secs()).into()),
+            () = self.clock.sleep(self.timeout) => Err(TransportError::timed_out(self.timeout.as_secs())),
         }
     }
 }

@@ -6,24 +6,20 @@ use std::{fmt, io};
 
 use rustls::{AlertDescription, CertificateError};
 
-use crate::HttpsError;
+use crate::BODY_LIMIT;
 use crate::local::LocalAddress;
 
 /// Why there was no response. Its message includes those of its sources, and never a body, a header or a query.
-///
-/// It converts to and from [`HttpsError`], which has the same message but cannot tell connection failures apart.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct TransportError {
     kind: ErrorKind,
     is_unsent: bool,
-    summary: HttpsError,
+    message: String,
     source: Option<Arc<reqwest::Error>>,
 }
 
 /// The cause of a [`TransportError`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum ErrorKind {
     /// The request is invalid, usually because of its URL.
     InvalidRequest,
@@ -56,7 +52,6 @@ pub enum ErrorKind {
 
 /// Why a server's certificate was rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum CertificateFailure {
     /// No trusted CA signed the server's certificate.
     UnknownIssuer,
@@ -70,7 +65,6 @@ pub enum CertificateFailure {
 
 /// A TLS failure that does not concern the server's certificate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum TlsFailure {
     /// The server responded in another protocol.
     NotTls,
@@ -86,7 +80,7 @@ pub enum TlsFailure {
 
 impl TransportError {
     /// Creates an error of `kind`, for a transport that does its own classification.
-    pub fn new(kind: ErrorKind, summary: HttpsError) -> Self {
+    pub fn new(kind: ErrorKind, message: impl Into<String>) -> Self {
         let is_unsent = matches!(
             kind,
             ErrorKind::Dns
@@ -95,11 +89,33 @@ impl TransportError {
                 | ErrorKind::Certificate(_)
                 | ErrorKind::LocalAddress
         );
-        Self { kind, is_unsent, summary, source: None }
+        Self { kind, is_unsent, message: message.into(), source: None }
+    }
+
+    /// Creates the error for an invalid request or invalid TLS material.
+    pub fn invalid(message: impl Into<String>) -> Self {
+        Self::new(ErrorKind::InvalidRequest, message)
+    }
+
+    /// Creates the error for a request that got no response within `seconds`.
+    pub fn timed_out(seconds: u64) -> Self {
+        Self::new(ErrorKind::Deadline, format!("no response within {seconds} s"))
+    }
+
+    /// Creates the error for a response that is larger than the limit.
+    pub fn too_large() -> Self {
+        let message = format!("the response exceeds the size limit ({BODY_LIMIT} bytes by default)");
+        Self::new(ErrorKind::TooLarge, message)
+    }
+
+    /// Creates the error for a redirect with this `status`.
+    pub fn redirect(status: u16) -> Self {
+        let message = format!("the server responded with a redirect ({status}), which is not followed");
+        Self::new(ErrorKind::Redirect, message)
     }
 
     pub(crate) fn local_address() -> Self {
-        Self::new(ErrorKind::LocalAddress, HttpsError::Invalid(LocalAddress.to_string()))
+        Self::new(ErrorKind::LocalAddress, LocalAddress.to_string())
     }
 
     /// Returns the class of the failure, by which a caller can decide what to do.
@@ -125,7 +141,7 @@ impl TransportError {
 
 impl fmt::Display for TransportError {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.summary.fmt(formatter)
+        self.message.fmt(formatter)
     }
 }
 
@@ -145,34 +161,7 @@ impl From<reqwest::Error> for TransportError {
         let first = error.source().unwrap_or(&error);
         let causes = std::iter::successors(Some(first), |&cause| cause.source()).map(ToString::to_string);
         let message = causes.collect::<Vec<_>>().join(": ");
-        let summary =
-            if error.is_builder() { HttpsError::Invalid(message) } else { HttpsError::Unreachable(message) };
-        Self { kind: classify(&error), is_unsent: error.is_connect(), summary, source: Some(Arc::new(error)) }
-    }
-}
-
-impl From<HttpsError> for TransportError {
-    fn from(error: HttpsError) -> Self {
-        let kind = match error {
-            HttpsError::Invalid(_) => ErrorKind::InvalidRequest,
-            HttpsError::Unreachable(_) => ErrorKind::Connection,
-            HttpsError::TimedOut(_) => ErrorKind::Deadline,
-            HttpsError::TooLarge => ErrorKind::TooLarge,
-            HttpsError::Redirect(_) => ErrorKind::Redirect,
-        };
-        Self::new(kind, error)
-    }
-}
-
-impl From<TransportError> for HttpsError {
-    fn from(error: TransportError) -> Self {
-        error.summary
-    }
-}
-
-impl From<reqwest::Error> for HttpsError {
-    fn from(error: reqwest::Error) -> Self {
-        TransportError::from(error).into()
+        Self { kind: classify(&error), is_unsent: error.is_connect(), message, source: Some(Arc::new(error)) }
     }
 }
 

@@ -14,7 +14,7 @@
 //! assert!(proxies.select(&request_url("https://vault.example.com")?)?.is_some());
 //! assert!(proxies.select(&request_url("https://vault.vault.svc")?)?.is_none());
 //! assert_eq!(redact_url("https://ann:pw@vault.example.com/v1?token=t"), "https://vault.example.com/v1");
-//! # Ok::<(), coffer_http::HttpsError>(())
+//! # Ok::<(), coffer_http::TransportError>(())
 //! ```
 
 mod client;
@@ -34,12 +34,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use coffer_types::SecretBytes;
-use http::{HeaderMap, Request};
-
 pub use client::{Https, SystemNetwork, client_builder};
+use coffer_types::SecretBytes;
 pub use error::{CertificateFailure, ErrorKind, TlsFailure, TransportError};
 pub use gate::BodyGate;
+use http::{HeaderMap, Request};
 pub use lifetime::Lifetime;
 pub use local::{is_local, remote_only};
 pub use proxy::Proxies;
@@ -54,26 +53,15 @@ pub const DEADLINE: Duration = Duration::from_secs(30);
 /// Sends single HTTP requests, and reads their whole responses.
 #[async_trait]
 pub trait Transport: Send + Sync {
-    /// Sends `request` like [`Transport::exchange`], but returns an error without a kind. The default `exchange`
-    /// calls this method. A transport that overrides `exchange` implements this method by converting that result.
-    #[deprecated(note = "call `Transport::exchange`, whose error has a kind")]
-    async fn round_trip(&self, request: Request<Vec<u8>>) -> Result<Answer, HttpsError>;
-
     /// Sends `request` and reads the whole response. A redirect is returned, not followed.
-    ///
-    /// By default, every connection failure is [`ErrorKind::Connection`]. A transport that wraps another one
-    /// overrides this method to keep the kind.
-    async fn exchange(&self, request: Request<Vec<u8>>) -> Result<Answer, TransportError> {
-        #[expect(deprecated, reason = "the bridge to transports that implement only the older method")]
-        Ok(self.round_trip(request).await?)
-    }
+    async fn exchange(&self, request: Request<Vec<u8>>) -> Result<Answer, TransportError>;
 }
 
 /// Creates transports. [`SystemNetwork`] is the real one.
 #[async_trait]
 pub trait Network: Send + Sync {
     /// Returns a transport, or an error if the TLS material is invalid.
-    fn transport(&self, options: Options) -> Result<Arc<dyn Transport>, HttpsError>;
+    fn transport(&self, options: Options) -> Result<Arc<dyn Transport>, TransportError>;
 
     /// The addresses to which a client of another protocol than HTTP may connect for `host`. No proxy applies.
     ///
@@ -94,7 +82,6 @@ pub struct Tls {
 
 /// The settings of a transport.
 #[derive(Clone)]
-#[non_exhaustive]
 pub struct Options {
     /// The CA bundle and client certificate.
     pub tls: Tls,
@@ -133,32 +120,6 @@ impl From<Tls> for Options {
             body_limit: BODY_LIMIT,
             remote_only: false,
         }
-    }
-}
-
-/// Why there was no response. Never contains a body, a header or a query. [`TransportError`] adds the cause.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum HttpsError {
-    /// The request or the TLS material is invalid.
-    #[error("{0}")]
-    Invalid(String),
-    /// The connection failed or broke.
-    #[error("{0}")]
-    Unreachable(String),
-    /// The deadline passed.
-    #[error("no response within {0} s")]
-    TimedOut(u64),
-    /// The response is larger than the limit.
-    #[error("the response exceeds the size limit ({BODY_LIMIT} bytes by default)")]
-    TooLarge,
-    /// The server redirected the client.
-    #[error("the server responded with a redirect ({0}), which is not followed")]
-    Redirect(u16),
-}
-
-impl HttpsError {
-    pub(crate) fn invalid(message: &str) -> Self {
-        Self::Invalid(message.to_owned())
     }
 }
 

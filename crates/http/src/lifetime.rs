@@ -12,7 +12,6 @@ const MAX_AGE: Duration = Duration::from_secs(30);
 
 /// Says when a connection is replaced: at the age of 30 seconds, or after a failure. Clones share their state.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct Lifetime {
     pub(crate) start: Duration,
     has_failed: Arc<AtomicBool>,

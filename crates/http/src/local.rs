@@ -8,7 +8,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use reqwest::Url;
 
-use crate::{HttpsError, Network, Options, Transport};
+use crate::{Network, Options, Transport, TransportError};
 
 /// The metadata services that are not link-local: Azure's, Volcengine's, Alibaba Cloud's, EC2's, EKS Pod
 /// Identity's and Google's.
@@ -38,7 +38,7 @@ struct RemoteOnly(Arc<dyn Network>);
 
 #[async_trait]
 impl Network for RemoteOnly {
-    fn transport(&self, options: Options) -> Result<Arc<dyn Transport>, HttpsError> {
+    fn transport(&self, options: Options) -> Result<Arc<dyn Transport>, TransportError> {
         self.0.transport(Options { remote_only: true, ..options })
     }
 

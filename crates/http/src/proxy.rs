@@ -6,13 +6,13 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 use reqwest::Url;
 
-use crate::HttpsError;
+use crate::{ErrorKind, TransportError};
 
 /// The proxy settings. The default connects directly.
 #[derive(Clone, Default)]
 pub struct Proxies {
-    http: Option<Result<Url, HttpsError>>,
-    https: Option<Result<Url, HttpsError>>,
+    http: Option<Result<Url, TransportError>>,
+    https: Option<Result<Url, TransportError>>,
     exceptions: Vec<Exception>,
 }
 
@@ -30,7 +30,7 @@ impl Proxies {
     }
 
     /// Uses one proxy for every host, loopback included, like a kubeconfig's `proxy-url`.
-    pub fn fixed(url: &str) -> Result<Self, HttpsError> {
+    pub fn fixed(url: &str) -> Result<Self, TransportError> {
         let proxy = Some(Ok(parse_proxy("proxy-url", url)?));
         Ok(Self { http: proxy.clone(), https: proxy, exceptions: Vec::new() })
     }
@@ -39,7 +39,7 @@ impl Proxies {
     ///
     /// # Errors
     /// If the proxy that applies is invalid: the request must not bypass it.
-    pub fn select(&self, target: &Url) -> Result<Option<Url>, HttpsError> {
+    pub fn select(&self, target: &Url) -> Result<Option<Url>, TransportError> {
         let proxy = if target.scheme() == "https" { &self.https } else { &self.http };
         let Some(proxy) = proxy else { return Ok(None) };
         let host = target.host_str().unwrap_or_default().trim_matches(['[', ']']);
@@ -56,8 +56,13 @@ impl fmt::Debug for Proxies {
     }
 }
 
-fn parse_proxy(setting: &str, value: &str) -> Result<Url, HttpsError> {
-    let invalid = || HttpsError::Invalid(format!("{setting} is not a valid http, https or socks5 URL"));
+fn parse_proxy(setting: &str, value: &str) -> Result<Url, TransportError> {
+    let invalid = || {
+        TransportError::new(
+            ErrorKind::InvalidProxy,
+            format!("{setting} is not a valid http, https or socks5 URL"),
+        )
+    };
     let (scheme, rest) = value.split_once("://").unwrap_or(("http", value));
     let scheme = match scheme.to_lowercase().as_str() {
         "http" => "http",

@@ -3,7 +3,7 @@
 use http::Uri;
 use reqwest::Url;
 
-use crate::{Answer, HttpsError};
+use crate::{Answer, TransportError};
 
 /// Removes the user, password, query and fragment from a URL, which need not be valid.
 pub fn redact_url(url: &str) -> String {
@@ -19,16 +19,16 @@ pub fn redact_url(url: &str) -> String {
 ///
 /// The URL parser resolves `..` segments, even escaped ones, and reads `\` as `/`. A name from a
 /// manifest could use either to leave the path that it was appended to.
-pub fn request_url(url: &str) -> Result<Url, HttpsError> {
+pub fn request_url(url: &str) -> Result<Url, TransportError> {
     const DOTS: [&str; 6] = [".", "%2e", "..", ".%2e", "%2e.", "%2e%2e"];
     let mut segments = url.split('?').next().unwrap_or_default().split('/');
     if segments.any(|segment| DOTS.iter().any(|dots| segment.eq_ignore_ascii_case(dots))) {
-        return Err(HttpsError::invalid("the URL path has a \".\" or \"..\" segment"));
+        return Err(TransportError::invalid("the URL path has a \".\" or \"..\" segment"));
     }
     Url::parse(&url.replace('\\', "%5C"))
         .ok()
         .filter(|url| matches!(url.scheme(), "http" | "https"))
-        .ok_or_else(|| HttpsError::invalid("the URL is not a valid http or https URL"))
+        .ok_or_else(|| TransportError::invalid("the URL is not a valid http or https URL"))
 }
 
 impl Answer {
@@ -36,16 +36,16 @@ impl Answer {
     ///
     /// # Errors
     /// If the location is missing or invalid, or leads from HTTPS to HTTP.
-    pub fn redirect(&self, from: &Uri) -> Result<Option<Uri>, HttpsError> {
+    pub fn redirect(&self, from: &Uri) -> Result<Option<Uri>, TransportError> {
         if !matches!(self.status, 301..=303 | 307 | 308) {
             return Ok(None);
         }
-        let invalid = || HttpsError::invalid("the redirect has no valid location");
+        let invalid = || TransportError::invalid("the redirect has no valid location");
         let location = self.headers.get(http::header::LOCATION).and_then(|value| value.to_str().ok());
         let from = request_url(&from.to_string())?;
         let target = from.join(location.ok_or_else(invalid)?).map_err(|_| invalid())?;
         match (from.scheme(), target.scheme()) {
-            ("https", "http") => Err(HttpsError::invalid("redirect would cause protocol downgrade")),
+            ("https", "http") => Err(TransportError::invalid("redirect would cause protocol downgrade")),
             (_, "http" | "https") => target.as_str().parse().map(Some).map_err(|_| invalid()),
             _ => Err(invalid()),
         }

@@ -9,7 +9,6 @@ use crate::kinds;
 
 /// The kind of an object from which pods get variables or files.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
-#[non_exhaustive]
 pub enum InputKind {
     /// A Secret.
     #[default]
@@ -22,14 +21,11 @@ pub enum InputKind {
 
 impl InputKind {
     /// The kinds whose values are stored in the API server.
-    #[doc(hidden)]
     pub const ALL: [Self; 2] = [Self::Secret, Self::ConfigMap];
     /// The kinds in [`Self::ALL`], and SecretProviderClasses, which only automatic restarts watch.
-    #[doc(hidden)]
     pub const WITH_CLASSES: [Self; 3] = [Self::Secret, Self::ConfigMap, Self::ProviderClass];
 
     /// Its resource in the API.
-    #[doc(hidden)]
     pub fn resource(self) -> &'static Resource {
         match self {
             Self::Secret => &SECRETS,
@@ -39,7 +35,6 @@ impl InputKind {
     }
 
     /// The kind in lower case, as kubectl prints it before a name.
-    #[doc(hidden)]
     pub fn lowercase(self) -> &'static str {
         match self {
             Self::Secret => "secret",
@@ -59,7 +54,6 @@ impl fmt::Display for InputKind {
 /// A Secret or ConfigMap in a known namespace. It is displayed as `secret/NAME` or `configmap/NAME`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(into = "String", try_from = "String")]
-#[non_exhaustive]
 pub struct Input {
     /// Its kind.
     pub kind: InputKind,

@@ -1,6 +1,6 @@
 //! The kinds that are searched.
 
-pub use coffer_runtime::api::PODS;
+use coffer_runtime::api::PODS;
 use coffer_runtime::api::{EVENTS, NAMESPACES, Resource, SERVICE_ACCOUNTS};
 
 pub const ESO: &str = "external-secrets.io";

@@ -1,8 +1,6 @@
 //! What Coffer reads from a cluster in order to say which pods have which value of a Secret.
 //!
-//! `coffer-trace` and `coffer-restart` build on it, and `coffer-trace` re-exports the types that reports contain.
-//! The modules are hidden from the documentation, because they can change with any release. Each uses only those
-//! that are listed before it.
+//! `coffer-trace` and `coffer-restart` build on it. Each module uses only those that are listed before it.
 //!
 //! | Modules | Content |
 //! |---|---|
@@ -15,39 +13,23 @@
 //! | `consumers` | which value each use by a pod holds |
 //! | `target` | the objects that a command line names |
 
-#[doc(hidden)]
+#![expect(missing_docs, reason = "many fields are those of the Kubernetes objects, under the same names")]
+
 pub mod cluster;
-#[doc(hidden)]
 pub mod consumers;
-#[doc(hidden)]
 pub mod credentials;
-#[doc(hidden)]
 pub mod external;
-#[doc(hidden)]
 pub mod input;
-#[doc(hidden)]
 pub mod kinds;
-#[doc(hidden)]
 pub mod list;
-#[doc(hidden)]
 pub mod object;
-#[doc(hidden)]
 pub mod pod;
-#[doc(hidden)]
 pub mod recent;
-#[doc(hidden)]
 pub mod references;
-#[doc(hidden)]
 pub mod secret;
-#[doc(hidden)]
 pub mod target;
-#[doc(hidden)]
 pub mod text;
-#[doc(hidden)]
 pub mod verdict;
-#[doc(hidden)]
 pub mod watch;
-#[doc(hidden)]
 pub mod words;
-#[doc(hidden)]
 pub mod workload;

@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 
 use coffer_model::ObjectRef;
-use coffer_runtime::api::Resource;
+use coffer_runtime::api::{PODS, Resource};
 use coffer_types::time::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::api::DynamicObject;
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
 
-use crate::kinds::{CRON_JOBS, PODS};
+use crate::kinds::CRON_JOBS;
 
 /// The top-level fields of all searched kinds. They stay untyped, so that an odd object cannot fail a list.
 #[derive(Default, Deserialize)]

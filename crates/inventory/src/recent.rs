@@ -46,7 +46,6 @@ impl RecentReads {
     }
 
     /// Runs `read`, unless there is a recent outcome for these `versions` of the compared objects.
-    #[doc(hidden)]
     pub async fn get(
         &self,
         clock: &dyn Clock,

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use coffer_model::ObjectRef;
-use coffer_runtime::api::{CONFIG_MAPS, Resource, SECRETS};
+use coffer_runtime::api::{CONFIG_MAPS, PODS, Resource, SECRETS};
 use kube::core::Status;
 use kube::{Client, Error};
 use serde_json::Value as Json;
@@ -20,7 +20,7 @@ const RESOURCES: [(Resource, &str); 11] = [
     (CONFIG_MAPS, "cm"),
     (kinds::ROLLOUTS, "ro"),
     (kinds::EXTERNAL_SECRETS, "es"),
-    (kinds::PODS, "po"),
+    (PODS, "po"),
     (kinds::DEPLOYMENTS, "deploy"),
     (kinds::STATEFUL_SETS, "sts"),
     (kinds::DAEMON_SETS, "ds"),
@@ -64,7 +64,6 @@ impl Target {
     }
 
     /// Whether the target names `workload`. A target without a namespace matches in all of them.
-    #[doc(hidden)]
     pub fn is(&self, workload: &ObjectRef) -> bool {
         workload.kind == kinds::owner_kind(&self.resource)
             && workload.name == self.name
@@ -81,10 +80,9 @@ impl Target {
     }
 
     /// The spec of a pod, or those of a workload's template and of what still runs from earlier templates.
-    #[doc(hidden)]
     pub async fn pod_specs(&self, client: &Client, namespace: &str) -> Result<Vec<Json>, Error> {
         let object = self.read(client, namespace).await?;
-        if self.resource == kinds::PODS {
+        if self.resource == PODS {
             return Ok(vec![object.spec]);
         }
         let mut specs = vec![object.template()["spec"].clone()];
@@ -122,7 +120,7 @@ impl Target {
                 specs.push(pod.spec);
             }
         };
-        match list::each(client, &path(&kinds::PODS), &mut visit).await {
+        match list::each(client, &path(&PODS), &mut visit).await {
             // If pods may not be listed, a template that uses a Secret is enough. The report on that Secret cannot list
             // pods either, and will say so.
             Err(Error::Api(status)) if status.code == 403 && !uses::of(&specs[0]).is_empty() => Ok(specs),
@@ -135,7 +133,6 @@ impl Target {
     }
 
     /// The names of the Secrets that the target is, writes or uses. A workload has one group for each pod spec.
-    #[doc(hidden)]
     pub async fn secret_groups(
         &self,
         client: &Client,

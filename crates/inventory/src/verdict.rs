@@ -46,7 +46,6 @@ pub enum State {
 }
 
 impl State {
-    #[doc(hidden)]
     pub fn verdict(self) -> Verdict {
         match self {
             Self::Current => Verdict::Current,

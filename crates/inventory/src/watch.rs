@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use coffer_runtime::api::{ApiError, EVENTS, ObjectKey, Resource, SECRETS};
+use coffer_runtime::api::{ApiError, EVENTS, ObjectKey, PODS, Resource, SECRETS};
 use coffer_runtime::informer::{Change, Informer, Kept};
 use coffer_runtime::list_watch::{Config, Event, ListWatch, Update, Watchable};
 use coffer_runtime::outage::Outages;
@@ -169,7 +169,7 @@ impl Watch<'_> {
     /// Whether `error` means that the cluster does not have the resource.
     async fn is_absent(&self, error: &ApiError) -> bool {
         match error.code {
-            404 => ![SECRETS, kinds::PODS].contains(&self.resource),
+            404 => ![SECRETS, PODS].contains(&self.resource),
             403 => Discovery::read(self.client).await.is_some_and(|it| it.lacks(self.resource.group)),
             _ => false,
         }

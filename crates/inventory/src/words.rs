@@ -101,7 +101,6 @@ pub fn describe_a_reference(description: &str) -> bool {
 /// How sure trace is that an object refers to a Secret, from least to most.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub enum Confidence {
     /// One weak sign suggests it, or the namespace is not stated.
     #[default]

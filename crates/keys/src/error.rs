@@ -4,7 +4,6 @@ use coffer_runtime::api::ApiError;
 
 /// The failure of an operation. It never contains a key.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum Error {
     /// A request to the API server failed.
     #[error(transparent)]

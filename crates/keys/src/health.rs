@@ -2,7 +2,6 @@
 
 /// The verdict of a report, ordered from best to worst. Only [`Health::Healthy`] is success.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum Health {
     /// Every check passed.
     Healthy,

@@ -13,7 +13,6 @@ use crate::tree::{self, Problem, Tree};
 /// An object of any kind. `spec` and `status` stay untyped so that one malformed object cannot fail a list.
 #[derive(Clone, Default, Deserialize)]
 #[serde(from = "Parts")]
-#[non_exhaustive]
 pub struct Object {
     /// The object's metadata, without `managedFields`.
     pub metadata: ObjectMeta,

@@ -5,7 +5,6 @@ use std::fmt;
 
 /// Identifies one object. It is displayed as `KIND/NAME`, and ordered by that form and then by namespace.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-#[non_exhaustive]
 pub struct ObjectRef {
     /// `KIND`, or kubectl's `KIND.GROUP` where the kind alone is ambiguous.
     pub kind: String,

@@ -13,7 +13,6 @@ pub type SecretMap = BTreeMap<String, SecretBytes>;
 /// A Secret with its metadata and data. It does not implement `Debug`, so that it cannot be logged by accident.
 #[derive(Clone, Serialize, Deserialize, PartialEq)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Secret {
     #[serde(default = "api_version")]
     api_version: String,

@@ -30,7 +30,6 @@ const MARK: &str = "coffer.dev/undecodable";
 
 /// Why a part of an object from the API server was skipped when it was decoded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum Problem {
     /// The object is nested deeper than 100 levels.
     #[error("the object is nested deeper than the limit of {DEPTH} levels; flatten its free-form fields")]
@@ -42,7 +41,6 @@ pub enum Problem {
 
 /// A JSON value that was decoded up to `LEVELS` levels of nesting and `BYTES` bytes of memory.
 #[derive(Default)]
-#[non_exhaustive]
 pub struct Tree<const LEVELS: usize = DEPTH, const BYTES: usize = SIZE> {
     /// The part of the value that was within the limits.
     pub json: Json,

@@ -39,9 +39,6 @@ pub mod server;
 pub mod settings;
 pub mod volume;
 
-#[expect(deprecated, reason = "it stays at its released path")]
-pub use agent::run;
-pub use agent::{NodeConfig, NodeError, run_with};
-pub use coffer_model::annotations::report;
+pub use agent::{NodeConfig, NodeError, run};
 pub use containers::{HiddenMounts, Runtime};
 pub use machine::default_address;

@@ -1,4 +1,4 @@
-//! The node's options, and the part of KubeletConfiguration that sets them.
+//! The part of KubeletConfiguration that the node supports.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -15,16 +15,6 @@ use serde_json::Value as Json;
 use crate::Runtime;
 use crate::manager::Strategy;
 use crate::pull::Verification;
-
-/// The options of a node: its configuration file and its container runtime.
-#[derive(Default)]
-#[non_exhaustive]
-pub struct Settings {
-    /// The configuration file that `--config` names.
-    pub file: KubeletConfiguration,
-    /// The container runtime. Without one, the node writes volumes but runs no containers.
-    pub runtime: Option<Runtime>,
-}
 
 /// The supported fields of `kubelet.config.k8s.io/v1beta1`.
 #[derive(Default, Deserialize)]

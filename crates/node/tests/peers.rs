@@ -5,12 +5,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use coffer_model::annotations::report::{ANNOTATION, CONDITION, ConsumerKind, ConsumerState, Report};
 use coffer_node::files::RealFiles;
-use coffer_node::report::{ANNOTATION, CONDITION, ConsumerKind, ConsumerState, Report};
-use coffer_node::settings::Settings;
 use coffer_node::volume::mounter::{Mounter, RealMounter};
 use coffer_node::volume::tmpfs;
-use coffer_node::{NodeConfig, run_with};
+use coffer_node::{NodeConfig, run};
 use coffer_runtime::clock::SystemClock;
 use coffer_runtime::random::SystemRandom;
 use coffer_sim::peers::{ApiserverOptions, Etcd, KubeApiserver, Kubectl};
@@ -63,6 +62,8 @@ async fn start_node(server: &KubeApiserver, root: &Path) -> Running {
         root: root.to_owned(),
         memory_candidates: Vec::new(),
         instance: NODE.to_owned(),
+        file: Default::default(),
+        runtime: None,
         clock: Arc::new(NoTimers(SystemClock::new())),
         random: Arc::new(SystemRandom::new()),
         mounter: Arc::new(RealMounter),
@@ -73,7 +74,7 @@ async fn start_node(server: &KubeApiserver, root: &Path) -> Running {
 
     let task = tokio::spawn({
         let stop = stop.clone();
-        async move { run_with(node, Settings::default(), stop).await.expect("the node runs") }
+        async move { run(node, stop).await.expect("the node runs") }
     });
     Running { stop, task }
 }

@@ -20,7 +20,6 @@ const STS: &str = "STSSessionToken";
 /// A feature that ESO lacks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub enum Feature {
     /// Entries that may be absent from their store, as listed in `coffer.dev/optional`.
     OptionalEntries,
@@ -32,7 +31,6 @@ pub enum Feature {
 
 /// One use of a [`Feature`] by an ExternalSecret or a PushSecret.
 #[derive(Debug, Clone, Serialize)]
-#[non_exhaustive]
 pub struct Extension {
     /// The object's kind.
     pub kind: String,

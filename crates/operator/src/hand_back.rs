@@ -36,7 +36,7 @@ use crate::generated::writer;
 use crate::generator::CLUSTER_GENERATORS;
 use crate::internal::{self, GENERATED, Lifetime, REPLACED, replaced};
 use crate::push_record::object::PUSH_SECRETS;
-use crate::{OperatorConfig, Options, options};
+use crate::{OperatorConfig, config};
 
 const NOT_READY: &str = "it is not ready, and ESO would sync it without Coffer's checks";
 const DELETING: &str = "it is being deleted, and ESO would finish that without Coffer's checks";
@@ -46,7 +46,6 @@ const DAMAGED: &str = "its Secret is gone or may have lost a value, so ESO would
 /// What the hand-back did about an object that ESO would not leave alone after the switch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub enum Outcome {
     /// The hash of its Secret was renewed.
     Prepared,
@@ -71,7 +70,6 @@ impl std::fmt::Display for Outcome {
 
 /// An ExternalSecret or a PushSecret that ESO would not leave alone after a switch back to it.
 #[derive(Debug, Clone, Serialize)]
-#[non_exhaustive]
 pub struct Entry {
     /// Its namespace.
     pub namespace: String,
@@ -96,7 +94,6 @@ impl Entry {
 
 /// The result of the hand-back to ESO for all objects.
 #[derive(Debug, Clone, Serialize)]
-#[non_exhaustive]
 pub struct Report {
     /// The number of ExternalSecrets and PushSecrets.
     pub examined: usize,
@@ -110,13 +107,9 @@ pub struct Report {
 ///
 /// # Errors
 /// If those objects cannot be listed.
-pub fn run(
-    config: OperatorConfig,
-    options: Options,
-    dry_run: bool,
-) -> BoxFuture<'static, Result<Report, ApiError>> {
+pub fn run(config: OperatorConfig, dry_run: bool) -> BoxFuture<'static, Result<Report, ApiError>> {
     let api = Api::new(config.client.clone());
-    let view = options::view(&config, &options, api, Arc::new(Metrics::new(&config.metrics)));
+    let view = config::view(&config, api, Arc::new(Metrics::new(&config.metrics)));
     async move {
         // Fill the caches, and remove the finalizers of saved credentials, which ESO never would.
         let caches = &view.caches;

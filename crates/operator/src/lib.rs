@@ -9,13 +9,14 @@
 //! assert_eq!(crds[0]["metadata"]["name"], "externalsecrets.external-secrets.io");
 //!
 //! let empty = serde_json::json!({"metadata": {"name": "db"}, "spec": {}});
-//! let error = coffer_operator::validate_external_secret(&empty).unwrap_err();
+//! let error = coffer_model::eso::validate_external_secret(&empty).unwrap_err();
 //! assert_eq!(error, "either data or dataFrom should be specified");
 //! ```
 
 mod api;
 pub mod certs;
 mod cluster;
+mod config;
 mod context;
 pub mod crd;
 mod credential;
@@ -26,11 +27,9 @@ mod generator;
 pub mod hand_back;
 mod internal;
 pub mod notify;
-mod options;
 pub mod plan;
 mod push_record;
 pub mod push_secret;
-mod released;
 mod store;
 mod sweeper;
 pub mod validation;
@@ -40,14 +39,8 @@ mod wiring;
 use std::sync::Arc;
 use std::time::Duration;
 
-pub use coffer_lang::regex::Pattern;
 use coffer_model::eso::store::StoreKey;
-pub use coffer_model::eso::validate_external_secret;
 use coffer_model::hash;
-pub use coffer_resolver::TrustedNamespaces;
-pub use coffer_resolver::render::TemplateSources;
-pub use coffer_resolver::store_check;
-pub use coffer_resolver::stores::reader as source;
 use coffer_runtime::api::{Api, ObjectKey};
 use coffer_runtime::events;
 use coffer_runtime::lease::{Election, Ended, within_term};
@@ -58,6 +51,7 @@ use futures::future::{BoxFuture, join};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
+pub use self::config::{LeaderTask, OperatorConfig};
 use self::context::probes::Probes;
 use self::context::shared::Shared;
 use self::context::watches::Watches;
@@ -65,10 +59,6 @@ use self::context::{metrics, shutdown, signer, standby};
 pub use self::credential::holders;
 pub use self::credential::report::rotation_status;
 pub use self::credential::requests as rotation_requests;
-pub use self::options::{LeaderTask, OperatorConfig, Options};
-#[expect(deprecated, reason = "it stays at its released path")]
-pub use self::released::render_external_secret;
-pub use self::released::{compare, key_changes};
 
 /// How long after a stop the controllers may finish their calls and the Lease may be released. With
 /// [`CLEANUP_TIMEOUT`], this fits into a pod's default grace period of 30 seconds.
@@ -76,28 +66,18 @@ const DRAIN_TIMEOUT: Duration = shutdown::GRACE.saturating_add(Duration::from_se
 /// How long closing the stores' connections and writing the last events and notifications may take after that.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Runs the operator with the default [`Options`], until `stop` or until leadership is lost.
-#[deprecated(note = "use `run_with`")]
-pub async fn run(config: OperatorConfig, stop: CancellationToken) -> Ended {
-    run_with(config, Options::default(), stop).await
-}
-
 /// Runs the operator until `stop`, or until leadership is lost. It waits for CRDs that are not installed yet. A replica
 /// fills its caches before it stands for election, so that it can take over at once.
-pub fn run_with(
-    config: OperatorConfig,
-    options: Options,
-    stop: CancellationToken,
-) -> BoxFuture<'static, Ended> {
+pub fn run(config: OperatorConfig, stop: CancellationToken) -> BoxFuture<'static, Ended> {
     // Boxed, so that the controllers are compiled here and not again in every caller.
-    operate(config, options, stop).boxed()
+    operate(config, stop).boxed()
 }
 
 /// Builds the shared state, starts the watches, runs the controllers while this process leads, and then shuts down.
-async fn operate(config: OperatorConfig, options: Options, stop: CancellationToken) -> Ended {
+async fn operate(config: OperatorConfig, stop: CancellationToken) -> Ended {
     let clock = config.clock.clone();
     // A stop lifts the limit, so that the calls in flight can be recorded in time.
-    let api = Api::new(match options.rate_limit {
+    let api = Api::new(match config.rate_limit {
         Some(limit) => limit.apply(config.client.clone(), clock.clone(), stop.clone()),
         None => config.client.clone(),
     });
@@ -106,12 +86,12 @@ async fn operate(config: OperatorConfig, options: Options, stop: CancellationTok
 
     // Build the state that all controllers share.
     let metrics = Arc::new(metrics::Metrics::new(&config.metrics));
-    let health = options.health.clone().unwrap_or_default();
-    let mut view = options::view(&config, &options, api, metrics.clone());
+    let health = config.health.clone().unwrap_or_default();
+    let mut view = config::view(&config, api, metrics.clone());
     view.unknown_fields.recorder = Some(recorder.clone());
-    view.reliant_objects.recorder = options.warn_about_trust.then(|| recorder.clone());
+    view.reliant_objects.recorder = config.warn_about_trust.then(|| recorder.clone());
     // The key signs GeneratorStates. An operator for one namespace could keep it only where its tenant reads it.
-    let key_namespace = config.namespace.is_empty().then_some(options.own_namespace.as_str());
+    let key_namespace = config.namespace.is_empty().then_some(config.own_namespace.as_str());
     let shared = Arc::new(Shared {
         view,
         metrics,
@@ -121,7 +101,7 @@ async fn operate(config: OperatorConfig, options: Options, stop: CancellationTok
         shared_administrators: Default::default(),
         lockouts: Default::default(),
         signer: signer::Signer::new(config.random.clone(), key_namespace),
-        idle: tokio::sync::watch::Sender::new(options.idle_on_standby),
+        idle: tokio::sync::watch::Sender::new(config.idle_on_standby),
     });
 
     // Export the health checks, and prepare the leader election if there is one.
@@ -143,7 +123,7 @@ async fn operate(config: OperatorConfig, options: Options, stop: CancellationTok
     tasks.spawn(probes.task("events", &background_stop, event_writer.run(background_stop.clone())));
     let expiry = background_stop.clone().run_until_cancelled_owned(shared.resolver.expire_reads());
     tasks.spawn(probes.task("read-cache", &background_stop, expiry.map(drop)));
-    if options.idle_on_standby {
+    if config.idle_on_standby {
         let follow = standby::follow(shared.clone(), Api::new(config.client.clone()));
         tasks.spawn(probes.task(
             "standby",
@@ -160,13 +140,13 @@ async fn operate(config: OperatorConfig, options: Options, stop: CancellationTok
         namespace: config.namespace,
         stop: background_stop,
     };
-    let run_controllers = controllers(&watches, &mut tasks, &config.metrics, options.leader_task);
+    let run_controllers = controllers(&watches, &mut tasks, &config.metrics, config.leader_task);
     let serve = async {
         if stop.run_until_cancelled(watches.synced()).await.is_none() {
             return Ended::Shutdown;
         }
         tracing::info!("the operator's caches are filled");
-        if let Some(endpoint) = options.notifications {
+        if let Some(endpoint) = config.notifications {
             let endpoint = endpoint.start(shared.clone(), notifications_end.clone());
             tasks.spawn(probes.task("notifications", &notifications_end, endpoint));
         }

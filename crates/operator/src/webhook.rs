@@ -181,7 +181,9 @@ fn admit(kind: &str, request: ReviewRequest<'_>) -> Json {
         _ if request.operation == "DELETE" => Ok(Vec::new()),
         _ if object["kind"] != kind => Err(invalid(format!("the object is not of kind {kind}"))),
         _ if let Err(problem) = tree::check(object) => Err(invalid(problem)),
-        "ExternalSecret" => crate::validate_external_secret(object).map(|()| Vec::new()).map_err(invalid),
+        "ExternalSecret" => {
+            coffer_model::eso::validate_external_secret(object).map(|()| Vec::new()).map_err(invalid)
+        }
         _ => admit_store(object, kind == "ClusterSecretStore"),
     };
     // A stored object that is invalid here must still be able to lose its finalizers.

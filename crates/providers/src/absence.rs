@@ -1,19 +1,10 @@
-//! Which stores can show that a secret does not exist, and how a caller learns of it.
-//!
-//! [`ProviderError::NotFound`] triggers a deletion policy, so a provider returns it only where the External Secrets
-//! Operator applies one. For other missing keys and properties it has that operator's message. A caller that can do
-//! without the value wraps its read in [`reported`], and then gets `NotFound` for those too.
+//! Which stores can show that a secret does not exist.
 
 use crate::contract::ProviderError;
-
-tokio::task_local! {
-    static IS_REPORTED: ();
-}
 
 /// How a store's response proves that a key does not exist, or why it cannot. It decides whether a caller can tell a
 /// missing key from a failed read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Evidence {
     /// The service has its own error for a missing key, which no proxy sends.
     OwnError,
@@ -76,37 +67,12 @@ const STORES: &[(&str, Evidence)] = &[
 /// Returns how the store with this key in `spec.provider` proves that a secret does not exist.
 ///
 /// `None` for a store that cannot be read, and for that of another crate, which has to keep the contract of
-/// [`ProviderError::NotFound`] itself.
+/// [`FailureKind::NotFound`](crate::contract::FailureKind::NotFound) itself.
 pub fn evidence(provider: &str) -> Option<Evidence> {
     STORES.iter().find(|(key, _)| *key == provider).map(|(_, evidence)| *evidence)
 }
 
-/// Runs a read for a caller that can do without the value. Every key or property that is certainly missing then gives
-/// [`ProviderError::NotFound`], which is otherwise kept for the cases where ESO applies a deletion policy.
-pub async fn reported<T>(read: impl Future<Output = T>) -> T {
-    IS_REPORTED.scope((), read).await
-}
-
-/// Whether the caller wants [`ProviderError::NotFound`] for everything that is certainly missing, which it requests by
-/// running its read within [`reported`].
-pub fn is_reported() -> bool {
-    IS_REPORTED.try_with(|()| ()).is_ok()
-}
-
-/// Runs `select`, which picks a property from a value, possibly on another thread. With `is_reported`, a property that
-/// is certainly missing gives [`ProviderError::NotFound`], as within [`reported`].
-pub fn reported_if<T>(is_reported: bool, select: impl FnOnce() -> T) -> T {
-    if is_reported { IS_REPORTED.sync_scope((), select) } else { select() }
-}
-
-/// Returns the error for a key or property that is certainly missing, but to which ESO applies no deletion policy. It
-/// is `error`, unless the caller has requested `NotFound` through [`reported`].
-pub(crate) fn absent(error: ProviderError) -> ProviderError {
-    if is_reported() { ProviderError::NotFound } else { error }
-}
-
-/// Returns the error for a key or property that may be missing. It is `NotFound` only if that `is_certain` and the
-/// caller has requested it through [`reported`], and otherwise `error`.
+/// Marks `error` as that of a key or property which is certainly missing, if it `is_certain`.
 pub(crate) fn absent_if(is_certain: bool, error: ProviderError) -> ProviderError {
-    if is_certain { absent(error) } else { error }
+    if is_certain { error.absent() } else { error }
 }

@@ -152,7 +152,6 @@ const GENERATORS: &[Row] = &[
 /// The description of a store or generator, as `coffer providers` lists it.
 #[derive(Debug, Clone, Serialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Entry {
     /// The key in `spec.provider`, or the kind of the generator.
     pub name: &'static str,

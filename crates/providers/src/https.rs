@@ -1,6 +1,5 @@
-//! The outbound client of `coffer-http`, and request helpers for providers.
+//! Escapes the parts of a URL.
 
-pub use coffer_http::{Answer, BODY_LIMIT, DEADLINE, Https, HttpsError, Tls};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 use crate::contract::{ProviderError, config};

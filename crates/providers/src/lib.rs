@@ -42,14 +42,6 @@ pub mod stores;
 pub mod strategies;
 
 use contract::Provider;
-#[cfg(feature = "fake")]
-pub use stores::fake;
-#[cfg(feature = "kubernetes")]
-pub use stores::kubernetes;
-#[cfg(feature = "openbao")]
-pub use stores::open_bao;
-#[cfg(feature = "vault")]
-pub use stores::vault;
 
 /// Every provider that is built in.
 pub fn all() -> Vec<std::sync::Arc<dyn Provider>> {

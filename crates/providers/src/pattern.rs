@@ -130,7 +130,7 @@ impl Compiled {
 }
 
 pub(crate) fn invalid(source: &str, error: &regex::Error) -> ProviderError {
-    ProviderError::Config(format!("could not compile find.name.regexp [{source}]: {error}"))
+    ProviderError::config(format!("could not compile find.name.regexp [{source}]: {error}"))
 }
 
 #[cfg(test)]

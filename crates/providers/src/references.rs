@@ -59,7 +59,7 @@ impl Scope {
     pub fn check_namespace(&self, namespace: Option<&str>) -> Result<(), ProviderError> {
         match namespace {
             Some(other) if !self.cluster && other != self.namespace => {
-                Err(ProviderError::Config(CROSS_NAMESPACE.to_owned()))
+                Err(ProviderError::config(CROSS_NAMESPACE.to_owned()))
             }
             _ => Ok(()),
         }
@@ -83,14 +83,14 @@ impl SecretKeySelector {
         let namespace = scope.resolve(self.namespace.as_deref());
         let data = access.secret(namespace, &self.name).await.map_err(|why| {
             let name = &self.name;
-            ProviderError::Auth(format!(
+            ProviderError::auth(format!(
                 "cannot get Kubernetes secret {name:?} from namespace {namespace:?}: {why}"
             ))
         })?;
         let key = if self.key.is_empty() { default_key } else { &self.key };
         data.get(key)
             .cloned()
-            .ok_or_else(|| ProviderError::Auth(format!("cannot find secret data for key: {key:?}")))
+            .ok_or_else(|| ProviderError::auth(format!("cannot find secret data for key: {key:?}")))
     }
 
     /// The value as text without surrounding white space, as most stores want it.
@@ -103,7 +103,7 @@ impl SecretKeySelector {
         let value = self.read(scope, access, default_key).await?;
         match std::str::from_utf8(value.expose()) {
             Ok(text) => Ok(SecretBytes::from(text.trim().to_owned())),
-            Err(_) => Err(ProviderError::Auth(format!("the secret {:?} is not valid UTF-8", self.name))),
+            Err(_) => Err(ProviderError::auth(format!("the secret {:?} is not valid UTF-8", self.name))),
         }
     }
 }

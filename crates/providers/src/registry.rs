@@ -116,7 +116,6 @@ pub fn generator(kind: &str) -> Option<Arc<dyn Generator>> {
 }
 
 /// A store and its schema.
-#[non_exhaustive]
 pub struct StoreEntry {
     /// The implementation.
     pub provider: Arc<dyn Provider>,
@@ -132,7 +131,6 @@ impl StoreEntry {
 }
 
 /// A generator and its schema.
-#[non_exhaustive]
 pub struct GeneratorEntry {
     /// The implementation.
     pub generator: Arc<dyn Generator>,

@@ -17,7 +17,6 @@ const ADDRESS_ENDINGS: [&str; 6] = ["url", "uri", "server", "host", "hostapi", "
 /// What the spec of a store or generator uses of the operator itself: its identity or a local address. An isolated
 /// namespace gets neither, so the spec would fail there.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Reliance {
     /// The named part of the spec logs in with the operator's own token, variables, files or metadata service.
     Identity(&'static str),

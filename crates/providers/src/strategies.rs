@@ -112,16 +112,6 @@ pub fn decode_map(strategy: &str, map: SecretMap) -> Result<SecretMap, String> {
         .collect()
 }
 
-/// Compiles `find.name.regexp`; it need not match the whole name. No budget applies, so a provider uses
-/// [`crate::pattern::NamePattern`] instead.
-///
-/// # Errors
-/// When it is no regular expression.
-#[deprecated(note = "use `pattern::NamePattern`, which pays for its work")]
-pub fn compile_name(pattern: &str) -> Result<regex::Regex, ProviderError> {
-    regex::Regex::new(pattern).map_err(|error| crate::pattern::invalid(pattern, &error))
-}
-
 fn illegal(offset: usize) -> String {
     format!("illegal base64 data at input byte {offset}")
 }

@@ -2,12 +2,14 @@
 
 #![expect(clippy::unwrap_used, reason = "a test that cannot go on fails at that place")]
 
+use coffer_providers::contract::FailureKind;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use async_trait::async_trait;
 use coffer_providers::contract::{
-    Access, Calls, Context, Provider, ProviderError, RemoteKey, Scope, SecretMap, SecretsClient,
+    Access, AccessError, Ambient, Calls, Provider, ProviderContext, ProviderError, RemoteKey, Scope,
+    SecretMap, SecretsClient, Services,
 };
 use coffer_runtime::clock::SystemClock;
 use coffer_runtime::random::SystemRandom;
@@ -21,13 +23,13 @@ struct Cluster;
 
 #[async_trait]
 impl Access for Cluster {
-    async fn secret(&self, _: &str, name: &str) -> Result<Arc<SecretMap>, String> {
+    async fn secret(&self, _: &str, name: &str) -> Result<Arc<SecretMap>, AccessError> {
         let value = SecretBytes::from(format!("token-of-{name}"));
         Ok(Arc::new(SecretMap::from([("token".to_owned(), value)])))
     }
 
-    async fn config_map(&self, _: &str, _: &str) -> Result<BTreeMap<String, String>, String> {
-        Err("there is none".to_owned())
+    async fn config_map(&self, _: &str, _: &str) -> Result<BTreeMap<String, String>, AccessError> {
+        Err(AccessError::failed("there is none"))
     }
 
     async fn service_account_token(
@@ -36,11 +38,11 @@ impl Access for Cluster {
         _: &str,
         _: &[String],
         _: i64,
-    ) -> Result<SecretBytes, String> {
-        Err("there is none".to_owned())
+    ) -> Result<SecretBytes, AccessError> {
+        Err(AccessError::failed("there is none"))
     }
 
-    async fn pod_token(&self) -> Result<SecretBytes, String> {
+    async fn pod_token(&self) -> Result<SecretBytes, AccessError> {
         Ok(SecretBytes::from("token-of-the-pod".to_owned()))
     }
 }
@@ -66,15 +68,16 @@ fn provider(key: &str) -> Arc<dyn Provider> {
 
 async fn connect(key: &str, server: &str, owner: &str) -> Arc<dyn SecretsClient> {
     let scope = Scope { cluster: false, store: "s".to_owned(), namespace: "ns".to_owned() };
-    let context = Context {
+    let context = Services {
         access: Arc::new(Cluster),
         clock: Arc::new(SystemClock::new()),
         random: Arc::new(SystemRandom::default()),
         calls: Arc::new(Uncounted),
         retry: None,
     };
-    #[expect(deprecated, reason = "the released method must keep working")]
-    provider(key).connect(&spec(key, server, owner), &scope, &context).await.unwrap()
+    let ambient = Ambient::direct(context.clock.clone());
+    let context = ProviderContext::new(scope, context, ambient);
+    provider(key).open(&spec(key, server, owner), &context).await.unwrap().reader
 }
 
 async fn listen() -> (TcpListener, String) {
@@ -140,7 +143,10 @@ async fn the_kubernetes_provider_neither_follows_nor_quotes_a_redirect() {
         let remote = key();
         let (_, result) = tokio::join!(serve(&listener, &answer), client.fetch(&remote));
         let error = result.err().unwrap();
-        assert!(matches!(error, ProviderError::Retryable(_)), "{name} {status}: {error:?}");
+        assert!(
+            matches!(error, ProviderError { kind: FailureKind::Retryable, .. }),
+            "{name} {status}: {error:?}"
+        );
         let text = error.to_string();
         assert!(text.contains(status), "{name}: {text}");
         assert!(!text.contains("canary") && !text.contains("token-of"), "{name}: {text}");

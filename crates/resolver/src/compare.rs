@@ -36,7 +36,6 @@ const GRACE: (Duration, Duration) = (Duration::from_secs(15), Duration::from_sec
 
 /// How a Secret differs from its source.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct Comparison {
     /// The Secret's keys that a sync would change or remove.
     pub differing: BTreeSet<String>,
@@ -49,9 +48,6 @@ pub struct Comparison {
     pub incomparable: BTreeSet<String>,
     /// The entries that their store does not have, without the optional ones.
     pub absent_entries: Vec<EntryPath>,
-    /// The absent entries as strings. Each starts with its path, such as `spec.data[0]`.
-    #[deprecated(note = "use `absent_entries`")]
-    pub absent: Vec<String>,
     /// Whether the entries that their store lacks make a sync fail. Nothing was compared then.
     pub blocked: bool,
     /// The current version of each remote key, where the store has versions.
@@ -161,14 +157,6 @@ pub fn is_edited(metadata: &ObjectMeta, data: &SecretMap) -> Option<bool> {
     Some(written.len() == actual.len() && *written != actual)
 }
 
-impl Comparison {
-    fn with_absent(spec: &Spec, entries: Vec<EntryPath>) -> Self {
-        let absent = entries.iter().map(|entry| entry.describe(spec)).collect();
-        #[expect(deprecated, reason = "released callers read it")]
-        Self { absent, absent_entries: entries, ..Self::default() }
-    }
-}
-
 /// Computes the Secret as a sync would, and compares it with `secret`.
 ///
 /// The template is rendered a second time with `shifted_engine`, whose clock differs. A key that differs between the
@@ -184,14 +172,16 @@ async fn compare(
     let fetched = match resolver.fetch(object, spec, Freshness::within(WINDOW), None).await {
         Ok(fetched) => fetched,
         Err(error) if error.kind() != ErrorKind::Absent => return Err(error.into()),
-        Err(error) => return Ok(Comparison { blocked: true, ..Comparison::with_absent(spec, error.absent) }),
+        Err(error) => {
+            return Ok(Comparison { blocked: true, absent_entries: error.absent, ..Comparison::default() });
+        }
     };
 
     // Start the result with the remote versions, the absent entries, and the values that a template would receive.
     // `is_partial` means that the stores lack an entry, even an optional one.
     let versions = fetched.versions.known().into_iter().map(|(key, version)| (key.into(), version.into()));
     let mut found =
-        Comparison { versions: versions.collect(), ..Comparison::with_absent(spec, fetched.absent) };
+        Comparison { versions: versions.collect(), absent_entries: fetched.absent, ..Comparison::default() };
     let template = spec.target.template.as_deref();
     let is_partial = !found.absent_entries.is_empty() || 0 < fetched.skipped.optional().len();
     if template.is_some() {

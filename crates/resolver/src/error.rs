@@ -12,7 +12,6 @@ use crate::fetch::absence::{Absence, Missing};
 
 /// What failed. Callers decide by this, and never by a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum ErrorKind {
     /// The object cannot be decoded, or its spec is invalid.
     InvalidSpec,
@@ -68,13 +67,13 @@ impl Error {
 
     /// Converts the error of a read from a store. Only in a read does "not found" mean that the value is absent.
     pub(crate) fn of_read(error: ProviderError) -> Self {
-        let kind = if error == ProviderError::NotFound { ErrorKind::Absent } else { ErrorKind::Read };
+        let kind = if error.is_not_found() { ErrorKind::Absent } else { ErrorKind::Read };
         Self::caused_by(kind, "", error)
     }
 
     /// The error of reading `reference`. If that is "not found", it records which part is `missing`.
     pub(crate) fn of_reference(error: ProviderError, reference: &RemoteRef, missing: Missing) -> Self {
-        if error != ProviderError::NotFound {
+        if !error.is_not_found() {
             return Self::of_read(error);
         }
         Self(Arc::new(Details {

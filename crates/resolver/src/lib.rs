@@ -26,7 +26,6 @@ pub mod bookkeeping;
 pub mod compare;
 mod error;
 pub mod fetch;
-#[doc(hidden)]
 pub mod login_keys;
 mod lookup;
 pub mod managed;

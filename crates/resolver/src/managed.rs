@@ -20,7 +20,6 @@ pub const APPLY_SET: &str = "applyset.kubernetes.io/part-of";
 
 /// What an ExternalSecret wrote into a Secret, and nobody has changed since.
 #[derive(Default)]
-#[non_exhaustive]
 pub struct Owned {
     /// The keys of the data.
     pub data: BTreeSet<String>,

@@ -10,7 +10,6 @@ use crate::spec::{ExternalSecret, FromEntry, Spec};
 
 /// For a Secret with both generated and stored values, the keys that a comparison with the stores alone would misjudge.
 #[derive(Default)]
-#[non_exhaustive]
 pub struct MixedKeys {
     /// The keys whose value from a store is overridden by a generator.
     overridden: BTreeSet<String>,

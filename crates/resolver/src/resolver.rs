@@ -16,7 +16,6 @@ use crate::{Lookup, TrustedNamespaces};
 
 /// The settings of a [`Resolver`].
 #[derive(Clone)]
-#[non_exhaustive]
 pub struct Config {
     /// Reads the stores' credentials and the sources of templates.
     pub api: Api,

@@ -6,12 +6,12 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use coffer_inventory::input::Input;
-use coffer_inventory::kinds::{DAEMON_SETS, DEPLOYMENTS, PODS, REPLICA_SETS, STATEFUL_SETS};
+use coffer_inventory::kinds::{DAEMON_SETS, DEPLOYMENTS, REPLICA_SETS, STATEFUL_SETS};
 use coffer_inventory::list;
 use coffer_inventory::object::{Object, filled, items, string};
 use coffer_inventory::workload::refusal::without_values;
 use coffer_inventory::workload::{Controller, Method, Obstacle, SKIP_POD_CHECKS};
-use coffer_runtime::api::{Api, ApiError, ObjectKey, Resource, SERVICE_ACCOUNTS};
+use coffer_runtime::api::{Api, ApiError, ObjectKey, PODS, Resource, SERVICE_ACCOUNTS};
 use serde::de::IgnoredAny;
 use serde_json::{Value as Json, json};
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use coffer_inventory::cluster::Inventory;
 use coffer_inventory::consumers::Holder;
 use coffer_inventory::input::Input;
-use coffer_inventory::kinds::{self, JOBS, PODS, STATEFUL_SETS};
+use coffer_inventory::kinds::{self, JOBS, STATEFUL_SETS};
 use coffer_inventory::pod::Pod;
 use coffer_inventory::pod::uses::UseKind;
 use coffer_inventory::references::Referrer;
@@ -14,6 +14,7 @@ use coffer_inventory::text;
 use coffer_inventory::verdict::{Evidence, State, Verdict};
 use coffer_inventory::workload::{ONLY_POD, Obstacle};
 use coffer_model::ObjectRef;
+use coffer_runtime::api::PODS;
 
 use crate::member::Member;
 use crate::options::Options;

@@ -4,11 +4,10 @@
 
 use std::collections::BTreeSet;
 
-use coffer_inventory::kinds::PODS;
 use coffer_inventory::list;
 use coffer_inventory::object::Object;
 use coffer_inventory::workload::claims;
-use coffer_runtime::api::{Api, ApiError, ObjectKey, Resource};
+use coffer_runtime::api::{Api, ApiError, ObjectKey, PODS, Resource};
 use serde_json::Value as Json;
 
 use crate::decision::Hindrance;

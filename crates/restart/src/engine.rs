@@ -6,12 +6,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use coffer_inventory::kinds::PODS;
 use coffer_inventory::pod::RESTARTED_AT;
 use coffer_inventory::text;
 use coffer_inventory::workload::{Controller, Method, refusal};
 use coffer_resolver::TrustedNamespaces;
-use coffer_runtime::api::{Api, ApiError, ObjectKey};
+use coffer_runtime::api::{Api, ApiError, ObjectKey, PODS};
 use coffer_runtime::outage::{Cause, Outages};
 use coffer_types::time::Clock;
 use serde::de::IgnoredAny;

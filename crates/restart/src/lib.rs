@@ -25,16 +25,13 @@
 //!
 //! `command` ([`roll`]) and [`automatic`] repeat rounds. They differ in the workloads that they select, in their
 //! `Policy`, and in when they stop. [`status()`] stops after the decision. `advice` is what a trace suggests.
-//! The modules that are hidden from the documentation are for `coffer-trace`, and can change with any release.
 
 mod admission;
-#[doc(hidden)]
 pub mod advice;
 mod annotation;
 pub mod automatic;
 mod claims;
 mod command;
-#[doc(hidden)]
 pub mod content;
 mod decide;
 mod decision;
@@ -50,12 +47,10 @@ mod pod_security;
 mod progress;
 mod quota;
 mod reads;
-#[doc(hidden)]
 pub mod record;
 mod report;
 mod requirements;
 mod status;
-#[doc(hidden)]
 pub mod store;
 mod symptoms;
 #[cfg(test)]

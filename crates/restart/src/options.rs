@@ -18,7 +18,6 @@ pub type RestartListener = Arc<dyn Fn(&Reference, &str) + Send + Sync>;
 
 /// How restarts evaluate consumers, and how they report.
 #[derive(Clone)]
-#[non_exhaustive]
 pub struct Options {
     /// The clock for timeouts. The current time is taken from the API server where possible.
     pub clock: Arc<dyn Clock>,
@@ -38,10 +37,8 @@ pub struct Options {
     /// A listener that is called for each restart that a command begins.
     pub on_restart: Option<RestartListener>,
     /// The nodes that earlier traces have found may still cache a deleted, immutable version of a Secret or ConfigMap.
-    #[doc(hidden)]
     pub node_caches: Arc<NodeCaches>,
     /// Receives every file and environment that is read from a container.
-    #[doc(hidden)]
     pub observer: Option<Arc<dyn ContentObserver>>,
 }
 

@@ -5,7 +5,6 @@ use serde::{Deserialize, Serialize};
 /// How far a workload, or all workloads of a changed Secret or ConfigMap, have come in getting the new value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub enum Phase {
     /// It has the change.
     Done,

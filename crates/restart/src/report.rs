@@ -53,7 +53,6 @@ pub enum Action {
 
 impl Report {
     /// Derives the verdict from the `workloads` and `problems`.
-    #[doc(hidden)]
     pub fn new(namespace: &str, workloads: Vec<Step>, problems: Vec<String>) -> Self {
         let verdicts = workloads.iter().map(|step| match step.action {
             Action::Restarted | Action::WouldRestart | Action::InProgress | Action::NotNeeded => {

@@ -27,7 +27,6 @@ const NEXT: &str = "it is next";
 
 /// A change of a Secret or ConfigMap that has not reached all the workloads that are to be restarted for it.
 #[derive(Debug, Clone, Serialize)]
-#[non_exhaustive]
 pub struct Change {
     /// The namespace of the object and the workloads.
     pub namespace: String,
@@ -47,7 +46,6 @@ pub struct Change {
 
 /// One workload of a [`Change`].
 #[derive(Debug, Clone, Serialize)]
-#[non_exhaustive]
 pub struct WorkloadStatus {
     /// `KIND/NAME`.
     pub name: String,

@@ -82,10 +82,6 @@ pub struct Recorder {
     wake: mpsc::Sender<()>,
 }
 
-// These traits are part of the released API. A panic can lose an event, but leaves the backlog usable.
-impl std::panic::UnwindSafe for Recorder {}
-impl std::panic::RefUnwindSafe for Recorder {}
-
 /// Writes the events that [`Recorder`]s have queued to the API server.
 pub struct Writer {
     pending: Arc<Pending>,

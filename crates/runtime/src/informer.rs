@@ -22,12 +22,6 @@ use crate::api::{ApiError, ObjectKey, Resource};
 use crate::list_watch::{ListWatch, Update};
 use crate::queue::core::backoff;
 
-const RETRY_BASE: Duration = Duration::from_secs(1);
-const RETRY_MAX: Duration = Duration::from_secs(30);
-/// The number of objects in one page of a metadata list. Each object can have 256 KiB of annotations, and a whole
-/// page is in memory at a time.
-const METADATA_PAGE: u32 = 50;
-
 /// An object as it is cached: reduced to the part that the cache's owner needs.
 #[derive(Debug, Clone)]
 pub struct Kept<T> {
@@ -37,14 +31,6 @@ pub struct Kept<T> {
     pub resource_version: String,
     /// The part of the object that is cached.
     pub object: T,
-}
-
-/// The watch that feeds a cache.
-pub struct Source<S> {
-    /// Plural of the resource, for the log.
-    pub plural: &'static str,
-    /// The stream of listed objects and of their later changes.
-    pub events: S,
 }
 
 /// A change in the cache: the object before and after.
@@ -169,76 +155,6 @@ impl<T> Informer<T> {
         self.objects.write().values_mut().for_each(|(version, _)| version.clear());
     }
 
-    /// Feeds the cache from `source` until `stop`. `keep` reduces an object, or returns `None` if it is of no
-    /// interest. `changed` is called after each change of the cache.
-    #[deprecated(note = "use `update`")]
-    pub async fn run<K>(
-        &self,
-        source: Source<impl Stream<Item = watcher::Result<Event<K>>>>,
-        keep: impl Fn(K) -> Option<Kept<T>>,
-        changed: impl Fn(Change<'_, T>),
-        clock: &dyn Clock,
-        stop: CancellationToken,
-    ) {
-        let mut events = pin!(source.events);
-        let mut failures = 0;
-        loop {
-            let event = tokio::select! {
-                () = stop.cancelled() => return,
-                event = events.next() => event,
-            };
-
-            match event {
-                None => return,
-                Some(Ok(event)) => {
-                    // `Init` arrives before the list's request is sent, so it shows no success.
-                    if !matches!(event, Event::Init) {
-                        failures = 0;
-                    }
-                    self.apply(event, &keep, &changed);
-                }
-                Some(Err(error)) => {
-                    let wait = backoff(RETRY_BASE, RETRY_MAX, failures);
-                    failures = failures.saturating_add(1);
-                    report(source.plural, error, wait, failures == 1);
-                    tokio::select! {
-                        () = stop.cancelled() => return,
-                        () = clock.sleep(wait) => {}
-                    }
-                }
-            }
-        }
-    }
-
-    /// Feeds the cache until `events` end or fail, for a caller that has to know when it is current. Unlike in
-    /// [`Self::run`], `changed` is called for every listed object, even an unchanged one. `complete` is called
-    /// after each list.
-    ///
-    /// # Errors
-    /// The first failure of the list or the watch. The cache keeps its content.
-    #[deprecated(note = "use `update`")]
-    pub async fn follow<K>(
-        &self,
-        events: impl Stream<Item = watcher::Result<Event<K>>>,
-        keep: impl Fn(K) -> Option<Kept<T>>,
-        changed: impl Fn(Change<'_, T>),
-        complete: impl Fn(),
-    ) -> Result<(), ApiError> {
-        let mut events = pin!(events);
-        while let Some(event) = events.next().await {
-            let event = event.map_err(|error| explain(error).1)?;
-            if matches!(event, Event::Init) {
-                self.forget_versions();
-            }
-            let is_last = matches!(event, Event::InitDone);
-            self.apply(event, &keep, &changed);
-            if is_last {
-                complete();
-            }
-        }
-        Ok(())
-    }
-
     fn apply<K>(
         &self,
         event: Event<K>,
@@ -315,53 +231,6 @@ fn newer(left: &str, right: &str) -> bool {
         (Ok(left), Ok(right)) => right < left,
         _ => false,
     }
-}
-
-fn report(plural: &str, error: watcher::Error, wait: Duration, is_first: bool) {
-    let seconds = wait.as_secs();
-    let (what, why) = explain(error);
-    // A new list fixes a 410. A 404 means that the CRD is not installed yet, which the program reports itself.
-    if is_first && !matches!(why.code, 404 | 410) {
-        tracing::warn!(resource = plural, why = %why, seconds, "{what} failed; retrying");
-    } else {
-        tracing::debug!(resource = plural, why = %why, seconds, "{what} failed");
-    }
-}
-
-/// Returns the activity that failed and its error, which never quotes a response.
-fn explain(error: watcher::Error) -> (&'static str, ApiError) {
-    match error {
-        watcher::Error::InitialListFailed(error) => ("listing", error.into()),
-        watcher::Error::WatchStartFailed(error) | watcher::Error::WatchFailed(error) => {
-            ("watching", error.into())
-        }
-        watcher::Error::WatchError(status) => ("watching", kube::Error::Api(status).into()),
-        watcher::Error::NoResourceVersion => {
-            ("listing", ApiError::unreachable("the list has no resourceVersion"))
-        }
-    }
-}
-
-/// Watches the complete objects of `resource` in `namespace`, or in all namespaces if that is empty.
-pub fn objects(
-    client: kube::Client,
-    resource: &Resource,
-    namespace: &str,
-) -> Source<impl Stream<Item = watcher::Result<Event<DynamicObject>>> + use<>> {
-    let events = ListWatch::new(client, resource, namespace, watcher::Config::default()).events();
-    Source { plural: resource.plural, events }
-}
-
-/// Watches only the metadata of `resource` in `namespace`, or in all namespaces if that is empty. Neither the list
-/// nor the watch carries a Secret's values.
-pub fn metadata(
-    client: kube::Client,
-    resource: &Resource,
-    namespace: &str,
-) -> Source<impl Stream<Item = watcher::Result<Event<PartialObjectMeta<DynamicObject>>>> + use<>> {
-    let config = watcher::Config::default().page_size(METADATA_PAGE);
-    let events = ListWatch::new(client, resource, namespace, config).events();
-    Source { plural: resource.plural, events }
 }
 
 /// The API of `resource` in `namespace`, or in all namespaces if that is empty.
@@ -443,22 +312,6 @@ mod tests {
     }
 
     #[test]
-    #[expect(deprecated, reason = "it is released")]
-    fn following_reports_whole_lists_and_ends_at_a_failure() {
-        use Event::{Apply, Init, InitApply, InitDone};
-        let informer = Informer::default();
-        let heard = Mutex::new(Vec::new());
-        feed(&informer, vec![Apply("a@1=x"), Apply("b@1=y")]);
-        let failure = Err(watcher::Error::NoResourceVersion);
-        let events = [Ok(Init), Ok(InitApply("a@1=x")), Ok(InitDone), failure, Ok(Apply("c@2=z"))];
-        let changed = |it: Change<'_, _>| heard.lock().push(format!("{} {}", it.key, it.new.is_some()));
-        let complete = || heard.lock().push("complete".to_owned());
-        let followed = informer.follow(futures::stream::iter(events), keep, changed, complete);
-        assert!(futures::FutureExt::now_or_never(followed).unwrap().is_err());
-        assert_eq!(heard.into_inner(), ["ns/a true", "ns/b false", "complete"]);
-    }
-
-    #[test]
     fn the_watch_event_of_an_own_write_reports_no_change() {
         let informer = Informer::default();
         feed(&informer, vec![Event::Apply("a@1=x")]);
@@ -467,32 +320,6 @@ mod tests {
         assert_eq!(feed(&informer, vec![Event::Apply("a@6=other")]), "a:mine>other");
         informer.write_through(keep("gone@9=x").unwrap());
         assert_eq!(informer.len(), 1, "an object that is gone does not come back");
-    }
-
-    #[test]
-    fn a_failure_names_its_cause_and_no_content() {
-        let refused = || -> Box<dyn std::error::Error + Send + Sync> {
-            std::io::Error::new(std::io::ErrorKind::ConnectionRefused, "Connection refused").into()
-        };
-        let status = || Box::new(kube::core::Status::failure("no such right", "Forbidden").with_code(403));
-        let decoding = serde_json::from_str::<u8>("\"hunter2\"").unwrap_err();
-        let cases = [
-            (
-                watcher::Error::InitialListFailed(kube::Error::Service(refused())),
-                "listing",
-                "Connection refused",
-            ),
-            (watcher::Error::WatchFailed(kube::Error::Service(refused())), "watching", "Connection refused"),
-            (watcher::Error::WatchStartFailed(kube::Error::Api(status())), "watching", "no such right"),
-            (watcher::Error::WatchError(status()), "watching", "no such right"),
-            (watcher::Error::InitialListFailed(kube::Error::SerdeError(decoding)), "listing", "decoded"),
-            (watcher::Error::NoResourceVersion, "listing", "no resourceVersion"),
-        ];
-        for (error, what, why) in cases {
-            let (found, text) = explain(error);
-            assert_eq!(found, what);
-            assert!(text.to_string().contains(why) && !text.to_string().contains("hunter2"), "{text}");
-        }
     }
 
     #[test]

@@ -22,7 +22,6 @@ const LOG_PERIOD: Duration = Duration::from_secs(600);
 
 /// The kind of a failure, as a metric's label.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Cause {
     /// No usable response has arrived.
     Unreachable,

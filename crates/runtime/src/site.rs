@@ -22,7 +22,6 @@ const WATCH_TIMEOUT: Duration = Duration::from_secs(60);
 /// Whether a cluster is the active site or the Standby of a disaster-recovery pair, where controllers must not write.
 /// The ConfigMap `kube-public/etcd-sync` marks the Standby.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Site {
     /// The ConfigMap that marks a Standby does not exist, so this is the active site.
     Active,

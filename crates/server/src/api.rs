@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use coffer_auth::ports::{AdmissionChain, Authenticator, Authorizer, CreateOnly, Objects, Startup, UserInfo};
 use coffer_runtime::metrics::Registry as MetricsRegistry;
 use coffer_store::Storage;
 use coffer_store::key::{KeyError, Origin};
@@ -19,17 +20,15 @@ use crate::health::HealthCheck;
 use crate::kubelet::Kubelets;
 use crate::metrics::Metrics;
 pub use crate::negotiate::Media;
-use crate::ports::{AdmissionChain, Authenticator, Authorizer, CreateOnly, Objects, Startup, UserInfo};
-use crate::resources::builtin;
 use crate::resources::custom::CustomResources;
 use crate::resources::printer::Printer;
 use crate::resources::row::BuiltInResource;
 use crate::resources::scale::Scale;
 use crate::resources::strategy::{self, Strategy};
-use crate::resources::{Resource, Resources};
+use crate::resources::{Resource, Resources, builtin};
 use crate::serve::options::Options;
 use crate::serve::pipeline::Pipeline;
-use crate::serve::tls::{ServerCertificate, server_config_with};
+use crate::serve::tls::{ServerCertificate, server_config};
 use crate::serve::{InProcess, listener};
 use crate::service_addresses::Range;
 use crate::standard_checks;
@@ -76,7 +75,7 @@ impl Default for Writing {
 /// The first stage of a server: the open stores of the built-in resources, without any access control.
 ///
 /// Authentication, authorization and admission read stored objects. They are therefore built from a `Foundation`, and
-/// [`Foundation::build_with`] then combines both into the server.
+/// [`Foundation::build`] then combines both into the server.
 pub struct Foundation {
     config: ApiServerConfig,
     registries: BTreeMap<(String, String), Arc<dyn Registry>>,
@@ -84,7 +83,7 @@ pub struct Foundation {
     stop: CancellationToken,
 }
 
-/// The parts that the caller plugs into a server: access control, extra endpoints and the audit log.
+/// The parts that the caller plugs into a server: access control, limits, extra endpoints and the audit log.
 pub struct Policy {
     /// Identifies the user of a request.
     pub authenticator: Arc<dyn Authenticator>,
@@ -103,6 +102,8 @@ pub struct Policy {
     pub kubelets: Option<Kubelets>,
     /// The audit log, if there is one.
     pub audit_log: Option<AuditLog>,
+    /// The TLS settings and the limits of requests.
+    pub serving: Options,
 }
 
 /// A running API server.
@@ -155,15 +156,8 @@ impl Foundation {
         Arc::clone(&self.objects) as Arc<dyn Objects>
     }
 
-    /// Builds the server with the default options, and starts to serve the custom resources of established CRDs.
-    #[deprecated(note = "use `Foundation::build_with`")]
+    /// Builds the server, and starts to serve the custom resources of established CRDs.
     pub fn build(self, policy: Policy) -> ApiServer {
-        self.build_with(policy, Options::default())
-    }
-
-    /// Builds the server with the TLS settings and request limits of `options`, and starts to serve the custom
-    /// resources of established CRDs.
-    pub fn build_with(self, policy: Policy, options: Options) -> ApiServer {
         let Self { config, registries, objects, stop } = self;
         let resources: Vec<Arc<Resource>> = builtin::all()
             .filter_map(|row| built_in(row, &registries, &policy.create_only, policy.kubelets.is_some()))
@@ -198,7 +192,7 @@ impl Foundation {
 
         objects.connect(Arc::clone(&server));
         CustomResources::start(Arc::clone(&server), Arc::clone(&storage), objects);
-        let pipeline = Arc::new(Pipeline::new(Arc::clone(&server), policy.audit_log, options));
+        let pipeline = Arc::new(Pipeline::new(Arc::clone(&server), policy.audit_log, policy.serving));
         ApiServer { pipeline, server, storage, draining }
     }
 }
@@ -274,7 +268,7 @@ impl ApiServer {
         listener: TcpListener,
         certificate: Arc<ServerCertificate>,
     ) -> Result<(), rustls::Error> {
-        let tls = server_config_with(certificate, &self.pipeline.options)?;
+        let tls = server_config(certificate, &self.pipeline.options)?;
         let pipeline = Arc::clone(&self.pipeline);
         let clock = Arc::clone(&self.server.clock);
         listener::serve(listener, tls, pipeline, clock, self.server.stop.clone()).await;
@@ -293,7 +287,7 @@ impl ApiServer {
     pub fn objects_deleting_as(&self, account: &str) -> Arc<dyn Objects> {
         let groups = ["system:serviceaccounts", "system:serviceaccounts:kube-system", "system:authenticated"];
         let user = UserInfo {
-            name: crate::authn::service_account_username("kube-system", account),
+            name: coffer_auth::authn::service_account_username("kube-system", account),
             groups: groups.map(str::to_owned).into(),
             ..UserInfo::default()
         };

@@ -7,6 +7,7 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use coffer_auth::ports::{Trail, UserInfo};
 use coffer_config::audit::{Policy, Request, Stage, Stages};
 use coffer_runtime::metrics::{Family, Registry};
 use coffer_types::codec::json;
@@ -14,7 +15,6 @@ use coffer_types::time::{Clock, rfc3339_micro};
 use coffer_types::{Status, Value};
 use http::{HeaderMap, Uri, header};
 
-use crate::ports::{Trail, UserInfo};
 use crate::route::RequestInfo;
 
 /// A longer user agent is truncated to this many bytes, as upstream does.

@@ -1,7 +1,7 @@
 //! The bodies of requests and responses.
 
 use bytes::{Bytes, BytesMut};
-pub use coffer_auth::ports::MAX_BODY;
+use coffer_auth::ports::MAX_BODY;
 use coffer_types::Status;
 use http_body::Body as _;
 use http_body_util::combinators::UnsyncBoxBody;

@@ -7,14 +7,13 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use coffer_auth::ports::{GroupResource, Objects};
 use coffer_store::key::{KeyError, clean_prefix};
 use coffer_store::kv::{Kv, Op, RangeRequest, SharedValue, Txn, prefix_end};
 use coffer_types::codec::proto;
 use coffer_types::meta::Meta as _;
 use coffer_types::time::Clock;
 use coffer_types::{Status, Value, schema};
-
-use crate::ports::{GroupResource, Objects};
 
 /// The lifetime of the key in the store by which a server announces itself as an endpoint of the Service `kubernetes`,
 /// as upstream.

@@ -11,14 +11,14 @@
 //! # use coffer_runtime::{clock::SystemClock, random::SystemRandom};
 //! # use coffer_server::api::{ApiServerConfig, Policy};
 //! # use coffer_server::security::{Security, SecurityConfig};
-//! # use coffer_server::{access::Access, pki};
+//! # use coffer_auth::pki;
 //! # use coffer_store::embedded::{Embedded, EmbeddedOptions};
 //! # use coffer_types::time::Clock;
 //! # let (clock, random) = (Arc::new(SystemClock::new()), Arc::new(SystemRandom::new()));
 //! # let kv = Arc::new(Embedded::in_memory(EmbeddedOptions::new(clock.clone())).await?);
 //! # let plain: coffer_store::Transformers = Box::new(|_, _| Arc::new(coffer_crypto::Identity));
 //! # let config = ApiServerConfig {
-//! #     storage: coffer_store::Storage::new(kv, clock.clone(), "/registry", plain),
+//! #     storage: coffer_store::Storage::new(coffer_store::StorageConfig::single(kv, clock.clone(), "/registry", plain)),
 //! #     clock: clock.clone(), random: random.clone(), metrics: Arc::default(),
 //! #     service_range: Default::default(), writing: Default::default(),
 //! # };
@@ -30,13 +30,13 @@
 //! # pki::complete(&mut files, &pki::Wanted::default(), clock.now())?;
 //! # let (ca, key) = (files["ca.crt"].expose(), files["service-account.key"].expose());
 //! # let config = SecurityConfig::of(ca, key, "https://kubernetes.default.svc", "127.0.0.1:6443");
-//! # let security = Security::with(config, &Access::default(), foundation.objects(), clock, random)?;
+//! # let security = Security::new(&config, foundation.objects(), clock, random)?;
 //! # let policy = Policy {
 //! #     authenticator: security.authn, authorizer: security.authorizer, admission: Vec::new(),
 //! #     create_only: security.create_only, routes: Vec::new(), health_checks: Vec::new(),
-//! #     kubelets: None, audit_log: None,
+//! #     kubelets: None, audit_log: None, serving: Options::default(),
 //! # };
-//! let server = foundation.build_with(policy, Options::default());
+//! let server = foundation.build(policy);
 //! let admin = UserInfo { groups: vec!["system:masters".into()], ..UserInfo::default() };
 //! let create = http::Request::post("/api/v1/namespaces")
 //!     .header("content-type", "application/json")
@@ -81,7 +81,4 @@ mod state;
 mod websocket;
 mod wire;
 
-pub use coffer_admission as admission;
-pub use coffer_auth::{authn, authz, pki, pod_references, ports, tokens, virtual_resources};
-pub use coffer_crd as crd;
 pub(crate) use coffer_types::validation::field::go_quote as quote;

@@ -7,90 +7,26 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use coffer_types::random::Random;
-use coffer_types::time::Clock;
-
-use crate::access::Access;
-use crate::admission;
-use crate::authn::{
+use coffer_admission as admission;
+use coffer_auth::authn::{
     Authn, BootstrapTokens, CertificateError, TokenAuthenticator, TokenCache, TokenFile, TokenUnion, X509,
 };
-use crate::authz::{Chain, Mode, NodeAuthorizer, Rbac};
-use crate::controllers::{self, Controller};
-use crate::ports::{AdmissionChain, CreateOnly, Objects};
-use crate::service_addresses::Range;
-use crate::tokens::discovery::{self, Documents};
-use crate::tokens::jws::{KeyError, PublicKey, SigningKey};
-use crate::tokens::request::{LimitedTokenRequests, TokenRequests};
-use crate::tokens::{LegacyVerifier, Verifier};
-use crate::virtual_resources::{
+use coffer_auth::authz::{Chain, Mode, NodeAuthorizer, Rbac};
+use coffer_auth::ports::{AdmissionChain, CreateOnly, Objects};
+use coffer_auth::tokens::discovery::{self, Documents};
+use coffer_auth::tokens::jws::{KeyError, PublicKey, SigningKey};
+use coffer_auth::tokens::request::{LimitedTokenRequests, TokenRequests};
+use coffer_auth::tokens::{LegacyVerifier, Verifier};
+use coffer_auth::virtual_resources::{
     LocalSubjectAccessReviews, SelfSubjectAccessReviews, SelfSubjectReviews, SelfSubjectRulesReviews,
     SubjectAccessReviews, TokenReviews,
 };
+use coffer_types::random::Random;
+use coffer_types::time::Clock;
 
-/// The security settings that come from flags and the files that they name.
-pub struct SecurityConfig {
-    /// The PEM of `--client-ca-file`. Without it, client certificates are ignored.
-    pub client_ca: Option<Vec<u8>>,
-    /// `--token-auth-file`: its path and text.
-    pub token_file: Option<(String, String)>,
-    /// `--enable-bootstrap-token-auth`: whether the bootstrap tokens in `kube-system` are accepted.
-    pub bootstrap_tokens: bool,
-    /// `--anonymous-auth`: whether a request without credentials runs as `system:anonymous`.
-    pub anonymous: bool,
-    /// `--service-account-issuer`. New tokens name the first issuer, and tokens of all of them are accepted.
-    pub issuers: Vec<String>,
-    /// `--api-audiences`. If it is empty, the issuers are the audiences.
-    pub api_audiences: Vec<String>,
-    /// PEM of the key that signs service account tokens.
-    pub signing_key: Vec<u8>,
-    /// The PEMs of further keys that verify tokens (`--service-account-key-file`).
-    pub verification_keys: Vec<Vec<u8>>,
-    /// `--service-account-extend-token-expiration`: whether the tokens that are projected into pods get a longer
-    /// lifetime than requested.
-    pub extend_expiration: bool,
-    /// `--authorization-mode`: the authorizers, in the order in which they are consulted.
-    pub modes: Vec<Mode>,
-    /// The optional admission plugins that `--enable-admission-plugins` turns on.
-    pub admission: admission::Enabled,
-    /// Host and port under which clients reach the server.
-    pub external_address: String,
-    /// PEM of the CA that pods verify the server with.
-    pub root_ca: String,
-    /// Whether the server binds pods without a node to a ready node, in place of a scheduler.
-    pub bind_pods: bool,
-    /// The range of the cluster IPs of Services (`--service-cluster-ip-range`).
-    pub service_range: Range,
-}
-
-impl SecurityConfig {
-    /// Returns the settings of a single-node cluster. `ca` verifies both clients and the server, the Node and RBAC
-    /// authorizers are on, and the server binds pods itself.
-    pub fn of(ca: &[u8], signing_key: &[u8], issuer: &str, external_address: &str) -> Self {
-        Self {
-            client_ca: Some(ca.to_vec()),
-            token_file: None,
-            bootstrap_tokens: false,
-            anonymous: true,
-            issuers: vec![issuer.to_owned()],
-            api_audiences: Vec::new(),
-            signing_key: signing_key.to_vec(),
-            verification_keys: Vec::new(),
-            extend_expiration: true,
-            modes: vec![Mode::Node, Mode::Rbac],
-            admission: admission::Enabled::default(),
-            external_address: external_address.to_owned(),
-            root_ca: String::from_utf8_lossy(ca).into_owned(),
-            bind_pods: true,
-            service_range: Range::default(),
-        }
-    }
-
-    /// The audiences for which this server accepts tokens.
-    pub fn audiences(&self) -> &[String] {
-        if self.api_audiences.is_empty() { &self.issuers } else { &self.api_audiences }
-    }
-}
+use crate::access::SecurityConfig;
+use crate::controllers::{self, Controller};
+use crate::service_addresses::Range;
 
 /// Why [`Security`] cannot be built, usually because of a file or flag. No message holds bytes of a key or token.
 #[derive(Debug, thiserror::Error)]
@@ -101,9 +37,6 @@ pub enum SecurityError {
     /// A service account key cannot be used.
     #[error("unable to load a service account key: {0}")]
     ServiceAccountKey(#[from] KeyError),
-    /// The token file cannot be used.
-    #[error("{0}")]
-    TokenFile(String),
     /// There is no issuer.
     #[error("service-account-issuer is a required flag")]
     NoIssuer,
@@ -140,28 +73,13 @@ pub struct Security {
 }
 
 impl Security {
-    /// Builds the security components on top of the stored objects.
-    ///
-    /// # Errors
-    /// When a file or flag cannot be used.
-    #[deprecated(note = "use `Security::with`")]
-    pub fn new(
-        config: SecurityConfig,
-        objects: Arc<dyn Objects>,
-        clock: Arc<dyn Clock>,
-        random: Arc<dyn Random>,
-    ) -> Result<Self, SecurityError> {
-        Self::with(config, &Access::default(), objects, clock, random)
-    }
-
     /// Builds authentication, authorization, admission, the issuing of tokens and the controllers, on top of the stored
-    /// objects. `access` has the reloadable settings, which take precedence over those of `config`.
+    /// objects.
     ///
     /// # Errors
     /// When a file or flag cannot be used.
-    pub fn with(
-        config: SecurityConfig,
-        access: &Access,
+    pub fn new(
+        config: &SecurityConfig,
         objects: Arc<dyn Objects>,
         clock: Arc<dyn Clock>,
         random: Arc<dyn Random>,
@@ -171,7 +89,7 @@ impl Security {
         let api_audiences = config.audiences().to_vec();
         let signing_key = SigningKey::from_pem(&config.signing_key)?;
         let keys = verification_keys(&signing_key, &config.verification_keys)?;
-        let discovery = match &access.jwks_uri {
+        let discovery = match &config.jwks_uri {
             Some(uri) => discovery::documents_with_uri(&issuer, uri, &keys),
             None => discovery::documents(&issuer, &config.external_address, &keys),
         };
@@ -183,15 +101,12 @@ impl Security {
             objects: objects.clone(),
             clock: clock.clone(),
         };
-        let authn = Arc::new(authenticator(&config, access, verifier, &*random)?);
+        let authn = Arc::new(authenticator(config, verifier, &*random)?);
 
         // Authorization and admission.
         let rbac = Arc::new(Rbac::default());
         let node = Arc::new(NodeAuthorizer::new(objects.clone()).map_err(SecurityError::BootstrapPolicy)?);
-        let authorizer = Arc::new(match &access.authorizers {
-            Some(current) => Chain::reloadable(current.clone(), rbac.clone(), node.clone()),
-            None => Chain::new(config.modes.clone(), rbac.clone(), node.clone()),
-        });
+        let authorizer = Arc::new(Chain::new(config.authorizers.clone(), rbac.clone(), node.clone()));
 
         let admission = admission::Plugins::default().chain(admission::Dependencies {
             objects: objects.clone(),
@@ -199,7 +114,6 @@ impl Security {
             random: random.clone(),
             rbac: rbac.clone(),
             authorizer: authorizer.clone(),
-            enabled: config.admission,
         });
 
         // The handler of TokenRequests, which shortens lifetimes to the configured maximum.
@@ -212,20 +126,23 @@ impl Security {
             clock: clock.clone(),
             random,
         };
-        let max_seconds = access.max_token_expiration.and_then(|max| max.as_secs().try_into().ok());
+        let max_seconds = config.max_token_expiration.and_then(|max| max.as_secs().try_into().ok());
         let token_requests =
             LimitedTokenRequests { inner: token_requests, max_seconds: max_seconds.unwrap_or(i64::MAX) };
 
         // The controllers. One of them sets `policy_ready` once the default RBAC roles are stored.
         let policy_ready = Arc::new(AtomicBool::new(false));
         let settings = controllers::Settings {
-            root_ca: crate::authn::trust::certificates_only(&config.root_ca),
+            root_ca: coffer_auth::authn::trust::certificates_only(&config.root_ca),
             policy_ready: policy_ready.clone(),
             signing_key: Some(signing_key),
             bind_pods: config.bind_pods,
             service_range: config.service_range,
+            verifies_server: config.verifies_server.clone(),
+            only_upstream_roles: config.only_upstream_roles,
+            namespace_deletion_delay: config.namespace_deletion_delay,
         };
-        let controllers = controllers::all_with(&settings, access).map_err(SecurityError::BootstrapPolicy)?;
+        let controllers = controllers::all(&settings).map_err(SecurityError::BootstrapPolicy)?;
 
         // The handlers of the resources that take a POST and store nothing, such as TokenReview.
         let create_only = create_only(&authn, &authorizer, token_requests, clock);
@@ -246,23 +163,18 @@ impl Security {
 /// Builds the authenticator for client certificates, bearer tokens and anonymous requests.
 fn authenticator(
     config: &SecurityConfig,
-    access: &Access,
     verifier: Verifier,
     random: &dyn Random,
 ) -> Result<Authn, SecurityError> {
     let clock = verifier.clock.clone();
-    let mut tokens = token_authenticators(config, access, config.audiences(), Arc::new(verifier))?;
-    tokens.extend(access.token_authenticators());
+    let mut tokens = token_authenticators(config, Arc::new(verifier));
+    tokens.extend(config.token_authenticators());
     let tokens = TokenCache::new(Arc::new(TokenUnion(tokens)), clock.clone(), random)?;
 
     let x509 = config.client_ca.as_deref().map(|pem| X509::new(pem, clock)).transpose()?;
-    let (anonymous, paths) = match &access.anonymous {
-        Some(anonymous) => (anonymous.enabled, anonymous.paths.clone()),
-        None => (config.anonymous, Vec::new()),
-    };
-    Ok(Authn::new(x509, Arc::new(tokens), config.audiences().to_vec(), anonymous)
-        .with_certificates(access.client_ca.clone(), access.front_proxy.clone())
-        .with_anonymous_paths(paths))
+    Ok(Authn::new(x509, Arc::new(tokens), config.audiences().to_vec(), config.anonymous.enabled)
+        .with_certificates(config.reloaded_client_ca.clone(), config.front_proxy.clone())
+        .with_anonymous_paths(config.anonymous.paths.clone()))
 }
 
 /// Returns the public half of the signing key and every key in `pems`, without duplicates.
@@ -282,28 +194,23 @@ fn verification_keys(signing: &SigningKey, pems: &[Vec<u8>]) -> Result<Vec<Publi
 /// account tokens, bootstrap tokens.
 fn token_authenticators(
     config: &SecurityConfig,
-    access: &Access,
-    api_audiences: &[String],
     verifier: Arc<Verifier>,
-) -> Result<Vec<Arc<dyn TokenAuthenticator>>, SecurityError> {
+) -> Vec<Arc<dyn TokenAuthenticator>> {
     let mut authenticators: Vec<Arc<dyn TokenAuthenticator>> = Vec::new();
-    if let Some(tokens) = &access.static_tokens {
+    if let Some(tokens) = &config.static_tokens {
         authenticators.push(Arc::new(tokens.clone()));
-    } else if let Some((path, text)) = &config.token_file {
-        let file = TokenFile::parse(path, text, api_audiences.to_vec()).map_err(SecurityError::TokenFile)?;
-        authenticators.push(Arc::new(file));
     }
     authenticators.push(Arc::new(LegacyVerifier(verifier.clone())));
     let bootstrap = config.bootstrap_tokens.then(|| BootstrapTokens {
         objects: verifier.objects.clone(),
         clock: verifier.clock.clone(),
-        api_audiences: api_audiences.to_vec(),
+        api_audiences: config.audiences().to_vec(),
     });
     authenticators.push(verifier);
     if let Some(bootstrap) = bootstrap {
         authenticators.push(Arc::new(bootstrap));
     }
-    Ok(authenticators)
+    authenticators
 }
 
 /// Builds the handlers of the resources that take a POST and store nothing: TokenRequest, and the reviews of tokens and
@@ -344,20 +251,21 @@ mod tests {
     use rustls_pki_types::pem::PemObject as _;
 
     use super::*;
-    use crate::authz::rbac::PolicyKind;
-    use crate::pki::{self, Client, Files, Wanted};
-    use crate::ports::{Attributes, Authenticator as _, Authorizer as _, Change, Credentials, Decision};
+    use coffer_auth::authz::rbac::PolicyKind;
+    use coffer_auth::pki::{self, Client, Files, Wanted};
+    use coffer_auth::ports::{
+        Attributes, Authenticator as _, Authorizer as _, Change, Credentials, Decision,
+    };
     use coffer_auth::testing::{FixedRandom, MemoryObjects, TestClock, block_on};
 
     const NOW: &str = "2026-01-02T03:04:05Z";
 
     fn config(files: &Files) -> SecurityConfig {
         let (ca, key) = (files["ca.crt"].expose(), files["service-account.key"].expose());
-        SecurityConfig {
-            token_file: Some(("tokens.csv".to_owned(), "file-token,ann,7\n".to_owned())),
-            bootstrap_tokens: true,
-            ..SecurityConfig::of(ca, key, "https://kubernetes.default.svc", "127.0.0.1:6443")
-        }
+        let mut config = SecurityConfig::of(ca, key, "https://kubernetes.default.svc", "127.0.0.1:6443");
+        config.bootstrap_tokens = true;
+        config.set_tokens("tokens.csv", "file-token,ann,7\n").expect("valid");
+        config
     }
 
     fn files() -> Files {
@@ -373,13 +281,7 @@ mod tests {
         account.set_meta_str("name", "robot");
         account.set_meta_str("uid", "robot-uid");
         let objects = MemoryObjects::with(&[("", "serviceaccounts", account)]);
-        let security = Security::with(
-            config(files),
-            &Access::default(),
-            objects,
-            TestClock::at(NOW),
-            Arc::new(FixedRandom(0)),
-        );
+        let security = Security::new(&config(files), objects, TestClock::at(NOW), Arc::new(FixedRandom(0)));
         security.expect("put together")
     }
 
@@ -430,7 +332,7 @@ mod tests {
     #[test]
     fn the_bootstrap_policy_serves_the_generated_identities() {
         let security = security(&files());
-        for object in crate::authz::bootstrap::objects().expect("a table") {
+        for object in coffer_auth::authz::bootstrap::objects().expect("a table") {
             let kind = PolicyKind::ALL.into_iter().find(|kind| kind.kind() == object.kind());
             security.rbac.apply(kind.expect("a kind"), &Change::Applied(Box::new(object)));
         }
@@ -474,7 +376,7 @@ mod tests {
     fn bad_files_and_flags_are_named() {
         let files = files();
         type Change = fn(&mut SecurityConfig);
-        let cases: [(Change, &str); 5] = [
+        let cases: [(Change, &str); 4] = [
             (|config| config.issuers.clear(), "service-account-issuer is a required flag"),
             (
                 |config| config.signing_key = b"hunter2".to_vec(),
@@ -488,23 +390,17 @@ mod tests {
                 |config| config.client_ca = Some(b"hunter2".to_vec()),
                 "unable to load client CA: malformed certificate: data does not contain any valid certificates",
             ),
-            (
-                |config| config.token_file = Some(("f".to_owned(), "hunter2".to_owned())),
-                "token file 'f' must have at least 3 columns (token, user name, user uid), found 1",
-            ),
         ];
         for (change, expected) in cases {
             let mut config = config(&files);
             change(&mut config);
             let objects = Arc::new(MemoryObjects::default());
-            let made = Security::with(
-                config,
-                &Access::default(),
-                objects,
-                TestClock::at(NOW),
-                Arc::new(FixedRandom(0)),
-            );
+            let made = Security::new(&config, objects, TestClock::at(NOW), Arc::new(FixedRandom(0)));
             assert_eq!(made.err().map(|error| error.to_string()), Some(expected.to_owned()));
         }
+        assert_eq!(
+            config(&files).set_tokens("f", "hunter2").unwrap_err(),
+            "token file 'f' must have at least 3 columns (token, user name, user uid), found 1"
+        );
     }
 }

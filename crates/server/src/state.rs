@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use coffer_auth::ports::{AdmissionChain, Authenticator, Authorizer};
 use coffer_types::Status;
 use coffer_types::random::Random;
 use coffer_types::time::Clock;
@@ -13,7 +14,6 @@ use tokio_util::sync::CancellationToken;
 use crate::health::HealthCheck;
 use crate::kubelet::Kubelets;
 use crate::metrics::Metrics;
-use crate::ports::{AdmissionChain, Authenticator, Authorizer};
 use crate::resources::Resources;
 use crate::service_addresses::range::Range;
 

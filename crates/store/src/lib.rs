@@ -35,7 +35,6 @@ pub mod key;
 mod key_writes;
 pub mod kv;
 pub mod limits;
-#[doc(hidden)]
 pub mod platform;
 pub mod registry;
 mod round_trips;

@@ -51,9 +51,6 @@ pub struct Attributes {
     /// The values of the fields that a field selector can use, such as `type`. The name and namespace are in
     /// [`Stored`].
     pub fields: Vec<(&'static str, String)>,
-    /// Selectable fields of a custom resource, under the names that its codec gives them.
-    #[deprecated(note = "the server leaves this empty, and uses `PreparedJson::selectable`")]
-    pub custom: Box<[(Arc<str>, String)]>,
     /// Whether the object's stored encoding or version differs from the served one, so that the bytes cannot be sent as
     /// they are.
     pub needs_decoding: bool,

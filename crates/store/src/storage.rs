@@ -33,7 +33,7 @@ pub struct Storage {
     stores: Mutex<HashMap<(String, String), Arc<Store>>>,
 }
 
-/// The settings for [`Storage::with`].
+/// The settings for [`Storage::new`].
 pub struct StorageConfig<'a> {
     /// The key-value stores, and which resources each one holds.
     pub clusters: Clusters,
@@ -47,25 +47,21 @@ pub struct StorageConfig<'a> {
     pub lease_reuse: Duration,
 }
 
-impl Storage {
-    /// Creates the storage on a single key-value store, with kube-apiserver's defaults. `prefix` is `--etcd-prefix`.
-    pub fn new(
+impl<'a> StorageConfig<'a> {
+    /// Returns the settings for a single key-value store, with kube-apiserver's defaults.
+    pub fn single(
         kv: Arc<dyn Kv>,
         clock: Arc<dyn Clock>,
-        prefix: &str,
+        prefix: &'a str,
         transformers: Transformers,
-    ) -> Arc<Self> {
-        Self::with(StorageConfig {
-            clusters: Clusters::one(kv),
-            clock,
-            prefix,
-            transformers,
-            lease_reuse: REUSE_DURATION,
-        })
+    ) -> Self {
+        Self { clusters: Clusters::one(kv), clock, prefix, transformers, lease_reuse: REUSE_DURATION }
     }
+}
 
+impl Storage {
     /// Creates the storage from `config`. It opens no resource yet.
-    pub fn with(config: StorageConfig<'_>) -> Arc<Self> {
+    pub fn new(config: StorageConfig<'_>) -> Arc<Self> {
         let StorageConfig { clusters, clock, prefix, transformers, lease_reuse } = config;
         let shared =
             |kv: &Arc<dyn Kv>| Shared::new(kv.clone(), clock.clone(), crate::health::probe_key(prefix));

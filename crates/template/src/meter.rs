@@ -17,7 +17,6 @@ const ALIASES: usize = 2 * coffer_types::codec::limits::MAX_ALIAS_COST;
 
 /// The resource limit, such as that on computation or memory, that a render or a refresh has exceeded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum Limit {
     /// The computation took more than [`limits::STEPS`] steps.
     #[error("exceeded the limit of {} steps", limits::STEPS)]

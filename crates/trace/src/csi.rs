@@ -11,7 +11,7 @@ use coffer_inventory::target::Target;
 use coffer_inventory::text::count;
 use coffer_inventory::verdict::Verdict;
 use coffer_inventory::{kinds, list};
-use coffer_runtime::api::ApiError;
+use coffer_runtime::api::{ApiError, PODS};
 use kube::{Client, Error};
 use serde::Serialize;
 use serde_json::Value as Json;
@@ -20,7 +20,6 @@ use crate::search::options::Options;
 
 /// The mounts of one SecretProviderClass in all pods of its namespace.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
-#[non_exhaustive]
 pub struct Mount {
     /// The class, as `SecretProviderClass/NAME`.
     pub object: String,
@@ -77,7 +76,7 @@ pub async fn mounts(
             finished.insert(pod.metadata.name);
         }
     };
-    let pods_path = format!("{}?{}", kinds::PODS.path(namespace, "", ""), list::PAGED);
+    let pods_path = format!("{}?{}", PODS.path(namespace, "", ""), list::PAGED);
     _ = list::each(client, &pods_path, &mut note_finished).await;
 
     // Group the driver's status objects, which have the mounted versions, by class. A 404 means that the driver is not

@@ -31,24 +31,8 @@ mod evaluate;
 mod fixtures;
 mod output;
 mod report;
-pub mod restart;
 mod search;
-pub mod target;
-pub mod text;
 pub mod wait;
-
-pub use coffer_inventory::consumers::Consumer;
-pub use coffer_inventory::consumers::starts::PodStart;
-pub use coffer_inventory::external::{Entry, Source};
-pub use coffer_inventory::input::{Input, InputKind};
-pub use coffer_inventory::list::{Search, SearchResult};
-pub use coffer_inventory::pod::uses::UseKind;
-pub use coffer_inventory::recent::RecentReads;
-pub use coffer_inventory::references::Reference;
-pub use coffer_inventory::secret::lifetimes::Basis;
-pub use coffer_inventory::verdict::{Evidence, State, Verdict};
-pub use coffer_inventory::words::{Confidence, names_credential};
-pub use coffer_restart::RestartListener;
 
 pub use self::course::Course;
 pub use self::evaluate::facts::{FindingDetail, FindingKind, Trace, Traces};

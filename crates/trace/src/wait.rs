@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-pub use coffer_inventory::pod::health::PROBATION;
+use coffer_inventory::pod::health::PROBATION;
 use coffer_inventory::verdict::Verdict;
 use coffer_types::time::Clock;
 
@@ -18,7 +18,6 @@ const LONGEST_REST: Duration = Duration::from_secs(60);
 
 /// The result of one of the traces that [`until_current`] repeats.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Progress {
     /// The report's verdict.
     pub verdict: Verdict,

@@ -6,7 +6,7 @@
 //!
 //! ```
 //! use coffer_keys::Health;
-//! use coffer_trace::Verdict;
+//! use coffer_inventory::verdict::Verdict;
 //! use coffer_ui::Assessment;
 //!
 //! // An implementation of `Reports::keys` returns a report with its verdict. Pending is not shown as success.

@@ -1,8 +1,9 @@
 //! The reports that the console displays, and the reasons why one can be unavailable.
 
 use async_trait::async_trait;
+use coffer_inventory::verdict::Verdict;
 use coffer_keys::Health;
-use coffer_trace::{Life, Listing, Overview, Trace, Verdict};
+use coffer_trace::{Life, Listing, Overview, Trace};
 use serde::Serialize;
 
 /// Runs the read-only commands whose reports the console displays.

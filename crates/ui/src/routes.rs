@@ -111,7 +111,7 @@ impl<'a> Query<'a> {
     /// The value of `parameter`, which must be a name that `coffer trace` would accept.
     fn name(&self, parameter: &str) -> Result<String, StatusCode> {
         let name = self.get(parameter);
-        let parsed = coffer_trace::target::parse(&[format!("secret/{name}")]);
+        let parsed = coffer_inventory::target::parse(&[format!("secret/{name}")]);
         parsed.map(|_| name.to_owned()).map_err(|_| StatusCode::BAD_REQUEST)
     }
 

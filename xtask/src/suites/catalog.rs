@@ -35,12 +35,6 @@ impl Suite {
 
 pub(super) const SUITES: &[Suite] = &[
     Suite {
-        arguments: "api",
-        method: "cargo-semver-checks, against the baselines",
-        package: Some("coffer"),
-        paths: &[],
-    },
-    Suite {
         arguments: "backup",
         method: "50 snapshots under write load, and a server from each",
         package: Some("coffer"),

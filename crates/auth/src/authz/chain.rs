@@ -33,6 +33,20 @@ enum Step {
 }
 
 impl Authorizers {
+    /// Returns the built-in authorizers of `modes`, which export no metrics.
+    pub fn of(modes: &[Mode]) -> Self {
+        let link = |&mode| {
+            let entry = match mode {
+                Mode::AlwaysAllow => Entry::AlwaysAllow,
+                Mode::AlwaysDeny => Entry::AlwaysDeny,
+                Mode::Rbac => Entry::Rbac,
+                Mode::Node => Entry::Node,
+            };
+            Link::new(&entry, Step::BuiltIn(mode), &Registry::default())
+        };
+        Self(modes.iter().map(link).collect())
+    }
+
     /// Builds the configured authorizers in order, and loads the kubeconfig of each webhook. Sends no request.
     pub async fn load(
         config: &AuthorizationConfiguration,
@@ -88,28 +102,9 @@ pub struct Chain {
 }
 
 impl Chain {
-    /// Creates a chain of `modes` that is never reloaded and exports no metrics. `rbac` is used only by [`Mode::Rbac`],
-    /// and `node` only by [`Mode::Node`].
-    pub fn new(modes: Vec<Mode>, rbac: Arc<Rbac>, node: Arc<NodeAuthorizer>) -> Self {
-        let links = modes.into_iter().map(|mode| {
-            let entry = match mode {
-                Mode::AlwaysAllow => Entry::AlwaysAllow,
-                Mode::AlwaysDeny => Entry::AlwaysDeny,
-                Mode::Rbac => Entry::Rbac,
-                Mode::Node => Entry::Node,
-            };
-            Link::new(&entry, Step::BuiltIn(mode), &Registry::default())
-        });
-        Self::reloadable(Arc::new(ArcSwap::from_pointee(Authorizers(links.collect()))), rbac, node)
-    }
-
     /// Creates a chain that reads `current` at the start of each decision, so that a reload can replace the
     /// authorizers.
-    pub fn reloadable(
-        current: Arc<ArcSwap<Authorizers>>,
-        rbac: Arc<Rbac>,
-        node: Arc<NodeAuthorizer>,
-    ) -> Self {
+    pub fn new(current: Arc<ArcSwap<Authorizers>>, rbac: Arc<Rbac>, node: Arc<NodeAuthorizer>) -> Self {
         Self { current, rbac, node }
     }
 }
@@ -161,7 +156,7 @@ impl Authorizer for Chain {
 
     fn snapshot(&self) -> Option<Box<dyn Authorizer>> {
         let fixed = Arc::new(ArcSwap::new(self.current.load_full()));
-        Some(Box::new(Self::reloadable(fixed, self.rbac.clone(), self.node.clone())))
+        Some(Box::new(Self::new(fixed, self.rbac.clone(), self.node.clone())))
     }
 }
 

@@ -208,7 +208,7 @@ mod tests {
             attributes.user.groups = groups.into_iter().map(str::to_owned).collect();
             let objects = Arc::new(crate::testing::MemoryObjects::default());
             let node = Arc::new(NodeAuthorizer::new(objects).expect("a table"));
-            let chain = Chain::new(modes, rbac.clone(), node);
+            let chain = Chain::new(Arc::new(Arc::new(crate::authz::Authorizers::of(&modes)).into()), rbac.clone(), node);
             assert_eq!(crate::testing::block_on(chain.authorize(&attributes)), (expected, None));
         }
         assert_eq!(Mode::parse("RBAC"), Ok(Mode::Rbac));

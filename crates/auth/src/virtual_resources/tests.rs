@@ -41,7 +41,11 @@ fn create(review: &dyn CreateOnly, namespace: &str, body: Value) -> Result<Value
 fn chain() -> Arc<Chain> {
     let objects = Arc::new(crate::testing::MemoryObjects::default());
     let node = Arc::new(crate::authz::NodeAuthorizer::new(objects).expect("a table"));
-    Arc::new(Chain::new(vec![Mode::Rbac], Arc::new(rbac(TABLE)), node))
+    Arc::new(Chain::new(
+        Arc::new(Arc::new(crate::authz::Authorizers::of(&[Mode::Rbac])).into()),
+        Arc::new(rbac(TABLE)),
+        node,
+    ))
 }
 
 #[test]

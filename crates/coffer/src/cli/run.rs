@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::time::Duration;
 
 use clap::{ArgGroup, Args};
-use coffer_trace::{Input, InputKind};
+use coffer_inventory::input::{Input, InputKind};
 
 /// `coffer run`.
 #[derive(Debug, Clone, Args)]

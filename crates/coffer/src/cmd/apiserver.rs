@@ -10,12 +10,12 @@ use coffer_control_plane::encryption::{Configured, EncryptionSettings};
 use coffer_control_plane::{Announcement, ControlPlane, Error, ServerOptions, certificate, store};
 use coffer_runtime::clock::SystemClock;
 use coffer_runtime::random::SystemRandom;
-use coffer_server::admission::Enabled;
+use coffer_server::access::SecurityConfig;
 use coffer_server::controllers::OptionalController;
 use coffer_server::endpoints::is_publishable;
 use coffer_server::flags::Review;
 use coffer_server::kubelet::Kubelets;
-use coffer_server::security::{SecurityConfig, SecurityError};
+use coffer_server::security::SecurityError;
 use coffer_types::SecretBytes;
 use coffer_types::random::Random;
 use coffer_types::time::Clock;
@@ -45,7 +45,7 @@ pub(crate) async fn run(flags: &Apiserver) -> Result<Exit, Failure> {
 
     // Load the credentials and the serving certificate, which is reloaded when its files change.
     let [(certificate_flag, certificate_file), (key_flag, key_file)] = flags.serving_files();
-    let security = security(flags)?;
+    let mut security = security(flags)?;
     let certificate = certificate::from_pem(
         &format!("{certificate_flag} {}, {key_flag} {}", certificate_file.display(), key_file.display()),
         &read_for(certificate_flag, &certificate_file)?,
@@ -59,8 +59,8 @@ pub(crate) async fn run(flags: &Apiserver) -> Result<Exit, Failure> {
     let encryption = load_encryption(flags, FeatureGates::parse(&gates)?, &clock, &random).await?;
 
     // Set up authentication and authorization, and warn if the CA that pods get does not verify the certificate.
-    let mut access = access::load(flags, &security, &clock, &random, &encryption.metrics).await?;
-    access.keep_root_ca(certificate.clone(), clock.clone());
+    access::load(flags, &mut security, &clock, &random, &encryption.metrics).await?;
+    security.keep_root_ca(certificate.clone(), clock.clone());
     if customization.controllers.contains(OptionalController::RootCa)
         && !certificate.is_verified_by(&security.root_ca, clock.now())
     {
@@ -81,7 +81,6 @@ pub(crate) async fn run(flags: &Apiserver) -> Result<Exit, Failure> {
     let mut options = ServerOptions::new(clusters, encryption, security);
     options.prefix.clone_from(&flags.etcd.etcd_prefix);
     options.storage = (&flags.storage).into();
-    options.access = access;
     options.admission = customization.admission;
     options.controllers = customization.controllers;
     options.serving = customization.serving;
@@ -273,26 +272,26 @@ fn security(flags: &Apiserver) -> Result<SecurityConfig, Failure> {
         None => read_for(certificate_flag, &certificate_file)?,
     };
 
-    Ok(SecurityConfig {
-        client_ca,
-        token_file,
-        bootstrap_tokens: flags.authentication.enable_bootstrap_token_auth,
-        anonymous: access::anonymous(flags),
-        issuers: flags.service_account_issuer.clone(),
-        api_audiences: flags.authentication.api_audiences.clone(),
-        signing_key: read_for("--service-account-signing-key-file", &flags.service_account_signing_key_file)?,
-        verification_keys: flags
-            .service_account_key_file
-            .iter()
-            .map(|file| read_for("--service-account-key-file", file))
-            .collect::<Result<_, _>>()?,
-        extend_expiration: flags.authentication.service_accounts.service_account_extend_token_expiration,
-        // The authorizers are configured in `access::load` instead.
-        modes: Vec::new(),
-        admission: Enabled::default(),
-        external_address: flags.external_address(),
-        root_ca: String::from_utf8_lossy(&root_ca).into_owned(),
-        bind_pods: false,
-        service_range: flags.service_cluster_ip_range,
-    })
+    let signing_key =
+        read_for("--service-account-signing-key-file", &flags.service_account_signing_key_file)?;
+    let mut config = SecurityConfig::of(&root_ca, &signing_key, "", &flags.external_address());
+    config.client_ca = client_ca;
+    config.bootstrap_tokens = flags.authentication.enable_bootstrap_token_auth;
+    config.anonymous.enabled = access::anonymous(flags);
+    config.issuers.clone_from(&flags.service_account_issuer);
+    config.api_audiences.clone_from(&flags.authentication.api_audiences);
+    for file in &flags.service_account_key_file {
+        config.verification_keys.push(read_for("--service-account-key-file", file)?);
+    }
+    config.extend_expiration = flags.authentication.service_accounts.service_account_extend_token_expiration;
+    config.bind_pods = false;
+    config.service_range = flags.service_cluster_ip_range;
+    if let Some((path, text)) = token_file {
+        config.set_tokens(&path, &text).map_err(|error| {
+            Failure::problem(error).next(format!(
+                "the lines of --token-auth-file {path} must be: token,user,uid,\"group,group\""
+            ))
+        })?;
+    }
+    Ok(config)
 }

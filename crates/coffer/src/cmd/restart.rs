@@ -1,11 +1,14 @@
 //! `coffer restart`.
 
+use coffer_inventory::input::InputKind;
+use coffer_inventory::target::{self, Target};
+use coffer_inventory::text::printable;
+use coffer_inventory::verdict::Verdict;
+use coffer_restart;
+use coffer_restart::{Change, Request};
 use coffer_runtime::api::Api;
 use coffer_runtime::site::Site;
-use coffer_trace::restart::{self, Change, Request};
-use coffer_trace::target::{self, Target};
-use coffer_trace::text::printable;
-use coffer_trace::{InputKind, Verdict};
+use coffer_trace::Course;
 
 use super::trace;
 use crate::cli::{Global, Output, Restart};
@@ -32,7 +35,7 @@ pub(crate) async fn run(global: &Global, flags: &Restart) -> Result<Exit, Failur
     let server = client::connect(global).await?;
     let client = &server.client;
     let options = trace::options(global, &flags.consumers);
-    let inputs = target::inputs(client, client.default_namespace(), &targets).await;
+    let inputs = Course::start(client, client.default_namespace(), &targets).await.map(|it| it.inputs());
     request.inputs =
         Some(inputs.map_err(|error| trace::failed(&server, &error))?).filter(|_| !targets.is_empty());
     request.external_secrets =
@@ -40,7 +43,7 @@ pub(crate) async fn run(global: &Global, flags: &Restart) -> Result<Exit, Failur
     request.namespace = if flags.all_namespaces { "" } else { client.default_namespace() }.to_owned();
 
     if flags.status {
-        let changes = restart::status(client, &request.namespace, &options).await;
+        let changes = coffer_restart::status(client, &request.namespace, &options.for_restarts()).await;
         let mut changes = changes.map_err(|error| trace::failed(&server, &error))?;
         changes.retain(|it| request.inputs.as_ref().is_none_or(|named| named.contains(&it.input)));
         return print_status(global, &changes, flags.all_namespaces);
@@ -63,7 +66,7 @@ pub(crate) async fn run(global: &Global, flags: &Restart) -> Result<Exit, Failur
 
     // Restart the workloads, and print the progress.
     let mut progress = |line: &str| say(&format!("coffer: {}", printable(line)));
-    let reports = restart::roll(client, &request, &options, &mut progress).await;
+    let reports = coffer_restart::roll(client, &request, &options.for_restarts(), &mut progress).await;
     let reports = reports.map_err(|error| trace::failed(&server, &error))?;
     reports.warnings.iter().for_each(|it| progress(it));
 

@@ -7,10 +7,11 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use coffer_control_plane::encryption;
+use coffer_inventory::recent::RecentReads;
+use coffer_inventory::text::quote;
 use coffer_runtime::random::SystemRandom;
 use coffer_store::key::DEFAULT_PREFIX;
-use coffer_trace::text::quote;
-use coffer_trace::{Life, Listing, Options, Overview, RecentReads, Trace, gather};
+use coffer_trace::{Life, Listing, Options, Overview, Trace, gather};
 use coffer_types::random::Random;
 use coffer_ui::{Assessment, Cause, Console, Reports, Session, Settings, Site, Unavailable};
 use serde_json::json;

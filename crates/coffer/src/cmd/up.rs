@@ -7,18 +7,17 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use coffer_auth::authn::{service_account_groups, service_account_username};
+use coffer_auth::ports::UserInfo;
 use coffer_control_plane::{ControlPlane, DataDir, Error, ErrorKind, ServerOptions, certificate};
+use coffer_inventory::text::quote;
 use coffer_keys::escrow::Recipients;
 use coffer_node::NodeConfig;
-use coffer_node::settings::Settings;
 use coffer_runtime::clock::SystemClock;
 use coffer_runtime::random::SystemRandom;
-use coffer_server::authn::{service_account_groups, service_account_username};
-use coffer_server::ports::UserInfo;
-use coffer_server::security::SecurityConfig;
+use coffer_server::access::SecurityConfig;
 use coffer_store::clusters::Clusters;
 use coffer_store::kv::Kv;
-use coffer_trace::text::quote;
 use coffer_types::random::Random;
 use coffer_types::time::Clock;
 use tokio::sync::oneshot;
@@ -322,7 +321,6 @@ async fn start_keys(
 /// Returns the task that runs the node until `stop`. `ready` is cancelled once the node has started.
 fn run_node(
     mut config: NodeConfig,
-    settings: Settings,
     api_server: SocketAddr,
     ready: CancellationToken,
     stop: CancellationToken,
@@ -332,7 +330,7 @@ fn run_node(
     tokio::spawn(async move { registered.await.map(|_| ready.cancel()) });
 
     let url = format!("https://{api_server}");
-    async move { coffer_node::run_with(config, settings, stop).await.map_err(|error| node::failure(&url, &error)) }
+    async move { coffer_node::run(config, stop).await.map_err(|error| node::failure(&url, &error)) }
 }
 
 fn admin() -> UserInfo {

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use coffer_trace::restart::{Action, Change, Phase, Report, Step};
-use coffer_trace::text::printable;
+use coffer_inventory::text::printable;
+use coffer_restart::{Action, Change, Phase, Report, Step};
 
 use crate::print::{Paint, columns};
 

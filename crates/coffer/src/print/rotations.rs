@@ -1,8 +1,8 @@
 //! The list of rotations, and the history of one.
 
+use coffer_inventory::text::{printable, span};
 use coffer_model::annotations::rotation::Rotation;
 use coffer_model::eso::Condition;
-use coffer_trace::text::{printable, span};
 use coffer_types::time::{Timestamp, rfc3339};
 
 use crate::cmd::rotate::list::Item;

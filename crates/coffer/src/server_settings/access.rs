@@ -3,17 +3,18 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use coffer_auth::authn::{FrontProxy, X509};
+use coffer_auth::authz::Abac;
+use coffer_auth::outbound::Services;
 use coffer_config::authentication::{self, OidcFlags};
 use coffer_config::authorization::{self, Authorizer};
 use coffer_config::document::Rejected;
 use coffer_control_plane::WatchedFile;
 use coffer_http::SystemNetwork;
 use coffer_runtime::metrics::Registry;
-use coffer_server::access::{Access, LoadedFile, Services, Stat};
-use coffer_server::authn::{FrontProxy, X509};
-use coffer_server::authz::Abac;
+use coffer_server::access::{LoadedFile, SecurityConfig, Stat};
 use coffer_server::encryption::ConfigFile as _;
-use coffer_server::security::{SecurityConfig, SecurityError};
+use coffer_server::security::SecurityError;
 use coffer_types::random::Random;
 use coffer_types::time::Clock;
 
@@ -34,14 +35,14 @@ pub(crate) fn anonymous(flags: &Apiserver) -> bool {
     wanted
 }
 
-/// Builds the server's authenticators and authorizers from the flags and their files. It contacts no webhook or issuer.
+/// Sets the server's authenticators and authorizers from the flags and their files. It contacts no webhook or issuer.
 pub(crate) async fn load(
     flags: &Apiserver,
-    security: &SecurityConfig,
+    access: &mut SecurityConfig,
     clock: &Arc<dyn Clock>,
     random: &Arc<dyn Random>,
     metrics: &Arc<Registry>,
-) -> Result<Access, Failure> {
+) -> Result<(), Failure> {
     let services = Services {
         clock: clock.clone(),
         random: random.clone(),
@@ -52,7 +53,6 @@ pub(crate) async fn load(
 
     // Apply the flags for service account tokens.
     let AuthenticationFlags { proxy, service_accounts: accounts, .. } = &flags.authentication;
-    let mut access = Access::default();
     access.max_token_expiration = accounts.service_account_max_token_expiration.filter(|max| !max.is_zero());
     access.jwks_uri.clone_from(&accounts.service_account_jwks_uri);
     access.legacy_token_period = Some(accounts.legacy_service_account_token_clean_up_period);
@@ -63,38 +63,30 @@ pub(crate) async fn load(
     }
 
     // Set up the authorizers, the JWT issuers and the webhook that reviews tokens.
-    authorizers(&mut access, &flags.authorization, &services).await?;
-    issuers(&mut access, &flags.authentication, security, &services).await?;
+    authorizers(access, &flags.authorization, &services).await?;
+    issuers(access, &flags.authentication, &services).await?;
     if let Some(kubeconfig) = &flags.authentication.authentication_token_webhook_config_file {
         let version = &flags.authentication.authentication_token_webhook_version;
         let ttl = flags.authentication.authentication_token_webhook_cache_ttl;
-        access
-            .set_token_webhook(kubeconfig, version, ttl, security, &services)
-            .await
-            .map_err(Failure::problem)?;
+        access.set_token_webhook(kubeconfig, version, ttl, &services).await.map_err(Failure::problem)?;
     }
 
     // The token file and the CA bundles are watched, so that the server reloads them.
     if let Some(file) =
         load_watched("--token-auth-file", if_regular_file(flags.token_auth_file.as_deref())).await?
     {
-        let path = file.name.clone();
-        access.reload_tokens(file, security).map_err(|error| {
-            Failure::problem(SecurityError::TokenFile(error)).next(format!(
-                "the lines of --token-auth-file {path} must be: token,user,uid,\"group,group\""
-            ))
-        })?;
+        access.reload_tokens(file);
     }
 
     // Load the CAs that verify the certificates of clients and of an authenticating proxy.
     let clients = authority("--client-ca-file", flags.client_ca_file.as_deref(), clock).await?;
     access.set_authorities(clients, front_proxy(proxy, clock).await?).map_err(Failure::usage)?;
-    Ok(access)
+    Ok(())
 }
 
 /// Configures the authorizers from `--authorization-config`, or else from `--authorization-mode` and its related flags.
 async fn authorizers(
-    access: &mut Access,
+    access: &mut SecurityConfig,
     flags: &AuthorizationFlags,
     services: &Services,
 ) -> Result<(), Failure> {
@@ -138,23 +130,22 @@ fn abac(path: &Path) -> Result<Abac, Failure> {
 
 /// Configures the JWT issuers from `--authentication-config`, or else from the `--oidc-*` flags.
 async fn issuers(
-    access: &mut Access,
+    access: &mut SecurityConfig,
     flags: &AuthenticationFlags,
-    security: &SecurityConfig,
     services: &Services,
 ) -> Result<(), Failure> {
     const CONFLICT: &str = "authentication-config file and oidc-* flags are mutually exclusive";
     const ANONYMOUS: &str = "anonymous: Forbidden: --anonymous-auth flag cannot be set when anonymous field is \
         configured in authentication configuration file";
 
-    // Take the configuration from the file or from the flags. `security.issuers` are the issuers of service account
+    // Take the configuration from the file or from the flags. `access.issuers` are the issuers of service account
     // tokens, which it must not repeat.
     let oidc = oidc(flags.oidc.clone())?;
     let file = load_watched("--authentication-config", flags.authentication_config.as_deref()).await?;
     let config = match &file {
-        None => oidc.configuration(&security.issuers).map_err(Failure::usage)?,
+        None => oidc.configuration(&access.issuers).map_err(Failure::usage)?,
         Some(_) if oidc != OidcFlags::default() => return Err(Failure::usage(CONFLICT)),
-        Some(file) => authentication::parse(file.content.expose(), &security.issuers).map_err(|error| {
+        Some(file) => authentication::parse(file.content.expose(), &access.issuers).map_err(|error| {
             let unreadable = format!("failed to load authentication configuration from file {:?}", file.name);
             match error {
                 Rejected::Decode(_) => rejected(file, &unreadable, &error),
@@ -173,11 +164,11 @@ async fn issuers(
     if config.anonymous.is_some() && flags.anonymous_auth.is_some() {
         return Err(Failure::usage(ANONYMOUS));
     }
-    access.set_authentication(config, file, security, services).map_err(Failure::problem)?;
+    access.set_authentication(config, file, services).map_err(Failure::problem)?;
     if let Some(file) =
         load_watched("--oidc-ca-file", if_regular_file(flags.oidc.oidc_ca_file.as_deref())).await?
     {
-        access.reload_oidc_ca(oidc, file, security, services);
+        access.reload_oidc_ca(oidc, file, services);
     }
     Ok(())
 }

@@ -2,9 +2,9 @@
 
 use std::path::Path;
 
+use coffer_admission::Plugins;
+use coffer_admission::selection::Selection;
 use coffer_config::admission::AdmissionConfiguration;
-use coffer_server::admission::Plugins;
-use coffer_server::admission::selection::Selection;
 use coffer_server::controllers;
 use coffer_server::flags::Review;
 use coffer_server::serve::options::Options;

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::Command;
 
-use coffer_server::admission::selection::{self, Selection};
+use coffer_admission::selection::{self, Selection};
 use coffer_server::flags::{self, Treatment};
 use coffer_server::serve::options::tls_provider;
 use coffer_sim::pages;

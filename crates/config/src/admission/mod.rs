@@ -35,7 +35,6 @@ pub(crate) const CONFIGURABLE: [(&str, &str); 7] = [
 
 /// The validated configuration of all plugins.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct AdmissionConfiguration {
     /// The defaults and exemptions of PodSecurity.
     pub pod_security: pod_security::Configuration,

@@ -11,7 +11,6 @@ use crate::document::{self, Rejected, STRICT_PREFIX};
 
 /// An error or a warning. `Display` prints `FILE:LINE:COLUMN: message`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Finding {
     /// The checked file, or one that it refers to.
     pub file: PathBuf,

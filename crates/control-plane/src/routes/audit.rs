@@ -39,7 +39,6 @@ const RETRY_AFTER_SECONDS: i32 = 5;
 /// One JSON line of an audit's response.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub enum Line {
     /// The audit is still running, and has come this far.
     Progress {

@@ -26,7 +26,6 @@ pub const DEFRAG: &str = "/coffer/v1/actions/defrag";
 /// does not apply.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub enum DefragResult {
     /// The store was rewritten.
     Done(Defragmented),

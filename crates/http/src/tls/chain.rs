@@ -15,7 +15,7 @@ use webpki::{EndEntityCert, Error, KeyUsage};
 use x509_parser::asn1_rs::{Sequence, ToDer};
 use x509_parser::prelude::{FromDer, ParsedExtension, X509Certificate, X509Version};
 
-use crate::HttpsError;
+use crate::TransportError;
 
 /// DER of the field `version` with the value v3.
 const VERSION_3: &[u8] = &[0xa0, 3, 2, 1, 2];
@@ -43,12 +43,12 @@ struct Root {
 
 impl Bundle {
     /// Reads PEM. As in Go, invalid blocks are skipped, but one certificate must remain.
-    pub fn from_pem(pem: &[u8]) -> Result<Self, HttpsError> {
+    pub fn from_pem(pem: &[u8]) -> Result<Self, TransportError> {
         // The iterator repeats some errors forever.
         let blocks = pem.windows(10).filter(|window| window == b"-----BEGIN").count();
         let bundle = Self::from_der(CertificateDer::pem_slice_iter(pem).take(blocks).flatten().collect());
         if bundle.0.is_empty() {
-            return Err(HttpsError::invalid("failed to parse the new certificate, not valid pem data"));
+            return Err(TransportError::invalid("failed to parse the new certificate, not valid pem data"));
         }
         Ok(bundle)
     }

@@ -8,7 +8,7 @@ use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, DigitallySignedStruct, Error, OtherError, SignatureScheme};
 
 use super::{Bundle, PROVIDER, Usage, handshake};
-use crate::HttpsError;
+use crate::TransportError;
 
 /// The system's root certificates. They are loaded on first use, so that plain HTTP and private CAs work on a
 /// machine without any.
@@ -27,7 +27,7 @@ pub struct Trust {
 
 impl Trust {
     /// Trusts a PEM bundle, or the system's roots if there is none.
-    pub fn new(bundle: Option<&[u8]>) -> Result<Self, HttpsError> {
+    pub fn new(bundle: Option<&[u8]>) -> Result<Self, TransportError> {
         let bundle = bundle.map(Bundle::from_pem).transpose()?;
         Ok(Self {
             system_roots: bundle.is_none(),
@@ -49,9 +49,11 @@ impl Trust {
     }
 
     /// Expects `name` in the certificate instead of the host of the URL.
-    pub fn with_server_name(self, name: &str) -> Result<Self, HttpsError> {
-        let name =
-            name.to_owned().try_into().map_err(|_| HttpsError::invalid("the TLS server name is invalid"))?;
+    pub fn with_server_name(self, name: &str) -> Result<Self, TransportError> {
+        let name = name
+            .to_owned()
+            .try_into()
+            .map_err(|_| TransportError::invalid("the TLS server name is invalid"))?;
         Ok(Self { server_name: Some(name), ..self })
     }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use coffer_http::tls::{Trust, client_config};
 use coffer_http::{
-    CertificateFailure, ErrorKind, HttpsError, Tls, TlsFailure, Transport, TransportError, client_builder,
+    CertificateFailure, ErrorKind, Tls, TlsFailure, Transport, TransportError, client_builder,
 };
 use coffer_sim::peers::free_port;
 use rcgen::{CertificateParams, DnType, KeyPair};
@@ -174,5 +174,4 @@ async fn an_error_keeps_its_source_and_its_message_but_not_its_url() {
     assert!(!format!("{error:?}").contains("hunter2"), "{error:?}");
     let message = error.to_string();
     assert!(message.starts_with("client error (Connect): tcp connect error: "), "{message}");
-    assert_eq!(HttpsError::from(error), HttpsError::Unreachable(message));
 }

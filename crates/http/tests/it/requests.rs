@@ -1,7 +1,7 @@
 //! Limits, redirects and errors.
 
 use coffer_http::{
-    Answer, BODY_LIMIT, BodyGate, DEADLINE, ErrorKind, HttpsError, Transport, redact_url, request_url,
+    Answer, BODY_LIMIT, BodyGate, DEADLINE, ErrorKind, Transport, TransportError, redact_url, request_url,
 };
 use coffer_sim::mocks::MockServer;
 
@@ -13,22 +13,32 @@ fn direct() -> Https {
 
 #[tokio::test]
 async fn a_body_may_reach_the_limit_but_not_exceed_it() {
-    for (size, expected) in [(BODY_LIMIT, Ok(BODY_LIMIT)), (BODY_LIMIT + 1, Err(HttpsError::TooLarge))] {
+    for (size, expected) in [(BODY_LIMIT, Ok(BODY_LIMIT)), (BODY_LIMIT + 1, Err(ErrorKind::TooLarge))] {
         let server = MockServer::http(always(Response::new(200, vec![0; size])));
-        assert_eq!(direct().send(get(server.url())).await.map(|response| response.body.len()), expected);
+        assert_eq!(
+            direct()
+                .send(get(server.url()))
+                .await
+                .map(|response| response.body.len())
+                .map_err(|it| it.kind()),
+            expected
+        );
     }
 }
 
 #[tokio::test]
 async fn a_gate_sees_the_announced_size_and_can_reject_the_body() {
     let server = MockServer::http(always(Response::new(200, vec![0; 1_000_000])));
-    for (limit, expected) in [(1_000_000, Ok(1_000_000)), (999_999, Err(HttpsError::TooLarge))] {
+    for (limit, expected) in [(1_000_000, Ok(1_000_000)), (999_999, Err(ErrorKind::TooLarge))] {
         let (sender, sizes) = std::sync::mpsc::channel();
         let mut request = get(server.url());
         request
             .extensions_mut()
             .insert(BodyGate::new(move |size| sender.send(size).is_ok() && size <= limit));
-        assert_eq!(direct().send(request).await.map(|response| response.body.len()), expected);
+        assert_eq!(
+            direct().send(request).await.map(|response| response.body.len()).map_err(|it| it.kind()),
+            expected
+        );
         assert_eq!(sizes.recv(), Ok(1_000_000));
     }
 }
@@ -42,13 +52,13 @@ async fn a_silent_server_times_out() {
     let request = get(&format!("http://{}", listener.local_addr().unwrap()));
     let (result, ()) = tokio::join!(biased; client.exchange(request), async { clock.advance(DEADLINE) });
     let error = result.err().unwrap();
-    assert_eq!((error.kind(), error.into()), (ErrorKind::Deadline, HttpsError::TimedOut(30)));
+    assert_eq!((error.kind(), &*error.to_string()), (ErrorKind::Deadline, "no response within 30 s"));
 }
 
 #[tokio::test]
 async fn a_redirect_is_visible_but_not_followed() {
     let server = MockServer::http(always(Response::new(307, "").header("location", "/next")));
-    assert_eq!(direct().send(get(server.url())).await.err(), Some(HttpsError::Redirect(307)));
+    assert_eq!(direct().send(get(server.url())).await.err().map(|it| it.kind()), Some(ErrorKind::Redirect));
     let response = direct().exchange(get(server.url())).await.unwrap();
     let target = response.redirect(get(server.url()).uri()).unwrap().unwrap();
     assert_eq!(target.to_string(), format!("{}/next", server.url()));

@@ -5,7 +5,7 @@ pub mod reduced;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use coffer_model::ObjectRef;
-use coffer_runtime::api::{ApiError, EVENTS, ObjectKey, Resource, percent_encode};
+use coffer_runtime::api::{ApiError, EVENTS, ObjectKey, PODS, Resource, percent_encode};
 use coffer_types::time::{Clock, Timestamp};
 use futures::StreamExt as _;
 use kube::Client;
@@ -230,7 +230,7 @@ impl Inventory {
                 pod.workload = owner;
             }
             pod.ignored_secrets = self.ignored_secrets.get(&pod.workload).cloned().unwrap_or_default();
-            let controller = (pod.workload.kind != kinds::PODS.kind).then(|| pod.workload.clone());
+            let controller = (pod.workload.kind != PODS.kind).then(|| pod.workload.clone());
             for workload in controller.into_iter().chain(pod.cron_job()) {
                 self.members.entry(workload).or_default().push(index);
             }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use coffer_model::ObjectRef;
 use coffer_model::annotations::login::IGNORED_SECRETS;
-use coffer_runtime::api::{ObjectKey, Resource};
+use coffer_runtime::api::{ObjectKey, PODS, Resource};
 use coffer_types::time::Timestamp;
 
 use crate::external::External;
@@ -202,7 +202,7 @@ impl Reduced {
             Role::Node { name, .. } => Some(Context::Node(name)),
             Role::FailedMount { pod_uid, .. } => Some(Context::Mounts(pod_uid)),
             Role::ReplicaSet(set) => Some(Context::Controller(&set.0)),
-            Role::Pod(pod) if pod.workload.kind != kinds::PODS.kind => Some(Context::family(&pod.workload)),
+            Role::Pod(pod) if pod.workload.kind != PODS.kind => Some(Context::family(&pod.workload)),
             Role::Pod(_) | Role::External(..) | Role::Unverified(_) | Role::None => self.relays(),
         }
     }
@@ -252,7 +252,7 @@ mod tests {
             "spec": {"replicas": "two", "strategy": [], "template": {"spec": spec}}});
 
         let mut inventory = Inventory::with_all_uses();
-        inventory.add(&kinds::PODS, &serde_json::from_value(pod).unwrap());
+        inventory.add(&PODS, &serde_json::from_value(pod).unwrap());
         inventory.add(&kinds::DEPLOYMENTS, &serde_json::from_value(workload).unwrap());
 
         assert_eq!(inventory.users(&ObjectKey::new("ns", "db")).len(), 1);

@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use coffer_runtime::api::ObjectKey;
+use coffer_runtime::api::{ObjectKey, PODS};
 use parking_lot::Mutex;
 
 use crate::cluster::Inventory;
@@ -22,7 +22,7 @@ impl NodeCaches {
     /// Updates which nodes may cache an earlier, immutable version of `subject`, from the pods in `inventory`. It does
     /// nothing unless all pods were listed, because a node would otherwise seem to have none.
     pub fn note(&self, subject: &Subject, inventory: &Inventory) {
-        if !inventory.searched.is_empty() && inventory.failure(&kinds::PODS).is_none() {
+        if !inventory.searched.is_empty() && inventory.failure(&PODS).is_none() {
             let users = inventory.users_of(subject.kind, &subject.key);
             self.0.lock().entry((subject.kind, subject.key.clone())).or_default().update(subject, &users);
         }

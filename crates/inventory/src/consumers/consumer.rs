@@ -43,7 +43,6 @@ pub struct Consumer {
 
 impl Consumer {
     /// Whether the verdict is that of the pod's health, which is worse than the state of its value.
-    #[doc(hidden)]
     pub fn is_unhealthy(&self) -> bool {
         self.state.verdict() < self.verdict && self.evidence == Evidence::Pod
     }

@@ -13,7 +13,6 @@ use crate::verdict::{State, Verdict};
 
 /// The times of one consuming pod, in RFC 3339.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
-#[non_exhaustive]
 pub struct PodStart {
     /// The pod's name.
     pub pod: String,

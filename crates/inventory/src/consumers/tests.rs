@@ -1,5 +1,6 @@
 //! Verdicts from times and pod specs. Times are seconds after the Secret's creation.
 
+use coffer_runtime::api::PODS;
 use coffer_runtime::clock::SystemClock;
 use coffer_types::time::Timestamp;
 use serde_json::{Value as Json, json};
@@ -7,7 +8,6 @@ use serde_json::{Value as Json, json};
 use super::caches::NodeCaches;
 use super::settings::KUBELET_SYNC_PERIOD;
 use super::*;
-use crate::kinds::PODS;
 use crate::pod::uses;
 use crate::text::time;
 

@@ -49,7 +49,6 @@ pub struct Source {
 /// One remote value.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Entry {
     /// The key of the Secret, or "*" if the remote value decides the keys.
     pub key: String,
@@ -66,32 +65,25 @@ pub struct Entry {
     /// Whether `store` is a generator.
     pub generated: bool,
     /// The object that `store` describes.
-    #[doc(hidden)]
     #[serde(skip)]
     pub origin: Option<ObjectRef>,
     /// The remote key, or "" for a search or a generator.
-    #[doc(hidden)]
     #[serde(skip)]
     pub path: String,
     /// The path and the name pattern of a `find` that has at least one of them.
-    #[doc(hidden)]
     #[serde(skip)]
     pub find: Option<(String, String)>,
     /// Whether the ExternalSecret names a version.
-    #[doc(hidden)]
     #[serde(skip)]
     pub pinned: bool,
     /// For an entry that pins a version, whether the Secret would be the same without the pins. Only a trace that waits
     /// for the Secret to become current sets it.
-    #[doc(hidden)]
     #[serde(skip)]
     pub newest: Option<Verdict>,
     /// Whether the template of its ExternalSecret receives a value that the user has named as an old one.
-    #[doc(hidden)]
     #[serde(skip)]
     pub renders_old_value: bool,
     /// Its position in the ExternalSecret.
-    #[doc(hidden)]
     #[serde(skip)]
     pub position: Option<EntryPath>,
 }

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use coffer_runtime::api::Resource;
 use coffer_runtime::pages::Pages;
-pub use coffer_runtime::pages::decode;
+use coffer_runtime::pages::decode;
 use coffer_types::SecretBytes;
 use coffer_types::time::Timestamp;
 use jiff::fmt::rfc2822::DateTimeParser;

@@ -33,12 +33,10 @@ pub enum SearchResult {
 }
 
 impl Search {
-    #[doc(hidden)]
     pub fn new(resource: &'static str, namespace: &str, listed: Result<(), Error>) -> Self {
         Self::after(resource, namespace, listed.map_err(ApiError::from))
     }
 
-    #[doc(hidden)]
     pub fn after(resource: &'static str, namespace: &str, listed: Result<(), ApiError>) -> Self {
         let (result, message) = match listed {
             Ok(()) => (SearchResult::Searched, String::new()),

@@ -7,13 +7,14 @@ pub mod uses;
 
 use coffer_model::ObjectRef;
 use coffer_model::annotations::report::{self, ConsumerKind, Report};
+use coffer_runtime::api::PODS;
 
 use self::health::Health;
 use self::spec::PodSpec;
 use self::status::{ContainerStatus, PodStatus, State};
 use self::uses::{Use, UseKind};
 use crate::input::InputKind;
-use crate::kinds::{CRON_JOBS, DEPLOYMENTS, JOBS, PODS, REPLICA_SETS};
+use crate::kinds::{CRON_JOBS, DEPLOYMENTS, JOBS, REPLICA_SETS};
 use crate::object::{Condition, Object, filled, second};
 
 /// A pod, reduced to its uses of Secrets and ConfigMaps, the times of its containers, and its health.

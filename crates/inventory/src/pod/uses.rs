@@ -14,7 +14,6 @@ use crate::input::{Input, InputKind};
 
 /// How a pod uses a Secret.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum UseKind {
     /// A container's variables.
     #[default]
@@ -30,7 +29,6 @@ pub enum UseKind {
 }
 
 impl UseKind {
-    #[doc(hidden)]
     pub fn name(self) -> &'static str {
         match self {
             Self::Environment => "environment",
@@ -42,7 +40,6 @@ impl UseKind {
     }
 
     /// The name of this kind of use followed by `place`, such as `environment app`. See [`Use::place`].
-    #[doc(hidden)]
     pub fn at(self, place: &str) -> String {
         format!("{} {place}", self.name()).trim_end().to_owned()
     }

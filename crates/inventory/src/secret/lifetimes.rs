@@ -133,7 +133,6 @@ pub fn finding(expiry: i64, now: Timestamp) -> Option<String> {
 /// The evidence of a credential's age.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub enum Basis {
     /// The time is that at which the store created the version.
     Store,

@@ -26,7 +26,6 @@ pub const MAX_UNPACKED_BYTES: u64 = 16 << 30;
 
 /// Why a backup cannot be read. No message quotes stored data.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum BackupError {
     /// Reading or unpacking failed.
     #[error(transparent)]

@@ -26,7 +26,6 @@ pub struct Collection {
 /// One key of a [`Collection`], without its secret.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Listed {
     /// `key_3` or `aescbc/key1`.
     pub name: String,

@@ -18,7 +18,6 @@ use crate::objects::{list, text};
 
 /// Copies the Leases that hold the nodes' escrowed keys to an etcd key that is not encrypted at rest. A backup needs
 /// that if the Leases are encrypted with the very keys that they hold. Any number of processes may run a copier.
-#[non_exhaustive]
 pub struct Copier {
     api: Api,
     kv: Arc<dyn Kv>,

@@ -37,7 +37,6 @@ impl FromStr for Recipient {
 
 /// Whether and to whom a file of exported keys is encrypted.
 #[derive(Clone)]
-#[non_exhaustive]
 pub enum Protection {
     /// The export is encrypted so that each of these recipients can decrypt it. There must be at least one.
     Age(Vec<Recipient>),

@@ -28,7 +28,6 @@ const MOST_KEYS_IN_PART: usize = 200;
 
 /// Keeps a node's encryption keys in a Lease, encrypted to age recipients, so that every backup of etcd contains them.
 /// This copy is the node's escrow.
-#[non_exhaustive]
 pub struct Keeper {
     api: Api,
     node: String,

@@ -58,7 +58,6 @@ pub(super) fn leases_path(root: &str) -> String {
 /// The values of a backup that may hold an escrow, which is a node's encryption keys encrypted with age. They are
 /// collected for every etcd prefix.
 #[derive(Default)]
-#[non_exhaustive]
 pub struct Escrows {
     /// The newest record of each key.
     values: BTreeMap<String, Newest>,

@@ -12,7 +12,6 @@ use crate::key_file::layout::{KeyId, distinct};
 /// keys). A stored value only names its key, so only a recovery proves it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Summary {
     /// The age public keys whose identities decrypt the most of the needed keys. Empty if the escrow names none.
     pub recipients: Vec<String>,

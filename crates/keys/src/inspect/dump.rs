@@ -9,7 +9,6 @@ use super::{Opened, Stored, decode_object, explain, identify};
 
 /// One key and its value.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Dumped {
     /// The etcd key; empty if neither the input nor the caller names it.
     pub etcd_key: String,
@@ -19,7 +18,6 @@ pub struct Dumped {
 
 /// Why the input does not contain the one value that is wanted.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum DumpError {
     /// There is no value.
     #[error("it contains no value; etcdctl prints none for a key that does not exist")]

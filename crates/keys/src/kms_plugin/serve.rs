@@ -57,7 +57,6 @@ pub async fn serve(listener: UnixListener, backend: Arc<dyn Backend>, stop: Canc
 
 /// A KMS v2 plugin for API servers, with health checks and metrics. Clones share them.
 #[derive(Clone)]
-#[non_exhaustive]
 pub struct Plugin {
     backend: Arc<dyn Backend>,
     clock: Arc<dyn Clock>,

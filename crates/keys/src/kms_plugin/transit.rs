@@ -15,18 +15,18 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use client::Client;
 use coffer_crypto::kms::{Annotations, KmsEncrypted};
-use coffer_http::{HttpsError, Network as _, Proxies, SystemNetwork, Tls, redact_url};
+use coffer_http::{Network as _, Proxies, SystemNetwork, Tls, TransportError, redact_url};
 use coffer_runtime::reload::Reloading;
 use coffer_types::SecretBytes;
 use coffer_types::time::{Clock, Timestamp};
-use serde_json::{Value, json};
-
-use super::{Backend, BackendError};
-use client::Client;
 pub use login::AppRole;
 use login::Source;
+use serde_json::{Value, json};
 use session::Session;
+
+use super::{Backend, BackendError};
 
 /// The settings that select a key in a transit engine.
 pub struct TransitConfig {
@@ -67,7 +67,7 @@ pub enum TransitError {
     Token(String),
     /// The CA is invalid.
     #[error(transparent)]
-    Tls(HttpsError),
+    Tls(TransportError),
 }
 
 /// A [`Backend`] that encrypts and decrypts through a transit engine.

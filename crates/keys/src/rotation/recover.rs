@@ -47,7 +47,6 @@ pub struct Sources {
 /// The EncryptionConfiguration that was rebuilt for a backup, and what it can decrypt.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Recovered {
     /// The recovered EncryptionConfiguration, as YAML.
     #[serde(skip)]
@@ -77,7 +76,6 @@ pub struct Recovered {
 
 /// A KMS plugin that has to run before an API server can use the configuration.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-#[non_exhaustive]
 pub struct Plugin {
     /// The plugin's name, in the form `kms/NAME`.
     pub name: String,

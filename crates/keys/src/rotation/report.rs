@@ -26,7 +26,6 @@ const NAMED_KEYS: usize = 5;
 
 /// The key manager's current activity.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum Phase {
     /// No manager has acted on the latest settings, request or role.
     #[default]
@@ -56,7 +55,6 @@ pub enum Phase {
 /// The output of `coffer keys status`.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Report {
     /// Whether the key manager last ran as the Active or the Standby.
     pub role: Option<Role>,
@@ -120,7 +118,6 @@ pub struct Report {
 /// The settings and measurements of derived keys.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Pairing {
     /// The name that sites which derive the same keys share.
     pub group: String,
@@ -143,7 +140,6 @@ pub struct Pairing {
 /// One API server.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Node {
     /// The node's name.
     pub name: String,
@@ -162,7 +158,6 @@ pub struct Node {
 /// One key of the nodes' files, and its use.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-#[non_exhaustive]
 pub struct Key {
     /// The key's name, such as `key_3`, `aescbc/key1` or `identity`.
     pub name: String,
@@ -180,7 +175,6 @@ pub struct Key {
 
 /// The progress of a migration.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-#[non_exhaustive]
 pub struct Migration {
     /// `Processing`, `Success` or `Failed`; empty before the first migration.
     pub state: String,
@@ -195,7 +189,6 @@ pub struct Migration {
 /// The output of `coffer keys plan`: the effect of a rotation or rollback.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Preview {
     /// The new write key.
     pub key: String,

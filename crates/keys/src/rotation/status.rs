@@ -128,7 +128,6 @@ impl Migration {
 /// One aspect of the manager's health. `True` is always the healthy status.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-#[non_exhaustive]
 pub struct Condition {
     /// The name of the condition, such as `Reconciled`.
     #[serde(rename = "type")]
@@ -146,7 +145,6 @@ pub struct Condition {
 /// One past event of key rotation, as the status lists it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct HistoryEntry {
     /// The time of the transition.
     pub time: Timestamp,

@@ -32,7 +32,6 @@ const POLL: Duration = Duration::from_millis(50);
 
 /// The etcd keys in which the two sites differ in one way, such as those that the Standby lacks.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
-#[non_exhaustive]
 pub struct Finding {
     /// The number of such keys.
     pub count: usize,
@@ -68,7 +67,6 @@ impl Finding {
 /// The result of comparing the Active's etcd (the source) with the Standby's (the target).
 #[derive(Debug, Clone, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Differences {
     /// Whether the check found neither a difference nor a problem.
     pub consistent: bool,

@@ -18,7 +18,6 @@ use super::{Error, Link, Side};
 
 /// The evidence that the Standby can decrypt a value.
 #[derive(Clone)]
-#[non_exhaustive]
 pub enum KeyProof {
     /// The key managers of both sites publish digests of their keys, which are compared.
     Published,

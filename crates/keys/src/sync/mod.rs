@@ -83,7 +83,6 @@ pub struct Link {
 
 /// Why replication or a check stopped. Never contains a value.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum Error {
     /// A request to the source failed.
     #[error("the source etcd failed: {0}")]

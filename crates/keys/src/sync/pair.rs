@@ -68,7 +68,6 @@ impl Keyring {
 
 /// Why the replicator cannot copy some values to the Standby, or why a failover would be unsafe.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum Reason {
     /// The sites have different root secrets to derive keys from, or different keys of one name.
     KeyCheckMismatch,
@@ -175,7 +174,6 @@ pub struct StandbyReport {
 /// next to the fields of the [`StandbyReport`].
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct KmsReport {
     /// The KMS key ID under which the Standby's copy of the test Secret is encrypted.
     pub key_id: String,

@@ -52,7 +52,6 @@ impl FromStr for PlanId {
 /// What a full copy would do to an etcd key of the Standby that is not proven to have come from the Active.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "kebab-case")]
-#[non_exhaustive]
 pub enum Harm {
     /// An etcd key of the target that was not replicated from this source gets the source's value.
     Overwrite,
@@ -113,7 +112,6 @@ impl Harm {
 /// What a full copy would overwrite or delete in the target, and whether that needs approval.
 #[derive(Debug, Clone, Serialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Plan {
     /// The value for `--approve`.
     pub id: String,

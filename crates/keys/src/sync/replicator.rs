@@ -32,7 +32,6 @@ const REFUSAL_BACKOFF: u32 = 60;
 
 /// The settings of a [`Replicator`].
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct Options {
     /// The name under which the replicator claims the target. It must be different for every process.
     pub identity: String,

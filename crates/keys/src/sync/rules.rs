@@ -57,7 +57,6 @@ const MAX_RULE_BYTES: usize = 1 << 20;
 /// The kinds of replication rules, from the highest precedence to the lowest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-#[non_exhaustive]
 pub enum RuleKind {
     /// Never copy this key.
     IgnoreEqual,
@@ -90,7 +89,6 @@ impl RuleKind {
 
 /// A rule that includes etcd keys in replication or excludes them. It is one line of a rule file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-#[non_exhaustive]
 pub struct Rule {
     /// Whether the rule syncs or ignores, and whether it matches one key or a prefix.
     pub kind: RuleKind,
@@ -139,7 +137,6 @@ impl Rule {
 
 /// Whether a key is replicated, and why.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
-#[non_exhaustive]
 pub struct Decision<'a> {
     /// Whether the key is replicated.
     pub replicated: bool,

@@ -13,7 +13,6 @@ use coffer_lang::cel::libraries::authorizer::{
 };
 use coffer_lang::cel::libraries::quantity::Quantity;
 use coffer_lang::cel::libraries::semver::Semver;
-use coffer_lang::cel::libraries::url::Url;
 use coffer_lang::cel::libraries::{Cidr, Format, Ip};
 use coffer_lang::cel::program::Budget;
 use coffer_lang::cel::times;
@@ -22,6 +21,7 @@ use coffer_lang::cel::value::{Entries, Map, Value};
 use coffer_lang::field_selector::FieldSelector;
 use coffer_lang::label_selector::LabelSelector;
 use coffer_types::codec::quantity;
+use coffer_types::go::url::Url;
 use serde_json::Value as Json;
 
 /// A request with upstream's result.

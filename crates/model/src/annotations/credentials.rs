@@ -27,7 +27,6 @@ pub const STATE_FINALIZER: &str = "generatorstate.externalsecrets.io/finalizer";
 /// A credential that is valid for a namespace, and has no record in this cluster. Another cluster may be using it.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Leftover {
     /// The credential's name on the server.
     pub name: String,
@@ -59,7 +58,6 @@ impl Leftover {
 
 /// Why the credential of a GeneratorState could not be revoked so far.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct FailedRevocation {
     /// The cause and the remedy.
     pub message: String,
@@ -90,14 +88,6 @@ pub fn is_copy(state: &ObjectMeta) -> bool {
     })
 }
 
-/// Whether a GeneratorState is that of a credential which a deleted ExternalSecret has delivered to the Secret `name`.
-#[deprecated(note = "use `coffer_operator::rotation_requests::Scope::of_emergency`")]
-pub fn is_left_in(state: &ObjectMeta, name: &str) -> bool {
-    let has_owner =
-        state.deletion_timestamp.is_none() && state.owner_references.iter().flatten().next().is_some();
-    !has_owner && note(state).is_some_and(|note| note["holder"]["secret"] == name)
-}
-
 fn note(state: &ObjectMeta) -> Option<Json> {
     serde_json::from_str(state.annotations.as_ref()?.get(NOTE)?).ok()
 }
@@ -109,7 +99,6 @@ pub fn annotation(name: &str) -> String {
 
 /// The credentials that one ExternalSecret has put into a Secret.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Credentials {
     /// The name of the companion Secret, or "". Renewals are recorded only there.
     #[serde(default, skip_serializing_if = "String::is_empty")]
@@ -121,7 +110,6 @@ pub struct Credentials {
 
 /// The lifetime of one credential in a Secret, and what is needed to revoke it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Credential {
     /// When the credential was issued, or when an undo restored it.
     #[serde(with = "time")]
@@ -145,7 +133,6 @@ pub struct Credential {
 
 /// How long a credential is valid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Term {
     /// When the credential expires unless it is renewed.
     #[serde(with = "time")]

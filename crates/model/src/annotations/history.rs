@@ -8,7 +8,6 @@ use super::time;
 
 /// The delivery of one generation, and what became of it.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct Entry {
     /// The number of the generation.
     pub generation: u64,
@@ -34,7 +33,6 @@ pub struct Entry {
 
 /// The cause of a new generation.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub enum Trigger {
     /// The record begins with it.
     First,
@@ -59,7 +57,6 @@ pub enum Trigger {
 
 /// The result of one rotation.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub enum Outcome {
     /// It has not ended.
     #[default]

@@ -26,7 +26,6 @@ const MAX_DELAY: i64 = 60;
 
 /// The latest time at which a key can have changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Change {
     /// The time by the API server's clock, in whole seconds.
     pub time: Timestamp,

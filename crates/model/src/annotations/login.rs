@@ -37,7 +37,6 @@ pub fn ignores_secret(annotations: &crate::Labels, secret: &str) -> bool {
 
 /// The result of the login check that ran just before the target got its values.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Checked {
     /// The server has accepted the new values.
     Accepted,

@@ -6,7 +6,6 @@ use serde::{Deserialize, Serialize};
 /// The operator's record of one request.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Receipt {
     /// The value of the ExternalSecret's annotation `force-sync`, up to 100 characters.
     pub id: String,
@@ -21,7 +20,6 @@ pub struct Receipt {
 
 /// The state of a request.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub enum RequestOutcome {
     /// Its refresh has not succeeded yet.
     #[default]

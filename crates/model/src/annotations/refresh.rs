@@ -8,7 +8,6 @@ use crate::secret::Secret;
 
 /// What a Secret records about the refresh that wrote it.
 #[derive(Default, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Record {
     /// The UID of the ExternalSecret that wrote the Secret.
     pub uid: String,
@@ -54,7 +53,6 @@ impl Record {
 
 /// Where in a Secret's data the values of one generator entry are stored.
 #[derive(Default, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Generated {
     /// The identity that distinguishes this generator entry from the others.
     pub generator: String,

@@ -75,7 +75,6 @@ pub fn is_paused(annotations: &BTreeMap<String, String>) -> bool {
 
 /// The namespace and kind in an item of [`Rotation::holders`], which is stored as `[NAMESPACE:]KIND/NAME`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct HolderName<'a> {
     /// The holder's namespace, if it is not that of the rotation.
     pub namespace: Option<&'a str>,
@@ -110,7 +109,6 @@ impl<'a> HolderName<'a> {
 /// The first stage of a rotation that has not ended.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub enum Stage {
     /// The new credential is being requested and checked.
     #[default]
@@ -154,7 +152,6 @@ impl fmt::Display for Stage {
 /// What has become of a generation.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub enum Fate {
     /// The target has it.
     #[default]
@@ -222,7 +219,6 @@ impl Undone {
 /// One set of values that the target has had.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Generation {
     /// The generation's number, counting from 1.
     pub number: u64,
@@ -369,7 +365,6 @@ impl Generation {
 /// Something that a person should know about a workload of the rotation's own namespace.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct ConsumerWarning {
     /// The workload, as `KIND/NAME`.
     pub workload: String,
@@ -387,7 +382,6 @@ impl ConsumerWarning {
 /// The record of the latest rotation of one ExternalSecret, which its companion stores. It contains no secret value.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Rotation {
     /// The name of the Secret that the ExternalSecret writes.
     pub target: String,

@@ -9,7 +9,6 @@ use super::time;
 /// A credential that was revoked, and is revoked again if a restore of its server brings it back.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Revocation {
     /// The `spec.state` of the credential's GeneratorState, which identifies it on the server. It contains no secret.
     pub mark: Json,
@@ -30,7 +29,6 @@ pub struct Revocation {
 /// Why an emergency rotation could not run if one were requested now.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub enum EmergencyObstacle {
     /// The generator cannot log in as the administrator or cannot issue, for this reason.
     Administrator(String),

@@ -9,7 +9,6 @@ use serde::{Deserialize, Serialize};
 /// An empty string stands for what the server or the cluster does not show.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Client {
     /// The name of the login's GeneratorState. It is empty for a login that Coffer has not issued, and does not revoke.
     #[serde(skip_serializing_if = "String::is_empty")]

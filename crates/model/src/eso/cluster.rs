@@ -10,7 +10,6 @@ use crate::{Labels, Selector};
 /// The ExternalSecret and the namespaces that receive it.
 #[derive(Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct ClusterExternalSecretSpec {
     #[schemars(with = "super::external_secret::Spec")]
     pub external_secret_spec: Json,
@@ -33,7 +32,6 @@ pub struct ClusterExternalSecretSpec {
 /// The PushSecret and the namespaces that receive it.
 #[derive(Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct ClusterPushSecretSpec {
     #[schemars(with = "super::push_secret::Spec")]
     pub push_secret_spec: Json,
@@ -51,7 +49,6 @@ pub struct ClusterPushSecretSpec {
 /// Metadata of the created objects.
 #[derive(Default, Deserialize, JsonSchema)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct ChildMetadata {
     /// Replaces all their labels.
     pub labels: Labels,
@@ -62,7 +59,6 @@ pub struct ChildMetadata {
 /// The namespaces that have the ExternalSecret.
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct ClusterExternalSecretStatus {
     /// Current name of the ExternalSecrets.
     #[serde(skip_serializing_if = "String::is_empty")]
@@ -77,7 +73,6 @@ pub struct ClusterExternalSecretStatus {
 /// The namespaces that have the PushSecret.
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct ClusterPushSecretStatus {
     /// Current name of the PushSecrets.
     #[serde(skip_serializing_if = "String::is_empty")]
@@ -90,7 +85,6 @@ pub struct ClusterPushSecretStatus {
 
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Namespaces {
     /// Namespaces in which the object is not ready, is held back, or could not be written or deleted.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -101,7 +95,6 @@ pub struct Namespaces {
 }
 
 #[derive(Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct Failure {
     /// Name of the namespace.
     pub namespace: String,

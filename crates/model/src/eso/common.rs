@@ -8,18 +8,15 @@ use serde_json::json;
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize, JsonSchema)]
 #[schemars(extend("minLength" = 1, "maxLength" = 253))]
 #[schemars(extend("pattern" = r"^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$"))]
-#[non_exhaustive]
 pub struct Name(pub String);
 
 /// The name of a namespace.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize, JsonSchema)]
 #[schemars(extend("minLength" = 1, "maxLength" = 63, "pattern" = "^[a-z0-9]([-a-z0-9]*[a-z0-9])?$"))]
-#[non_exhaustive]
 pub struct NamespaceName(pub String);
 
 /// The kind of a store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub enum StoreKind {
     #[default]
     SecretStore,
@@ -28,7 +25,6 @@ pub enum StoreKind {
 
 /// Replaces the matches of a regular expression in each key.
 #[derive(Debug, Clone, PartialEq, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct RegexpRewrite {
     /// A regular expression in Go's syntax.
     pub source: String,
@@ -38,7 +34,6 @@ pub struct RegexpRewrite {
 
 /// Computes each key with a template.
 #[derive(Debug, Clone, PartialEq, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct TransformRewrite {
     /// A Go template in which `.value` is the current key.
     pub template: String,
@@ -47,7 +42,6 @@ pub struct TransformRewrite {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 #[schemars(extend("required" = ["status", "type"]))]
-#[non_exhaustive]
 pub struct Condition {
     /// Name of the condition.
     #[serde(rename = "type")]

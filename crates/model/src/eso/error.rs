@@ -2,7 +2,6 @@
 
 /// A spec violates a rule. The messages are ESO's where it has one, and contain no secret value.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum SpecError {
     /// `refreshInterval` is not a duration.
     #[error("invalid refreshInterval: {0}")]

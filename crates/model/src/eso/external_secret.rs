@@ -28,7 +28,6 @@ pub const IMMUTABLE_KEPT: &str =
 /// The values to read and the Secret to write.
 #[derive(Debug, Clone, PartialEq, Default, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Spec {
     /// The store for entries that have no sourceRef.
     pub secret_store_ref: Option<StoreRef>,
@@ -50,7 +49,6 @@ pub struct Spec {
 /// A store to read from.
 #[derive(Debug, Clone, PartialEq, Default, Deserialize, JsonSchema)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct StoreRef {
     #[schemars(with = "Name")]
     pub name: String,
@@ -62,7 +60,6 @@ pub struct StoreRef {
 /// The object that receives the values.
 #[derive(Debug, Clone, PartialEq, Default, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Target {
     /// Defaults to the name of the ExternalSecret.
     #[schemars(with = "Name")]
@@ -85,7 +82,6 @@ pub struct Target {
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 #[schemars(extend("required" = ["apiVersion", "kind"]))]
-#[non_exhaustive]
 pub struct Manifest {
     /// Group and version of the target.
     #[schemars(length(min = 1))]
@@ -98,7 +94,6 @@ pub struct Manifest {
 #[derive(Debug, Clone, PartialEq, Default, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 #[schemars(extend("required" = ["secretKey", "remoteRef"]))]
-#[non_exhaustive]
 pub struct Data {
     /// The key that receives the value.
     #[schemars(schema_with = "common::key")]
@@ -111,7 +106,6 @@ pub struct Data {
 #[derive(Debug, Clone, PartialEq, Default, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 #[schemars(extend("required" = ["key"]))]
-#[non_exhaustive]
 pub struct RemoteRef {
     /// Name or path of the remote secret.
     pub key: String,
@@ -134,7 +128,6 @@ pub struct RemoteRef {
 #[derive(Debug, Clone, PartialEq, Default, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 #[schemars(extend("minProperties" = 1, "maxProperties" = 1))]
-#[non_exhaustive]
 pub struct SourceRef {
     pub store_ref: Option<StoreRef>,
     pub generator_ref: Option<GeneratorRef>,
@@ -142,7 +135,6 @@ pub struct SourceRef {
 
 #[derive(Debug, Clone, PartialEq, Default, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct DataFrom {
     /// Reads one structured value and makes a key of each member.
     pub extract: Option<RemoteRef>,
@@ -155,7 +147,6 @@ pub struct DataFrom {
 /// Reads every remote secret that matches.
 #[derive(Debug, Clone, PartialEq, Default, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Find {
     /// Limits the search to this prefix.
     pub path: Option<String>,
@@ -173,7 +164,6 @@ pub struct Find {
 /// Matches by name.
 #[derive(Debug, Clone, PartialEq, Default, Deserialize, JsonSchema)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct FindName {
     /// An unanchored regular expression in Go's syntax.
     pub regexp: String,
@@ -181,7 +171,6 @@ pub struct FindName {
 
 #[derive(Debug, Clone, PartialEq, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub enum Rewrite {
     Merge(Merge),
     Regexp(RegexpRewrite),
@@ -191,7 +180,6 @@ pub enum Rewrite {
 /// Combines values that are JSON objects.
 #[derive(Debug, Clone, PartialEq, Default, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Merge {
     /// The key that receives the result of the JSON strategy.
     #[schemars(extend("default" = "", "x-keep-default" = true))]
@@ -212,7 +200,6 @@ pub struct Merge {
 /// The result of the last sync.
 #[derive(Debug, Clone, PartialEq, Default, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Status {
     /// Start of the last successful sync.
     #[serde(deserialize_with = "timestamp")]

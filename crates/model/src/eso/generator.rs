@@ -52,7 +52,6 @@ pub fn group_of(kind: &str) -> &'static str {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 #[schemars(extend("required" = ["kind", "name"]))]
-#[non_exhaustive]
 pub struct GeneratorRef {
     /// Group and version of the generator.
     #[schemars(extend("default" = "generators.external-secrets.io/v1alpha1"))]
@@ -68,7 +67,6 @@ pub struct GeneratorRef {
 #[derive(Clone, Default, Deserialize, JsonSchema)]
 #[serde(default)]
 #[schemars(extend("required" = ["kind", "generator"]))]
-#[non_exhaustive]
 pub struct ClusterSpec {
     /// Kind of the generator.
     #[schemars(extend("enum" = kinds().collect::<Vec<_>>()))]
@@ -85,7 +83,6 @@ pub struct ClusterSpec {
 #[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 #[schemars(extend("required" = ["resource", "state"]))]
-#[non_exhaustive]
 pub struct StateSpec {
     /// Time at which the operator cleans up and deletes this object.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -102,7 +99,6 @@ pub struct StateSpec {
 /// Progress of the cleanup.
 #[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct StateStatus {
     /// Ready reports whether the last reconcile succeeded.
     pub conditions: Vec<Condition>,

@@ -16,7 +16,6 @@ use crate::{Labels, Selector};
 /// The values to push and their destinations.
 #[derive(Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Spec {
     /// Time between pushes, such as `15m`. With `0s`, only a change of this object pushes again.
     #[serde(default = "one_hour")]
@@ -44,7 +43,6 @@ fn one_hour() -> String {
 
 /// IfNotExists leaves existing remote values unchanged.
 #[derive(Clone, Copy, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub enum UpdatePolicy {
     #[default]
     Replace,
@@ -53,7 +51,6 @@ pub enum UpdatePolicy {
 
 /// Delete removes a remote value when its entry, the source Secret or this object is removed.
 #[derive(Clone, Copy, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub enum DeletionPolicy {
     Delete,
     #[default]
@@ -63,7 +60,6 @@ pub enum DeletionPolicy {
 /// One store by name, or several by label.
 #[derive(Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct StoreRef {
     pub name: Option<Name>,
     pub label_selector: Option<Selector>,
@@ -75,7 +71,6 @@ pub struct StoreRef {
 #[derive(Deserialize, JsonSchema)]
 #[schemars(extend("minProperties" = 1, "maxProperties" = 1))]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Source {
     pub secret: Option<SecretSource>,
     pub generator_ref: Option<GeneratorRef>,
@@ -83,7 +78,6 @@ pub struct Source {
 
 /// One Secret by name, or several by label, in this namespace.
 #[derive(PartialEq, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct SecretSource {
     pub name: Option<Name>,
     pub selector: Option<Selector>,
@@ -92,7 +86,6 @@ pub struct SecretSource {
 /// One write to a store.
 #[derive(Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Entry {
     #[serde(rename = "match")]
     pub route: Route,
@@ -106,7 +99,6 @@ pub struct Entry {
 /// A source key and its destination.
 #[derive(Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Route {
     /// The key to push. Without it, the whole Secret is pushed.
     #[serde(default, skip_serializing_if = "String::is_empty")]
@@ -117,7 +109,6 @@ pub struct Route {
 /// A location in the store.
 #[derive(Clone, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Destination {
     /// Name or path of the remote secret.
     pub remote_key: String,
@@ -128,7 +119,6 @@ pub struct Destination {
 
 /// ReverseUnicode turns `_Uxxxx_` in source keys back into the character.
 #[derive(Clone, Copy, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub enum Conversion {
     #[default]
     None,
@@ -144,7 +134,6 @@ pub enum Conversion {
     {"rule": "!(has(self.remoteKey) && has(self.rewrite) && size(self.rewrite) > 0)", "message": BUNDLE_REWRITE},
 ]))]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct DataTo {
     /// The members of secretStoreRefs that this rule writes to.
     pub store_ref: Option<StoreRef>,
@@ -167,7 +156,6 @@ pub const BUNDLE_REWRITE: &str = "remoteKey and rewrite are mutually exclusive: 
 
 /// Selects source keys. Defaults to all keys.
 #[derive(Default, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct Filter {
     /// An unanchored regular expression in Go's syntax.
     #[serde(default)]
@@ -178,7 +166,6 @@ pub struct Filter {
 #[schemars(extend("x-kubernetes-validations" = [
     {"rule": "has(self.regexp) != has(self.transform)", "message": "exactly one of regexp or transform must be set"},
 ]))]
-#[non_exhaustive]
 pub struct Rewrite {
     pub regexp: Option<RegexpRewrite>,
     pub transform: Option<TransformRewrite>,
@@ -187,7 +174,6 @@ pub struct Rewrite {
 /// The result of the last push.
 #[derive(Clone, Default, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Status {
     /// Start of the last successful push.
     #[schemars(schema_with = "common::time", extend("nullable" = true))]

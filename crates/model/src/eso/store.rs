@@ -13,7 +13,6 @@ use crate::Selector;
 #[derive(Default, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 #[schemars(extend("required" = ["provider"]))]
-#[non_exhaustive]
 pub struct Spec {
     /// Reserves the store for the operator with this --controller-class.
     pub controller: String,
@@ -31,7 +30,6 @@ pub struct Spec {
 /// Retries of failed requests to the provider.
 #[derive(Default, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct RetrySettings {
     /// Attempts after the first one.
     #[schemars(with = "Option<i32>")]
@@ -42,7 +40,6 @@ pub struct RetrySettings {
 
 #[derive(Clone, Default, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Namespaces {
     pub namespace_selector: Option<Selector>,
     /// Exact names.
@@ -54,7 +51,6 @@ pub struct Namespaces {
 /// The result of the last validation.
 #[derive(Default, Deserialize, JsonSchema)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Status {
     /// ReadOnly, WriteOnly or ReadWrite.
     pub capabilities: String,
@@ -64,7 +60,6 @@ pub struct Status {
 
 /// Identifies one SecretStore or ClusterSecretStore.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord, Default)]
-#[non_exhaustive]
 pub struct StoreKey {
     /// Whether the store is a ClusterSecretStore.
     pub cluster: bool,

@@ -14,7 +14,6 @@ const BOOTSTRAP_TOKEN: &str = "bootstrap.kubernetes.io/token";
 /// Builds a Secret from the values with Go templates.
 #[derive(Clone, PartialEq, Default, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Template {
     /// The Secret's type.
     #[serde(rename = "type")]
@@ -35,7 +34,6 @@ pub struct Template {
 /// Metadata of the Secret.
 #[derive(Clone, PartialEq, Default, Deserialize, JsonSchema)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct TemplateMetadata {
     /// One template per annotation.
     pub annotations: Labels,
@@ -47,7 +45,6 @@ pub struct TemplateMetadata {
 
 #[derive(Clone, PartialEq, Default, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct TemplateFrom {
     /// A ConfigMap in this namespace that holds templates.
     pub config_map: Option<TemplateSource>,
@@ -65,7 +62,6 @@ pub struct TemplateFrom {
 #[derive(Clone, PartialEq, Default, Deserialize, JsonSchema)]
 #[serde(default)]
 #[schemars(extend("required" = ["name", "items"]))]
-#[non_exhaustive]
 pub struct TemplateSource {
     #[schemars(with = "Name")]
     pub name: String,
@@ -76,7 +72,6 @@ pub struct TemplateSource {
 #[derive(Clone, PartialEq, Default, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 #[schemars(extend("required" = ["key"]))]
-#[non_exhaustive]
 pub struct TemplateItem {
     #[schemars(schema_with = "common::key")]
     pub key: String,
@@ -94,7 +89,6 @@ impl std::fmt::Debug for Template {
 
 /// The kind of an object that holds templates.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum SourceKind {
     ConfigMap,
     Secret,
@@ -110,7 +104,6 @@ impl TemplateFrom {
 
 /// A map of the target object that a template can write entries into.
 #[derive(Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Section {
     Data,
     Labels,

@@ -5,7 +5,6 @@ use super::{Shortfall, Status};
 
 /// The question that one mode of `coffer rotate` answers with its exit code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Question {
     /// Did the new value reach the target without a failed workload or an incomplete revocation? A request without
     /// `--wait` asks this once the target has the value.

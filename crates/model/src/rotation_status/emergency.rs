@@ -18,7 +18,6 @@ const GENERATION: &str = "generation/";
 ///
 /// It is displayed as the value of the annotation [`ROTATE`].
 #[derive(Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Emergency {
     /// The names of the GeneratorStates whose credentials are to be revoked.
     pub states: Vec<String>,
@@ -63,7 +62,6 @@ impl fmt::Display for Emergency {
 
 /// Why a leaked credential may still be valid after an emergency rotation.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Shortfall {
     /// A store delivers a leaked credential, so no refresh replaces it.
     StillDelivered,

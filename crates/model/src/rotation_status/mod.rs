@@ -33,7 +33,6 @@ pub const STALLED: &str = "Stalled";
 /// How old the credential of an ExternalSecret is, and how far its rotation has come.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Status {
     /// The generation of this object.
     pub observed_generation: i64,
@@ -77,7 +76,6 @@ pub struct Status {
 
 /// One generation that may be valid.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct Credential {
     /// Its number.
     pub generation: u64,
@@ -98,7 +96,6 @@ pub struct Credential {
 
 /// A credential without a record.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct ListedLeftover {
     /// What the server calls it.
     pub name: String,
@@ -114,7 +111,6 @@ impl From<Leftover> for ListedLeftover {
 
 /// The facts about an ExternalSecret that the [`Status`] of its rotation depends on.
 #[derive(Default)]
-#[non_exhaustive]
 pub struct Owner<'a> {
     /// The ExternalSecret's namespace.
     pub namespace: &'a str,

@@ -8,7 +8,6 @@ use crate::annotations::rotation::Rotation;
 /// The state of a rotation, reduced to whether it needs a person. `coffer trace` and the console show this instead of
 /// interpreting the record themselves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Verdict {
     /// The rotation has finished, or only waits for the date on which it may revoke an old credential.
     Ready,

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use coffer_model::annotations::report::{ANNOTATION, CONDITION, Consumer};
 use coffer_types::time::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
@@ -15,7 +16,6 @@ use super::lost_mounts::RunningContainer;
 use super::materialised::Materialised;
 use super::uses::FixedUses;
 use crate::manager::table::Key;
-use crate::report::{ANNOTATION, CONDITION, Consumer};
 
 /// The signals and the shared state of one pod's tasks.
 #[derive(Default)]

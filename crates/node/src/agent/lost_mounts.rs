@@ -5,11 +5,11 @@
 
 use std::collections::BTreeMap;
 
+use coffer_model::annotations::report::{Consumer, ConsumerKind, ConsumerState, UNKNOWN_VERSION};
 use k8s_openapi::api::core::v1::{Pod, VolumeMount};
 
 use super::materialised::Materialised;
 use crate::references::containers;
-use crate::report::{Consumer, ConsumerKind, ConsumerState, UNKNOWN_VERSION};
 use crate::volume::directory::DirectoryId;
 use crate::volume::sub_path;
 

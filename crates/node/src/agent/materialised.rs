@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
-use crate::report::Consumer;
+use coffer_model::annotations::report::Consumer;
+
 use crate::volume::directory::DirectoryId;
 use crate::volume::payload::Payload;
 

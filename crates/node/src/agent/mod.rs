@@ -44,11 +44,12 @@ use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use crate::Runtime;
 use crate::files::Files;
 use crate::manager::table::Key;
 use crate::manager::{Immutable, ObjectManager};
 use crate::metrics::Metrics;
-use crate::settings::Settings;
+use crate::settings::KubeletConfiguration;
 use crate::volume::mounter::Mounter;
 use crate::volume::tmpfs::{self, Place};
 
@@ -62,7 +63,7 @@ const DEFAULT_SYNC_FREQUENCY: Duration = Duration::from_secs(60);
 /// How long a node that has volumes from an earlier run waits between attempts to register.
 const REGISTER_RETRY: Duration = Duration::from_secs(5);
 
-/// The node's identity and directories, and its API client, clock and file system, which tests can replace.
+/// The node's identity, directories and settings, and its API client, clock and file system, which tests can replace.
 pub struct NodeConfig {
     /// The client for the API server.
     pub client: kube::Client,
@@ -74,6 +75,10 @@ pub struct NodeConfig {
     pub memory_candidates: Vec<PathBuf>,
     /// Distinguishes the nodes on one machine, in directory names and in the container runtime's labels.
     pub instance: String,
+    /// The configuration file that `--config` names.
+    pub file: KubeletConfiguration,
+    /// The container runtime. Without one, the node writes volumes but runs no containers.
+    pub runtime: Option<Runtime>,
     /// The source of time.
     pub clock: Arc<dyn Clock>,
     /// The source of randomness.
@@ -108,26 +113,19 @@ pub enum NodeError {
     WatchEnded,
 }
 
-/// Runs a node without a container runtime until `stop`.
-#[deprecated(note = "use `run_with`")]
-pub async fn run(config: NodeConfig, stop: CancellationToken) -> Result<(), NodeError> {
-    run_with(config, Settings::default(), stop).await
-}
-
 /// Runs the node until `stop`. Containers and their volumes outlive it.
-pub fn run_with(
+pub fn run(
     config: NodeConfig,
-    settings: Settings,
     stop: CancellationToken,
 ) -> futures::future::BoxFuture<'static, Result<(), NodeError>> {
-    serve(config, settings, stop.child_token()).boxed()
+    serve(config, stop.child_token()).boxed()
 }
 
 /// Registers the node and runs its tasks until `stop`, or until one of them ends. It then waits for the pods' tasks.
-async fn serve(mut config: NodeConfig, settings: Settings, stop: CancellationToken) -> Result<(), NodeError> {
+async fn serve(mut config: NodeConfig, stop: CancellationToken) -> Result<(), NodeError> {
     let _stop_on_drop = stop.clone().drop_guard();
     // Choose the directory for the volumes, which must be in memory.
-    let place = match settings.runtime {
+    let place = match config.runtime {
         // Each pod gets its own tmpfs.
         Some(_) => Place::Mounted(config.root.clone()),
         None => tmpfs::choose(&*config.mounter, &config.root, &config.memory_candidates, &config.instance)?,
@@ -135,7 +133,7 @@ async fn serve(mut config: NodeConfig, settings: Settings, stop: CancellationTok
 
     // Build the agent, the state that all of the node's tasks share.
     let started = config.started.take();
-    let strategy = settings.file.config_map_and_secret_change_detection_strategy;
+    let strategy = config.file.config_map_and_secret_change_detection_strategy;
     // The manager caches the pods' Secrets and ConfigMaps, and sends the key of each change to `changed`.
     let (manager, changed) = ObjectManager::with_strategy(
         config.client.clone(),
@@ -155,7 +153,6 @@ async fn serve(mut config: NodeConfig, settings: Settings, stop: CancellationTok
         place,
         metrics,
         config,
-        settings,
         events,
         reports,
         pods: Mutex::default(),
@@ -200,7 +197,6 @@ async fn serve(mut config: NodeConfig, settings: Settings, stop: CancellationTok
 /// The state that all tasks of a node share.
 pub(crate) struct Agent {
     pub(crate) config: NodeConfig,
-    pub(crate) settings: Settings,
     pub(crate) manager: ObjectManager,
     /// The pods that have a task, by UID.
     pub(crate) pods: Mutex<HashMap<String, Arc<PodHandle>>>,
@@ -225,7 +221,7 @@ impl Agent {
             if self.directories_of_pods().is_empty() {
                 // No volume has been written, so the tmpfs is released instead of being left behind.
                 let NodeConfig { mounter, clock, root, memory_candidates, instance, .. } = config;
-                if self.settings.runtime.is_none() {
+                if self.config.runtime.is_none() {
                     let _ = tmpfs::clear(&**mounter, &**clock, root, memory_candidates, instance).await;
                 }
                 return Err(error);
@@ -341,7 +337,7 @@ impl Agent {
         let mut jitter = [0_u8; 1];
         // If no randomness is available, the jitter is zero.
         let _ = self.config.random.fill(&mut jitter);
-        let period = self.settings.file.sync_frequency.unwrap_or(DEFAULT_SYNC_FREQUENCY);
+        let period = self.config.file.sync_frequency.unwrap_or(DEFAULT_SYNC_FREQUENCY);
         self.config.clock.monotonic() + period + period * u32::from(jitter[0]) / (2 * u32::from(u8::MAX))
     }
 }

@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use coffer_model::annotations::report::{Consumer, ConsumerState, Report};
 use k8s_openapi::api::core::v1::Pod;
 use tokio_util::sync::CancellationToken;
 
-use super::handle::PodHandle;
-use super::handle::TokenTimes;
+use super::handle::{PodHandle, TokenTimes};
 use super::materialised::Materialised;
 use super::slow_responses::{self, Stage};
 use super::state::PodState;
@@ -19,7 +19,6 @@ use crate::env::{self, limits};
 use crate::manager::Objects;
 use crate::pull;
 use crate::references::{containers, keys};
-use crate::report::{Consumer, ConsumerState, Report};
 use crate::volume::source;
 
 /// The delay before a new pod's first failed update is retried. It is short, because the node authorizer may just not
@@ -64,7 +63,7 @@ impl Agent {
         }
 
         // With a container runtime, the pod's directories have to be set up first.
-        if self.settings.runtime.is_some()
+        if self.config.runtime.is_some()
             && let Err(error) = storage::prepare(self, uid, &pod)
         {
             self.warn(&pod, "FailedMount", format!("cannot set up the pod's directories: {error}"));
@@ -88,7 +87,7 @@ impl Agent {
             state.schedule_round(due);
         }
 
-        if self.settings.runtime.is_some() && handle.shared.lock().running.is_none() {
+        if self.config.runtime.is_some() && handle.shared.lock().running.is_none() {
             // It is unknown which mounts the containers have. The loop that runs them triggers another round once it
             // has queried the runtime.
             return;
@@ -123,7 +122,7 @@ impl Agent {
         let pod = handle.pod();
         // Collect the uses: environments and subPath mounts, whole volumes, and pull Secrets.
         let mut waiting = BTreeMap::new();
-        let mut consumers = match self.settings.runtime {
+        let mut consumers = match self.config.runtime {
             Some(_) => held_by_containers(handle, objects, &volumes),
             None => {
                 held_without_runtime(&pod, objects, &volumes, &mut handle.shared.lock().fixed, &mut waiting)
@@ -146,7 +145,7 @@ impl Agent {
         // Derive the pod's status. `waiting` has the reason for each container that could not start without a runtime.
         let problems = problems(&consumers, &volumes, waiting.values().chain(&lost));
         let mut shared = handle.shared.lock();
-        let status = match self.settings.runtime {
+        let status = match self.config.runtime {
             Some(_) => {
                 status::with_runtime(shared.status.clone(), problems, &self.pod_directory(&handle.uid))
             }
@@ -163,7 +162,7 @@ impl Agent {
         let issued = state.tokens.values().map(|token| token.issued).min();
         let expires = state.tokens.values().map(|token| token.expires).min();
         shared.tokens = issued.zip(expires).map(|(issued, expires)| TokenTimes { issued, expires });
-        if self.settings.runtime.is_some() {
+        if self.config.runtime.is_some() {
             shared.volumes = Some(Arc::new(volumes));
             handle.supervise.notify_one();
         }
@@ -175,7 +174,7 @@ impl Agent {
     fn pull_credentials(&self, handle: &PodHandle, objects: &Objects) -> Vec<Consumer> {
         let pod = handle.pod();
         let mut consumers = uses::pull_credentials(&pod, objects);
-        if self.settings.runtime.is_none() || consumers.is_empty() {
+        if self.config.runtime.is_none() || consumers.is_empty() {
             return consumers;
         }
 

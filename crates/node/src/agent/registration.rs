@@ -45,7 +45,7 @@ pub(super) async fn register(agent: &Agent) -> Result<(), NodeError> {
             ..ObjectMeta::default()
         },
         spec: Some(NodeSpec {
-            taints: agent.settings.file.register_with_taints.clone(),
+            taints: agent.config.file.register_with_taints.clone(),
             ..NodeSpec::default()
         }),
         ..Node::default()
@@ -74,7 +74,7 @@ pub(super) fn own_pods_selector(config: &NodeConfig) -> String {
 
 /// Builds the Node's status, without the timestamps of its conditions.
 async fn status(agent: &Agent) -> serde_json::Value {
-    let mut status = match &agent.settings.runtime {
+    let mut status = match &agent.config.runtime {
         Some(runtime) => runtime.node_status(agent).await,
         None => status_without_runtime(agent),
     };
@@ -88,7 +88,7 @@ async fn status(agent: &Agent) -> serde_json::Value {
 }
 
 fn status_without_runtime(agent: &Agent) -> serde_json::Value {
-    let capacity = machine::capacity(agent.settings.file.max_pods);
+    let capacity = machine::capacity(agent.config.file.max_pods);
     // kube-scheduler would otherwise place pods here, whose containers never start.
     let mut allocatable = capacity.clone();
     allocatable["pods"] = json!("0");

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
+use coffer_model::annotations::report::{ANNOTATION, CONDITION, Report};
 use coffer_runtime::api::ApiError;
 use coffer_runtime::events::{Reference, Severity};
 use k8s_openapi::api::core::v1::Pod;
@@ -13,7 +14,6 @@ use serde_json::{Value as Json, json};
 use super::Agent;
 use super::handle::find;
 use super::registration::MANAGER;
-use crate::report::{ANNOTATION, CONDITION, Report};
 use crate::volume::source::Source;
 use crate::volume::tmpfs::Place;
 

@@ -3,6 +3,9 @@
 
 use std::collections::BTreeMap;
 
+use coffer_model::annotations::report::{
+    ANNOTATION, CONDITION, Consumer, ConsumerKind, ConsumerState, Report,
+};
 use k8s_openapi::api::core::v1::{Container, Pod};
 use kube::ResourceExt;
 use serde::{Deserialize, Serialize};
@@ -12,7 +15,6 @@ use crate::digest;
 use crate::manager::Objects;
 use crate::manager::table::Kind;
 use crate::references::pull_secrets;
-use crate::report::{ANNOTATION, CONDITION, Consumer, ConsumerKind, ConsumerState, Report};
 use crate::volume::payload::Payload;
 use crate::volume::sub_path;
 

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use coffer_model::annotations::report::{Consumer, ConsumerKind, ConsumerState};
 use coffer_types::SecretBytes;
 use k8s_openapi::api::core::v1::{Pod, ServiceAccountTokenProjection, VolumeMount};
 
@@ -19,7 +20,6 @@ use crate::files::blocking;
 use crate::manager::Objects;
 use crate::manager::table::Kind;
 use crate::references::containers;
-use crate::report::{Consumer, ConsumerKind, ConsumerState};
 use crate::volume::atomic_writer::{AtomicWriter, WriteError, Written};
 use crate::volume::directory::{DirectoryId, VolumeDirectory};
 use crate::volume::nested::{HiddenFile, NestedMounts};
@@ -235,7 +235,7 @@ impl Agent {
     ) -> Result<BTreeSet<PathBuf>, HiddenFile> {
         // A directory that Coffer 0.1.1 or earlier created keeps its links, because running containers may have mounted
         // through them.
-        if self.settings.runtime.is_none() || volume.is_inherited() {
+        if self.config.runtime.is_none() || volume.is_inherited() {
             return Ok(BTreeSet::new());
         }
         let nested = NestedMounts::of(pod, name);

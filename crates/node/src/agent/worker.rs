@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use coffer_model::annotations::report::Report;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::Pod;
@@ -20,7 +21,6 @@ use super::{Agent, RETRY, status};
 use crate::containers::{self, storage};
 use crate::files::{blocking, wipe_and_remove};
 use crate::pod_warnings::pod_warnings;
-use crate::report::Report;
 use crate::volume::tmpfs::{self, PODS};
 
 impl Agent {
@@ -28,7 +28,7 @@ impl Agent {
     pub(super) async fn work(self: Arc<Self>, handle: Arc<PodHandle>) {
         let ended = self.stop.child_token();
         let run = async {
-            match &self.settings.runtime {
+            match &self.config.runtime {
                 Some(runtime) => containers::supervise(&self, runtime, &handle).boxed().await,
                 None => handle.deleted.cancelled().await,
             }
@@ -74,7 +74,7 @@ impl Agent {
 
     /// Whether a container of the pod may still read its volumes.
     fn needs_volumes(&self, handle: &PodHandle) -> bool {
-        if self.settings.runtime.is_none() {
+        if self.config.runtime.is_none() {
             return !handle.deleted.is_cancelled();
         }
         if handle.removed.is_cancelled() || containers::has_ended(&handle.pod()) {
@@ -115,7 +115,7 @@ impl Agent {
         };
 
         let uid = handle.uid.as_str();
-        if let Some(runtime) = &self.settings.runtime {
+        if let Some(runtime) = &self.config.runtime {
             let release = || async {
                 runtime.check_stopped(uid).await?;
                 storage::release(self, uid).await
@@ -174,7 +174,7 @@ impl Agent {
 
     /// Removes a pod's directory, and its logs on a node with a runtime. Without a runtime, it wipes the files first.
     async fn remove_directories(&self, uid: &str) -> Result<(), String> {
-        if self.settings.runtime.is_none() {
+        if self.config.runtime.is_none() {
             // A node with a runtime may have been started on the same directory since this one was.
             tmpfs::check_unused(&*self.config.mounter, self.place.directory())
                 .map_err(|error| error.to_string())?;
@@ -182,7 +182,7 @@ impl Agent {
 
         let directory = self.pod_directory(uid);
         let uid = uid.to_owned();
-        let logs = self.settings.runtime.as_ref().map(|_| storage::logs_root(self));
+        let logs = self.config.runtime.as_ref().map(|_| storage::logs_root(self));
         let remove = move || {
             let Some(logs) = logs else { return wipe_and_remove(&directory) };
             storage::remove_logs(&logs, &uid)?;

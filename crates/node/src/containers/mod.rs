@@ -160,7 +160,7 @@ impl Runtime {
             },
         };
 
-        let capacity = machine::capacity(agent.settings.file.max_pods);
+        let capacity = machine::capacity(agent.config.file.max_pods);
         json!({
             "conditions": [{"type": "Ready", "status": status, "reason": reason, "message": message}],
             "capacity": capacity,
@@ -213,7 +213,7 @@ impl Runtime {
 /// Polls the container runtime, watches Services and runs the node's HTTPS server. Without a runtime, it returns at
 /// once.
 pub(crate) async fn serve(agent: &Arc<Agent>) {
-    if let Some(runtime) = &agent.settings.runtime {
+    if let Some(runtime) = &agent.config.runtime {
         tokio::join!(runtime.poll(agent), runtime.services.watch(agent), runtime.server.serve(agent));
     }
 }

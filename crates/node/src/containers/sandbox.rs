@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use coffer_model::annotations::report::ANNOTATION;
 use coffer_runtime::api::{Api, ObjectKey, Resource};
 use k8s_openapi::api::core::v1::ContainerPort;
 use kube::ResourceExt;
@@ -11,8 +12,8 @@ use serde_json::Value as Json;
 
 use super::supervisor::Supervisor;
 use super::{plan, security, selector, storage};
-use crate::cri::messages::{self as cri, DnsConfig, Id};
-use crate::report::ANNOTATION;
+use crate::cri::messages as cri;
+use crate::cri::messages::{DnsConfig, Id};
 
 const RUNTIME_CLASSES: Resource = Resource::cluster("node.k8s.io", "v1", "runtimeclasses", "RuntimeClass");
 const HOSTNAME_MAX: usize = 63;
@@ -80,7 +81,7 @@ impl Supervisor<'_> {
         let spec = &self.spec;
         let ports = plan::all(spec).into_iter().flat_map(|container| container.ports.iter().flatten());
         let sysctls = spec.security_context.iter().flat_map(|context| context.sysctls.iter().flatten());
-        let uses_systemd = self.runtime.uses_systemd || self.agent.settings.file.cgroup_driver == "systemd";
+        let uses_systemd = self.runtime.uses_systemd || self.agent.config.file.cgroup_driver == "systemd";
 
         let (short, qualified) = self.host_names();
         let hostname = qualified.filter(|_| spec.set_hostname_as_fqdn == Some(true)).unwrap_or(short);
@@ -117,7 +118,7 @@ impl Supervisor<'_> {
         let short = name.get(..HOSTNAME_MAX).unwrap_or(&name).trim_end_matches(['-', '.']);
 
         let namespace = self.namespace();
-        let domain = &self.agent.settings.file.cluster_domain;
+        let domain = &self.agent.config.file.cluster_domain;
         let qualified = self
             .spec
             .subdomain
@@ -147,7 +148,7 @@ impl Supervisor<'_> {
 
     /// Combines the node's resolv.conf, the cluster's DNS and the pod's `dnsConfig`, as the pod's `dnsPolicy` says.
     fn dns(&self) -> Result<DnsConfig, SandboxError> {
-        let file = &self.agent.settings.file;
+        let file = &self.agent.config.file;
         let policy = self.spec.dns_policy.as_deref().unwrap_or("ClusterFirst");
         let path = file.resolv_conf.as_deref().unwrap_or(Path::new("/etc/resolv.conf"));
 

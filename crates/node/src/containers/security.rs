@@ -106,7 +106,7 @@ pub(super) fn of_container(
             let file = chosen.localhost_profile.map(|name| agent.config.root.join("seccomp").join(name));
             profile(&chosen.type_, file.map(|file| file.display().to_string()))
         }
-        None if agent.settings.file.seccomp_default => profile("RuntimeDefault", None),
+        None if agent.config.file.seccomp_default => profile("RuntimeDefault", None),
         None => profile("Unconfined", None),
     };
 

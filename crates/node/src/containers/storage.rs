@@ -125,7 +125,7 @@ pub(crate) fn remove_mount_point(directory: &Path) -> io::Result<()> {
 }
 
 pub(crate) fn logs_root(agent: &Agent) -> PathBuf {
-    agent.settings.file.pod_logs_dir.clone().unwrap_or_else(|| agent.config.root.join("logs"))
+    agent.config.file.pod_logs_dir.clone().unwrap_or_else(|| agent.config.root.join("logs"))
 }
 
 /// The directory of a pod's logs, which is named `NAMESPACE_NAME_UID` as in the kubelet.

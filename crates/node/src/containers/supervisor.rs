@@ -209,7 +209,7 @@ impl Supervisor<'_> {
         let rejection = admit::rejection(
             &self.spec,
             self.runtime.modules,
-            &self.agent.settings.file.allowed_unsafe_sysctls,
+            &self.agent.config.file.allowed_unsafe_sysctls,
         );
         rejection.filter(|_| self.observed.sandbox().is_none()).map(PodFailure::Rejected)
     }

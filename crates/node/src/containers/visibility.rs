@@ -12,7 +12,6 @@ use crate::volume::mount_table::MountTable;
 /// The container runtime would not find the volumes that the node mounts.
 #[derive(Debug, thiserror::Error)]
 #[error("the container runtime cannot see the node's mounts in {}, so containers would get empty volumes", .0.display())]
-#[non_exhaustive]
 pub struct HiddenMounts(pub(super) PathBuf);
 
 /// Whether the container runtime sees a tmpfs that the node has mounted.

@@ -24,7 +24,6 @@ const POLL: Duration = Duration::from_secs(30);
 
 /// The Secrets and ConfigMaps that a process gets, and in which form.
 #[derive(Default)]
-#[non_exhaustive]
 pub struct Request {
     /// The objects of which every key becomes a variable. A later object overrides an earlier one.
     pub env_from: Vec<Key>,

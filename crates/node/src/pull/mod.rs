@@ -162,7 +162,7 @@ impl Puller {
         let record = self.records.read(&image.id);
         let was_pulled = has_intent || record.is_some();
 
-        let file = &agent.settings.file;
+        let file = &agent.config.file;
         let policy = file.image_pull_credentials_verification_policy;
         let is_exempt = policy.exempts(&file.preloaded_images_verification_allowlist, name, was_pulled);
         Ok(is_exempt || record.is_some_and(|record| Grant::AllPods.is_in(&record, repository)))

@@ -57,7 +57,7 @@ async fn user_of_token(agent: &Agent, headers: &HeaderMap) -> Result<Option<Json
     let Some((scheme, token)) = header.and_then(|header| header.to_str().ok()?.split_once(' ')) else {
         return Ok(None);
     };
-    if !scheme.eq_ignore_ascii_case("bearer") || !agent.settings.file.accepts_tokens() {
+    if !scheme.eq_ignore_ascii_case("bearer") || !agent.config.file.accepts_tokens() {
         return Ok(None);
     }
 

@@ -43,7 +43,7 @@ pub(super) async fn url(
     container: &str,
     query: &Query,
 ) -> Result<String, StreamError> {
-    let cri = &agent.settings.runtime.as_ref().ok_or(StreamError::NoRuntime)?.cri;
+    let cri = &agent.config.runtime.as_ref().ok_or(StreamError::NoRuntime)?.cri;
     let (sandboxes, containers) =
         cri.list(selector(agent, &handle.uid)).await.map_err(StreamError::Runtime)?;
 

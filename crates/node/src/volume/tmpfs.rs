@@ -60,7 +60,6 @@ enum NoMemoryCause {
 /// Why a node without a container runtime must neither mount over its root directory nor wipe it: containers from an
 /// earlier run may still use volumes there.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum InUse {
     /// A node with a runtime has left this mount point of a pod.
     #[error("containers may still use the volumes that are mounted at {}", .0.display())]

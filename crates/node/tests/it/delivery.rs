@@ -1,6 +1,6 @@
 //! The three change detection strategies, the volume types besides Secrets, and what the report says after a change.
 
-use coffer_node::report::ConsumerState::{Current, Stale};
+use coffer_model::annotations::report::ConsumerState::{Current, Stale};
 use serde_json::{Value, json};
 
 use crate::api::Fault;

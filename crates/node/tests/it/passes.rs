@@ -1,6 +1,6 @@
 //! The periodic pass over every pod: what it repairs, when it runs, and what it leaves alone.
 
-use coffer_node::report::ConsumerState;
+use coffer_model::annotations::report::ConsumerState;
 use serde_json::json;
 
 use crate::pods::with_volume;

@@ -48,7 +48,7 @@ async fn the_status_says_where_the_volumes_are_and_that_nothing_runs() {
         }});
         let container = |name: &str, image: &str, state: &Value| json!({"name": name, "image": image, "imageID": "", "ready": false, "restartCount": 0, "state": state});
         let condition = |status: &str, reason: &str, message: String| {
-            json!({"type": coffer_node::report::CONDITION, "status": status, "reason": reason,
+            json!({"type": coffer_model::annotations::report::CONDITION, "status": status, "reason": reason,
                 "message": message, "lastTransitionTime": "2026-01-02T03:04:05Z"})
         };
         let status = |pod: &str| world.api.get("pods", "ns", pod).expect("a pod")["status"].clone();
@@ -174,7 +174,9 @@ async fn odd_names_of_variables_are_in_a_debug_line_without_values() {
     // A later change of the Secret does not count as another start of the container.
     world.secret("db", &[("my-key", "m4rked-five")]);
     world
-        .until("the change", || world.consumers("web")[0].state == coffer_node::report::ConsumerState::Stale)
+        .until("the change", || {
+            world.consumers("web")[0].state == coffer_model::annotations::report::ConsumerState::Stale
+        })
         .await;
     node.end().await;
 

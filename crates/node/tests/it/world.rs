@@ -4,13 +4,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use coffer_model::annotations::report::{ANNOTATION, CONDITION, Consumer, Report};
 use coffer_node::files::RealFiles;
-use coffer_node::report::{ANNOTATION, CONDITION, Consumer, Report};
-use coffer_node::settings::{KubeletConfiguration, Settings};
+use coffer_node::settings::KubeletConfiguration;
 use coffer_node::volume::holders::Holder;
 use coffer_node::volume::mounter::Mounter;
 use coffer_node::volume::tmpfs::Place;
-use coffer_node::{NodeConfig, NodeError, run_with};
+use coffer_node::{NodeConfig, NodeError, run};
 use coffer_runtime::metrics::Registry;
 use coffer_sim::clock::SimClock;
 use coffer_sim::random::SeededRandom;
@@ -111,8 +111,6 @@ impl World {
     /// Starts a node whose KubeletConfiguration has these additional lines.
     pub(crate) fn start_with(&self, lines: &str) -> Node {
         let file = format!("apiVersion: kubelet.config.k8s.io/v1beta1\nkind: KubeletConfiguration\n{lines}");
-        let mut settings = Settings::default();
-        settings.file = KubeletConfiguration::parse(file.as_bytes(), &self.root()).expect("valid");
 
         let stop = CancellationToken::new();
         let (sender, receiver) = tokio::sync::oneshot::channel();
@@ -122,6 +120,8 @@ impl World {
             root: self.root(),
             memory_candidates: Vec::new(),
             instance: NODE.to_owned(),
+            file: KubeletConfiguration::parse(file.as_bytes(), &self.root()).expect("valid"),
+            runtime: None,
             clock: Arc::new(self.clock.clone()),
             random: Arc::new(SeededRandom::new(7)),
             mounter: Arc::new(AllMemory { mount_point: self.mount_point }),
@@ -130,7 +130,7 @@ impl World {
             started: Some(sender),
         };
 
-        let task = tokio::spawn(run_with(config, settings, stop.clone()));
+        let task = tokio::spawn(run(config, stop.clone()));
         Node { stop, task, started: Some(receiver) }
     }
 

@@ -5,7 +5,6 @@ use serde::Serialize;
 /// What a parent would do to a child.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub enum ChildChange {
     /// It would be created.
     Create,
@@ -27,7 +26,6 @@ impl std::fmt::Display for ChildChange {
 
 /// A child that differs from what its parent wants. The rest of `coffer operator plan` covers it only as it is now.
 #[derive(Debug, Clone, Serialize)]
-#[non_exhaustive]
 pub struct ChildEntry {
     /// `ExternalSecret` or `PushSecret`.
     pub kind: &'static str,

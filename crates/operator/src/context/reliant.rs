@@ -15,7 +15,6 @@ const MAX_WARNED: usize = 50_000;
 /// An object that works only while its namespace is trusted instead of isolated, for example because it uses the
 /// operator's identity.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-#[non_exhaustive]
 pub struct ReliantObject {
     /// Its namespace.
     pub namespace: String,

@@ -31,7 +31,7 @@ pub(crate) struct View {
     pub(crate) name_warnings: NameWarnings,
 }
 
-/// The settings that the controllers read. [`crate::OperatorConfig`] and [`crate::Options`] describe them.
+/// The settings that the controllers read. [`crate::OperatorConfig`] describes them.
 pub(crate) struct Settings {
     pub(crate) concurrent: usize,
     pub(crate) concurrent_total: usize,

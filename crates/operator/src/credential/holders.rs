@@ -19,7 +19,6 @@ pub(crate) const MAX_HOLDERS: usize = 20;
 
 /// The settings of rotations.
 #[derive(Clone)]
-#[non_exhaustive]
 pub struct Rotations {
     /// The implementation that restarts and finds holders.
     pub holders: Arc<dyn Holders>,
@@ -55,7 +54,6 @@ impl Rotations {
 
 /// A request to find and restart whatever still holds an earlier value of a Secret.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Inquiry {
     /// The rotated Secret. Its companion has the earlier values.
     pub secret: ObjectKey,
@@ -93,39 +91,21 @@ pub trait Holders: Send + Sync {
     /// Creates the [`Inspection`] for `inquiry`. This sends no request.
     fn inspect(&self, inquiry: Inquiry) -> Box<dyn Inspection>;
 
-    /// Whether a pod that has not ended uses `secret`, which may have been deleted. A failed lookup returns true.
-    async fn has_consumers(&self, secret: &ObjectKey) -> bool;
-
     /// Whether a pod that has not ended uses `secret`. `None` if the lookup fails.
-    async fn is_consumed(&self, secret: &ObjectKey) -> Option<bool> {
-        Some(self.has_consumers(secret).await)
-    }
+    async fn is_consumed(&self, secret: &ObjectKey) -> Option<bool>;
 
     /// The Secrets and ConfigMaps that have a value of `secret` now, as [`Inquiry::known`] names them.
-    async fn copies(&self, _secret: &ObjectKey) -> Result<Vec<String>, ApiError> {
-        Ok(Vec::new())
-    }
+    async fn copies(&self, secret: &ObjectKey) -> Result<Vec<String>, ApiError>;
 
     /// The manifests of the workloads in `namespace`, and of the pods that belong to none, each with its `kind`.
-    async fn workloads(&self, _namespace: &str) -> Result<Vec<serde_json::Value>, ApiError> {
-        Ok(Vec::new())
-    }
+    async fn workloads(&self, namespace: &str) -> Result<Vec<serde_json::Value>, ApiError>;
 
     /// The addresses of the pods in the namespace of `secret` that have not ended, except for those that use their node's.
-    async fn pod_addresses(&self, _secret: &ObjectKey) -> Result<Vec<PodAddress>, ApiError> {
-        Ok(Vec::new())
-    }
-
-    /// Whether anything but its own pods may have a present or earlier value of `secret`. A failed lookup returns true.
-    #[deprecated(note = "the operator calls `inspect` with `Inquiry::is_deleted` instead")]
-    async fn has_copies(&self, _secret: &ObjectKey) -> bool {
-        true
-    }
+    async fn pod_addresses(&self, secret: &ObjectKey) -> Result<Vec<PodAddress>, ApiError>;
 }
 
 /// One address of a pod.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct PodAddress {
     pub(crate) address: String,
     pub(crate) pod: String,
@@ -149,14 +129,10 @@ pub trait Inspection: Send {
 
     /// For each holder of the last search, the Unix times between which it has read the Secret. It holds no value that
     /// the Secret had at another time. `None` unless all holders are copies or pods that no longer read the Secret.
-    fn stale_reads(&self) -> Option<Vec<RangeInclusive<i64>>> {
-        None
-    }
+    fn stale_reads(&self) -> Option<Vec<RangeInclusive<i64>>>;
 
     /// The copies of the Secret that the last search has found to be stale, or to have stale consumers.
-    fn stale_copies(&self) -> Vec<StaleCopy> {
-        Vec::new()
-    }
+    fn stale_copies(&self) -> Vec<StaleCopy>;
 
     /// `KIND/NAME` of the workload that has failed, if it is known. Call this after [`Rollout::Failed`].
     fn failed_workload(&self) -> Option<String> {
@@ -187,7 +163,6 @@ pub type RestartListener = Arc<dyn Fn(&Reference, &str) + Send + Sync>;
 
 /// A Secret that has or had a value of the rotated one.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct StaleCopy {
     pub(crate) secret: ObjectKey,
     pub(crate) lacks_value: bool,
@@ -202,7 +177,6 @@ impl StaleCopy {
 
 /// What a search for the holders of a Secret's earlier values has found.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Sighting {
     /// Nobody holds an earlier value, and every consumer works.
     Nobody {
@@ -229,7 +203,6 @@ pub enum Sighting {
 
 /// How far the restarts of the workloads with an earlier value have come.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Rollout {
     /// No workload needs a restart any more.
     Complete,

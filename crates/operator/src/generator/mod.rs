@@ -260,22 +260,3 @@ fn checked_settings(view: &View, resource: &Resource, object: &Object) -> Result
     let name = object.metadata.name.as_deref().unwrap_or_default();
     Err(Unresolved::Failed(format!("{} {name:?}: {error}", resource.kind)))
 }
-
-/// Tells the caller of a generator why the call has failed, so that it can react, as by revoking an old credential if
-/// the server allows no more. The returned error has only a message, so the generator also reports a machine-readable
-/// [`Cause`] to the [`ProviderContext`] that it was called with. [`with_last_cause`] stores the latest one here.
-#[derive(Clone, Default)]
-pub(crate) struct LastCause(Arc<Mutex<Option<Cause>>>);
-
-impl LastCause {
-    pub(crate) fn is(&self, cause: Cause) -> bool {
-        *self.0.lock() == Some(cause)
-    }
-}
-
-/// Returns a copy of `context`, and a handle that shows the last cause which a generator reports through that copy.
-pub(crate) fn with_last_cause(context: &ProviderContext) -> (ProviderContext, LastCause) {
-    let last = LastCause::default();
-    let writer = last.clone();
-    (context.with_cause_observer(move |cause| *writer.0.lock() = Some(cause)), last)
-}

@@ -11,7 +11,6 @@ use crate::generator::CLUSTER_GENERATORS;
 
 /// A field that this operator would ignore.
 #[derive(Debug, Clone, Serialize)]
-#[non_exhaustive]
 pub struct UnknownField {
     /// The object's kind.
     pub kind: String,

@@ -30,12 +30,11 @@ use crate::credential::observe::login;
 pub use crate::extensions::{Extension, Feature};
 use crate::generator::CLUSTER_GENERATORS;
 pub use crate::push_secret::planned::{Action, Effect, PushEntry};
-use crate::{OperatorConfig, Options, cluster, extensions, options};
+use crate::{OperatorConfig, cluster, config, extensions};
 
 /// What the operator would do to one target.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub enum Verdict {
     /// The target stays as it is.
     Unchanged,
@@ -63,7 +62,6 @@ impl std::fmt::Display for Verdict {
 
 /// The result for one ExternalSecret.
 #[derive(Debug, Clone, Serialize)]
-#[non_exhaustive]
 pub struct Entry {
     /// Its namespace.
     pub namespace: String,
@@ -83,7 +81,6 @@ pub struct Entry {
 /// The result of `coffer operator plan`: what this operator would do to all ExternalSecrets and PushSecrets.
 #[derive(Debug, Clone, Serialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Report {
     /// The ExternalSecrets, sorted by namespace and name.
     pub items: Vec<Entry>,
@@ -120,7 +117,6 @@ pub struct Report {
 
 /// A label or annotation that this operator would warn about.
 #[derive(Debug, Clone, Serialize)]
-#[non_exhaustive]
 pub struct Warning {
     /// The object's kind.
     pub kind: String,
@@ -134,7 +130,6 @@ pub struct Warning {
 
 /// A SecretStore that would send a proof of the caller's identity to an address that its author has chosen.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct Borrower {
     /// The store.
     pub store: ObjectKey,
@@ -165,8 +160,8 @@ impl Report {
 ///
 /// # Errors
 /// If ExternalSecrets, stores or Secrets cannot be listed.
-pub fn run(config: OperatorConfig, options: Options) -> BoxFuture<'static, Result<Report, ApiError>> {
-    run_with_consent(config, options, Box::new(|_| async { true }.boxed()))
+pub fn run(config: OperatorConfig) -> BoxFuture<'static, Result<Report, ApiError>> {
+    run_with_consent(config, Box::new(|_| async { true }.boxed()))
 }
 
 /// Works out what this operator would do to the ExternalSecrets and PushSecrets, and changes nothing. `consent` decides
@@ -176,14 +171,13 @@ pub fn run(config: OperatorConfig, options: Options) -> BoxFuture<'static, Resul
 /// If ExternalSecrets, stores or Secrets cannot be listed.
 pub fn run_with_consent(
     mut config: OperatorConfig,
-    options: Options,
     consent: Consent,
 ) -> BoxFuture<'static, Result<Report, ApiError>> {
     let namespace = std::mem::take(&mut config.namespace);
     // The stores' conditions are another operator's opinion. The rehearsal validates them itself.
     let validate_stores = std::mem::take(&mut config.enable_flood_gate);
     let api = Api::new(config.client.clone());
-    let view = options::view(&config, &options, api, Arc::new(Metrics::new(&config.metrics)));
+    let view = config::view(&config, api, Arc::new(Metrics::new(&config.metrics)));
 
     async move {
         // Fill the caches. Before any store is contacted, ask for consent about the borrowers: the SecretStores that

@@ -22,7 +22,6 @@ const WITHOUT_COPIES: &str = ", or go without copies of replaced values with --o
 
 /// A namespace that rejects the operator's own Secrets, or could not be checked.
 #[derive(Debug, Clone, Serialize)]
-#[non_exhaustive]
 pub struct OwnSecrets {
     /// The name of the namespace.
     pub namespace: String,

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use coffer_model::annotations::HASH_ANNOTATION;
 use coffer_model::eso::push_secret::{Entry, store_id};
 use coffer_providers::budget::{self, Budget};
-use coffer_providers::contract::{ProviderError, SourceSecret};
+use coffer_providers::contract::{FailureKind, ProviderError, SourceSecret};
 use coffer_resolver::ErrorKind;
 use coffer_runtime::api::ObjectKey;
 use coffer_runtime::informer::Informer;
@@ -499,7 +499,9 @@ impl<'a> Observer<'a> {
         let mut stored = match remote.inspect(&receipt.entry, at, source).await {
             Err(error) if !is_transient(&error) && !shows_changes && receipt.vouches() => UNREAD,
             // The value can no longer be decoded, and no retry would show more.
-            Err(Error::Inspect(ProviderError::Config(_))) => Stored { content: Content::Different, ..UNREAD },
+            Err(Error::Inspect(ProviderError { kind: FailureKind::Config, .. })) => {
+                Stored { content: Content::Different, ..UNREAD }
+            }
             stored => stored?,
         };
         if remote.is_recreated(receipt).await? {
@@ -639,7 +641,7 @@ fn is_transient(error: &Error) -> bool {
     match error {
         Error::Source(cause) => is_transient(cause),
         Error::Resolve(cause) => cause.kind() == ErrorKind::Api,
-        Error::Inspect(cause) => matches!(cause, ProviderError::Retryable(_)),
+        Error::Inspect(cause) => matches!(cause, ProviderError { kind: FailureKind::Retryable, .. }),
         Error::Limit(limit) => *limit == Limit::Wait,
         Error::SourceInternal => false,
         _ => true,

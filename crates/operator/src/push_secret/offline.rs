@@ -14,7 +14,6 @@ use crate::push_record::entries;
 use crate::push_record::object::parse_spec;
 
 /// One value that a PushSecret would write.
-#[non_exhaustive]
 pub struct Rendered {
     /// `KIND/NAME`, or `KIND/SELECTOR` for stores selected by label.
     pub store: String,

@@ -6,7 +6,6 @@ use serde::Serialize;
 /// What the operator would do at one address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub enum Action {
     /// Nothing is there, and the value would be written.
     Create,
@@ -40,7 +39,6 @@ impl std::fmt::Display for Action {
 
 /// One effect of a push or a deletion.
 #[derive(Debug, Clone, Serialize)]
-#[non_exhaustive]
 pub struct Effect {
     /// What would happen.
     pub action: Action,
@@ -59,7 +57,6 @@ pub struct Effect {
 
 /// The result for one PushSecret.
 #[derive(Debug, Clone, Serialize)]
-#[non_exhaustive]
 pub struct PushEntry {
     /// Its namespace.
     pub namespace: String,

@@ -7,8 +7,8 @@ use std::time::Duration;
 use coffer_model::eso::push_secret::{Entry, store_id};
 use coffer_model::eso::store::StoreKey;
 use coffer_providers::contract::{
-    self, Address, Capabilities, Destination, Found, Leftover, Provider, ProviderError, Push, RemoteKey,
-    RemoteRef, SecretMap, SecretWriter, SecretsClient, SourceSecret,
+    self, Address, Capabilities, Destination, FailureKind, Found, Leftover, Provider, ProviderError, Push,
+    RemoteKey, RemoteRef, SecretMap, SecretWriter, SecretsClient, SourceSecret,
 };
 use coffer_resolver::stores::{Store, Writable};
 use coffer_types::SecretBytes;
@@ -111,7 +111,7 @@ impl Remote {
         let to = destination(entry);
         let push = push(source.unwrap_or(&none), &to);
         let mut found = self.count(until_stopped(&self.stop, self.writer.inspect(&push)).await?);
-        if matches!(found, Err(ProviderError::Auth(_)))
+        if matches!(found, Err(ProviderError { kind: FailureKind::Auth, .. }))
             && until_stopped(&self.stop, self.writer.may_only_write(&push)).await? == Ok(true)
         {
             found = Ok(Found::Unknown);
@@ -197,7 +197,9 @@ impl Remote {
     pub(super) async fn identity(&self, entry: &Entry) -> Result<Option<String>, Error> {
         match within(LAST_READ, &*self.clock, &self.stop, self.writer.identity(&destination(entry))).await {
             Some(Ok(identity)) => Ok(identity.filter(|it| it.len() <= VERSION_BYTES)),
-            Some(Err(error @ ProviderError::Retryable(_))) => Err(Error::Inspect(error)),
+            Some(Err(error @ ProviderError { kind: FailureKind::Retryable, .. })) => {
+                Err(Error::Inspect(error))
+            }
             _ => Ok(None),
         }
     }
@@ -349,7 +351,7 @@ impl Remote {
     ) -> Result<Option<T>, Error> {
         self.check()?;
         match self.count(until_stopped(&self.stop, call).await?) {
-            Err(error @ ProviderError::Retryable(_)) => Err(Error::Read(error)),
+            Err(error @ ProviderError { kind: FailureKind::Retryable, .. }) => Err(Error::Read(error)),
             result => Ok(result.ok()),
         }
     }
@@ -357,7 +359,7 @@ impl Remote {
     /// Counts a transient failure towards the limit at which the store counts as down, or resets that count. Returns
     /// `result`.
     fn count<T>(&self, result: Result<T, ProviderError>) -> Result<T, ProviderError> {
-        if matches!(result, Err(ProviderError::Retryable(_))) {
+        if matches!(result, Err(ProviderError { kind: FailureKind::Retryable, .. })) {
             self.failures.fetch_add(1, Ordering::Relaxed);
         } else {
             self.failures.store(0, Ordering::Relaxed);

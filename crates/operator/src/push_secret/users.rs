@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use coffer_model::eso::push_secret::{DataTo, store_id};
 use coffer_providers::budget::Budget;
-use coffer_providers::contract::{Find, ProviderError};
+use coffer_providers::contract::{FailureKind, Find, ProviderError};
 use coffer_providers::pattern::NamePattern;
 use coffer_resolver::spec::{ExternalSecret, Source};
 use coffer_runtime::api::ObjectKey;
@@ -132,7 +132,8 @@ async fn proven_claims(stores: &Stores<'_>, owner: Arc<PushSecret>, unwanted: &[
             // Only the entries that ESO has listed are more than intentions here.
             if receipt.ownership == Ownership::Intended {
                 let stored = remote.inspect(&receipt.entry, at, None).await;
-                claims.is_undecided |= matches!(stored, Err(Error::Inspect(ProviderError::Retryable(_))));
+                claims.is_undecided |=
+                    matches!(stored, Err(Error::Inspect(ProviderError { kind: FailureKind::Retryable, .. })));
                 if !stored.is_ok_and(|it| it.content == Content::Different) {
                     continue;
                 }

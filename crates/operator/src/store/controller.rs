@@ -231,7 +231,7 @@ impl Controller {
         let is_isolated = !store.key.cluster && self.shared.is_isolated(&store.key.namespace);
         let address = address.filter(|it| is_isolated && reliance::is_local(it))?;
         let advice = Author::Isolated.local_address_advice();
-        Some(ProviderError::Config(format!("{address} is a local address of the operator; {advice}")))
+        Some(ProviderError::config(format!("{address} is a local address of the operator; {advice}")))
     }
 
     /// Validates the store with its cached client, which is kept if it works. Otherwise it logs in again, and only
@@ -380,7 +380,7 @@ mod tests {
     #[test]
     fn verdicts_are_upstreams() {
         let write = Some(Capabilities::ReadWrite);
-        let error = || ProviderError::Auth("permission denied".to_owned());
+        let error = || ProviderError::auth("permission denied");
         let cases = [
             (Ok(Validation::Ready), (true, "Valid", "store validated"), write, false),
             (Ok(Validation::Unknown), (true, "Valid", "store validated"), write, false),

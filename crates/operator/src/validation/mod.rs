@@ -26,7 +26,6 @@ pub(crate) use self::store::admit_store;
 /// What a problem means for its object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, serde::Serialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub enum Severity {
     /// The object is rejected, or does not do its work.
     Error,
@@ -36,7 +35,6 @@ pub enum Severity {
 
 /// One thing that is wrong with a manifest.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Problem {
     /// Whether the object fails because of the problem, or only probably does not do what was meant.
     pub severity: Severity,

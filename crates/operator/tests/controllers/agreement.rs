@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use coffer_operator::validate_external_secret;
+use coffer_model::eso::validate_external_secret;
 use coffer_operator::validation::{Severity, check_names, check_spec};
 use coffer_resolver::spec::ExternalSecret;
 use coffer_runtime::clock::SystemClock;

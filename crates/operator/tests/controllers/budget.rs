@@ -320,7 +320,7 @@ async fn a_plan_fetches_and_renders_with_one_budget() {
 
     let mut config = world.config("plan");
     config.providers = vec![fake()];
-    let report = coffer_operator::plan::run(config, world.options.clone()).await.unwrap();
+    let report = coffer_operator::plan::run(config).await.unwrap();
 
     let text = json!(report).to_string();
     assert_eq!(report.items[0].verdict.to_string(), "unknown", "{text}");

@@ -120,7 +120,7 @@ async fn a_restored_external_secret_waits_for_the_secret_with_its_password() {
         assert_eq!(world.secret("es").is_none(), waits, "{manager}");
         assert_eq!(state(&world, "es"), if waits { FAILED } else { SYNCED }, "{manager}");
         assert_eq!(message(&world, "es").contains("Restore it"), waits, "{manager}");
-        let plan = coffer_operator::plan::run(world.config("plan"), world.options.clone()).await.unwrap();
+        let plan = coffer_operator::plan::run(world.config("plan")).await.unwrap();
         assert_eq!(plan.items[0].detail.contains("Restore it"), waits, "{manager}");
 
         if restores {

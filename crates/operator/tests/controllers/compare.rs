@@ -52,7 +52,7 @@ async fn compare_and_plan(world: &World) -> String {
     config.providers = operator.providers;
     let found = compare::run(config, &owner, (&secret.metadata, &secret.data)).await.unwrap();
 
-    let report = plan::run(world.config("plan"), world.options.clone()).await.unwrap();
+    let report = plan::run(world.config("plan")).await.unwrap();
     let entry = &report.items[0];
     format!("{:?} {:?}; {} {:?}", found.differing, found.incomparable, entry.verdict, entry.keys)
 }

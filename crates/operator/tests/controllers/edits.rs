@@ -18,7 +18,7 @@ async fn edit(world: &World, object: &Json) {
 
 /// Returns the verdict of a plan about the only ExternalSecret.
 async fn planned(world: &World) -> String {
-    let report = coffer_operator::plan::run(world.config("plan"), world.options.clone()).await.unwrap();
+    let report = coffer_operator::plan::run(world.config("plan")).await.unwrap();
     report.items[0].verdict.to_string()
 }
 

@@ -43,7 +43,7 @@ async fn the_plan_and_the_hand_back_name_every_user_of_a_feature_that_eso_lacks(
         json!({"spec": {"secretStoreRefs": [{"name": "s"}], "selector": selector}}),
     );
 
-    let report = plan::run(world.config("plan"), world.options.clone()).await.unwrap();
+    let report = plan::run(world.config("plan")).await.unwrap();
     let named = report.extensions.iter().map(|it| format!("{}/{} {:?}", it.kind, it.name, it.feature));
     let expected = [
         "ExternalSecret/central CentralLogin",
@@ -55,7 +55,7 @@ async fn the_plan_and_the_hand_back_name_every_user_of_a_feature_that_eso_lacks(
     ];
     assert_eq!(Vec::from_iter(named), expected);
 
-    let handed = hand_back::run(world.config("hand-back"), world.options.clone(), true).await.unwrap();
+    let handed = hand_back::run(world.config("hand-back"), true).await.unwrap();
     for extension in &report.extensions {
         let object = format!("{}/{}", extension.kind, extension.name);
         let entry = handed.items.iter().find(|it| it.object == object && it.detail == extension.detail);
@@ -64,7 +64,7 @@ async fn the_plan_and_the_hand_back_name_every_user_of_a_feature_that_eso_lacks(
     assert!(handed.items.iter().all(|it| it.object != "ExternalSecret/plain"));
 
     world.api.forbid(WEBHOOKS);
-    let handed = hand_back::run(world.config("hand-back"), world.options.clone(), true).await.unwrap();
+    let handed = hand_back::run(world.config("hand-back"), true).await.unwrap();
     let unchecked = handed.items.iter().filter(|it| it.result == hand_back::Outcome::NotChecked);
     assert_eq!(
         Vec::from_iter(unchecked.map(|it| it.object.as_str())),

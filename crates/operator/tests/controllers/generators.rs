@@ -4,7 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use coffer_providers::contract::{Generated, Generator, Issued, Lifetime, ProviderContext, ProviderError};
+use coffer_providers::contract::{
+    Generated, Generator, Lifetime, OpenSessions, ProviderContext, ProviderError,
+};
 use parking_lot::Mutex;
 use serde_json::{Value as Json, json};
 
@@ -53,7 +55,7 @@ impl Generator for Tokens {
         "Token"
     }
 
-    async fn generate(&self, spec: &Json, context: &ProviderContext) -> Result<Generated, ProviderError> {
+    async fn issue(&self, spec: &Json, context: &ProviderContext) -> Result<Generated, ProviderError> {
         log_in(spec, context).await?;
         let (id, delay) = {
             let ledger = &mut *self.0.lock();
@@ -66,11 +68,7 @@ impl Generator for Tokens {
         }
         let user = spec["user"].as_str().map(|user| ("user".to_owned(), format!("{user}-{id}").into()));
         let data = [("token".to_owned(), id.to_string().into())].into_iter().chain(user).collect();
-        Ok(Generated { data, state: Some(json!(id)) })
-    }
-
-    async fn issue(&self, spec: &Json, context: &ProviderContext) -> Result<Issued, ProviderError> {
-        let mut issued = Issued::from(self.generate(spec, context).await?);
+        let mut issued = Generated::with_state(data, json!(id));
         let lifetime = spec["seconds"].as_u64().map(seconds).or(self.0.lock().lifetime);
         issued.lifetime = lifetime.map(|it| Lifetime::until(context.clock().now() + it));
         Ok(issued)
@@ -80,15 +78,16 @@ impl Generator for Tokens {
         &self,
         spec: &Json,
         state: &Json,
+        _sessions: OpenSessions,
         context: &ProviderContext,
     ) -> Result<(), ProviderError> {
         log_in(spec, context).await?;
         let mut ledger = self.0.lock();
         if ledger.cannot_revoke {
-            return Err(ProviderError::Retryable("unavailable".to_owned()));
+            return Err(ProviderError::retryable("unavailable"));
         }
         ledger.live.retain(|id| state != id);
-        if ledger.loses_responses { Err(ProviderError::Retryable("timed out".to_owned())) } else { Ok(()) }
+        if ledger.loses_responses { Err(ProviderError::retryable("timed out")) } else { Ok(()) }
     }
 }
 

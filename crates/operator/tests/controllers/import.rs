@@ -98,7 +98,7 @@ async fn a_password_from_a_turn_of_eso_takes_the_place_of_the_recorded_one() {
     world.api.put(ES, "ns", "es", yearly(Json::Null));
     world.start("operator", |_| {}).await.end().await;
 
-    coffer_operator::hand_back::run(world.config("hand-back"), world.options.clone(), false).await.unwrap();
+    coffer_operator::hand_back::run(world.config("hand-back"), false).await.unwrap();
     assert_eq!(owners(&world, "t.generated"), ["t"]);
 
     world.api.edit(SECRETS, "ns", "t", |it| {

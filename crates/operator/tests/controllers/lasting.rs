@@ -241,7 +241,7 @@ async fn a_restored_status_keeps_a_password_but_no_revoked_token() {
         secret["metadata"]["ownerReferences"] = Json::Null;
         world.api.put(SECRETS, "ns", "es", secret);
         world.api.put(ES, "ns", "es", backup);
-        let report = coffer_operator::plan::run(world.config("plan"), world.options.clone()).await.unwrap();
+        let report = coffer_operator::plan::run(world.config("plan")).await.unwrap();
         assert!(!report.is_unchanged(), "{policy}");
 
         let operator = world.start("operator", |_| {}).await;
@@ -397,7 +397,7 @@ async fn the_plan_shows_a_release_and_a_deletion() {
     world.start("operator", |_| {}).await.end().await;
 
     let plan = async || {
-        let plan = coffer_operator::plan::run(world.config("plan"), world.options.clone()).await.unwrap();
+        let plan = coffer_operator::plan::run(world.config("plan")).await.unwrap();
         json!([plan.items[0].verdict, plan.items[0].keys])
     };
     let policy = |name: &str| {

@@ -5,9 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use coffer_http::{
-    Answer, CertificateFailure, ErrorKind, HttpsError, Network, Options, Transport, TransportError,
-};
+use coffer_http::{Answer, CertificateFailure, ErrorKind, Network, Options, Transport, TransportError};
 use coffer_providers::contract::{Ambient, StaticEnvironment};
 use coffer_sim::clock::SimClock;
 use coffer_types::time::Clock as _;
@@ -76,21 +74,17 @@ impl State {
 }
 
 impl Network for Vault {
-    fn transport(&self, options: Options) -> Result<Arc<dyn Transport>, HttpsError> {
+    fn transport(&self, options: Options) -> Result<Arc<dyn Transport>, TransportError> {
         Ok(Arc::new(Self { trusted: options.tls.authority, ..self.clone() }))
     }
 }
 
 #[async_trait]
 impl Transport for Vault {
-    async fn round_trip(&self, request: http::Request<Vec<u8>>) -> Result<Answer, HttpsError> {
-        Ok(self.exchange(request).await?)
-    }
-
     async fn exchange(&self, request: http::Request<Vec<u8>>) -> Result<Answer, TransportError> {
         if self.trusted != self.state.lock().authority {
             let kind = ErrorKind::Certificate(CertificateFailure::UnknownIssuer);
-            return Err(TransportError::new(kind, HttpsError::Unreachable("unknown issuer".to_owned())));
+            return Err(TransportError::new(kind, "unknown issuer"));
         }
 
         let path = request.uri().path();

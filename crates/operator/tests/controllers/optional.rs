@@ -1,6 +1,6 @@
 //! Entries that the annotation `coffer.dev/optional` allows to be missing from their store.
 
-use coffer_http::HttpsError;
+use coffer_http::TransportError;
 use coffer_model::secret::Secret;
 use coffer_operator::validation::check_names;
 use coffer_resolver::spec::ExternalSecret;
@@ -167,7 +167,7 @@ fn vault_secret(host: &str) -> coffer_http::Answer {
 async fn only_the_stores_own_not_found_brings_a_default() {
     let faults: [fn() -> Response; 5] = [
         || Ok(answer(403, r#"{"errors": ["permission denied"]}"#)),
-        || Err(HttpsError::TimedOut(30)),
+        || Err(TransportError::timed_out(30)),
         || Ok(answer(404, "<html>nginx</html>")),
         || Ok(answer(404, r#"{"message": "no Route matched with those values"}"#)),
         || Ok(answer(404, "")),

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use coffer_http::{Answer, HttpsError, Network, Options, Transport};
+use coffer_http::{Answer, ErrorKind, Network, Options, Transport, TransportError};
 use coffer_providers::contract::{Ambient, StaticEnvironment};
 use coffer_sim::clock::SimClock;
 use coffer_types::time::Clock as _;
@@ -43,20 +43,22 @@ struct Vault {
 }
 
 impl Network for Vault {
-    fn transport(&self, _: Options) -> Result<Arc<dyn Transport>, HttpsError> {
+    fn transport(&self, _: Options) -> Result<Arc<dyn Transport>, TransportError> {
         Ok(Arc::new(self.clone()))
     }
 }
 
 #[async_trait]
 impl Transport for Vault {
-    async fn round_trip(&self, request: http::Request<Vec<u8>>) -> Result<Answer, HttpsError> {
+    async fn exchange(&self, request: http::Request<Vec<u8>>) -> Result<Answer, TransportError> {
         let fault = *self.fault.lock();
         let (status, body) = match fault {
-            Some(Fault::Down) => return Err(HttpsError::Unreachable("connection refused".to_owned())),
+            Some(Fault::Down) => {
+                return Err(TransportError::new(ErrorKind::Connection, "connection refused"));
+            }
             Some(Fault::Slow) => {
                 self.clock.sleep(seconds(30)).await;
-                return Err(HttpsError::Unreachable("timed out".to_owned()));
+                return Err(TransportError::new(ErrorKind::Connection, "timed out"));
             }
             Some(Fault::Respond(status, body)) => (status, body),
             None if request.uri().path().ends_with("/data/db") => {

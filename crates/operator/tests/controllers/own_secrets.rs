@@ -33,7 +33,7 @@ fn with_password() -> World {
 
 /// Returns what a plan says would keep the operator from writing its own Secrets.
 async fn obstacles(world: &World, config: OperatorConfig) -> String {
-    let report = plan::run(config, world.options.clone()).await.unwrap();
+    let report = plan::run(config).await.unwrap();
     report.own_secrets.into_iter().map(|it| it.detail).collect()
 }
 
@@ -84,7 +84,7 @@ async fn a_plan_that_cannot_try_a_copy_is_no_success() {
             );
         let config =
             OperatorConfig { client: world.api.intercepted_client("plan", fault), ..world.config("plan") };
-        assert_eq!(plan::run(config, world.options.clone()).await.unwrap().is_unchanged(), can_try);
+        assert_eq!(plan::run(config).await.unwrap().is_unchanged(), can_try);
     }
 }
 

@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use coffer_operator::{TemplateSources, push_secret};
+use coffer_operator::push_secret;
+use coffer_resolver::render::TemplateSources;
 use coffer_runtime::clock::SystemClock;
 use coffer_runtime::random::SystemRandom;
 use coffer_template::Engine;

@@ -62,7 +62,7 @@ fn force(object: &mut Json) {
 
 /// Returns the first action that a plan predicts for the next push.
 async fn planned(test: &Pushing) -> String {
-    let report = plan::run(test.config("plan"), test.world.options.clone()).await.unwrap();
+    let report = plan::run(test.config("plan")).await.unwrap();
     report.push_secrets[0].push[0].action.to_string()
 }
 

@@ -156,7 +156,7 @@ async fn no_property_is_removed_from_a_secret_whose_last_one_would_stay() {
         } else {
             pushing.world.api.delete_object(SECRETS, "ns", "source");
         }
-        let plan = plan::run(pushing.config("plan"), pushing.world.options.clone()).await.unwrap();
+        let plan = plan::run(pushing.config("plan")).await.unwrap();
 
         pushing.start().await;
         pushing.world.pass(seconds(8000)).await;

@@ -110,7 +110,7 @@ async fn one_mistyped_selector_among_several_deletes_nothing() {
         assert_eq!((test.backends.contents(), before.split(' ').count()), (before.clone(), 2));
         test.expect_message("p", message);
 
-        let report = plan::run(test.config("plan"), test.world.options.clone()).await.unwrap();
+        let report = plan::run(test.config("plan")).await.unwrap();
         let last = report.push_secrets[0].push.last().unwrap();
         assert!(last.action.to_string() == "blocked" && last.detail.contains(message), "{}", last.detail);
 

@@ -76,7 +76,7 @@ async fn an_edit_in_the_store_is_reverted_and_kept() {
                 .await;
         test.backends.set("main/k", "", "by hand");
 
-        let plan = coffer_operator::plan::run(test.config("plan"), test.world.options.clone()).await.unwrap();
+        let plan = coffer_operator::plan::run(test.config("plan")).await.unwrap();
         assert_eq!(plan.push_secrets[0].push[0].detail.contains("the present value"), interval == "1h");
 
         test.edit("p", "data", entries(&[source_key("a").to("k"), source_key("b").to("l")])).await;

@@ -43,8 +43,7 @@ impl Pushing {
     /// Starts an operator. Cancelling the token acts like SIGTERM, and aborting the task like SIGKILL.
     pub(crate) async fn start(&self) -> (CancellationToken, JoinHandle<Ended>) {
         let stop = CancellationToken::new();
-        let operator =
-            coffer_operator::run_with(self.config("operator"), self.world.options.clone(), stop.clone());
+        let operator = coffer_operator::run(self.config("operator"), stop.clone());
         let task = tokio::spawn(operator);
         self.world.settle().await;
         (stop, task)

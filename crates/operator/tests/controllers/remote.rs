@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use coffer_providers::contract::{
-    Capabilities, Context, Document, Find, Provider, ProviderError, RemoteKey, RemoteRef, Scope, SecretMap,
-    SecretsClient, Validation,
+    Capabilities, Clients, Document, Find, Provider, ProviderContext, ProviderError, RemoteKey, RemoteRef,
+    Scope, SecretMap, SecretsClient, Services, Validation,
 };
 use coffer_types::SecretBytes;
 use coffer_types::time::Clock;
@@ -91,29 +91,23 @@ impl Provider for Store {
         scope.cluster && spec["token"].is_string()
     }
 
-    async fn connect(
-        &self,
-        spec: &Json,
-        scope: &Scope,
-        context: &Context,
-    ) -> Result<Arc<dyn SecretsClient>, ProviderError> {
+    async fn open(&self, spec: &Json, context: &ProviderContext) -> Result<Clients, ProviderError> {
         let token = match spec["token"].as_str() {
             None => String::new(),
             Some(name) => {
-                let data =
-                    context.access.secret(&scope.namespace, name).await.map_err(ProviderError::Auth)?;
+                let data = context.secret_data(None, name).await?;
                 String::from_utf8(data["token"].expose().to_vec()).unwrap()
             }
         };
-        Ok(Arc::new(Client {
+        Ok(Clients::read_only(Client {
             remote: self.0.clone(),
-            store: scope.store.clone(),
+            store: context.store_name().to_owned(),
             token,
             delay: Duration::from_secs_f64(spec["delay"].as_f64().unwrap_or(0.0)),
             hangs: spec["hangs"] == true,
             empty: spec["empty"] == true || spec["elsewhere"] == true,
             elsewhere: spec["elsewhere"] == true,
-            clock: context.clock.clone(),
+            clock: context.clock().clone(),
         }))
     }
 }
@@ -146,7 +140,7 @@ impl SecretsClient for Client {
             self.clock.sleep(self.delay).await;
         }
         let value = self.remote.0.lock().values.get(&remote.key).filter(|_| !self.elsewhere).cloned();
-        let mut document = Document::new(value.ok_or(ProviderError::NotFound)?.into());
+        let mut document = Document::new(value.ok_or_else(ProviderError::not_found)?.into());
         document.version.clone_from(&remote.version);
         self.remote.0.lock().returned.push(Arc::downgrade(&document.content));
         Ok(document)
@@ -158,7 +152,7 @@ impl SecretsClient for Client {
             return Ok((*document.content).clone());
         }
         let object: Json = serde_json::from_str(document.text()?).unwrap();
-        let value = object[&remote.property].as_str().ok_or(ProviderError::NotFound)?;
+        let value = object[&remote.property].as_str().ok_or_else(ProviderError::not_found)?;
         Ok(SecretBytes::from(value.to_owned()))
     }
 
@@ -203,15 +197,13 @@ impl<P: Provider> Provider for Counted<P> {
         self.provider.check(spec, scope)
     }
 
-    async fn connect(
-        &self,
-        spec: &Json,
-        scope: &Scope,
-        context: &Context,
-    ) -> Result<Arc<dyn SecretsClient>, ProviderError> {
-        #[expect(deprecated, reason = "it implements the older method")]
-        let client = self.provider.connect(spec, scope, context).await?;
-        Ok(Arc::new(CountedClient { client, calls: self.calls.clone(), clock: context.clock.clone() }))
+    async fn open(&self, spec: &Json, context: &ProviderContext) -> Result<Clients, ProviderError> {
+        let client = self.provider.open(spec, context).await?.reader;
+        Ok(Clients::read_only(CountedClient {
+            client,
+            calls: self.calls.clone(),
+            clock: context.clock().clone(),
+        }))
     }
 }
 

@@ -6,7 +6,7 @@ use async_trait::async_trait;
 use coffer_providers::contract::{
     Capabilities, Clients, Provider as _, ProviderContext, ProviderError, Scope, StoreBackend,
 };
-use coffer_providers::fake::Fake;
+use coffer_providers::stores::fake::Fake;
 use serde_json::{Value as Json, json};
 
 use crate::world::{CLUSTER_STORES, ES, SECRETS, World, data, external_secret, remote_key, seconds};

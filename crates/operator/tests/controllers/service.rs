@@ -3,14 +3,14 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use coffer_http::{Answer, HttpsError, Network, Options, Transport};
+use coffer_http::{Answer, Network, Options, Transport, TransportError};
 use coffer_providers::contract::{Ambient, StaticEnvironment};
 use parking_lot::Mutex;
 
 use crate::world::World;
 
 pub(crate) type Request = http::Request<Vec<u8>>;
-pub(crate) type Response = Result<Answer, HttpsError>;
+pub(crate) type Response = Result<Answer, TransportError>;
 type Handler = Box<dyn Fn(&Request) -> Response + Send>;
 
 /// Records each request, and responds with the result of a handler.
@@ -50,14 +50,14 @@ pub(crate) fn answer(status: u16, body: impl ToString) -> Answer {
 }
 
 impl Network for Service {
-    fn transport(&self, _: Options) -> Result<Arc<dyn Transport>, HttpsError> {
+    fn transport(&self, _: Options) -> Result<Arc<dyn Transport>, TransportError> {
         Ok(Arc::new(self.clone()))
     }
 }
 
 #[async_trait]
 impl Transport for Service {
-    async fn round_trip(&self, request: Request) -> Response {
+    async fn exchange(&self, request: Request) -> Response {
         let response = self.handler.lock()(&request);
         self.requests.lock().push(request);
         response

@@ -257,7 +257,7 @@ async fn one_remote_read_for_each_store_key_and_version_in_a_window() {
 async fn a_missing_key_costs_one_call_for_each_step_and_the_metric_is_the_stores_own_count() {
     let world = World::new();
     let calls = Arc::default();
-    let fake = Counted { provider: coffer_providers::fake::Fake, calls: Arc::clone(&calls) };
+    let fake = Counted { provider: coffer_providers::stores::fake::Fake, calls: Arc::clone(&calls) };
     let mut metrics = None;
     let operator = world
         .start("operator", |config| {

@@ -54,7 +54,7 @@ async fn a_store_that_was_edited_deletes_nothing_until_it_has_synced() {
             let operator = world.start("second", |_| {}).await;
             world.pass(seconds(4000)).await;
             assert!(has_value(&world, plural) && state(&world, "es").starts_with("False"), "{case}");
-            let plan = coffer_operator::plan::run(world.config("plan"), world.options.clone()).await.unwrap();
+            let plan = coffer_operator::plan::run(world.config("plan")).await.unwrap();
             assert_eq!(plan.items[0].verdict.to_string(), "unknown", "{case}");
 
             edit_store(&world, json!({"corrected": true}));

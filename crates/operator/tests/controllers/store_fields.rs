@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use coffer_http::{Answer, HttpsError, Network, Options, Transport};
+use coffer_http::{Answer, Network, Options, Transport, TransportError};
 use coffer_providers::contract::{Ambient, StaticEnvironment};
 use http::Method;
 use parking_lot::Mutex;
@@ -23,14 +23,14 @@ const HOLD: &str = "SecretStore/s sets spec.provider.webhook.later, which Coffer
 struct Endpoint(Arc<Mutex<Option<String>>>);
 
 impl Network for Endpoint {
-    fn transport(&self, _: Options) -> Result<Arc<dyn Transport>, HttpsError> {
+    fn transport(&self, _: Options) -> Result<Arc<dyn Transport>, TransportError> {
         Ok(Arc::new(self.clone()))
     }
 }
 
 #[async_trait]
 impl Transport for Endpoint {
-    async fn round_trip(&self, request: http::Request<Vec<u8>>) -> Result<Answer, HttpsError> {
+    async fn exchange(&self, request: http::Request<Vec<u8>>) -> Result<Answer, TransportError> {
         let mut value = self.0.lock();
         if request.method() != Method::GET {
             *value =
@@ -98,7 +98,7 @@ async fn an_unknown_field_holds_a_push_and_is_planned_unless_it_has_its_default(
 
         let mut config = world.config("plan");
         config.providers = coffer_providers::all();
-        let plan = coffer_operator::plan::run(config, world.options.clone()).await.unwrap();
+        let plan = coffer_operator::plan::run(config).await.unwrap();
         assert_eq!(
             (!plan.is_unchanged(), json!(plan.push_secrets).to_string().contains(HOLD)),
             (is_held, is_held),

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use coffer_http::{Answer, HttpsError, Network, Options, Transport};
+use coffer_http::{Answer, Network, Options, Transport, TransportError};
 use coffer_providers::contract::{Ambient, StaticEnvironment};
 use coffer_sim::clock::SimClock;
 use coffer_sim::random::SeededRandom;
@@ -47,14 +47,14 @@ impl Limited {
 }
 
 impl Network for Limited {
-    fn transport(&self, _: Options) -> Result<Arc<dyn Transport>, HttpsError> {
+    fn transport(&self, _: Options) -> Result<Arc<dyn Transport>, TransportError> {
         Ok(Arc::new(self.clone()))
     }
 }
 
 #[async_trait]
 impl Transport for Limited {
-    async fn round_trip(&self, _: http::Request<Vec<u8>>) -> Result<Answer, HttpsError> {
+    async fn exchange(&self, _: http::Request<Vec<u8>>) -> Result<Answer, TransportError> {
         let mut answer = Answer { status: 429, headers: http::HeaderMap::new(), body: "v".to_owned().into() };
         if self.admit() {
             self.clock.sleep(LATENCY).await;

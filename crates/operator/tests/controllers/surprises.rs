@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use coffer_http::{Answer, HttpsError, Network, Options, Transport};
+use coffer_http::{Answer, Network, Options, Transport, TransportError};
 use coffer_providers::contract::{Ambient, StaticEnvironment};
 use http::Method;
 use serde_json::{Value as Json, json};
@@ -21,14 +21,14 @@ type Respond = dyn Fn(&Request) -> (u16, Json) + Send + Sync;
 struct Servers(Arc<Respond>);
 
 impl Network for Servers {
-    fn transport(&self, _: Options) -> Result<Arc<dyn Transport>, HttpsError> {
+    fn transport(&self, _: Options) -> Result<Arc<dyn Transport>, TransportError> {
         Ok(Arc::new(self.clone()))
     }
 }
 
 #[async_trait]
 impl Transport for Servers {
-    async fn round_trip(&self, request: Request) -> Result<Answer, HttpsError> {
+    async fn exchange(&self, request: Request) -> Result<Answer, TransportError> {
         let (status, body) = (self.0)(&request);
         Ok(Answer { status, headers: http::HeaderMap::new(), body: body.to_string().into() })
     }

@@ -97,7 +97,7 @@ async fn a_plan_reports_a_blocked_takeover() {
             adopt(&world).await;
         }
 
-        let report = coffer_operator::plan::run(world.config("plan"), world.options.clone()).await.unwrap();
+        let report = coffer_operator::plan::run(world.config("plan")).await.unwrap();
         let entry = &report.items[0];
         assert_eq!(entry.verdict.to_string(), verdict, "{}", entry.detail);
         assert_eq!(entry.detail.contains("coffer.dev/adopt"), !adopts, "{}", entry.detail);
@@ -286,7 +286,7 @@ async fn a_plan_reports_a_generator_whose_target_has_another_owner() {
     world.start("operator", |_| {}).await.end().await;
 
     world.api.put(ES, "ns", "es", rotating(json!({"name": "t"})));
-    let report = coffer_operator::plan::run(world.config("plan"), world.options.clone()).await.unwrap();
+    let report = coffer_operator::plan::run(world.config("plan")).await.unwrap();
     let entry = report.items.iter().find(|entry| entry.name == "es").unwrap();
     assert_eq!(entry.verdict.to_string(), "unknown");
     assert!(entry.detail.contains("owned by another ExternalSecret: old"), "{}", entry.detail);

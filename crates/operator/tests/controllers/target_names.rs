@@ -31,7 +31,7 @@ async fn a_plan_reports_a_rename_that_upstream_ignored() {
     world.api.put(ES, "ns", "es", once(reading(json!({"creationPolicy": "Orphan"}))));
     world.start("operator", |_| {}).await.end().await;
     world.api.edit(ES, "ns", "es", |es| es["spec"]["target"]["name"] = "new".into());
-    let report = coffer_operator::plan::run(world.config("plan"), world.options.clone()).await.unwrap();
+    let report = coffer_operator::plan::run(world.config("plan")).await.unwrap();
     assert_eq!(report.items[0].verdict.to_string(), "would change");
 }
 

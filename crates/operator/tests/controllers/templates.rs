@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 
-use coffer_operator::TemplateSources;
+use coffer_resolver::render::TemplateSources;
 use coffer_runtime::random::SystemRandom;
 use coffer_template::Engine;
 use serde_json::{Value as Json, json};
@@ -26,8 +26,7 @@ fn render(target: &Json) -> Result<Json, String> {
 
     let engine = Engine::new(Arc::new(World::new().clock), Arc::new(SystemRandom::default()));
     let manifest = json!({"metadata": {"name": "es", "labels": {"own": "x"}}, "spec": {"target": target}});
-    #[expect(deprecated, reason = "the released function keeps working")]
-    coffer_operator::render_external_secret(&manifest, &fetched, &sources, &engine)
+    Ok(coffer_resolver::render::render_offline(&manifest, &fetched, &sources, &engine)?)
 }
 
 /// Builds a `templateFrom` reference to these keys of the object `t`.

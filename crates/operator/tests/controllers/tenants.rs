@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use coffer_http::{Answer, HttpsError, Network, Options, Transport};
+use coffer_http::{Answer, Network, Options, Transport, TransportError};
 use coffer_operator::{OperatorConfig, plan};
 use coffer_providers::contract::{Ambient, StaticEnvironment};
 use parking_lot::Mutex;
@@ -29,14 +29,14 @@ impl Servers {
 }
 
 impl Network for Servers {
-    fn transport(&self, _: Options) -> Result<Arc<dyn Transport>, HttpsError> {
+    fn transport(&self, _: Options) -> Result<Arc<dyn Transport>, TransportError> {
         Ok(Arc::new(self.clone()))
     }
 }
 
 #[async_trait]
 impl Transport for Servers {
-    async fn round_trip(&self, request: http::Request<Vec<u8>>) -> Result<Answer, HttpsError> {
+    async fn exchange(&self, request: http::Request<Vec<u8>>) -> Result<Answer, TransportError> {
         self.0.lock().extend(request.uri().host().map(str::to_owned));
         let body = json!({"auth": {"client_token": "login", "lease_duration": 86_400},
             "data": {"data": {"k": "value"}, "metadata": {"version": 1}}});
@@ -192,7 +192,7 @@ async fn the_plan_asks_before_it_lends_its_callers_identity() {
         });
 
         let config = OperatorConfig { providers: coffer_providers::all(), ..world.config("plan") };
-        let report = plan::run_with_consent(config, world.options.clone(), consent).await.unwrap();
+        let report = plan::run_with_consent(config, consent).await.unwrap();
         assert_eq!(["own", "cluster", "store"].map(|it| servers.reached(it)), [true, true, consents]);
         assert_eq!(report.items[3].verdict == plan::Verdict::Unknown, !consents);
         assert_eq!(Vec::from_iter(report.relies_on_trust.iter().map(|it| &it.name)), ["store", "generator"]);

@@ -1,6 +1,6 @@
 //! The admission rules for ExternalSecrets.
 
-use coffer_operator::validate_external_secret;
+use coffer_model::eso::validate_external_secret;
 use serde_json::json;
 
 use crate::world::{external_secret, generated, remote_key, with};

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base64::Engine as _;
-use coffer_operator::{OperatorConfig, Options};
+use coffer_operator::OperatorConfig;
 use coffer_providers::contract::Provider;
 use coffer_runtime::lease::Ended;
 use coffer_runtime::random::SystemRandom;
@@ -33,8 +33,8 @@ pub(crate) struct World {
     pub(crate) clock: SimClock,
     pub(crate) api: Arc<Server>,
     pub(crate) remote: Arc<Remote>,
-    /// The options of every operator that is started later.
-    pub(crate) options: Options,
+    /// The settings of every operator that is started later.
+    pub(crate) options: OperatorConfig,
     _agreement: Agreement,
 }
 
@@ -74,13 +74,9 @@ impl World {
     pub(crate) fn new() -> Self {
         let clock = SimClock::new("2026-01-02T03:04:05Z".parse().unwrap());
         let api = Server::new(clock.clone());
-        let world = Self {
-            _agreement: Agreement(api.clone()),
-            api,
-            clock,
-            remote: Arc::default(),
-            options: Options::default(),
-        };
+        let random = Arc::new(SystemRandom::default());
+        let options = OperatorConfig::new(api.client("operator"), Arc::new(clock.clone()), random);
+        let world = Self { _agreement: Agreement(api.clone()), api, clock, remote: Arc::default(), options };
         world.namespace("ns", json!({}));
         world
     }
@@ -96,12 +92,21 @@ impl World {
     /// Returns the configuration of an operator whose requests are recorded under `name`. Its only provider is
     /// `remote`, and it practically never revalidates a store.
     pub(crate) fn config(&self, name: &'static str) -> OperatorConfig {
-        let random = Arc::new(SystemRandom::default());
-        let mut config = OperatorConfig::new(self.api.client(name), Arc::new(self.clock.clone()), random);
-        let remote: Arc<dyn Provider> = Arc::new(Store(self.remote.clone()));
-        config.providers = vec![remote];
-        config.store_requeue_interval = Duration::from_secs(100_000);
-        config
+        OperatorConfig {
+            providers: vec![Arc::new(Store(self.remote.clone()))],
+            store_requeue_interval: Duration::from_secs(100_000),
+            ..self.config_with(self.api.client(name))
+        }
+    }
+
+    /// Returns the settings of `options` for a new operator that uses `client`.
+    pub(crate) fn config_with(&self, client: kube::Client) -> OperatorConfig {
+        OperatorConfig {
+            client,
+            metrics: Arc::default(),
+            synced: CancellationToken::new(),
+            ..self.options.clone()
+        }
     }
 
     /// Returns the messages of all events about objects with this name, one per line.
@@ -121,7 +126,7 @@ impl World {
         change(&mut config);
         let stop = CancellationToken::new();
         let synced = config.synced.clone();
-        let task = tokio::spawn(coffer_operator::run_with(config, self.options.clone(), stop.clone()));
+        let task = tokio::spawn(coffer_operator::run(config, stop.clone()));
         self.settle().await;
         Operator { stop, task, synced }
     }

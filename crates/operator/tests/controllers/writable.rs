@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use coffer_providers::contract::{
-    Address, Capabilities, Clients, Context, Destination, Document, Find, Found, Leftover, Provider,
-    ProviderContext, ProviderError, Push, PushRef, Receipt, RemoteKey, RemoteRef, Scope, SecretMap,
-    SecretWriter, SecretsClient, Validation,
+    Address, Capabilities, Clients, Destination, Document, Find, Found, Leftover, Provider, ProviderContext,
+    ProviderError, Push, PushRef, Receipt, RemoteKey, RemoteRef, Scope, SecretMap, SecretWriter,
+    SecretsClient, Services, Validation,
 };
 use coffer_types::SecretBytes;
 use coffer_types::time::Clock;
@@ -174,16 +174,6 @@ impl Provider for Writable {
         Some((namespace.to_owned(), to.remote.key.clone()))
     }
 
-    async fn connect(
-        &self,
-        _: &Json,
-        scope: &Scope,
-        context: &Context,
-    ) -> Result<Arc<dyn SecretsClient>, ProviderError> {
-        #[expect(deprecated, reason = "it implements the older method")]
-        crate::remote::Store(Arc::default()).connect(&Json::Null, scope, context).await
-    }
-
     async fn open(&self, spec: &Json, context: &ProviderContext) -> Result<Clients, ProviderError> {
         let mut clients = crate::remote::Store(Arc::default())
             .open(&serde_json::json!({"token": spec["token"]}), context)
@@ -235,8 +225,8 @@ impl Writer {
 
         let fault = self.backends.faults.lock().as_mut().map_or(Fault::None, |faults| faults(&call));
         match fault {
-            Fault::Rejected => return Err(ProviderError::Auth("permission denied".to_owned())),
-            Fault::Unavailable => return Err(ProviderError::Retryable("unavailable".to_owned())),
+            Fault::Rejected => return Err(ProviderError::auth("permission denied")),
+            Fault::Unavailable => return Err(ProviderError::retryable("unavailable")),
             Fault::None | Fault::Lost | Fault::Slow(_) => {}
         }
 
@@ -250,7 +240,7 @@ impl Writer {
         if let Fault::Slow(time) = fault {
             self.clock.sleep(time).await;
         }
-        if fault == Fault::Lost { Err(ProviderError::Retryable("timed out".to_owned())) } else { Ok(result) }
+        if fault == Fault::Lost { Err(ProviderError::retryable("timed out")) } else { Ok(result) }
     }
 }
 
@@ -260,7 +250,7 @@ impl SecretsClient for Writer {
         let to = Destination::new(PushRef { key: remote.key.clone(), property: String::new() }, "", None);
         let current = self.call(Verb::Read, &to, |object| object.fields.clone()).await?;
         if current.is_empty() {
-            return Err(ProviderError::NotFound);
+            return Err(ProviderError::not_found());
         }
 
         let mut all = self.backends.versions.lock();
@@ -280,12 +270,12 @@ impl SecretsClient for Writer {
         if remote.property.is_empty() && fields[""].is_null() {
             return Ok((*document.content).clone());
         }
-        Ok(fields[&remote.property].as_str().ok_or(ProviderError::NotFound)?.to_owned().into())
+        Ok(fields[&remote.property].as_str().ok_or_else(ProviderError::not_found)?.to_owned().into())
     }
 
     fn map(&self, document: &Document, remote: &RemoteRef) -> Result<SecretMap, ProviderError> {
         if self.spec["keys"].is_string() {
-            return Err(ProviderError::Config("unsupported".to_owned()));
+            return Err(ProviderError::config("unsupported"));
         }
         members(&self.value(document, remote)?)
     }
@@ -295,9 +285,9 @@ impl SecretsClient for Writer {
         if self.spec["keys"] == "separately" {
             members(&document.content)
         } else if self.spec["keys"] == "denied" {
-            Err(ProviderError::Auth("permission denied".to_owned()))
+            Err(ProviderError::auth("permission denied"))
         } else if self.spec["keys"] == "invalid" {
-            Err(ProviderError::Config("unsupported".to_owned()))
+            Err(ProviderError::config("unsupported"))
         } else {
             self.map(&document, remote)
         }
@@ -316,8 +306,8 @@ impl SecretsClient for Writer {
 
 /// Splits a JSON object of strings into its members.
 fn members(object: &SecretBytes) -> Result<SecretMap, ProviderError> {
-    let fields: BTreeMap<String, String> = serde_json::from_slice(object.expose())
-        .map_err(|_| ProviderError::Config("not an object".to_owned()))?;
+    let fields: BTreeMap<String, String> =
+        serde_json::from_slice(object.expose()).map_err(|_| ProviderError::config("not an object"))?;
     Ok(fields.into_iter().map(|(key, value)| (key, value.into())).collect())
 }
 
@@ -431,7 +421,7 @@ impl SecretWriter for Writer {
 
     async fn inspect(&self, push: &Push<'_>) -> Result<Found, ProviderError> {
         if self.spec["undecodable"] == true {
-            return Err(ProviderError::Config("not an object".to_owned()));
+            return Err(ProviderError::config("not an object"));
         }
         let classify = |object: &mut Object| {
             let mut stored = object.fields.clone();

@@ -137,7 +137,7 @@ async fn what_the_source_holds_now_is_told_by_its_version_alone() {
     {
         assert_eq!(world.current_version(store, key).await, Ok(Some(expected.to_owned())), "{store}");
         let missing = world.current_version(store, "absent").await;
-        assert_eq!(missing, Err(ProviderError::NotFound), "{store}");
+        assert_eq!(missing, Err(ProviderError::not_found()), "{store}");
     }
 
     // If the policy denies the metadata, the reader gets the version with the value, and drops the value.

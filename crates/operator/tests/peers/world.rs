@@ -9,8 +9,10 @@ use std::time::{Duration, Instant};
 
 use base64::Engine as _;
 use coffer_http::{Https, Proxies, SystemNetwork, Tls};
-use coffer_operator::{OperatorConfig, Options};
+use coffer_operator::OperatorConfig;
 use coffer_providers::contract::{Ambient, ProviderError};
+use coffer_resolver::stores::Store;
+use coffer_resolver::{Config, Resolver, Snapshot};
 use coffer_runtime::api::{Api, ObjectKey, Preconditions, Resource, SECRETS};
 use coffer_runtime::clock::SystemClock;
 use coffer_runtime::metrics::Registry;
@@ -206,14 +208,13 @@ impl World {
         config.namespace.clone_from(&self.namespace);
         change(&mut config);
 
-        let mut options = Options::default();
-        options.generic_targets = true;
+        config.generic_targets = true;
         // Requests to real servers take real time.
-        options.ambient = Some(Ambient::direct(Arc::new(SystemClock::new())));
+        config.ambient = Some(Ambient::direct(Arc::new(SystemClock::new())));
 
         let metrics = config.metrics.clone();
         let stop = CancellationToken::new();
-        let task = tokio::spawn(coffer_operator::run_with(config, options, stop.clone()));
+        let task = tokio::spawn(coffer_operator::run(config, stop.clone()));
         self.operator.insert(Operator { metrics, requests, stop, task })
     }
 
@@ -294,21 +295,18 @@ impl World {
     }
 
     /// Returns the version of `key` that a store of this namespace has now.
-    #[expect(deprecated, reason = "the released type keeps working")]
     pub(crate) async fn current_version(
         &self,
         store: &str,
         key: &str,
     ) -> Result<Option<String>, ProviderError> {
-        let store = self.get(&STORES, store).await.unwrap();
-        let clock = Arc::new(SystemClock::new());
-        let random = Arc::new(SystemRandom::default());
-        let client = self.api.client().clone();
-        let reader =
-            coffer_operator::source::StoreReader::connect(client, clock, random, &store, &self.namespace)
-                .await?;
-        let version = reader.current_version(key).await;
-        reader.close().await;
+        let store = Store::parse(&self.get(&STORES, store).await.unwrap(), false).unwrap();
+        let config =
+            Config::new(self.api.clone(), Arc::new(SystemClock::new()), Arc::new(SystemRandom::default()));
+        let resolver = Resolver::new(config, Arc::new(Snapshot::default()));
+        let connection = resolver.connections.connect(&store, &self.namespace, true).await?;
+        let version = connection.client.current_version(key).await;
+        resolver.connections.close().await;
         version
     }
 

@@ -459,8 +459,8 @@ pub fn size(map: &SecretMap) -> usize {
 impl From<Limit> for ProviderError {
     fn from(limit: Limit) -> Self {
         match limit {
-            Limit::Wait => Self::Retryable(limit.to_string()),
-            _ => Self::Config(limit.to_string()),
+            Limit::Wait => Self::retryable(limit.to_string()),
+            _ => Self::config(limit.to_string()),
         }
     }
 }

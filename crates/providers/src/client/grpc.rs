@@ -122,7 +122,7 @@ impl Reply {
         self.code() == Some(NOT_FOUND) && self.0.body.is_empty()
     }
 
-    /// The message of a successful call. The error is never [`ProviderError::NotFound`].
+    /// The message of a successful call. The error is never [`FailureKind::NotFound`](crate::contract::FailureKind::NotFound).
     pub(crate) fn message<M: Message + Default>(&self) -> Result<M> {
         let response = &self.0;
         match self.code() {
@@ -145,9 +145,9 @@ impl Reply {
                 format!("{text}: {}", self.0.redact(&percent_decode(message.as_bytes()).decode_utf8_lossy()));
         }
         match code {
-            PERMISSION_DENIED | UNAUTHENTICATED => ProviderError::Auth(text),
-            INVALID_ARGUMENT => ProviderError::Config(text),
-            _ => ProviderError::Retryable(text),
+            PERMISSION_DENIED | UNAUTHENTICATED => ProviderError::auth(text),
+            INVALID_ARGUMENT => ProviderError::config(text),
+            _ => ProviderError::retryable(text),
         }
     }
 }

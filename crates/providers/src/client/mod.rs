@@ -19,8 +19,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 pub use advice::{HANDSHAKE_ADVICE, ignored_variables};
-use coffer_http::{Answer, ErrorKind, HttpsError, Transport, TransportError};
-pub use coffer_http::{Options, Tls};
+use coffer_http::{Answer, ErrorKind, Options, Tls, Transport, TransportError};
 use coffer_template::Limit;
 pub use http::Method;
 pub use pause::Pauses;
@@ -31,9 +30,7 @@ pub use response::Response;
 pub(crate) use retry::MAX_TIMEOUT;
 
 use crate::budget::Budget;
-use crate::contract::{
-    Ambient, Author, Cause, CauseObserver, Context, Environment, ProviderError, Result, config,
-};
+use crate::contract::{Ambient, Author, Cause, Environment, ProviderError, Result, Services, config};
 
 /// The most pages that one listing may have. It stops a server whose page tokens never end.
 pub const PAGE_LIMIT: usize = 10_000;
@@ -53,10 +50,9 @@ pub(crate) struct Failures {
 pub struct HttpClient {
     provider: &'static str,
     transport: Arc<dyn Transport>,
-    context: Context,
+    context: Services,
     environment: Arc<dyn Environment>,
     pauses: Pauses,
-    causes: CauseObserver,
     failures: Arc<Failures>,
     author: Author,
     certificate_advice: Option<String>,
@@ -70,10 +66,9 @@ impl HttpClient {
     pub(crate) fn new(
         provider: &'static str,
         mut options: Options,
-        context: Context,
+        context: Services,
         ambient: &Ambient,
         pauses: Pauses,
-        causes: CauseObserver,
         failures: Arc<Failures>,
     ) -> Result<Self> {
         options.timeout = options.timeout.min(MAX_TIMEOUT);
@@ -83,7 +78,6 @@ impl HttpClient {
             context,
             environment: ambient.environment.clone(),
             pauses,
-            causes,
             failures,
             author: Author::default(),
             certificate_advice: None,
@@ -125,17 +119,6 @@ impl HttpClient {
         Self { author, ..self }
     }
 
-    /// Passes the machine-readable `cause` of `error` to the caller's observer, if any, and returns `error` unchanged.
-    pub(crate) fn caused_by(&self, cause: Cause, error: ProviderError) -> ProviderError {
-        self.causes.caused_by(cause, error)
-    }
-
-    /// Converts `request` to an `http` request, as for signing. An invalid URL is also reported as
-    /// [`Cause::InvalidUrl`].
-    pub(crate) fn build(&self, request: &Request) -> Result<http::Request<Vec<u8>>> {
-        request.build_observed(&self.causes)
-    }
-
     /// Sends `request` and returns the last response, whatever its status. A request that may have been executed is
     /// retried only if it is idempotent. `call` labels the call metric. With all retries, this takes at most ten
     /// minutes.
@@ -154,13 +137,13 @@ impl HttpClient {
 
         let mut attempt = 0;
         loop {
-            let mut built = self.build(&request)?;
+            let mut built = request.build()?;
             built.extensions_mut().insert(budget.start_request()?);
             // If the server has throttled this store lately, wait for a turn among the store's requests.
             let server = self.pauses.of(server(built.uri()), self.context.clock.monotonic());
             let turn = server.turn(&self.context, last_start).await;
             let turn =
-                turn.map_err(|why| ProviderError::Retryable(format!("{}: {why}", request.describe())))?;
+                turn.map_err(|why| ProviderError::retryable(format!("{}: {why}", request.describe())))?;
             let result = self.round_trip(&request, built, last_start).await;
 
             // Reserve memory for the response. If there is none yet, an idempotent request waits and starts over.
@@ -257,7 +240,7 @@ impl HttpClient {
         let mut parts = vec![format!("{}: {error}", request.describe())];
         parts.extend(advice::for_failure(error.kind(), self.provider, self.environment.variables()));
         parts.extend(own);
-        ProviderError::Retryable(parts.join("; "))
+        ProviderError::retryable(parts.join("; "))
     }
 
     async fn round_trip(
@@ -270,7 +253,7 @@ impl HttpClient {
             let answer = self.transport.exchange(built.clone()).await?;
             let Some(location) = answer.redirect(built.uri())? else { return Ok(answer) };
             if request.redirect == Redirect::SameOrigin && server(&location) != server(built.uri()) {
-                return Err(HttpsError::Invalid(format!(
+                return Err(TransportError::invalid(format!(
                     "{}: the server redirects to another origin, which gets no credentials; \
                      put the current address into the store",
                     request.describe()
@@ -278,7 +261,7 @@ impl HttpClient {
                 .into());
             }
             if last_start < self.context.clock.monotonic() {
-                return Err(HttpsError::TimedOut(retry::START_WINDOW.as_secs()).into());
+                return Err(TransportError::timed_out(retry::START_WINDOW.as_secs()));
             }
             *built.uri_mut() = location;
         }
@@ -290,7 +273,7 @@ impl HttpClient {
 /// another `limit`.
 fn dropped(request: &Request, limit: Limit) -> ProviderError {
     let error = match limit {
-        Limit::Wait => ProviderError::Retryable("other large objects hold the memory for it".to_owned()),
+        Limit::Wait => ProviderError::retryable("other large objects hold the memory for it"),
         limit => limit.into(),
     };
     error.context(&format!("{}: the response was dropped", request.describe()))

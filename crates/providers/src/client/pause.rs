@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 
 use super::Rejections;
 use super::retry::{MAX_DELAY, QUOTA_PERIOD, jitter};
-use crate::contract::Context;
+use crate::contract::Services;
 
 /// The longest `Retry-After` that is honored, so that one wrong header cannot disable a store for days.
 const MAX_PAUSE: Duration = Duration::from_secs(600);
@@ -99,7 +99,7 @@ pub(super) enum NotSent {
 impl Server {
     /// Waits until a request may be sent to this server, which may have throttled earlier ones. A wait that is long or
     /// ends after `last_start` is an error, so that it occupies no worker.
-    pub(super) async fn turn(&self, context: &Context, last_start: Duration) -> Result<Turn, NotSent> {
+    pub(super) async fn turn(&self, context: &Services, last_start: Duration) -> Result<Turn, NotSent> {
         let arrived = context.clock.monotonic();
         let _first = self.line.lock().await;
         loop {

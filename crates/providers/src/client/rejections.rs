@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use crate::contract::{ProviderError, Result};
+use crate::contract::{FailureKind, ProviderError, Result};
 
 /// How often a server may reject the same credentials before the login is not sent for a while. By default, Vault and
 /// OpenBao lock an account at the fifth failure, and reset the count after 15 minutes. This leaves attempts for a
@@ -34,7 +34,7 @@ impl Rejections {
         let Some(Series { why, .. }) = all.get(&login).filter(|it| ATTEMPTS <= it.count) else {
             return Ok(());
         };
-        Err(ProviderError::Auth(format!(
+        Err(ProviderError::auth(format!(
             "{why}. To avoid a lock-out, the same login is not sent for {} minutes",
             PAUSE.as_secs() / 60
         )))
@@ -45,7 +45,10 @@ impl Rejections {
         match result {
             Ok(_) => drop(all.remove(&login)),
             // A login endpoint responds to a wrong password with 400.
-            Err(ProviderError::Auth(why) | ProviderError::Config(why)) => {
+            Err(
+                ProviderError { kind: FailureKind::Auth, message: why, .. }
+                | ProviderError { kind: FailureKind::Config, message: why, .. },
+            ) => {
                 let series = all.entry(login).or_default();
                 *series = Series { count: series.count + 1, ends: now + PAUSE, why: why.clone() };
             }

@@ -4,7 +4,7 @@ use coffer_types::SecretBytes;
 use http::{HeaderMap, HeaderName, HeaderValue, Method};
 use serde_json::Value as Json;
 
-use crate::contract::{Cause, CauseObserver, Result, config};
+use crate::contract::{Cause, Result, config};
 use crate::https::escape;
 
 /// A request. An invalid part is reported when it is sent.
@@ -129,17 +129,14 @@ impl Request {
 
     /// The equivalent `http` request, for signing. `From` converts it back.
     pub fn build(&self) -> Result<http::Request<Vec<u8>>> {
-        self.build_observed(&CauseObserver::default())
-    }
-
-    pub(super) fn build_observed(&self, causes: &CauseObserver) -> Result<http::Request<Vec<u8>>> {
         if let Some(name) = &self.invalid_header {
             return Err(config(format!("invalid name or value of the header {name:?}")));
         }
         let mut request = http::Request::new(self.body.expose().to_vec());
-        *request.uri_mut() = self.url.parse().map_err(|error| {
-            causes.caused_by(Cause::InvalidUrl, config(format!("invalid request URL: {error}")))
-        })?;
+        *request.uri_mut() = self
+            .url
+            .parse()
+            .map_err(|error| config(format!("invalid request URL: {error}")).caused_by(Cause::InvalidUrl))?;
         *request.method_mut() = self.method.clone();
         *request.headers_mut() = self.headers.clone();
         Ok(request)

@@ -58,14 +58,14 @@ impl Response {
 
     /// The error for a body that is not what the service sends.
     pub fn malformed(&self) -> ProviderError {
-        ProviderError::Retryable(format!(
+        ProviderError::retryable(format!(
             "{}: unexpected response body (status {})",
             self.describe(),
             self.status
         ))
     }
 
-    /// The error for a failed request; never [`ProviderError::NotFound`]. `message` is the message field of
+    /// The error for a failed request; never [`FailureKind::NotFound`](crate::contract::FailureKind::NotFound). `message` is the message field of
     /// the service's error format, or "". Never pass the whole body.
     pub fn error(&self, message: &str) -> ProviderError {
         let status =

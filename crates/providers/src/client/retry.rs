@@ -5,7 +5,7 @@ use std::time::Duration;
 use coffer_http::{Answer, ErrorKind};
 use jiff::Timestamp;
 
-use crate::contract::Context;
+use crate::contract::Services;
 
 /// Retries for a store without `retrySettings.maxRetries`.
 const DEFAULT_RETRIES: u32 = 2;
@@ -30,7 +30,7 @@ const RATE_LIMIT_RETRIES: u32 = 20;
 /// The delay after the failed `attempt` (counted from 0), or `None` to give up. `requested` is the server's
 /// `Retry-After`. Giving up at a rate limit would make the sync repeat its other requests.
 pub(super) fn delay(
-    context: &Context,
+    context: &Services,
     attempt: u32,
     requested: Duration,
     is_rate_limit: bool,
@@ -50,7 +50,7 @@ pub(super) fn delay(
 }
 
 /// Returns a random duration between half of `delay` and all of it.
-pub(super) fn jitter(context: &Context, delay: Duration) -> Duration {
+pub(super) fn jitter(context: &Services, delay: Duration) -> Duration {
     let mut byte = [0];
     if delay.is_zero() || context.random.fill(&mut byte).is_err() {
         return delay;

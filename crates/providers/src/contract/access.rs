@@ -34,7 +34,7 @@ pub struct RetrySettings {
 /// The services that a caller lends to a provider: access to the cluster's credentials, a clock, randomness and
 /// metrics.
 #[derive(Clone)]
-pub struct Context {
+pub struct Services {
     /// Secrets, ConfigMaps and tokens of the cluster.
     pub access: Arc<dyn Access>,
     /// The source of time and timers.
@@ -53,14 +53,42 @@ pub trait Calls: Send + Sync {
     fn observe(&self, provider: &'static str, call: &'static str, success: bool);
 }
 
+/// A failed read of an object that holds credentials.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{message}")]
+pub struct AccessError {
+    /// The API server's message.
+    pub message: String,
+    /// Whether the object does not exist.
+    pub is_absent: bool,
+}
+
+impl AccessError {
+    /// Creates the error for the object `name` of the resource `plural`, which does not exist.
+    pub fn not_found(plural: &str, name: &str) -> Self {
+        Self { message: format!("{plural} {name:?} not found"), is_absent: true }
+    }
+
+    /// Creates the error for an object that may exist.
+    pub fn failed(error: impl ToString) -> Self {
+        Self { message: error.to_string(), is_absent: false }
+    }
+}
+
+impl From<AccessError> for String {
+    fn from(error: AccessError) -> Self {
+        error.message
+    }
+}
+
 /// The Kubernetes objects that hold credentials.
 #[async_trait]
 pub trait Access: Send + Sync {
-    /// Returns the data of a Secret. The error is the API server's message.
-    async fn secret(&self, namespace: &str, name: &str) -> Result<Arc<SecretMap>, String>;
+    /// Returns the data of a Secret.
+    async fn secret(&self, namespace: &str, name: &str) -> Result<Arc<SecretMap>, AccessError>;
 
     /// The data of a ConfigMap.
-    async fn config_map(&self, namespace: &str, name: &str) -> Result<BTreeMap<String, String>, String>;
+    async fn config_map(&self, namespace: &str, name: &str) -> Result<BTreeMap<String, String>, AccessError>;
 
     /// A token of a service account for `audiences`, valid for `seconds`.
     async fn service_account_token(
@@ -69,19 +97,23 @@ pub trait Access: Send + Sync {
         name: &str,
         audiences: &[String],
         seconds: i64,
-    ) -> Result<SecretBytes, String>;
+    ) -> Result<SecretBytes, AccessError>;
 
     /// Returns the ServiceAccount token of this process's pod.
-    async fn pod_token(&self) -> Result<SecretBytes, String>;
+    async fn pod_token(&self) -> Result<SecretBytes, AccessError>;
 
     /// The labels of a Secret.
-    async fn secret_labels(&self, _namespace: &str, _name: &str) -> Result<BTreeMap<String, String>, String> {
-        Err("Secret labels are not available".to_owned())
+    async fn secret_labels(
+        &self,
+        _namespace: &str,
+        _name: &str,
+    ) -> Result<BTreeMap<String, String>, AccessError> {
+        Err(AccessError::failed("Secret labels are not available"))
     }
 
     /// Reads a ServiceAccount's annotations and the names of its token Secrets.
-    async fn service_account(&self, _namespace: &str, _name: &str) -> Result<ServiceAccount, String> {
-        Err("ServiceAccounts are not available".to_owned())
+    async fn service_account(&self, _namespace: &str, _name: &str) -> Result<ServiceAccount, AccessError> {
+        Err(AccessError::failed("ServiceAccounts are not available"))
     }
 
     /// The labels of a ServiceAccount.
@@ -89,8 +121,8 @@ pub trait Access: Send + Sync {
         &self,
         _namespace: &str,
         _name: &str,
-    ) -> Result<BTreeMap<String, String>, String> {
-        Err("ServiceAccount labels are not available".to_owned())
+    ) -> Result<BTreeMap<String, String>, AccessError> {
+        Err(AccessError::failed("ServiceAccount labels are not available"))
     }
 }
 

@@ -39,7 +39,6 @@ const TRUST_ADVICE: &str = "An administrator can also add the namespace to the c
 /// Who wrote the spec of a store or generator. It decides whether the provider may use the identity of this process,
 /// such as its pod's token, and connect to local addresses.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Author {
     /// The author of a cluster-wide object.
     Administrator,
@@ -61,7 +60,7 @@ impl Author {
     /// Returns the error for a spec that may not use the identity of the process. `field` is the part of the spec
     /// that selects that identity.
     pub(super) fn refusal(self, field: &str) -> ProviderError {
-        ProviderError::Config(match self {
+        ProviderError::config(match self {
             Self::Stranger => {
                 format!("{field} would use your own identity, which needs --ambient-credentials=all")
             }

@@ -10,9 +10,9 @@ use serde_json::Value as Json;
 
 use super::context::namespace_required;
 use super::{
-    Address, Ambient, Capabilities, Clients, Context, Destination, Diagnosis, Document, EventSource, Find,
+    Address, Ambient, Capabilities, Clients, Destination, Diagnosis, Document, EventSource, Find,
     Maintenance, NameFilter, Provider, ProviderContext, Read, Rejection, RemoteKey, RemoteRef, Result, Scope,
-    SecretMap, SecretsClient, Validation, parse,
+    SecretMap, SecretsClient, Services, Validation, parse,
 };
 
 /// A kind of external store. Every backend is also a [`Provider`].
@@ -114,12 +114,6 @@ impl<B: StoreBackend> Provider for B {
 
     fn is_referent(&self, spec: &Json, scope: &Scope) -> bool {
         scope.cluster && has_relative_reference(spec)
-    }
-
-    async fn connect(&self, spec: &Json, scope: &Scope, context: &Context) -> Result<Arc<dyn SecretsClient>> {
-        let ambient = Ambient::direct(context.clock.clone());
-        let context = ProviderContext::new(scope.clone(), context.clone(), ambient);
-        Ok(self.open(spec, &context).await?.reader)
     }
 
     async fn open(&self, spec: &Json, context: &ProviderContext) -> Result<Clients> {

@@ -9,7 +9,6 @@ use crate::pattern::may_match;
 /// The cloud service that has sent a notification of a changed secret. An empty region, project or vault matches any
 /// store.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum EventSource {
     /// AWS Secrets Manager.
     SecretsManager {
@@ -40,7 +39,6 @@ pub enum EventSource {
 /// What an entry of an ExternalSecret reads, for deciding whether a cloud's notification of a changed secret concerns
 /// it.
 #[derive(Debug, Clone, Copy)]
-#[non_exhaustive]
 pub enum Read<'a> {
     /// One remote key.
     Key(&'a str),
@@ -51,7 +49,6 @@ pub enum Read<'a> {
 /// The names that a `dataFrom.find` search may return, for deciding whether a cloud's notification of a changed secret
 /// concerns it. The default admits every name. Notifications have no tags, so none are compared.
 #[derive(Debug, Clone, Copy, Default)]
-#[non_exhaustive]
 pub struct NameFilter<'a> {
     /// The start of the name. Leading slashes are ignored.
     pub path: Option<&'a str>,

@@ -12,8 +12,8 @@ use parking_lot::Mutex;
 
 use super::author::is_setting;
 use super::{
-    Ambient, Author, Calls, Cause, CauseObserver, Context, Exchange, ProviderError, Result, RetrySettings,
-    Scope, SecretMap, ServiceAccount, config,
+    Ambient, Author, Calls, Cause, Exchange, ProviderError, Result, RetrySettings, Scope, SecretMap,
+    ServiceAccount, Services, config,
 };
 use crate::client::{Failures, HttpClient, Pauses, Rejections};
 use crate::references::{SecretKeySelector, ServiceAccountSelector};
@@ -29,11 +29,10 @@ pub struct ProviderContext(Arc<Inner>);
 #[derive(Clone)]
 struct Inner {
     scope: Scope,
-    base: Context,
+    base: Services,
     ambient: Ambient,
     usage: Arc<Mutex<Usage>>,
     pauses: Pauses,
-    causes: CauseObserver,
     failures: Arc<Failures>,
     warnings: Option<WarningObserver>,
     authority: Authority,
@@ -60,14 +59,13 @@ struct Usage {
 
 impl ProviderContext {
     /// Creates the context of the store and namespace in `scope`.
-    pub fn new(scope: Scope, base: Context, ambient: Ambient) -> Self {
+    pub fn new(scope: Scope, base: Services, ambient: Ambient) -> Self {
         Self(Arc::new(Inner {
             scope,
             base,
             ambient,
             usage: Arc::default(),
             pauses: Pauses::default(),
-            causes: CauseObserver::default(),
             failures: Arc::default(),
             warnings: None,
             authority: Authority::default(),
@@ -103,7 +101,7 @@ impl ProviderContext {
         let Authority { author, field, .. } = self.0.authority;
         match author.may_use_identity() {
             true => Ok(()),
-            false => Err(self.caused_by(Cause::NoIdentity, author.refusal(field.unwrap_or("its login")))),
+            false => Err(author.refusal(field.unwrap_or("its login")).caused_by(Cause::NoIdentity)),
         }
     }
 
@@ -147,13 +145,6 @@ impl ProviderContext {
         self.0.pauses.rejections()
     }
 
-    /// Returns the same context, which passes the machine-readable [`Cause`] of an error to `observer`, since the error
-    /// itself has only a message.
-    #[must_use]
-    pub fn with_cause_observer(&self, observer: impl Fn(Cause) + Send + Sync + 'static) -> Self {
-        Self(Arc::new(Inner { causes: CauseObserver(Some(Arc::new(observer))), ..Inner::clone(&self.0) }))
-    }
-
     /// The same context, which passes warnings to `observer` instead of logging them. They contain no secret.
     #[must_use]
     pub fn with_warning_observer(&self, observer: impl Fn(&str) + Send + Sync + 'static) -> Self {
@@ -171,11 +162,6 @@ impl ProviderContext {
     /// Whether the caller shows warnings to a person. If not, finding them is not worth a request.
     pub(crate) fn observes_warnings(&self) -> bool {
         self.0.warnings.is_some()
-    }
-
-    /// Passes the machine-readable `cause` of `error` to the caller's observer, if any, and returns `error` unchanged.
-    pub(crate) fn caused_by(&self, cause: Cause, error: ProviderError) -> ProviderError {
-        self.0.causes.caused_by(cause, error)
     }
 
     /// The name of the store.
@@ -219,14 +205,13 @@ impl ProviderContext {
 
     /// Creates an HTTP client. `provider` is the label of its call metrics.
     pub fn http(&self, provider: &'static str, options: Options) -> Result<HttpClient> {
-        let Inner { base, ambient, pauses, causes, failures, .. } = &*self.0;
+        let Inner { base, ambient, pauses, failures, .. } = &*self.0;
         let client = HttpClient::new(
             provider,
             options,
             base.clone(),
             &Ambient { network: self.network(), environment: ambient.environment.clone() },
             pauses.clone(),
-            causes.clone(),
             failures.clone(),
         );
         Ok(client?.for_author(self.author()))
@@ -274,7 +259,7 @@ impl ProviderContext {
     /// Reads a file that the operator's administrator named and that holds no credential, such as a CA bundle.
     pub async fn read_settings_file(&self, path: &str) -> Result<SecretBytes> {
         let content = self.0.ambient.environment.read_file(path).await;
-        content.map_err(|error| ProviderError::Auth(format!("cannot read {path}: {error}")))
+        content.map_err(|error| ProviderError::auth(format!("cannot read {path}: {error}")))
     }
 
     /// Reads a file of up to `limit` bytes that the operator's administrator named.
@@ -315,7 +300,7 @@ impl ProviderContext {
 
     /// All values of a Secret.
     pub async fn secret_data(&self, namespace: Option<&str>, name: &str) -> Result<Arc<SecretMap>> {
-        self.0.base.access.secret(self.namespace(namespace)?, name).await.map_err(ProviderError::Auth)
+        self.0.base.access.secret(self.namespace(namespace)?, name).await.map_err(ProviderError::auth)
     }
 
     /// The labels of a Secret.
@@ -324,7 +309,7 @@ impl ProviderContext {
         namespace: Option<&str>,
         name: &str,
     ) -> Result<BTreeMap<String, String>> {
-        self.0.base.access.secret_labels(self.namespace(namespace)?, name).await.map_err(ProviderError::Auth)
+        self.0.base.access.secret_labels(self.namespace(namespace)?, name).await.map_err(ProviderError::auth)
     }
 
     /// One value of a ConfigMap.
@@ -337,7 +322,7 @@ impl ProviderContext {
     /// The ServiceAccount that `selector` refers to.
     pub async fn service_account(&self, selector: &ServiceAccountSelector) -> Result<ServiceAccount> {
         let namespace = self.namespace(selector.namespace.as_deref())?;
-        self.0.base.access.service_account(namespace, &selector.name).await.map_err(ProviderError::Auth)
+        self.0.base.access.service_account(namespace, &selector.name).await.map_err(ProviderError::auth)
     }
 
     /// Fails unless the ServiceAccount has the label `external-secrets.io/type=webhook`, which lets a generator
@@ -345,11 +330,11 @@ impl ProviderContext {
     pub(crate) async fn require_opt_in(&self, selector: &ServiceAccountSelector) -> Result<()> {
         let namespace = self.namespace(selector.namespace.as_deref())?;
         let labels = self.0.base.access.service_account_labels(namespace, &selector.name).await;
-        let labels = labels.map_err(ProviderError::Auth)?;
+        let labels = labels.map_err(ProviderError::auth)?;
         if labels.get("external-secrets.io/type").is_some_and(|it| it == "webhook") {
             return Ok(());
         }
-        Err(ProviderError::Auth(format!(
+        Err(ProviderError::auth(format!(
             "the ServiceAccount {} needs the label external-secrets.io/type=webhook before its token is exchanged",
             selector.name
         )))
@@ -369,14 +354,14 @@ impl ProviderContext {
     ) -> Result<SecretBytes> {
         let namespace = self.namespace(selector.namespace.as_deref())?;
         let token = self.0.base.access.service_account_token(namespace, &selector.name, audiences, seconds);
-        token.await.map_err(ProviderError::Auth)
+        token.await.map_err(ProviderError::auth)
     }
 
     /// Returns the ServiceAccount token of the operator's pod. Fails if the spec's author may not use the operator's
     /// identity.
     pub async fn pod_token(&self) -> Result<SecretBytes> {
         self.require_identity()?;
-        self.0.base.access.pod_token().await.map_err(ProviderError::Auth)
+        self.0.base.access.pod_token().await.map_err(ProviderError::auth)
     }
 
     /// Whether a reference of a ClusterSecretStore has resolved in the caller's namespace, so that its clients
@@ -398,14 +383,8 @@ impl ProviderContext {
     pub(super) fn lacks_namespace(&self) -> bool {
         self.is_per_namespace() && self.0.scope.namespace.is_empty()
     }
-
-    /// Returns the scope and cluster access without this context's checks, for providers that implement only the older
-    /// `connect` and resolve references themselves.
-    pub(super) fn unchecked(&self) -> (&Scope, &Context) {
-        (&self.0.scope, &self.0.base)
-    }
 }
 
 pub(super) fn namespace_required() -> ProviderError {
-    ProviderError::Retryable("the store's credentials depend on the namespace that uses it".to_owned())
+    ProviderError::retryable("the store's credentials depend on the namespace that uses it")
 }

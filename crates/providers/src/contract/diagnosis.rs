@@ -1,15 +1,7 @@
-//! What a provider knows about its failures beyond a [`ProviderError`].
+//! The causes of a provider's errors, and what they show about a store.
 
-use std::sync::Arc;
-
-use super::ProviderError;
-
-/// The cause of the error that a provider is about to return.
-///
-/// [`ProviderError`] has only a message and cannot gain a field, so causes go to the observer of
-/// [`super::ProviderContext::with_cause_observer`]. A later request or lookup means that the provider recovered.
+/// The particular cause of a [`super::ProviderError`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Cause {
     /// The store uses the process's own cloud identity, and none is available.
     NoIdentity,
@@ -39,7 +31,6 @@ pub enum Cause {
 /// An HTTP response that made a provider fail while a store was being checked. It is interpreted to find out whether
 /// the credentials work.
 #[derive(Debug, Clone, Copy)]
-#[non_exhaustive]
 pub struct Rejection {
     /// The HTTP status code.
     pub status: u16,
@@ -59,7 +50,6 @@ impl Rejection {
 
 /// What a failed response during the check of a store shows about the store's credentials.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Diagnosis {
     /// The credentials work.
     Accepted,
@@ -69,19 +59,4 @@ pub enum Diagnosis {
     Inconclusive,
     /// The store cannot work until this fix is applied.
     Failed(&'static str),
-}
-
-/// The optional callback that receives the machine-readable [`Cause`] of a provider's error, since the error itself has
-/// only a message.
-#[derive(Clone, Default)]
-pub(crate) struct CauseObserver(pub(super) Option<Arc<dyn Fn(Cause) + Send + Sync>>);
-
-impl CauseObserver {
-    /// Passes `cause` to the callback, if there is one, and returns `error` unchanged.
-    pub(crate) fn caused_by(&self, cause: Cause, error: ProviderError) -> ProviderError {
-        if let Some(observer) = &self.0 {
-            observer(cause);
-        }
-        error
-    }
 }

@@ -3,51 +3,136 @@
 use serde::de::DeserializeOwned;
 use serde_json::Value as Json;
 
+use super::Cause;
+
 /// The result of a provider call.
 pub(crate) type Result<T, E = ProviderError> = std::result::Result<T, E>;
 
-/// Why a provider call failed. No variant's message ever contains secret bytes.
+/// Why a provider call failed. Callers decide by its kind, its cause and its absence, never by its message.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum ProviderError {
+#[error("{message}")]
+pub struct ProviderError {
+    /// What could make the call succeed.
+    pub kind: FailureKind,
+    /// The text for a person. It never contains secret bytes.
+    pub message: String,
+    /// The particular cause, if a caller can react to it.
+    pub cause: Option<Cause>,
+    /// Whether the failure shows that the requested key or property does not exist.
+    pub absence: Absence,
+}
+
+/// The class of a [`ProviderError`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum FailureKind {
     /// There is no such secret (upstream's `NoSecretError`): the deletion policy applies.
-    #[error("Secret does not exist")]
     NotFound,
     /// The store rejects the credentials, or there are none.
-    #[error("{0}")]
-    Auth(String),
+    Auth,
     /// The store was unreachable or failed to respond properly, so a retry may succeed.
-    #[error("{0}")]
-    Retryable(String),
+    Retryable,
     /// The specification is wrong; only an edit helps.
-    #[error("{0}")]
-    Config(String),
+    Config,
+}
+
+/// What a failed read shows about the requested key or property.
+///
+/// This is independent of the kind, because the External Secrets Operator applies a deletion policy to only some of the
+/// keys and properties that are certainly missing.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Absence {
+    /// It may exist.
+    Unknown,
+    /// It does not exist.
+    Certain,
+    /// The property with this path was not found in a value that is no valid JSON, where a typo may hide it.
+    InMalformedValue(Box<str>),
 }
 
 impl ProviderError {
-    /// Classifies a failed HTTP response. No status alone means [`ProviderError::NotFound`]:
+    fn new(kind: FailureKind, message: impl Into<String>) -> Self {
+        Self { kind, message: message.into(), cause: None, absence: Absence::Unknown }
+    }
+
+    /// Creates the error for a secret that does not exist, to which the deletion policy applies.
+    pub fn not_found() -> Self {
+        Self::new(FailureKind::NotFound, "Secret does not exist").absent()
+    }
+
+    /// Creates an error of the kind [`FailureKind::Auth`].
+    pub fn auth(message: impl Into<String>) -> Self {
+        Self::new(FailureKind::Auth, message)
+    }
+
+    /// Creates an error of the kind [`FailureKind::Retryable`].
+    pub fn retryable(message: impl Into<String>) -> Self {
+        Self::new(FailureKind::Retryable, message)
+    }
+
+    /// Creates an error of the kind [`FailureKind::Config`].
+    pub fn config(message: impl Into<String>) -> Self {
+        Self::new(FailureKind::Config, message)
+    }
+
+    /// Classifies a failed HTTP response. No status alone means [`FailureKind::NotFound`]:
     /// proxies and misrouted requests produce 404 too.
     pub fn from_status(status: u16, message: impl Into<String>) -> Self {
         match status {
-            401 | 403 => Self::Auth(message.into()),
-            400 | 405 | 413 | 414 | 422 => Self::Config(message.into()),
-            _ => Self::Retryable(message.into()),
+            401 | 403 => Self::auth(message),
+            400 | 405 | 413 | 414 | 422 => Self::config(message),
+            _ => Self::retryable(message),
         }
     }
 
-    /// Puts `prefix` before the error's message. [`Self::NotFound`] stays as it is.
+    /// Puts `prefix` before the error's message, unless its kind is [`FailureKind::NotFound`].
+    #[must_use]
     pub fn context(self, prefix: &str) -> Self {
-        match self {
-            Self::NotFound => Self::NotFound,
-            Self::Auth(text) => Self::Auth(format!("{prefix}: {text}")),
-            Self::Retryable(text) => Self::Retryable(format!("{prefix}: {text}")),
-            Self::Config(text) => Self::Config(format!("{prefix}: {text}")),
+        if self.is_not_found() {
+            self
+        } else {
+            Self { message: format!("{prefix}: {}", self.message), ..self }
+        }
+    }
+
+    /// Returns the same error with this `cause`.
+    #[must_use]
+    pub fn caused_by(self, cause: Cause) -> Self {
+        Self { cause: Some(cause), ..self }
+    }
+
+    /// Returns the same error, which shows that the requested key or property does not exist.
+    #[must_use]
+    pub fn absent(self) -> Self {
+        Self { absence: Absence::Certain, ..self }
+    }
+
+    /// Whether the error has this `cause`.
+    pub fn is(&self, cause: Cause) -> bool {
+        self.cause == Some(cause)
+    }
+
+    /// Whether the deletion policy applies.
+    pub fn is_not_found(&self) -> bool {
+        self.kind == FailureKind::NotFound
+    }
+
+    /// Converts the error of a read for a caller that can do without the value. The result is
+    /// [`FailureKind::NotFound`] exactly if the value is certainly missing.
+    #[must_use]
+    pub fn for_optional_read(self) -> Self {
+        match &self.absence {
+            Absence::Unknown => self,
+            Absence::Certain => Self::not_found(),
+            Absence::InMalformedValue(path) => Self::config(format!(
+                "the value is no valid JSON object, so it cannot show that the property {path:?} is absent"
+            )),
         }
     }
 }
 
-/// Creates a [`ProviderError::Config`], which only an edit of the spec can fix.
+/// Creates a [`FailureKind::Config`], which only an edit of the spec can fix.
 pub(crate) fn config(text: impl Into<String>) -> ProviderError {
-    ProviderError::Config(text.into())
+    ProviderError::config(text.into())
 }
 
 /// Parses a spec. The error starts with `prefix` and names the field, never its value.

@@ -5,7 +5,6 @@ use super::Result;
 /// The settings with which a Webhook generator exchanges a ServiceAccount token for a credential: which token it sends,
 /// and where the response says how long the credential is valid.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Exchange {
     /// The ServiceAccount and audience of the token that the templates receive, if any.
     pub identity: Option<Identity>,
@@ -25,7 +24,6 @@ impl Exchange {
 
 /// A ServiceAccount of the namespace that uses the generator, and the audience of its token.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Identity {
     /// The name of the ServiceAccount.
     pub service_account: String,

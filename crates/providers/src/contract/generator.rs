@@ -29,13 +29,8 @@ pub trait GeneratorBackend: Send + Sync + 'static {
     /// The resource's `spec`. Its schema and doc comments become the CRD and the reference page.
     type Spec: DeserializeOwned + JsonSchema + Send + Sync;
 
-    /// Creates new values.
+    /// Creates new values, and states how long they are valid if they expire.
     async fn create(spec: Self::Spec, context: &ProviderContext) -> Result<Generated>;
-
-    /// Creates new values, and states how long they are valid. A backend whose credentials expire overrides this.
-    async fn grant(spec: Self::Spec, context: &ProviderContext) -> Result<Issued> {
-        Self::create(spec, context).await.map(Issued::from)
-    }
 
     /// Renews the `lease` of an issued credential whose lifetime was last `known`, and returns the new lifetime. `None`
     /// if the service no longer has it. The default extends nothing.
@@ -48,9 +43,14 @@ pub trait GeneratorBackend: Send + Sync + 'static {
         Ok(Some(Lifetime::until(known.expires)))
     }
 
-    /// Revokes the credential that `state` describes, which is its [`Generated::state`] or [`Issued::lease`]. It may be
+    /// Revokes the credential that `state` describes, which is its [`Generated::state`] or [`Generated::lease`]. It may be
     /// called more than once.
-    async fn release(_spec: Self::Spec, _state: &Json, _context: &ProviderContext) -> Result<()> {
+    async fn release(
+        _spec: Self::Spec,
+        _state: &Json,
+        _sessions: OpenSessions,
+        _context: &ProviderContext,
+    ) -> Result<()> {
         Ok(())
     }
 
@@ -115,11 +115,6 @@ pub trait GeneratorBackend: Send + Sync + 'static {
         Ok(None)
     }
 
-    /// Revokes the credential that `state` describes, and also ends its open sessions, as is needed after a leak.
-    async fn release_urgently(spec: Self::Spec, state: &Json, context: &ProviderContext) -> Result<()> {
-        Self::release(spec, state, context).await
-    }
-
     /// Compares the spec that has `issued` a credential with the `present` one, to decide whether the present one can
     /// be used to revoke it.
     fn compare_specs(_issued: &Json, _present: &Json) -> Relation {
@@ -127,12 +122,14 @@ pub trait GeneratorBackend: Send + Sync + 'static {
     }
 
     /// Confirms to the server that the credential of `state` is still kept, and returns the other valid credentials of
-    /// its namespace, so that leftovers can be found. `None` if the service cannot list them.
+    /// its namespace, so that leftovers can be found. With `checks_issue`, the same login may also check the next
+    /// issue. `None` if the service cannot list them.
     async fn survey_server(
         _spec: Self::Spec,
         _state: &Json,
+        _checks_issue: bool,
         _context: &ProviderContext,
-    ) -> Result<Option<Vec<ValidCredential>>> {
+    ) -> Result<Option<Survey>> {
         Ok(None)
     }
 
@@ -140,16 +137,6 @@ pub trait GeneratorBackend: Send + Sync + 'static {
     /// right. It changes nothing.
     async fn check_server(_spec: Self::Spec, _context: &ProviderContext) -> Result<()> {
         Ok(())
-    }
-
-    /// Lists the server's other valid credentials and checks that the next one could be issued, with one login. With
-    /// `None`, [`Self::survey_server`] and [`Self::check_server`] are called separately.
-    async fn survey_and_check_server(
-        _spec: Self::Spec,
-        _state: &Json,
-        _context: &ProviderContext,
-    ) -> Result<Option<CheckedSurvey>> {
-        Ok(None)
     }
 
     /// Finds a valid credential in `target`, a Secret's data, that Coffer has not issued but may retire after the first
@@ -182,7 +169,6 @@ pub trait GeneratorBackend: Send + Sync + 'static {
 
 /// Whether a generator's present spec can be used to revoke a credential that was issued before the spec was edited.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Relation {
     /// The present spec names the same server, so it can replace the earlier spec.
     SameServer,
@@ -195,7 +181,6 @@ pub enum Relation {
 
 /// A credential that is valid on a generator's server, as listed in the search for leftovers. It contains no secret.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ValidCredential {
     /// The credential's name on the server.
     pub name: String,
@@ -215,26 +200,25 @@ pub struct ValidCredential {
     pub state: Json,
 }
 
-/// What one login to a generator's server has shown: which other credentials are valid, and whether the next one could
-/// be issued.
+/// What one login to a generator's server has shown.
 #[derive(Debug)]
-#[non_exhaustive]
-pub struct CheckedSurvey {
+pub struct Survey {
     /// The namespace's other credentials that are valid on the server.
     pub others: Vec<ValidCredential>,
-    /// An error if the server shows that the spec could not issue the next credential.
-    pub check: Result<()>,
+    /// Whether the spec could issue the next credential. `None` if this login has not checked that.
+    pub check: Option<Result<()>>,
 }
 
-impl CheckedSurvey {
-    /// Combines the server's other valid credentials with the result of checking that the next one could be issued.
-    pub fn new(others: Vec<ValidCredential>, check: Result<()>) -> Self {
-        Self { others, check }
-    }
+/// What a revocation does with the open sessions of its credential.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum OpenSessions {
+    /// They continue.
+    Keep,
+    /// They end, as is needed after a leak.
+    End,
 }
 
 /// The result of choosing a generator's next credential, which is recorded before it is made valid.
-#[non_exhaustive]
 pub enum Prepared {
     /// The chosen values, which are not valid on the server yet.
     Ready(Generated),
@@ -244,7 +228,6 @@ pub enum Prepared {
 
 /// The objects for which a credential is requested, within one namespace.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Claim {
     /// `KIND/NAME` of the object that names the generator.
     pub owner: String,
@@ -270,55 +253,45 @@ pub struct Generated {
     pub data: SecretMap,
     /// What is needed to revoke the values later. It is stored in a GeneratorState, so it must not contain secrets.
     pub state: Option<Json>,
-}
-
-impl From<SecretMap> for Generated {
-    fn from(data: SecretMap) -> Self {
-        Self { data, state: None }
-    }
-}
-
-/// New values with their lifetime.
-#[derive(Clone, Default)]
-#[non_exhaustive]
-pub struct Issued {
-    /// The values, and the state that their cleanup needs.
-    pub generated: Generated,
     /// How long the values are valid. `None` if they do not expire, or the service does not report when.
     pub lifetime: Option<Lifetime>,
     /// Whether the spec sets a fixed expiry date, so that issuing a new credential would gain no time.
     pub has_fixed_expiry: bool,
-    /// What is needed to renew or revoke the values, such as a Vault lease's ID. Unlike [`Generated::state`], it is
+    /// What is needed to renew or revoke the values, such as a Vault lease's ID. Unlike `state`, it is
     /// used only if the user opts in. It must not contain secrets.
     pub lease: Option<Json>,
 }
 
-impl From<Generated> for Issued {
-    fn from(generated: Generated) -> Self {
-        Self { generated, ..Self::default() }
+impl From<SecretMap> for Generated {
+    fn from(data: SecretMap) -> Self {
+        Self { data, ..Self::default() }
     }
 }
 
-impl Issued {
-    /// Values that expire at `end`.
-    pub(crate) fn until(generated: Generated, end: Option<Timestamp>) -> Self {
-        Self { generated, lifetime: end.map(Lifetime::until), ..Self::default() }
+impl Generated {
+    /// Creates values whose revocation needs `state`.
+    pub fn with_state(data: SecretMap, state: Json) -> Self {
+        Self { data, state: Some(state), ..Self::default() }
     }
 
-    /// Values whose `key` has their expiry, in Unix time or RFC 3339.
-    pub(crate) fn dated_by(generated: Generated, key: &str) -> Self {
-        let text = generated.data.get(key).and_then(|value| str::from_utf8(value.expose()).ok());
+    /// Returns the same values, which expire at `end`.
+    pub(crate) fn until(self, end: Option<Timestamp>) -> Self {
+        Self { lifetime: end.map(Lifetime::until), ..self }
+    }
+
+    /// Returns the same values, whose `key` has their expiry in Unix time or RFC 3339.
+    pub(crate) fn dated_by(self, key: &str) -> Self {
+        let text = self.data.get(key).and_then(|value| str::from_utf8(value.expose()).ok());
         let end = text.and_then(|text| {
             let seconds = text.split('.').next()?.parse().ok();
             seconds.map_or_else(|| text.parse().ok(), |seconds| Timestamp::from_second(seconds).ok())
         });
-        Self::until(generated, end)
+        self.until(end)
     }
 }
 
 /// How long a credential is valid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Lifetime {
     /// When the credential expires unless it is renewed.
     pub expires: Timestamp,
@@ -345,12 +318,7 @@ pub trait Generator: Send + Sync {
     fn kind(&self) -> &'static str;
 
     /// Creates new values from the resource's `spec`, which may be null.
-    async fn generate(&self, spec: &Json, context: &ProviderContext) -> Result<Generated>;
-
-    /// Creates new values from the resource's `spec`, and also returns how long they are valid.
-    async fn issue(&self, spec: &Json, context: &ProviderContext) -> Result<Issued> {
-        self.generate(spec, context).await.map(Issued::from)
-    }
+    async fn issue(&self, spec: &Json, context: &ProviderContext) -> Result<Generated>;
 
     /// Renews the `lease` of an issued credential whose lifetime was last `known`, and returns the new lifetime. `None`
     /// if the service no longer has it.
@@ -365,7 +333,13 @@ pub trait Generator: Send + Sync {
     }
 
     /// Revokes the credential that `state` describes, which an earlier run of the generator has returned.
-    async fn cleanup(&self, spec: &Json, state: &Json, context: &ProviderContext) -> Result<()>;
+    async fn cleanup(
+        &self,
+        spec: &Json,
+        state: &Json,
+        sessions: OpenSessions,
+        context: &ProviderContext,
+    ) -> Result<()>;
 
     /// How many credentials one owner, such as an ExternalSecret, keeps valid at a time, if that is limited.
     fn capacity(&self) -> Option<usize> {
@@ -439,11 +413,6 @@ pub trait Generator: Send + Sync {
         Ok(None)
     }
 
-    /// Revokes the credential that `state` describes, and also ends its open sessions, as is needed after a leak.
-    async fn cleanup_urgently(&self, spec: &Json, state: &Json, context: &ProviderContext) -> Result<()> {
-        self.cleanup(spec, state, context).await
-    }
-
     /// Whether a revocation can succeed without effect, so that only a failed login with the old credential confirms
     /// it.
     fn needs_confirmation(&self) -> bool {
@@ -463,13 +432,15 @@ pub trait Generator: Send + Sync {
     }
 
     /// Confirms to the server that the credential of `state` is still kept, and returns the other valid credentials of
-    /// its namespace, so that leftovers can be found. `None` if the service cannot list them.
+    /// its namespace, so that leftovers can be found. With `checks_issue`, the same login may also check the next
+    /// issue. `None` if the service cannot list them.
     async fn survey(
         &self,
         _spec: &Json,
         _state: &Json,
+        _checks_issue: bool,
         _context: &ProviderContext,
-    ) -> Result<Option<Vec<ValidCredential>>> {
+    ) -> Result<Option<Survey>> {
         Ok(None)
     }
 
@@ -477,17 +448,6 @@ pub trait Generator: Send + Sync {
     /// right. Having too many credentials does not count. It changes nothing.
     async fn check_issue(&self, _spec: &Json, _context: &ProviderContext) -> Result<()> {
         Ok(())
-    }
-
-    /// Lists the server's other valid credentials and checks that the next one could be issued, with one login. `None`
-    /// if [`Self::survey`] and [`Self::check_issue`] have to be called separately.
-    async fn survey_and_check(
-        &self,
-        _spec: &Json,
-        _state: &Json,
-        _context: &ProviderContext,
-    ) -> Result<Option<CheckedSurvey>> {
-        Ok(None)
     }
 
     /// Finds a valid credential that Coffer has not issued and may retire, if the data of `target` contains it. The
@@ -519,12 +479,8 @@ impl<B: GeneratorBackend> Generator for B {
         B::KIND
     }
 
-    async fn generate(&self, spec: &Json, context: &ProviderContext) -> Result<Generated> {
+    async fn issue(&self, spec: &Json, context: &ProviderContext) -> Result<Generated> {
         B::create(parse_spec(spec)?, context).await
-    }
-
-    async fn issue(&self, spec: &Json, context: &ProviderContext) -> Result<Issued> {
-        B::grant(parse_spec(spec)?, context).await
     }
 
     async fn renew(
@@ -537,8 +493,14 @@ impl<B: GeneratorBackend> Generator for B {
         B::extend(parse_spec(spec)?, lease, known, context).await
     }
 
-    async fn cleanup(&self, spec: &Json, state: &Json, context: &ProviderContext) -> Result<()> {
-        B::release(parse_spec(spec)?, state, context).await
+    async fn cleanup(
+        &self,
+        spec: &Json,
+        state: &Json,
+        sessions: OpenSessions,
+        context: &ProviderContext,
+    ) -> Result<()> {
+        B::release(parse_spec(spec)?, state, sessions, context).await
     }
 
     fn capacity(&self) -> Option<usize> {
@@ -593,10 +555,6 @@ impl<B: GeneratorBackend> Generator for B {
         B::open_session_watch(parse_spec(spec)?, state, successors, context).await
     }
 
-    async fn cleanup_urgently(&self, spec: &Json, state: &Json, context: &ProviderContext) -> Result<()> {
-        B::release_urgently(parse_spec(spec)?, state, context).await
-    }
-
     fn needs_confirmation(&self) -> bool {
         B::NEEDS_CONFIRMATION
     }
@@ -613,22 +571,14 @@ impl<B: GeneratorBackend> Generator for B {
         &self,
         spec: &Json,
         state: &Json,
+        checks_issue: bool,
         context: &ProviderContext,
-    ) -> Result<Option<Vec<ValidCredential>>> {
-        B::survey_server(parse_spec(spec)?, state, context).await
+    ) -> Result<Option<Survey>> {
+        B::survey_server(parse_spec(spec)?, state, checks_issue, context).await
     }
 
     async fn check_issue(&self, spec: &Json, context: &ProviderContext) -> Result<()> {
         B::check_server(parse_spec(spec)?, context).await
-    }
-
-    async fn survey_and_check(
-        &self,
-        spec: &Json,
-        state: &Json,
-        context: &ProviderContext,
-    ) -> Result<Option<CheckedSurvey>> {
-        B::survey_and_check_server(parse_spec(spec)?, state, context).await
     }
 
     async fn original(
@@ -670,8 +620,8 @@ mod tests {
             ("1700000000000000000", None),
         ];
         for (text, expected) in cases {
-            let generated = SecretMap::from([("end".to_owned(), text.to_owned().into())]).into();
-            let found = Issued::dated_by(generated, "end").lifetime.map(|it| it.expires.as_second());
+            let generated = Generated::from(SecretMap::from([("end".to_owned(), text.to_owned().into())]));
+            let found = generated.dated_by("end").lifetime.map(|it| it.expires.as_second());
             assert_eq!(found, expected, "{text}");
         }
     }

@@ -22,7 +22,7 @@ mod reader;
 mod search;
 mod writer;
 
-pub use access::{Access, Calls, Context, RetrySettings, Scope, ServiceAccount};
+pub use access::{Access, AccessError, Calls, RetrySettings, Scope, ServiceAccount, Services};
 pub(crate) use ambient::METADATA_DISABLED;
 pub use ambient::{Ambient, Environment, METADATA_DISABLED_ERROR, ProcessEnvironment, StaticEnvironment};
 pub use author::Author;
@@ -30,13 +30,12 @@ pub use backend::StoreBackend;
 pub(crate) use changes::agree;
 pub use changes::{EventSource, NameFilter, Read};
 pub use context::ProviderContext;
-pub(crate) use diagnosis::CauseObserver;
 pub use diagnosis::{Cause, Diagnosis, Rejection};
-pub use error::ProviderError;
+pub use error::{Absence, FailureKind, ProviderError};
 pub(crate) use error::{Result, config, parse};
 pub use exchange::{Exchange, Identity};
 pub use generator::{
-    CheckedSurvey, Claim, Generated, Generator, GeneratorBackend, Issued, Lifetime, Prepared, Relation,
+    Claim, Generated, Generator, GeneratorBackend, Lifetime, OpenSessions, Prepared, Relation, Survey,
     ValidCredential,
 };
 pub use ownership::{Address, Destination, Found, Leftover, Receipt};

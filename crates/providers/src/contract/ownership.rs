@@ -8,7 +8,6 @@ use super::{Push, PushRef, Result, config};
 
 /// Everything in a PushSecret's entry that can decide where its value goes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Destination {
     /// The remote key and property.
     pub remote: PushRef,
@@ -35,7 +34,6 @@ impl Push<'_> {
 /// The resolved location of a pushed value. It is stored in the cluster, so it contains no credential,
 /// and a provider must not change how it spells one.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Address {
     /// The server and whatever separates names on it, such as an account, project, mount or namespace.
     pub backend: String,
@@ -86,7 +84,6 @@ impl std::fmt::Display for Address {
 /// What a store already has where a PushSecret is about to write, which shows whether the push would replace somebody
 /// else's value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Found {
     /// Nothing that a push would replace.
     Absent,
@@ -137,7 +134,6 @@ impl Found {
 
 /// Why a deletion left something in the store on purpose. Repeating the deletion would not change that.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum Leftover {
     /// The remote secret lacks the tag of pushed secrets, without which this provider deletes nothing.
     #[error("it lacks the marker managed-by=external-secrets; delete it by hand if nothing needs it")]
@@ -167,7 +163,6 @@ pub enum Leftover {
 
 /// A PushSecret's record that it wrote a remote value. Only a value with such a record is deleted.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Receipt {
     /// Where the value was written.
     pub address: Address,

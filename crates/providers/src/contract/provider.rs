@@ -6,8 +6,8 @@ use async_trait::async_trait;
 use serde_json::Value as Json;
 
 use super::{
-    Address, Context, Destination, Diagnosis, EventSource, Find, NameFilter, ProviderContext, ProviderError,
-    Read, Rejection, Scope, SecretWriter, SecretsClient,
+    Address, Destination, Diagnosis, EventSource, Find, NameFilter, ProviderContext, ProviderError, Read,
+    Rejection, Scope, SecretWriter, SecretsClient, Services,
 };
 
 /// One kind of external store.
@@ -36,21 +36,8 @@ pub trait Provider: Send + Sync {
         false
     }
 
-    /// Connects for reading. The default of [`Provider::open`] calls it.
-    #[deprecated(note = "call `Provider::open`, which also returns the writer and uses the caller's network")]
-    async fn connect(
-        &self,
-        spec: &Json,
-        scope: &Scope,
-        context: &Context,
-    ) -> Result<Arc<dyn SecretsClient>, ProviderError>;
-
     /// Connects for reading and writing, through the caller's network and environment.
-    async fn open(&self, spec: &Json, context: &ProviderContext) -> Result<Clients, ProviderError> {
-        let (scope, base) = context.unchecked();
-        #[expect(deprecated, reason = "the bridge to providers that implement only the older method")]
-        Ok(Clients { reader: self.connect(spec, scope, base).await?, writer: None })
-    }
+    async fn open(&self, spec: &Json, context: &ProviderContext) -> Result<Clients, ProviderError>;
 
     /// Whether Coffer's CRDs describe its spec. Any other provider decides for itself which fields it knows.
     fn has_built_in_spec(&self) -> bool {
@@ -117,7 +104,6 @@ pub trait Provider: Send + Sync {
 
 /// The clients of one store with one set of credentials.
 #[derive(Clone)]
-#[non_exhaustive]
 pub struct Clients {
     /// Reads, validates and closes. A write-only store returns errors from the read methods.
     pub reader: Arc<dyn SecretsClient>,

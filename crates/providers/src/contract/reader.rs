@@ -8,6 +8,7 @@ use coffer_types::SecretBytes;
 use coffer_types::time::Timestamp;
 
 use super::{Criteria, ProviderError, Search};
+use crate::contract::FailureKind;
 
 /// Values by key.
 pub type SecretMap = BTreeMap<String, SecretBytes>;
@@ -84,14 +85,13 @@ impl Document {
     /// When it is not UTF-8.
     pub fn text(&self) -> Result<&str, ProviderError> {
         std::str::from_utf8(self.content.expose())
-            .map_err(|_| ProviderError::Config("the secret is not valid UTF-8".to_owned()))
+            .map_err(|_| ProviderError::config("the secret is not valid UTF-8"))
     }
 }
 
 /// Where the path of a `property` starts in the JSON that a provider has fetched. Knowing it lets a caller pass on only
 /// the members that the property needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum PropertyRoot {
     /// A property may depend on any part of the document.
     Unknown,
@@ -103,8 +103,7 @@ pub enum PropertyRoot {
 
 /// A connection to one store with one set of credentials.
 ///
-/// For a caller that can do without a value, and says so with [`crate::absence::reported`], its reads return
-/// [`ProviderError::NotFound`] for more missing keys and properties than those to which a deletion policy applies.
+/// A read of a key or property that is certainly missing fails with [`super::Absence::Certain`].
 #[async_trait]
 pub trait SecretsClient: Send + Sync {
     /// Reads one secret from the store. [`SecretsClient::value`] and [`SecretsClient::map`] then work on the result
@@ -133,7 +132,7 @@ pub trait SecretsClient: Send + Sync {
     /// Returns the error with which to report that the secret of `remote` does not exist. The default lets the deletion
     /// policy apply.
     fn missing_value(&self, _remote: &RemoteRef) -> ProviderError {
-        ProviderError::NotFound
+        ProviderError::not_found()
     }
 
     /// All secrets that `find` describes.
@@ -178,7 +177,7 @@ pub trait SecretsClient: Send + Sync {
     async fn get_secret(&self, remote: &RemoteRef) -> Result<SecretBytes, ProviderError> {
         match self.fetch(&remote.remote).await {
             Ok(document) => self.value(&document, remote),
-            Err(ProviderError::NotFound) => Err(self.missing_value(remote)),
+            Err(ProviderError { kind: FailureKind::NotFound, .. }) => Err(self.missing_value(remote)),
             Err(error) => Err(error),
         }
     }

@@ -6,7 +6,6 @@ use super::{Find, SecretMap};
 
 /// What a search has found.
 #[derive(Default)]
-#[non_exhaustive]
 pub struct Search {
     /// The values by key.
     pub values: SecretMap,
@@ -30,7 +29,6 @@ impl Search {
 
 /// Which of a search's `name` and `tags` a store applies. ESO ignores the same ones, and users may depend on that.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Criteria {
     /// The store applies both the name and the tags of a search, or rejects the search.
     All,

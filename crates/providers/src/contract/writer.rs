@@ -44,7 +44,7 @@ pub trait SecretWriter: Send + Sync {
         Ok(if self.exists(push.remote).await? { Found::Foreign } else { Found::Absent })
     }
 
-    /// After [`Self::inspect`] has failed with [`super::ProviderError::Auth`], whether the store knows the login and
+    /// After [`Self::inspect`] has failed with [`super::ProviderError::auth`], whether the store knows the login and
     /// only forbids it to read. The default suits a writer that reads before each write, or cannot distinguish
     /// that.
     async fn may_only_write(&self, _push: &Push<'_>) -> Result<bool> {

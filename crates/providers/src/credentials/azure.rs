@@ -3,6 +3,7 @@
 use aws_lc_rs::digest;
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
+use coffer_http::Options;
 use coffer_types::SecretBytes;
 use coffer_types::random::uuid;
 use p12_keystore::{Certificate, Pkcs12Archive};
@@ -10,7 +11,7 @@ use serde_json::json;
 
 use super::jwt::RsaKey;
 use super::oauth::{self, Grant, SUBJECT_TOKEN_SECONDS, metadata_client, text};
-use crate::client::{Options, Request};
+use crate::client::Request;
 use crate::contract::{Cause, ProviderContext, ProviderError, Result, config};
 use crate::https::segment;
 use crate::references::ServiceAccountSelector;
@@ -58,7 +59,7 @@ impl Application {
             let error = config(
                 "missing environment variables. AZURE_CLIENT_ID, AZURE_TENANT_ID and AZURE_FEDERATED_TOKEN_FILE must be set",
             );
-            return Err(context.caused_by(Cause::NoIdentity, error));
+            return Err(error.caused_by(Cause::NoIdentity));
         };
         let proof = Proof::Federated(context.read_file(path).await?);
         Ok(Self { tenant: tenant.to_owned(), client_id: client_id.to_owned(), proof })
@@ -111,7 +112,7 @@ impl Application {
         let header =
             json!({"x5t": URL_SAFE_NO_PAD.encode(thumbprint), "x5c": [STANDARD.encode(certificate)]});
 
-        let id = uuid(&**context.random()).map_err(|error| ProviderError::Retryable(error.to_string()))?;
+        let id = uuid(&**context.random()).map_err(|error| ProviderError::retryable(error.to_string()))?;
         let client = &self.client_id;
         let now = context.clock().now().as_second();
         let claims = json!({"aud": url, "iss": client, "sub": client, "jti": id, "nbf": now, "exp": now + ASSERTION_SECONDS});

@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
+use coffer_http::Options;
 use coffer_types::SecretBytes;
 use serde_json::Value as Json;
 
-use crate::client::{HttpClient, Options, Request, Response};
+use crate::client::{HttpClient, Request, Response};
 use crate::contract::{
-    Cause, METADATA_DISABLED, METADATA_DISABLED_ERROR, ProviderContext, ProviderError, Result,
+    Cause, FailureKind, METADATA_DISABLED, METADATA_DISABLED_ERROR, ProviderContext, ProviderError, Result,
 };
 
 /// The lifetime of a credential that states none.
@@ -41,7 +42,7 @@ pub(crate) fn rejection(response: &Response) -> ProviderError {
     let parts = [&body["error"], &body["error_description"], &body["error"]["message"]];
     match response.error(&parts.into_iter().filter_map(Json::as_str).collect::<Vec<_>>().join(": ")) {
         // OAuth rejects credentials with status 400.
-        ProviderError::Config(message) => ProviderError::Auth(message),
+        ProviderError { kind: FailureKind::Config, message, .. } => ProviderError::auth(message),
         other => other,
     }
 }
@@ -61,9 +62,7 @@ fn lifetime(seconds: Option<i64>) -> Duration {
 pub(crate) fn metadata_client(context: &ProviderContext, provider: &'static str) -> Result<HttpClient> {
     context.require_identity()?;
     if context.variable(METADATA_DISABLED) == Some("true") {
-        return Err(
-            context.caused_by(Cause::NoIdentity, ProviderError::Auth(METADATA_DISABLED_ERROR.to_owned()))
-        );
+        return Err(ProviderError::auth(METADATA_DISABLED_ERROR.to_owned()).caused_by(Cause::NoIdentity));
     }
     let mut options = Options::default();
     options.timeout = METADATA_TIMEOUT;
@@ -73,7 +72,7 @@ pub(crate) fn metadata_client(context: &ProviderContext, provider: &'static str)
 /// A credential as a string without surrounding white space.
 pub(crate) fn text(credential: &SecretBytes) -> Result<&str> {
     let text = std::str::from_utf8(credential.expose()).map(str::trim);
-    text.map_err(|_| ProviderError::Auth("the credential is not valid UTF-8".to_owned()))
+    text.map_err(|_| ProviderError::auth("the credential is not valid UTF-8"))
 }
 
 /// Whether `name`, such as a region, can be put into a host name without changing its domain.

@@ -38,7 +38,7 @@ pub(super) async fn load<P: ProvideCredential>(
         (_, Some(failure)) => Err(failure),
         (Ok(None), None) => Ok(None),
         // The error's sources and context may quote a response; its message does not.
-        (Err(error), None) => Err(ProviderError::Auth(error.to_string())),
+        (Err(error), None) => Err(ProviderError::auth(error.to_string())),
     }
 }
 

@@ -4,7 +4,7 @@ use base64::Engine as _;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use crate::contract::{ProviderContext, ProviderError, Result, config};
+use crate::contract::{FailureKind, ProviderContext, ProviderError, Result, config};
 use crate::references::{KEY_PATTERN, NAME_PATTERN, NAMESPACE_PATTERN, SecretKeySelector};
 
 /// A Secret or ConfigMap that holds a PEM CA bundle.
@@ -88,7 +88,7 @@ fn decode_bundle(bundle: &[u8]) -> Result<Vec<u8>, ProviderError> {
         let engines =
             [&base64::engine::general_purpose::STANDARD, &base64::engine::general_purpose::URL_SAFE];
         let Some(decoded) = engines.into_iter().find_map(|engine| engine.decode(&kept).ok()) else {
-            return Err(ProviderError::Config(
+            return Err(ProviderError::config(
                 "failed to decode ca bundle: failed to decode base64".to_owned(),
             ));
         };
@@ -97,7 +97,7 @@ fn decode_bundle(bundle: &[u8]) -> Result<Vec<u8>, ProviderError> {
     if is_pem(&text) {
         return Ok(text);
     }
-    Err(ProviderError::Config("failed to parse the new certificate, not valid pem data".to_owned()))
+    Err(ProviderError::config("failed to parse the new certificate, not valid pem data"))
 }
 
 #[cfg(test)]
@@ -113,7 +113,10 @@ mod tests {
             assert_eq!(decode_bundle(good.as_bytes()).unwrap(), pem.as_bytes());
         }
         for bad in ["%%%", "aGVsbG8=", ""] {
-            assert!(matches!(decode_bundle(bad.as_bytes()), Err(ProviderError::Config(_))), "{bad}");
+            assert!(
+                matches!(decode_bundle(bad.as_bytes()), Err(ProviderError { kind: FailureKind::Config, .. })),
+                "{bad}"
+            );
         }
     }
 }

@@ -12,8 +12,8 @@ use serde_json::{Value as Json, json};
 
 use super::issuing::{DeliveryDelay, is_searchable};
 use crate::contract::{
-    Cause, Generated, GeneratorBackend, ProviderContext, ProviderError, Relation, Result, SecretMap,
-    ValidCredential, config, parse,
+    Cause, Generated, GeneratorBackend, OpenSessions, ProviderContext, ProviderError, Relation, Result,
+    SecretMap, Survey, ValidCredential, config, parse,
 };
 use crate::credentials::Trust;
 use crate::credentials::aws::iam::{Cloud, Keys, Listed, Store};
@@ -144,11 +144,12 @@ impl GeneratorBackend for AccessKey {
 
         // Other stores than AWS have more slots, so only the server knows when all are taken.
         let (id, secret) = keys.create().await.map_err(|failure| match &*failure.code {
-            "LimitExceeded" => context.caused_by(Cause::ServerFull, failure.error),
+            "LimitExceeded" => failure.error.caused_by(Cause::ServerFull),
             _ => failure.error,
         })?;
         let state = Some(state_of(&id));
-        Ok(Generated { data: [(ID.to_owned(), id.into()), (SECRET.to_owned(), secret.into())].into(), state })
+        let data = SecretMap::from([(ID.to_owned(), id.into()), (SECRET.to_owned(), secret.into())]);
+        Ok(Generated { state, ..data.into() })
     }
 
     async fn try_login(spec: Spec, values: &SecretMap, context: &ProviderContext) -> Result<Option<Outcome>> {
@@ -173,7 +174,12 @@ impl GeneratorBackend for AccessKey {
         Ok(Some(outcome))
     }
 
-    async fn release(spec: Spec, state: &Json, context: &ProviderContext) -> Result<()> {
+    async fn release(
+        spec: Spec,
+        state: &Json,
+        _sessions: OpenSessions,
+        context: &ProviderContext,
+    ) -> Result<()> {
         let State { id } = parse(state, "invalid state")?;
         let keys = spec.keys(context).await?;
         // Stores differ in their response to a key that is gone, so the list decides.
@@ -187,14 +193,14 @@ impl GeneratorBackend for AccessKey {
             Some(false) => Ok(()),
             Some(true) => {
                 deactivated?;
-                Err(ProviderError::Retryable(format!("the server still lists the key {id} as active")))
+                Err(ProviderError::retryable(format!("the server still lists the key {id} as active")))
             }
             None => {
                 let why = format!(
                     "the user {:?} has no such key, but a renamed user or another account may",
                     spec.user
                 );
-                Err(context.caused_by(Cause::StaysValid, config(why)))
+                Err(config(why).caused_by(Cause::StaysValid))
             }
         }
     }
@@ -215,8 +221,9 @@ impl GeneratorBackend for AccessKey {
     async fn survey_server(
         spec: Spec,
         state: &Json,
+        _checks_issue: bool,
         context: &ProviderContext,
-    ) -> Result<Option<Vec<ValidCredential>>> {
+    ) -> Result<Option<Survey>> {
         let keys = spec.keys(context).await?;
         let mut others = Vec::new();
         for Listed { id, .. } in active(&keys).await? {
@@ -232,7 +239,7 @@ impl GeneratorBackend for AccessKey {
                 });
             }
         }
-        Ok(Some(others))
+        Ok(Some(Survey { others, check: None }))
     }
 
     async fn check_server(spec: Spec, context: &ProviderContext) -> Result<()> {
@@ -259,8 +266,10 @@ impl GeneratorBackend for AccessKey {
 
         let original = active(&keys).await?.into_iter().map(|it| it.id).find(is_original);
         // Nobody can use a key without its ID, so a search for the ID finds the key's holders.
-        Ok(original
-            .map(|id| Generated { state: Some(state_of(&id)), data: [(ID.to_owned(), id.into())].into() }))
+        Ok(original.map(|id| {
+            let state = state_of(&id);
+            Generated::with_state([(ID.to_owned(), id.into())].into(), state)
+        }))
     }
 
     fn delay(spec: &Spec) -> Duration {

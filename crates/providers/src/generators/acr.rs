@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use async_trait::async_trait;
+use coffer_http::Options;
 use coffer_types::SecretBytes;
 use coffer_types::time::Timestamp;
 use schemars::JsonSchema;
@@ -10,8 +11,8 @@ use serde::Deserialize;
 use serde_json::Value as Json;
 
 use super::jwt;
-use crate::client::{HttpClient, Options, Request};
-use crate::contract::{Generated, GeneratorBackend, Issued, ProviderContext, Result, SecretMap, config};
+use crate::client::{HttpClient, Request};
+use crate::contract::{Generated, GeneratorBackend, ProviderContext, Result, SecretMap, config};
 use crate::credentials::azure::{
     Application, CLIENT_ANNOTATION, Proof, TENANT_ANNOTATION, managed_identity_token,
 };
@@ -93,13 +94,6 @@ impl GeneratorBackend for AcrAccessToken {
     const KIND: &'static str = "ACRAccessToken";
     type Spec = Spec;
 
-    async fn grant(spec: Spec, context: &ProviderContext) -> Result<Issued> {
-        let generated = Self::create(spec, context).await?;
-        let expiry = generated.data.get("password").and_then(|token| jwt::expiry(text(token).ok()?));
-        let end = expiry.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
-        Ok(Issued::until(generated, end.and_then(|end| Timestamp::UNIX_EPOCH.checked_add(end).ok())))
-    }
-
     async fn create(spec: Spec, context: &ProviderContext) -> Result<Generated> {
         let host = https_host(&format!("https://{}", spec.registry))
             .filter(|_| !spec.registry.contains(['/', '?', '#']))
@@ -115,7 +109,10 @@ impl GeneratorBackend for AcrAccessToken {
             token = spec.request(&http, "token", &form, "access_token").await?;
         }
         let data = [("username".to_owned(), USERNAME.to_owned().into()), ("password".to_owned(), token)];
-        Ok(SecretMap::from(data).into())
+        let generated = Generated::from(SecretMap::from(data));
+        let expiry = generated.data.get("password").and_then(|token| jwt::expiry(text(token).ok()?));
+        let end = expiry.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
+        Ok(generated.until(end.and_then(|end| Timestamp::UNIX_EPOCH.checked_add(end).ok())))
     }
 }
 

@@ -6,7 +6,7 @@ use serde::Deserialize;
 use serde_json::{Value as Json, json};
 
 use crate::client::Method;
-use crate::contract::{Generated, GeneratorBackend, Issued, ProviderContext, Result, SecretMap, config};
+use crate::contract::{Generated, GeneratorBackend, ProviderContext, Result, SecretMap, config};
 use crate::https::segment;
 use crate::stores::beyondtrust_workload::{self, Client};
 use crate::stores::cloud::malformed;
@@ -43,10 +43,6 @@ impl GeneratorBackend for BeyondTrustDynamicSecret {
     const KIND: &'static str = "BeyondtrustWorkloadCredentialsDynamicSecret";
     type Spec = Spec;
 
-    async fn grant(spec: Spec, context: &ProviderContext) -> Result<Issued> {
-        Ok(Issued::dated_by(Self::create(spec, context).await?, "expiration"))
-    }
-
     async fn create(spec: Spec, context: &ProviderContext) -> Result<Generated> {
         let path = spec.provider.folder_path.as_str();
         let (folder, name) = path.rsplit_once('/').unwrap_or(("", path));
@@ -64,6 +60,6 @@ impl GeneratorBackend for BeyondTrustDynamicSecret {
                 (_, value) => drop(data.insert(field.to_owned(), value.to_owned().into())),
             }
         }
-        Ok(Generated { data, state: Some(json!({"path": path})) })
+        Ok(Generated::with_state(data, json!({"path": path})).dated_by("expiration"))
     }
 }

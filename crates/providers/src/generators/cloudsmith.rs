@@ -1,13 +1,14 @@
 //! Tokens of a Cloudsmith service account.
 
 use async_trait::async_trait;
+use coffer_http::Options;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::json;
 
 use super::federation;
-use crate::client::{Options, Request};
-use crate::contract::{Generated, GeneratorBackend, Issued, ProviderContext, Result};
+use crate::client::Request;
+use crate::contract::{Generated, GeneratorBackend, ProviderContext, Result};
 use crate::https::segment;
 use crate::references::ServiceAccountSelector;
 
@@ -34,10 +35,6 @@ impl GeneratorBackend for CloudsmithAccessToken {
     const KIND: &'static str = "CloudsmithAccessToken";
     type Spec = Spec;
 
-    async fn grant(spec: Spec, context: &ProviderContext) -> Result<Issued> {
-        Ok(Issued::dated_by(Self::create(spec, context).await?, "expiry"))
-    }
-
     async fn create(spec: Spec, context: &ProviderContext) -> Result<Generated> {
         let base = if spec.api_url.is_empty() { "https://api.cloudsmith.io" } else { &spec.api_url };
         let url = format!("{}/openid/{}/", base.trim_end_matches('/'), segment(&spec.org_slug)?);
@@ -46,6 +43,6 @@ impl GeneratorBackend for CloudsmithAccessToken {
         let http = context.http("Cloudsmith", Options::default())?;
         let response = http.send("ExchangeToken", Request::post(url).json(&body)).await?;
         let response = response.success().map_err(|error| error.context("unable to exchange OIDC token"))?;
-        Ok(federation::login("token", &response)?.into())
+        Ok(Generated::from(federation::login("token", &response)?).dated_by("expiry"))
     }
 }

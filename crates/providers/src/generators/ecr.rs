@@ -5,9 +5,7 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
 
-use crate::contract::{
-    Generated, GeneratorBackend, Issued, ProviderContext, ProviderError, Result, SecretMap,
-};
+use crate::contract::{Generated, GeneratorBackend, ProviderContext, ProviderError, Result, SecretMap};
 use crate::credentials::aws::{Api, Auth, Identity, Service, Session};
 use crate::stores::cloud::{binary, list, malformed, string};
 
@@ -35,10 +33,6 @@ impl GeneratorBackend for EcrAuthorizationToken {
     const KIND: &'static str = "ECRAuthorizationToken";
     type Spec = Spec;
 
-    async fn grant(spec: Spec, context: &ProviderContext) -> Result<Issued> {
-        Ok(Issued::dated_by(Self::create(spec, context).await?, "expires_at"))
-    }
-
     async fn create(spec: Spec, context: &ProviderContext) -> Result<Generated> {
         let session =
             Session::for_generator(context, Identity::of_generator(spec.auth, spec.region, spec.role))
@@ -56,18 +50,18 @@ impl GeneratorBackend for EcrAuthorizationToken {
         let [entry] = entries else {
             let message =
                 format!("unexpected number of authorization tokens. expected 1, found {}", entries.len());
-            return Err(ProviderError::Retryable(message));
+            return Err(ProviderError::retryable(message));
         };
         let mut data = login(entry)?;
         data.insert("proxy_endpoint".to_owned(), string(entry, "proxyEndpoint")?.to_owned().into());
-        Ok(data.into())
+        Ok(Generated::from(data).dated_by("expires_at"))
     }
 }
 
 fn login(entry: &Json) -> Result<SecretMap> {
     let token = binary(entry, "authorizationToken")?;
     let [username, password] = token.expose().split(|byte| *byte == b':').collect::<Vec<_>>()[..] else {
-        return Err(ProviderError::Retryable("unexpected token format".to_owned()));
+        return Err(ProviderError::retryable("unexpected token format"));
     };
     let expiry = entry["expiresAt"].as_f64().ok_or_else(|| malformed("expiresAt"))?.floor().to_string();
     let data = [("username", username), ("password", password), ("expires_at", expiry.as_bytes())];

@@ -43,7 +43,7 @@ async fn api_audiences(account: &ServiceAccountSelector, context: &ProviderConte
 /// Reads the expiry at `path` in a response. A lifetime counts from when the request was `sent`. Fails unless the
 /// expiry is after `now`.
 pub(super) fn expiry(body: &SecretBytes, path: &str, sent: Timestamp, now: Timestamp) -> Result<Timestamp> {
-    let invalid = |problem: &str| ProviderError::Retryable(format!("coffer.dev/expires: {problem}"));
+    let invalid = |problem: &str| ProviderError::retryable(format!("coffer.dev/expires: {problem}"));
     let text = select::scalar(body, path).map_err(|error| error.context("coffer.dev/expires"))?;
 
     let end = match text.parse::<f64>() {

@@ -4,7 +4,7 @@ use async_trait::async_trait;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use crate::contract::{Generated, GeneratorBackend, Issued, ProviderContext, Result, SecretMap};
+use crate::contract::{Generated, GeneratorBackend, ProviderContext, Result, SecretMap};
 use crate::credentials::gcp::{self, Federation, Login, SecretRef};
 use crate::references::ServiceAccountSelector;
 
@@ -52,10 +52,6 @@ impl GeneratorBackend for GcrAccessToken {
     const KIND: &'static str = "GCRAccessToken";
     type Spec = Spec;
 
-    async fn grant(spec: Spec, context: &ProviderContext) -> Result<Issued> {
-        Ok(Issued::dated_by(Self::create(spec, context).await?, "expiry"))
-    }
-
     async fn create(Spec { auth, .. }: Spec, context: &ProviderContext) -> Result<Generated> {
         let auth = gcp::Auth {
             secret_ref: auth.secret_ref,
@@ -75,6 +71,7 @@ impl GeneratorBackend for GcrAccessToken {
             ("password", token),
             ("expiry", expiry.to_string().into()),
         ];
-        Ok(SecretMap::from(data.map(|(key, value)| (key.to_owned(), value))).into())
+        Ok(Generated::from(SecretMap::from(data.map(|(key, value)| (key.to_owned(), value))))
+            .dated_by("expiry"))
     }
 }

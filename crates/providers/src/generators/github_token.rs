@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 
 use async_trait::async_trait;
+use coffer_http::Options;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::{Map, Value as Json, json};
 
-use crate::client::Options;
-use crate::contract::{Generated, GeneratorBackend, Issued, ProviderContext, Result, SecretMap};
+use crate::contract::{Generated, GeneratorBackend, ProviderContext, Result, SecretMap};
 use crate::credentials::jwt::RsaKey;
 use crate::references::SecretKeySelector;
 use crate::stores::github::app::{expect, token_request};
@@ -57,10 +57,6 @@ impl GeneratorBackend for GithubAccessToken {
     type Spec = Spec;
 
     async fn create(spec: Spec, context: &ProviderContext) -> Result<Generated> {
-        Ok(Self::grant(spec, context).await?.generated)
-    }
-
-    async fn grant(spec: Spec, context: &ProviderContext) -> Result<Issued> {
         let pem = context.secret(&spec.auth.private_key.secret_ref).await;
         let pem = pem.map_err(|error| error.context("error getting GH pem from secret"))?;
         let key =
@@ -88,6 +84,6 @@ impl GeneratorBackend for GithubAccessToken {
         let token =
             body["token"].as_str().filter(|token| !token.is_empty()).ok_or_else(|| response.malformed())?;
         let data = SecretMap::from([("token".to_owned(), token.to_owned().into())]);
-        Ok(Issued::until(data.into(), body["expires_at"].as_str().and_then(|time| time.parse().ok())))
+        Ok(Generated::from(data).until(body["expires_at"].as_str().and_then(|time| time.parse().ok())))
     }
 }

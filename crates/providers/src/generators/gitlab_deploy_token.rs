@@ -1,14 +1,16 @@
 //! Deploy tokens of a GitLab project or group.
 
 use async_trait::async_trait;
+use coffer_http::Options;
 use jiff::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 
-use crate::client::{Method, Options, Request, Response};
+use crate::client::{Method, Request, Response};
 use crate::contract::{
-    Generated, GeneratorBackend, Issued, ProviderContext, ProviderError, Result, SecretMap, config, parse,
+    Generated, GeneratorBackend, OpenSessions, ProviderContext, ProviderError, Result, SecretMap, config,
+    parse,
 };
 use crate::https::segment;
 use crate::references::SecretKeySelector;
@@ -101,12 +103,8 @@ impl GeneratorBackend for GitlabDeployToken {
     const KIND: &'static str = "GitlabDeployToken";
     type Spec = Spec;
 
-    async fn grant(spec: Spec, context: &ProviderContext) -> Result<Issued> {
-        let end = spec.expires_at.as_ref().and_then(|time| time.parse().ok());
-        Ok(Issued { has_fixed_expiry: true, ..Issued::until(Self::create(spec, context).await?, end) })
-    }
-
     async fn create(spec: Spec, context: &ProviderContext) -> Result<Generated> {
+        let end = spec.expires_at.as_ref().and_then(|time| time.parse().ok());
         let mut body = json!({"name": spec.name, "scopes": spec.scopes});
         if !spec.username.is_empty() {
             body["username"] = spec.username.into();
@@ -127,10 +125,16 @@ impl GeneratorBackend for GitlabDeployToken {
         }
         let data =
             SecretMap::from([("username".to_owned(), username.into()), ("token".to_owned(), token.into())]);
-        Ok(Generated { data, state: Some(json!(State { token: id, ..state })) })
+        let generated = Generated::with_state(data, json!(State { token: id, ..state }));
+        Ok(Generated { has_fixed_expiry: true, ..generated.until(end) })
     }
 
-    async fn release(spec: Spec, state: &Json, context: &ProviderContext) -> Result<()> {
+    async fn release(
+        spec: Spec,
+        state: &Json,
+        _sessions: OpenSessions,
+        context: &ProviderContext,
+    ) -> Result<()> {
         let state: Option<State> = parse(state, "error parsing generator state")?;
         let Some(state) = state.filter(|state| state.token != 0) else { return Ok(()) };
         let request = Request::new(Method::DELETE, format!("{}/{}", state.collection()?, state.token));

@@ -1,15 +1,17 @@
 //! Tokens of a Grafana service account.
 
 use async_trait::async_trait;
+use coffer_http::Options;
 use coffer_types::time::SignedDuration;
 use coffer_types::{SecretBytes, random};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 
-use crate::client::{HttpClient, Method, Options, PAGE_LIMIT, Request, Response};
+use crate::client::{HttpClient, Method, PAGE_LIMIT, Request, Response};
 use crate::contract::{
-    Generated, GeneratorBackend, Issued, ProviderContext, ProviderError, Result, SecretMap, config, parse,
+    FailureKind, Generated, GeneratorBackend, OpenSessions, ProviderContext, ProviderError, Result,
+    SecretMap, config, parse,
 };
 use crate::references::{KEY_PATTERN, NAME_PATTERN, SecretKeySelector};
 use crate::stores::support::basic_auth;
@@ -120,14 +122,10 @@ impl GeneratorBackend for Grafana {
     const KIND: &'static str = "Grafana";
     type Spec = Spec;
 
-    async fn grant(spec: Spec, context: &ProviderContext) -> Result<Issued> {
+    async fn create(spec: Spec, context: &ProviderContext) -> Result<Generated> {
         let lifetime = spec.service_account.seconds_to_live.filter(|seconds| 0 < *seconds);
         let end =
             lifetime.and_then(|it| context.clock().now().checked_add(SignedDuration::from_secs(it)).ok());
-        Ok(Issued::until(Self::create(spec, context).await?, end))
-    }
-
-    async fn create(spec: Spec, context: &ProviderContext) -> Result<Generated> {
         let api = Api::new(&spec.url, spec.auth, context).await?;
         let AccountSpec { name, role, seconds_to_live } = spec.service_account;
         let Account { id, login, .. } = match api.find(&name).await? {
@@ -139,10 +137,12 @@ impl GeneratorBackend for Grafana {
         };
 
         let name = random::uuid(context.random().as_ref());
-        let name = name.map_err(|error| ProviderError::Retryable(error.to_string()))?;
+        let name = name.map_err(|error| ProviderError::retryable(error.to_string()))?;
         let Token { id: token, key } = match api.create_token(id, &name, seconds_to_live).await {
             // The token may exist although its response was lost, and no state would record it.
-            Err(error @ ProviderError::Retryable(_)) if api.delete_named(id, &name).await.is_err() => {
+            Err(error @ ProviderError { kind: FailureKind::Retryable, .. })
+                if api.delete_named(id, &name).await.is_err() =>
+            {
                 return Err(error.context(&format!("the token {name} may remain in Grafana")));
             }
             created => created?,
@@ -150,13 +150,16 @@ impl GeneratorBackend for Grafana {
 
         let data =
             SecretMap::from([("login".to_owned(), login.clone().into()), ("token".to_owned(), key.into())]);
-        Ok(Generated {
-            data,
-            state: Some(json!(State { service_account: AccountToken { id, login, token } })),
-        })
+        Ok(Generated::with_state(data, json!(State { service_account: AccountToken { id, login, token } }))
+            .until(end))
     }
 
-    async fn release(spec: Spec, state: &Json, context: &ProviderContext) -> Result<()> {
+    async fn release(
+        spec: Spec,
+        state: &Json,
+        _sessions: OpenSessions,
+        context: &ProviderContext,
+    ) -> Result<()> {
         let state: Option<State> = parse(state, "error parsing generator state")?;
         let Some(State { service_account: AccountToken { id, token, .. } }) = state else { return Ok(()) };
         Api::new(&spec.url, spec.auth, context).await?.delete_token(id, token).await
@@ -242,7 +245,7 @@ impl Api {
                 return Ok(found);
             }
         }
-        Err(ProviderError::Retryable("the search for the service account has too many pages".to_owned()))
+        Err(ProviderError::retryable("the search for the service account has too many pages"))
     }
 }
 

@@ -35,7 +35,7 @@ impl From<DeliveryDelay> for Duration {
 /// Returns 128 random bits in hexadecimal digits.
 pub(super) fn random(context: &ProviderContext) -> Result<String> {
     let mut bytes = [0; 16];
-    context.random().fill(&mut bytes).map_err(|error| ProviderError::Retryable(error.to_string()))?;
+    context.random().fill(&mut bytes).map_err(|error| ProviderError::retryable(error.to_string()))?;
     Ok(HEXLOWER.encode(&bytes))
 }
 

@@ -159,7 +159,7 @@ fn draw(classes: &[Class], allow_repeat: bool, random: &dyn Random) -> Result<Se
 fn below(bound: usize, random: &dyn Random) -> Result<usize> {
     loop {
         let mut bytes = [0; size_of::<usize>()];
-        random.fill(&mut bytes).map_err(|error| ProviderError::Retryable(error.to_string()))?;
+        random.fill(&mut bytes).map_err(|error| ProviderError::retryable(error.to_string()))?;
         let number = usize::from_le_bytes(bytes);
         if number < usize::MAX - usize::MAX % bound {
             return Ok(number % bound);

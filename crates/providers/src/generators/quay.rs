@@ -1,12 +1,13 @@
 //! Tokens of a Quay robot account.
 
 use async_trait::async_trait;
+use coffer_http::Options;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
 use super::federation;
-use crate::client::{Options, Request};
-use crate::contract::{Generated, GeneratorBackend, Issued, ProviderContext, Result, config};
+use crate::client::Request;
+use crate::contract::{Generated, GeneratorBackend, ProviderContext, Result, config};
 use crate::references::ServiceAccountSelector;
 use crate::stores::support::basic_auth;
 
@@ -31,10 +32,6 @@ impl GeneratorBackend for QuayAccessToken {
     const KIND: &'static str = "QuayAccessToken";
     type Spec = Spec;
 
-    async fn grant(spec: Spec, context: &ProviderContext) -> Result<Issued> {
-        Ok(Issued::dated_by(Self::create(spec, context).await?, "expiry"))
-    }
-
     async fn create(spec: Spec, context: &ProviderContext) -> Result<Generated> {
         let url = if spec.url.is_empty() { "quay.io" } else { &spec.url };
         let registry = url.strip_prefix("https://").unwrap_or(url);
@@ -47,6 +44,6 @@ impl GeneratorBackend for QuayAccessToken {
         let response = context.http("Quay", Options::default())?.send("GetRobotToken", request).await?;
         let mut data = federation::login(&spec.robot_account, &response.success()?)?;
         data.insert("registry".to_owned(), registry.to_owned().into());
-        Ok(data.into())
+        Ok(Generated::from(data).dated_by("expiry"))
     }
 }

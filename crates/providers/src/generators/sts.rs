@@ -4,7 +4,7 @@ use async_trait::async_trait;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use crate::contract::{Generated, GeneratorBackend, Issued, ProviderContext, Result, SecretMap, config};
+use crate::contract::{Generated, GeneratorBackend, ProviderContext, Result, SecretMap, config};
 use crate::credentials::aws::{AccessKey, Auth, Identity, JwtAuth, Session};
 
 /// The default lifetime of a role's session. It is that of AWS, which every role allows.
@@ -57,10 +57,6 @@ impl GeneratorBackend for StsSessionToken {
     const KIND: &'static str = "STSSessionToken";
     type Spec = Spec;
 
-    async fn grant(spec: Spec, context: &ProviderContext) -> Result<Issued> {
-        Ok(Issued::dated_by(Self::create(spec, context).await?, "expiration"))
-    }
-
     async fn create(spec: Spec, context: &ProviderContext) -> Result<Generated> {
         let identity = Identity::of_generator(spec.auth, spec.region, spec.role);
         let key = match identity.names_role() {
@@ -73,11 +69,12 @@ impl GeneratorBackend for StsSessionToken {
             ("session_token", key.session_token),
             ("expiration", key.expiry.map(|seconds| seconds.to_string().into())),
         ];
-        Ok(data
-            .into_iter()
-            .filter_map(|(name, value)| Some((name.to_owned(), value?)))
-            .collect::<SecretMap>()
-            .into())
+        Ok(Generated::from(
+            data.into_iter()
+                .filter_map(|(name, value)| Some((name.to_owned(), value?)))
+                .collect::<SecretMap>(),
+        )
+        .dated_by("expiration"))
     }
 }
 

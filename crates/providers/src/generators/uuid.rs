@@ -21,7 +21,7 @@ impl GeneratorBackend for Uuid {
 
     async fn create(_: Spec, context: &ProviderContext) -> Result<Generated> {
         let uuid = random::uuid(context.random().as_ref())
-            .map_err(|error| ProviderError::Retryable(format!("unable to generate UUID: {error}")))?;
+            .map_err(|error| ProviderError::retryable(format!("unable to generate UUID: {error}")))?;
         Ok(SecretMap::from([("uuid".to_owned(), uuid.into())]).into())
     }
 }

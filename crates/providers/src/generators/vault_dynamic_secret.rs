@@ -11,8 +11,8 @@ use serde_json::{Value as Json, json};
 
 use crate::client::Method;
 use crate::contract::{
-    Generated, GeneratorBackend, Issued, Lifetime, ProviderContext, Result, RetrySettings, SecretMap, config,
-    parse,
+    Generated, GeneratorBackend, Lifetime, OpenSessions, ProviderContext, Result, RetrySettings, SecretMap,
+    config, parse,
 };
 use crate::json::{self, Numbers};
 use crate::stores::vault::lease::{self, Lease};
@@ -79,10 +79,6 @@ impl GeneratorBackend for VaultDynamicSecret {
     type Spec = Spec;
 
     async fn create(spec: Spec, context: &ProviderContext) -> Result<Generated> {
-        Ok(Self::grant(spec, context).await?.generated)
-    }
-
-    async fn grant(spec: Spec, context: &ProviderContext) -> Result<Issued> {
         let Retry { max_retries, retry_interval } = &spec.retry_settings;
         let context = context.with_retry_settings(RetrySettings {
             max_retries: max_retries.map(|count| count.try_into().unwrap_or(0)),
@@ -93,7 +89,7 @@ impl GeneratorBackend for VaultDynamicSecret {
         let start = context.clock().now();
         let result = match call(&api, &spec).await {
             Ok(Some(body)) if !body.is_empty() => issued(&api, &body, spec.result_type, start).await,
-            Ok(_) if spec.allow_empty_response => Ok(Issued::default()),
+            Ok(_) if spec.allow_empty_response => Ok(Generated::default()),
             Ok(_) => Err(config("unable to get dynamic secret: empty response from Vault")),
             Err(error) => Err(error),
         };
@@ -117,7 +113,12 @@ impl GeneratorBackend for VaultDynamicSecret {
         result.map_err(|error| error.context("unable to renew the lease"))
     }
 
-    async fn release(spec: Spec, lease: &Json, context: &ProviderContext) -> Result<()> {
+    async fn release(
+        spec: Spec,
+        lease: &Json,
+        _sessions: OpenSessions,
+        context: &ProviderContext,
+    ) -> Result<()> {
         // ESO records a GeneratorState without a lease.
         if lease["leaseId"].is_null() {
             return Ok(());
@@ -152,12 +153,18 @@ fn recorded(spec: &Spec, lease: &Json) -> Result<Lease> {
     }
 }
 
-async fn issued(api: &Api, body: &SecretBytes, result_type: ResultType, start: Timestamp) -> Result<Issued> {
-    let generated = values(body, result_type)?.into();
+async fn issued(
+    api: &Api,
+    body: &SecretBytes,
+    result_type: ResultType,
+    start: Timestamp,
+) -> Result<Generated> {
+    let data = values(body, result_type)?;
     let (end, lease) = lease::examine(api, body, start).await;
     let limit = end.filter(|_| !lease.as_ref().is_some_and(Lease::is_renewable));
-    Ok(Issued {
-        generated,
+    Ok(Generated {
+        data,
+        state: None,
         lifetime: end.map(|end| Lifetime::new(end, limit)),
         has_fixed_expiry: false,
         lease: lease.map(|lease| json!(lease)),

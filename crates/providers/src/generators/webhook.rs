@@ -7,9 +7,7 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 
 use super::exchange;
-use crate::contract::{
-    Exchange, Generated, GeneratorBackend, Identity, Issued, ProviderContext, Result, SecretMap,
-};
+use crate::contract::{Exchange, Generated, GeneratorBackend, Identity, ProviderContext, Result, SecretMap};
 use crate::references::{KEY_PATTERN, NAME_PATTERN, SecretKeySelector};
 use crate::stores::webhook::endpoint::{Dialect, Endpoint, Operation};
 use crate::stores::webhook::select;
@@ -47,10 +45,6 @@ impl GeneratorBackend for Webhook {
     type Spec = Spec;
 
     async fn create(spec: Spec, context: &ProviderContext) -> Result<Generated> {
-        Ok(Self::grant(spec, context).await?.generated)
-    }
-
-    async fn grant(spec: Spec, context: &ProviderContext) -> Result<Issued> {
         let Exchange { identity, expires } = context.exchange().cloned().unwrap_or_default();
         let mut values = BTreeMap::new();
         let mut dialect = Dialect::Upstream;
@@ -68,7 +62,7 @@ impl GeneratorBackend for Webhook {
         let data = select::map(&body, &spec.result.json_path)?;
         let end =
             expires.map(|path| exchange::expiry(&body, &path, sent, context.clock().now())).transpose()?;
-        Ok(Issued::until(data.into(), end))
+        Ok(Generated::from(data).until(end))
     }
 }
 

@@ -30,7 +30,7 @@ use coffer_types::SecretBytes;
 use self::sql::{Database, Role};
 pub use self::watch::{Origin, Session, SessionList, SessionWatch};
 use crate::client::Request;
-use crate::contract::{ProviderContext, ProviderError, Result};
+use crate::contract::{FailureKind, ProviderContext, ProviderError, Result};
 
 /// The time limit of one connection, with all its statements.
 const DEADLINE: Duration = Duration::from_secs(15);
@@ -47,7 +47,6 @@ enum Service {
 
 /// A user with a password, or a bearer token.
 #[derive(Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Credential {
     /// The user's name, which is empty for a token.
     pub username: String,
@@ -64,7 +63,6 @@ impl Credential {
 
 /// The result of one attempt to log in.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Outcome {
     /// The credential works.
     Accepted,
@@ -75,11 +73,11 @@ pub enum Outcome {
 }
 
 impl Outcome {
-    /// Classifies the result of a login. Only [`ProviderError::Auth`] is a rejection.
+    /// Classifies the result of a login. Only [`FailureKind::Auth`](crate::contract::FailureKind::Auth) is a rejection.
     pub(crate) fn of<T>(result: Result<T>) -> Self {
         match result {
             Ok(_) => Self::Accepted,
-            Err(ProviderError::Auth(why)) => Self::Rejected(why),
+            Err(ProviderError { kind: FailureKind::Auth, message: why, .. }) => Self::Rejected(why),
             Err(error) => Self::Unreachable(error.to_string()),
         }
     }
@@ -87,7 +85,6 @@ impl Outcome {
 
 /// The open sessions of a user.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Sessions {
     /// The number of open sessions. Zero is no proof of disuse, because a client may connect only briefly.
     Count(u64),

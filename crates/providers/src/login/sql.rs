@@ -171,7 +171,7 @@ pub(crate) trait Connection: Send {
     /// The sessions of these users, each with its user.
     async fn list_sessions(&mut self, users: &BTreeSet<String>) -> Result<Vec<(String, Session)>>;
 
-    /// Fails with [`ProviderError::Auth`] only if the session is that of `username`, and the server says that this
+    /// Fails with [`FailureKind::Auth`](crate::contract::FailureKind::Auth) only if the session is that of `username`, and the server says that this
     /// login has lost the rights of `role`.
     async fn require_membership(&mut self, username: &str, role: &str) -> Result<()>;
 
@@ -254,7 +254,7 @@ impl Database {
         Outcome::of(self.with_deadline(context, self.connect(credential, Role::Application, context)).await)
     }
 
-    /// Logs in. A rejection of `credential` is [`ProviderError::Auth`]. Call it within [`Self::with_deadline`].
+    /// Logs in. A rejection of `credential` is [`FailureKind::Auth`](crate::contract::FailureKind::Auth). Call it within [`Self::with_deadline`].
     pub(crate) async fn connect(
         &self,
         credential: &Credential,
@@ -348,5 +348,7 @@ fn unsupported_response(panic: &(dyn Any + Send)) -> ProviderError {
 
 /// Creates a retryable error. A server chooses part of the message, so it is cut to one short line.
 pub(super) fn failure(why: &dyn fmt::Display) -> ProviderError {
-    ProviderError::Retryable(why.to_string().chars().filter(|it| !it.is_control()).take(300).collect())
+    ProviderError::retryable(
+        why.to_string().chars().filter(|it| !it.is_control()).take(300).collect::<String>(),
+    )
 }

@@ -25,7 +25,6 @@ const MAX_TEXT: usize = 64;
 
 /// An open session on a server.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Session {
     /// The server's ID of the session. No other open session has it, but a later one may.
     pub id: u64,
@@ -47,7 +46,6 @@ impl Session {
 
 /// Who has opened a [`Session`]. The server's own processes are not listed.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Origin {
     /// A program that has logged in.
     #[default]
@@ -60,7 +58,6 @@ pub enum Origin {
 
 /// The sessions that were open at one moment.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct SessionList {
     /// The sessions of the watched login.
     pub watched: Vec<Session>,

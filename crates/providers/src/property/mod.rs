@@ -15,7 +15,7 @@ mod select;
 use std::cell::Cell;
 
 pub use self::outline::Outline;
-use crate::contract::ProviderError;
+use crate::contract::{Absence, ProviderError};
 
 /// The longest path, in bytes.
 const MAX_PATH: usize = 4096;
@@ -32,12 +32,10 @@ const ELEMENT: usize = 64;
 
 /// The value at `path` as gjson's `String()` prints it; `None` when there is none.
 ///
-/// Exceeding a limit is an error, never `None`, so that it cannot be mistaken for a deleted value. So is a malformed
-/// document if the caller can do without the value ([`crate::absence::reported`]), because a typo would otherwise bring
-/// a default.
+/// Exceeding a limit is an error, never `None`, so that it cannot be mistaken for a deleted value.
 pub fn get(text: &str, path: &str) -> Result<Option<String>, ProviderError> {
     if MAX_PATH < path.len() {
-        return Err(ProviderError::Config(format!("property is longer than {MAX_PATH} bytes")));
+        return Err(ProviderError::config(format!("property is longer than {MAX_PATH} bytes")));
     }
 
     let meter = crate::budget::meter();
@@ -47,18 +45,28 @@ pub fn get(text: &str, path: &str) -> Result<Option<String>, ProviderError> {
     // A lookup that the meter cut short costs more than the meter has left.
     meter.spend((allowed - work.get()) / WORK_PER_STEP + usize::from(found.is_err()))?;
     let found = found.map_err(|Exceeded| {
-        ProviderError::Config(format!("property {path:?} exceeds the limit on depth or work"))
+        ProviderError::config(format!("property {path:?} exceeds the limit on depth or work"))
     })?;
-
-    if found.is_empty() && crate::absence::is_reported() {
-        meter.spend(text.len() / WORK_PER_STEP)?;
-        if !is_object_or_array(text) {
-            return Err(ProviderError::Config(format!(
-                "the value is no valid JSON object, so it cannot show that the property {path:?} is absent"
-            )));
-        }
-    }
     Ok((!found.is_empty()).then(|| scan::display(&found).into_owned()))
+}
+
+/// The value at `path`, or the error `missing`.
+pub(crate) fn require(
+    text: &str,
+    path: &str,
+    missing: impl FnOnce() -> ProviderError,
+) -> Result<String, ProviderError> {
+    get(text, path)?.ok_or_else(|| not_in(text, path, missing()))
+}
+
+/// Records in `error`, which reports that `text` has nothing at `path`, whether that shows the property's absence.
+pub(crate) fn not_in(text: &str, path: &str, error: ProviderError) -> ProviderError {
+    if let Err(limit) = crate::budget::meter().spend(text.len() / WORK_PER_STEP) {
+        return limit.into();
+    }
+    let absence =
+        if is_object_or_array(text) { Absence::Certain } else { Absence::InMalformedValue(path.into()) };
+    ProviderError { absence, ..error }
 }
 
 fn is_object_or_array(text: &str) -> bool {

@@ -10,12 +10,11 @@ use futures::{StreamExt as _, stream};
 use serde::de::IgnoredAny;
 use serde_json::Value as Json;
 
-use crate::absence::absent;
 use crate::contract::{
     Document, Find, Found, ProviderError, Push, PushRef, RemoteRef, Result, Scope, SecretMap, config,
 };
-use crate::sjson::{Rest, Slot};
-use crate::{go_json, json, property, sjson};
+use crate::sjson::{self, Rest, Slot};
+use crate::{go_json, json, property};
 
 /// The tag or label that marks a remote secret as created by a push.
 pub(super) const MANAGED_BY: &str = "managed-by";
@@ -89,7 +88,7 @@ pub(crate) fn binary(response: &Json, field: &str) -> Result<SecretBytes> {
 }
 
 pub(crate) fn malformed(field: &str) -> ProviderError {
-    ProviderError::Retryable(format!("the response has no valid {field:?} field"))
+    ProviderError::retryable(format!("the response has no valid {field:?} field"))
 }
 
 /// Returns `value` as a string, for a field that holds only strings. A pushed value should come from
@@ -130,7 +129,9 @@ pub(super) fn value(document: &Document, remote: &RemoteRef) -> Result<SecretByt
         None => property::get(text, path)?,
         found => found,
     };
-    found.map(Into::into).ok_or_else(|| absent(config(format!("key {path} does not exist in secret {key}"))))
+    found.map(Into::into).ok_or_else(|| {
+        property::not_in(text, path, config(format!("key {path} does not exist in secret {key}")))
+    })
 }
 
 /// Looks `path` up with its dots as part of the name.

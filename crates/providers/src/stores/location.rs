@@ -55,7 +55,7 @@ impl KnownId {
     /// Records the result of a lookup. A new ID fails once, because the caller may have checked the old address.
     pub(super) fn confirm(&self, what: &str, id: &str) -> Result<()> {
         match self.0.lock().replace(id.to_owned()) {
-            Some(old) if old != id => Err(ProviderError::Retryable(format!(
+            Some(old) if old != id => Err(ProviderError::retryable(format!(
                 "the {what} was replaced by another of the same name; the next attempt uses the new one"
             ))),
             _ => Ok(()),

@@ -20,7 +20,7 @@ impl Form {
         content: &[u8],
     ) -> Result<Self> {
         let mut random = [0; 16];
-        context.random().fill(&mut random).map_err(|error| ProviderError::Retryable(error.to_string()))?;
+        context.random().fill(&mut random).map_err(|error| ProviderError::retryable(error.to_string()))?;
         let boundary = data_encoding::HEXLOWER.encode(&random);
         let start = |name: &str| format!("--{boundary}\r\nContent-Disposition: form-data; name=\"{name}\"");
         let mut head = String::new();

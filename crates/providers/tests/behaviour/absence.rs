@@ -1,7 +1,7 @@
 //! Checks a store's row in the table of [`absence::evidence`].
 
 use coffer_providers::absence::{self, Evidence};
-use coffer_providers::contract::{Clients, ProviderError, RemoteRef};
+use coffer_providers::contract::{Clients, FailureKind, ProviderError, RemoteRef};
 use coffer_sim::mocks::Response;
 
 use super::Suite;
@@ -18,25 +18,28 @@ impl Suite<'_> {
 
         self.subject.seed("object", br#"{"a":"b"}"#);
         let reference = RemoteRef { property: "missing".to_owned(), ..self.subject.reference("object") };
-        let selected = absence::reported(clients.reader.get_secret(&reference)).await.map(drop);
+        let selected =
+            clients.reader.get_secret(&reference).await.map_err(ProviderError::for_optional_read).map(drop);
         // Some stores ignore the property.
         assert!(
-            matches!(selected, Ok(()) | Err(ProviderError::NotFound)) || FIXED_PROPERTIES.contains(&key),
+            matches!(selected, Ok(()) | Err(ProviderError { kind: FailureKind::NotFound, .. }))
+                || FIXED_PROPERTIES.contains(&key),
             "{selected:?}"
         );
 
         if !matches!(evidence, Evidence::Inconclusive(_)) {
             // BeyondTrust lists its secrets, but has only a bare 404 for a managed account.
             let is_managed_account = self.subject.spec()["server"]["retrievalType"] == "MANAGED_ACCOUNT";
-            let error = absence::reported(self.read(&clients, "missing")).await.unwrap_err();
-            assert_eq!(error == ProviderError::NotFound, !is_managed_account, "{error}");
+            let error =
+                self.read(&clients, "missing").await.map_err(ProviderError::for_optional_read).unwrap_err();
+            assert_eq!(error == ProviderError::not_found(), !is_managed_account, "{error}");
             self.no_fault_is_an_absence(&clients).await;
         }
     }
 
     /// Applies each fault to each request of a read alone, and to all requests from there on.
     async fn no_fault_is_an_absence(&self, clients: &Clients) {
-        let read = async || absence::reported(self.read(clients, "existing")).await;
+        let read = async || self.read(clients, "existing").await.map_err(ProviderError::for_optional_read);
         read().await.unwrap();
         self.world.network.reset();
         read().await.unwrap();
@@ -45,7 +48,7 @@ impl Suite<'_> {
             for end in [position + 1, usize::MAX] {
                 for (name, fault) in self.faults().into_iter().chain(proxy_responses()) {
                     self.world.network.inject(position..end, fault);
-                    assert_ne!(read().await, Err(ProviderError::NotFound), "{name} at {position}..{end}");
+                    assert_ne!(read().await, Err(ProviderError::not_found()), "{name} at {position}..{end}");
                 }
             }
         }

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use coffer_providers::contract::SecretMap;
+use coffer_providers::contract::{OpenSessions, SecretMap};
 use coffer_providers::registry;
 use coffer_sim::mocks::{Mock, MockServer, Request, Response};
 use coffer_types::time::Clock as _;
@@ -62,8 +62,7 @@ async fn an_issue_deletes_only_an_inactive_key_whose_place_it_needs() {
     ] {
         let (server, spec) =
             store(&world, vec![list(keys), result("CreateAccessKey", key), result("CreateAccessKey", key)]);
-        let issued =
-            registry::generator("AccessKey").unwrap().generate(&spec, &world.context()).await.unwrap();
+        let issued = registry::generator("AccessKey").unwrap().issue(&spec, &world.context()).await.unwrap();
         assert_eq!(issued.state, Some(json!({"id": "new"})));
 
         let bodies = Vec::from_iter(
@@ -85,7 +84,10 @@ async fn only_a_key_that_is_listed_as_inactive_is_revoked() {
     ] {
         let (_server, spec) = store(&world, vec![result("UpdateAccessKey", ""), listed]);
         let generator = registry::generator("AccessKey").unwrap();
-        assert_eq!(generator.cleanup(&spec, &json!({"id": "a"}), &world.context()).await.is_ok(), is_revoked);
+        assert_eq!(
+            generator.cleanup(&spec, &json!({"id": "a"}), OpenSessions::Keep, &world.context()).await.is_ok(),
+            is_revoked
+        );
     }
 }
 
@@ -139,7 +141,10 @@ async fn a_truncated_list_is_read_for_up_to_twenty_pages() {
         let (server, spec) = store(&world, responses);
 
         let generator = registry::generator("AccessKey").unwrap();
-        assert_eq!(generator.cleanup(&spec, &json!({"id": "a"}), &world.context()).await.is_ok(), is_revoked);
+        assert_eq!(
+            generator.cleanup(&spec, &json!({"id": "a"}), OpenSessions::Keep, &world.context()).await.is_ok(),
+            is_revoked
+        );
         assert!(String::from_utf8_lossy(&server.requests()[2].request.body).ends_with("Marker=m0"));
     }
 }

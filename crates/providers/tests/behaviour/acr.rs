@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use coffer_providers::contract::ProviderError;
+use coffer_providers::contract::{FailureKind, ProviderError};
 use coffer_providers::registry;
 use coffer_sim::mocks::acr::Acr;
 use coffer_sim::mocks::azure::Azure;
@@ -38,7 +38,7 @@ fn principal(world: &World, secret: &str) -> Json {
 }
 
 async fn generate(world: &World, spec: &Json) -> Result<Json, ProviderError> {
-    Ok(shown(&registry::generator("ACRAccessToken").unwrap().generate(spec, &world.context()).await?.data))
+    Ok(shown(&registry::generator("ACRAccessToken").unwrap().issue(spec, &world.context()).await?.data))
 }
 
 #[tokio::test]
@@ -69,7 +69,10 @@ async fn every_method_yields_a_refresh_token_or_a_scoped_token() {
 async fn wrong_credentials_are_rejected() {
     let (world, _server) = setup();
     for spec in [principal(&world, "wrong"), spec(json!({"managedIdentity": {"identityId": "/other"}}))] {
-        assert!(matches!(generate(&world, &spec).await, Err(ProviderError::Auth(_))), "{spec}");
+        assert!(
+            matches!(generate(&world, &spec).await, Err(ProviderError { kind: FailureKind::Auth, .. })),
+            "{spec}"
+        );
     }
 }
 
@@ -85,7 +88,7 @@ async fn faults_are_errors_without_secrets() {
         {
             world.network.inject(position..usize::MAX, Ok(Response::new(status, body)));
             let error = generate(&world, &spec).await.unwrap_err();
-            assert!(error != ProviderError::NotFound && !error.to_string().contains("canary"), "{error}");
+            assert!(error != ProviderError::not_found() && !error.to_string().contains("canary"), "{error}");
         }
     }
     world
@@ -100,7 +103,10 @@ async fn the_token_of_the_operator_goes_only_to_azure_registries() {
     for method in ["managedIdentity", "workloadIdentity"] {
         for registry in ["other.test", "other.test/.azurecr.io", "example.azurecr.io@other.test"] {
             let spec = json!({"registry": registry, "auth": {method: {}}});
-            assert!(matches!(generate(&world, &spec).await, Err(ProviderError::Config(_))), "{spec}");
+            assert!(
+                matches!(generate(&world, &spec).await, Err(ProviderError { kind: FailureKind::Config, .. })),
+                "{spec}"
+            );
         }
     }
     assert!(world.network.reset().is_empty());
@@ -115,5 +121,5 @@ async fn credentials_stay_in_their_namespace() {
     }
     generate(&world, &spec).await.unwrap();
     let context = world.context_for(scope(false, "other"));
-    assert!(registry::generator("ACRAccessToken").unwrap().generate(&spec, &context).await.is_err());
+    assert!(registry::generator("ACRAccessToken").unwrap().issue(&spec, &context).await.is_err());
 }

@@ -1,6 +1,6 @@
 //! The Akeyless provider against a mock API.
 
-use coffer_providers::contract::{Clients, Find, Leftover, ProviderError, RemoteRef};
+use coffer_providers::contract::{Clients, FailureKind, Find, Leftover, ProviderError, RemoteRef};
 use coffer_sim::mocks::akeyless::Akeyless;
 use coffer_sim::mocks::infisical::AWS_KEY;
 use coffer_sim::mocks::{MockServer, Request, Response, SigningKey, verify_rs256};
@@ -78,7 +78,10 @@ async fn passes_the_suite_with_an_api_key() {
     let api = Api::new("api_key", Akeyless::ACCESS_KEY);
     suite::run(&api.world, &api).await;
     assert_eq!(api.server.unknown(), [""; 0]);
-    assert!(matches!(Api::new("api_key", "wrong").log_in().await, Err(ProviderError::Auth(_))));
+    assert!(matches!(
+        Api::new("api_key", "wrong").log_in().await,
+        Err(ProviderError { kind: FailureKind::Auth, .. })
+    ));
 }
 
 #[tokio::test]
@@ -189,7 +192,10 @@ async fn reads_every_item_type_and_old_versions() {
     let find = Find { tags: strings(&[("a", "static"), ("b", "payload")]), ..Find::default() };
     let found = clients.reader.get_all_secrets(&find).await.unwrap();
     assert_eq!(shown(&found), json!({"/static": "second", "/payload": "text"}));
-    assert!(matches!(push(&clients, &push_ref("dynamic", "a"), b"v").await, Err(ProviderError::Config(_))));
+    assert!(matches!(
+        push(&clients, &push_ref("dynamic", "a"), b"v").await,
+        Err(ProviderError { kind: FailureKind::Config, .. })
+    ));
 }
 
 #[tokio::test]

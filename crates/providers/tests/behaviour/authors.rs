@@ -7,9 +7,11 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use base64::prelude::{BASE64_STANDARD_NO_PAD, BASE64_URL_SAFE_NO_PAD, Engine as _};
-use coffer_http::{Answer, HttpsError, NameResolver, Network, Options, Proxies, SystemNetwork, Transport};
+use coffer_http::{
+    Answer, NameResolver, Network, Options, Proxies, SystemNetwork, Transport, TransportError,
+};
 use coffer_providers::contract::{
-    Ambient, Author, Claim, Context, Exchange, Identity, ProviderContext, StaticEnvironment,
+    Ambient, Author, Claim, Exchange, Identity, OpenSessions, ProviderContext, Services, StaticEnvironment,
 };
 use coffer_providers::login::{Credential, Outcome, Target};
 use coffer_providers::registry;
@@ -34,14 +36,14 @@ const METADATA: &str = "metadata.test";
 struct Recorder(Arc<Mutex<String>>);
 
 impl Network for Recorder {
-    fn transport(&self, _: Options) -> Result<Arc<dyn Transport>, HttpsError> {
+    fn transport(&self, _: Options) -> Result<Arc<dyn Transport>, TransportError> {
         Ok(Arc::new(self.clone()))
     }
 }
 
 #[async_trait]
 impl Transport for Recorder {
-    async fn round_trip(&self, request: http::Request<Vec<u8>>) -> Result<Answer, HttpsError> {
+    async fn exchange(&self, request: http::Request<Vec<u8>>) -> Result<Answer, TransportError> {
         let url = request.uri().to_string();
         let headers = request.headers().values().map(http::HeaderValue::as_bytes);
         for part in headers.chain([url.as_bytes(), request.body()]) {
@@ -158,7 +160,7 @@ fn fill_namespace(world: &World) {
 fn context(world: &World, network: Arc<dyn Network>, clock: Arc<dyn Clock>) -> ProviderContext {
     let random = Arc::new(SystemRandom::default());
     let base =
-        Context { access: world.cluster.clone(), clock, random, calls: world.cluster.clone(), retry: None };
+        Services { access: world.cluster.clone(), clock, random, calls: world.cluster.clone(), retry: None };
     ProviderContext::new(
         scope(false, NAMESPACE),
         base,
@@ -177,11 +179,11 @@ async fn exercise(world: &World, author: Author, kind: &str, spec: &Json) -> (St
             let state = json!({"id": "1", "server": spec["provider"]["server"], "leaseId": "1", "seconds": 1, "renewable": true});
             let errors = [
                 entry.generator.prepare(spec, &Claim::new(String::new(), String::new()), context).await.err(),
-                entry.generator.generate(spec, context).await.err(),
-                entry.generator.survey(spec, &state, context).await.err(),
+                entry.generator.issue(spec, context).await.err(),
+                entry.generator.survey(spec, &state, false, context).await.err(),
                 entry.generator.check_issue(spec, context).await.err(),
-                entry.generator.survey_and_check(spec, &state, context).await.err(),
-                entry.generator.cleanup(spec, &state, context).await.err(),
+                entry.generator.survey(spec, &state, true, context).await.err(),
+                entry.generator.cleanup(spec, &state, OpenSessions::Keep, context).await.err(),
             ];
             errors.into_iter().flatten().collect()
         }

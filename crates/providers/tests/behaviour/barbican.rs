@@ -1,6 +1,6 @@
 //! The Barbican provider against a mock API.
 
-use coffer_providers::contract::{ProviderError, RemoteRef};
+use coffer_providers::contract::{FailureKind, ProviderError, RemoteRef};
 use coffer_sim::mocks::barbican::Barbican;
 use coffer_sim::mocks::{MockServer, Response};
 use serde_json::{Value as Json, json};
@@ -76,7 +76,10 @@ async fn find_fails_if_nothing_matches_or_the_list_changes() {
     let api = Api::default();
     api.seed("db", b"value");
     let reader = api.world.open("barbican", &api.spec()).await.unwrap().reader;
-    assert!(matches!(reader.get_all_secrets(&api.find("absent")).await, Err(ProviderError::Retryable(_))));
+    assert!(matches!(
+        reader.get_all_secrets(&api.find("absent")).await,
+        Err(ProviderError { kind: FailureKind::Retryable, .. })
+    ));
     let page = json!({"secrets": [{"name": "db", "secret_ref": "/id-db"}], "total": 2});
     api.world.network.inject(0..1, Ok(Response::json(200, &page)));
     let error = reader.get_all_secrets(&api.find("db")).await.unwrap_err();

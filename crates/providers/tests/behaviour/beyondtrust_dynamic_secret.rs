@@ -1,6 +1,6 @@
 //! The BeyondtrustWorkloadCredentialsDynamicSecret generator against a mock API.
 
-use coffer_providers::contract::{ProviderContext, ProviderError};
+use coffer_providers::contract::{FailureKind, ProviderContext, ProviderError};
 use coffer_providers::registry;
 use coffer_sim::mocks::Response;
 use serde_json::{Value as Json, json};
@@ -17,7 +17,7 @@ fn spec(api: &Api, path: &str) -> Json {
 
 async fn generate(spec: &Json, context: &ProviderContext) -> Result<Json, ProviderError> {
     let generator = registry::generator("BeyondtrustWorkloadCredentialsDynamicSecret").unwrap();
-    Ok(shown(&generator.generate(spec, context).await?.data))
+    Ok(shown(&generator.issue(spec, context).await?.data))
 }
 
 #[tokio::test]
@@ -43,7 +43,10 @@ async fn wrong_paths_and_keys_report_the_reason() {
     }
     let spec = spec(&api, "aws/deploy");
     api.0.secret("workload", "token", "wrong");
-    assert!(matches!(generate(&spec, &api.0.context()).await, Err(ProviderError::Auth(_))));
+    assert!(matches!(
+        generate(&spec, &api.0.context()).await,
+        Err(ProviderError { kind: FailureKind::Auth, .. })
+    ));
 }
 
 #[tokio::test]

@@ -68,7 +68,7 @@ async fn find_filters_by_path_and_tags_and_names_each_value() {
         |team| Find { path: Some("infra/".to_owned()), tags: strings(&[("team", team)]), ..Find::default() };
     let found = reader.get_all_secrets(&find("a")).await.unwrap();
     assert_eq!(shown(&found), json!({"infra/eu/db/port": "1", "infra/eu/db/tls": "null"}));
-    assert_eq!(reader.get_all_secrets(&find("c")).await, Err(ProviderError::NotFound));
+    assert_eq!(reader.get_all_secrets(&find("c")).await, Err(ProviderError::not_found()));
 }
 
 #[tokio::test]
@@ -76,8 +76,7 @@ async fn a_secret_is_absent_only_from_a_site_that_exists() {
     let api = api();
     let clients = api.0.open(api.key(), &api.spec()).await.unwrap();
     api.0.network.inject(0..usize::MAX, Ok(Response::json(404, &json!({"error": "Not Found"}))));
-    let expected =
-        ProviderError::Config("cannot confirm that the secret is absent: the site was not found".to_owned());
+    let expected = ProviderError::config("cannot confirm that the secret is absent: the site was not found");
     assert_eq!(read(&clients, "db", "").await, Err(expected.clone()));
     assert_eq!(clients.reader.get_all_secrets(&Find::default()).await, Err(expected));
 }

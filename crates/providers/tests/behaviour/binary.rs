@@ -1,7 +1,7 @@
 //! The part of the suite that pushes bytes that are not UTF-8 through every writer.
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use coffer_providers::contract::{Clients, Found, ProviderError, PushRef};
+use coffer_providers::contract::{Clients, FailureKind, Found, ProviderError, PushRef};
 
 use super::Suite;
 use super::ownership::PROPERTIES;
@@ -53,7 +53,9 @@ impl Suite<'_> {
             return true;
         };
         self.assert_no_leak(&error);
-        let ProviderError::Config(message) = error else { panic!("{case}: {error}") };
+        let ProviderError { kind: FailureKind::Config, message, .. } = error else {
+            panic!("{case}: {error}")
+        };
         let is_advice = message.contains("key \"value\" is not valid UTF-8") && message.contains("b64enc");
         let is_unsupported = secret_key.is_empty() && message.contains("whole");
         assert!(is_advice || is_unsupported, "{case}: {message}");

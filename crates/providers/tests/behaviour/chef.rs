@@ -1,6 +1,6 @@
 //! The Chef provider against a mock API.
 
-use coffer_providers::contract::{ProviderError, RemoteRef};
+use coffer_providers::contract::{FailureKind, ProviderError, RemoteRef};
 use coffer_sim::mocks::chef::Chef;
 use coffer_sim::mocks::{MockServer, Response, SigningKey};
 use serde_json::{Value as Json, json};
@@ -73,7 +73,7 @@ async fn an_unknown_user_fails_validation() {
     let mut spec = api.spec();
     spec["username"] = json!("bob");
     let reader = api.world.open("chef", &spec).await.unwrap().reader;
-    assert!(matches!(reader.validate().await, Err(ProviderError::Auth(_))));
+    assert!(matches!(reader.validate().await, Err(ProviderError { kind: FailureKind::Auth, .. })));
 }
 
 #[tokio::test]
@@ -81,8 +81,14 @@ async fn the_object_of_another_service_is_neither_an_item_nor_a_user() {
     let api = Api::default();
     let clients = api.world.open("chef", &api.spec()).await.unwrap();
     api.world.network.inject(0..2, Ok(Response::json(200, &json!({"status": "ok"}))));
-    assert!(matches!(read(&clients, "app/db", "").await, Err(ProviderError::Retryable(_))));
-    assert!(matches!(clients.reader.validate().await, Err(ProviderError::Retryable(_))));
+    assert!(matches!(
+        read(&clients, "app/db", "").await,
+        Err(ProviderError { kind: FailureKind::Retryable, .. })
+    ));
+    assert!(matches!(
+        clients.reader.validate().await,
+        Err(ProviderError { kind: FailureKind::Retryable, .. })
+    ));
 }
 
 #[tokio::test]
@@ -91,6 +97,12 @@ async fn the_server_url_cannot_swallow_the_path() {
     for suffix in ["/#/", "/?a=/"] {
         let mut spec = api.spec();
         spec["serverUrl"] = json!(format!("{}{suffix}", api.server.url()));
-        assert!(matches!(api.world.open("chef", &spec).await, Err(ProviderError::Config(_))), "{suffix}");
+        assert!(
+            matches!(
+                api.world.open("chef", &spec).await,
+                Err(ProviderError { kind: FailureKind::Config, .. })
+            ),
+            "{suffix}"
+        );
     }
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use coffer_providers::contract::{Clients, Find, ProviderError, RemoteRef};
+use coffer_providers::contract::{Clients, FailureKind, Find, ProviderError, RemoteRef};
 use coffer_sim::mocks::cloudru::CloudRu;
 use coffer_sim::mocks::{MockServer, Response};
 use serde_json::{Value as Json, json};
@@ -89,7 +89,10 @@ async fn selects_properties_and_folders() {
     assert_eq!(read(&clients, "db/main", "user.name").await.unwrap(), "a\"b");
     assert_eq!(read(&clients, "db/main", "port").await.unwrap(), "5432");
     for key in ["db/main", "web/main"] {
-        assert!(matches!(read(&clients, key, "missing").await, Err(ProviderError::Config(_))));
+        assert!(matches!(
+            read(&clients, key, "missing").await,
+            Err(ProviderError { kind: FailureKind::Config, .. })
+        ));
     }
     let find = Find { path: Some("web".to_owned()), conversion: "Default".to_owned(), ..Find::default() };
     assert_eq!(shown(&clients.reader.get_all_secrets(&find).await.unwrap()), json!({"web_main": "text"}));
@@ -123,7 +126,10 @@ async fn an_unclear_grpc_response_is_neither_a_value_nor_absent() {
         ("absent, not gRPC", change(&missing, |response| drop(response.headers.remove("content-type")))),
     ] {
         cloud.world.network.inject(0..1, Ok(response));
-        assert!(matches!(read(&clients, "a", "").await, Err(ProviderError::Retryable(_))), "{name}");
+        assert!(
+            matches!(read(&clients, "a", "").await, Err(ProviderError { kind: FailureKind::Retryable, .. })),
+            "{name}"
+        );
     }
 }
 
@@ -134,7 +140,10 @@ async fn grpc_failures_are_counted_retried_and_redacted() {
     let clients = cloud.open().await;
     cloud.world.network.inject(0..1, Ok(Response::grpc_error(16, CloudRu::KEY_SECRET)));
     let error = read(&clients, "a", "").await.unwrap_err();
-    assert!(matches!(&error, ProviderError::Auth(text) if !text.contains(CloudRu::KEY_SECRET)), "{error}");
+    assert!(
+        matches!(&error, ProviderError { kind: FailureKind::Auth, message: text, .. } if !text.contains(CloudRu::KEY_SECRET)),
+        "{error}"
+    );
 
     cloud.world.network.inject(1..2, Ok(Response::grpc_error(14, "")));
     assert_eq!(read(&clients, "a", "").await.unwrap(), "value");

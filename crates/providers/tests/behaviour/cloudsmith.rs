@@ -1,7 +1,7 @@
 //! The CloudsmithAccessToken generator against a mock API.
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use coffer_providers::contract::{ProviderContext, ProviderError};
+use coffer_providers::contract::{FailureKind, ProviderContext, ProviderError};
 use coffer_providers::registry;
 use coffer_sim::mocks::cloudsmith::Cloudsmith;
 use coffer_sim::mocks::quay::trusted_token;
@@ -21,7 +21,7 @@ fn setup() -> (World, MockServer<Cloudsmith>, Json) {
 }
 
 async fn generate(spec: &Json, context: ProviderContext) -> Result<Json, ProviderError> {
-    Ok(shown(&registry::generator("CloudsmithAccessToken").unwrap().generate(spec, &context).await?.data))
+    Ok(shown(&registry::generator("CloudsmithAccessToken").unwrap().issue(spec, &context).await?.data))
 }
 
 #[tokio::test]
@@ -40,9 +40,15 @@ async fn needs_a_known_organization_and_a_trusted_account_of_its_own_namespace()
     let (world, server, mut spec) = setup();
     assert!(generate(&spec, world.context_for(scope(false, "other"))).await.is_err());
     spec["serviceSlug"] = "other".into();
-    assert!(matches!(generate(&spec, world.context()).await, Err(ProviderError::Auth(_))));
+    assert!(matches!(
+        generate(&spec, world.context()).await,
+        Err(ProviderError { kind: FailureKind::Auth, .. })
+    ));
     spec["orgSlug"] = "acme/?".into();
-    assert!(matches!(generate(&spec, world.context()).await, Err(ProviderError::Retryable(_))));
+    assert!(matches!(
+        generate(&spec, world.context()).await,
+        Err(ProviderError { kind: FailureKind::Retryable, .. })
+    ));
     let paths: Vec<_> = server.requests().into_iter().map(|exchange| exchange.request.path).collect();
     assert_eq!(paths, ["/openid/acme/", "/openid/acme%2F%3F/"]);
 }

@@ -4,7 +4,7 @@ use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::TcpListener;
 use std::sync::Arc;
 
-use coffer_providers::contract::{Find, Found, ProviderError, PushRef, RemoteRef};
+use coffer_providers::contract::{FailureKind, Find, Found, ProviderError, PushRef, RemoteRef};
 use coffer_sim::mocks::MockServer;
 use coffer_sim::mocks::conjur::Conjur;
 use coffer_sim::peers::Pki;
@@ -123,7 +123,7 @@ async fn a_whole_secret_becomes_one_variable_for_each_key_and_only_changes_are_w
     for (key, property) in [("shop", "a"), ("data/shop", "/a"), ("data/..", "a")] {
         assert!(matches!(
             Entry::new(&clients, key, property).deliver(b"v").await,
-            Err(ProviderError::Config(_))
+            Err(ProviderError { kind: FailureKind::Config, .. })
         ));
     }
 }
@@ -132,7 +132,7 @@ async fn a_whole_secret_becomes_one_variable_for_each_key_and_only_changes_are_w
 async fn a_wrong_api_key_fails_the_read() {
     let api = with_api_key("wrong");
     let clients = api.world.open("conjur", &api.spec()).await.unwrap();
-    assert!(matches!(read(&clients, "a", "").await, Err(ProviderError::Auth(_))));
+    assert!(matches!(read(&clients, "a", "").await, Err(ProviderError { kind: FailureKind::Auth, .. })));
 }
 
 #[tokio::test]

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use coffer_providers::client::{Options, Request};
+use coffer_http::Options;
+use coffer_providers::client::Request;
 use coffer_providers::credentials::TokenCache;
 use coffer_providers::registry;
 use coffer_sim::mocks::{self, Fault, MockServer, Response};

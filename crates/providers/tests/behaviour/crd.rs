@@ -3,6 +3,7 @@
 #![cfg(feature = "peers")]
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
+use coffer_providers::contract::FailureKind;
 use coffer_providers::contract::{Clients, Find, ProviderError, RemoteRef};
 use coffer_providers::registry;
 use coffer_sim::peers::KubeApiserver;
@@ -44,7 +45,10 @@ pub(crate) async fn passes_the_suite_and_follows_esos_rules(server: &KubeApiserv
 async fn only_a_cluster_store_reads_other_namespaces(remote: &Remote<'_>) {
     let local = remote.config_maps(false, json!([])).await;
     assert_eq!(read(&local, "db", "data.user").await.unwrap(), "ada");
-    assert!(matches!(read(&local, "default/db", "").await, Err(ProviderError::Config(_))));
+    assert!(matches!(
+        read(&local, "default/db", "").await,
+        Err(ProviderError { kind: FailureKind::Config, .. })
+    ));
     assert_eq!(found(&local, "db$").await, ["db"]);
     let extract = async |path| shown(&local.reader.get_secret_map(&remote_ref("db", path)).await.unwrap());
     assert_eq!(extract("data").await, json!({"user": "ada", "password": "hidden"}));
@@ -52,7 +56,7 @@ async fn only_a_cluster_store_reads_other_namespaces(remote: &Remote<'_>) {
 
     let cluster = remote.config_maps(true, json!([])).await;
     assert_eq!(read(&cluster, "default/db", "data.user").await.unwrap(), "bob");
-    assert!(matches!(read(&cluster, "db", "").await, Err(ProviderError::Config(_))));
+    assert!(matches!(read(&cluster, "db", "").await, Err(ProviderError { kind: FailureKind::Config, .. })));
     assert_eq!(found(&cluster, "/db$").await, ["default_db", "team_db"]);
 }
 
@@ -69,17 +73,32 @@ async fn the_whitelist_limits_objects_and_properties(remote: &Remote<'_>) {
     for rule in [json!({}), json!({"name": "("}), json!({"namespace": "team"})] {
         let mut spec = remote.spec();
         spec["whitelist"] = json!({"rules": [rule]});
-        assert!(matches!(remote.world.open("crd", &spec).await, Err(ProviderError::Config(_))), "{rule}");
+        assert!(
+            matches!(
+                remote.world.open("crd", &spec).await,
+                Err(ProviderError { kind: FailureKind::Config, .. })
+            ),
+            "{rule}"
+        );
     }
 }
 
 async fn secrets_and_unreadable_kinds_are_refused(remote: &Remote<'_>) {
     let open = async |group, kind| remote.world.open("crd", &remote.spec_of(group, kind)).await;
     for (group, kind) in [("", "Secret"), ("", "secret"), ("../api", "Secret")] {
-        assert!(matches!(open(group, kind).await, Err(ProviderError::Config(_))), "{group} {kind}");
+        assert!(
+            matches!(open(group, kind).await, Err(ProviderError { kind: FailureKind::Config, .. })),
+            "{group} {kind}"
+        );
     }
-    assert!(matches!(open("example.com", "Gadget").await, Err(ProviderError::Retryable(_))));
-    assert!(matches!(open("", "Pod").await.unwrap().reader.validate().await, Err(ProviderError::Auth(_))));
+    assert!(matches!(
+        open("example.com", "Gadget").await,
+        Err(ProviderError { kind: FailureKind::Retryable, .. })
+    ));
+    assert!(matches!(
+        open("", "Pod").await.unwrap().reader.validate().await,
+        Err(ProviderError { kind: FailureKind::Auth, .. })
+    ));
 }
 
 async fn found(clients: &Clients, pattern: &str) -> Vec<String> {

@@ -1,6 +1,6 @@
 //! The Delinea DevOps Secrets Vault provider against a mock API.
 
-use coffer_providers::contract::{ProviderError, RemoteRef};
+use coffer_providers::contract::{FailureKind, ProviderError, RemoteRef};
 use coffer_providers::registry;
 use coffer_sim::mocks::delinea::Delinea;
 use coffer_sim::mocks::{MockServer, Response};
@@ -60,7 +60,7 @@ async fn properties_select_from_the_data_and_only_they_can_be_absent() {
     let clients = api.0.open("delinea", &api.spec()).await.unwrap();
     assert_eq!(read(&clients, "/app/db", "").await.unwrap(), r#"{"port":5432,"tls":{"on":true}}"#);
     assert_eq!(read(&clients, "app:db", "tls.on").await.unwrap(), "true");
-    assert_eq!(read(&clients, "app/db", "user").await, Err(ProviderError::NotFound));
+    assert_eq!(read(&clients, "app/db", "user").await, Err(ProviderError::not_found()));
     let map = clients.reader.get_secret_map(&remote_ref("app/db", "")).await.unwrap();
     assert_eq!(shown(&map), json!({"port": "5432", "tls": r#"{"on":true}"#}));
 }
@@ -71,7 +71,13 @@ async fn values_that_would_change_the_address_are_rejected() {
     for (field, value) in [("tenant", "a.test/"), ("tld", "com@a.test"), ("urlTemplate", "https://%s.test")] {
         let mut spec = api.spec();
         spec[field] = value.into();
-        assert!(matches!(api.0.open("delinea", &spec).await, Err(ProviderError::Config(_))), "{field}");
+        assert!(
+            matches!(
+                api.0.open("delinea", &spec).await,
+                Err(ProviderError { kind: FailureKind::Config, .. })
+            ),
+            "{field}"
+        );
     }
 }
 
@@ -98,7 +104,7 @@ async fn a_credential_is_one_value_or_one_complete_reference() {
         spec["clientId"] = credential;
         assert_eq!(
             api.0.open("delinea", &spec).await.err(),
-            Some(ProviderError::Config(expected.to_owned()))
+            Some(ProviderError::config(expected.to_owned()))
         );
     }
 }

@@ -1,6 +1,6 @@
 //! The Doppler provider against a mock API.
 
-use coffer_providers::contract::{Find, ProviderError};
+use coffer_providers::contract::{FailureKind, Find, ProviderError};
 use coffer_sim::mocks::{Doppler, MockServer, Response};
 use serde_json::{Value as Json, json};
 
@@ -73,7 +73,7 @@ async fn passes_the_suite_with_oidc() {
 async fn a_rejected_token_is_sent_once_and_never_shown() {
     let api = with_token("wrong-token");
     let clients = api.world.open("doppler", &api.spec()).await.unwrap();
-    assert!(matches!(clients.reader.validate().await, Err(ProviderError::Auth(_))));
+    assert!(matches!(clients.reader.validate().await, Err(ProviderError { kind: FailureKind::Auth, .. })));
     assert_eq!(api.server.requests().len(), 1);
     api.world.network.inject(0..1, Ok(Response::json(401, &json!({"messages": ["bad: wrong-token"]}))));
     assert!(!read(&clients, "A", "").await.unwrap_err().to_string().contains("wrong-token"));

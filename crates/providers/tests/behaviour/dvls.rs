@@ -1,6 +1,6 @@
 //! The Devolutions Server provider against a mock API.
 
-use coffer_providers::contract::ProviderError;
+use coffer_providers::contract::{FailureKind, ProviderError};
 use coffer_sim::mocks::dvls::Dvls;
 use coffer_sim::mocks::{MockServer, Response};
 use serde_json::{Value as Json, json};
@@ -70,7 +70,10 @@ async fn a_name_must_select_exactly_one_entry() {
         assert_eq!(read(&clients, key, "").await.unwrap(), "eu\\prod");
     }
     for key in ["db", "cache"] {
-        assert!(matches!(read(&clients, key, "").await, Err(ProviderError::Config(_))), "{key}");
+        assert!(
+            matches!(read(&clients, key, "").await, Err(ProviderError { kind: FailureKind::Config, .. })),
+            "{key}"
+        );
     }
 }
 
@@ -83,8 +86,14 @@ async fn an_entry_is_absent_only_from_a_vault_that_exists() {
     let clients = api.0.open("dvls", &spec).await.unwrap();
     let map = clients.reader.get_secret_map(&remote_ref(&format!("{}/{id}", Dvls::VAULT), "")).await.unwrap();
     assert_eq!(shown(&map), json!({"api-key": "k", "entry-id": id, "entry-name": "api"}));
-    assert_eq!(read(&clients, &format!("{}/{other}", Dvls::VAULT), "").await, Err(ProviderError::NotFound));
-    assert!(matches!(read(&clients, &format!("{other}/{id}"), "").await, Err(ProviderError::Retryable(_))));
+    assert_eq!(
+        read(&clients, &format!("{}/{other}", Dvls::VAULT), "").await,
+        Err(ProviderError::not_found())
+    );
+    assert!(matches!(
+        read(&clients, &format!("{other}/{id}"), "").await,
+        Err(ProviderError { kind: FailureKind::Retryable, .. })
+    ));
 }
 
 #[tokio::test]
@@ -139,7 +148,10 @@ async fn incomplete_entries_are_neither_absent_nor_written_back() {
     let api = api();
     let clients = api.0.open("dvls", &api.spec()).await.unwrap();
     api.0.network.inject(1..2, Ok(Response::json(200, &json!({"data": [{"id": "1"}], "totalPage": 1}))));
-    assert!(matches!(read(&clients, "db", "").await, Err(ProviderError::Retryable(_))));
+    assert!(matches!(
+        read(&clients, "db", "").await,
+        Err(ProviderError { kind: FailureKind::Retryable, .. })
+    ));
     let id = api.1.mock().add("", "db", "Default", &json!({"password": "old"}));
     let nameless = json!({"type": "Credential", "subType": "Default", "data": {}});
     api.0.network.inject(1..2, Ok(Response::json(200, &nameless)));

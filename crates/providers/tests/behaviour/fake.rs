@@ -63,5 +63,5 @@ async fn stores_with_one_name_do_not_share_pushes_across_namespaces() {
     };
     push(&open("one").await, &push_ref("k", ""), b"v").await.unwrap();
     assert_eq!(read(&open("one").await, "k", "").await.unwrap(), "v");
-    assert_eq!(read(&open("two").await, "k", "").await, Err(ProviderError::NotFound));
+    assert_eq!(read(&open("two").await, "k", "").await, Err(ProviderError::not_found()));
 }

@@ -37,7 +37,7 @@ fn with_key(world: &World, email: &str) -> Json {
 }
 
 async fn generate(world: &World, spec: &Json) -> Result<Json, ProviderError> {
-    Ok(shown(&registry::generator("GCRAccessToken").unwrap().generate(spec, &world.context()).await?.data))
+    Ok(shown(&registry::generator("GCRAccessToken").unwrap().issue(spec, &world.context()).await?.data))
 }
 
 #[tokio::test]
@@ -75,7 +75,7 @@ async fn a_rejected_key_and_faults_are_errors_without_secrets() {
         {
             world.network.inject(position..usize::MAX, Ok(Response::new(status, body)));
             let error = generate(&world, &spec).await.unwrap_err();
-            assert!(error != ProviderError::NotFound && !error.to_string().contains("canary"), "{error}");
+            assert!(error != ProviderError::not_found() && !error.to_string().contains("canary"), "{error}");
         }
     }
 }
@@ -87,5 +87,5 @@ async fn credentials_stay_in_their_namespace() {
     spec["auth"]["secretRef"]["secretAccessKeySecretRef"]["namespace"] = json!(NAMESPACE);
     generate(&world, &spec).await.unwrap();
     let context = world.context_for(scope(false, "other"));
-    assert!(registry::generator("GCRAccessToken").unwrap().generate(&spec, &context).await.is_err());
+    assert!(registry::generator("GCRAccessToken").unwrap().issue(&spec, &context).await.is_err());
 }

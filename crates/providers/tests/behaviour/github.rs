@@ -1,6 +1,6 @@
 //! The GitHub provider against a mock that decrypts what it receives.
 
-use coffer_providers::contract::{Clients, ProviderError};
+use coffer_providers::contract::{Clients, FailureKind, ProviderError};
 use coffer_sim::mocks::{GitHub, Mock, MockServer, Request, Response, SigningKey};
 use serde_json::{Value as Json, json};
 
@@ -90,7 +90,7 @@ async fn missing_access_is_not_a_missing_secret() {
     hidden.exists(&remote).await.unwrap_err();
     hidden.delete(&remote).await.unwrap_err();
     let other_app = github.open_with("appID", json!(12)).await.writer.unwrap();
-    assert!(matches!(other_app.exists(&remote).await, Err(ProviderError::Auth(_))));
+    assert!(matches!(other_app.exists(&remote).await, Err(ProviderError { kind: FailureKind::Auth, .. })));
 }
 
 #[tokio::test]
@@ -136,7 +136,10 @@ async fn dependabot_has_secrets_of_its_own() {
         entry.writer.retract(&receipt).await.unwrap();
         assert!(server.mock().0.secrets.is_empty());
         for (secret_type, environment) in [("Dependabot", "production"), ("Codespaces", "")] {
-            assert!(matches!(open(secret_type, environment).await, Err(ProviderError::Config(_))));
+            assert!(matches!(
+                open(secret_type, environment).await,
+                Err(ProviderError { kind: FailureKind::Config, .. })
+            ));
         }
     }
 }

@@ -16,7 +16,7 @@ fn setup() -> (World, MockServer<GitHubTokens>, Json) {
 }
 
 async fn generate(spec: &Json, context: &ProviderContext) -> Result<Json, ProviderError> {
-    Ok(shown(&registry::generator("GithubAccessToken").unwrap().generate(spec, context).await?.data))
+    Ok(shown(&registry::generator("GithubAccessToken").unwrap().issue(spec, context).await?.data))
 }
 
 #[tokio::test]

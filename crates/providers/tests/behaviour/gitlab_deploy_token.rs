@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use coffer_providers::contract::{Generator, ProviderError};
+use coffer_providers::contract::{FailureKind, Generator, OpenSessions, ProviderError};
 use coffer_providers::registry;
 use coffer_sim::mocks::gitlab::GitLab;
 use coffer_sim::mocks::gitlab_deploy_token::DeployTokens;
@@ -25,17 +25,17 @@ fn generator() -> Arc<dyn Generator> {
 #[tokio::test]
 async fn revokes_a_token_where_it_was_created() {
     let (world, server, mut spec) = setup();
-    let first = generator().generate(&spec, &world.context()).await.unwrap();
+    let first = generator().issue(&spec, &world.context()).await.unwrap();
     assert_eq!(shown(&first.data), json!({"username": "gitlab+deploy-token-1", "token": "gldt-deploy-1"}));
     let state = first.state.unwrap();
     assert_eq!(state, json!({"url": server.url(), "projectID": "acme/shop", "tokenID": 1}));
 
     (spec["projectID"], spec["groupID"]) = (json!(""), json!("10"));
     (spec["username"], spec["expiresAt"]) = (json!("robot"), json!("2099-01-01T02:00:00.5+02:00"));
-    let second = generator().generate(&spec, &world.context()).await.unwrap();
+    let second = generator().issue(&spec, &world.context()).await.unwrap();
     assert_eq!(shown(&second.data)["username"], "robot");
     for state in [&state, &state, &Json::Null] {
-        generator().cleanup(&spec, state, &world.context()).await.unwrap();
+        generator().cleanup(&spec, state, OpenSessions::Keep, &world.context()).await.unwrap();
     }
     let kept = json!({"name": "pull", "scopes": ["read_registry"], "username": "robot", "expires_at": "2099-01-01T00:00:00Z"});
     assert_eq!(server.mock().state(), json!({"groups/10/2": kept}));
@@ -45,15 +45,16 @@ async fn revokes_a_token_where_it_was_created() {
 #[tokio::test]
 async fn faulty_responses_fail_without_a_second_token_or_a_leak() {
     let (world, _server, spec) = setup();
-    let state = generator().generate(&spec, &world.context()).await.unwrap().state.unwrap();
+    let state = generator().issue(&spec, &world.context()).await.unwrap().state.unwrap();
     let echo = json!({"message": format!("bad {}", GitLab::TOKEN)}).to_string();
     for (status, body) in
         [(503, "canary"), (404, "<html>canary"), (200, r#"{"token":"canary"}"#), (401, &echo)]
     {
         world.network.inject(0..usize::MAX, Ok(Response::new(status, body)));
-        let cleanup = generator().cleanup(&spec, &state, &world.context()).await.unwrap_err();
+        let cleanup =
+            generator().cleanup(&spec, &state, OpenSessions::Keep, &world.context()).await.unwrap_err();
         world.network.inject(0..usize::MAX, Ok(Response::new(status, body)));
-        let create = generator().generate(&spec, &world.context()).await.err().unwrap();
+        let create = generator().issue(&spec, &world.context()).await.err().unwrap();
         assert_eq!(world.network.reset().len(), 1);
         let messages = format!("{create} {cleanup}");
         assert!(!messages.contains("canary") && !messages.contains(GitLab::TOKEN), "{messages}");
@@ -64,10 +65,16 @@ async fn faulty_responses_fail_without_a_second_token_or_a_leak() {
 async fn needs_one_owner_and_a_valid_token_of_its_own_namespace() {
     let (world, server, mut spec) = setup();
     spec["auth"]["token"]["secretRef"]["namespace"] = NAMESPACE.into();
-    assert!(generator().generate(&spec, &world.context_for(scope(false, "other"))).await.is_err());
+    assert!(generator().issue(&spec, &world.context_for(scope(false, "other"))).await.is_err());
     world.secret("gitlab", "token", "wrong");
-    assert!(matches!(generator().generate(&spec, &world.context()).await, Err(ProviderError::Auth(_))));
+    assert!(matches!(
+        generator().issue(&spec, &world.context()).await,
+        Err(ProviderError { kind: FailureKind::Auth, .. })
+    ));
     spec["groupID"] = "10".into();
-    assert!(matches!(generator().generate(&spec, &world.context()).await, Err(ProviderError::Config(_))));
+    assert!(matches!(
+        generator().issue(&spec, &world.context()).await,
+        Err(ProviderError { kind: FailureKind::Config, .. })
+    ));
     assert_eq!(server.requests().len(), 1);
 }

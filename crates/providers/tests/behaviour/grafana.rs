@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use coffer_providers::contract::{Generator, ProviderError};
+use coffer_providers::contract::{FailureKind, Generator, OpenSessions, ProviderError};
 use coffer_providers::registry;
 use coffer_sim::mocks::grafana::Grafana;
 use coffer_sim::mocks::{Mock as _, MockServer, Response};
@@ -26,29 +26,29 @@ fn generator() -> Arc<dyn Generator> {
 #[tokio::test]
 async fn creates_the_account_once_and_deletes_only_the_released_token() {
     let (world, server, mut spec) = setup(&[]);
-    let first = generator().generate(&spec, &world.context()).await.unwrap();
+    let first = generator().issue(&spec, &world.context()).await.unwrap();
     assert_eq!(shown(&first.data), json!({"login": "sa-1-ci", "token": "glsa_ci_0"}));
     let state = first.state.unwrap();
     assert_eq!(state, json!({"serviceAccount": {"id": 1, "login": "sa-1-ci", "tokenID": 1}}));
 
     let password = world.secret("grafana", "password", Grafana::PASSWORD);
     spec["auth"] = json!({"basic": {"username": "admin", "password": password}});
-    let second = generator().generate(&spec, &world.context()).await.unwrap().state.unwrap();
+    let second = generator().issue(&spec, &world.context()).await.unwrap().state.unwrap();
     for state in [&state, &state, &Json::Null] {
-        generator().cleanup(&spec, state, &world.context()).await.unwrap();
+        generator().cleanup(&spec, state, OpenSessions::Keep, &world.context()).await.unwrap();
     }
     assert_eq!(server.mock().state(), json!({"ci": "Editor"}));
     assert_eq!(server.mock().tokens.len(), 1);
     assert_eq!(server.mock().tokens[&(1, 2)]["secondsToLive"], 60);
     server.mock().accounts.clear();
-    generator().cleanup(&spec, &second, &world.context()).await.unwrap();
+    generator().cleanup(&spec, &second, OpenSessions::Keep, &world.context()).await.unwrap();
     assert_eq!(server.unknown(), [""; 0]);
 }
 
 #[tokio::test]
 async fn finds_the_exact_name_on_a_later_page() {
     let (world, _server, spec) = setup(&["ci-1", "ci-2", "ci-3", "ci"]);
-    let state = generator().generate(&spec, &world.context()).await.unwrap().state.unwrap();
+    let state = generator().issue(&spec, &world.context()).await.unwrap().state.unwrap();
     assert_eq!(state["serviceAccount"]["id"], 4);
 }
 
@@ -62,8 +62,9 @@ async fn faulty_responses_fail_without_a_token_or_a_leak() {
         for position in 0..3 {
             server.mock().accounts.clear();
             world.network.inject(position..usize::MAX, Ok(Response::new(status, body)));
-            let create = generator().generate(&spec, &world.context()).await.err().unwrap();
-            let cleanup = generator().cleanup(&spec, &state, &world.context()).await.unwrap_err();
+            let create = generator().issue(&spec, &world.context()).await.err().unwrap();
+            let cleanup =
+                generator().cleanup(&spec, &state, OpenSessions::Keep, &world.context()).await.unwrap_err();
             let messages = format!("{create} {cleanup}");
             assert!(!messages.contains("canary") && !messages.contains(Grafana::TOKEN), "{messages}");
         }
@@ -74,18 +75,24 @@ async fn faulty_responses_fail_without_a_token_or_a_leak() {
 #[tokio::test]
 async fn needs_valid_credentials_of_its_own_namespace() {
     let (world, server, mut spec) = setup(&[]);
-    assert!(generator().generate(&spec, &world.context_for(scope(false, "other"))).await.is_err());
+    assert!(generator().issue(&spec, &world.context_for(scope(false, "other"))).await.is_err());
     world.secret("grafana", "token", "wrong");
-    assert!(matches!(generator().generate(&spec, &world.context()).await, Err(ProviderError::Auth(_))));
+    assert!(matches!(
+        generator().issue(&spec, &world.context()).await,
+        Err(ProviderError { kind: FailureKind::Auth, .. })
+    ));
     spec["auth"] = json!({});
-    assert!(matches!(generator().generate(&spec, &world.context()).await, Err(ProviderError::Config(_))));
+    assert!(matches!(
+        generator().issue(&spec, &world.context()).await,
+        Err(ProviderError { kind: FailureKind::Config, .. })
+    ));
     assert_eq!(server.requests().len(), 1);
 }
 
 #[tokio::test]
 async fn a_token_whose_response_is_lost_is_deleted() {
     let (world, server, mut spec) = setup(&["ci"]);
-    generator().generate(&spec, &world.context()).await.unwrap();
+    generator().issue(&spec, &world.context()).await.unwrap();
     spec["url"] = "https://grafana.test/grafana".into();
     let server = Arc::new(server);
     for lost in [Response::new(504, ""), Response::new(200, r#"{"id": 2, "ke"#)] {
@@ -95,13 +102,13 @@ async fn a_token_whose_response_is_lost_is_deleted() {
             if is_post { lost.clone() } else { response }
         });
         assert!(matches!(
-            generator().generate(&spec, &world.context()).await,
-            Err(ProviderError::Retryable(_))
+            generator().issue(&spec, &world.context()).await,
+            Err(ProviderError { kind: FailureKind::Retryable, .. })
         ));
         assert_eq!(Vec::from_iter(server.mock().tokens.keys().copied()), [(1, 1)]);
     }
     world.network.inject(2..usize::MAX, Ok(Response::new(504, "")));
-    let error = generator().generate(&spec, &world.context()).await.err().unwrap().to_string();
+    let error = generator().issue(&spec, &world.context()).await.err().unwrap().to_string();
     let name = server.mock().tokens[&(1, 4)]["name"].as_str().unwrap().to_owned();
     assert!(error.starts_with(&format!("the token {name} may remain in Grafana")), "{error}");
     assert_eq!(server.unknown(), [""; 0]);
@@ -110,9 +117,9 @@ async fn a_token_whose_response_is_lost_is_deleted() {
 #[tokio::test]
 async fn cleanup_needs_grafanas_confirmation() {
     let (world, _server, spec) = setup(&[]);
-    let state = generator().generate(&spec, &world.context()).await.unwrap().state.unwrap();
+    let state = generator().issue(&spec, &world.context()).await.unwrap().state.unwrap();
     world.network.inject(0..1, Ok(Response::json(200, &json!({"message": "Please sign in"}))));
-    generator().cleanup(&spec, &state, &world.context()).await.unwrap_err();
+    generator().cleanup(&spec, &state, OpenSessions::Keep, &world.context()).await.unwrap_err();
 }
 
 #[tokio::test]
@@ -120,7 +127,7 @@ async fn the_query_and_fragment_of_the_url_are_ignored() {
     let (world, server, mut spec) = setup(&[]);
     for suffix in ["/?orgId=1", "#home"] {
         spec["url"] = format!("{}/grafana{suffix}", server.url()).into();
-        generator().generate(&spec, &world.context()).await.unwrap();
+        generator().issue(&spec, &world.context()).await.unwrap();
     }
     assert_eq!(server.mock().tokens.len(), 2);
 }

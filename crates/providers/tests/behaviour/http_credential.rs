@@ -3,7 +3,9 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use coffer_providers::contract::{Claim, Generator, Issued, Prepared, ProviderError, SecretMap};
+use coffer_providers::contract::{
+    Claim, Generated, Generator, OpenSessions, Prepared, ProviderError, SecretMap,
+};
 use coffer_providers::login::Outcome;
 use coffer_providers::registry;
 use coffer_sim::mocks::{Mock, MockServer, Request, Response};
@@ -55,7 +57,7 @@ impl Service {
         self
     }
 
-    async fn issue(&self, response: Json) -> Result<Issued, ProviderError> {
+    async fn issue(&self, response: Json) -> Result<Generated, ProviderError> {
         self.responds(Response::json(201, &response));
         self.generator.issue(&self.spec, &self.world.context()).await
     }
@@ -66,7 +68,7 @@ impl Service {
     }
 
     async fn revoke(&self, state: &Json) -> Result<(), ProviderError> {
-        self.generator.cleanup(&self.spec, state, &self.world.context()).await
+        self.generator.cleanup(&self.spec, state, OpenSessions::Keep, &self.world.context()).await
     }
 
     fn last_request(&self) -> Request {
@@ -135,7 +137,8 @@ async fn the_recipes_without_a_server_issue_check_and_revoke() {
         let service = recipe(name);
         response["access_token"] = "session".into();
         service.server.mock().0.extend((0..5).map(|_| Response::json(200, &response)));
-        let Issued { generated, lifetime, .. } = service.issue(response).await.unwrap();
+        let generated = service.issue(response).await.unwrap();
+        let lifetime = generated.lifetime;
         assert_eq!(shown(&generated.data), json!({"token": TOKEN}));
         assert_eq!(lifetime.unwrap().expires.to_string(), end);
         assert!(service.last_request().json().to_string().contains("\"shop-"), "{name} sends no valid JSON");
@@ -259,7 +262,7 @@ async fn values_stay_text_in_urls_and_headers() {
         [(json!("../a b?c#ü%2F{{.}}"), "../a b?c#ü%2F{{.}}"), (json!(u64::MAX), "18446744073709551615")]
     {
         let service = Service::new();
-        let state = service.issue(json!({"id": id, "token": TOKEN})).await.unwrap().generated.state.unwrap();
+        let state = service.issue(json!({"id": id, "token": TOKEN})).await.unwrap().state.unwrap();
         assert_eq!(state, json!({"id": text}));
         service.revoke(&state).await.unwrap();
         let error = service.check("canary\r\nX-Role: admin").await.unwrap_err().to_string();

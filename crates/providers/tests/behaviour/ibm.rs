@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use coffer_providers::contract::{ProviderError, RemoteRef};
+use coffer_providers::contract::{FailureKind, ProviderError, RemoteRef};
 use coffer_sim::mocks::MockServer;
 use coffer_sim::mocks::ibm::Ibm;
 use serde_json::{Value as Json, json};
@@ -64,7 +64,10 @@ async fn a_rejected_api_key_fails_the_store() {
     let instance = instance();
     let spec = instance.spec();
     instance.world.secret("ibm", "key", "wrong");
-    assert!(matches!(instance.world.open("ibm", &spec).await, Err(ProviderError::Auth(_))));
+    assert!(matches!(
+        instance.world.open("ibm", &spec).await,
+        Err(ProviderError { kind: FailureKind::Auth, .. })
+    ));
 }
 
 #[tokio::test]
@@ -88,7 +91,13 @@ async fn container_auth_sends_only_its_own_token_and_only_to_ibm() {
     ] {
         let mut spec = spec.clone();
         *spec.pointer_mut(field).unwrap() = json!(value);
-        assert!(matches!(instance.world.open("ibm", &spec).await, Err(ProviderError::Config(_))), "{value}");
+        assert!(
+            matches!(
+                instance.world.open("ibm", &spec).await,
+                Err(ProviderError { kind: FailureKind::Config, .. })
+            ),
+            "{value}"
+        );
     }
     assert!(instance.world.network.reset().is_empty());
 }

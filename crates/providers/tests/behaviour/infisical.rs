@@ -1,6 +1,6 @@
 //! The Infisical provider against a mock API.
 
-use coffer_providers::contract::{Clients, Find, ProviderError};
+use coffer_providers::contract::{Clients, FailureKind, Find, ProviderError};
 use coffer_sim::mocks::infisical::{AWS_KEY, Infisical};
 use coffer_sim::mocks::{MockServer, Request, Response, SigningKey};
 use serde_json::{Value as Json, json};
@@ -146,7 +146,10 @@ async fn reads_only_the_files_that_the_operator_names() {
     ] {
         let mut api = Api::new();
         api.world.environment.files.insert("/file".to_owned(), content.into());
-        assert!(matches!(api.log_in(method, &[(field, "/file")]).await, Err(ProviderError::Config(_))));
+        assert!(matches!(
+            api.log_in(method, &[(field, "/file")]).await,
+            Err(ProviderError { kind: FailureKind::Config, .. })
+        ));
         assert!(api.server.requests().is_empty());
         api.world.environment.variables = strings(&[(variable, "/file")]);
         api.log_in(method, &[(field, "/file")]).await.unwrap();
@@ -200,10 +203,10 @@ async fn an_unknown_project_or_a_hidden_value_is_an_error() {
     let mut api = Api::new();
     api.spec["secretsScope"]["projectSlug"] = "other".into();
     let clients = api.open().await.unwrap();
-    assert!(matches!(read(&clients, "A", "").await, Err(ProviderError::Retryable(_))));
+    assert!(matches!(read(&clients, "A", "").await, Err(ProviderError { kind: FailureKind::Retryable, .. })));
     let secret = json!({"secretKey": "A", "secretValue": "<hidden-by-infisical>", "secretValueHidden": true});
     api.world.network.inject(0..1, Ok(Response::json(200, &json!({"secret": secret}))));
-    assert!(matches!(read(&clients, "A", "").await, Err(ProviderError::Auth(_))));
+    assert!(matches!(read(&clients, "A", "").await, Err(ProviderError { kind: FailureKind::Auth, .. })));
 }
 
 #[tokio::test]

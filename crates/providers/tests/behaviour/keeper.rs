@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use coffer_providers::contract::{Clients, Find, ProviderError, PushRef, RemoteRef};
+use coffer_providers::contract::{Clients, FailureKind, Find, ProviderError, PushRef, RemoteRef};
 use coffer_sim::mocks::keeper::Keeper;
 use coffer_sim::mocks::{MockServer, Response};
 use serde_json::{Value as Json, json};
@@ -111,7 +111,7 @@ async fn presents_fields_and_files_as_upstream_does() {
     let one = clients.reader.get_secret_map(&remote_ref(&uid, "list")).await.unwrap();
     assert_eq!(shown(&one), json!({"list": r#"["a","b"]"#}));
     for (key, property) in [(&*uid, "oneTimeCode"), (&uid, "url"), ("db", "login")] {
-        assert_ne!(read(&clients, key, property).await.unwrap_err(), ProviderError::NotFound);
+        assert_ne!(read(&clients, key, property).await.unwrap_err(), ProviderError::not_found());
     }
     vault.server.mock().records.get_mut(&uid).unwrap().files.insert("login".to_owned(), Vec::new());
     read(&clients, &uid, "login").await.expect_err("the name is ambiguous");
@@ -153,7 +153,7 @@ async fn throttling_is_temporary_and_key_switches_end() {
     let clients = vault.open().await;
     vault.world.network.inject(0..1, Ok(Response::json(403, &json!({"error": "throttled"}))));
     assert!(
-        matches!(read(&clients, "a", "").await, Err(ProviderError::Retryable(text)) if text.contains("throttled"))
+        matches!(read(&clients, "a", "").await, Err(ProviderError { kind: FailureKind::Retryable, message: text, .. }) if text.contains("throttled"))
     );
     vault.world.network.inject(0..9, Ok(Response::json(401, &json!({"error": "key", "key_id": 7}))));
     read(&clients, "a", "").await.unwrap_err();

@@ -2,7 +2,7 @@
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use coffer_providers::contract::{
-    Clients, Find, Found, Leftover, ProviderError, Push, Receipt, RemoteRef, SourceSecret,
+    Clients, FailureKind, Find, Found, Leftover, ProviderError, Push, Receipt, RemoteRef, SourceSecret,
 };
 use coffer_providers::registry;
 use coffer_sim::peers::{ApiserverOptions, Etcd, KubeApiserver};
@@ -107,7 +107,7 @@ async fn labels_are_merged_extracted_and_searched(remote: &Remote, clients: &Cli
         clients.reader.get_all_secrets(&Find { tags: strings(&[("c", value)]), ..Find::default() }).await
     };
     assert_eq!(shown(&find("1").await.unwrap()), json!({"whole": r#"{"extra":"x"}"#}));
-    assert!(matches!(find("1,d!=2").await, Err(ProviderError::Config(_))));
+    assert!(matches!(find("1,d!=2").await, Err(ProviderError { kind: FailureKind::Config, .. })));
 }
 
 async fn only_a_cluster_store_pushes_to_another_namespace(remote: &Remote, clients: &Clients) {

@@ -8,7 +8,7 @@ use serde_json::{Value as Json, json};
 use crate::world::{World, shown};
 
 async fn run(world: &World, kind: &str, spec: Json) -> Result<Json, String> {
-    let generated = registry::generator(kind).unwrap().generate(&spec, &world.context()).await;
+    let generated = registry::generator(kind).unwrap().issue(&spec, &world.context()).await;
     generated.map(|generated| shown(&generated.data)).map_err(|error| error.to_string())
 }
 

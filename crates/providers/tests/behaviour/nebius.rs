@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use coffer_providers::contract::{ProviderError, RemoteRef};
+use coffer_providers::contract::{FailureKind, ProviderError, RemoteRef};
 use coffer_sim::mocks::nebius::Nebius;
 use coffer_sim::mocks::{MockServer, Response};
 use serde_json::{Value as Json, json};
@@ -78,7 +78,7 @@ async fn reads_whole_secrets_and_versions() {
     cloud.seed("id", b"new");
     let clients = cloud.world.open(cloud.key(), &cloud.spec()).await.unwrap();
     assert_eq!(read(&clients, "id", "").await.unwrap(), r#"{"binary":"/w==","entry":"new"}"#);
-    assert_eq!(read(&clients, "id", "other").await, Err(ProviderError::NotFound));
+    assert_eq!(read(&clients, "id", "other").await, Err(ProviderError::not_found()));
     let mut old = remote_ref("id", "entry");
     old.remote.version = "v1".to_owned();
     assert_eq!(
@@ -90,7 +90,10 @@ async fn reads_whole_secrets_and_versions() {
 #[tokio::test]
 async fn rejects_unknown_keys_and_invalid_specs() {
     let cloud = cloud(ACCOUNT, &Nebius::credentials("unknown"));
-    assert!(matches!(cloud.world.open(cloud.key(), &cloud.spec()).await, Err(ProviderError::Auth(_))));
+    assert!(matches!(
+        cloud.world.open(cloud.key(), &cloud.spec()).await,
+        Err(ProviderError { kind: FailureKind::Auth, .. })
+    ));
     let domains =
         ["", "test", "https://nebius.test", "nebius.test/x", "a@nebius.test", "nebius.test.", "127.0.0.1"];
     let both = json!({TOKEN: cloud.auth[ACCOUNT], ACCOUNT: cloud.auth[ACCOUNT]});
@@ -99,7 +102,10 @@ async fn rejects_unknown_keys_and_invalid_specs() {
         let mut spec = cloud.spec();
         spec[field] = value;
         assert!(
-            matches!(cloud.world.open(cloud.key(), &spec).await, Err(ProviderError::Config(_))),
+            matches!(
+                cloud.world.open(cloud.key(), &spec).await,
+                Err(ProviderError { kind: FailureKind::Config, .. })
+            ),
             "{spec}"
         );
     }

@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use coffer_http::{Answer, HttpsError, Network, Options, Proxies, SystemNetwork, Transport, TransportError};
+use coffer_http::{Answer, ErrorKind, Network, Options, Proxies, SystemNetwork, Transport, TransportError};
 use coffer_runtime::clock::SystemClock;
 use coffer_sim::mocks::Response;
 use parking_lot::Mutex;
@@ -14,7 +14,7 @@ pub(crate) type Request = http::Request<Vec<u8>>;
 type Handler = Arc<dyn Fn(Request) -> Response + Send + Sync>;
 
 /// What a request gets instead of reaching its server.
-pub(crate) type Fault = Result<Response, HttpsError>;
+pub(crate) type Fault = Result<Response, TransportError>;
 
 /// Requests and what they got.
 pub(crate) type Tape = Vec<(Request, Fault)>;
@@ -97,7 +97,7 @@ fn similarity(one: &Request, other: &Request) -> (usize, usize) {
 }
 
 impl Network for TestNetwork {
-    fn transport(&self, options: Options) -> Result<Arc<dyn Transport>, HttpsError> {
+    fn transport(&self, options: Options) -> Result<Arc<dyn Transport>, TransportError> {
         Ok(Arc::new(TestTransport { network: self.clone(), system: self.system.transport(options)? }))
     }
 }
@@ -109,10 +109,6 @@ struct TestTransport {
 
 #[async_trait]
 impl Transport for TestTransport {
-    async fn round_trip(&self, request: Request) -> Result<Answer, HttpsError> {
-        Ok(self.exchange(request).await?)
-    }
-
     async fn exchange(&self, request: Request) -> Result<Answer, TransportError> {
         let result = match self.network.intercept(&request) {
             Some(result) => result.map_err(TransportError::from),
@@ -124,9 +120,9 @@ impl Transport for TestTransport {
                     body: body.expose().to_vec(),
                 })
             }
-            None => Err(HttpsError::Unreachable("tests reach only loopback".to_owned()).into()),
+            None => Err(TransportError::new(ErrorKind::Connection, "tests reach only loopback")),
         };
-        self.network.state.lock().recorded.push((request, result.clone().map_err(HttpsError::from)));
+        self.network.state.lock().recorded.push((request, result.clone()));
         result.map(|Response { status, headers, body }| Answer { status, headers, body: body.into() })
     }
 }

@@ -134,7 +134,7 @@ async fn null_metadata_fields_get_their_defaults() {
 async fn reads_fail_without_a_request() {
     let api = Api::default();
     let clients = api.world.open("ngrok", &api.spec()).await.unwrap();
-    let error = ProviderError::Config(
+    let error = ProviderError::config(
         "not implemented - the ngrok provider only supports write operations".to_owned(),
     );
     assert_eq!(read(&clients, "db", "").await.unwrap_err(), error);

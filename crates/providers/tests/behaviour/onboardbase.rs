@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use coffer_providers::contract::{Find, ProviderError};
+use coffer_providers::contract::{FailureKind, Find, ProviderError};
 use coffer_sim::mocks::onboardbase::Onboardbase;
 use coffer_sim::mocks::{MockServer, Response};
 use serde_json::{Value as Json, json};
@@ -60,7 +60,10 @@ async fn a_property_is_json_text() {
     let clients = api.world.open("onboardbase", &api.spec()).await.unwrap();
     assert_eq!(read(&clients, "DB", "user").await.unwrap(), r#""ada""#);
     assert_eq!(read(&clients, "DB", "pool.size").await.unwrap(), "1.50");
-    assert!(matches!(read(&clients, "DB", "absent").await, Err(ProviderError::Config(_))));
+    assert!(matches!(
+        read(&clients, "DB", "absent").await,
+        Err(ProviderError { kind: FailureKind::Config, .. })
+    ));
 }
 
 #[tokio::test]
@@ -69,7 +72,10 @@ async fn a_wrong_passcode_fails_instead_of_finding_nothing() {
     api.seed("DB", b"value");
     api.world.secret("passcode", "key", "wrong");
     let reader = api.world.open("onboardbase", &api.spec()).await.unwrap().reader;
-    assert!(matches!(reader.get_all_secrets(&Find::default()).await, Err(ProviderError::Auth(_))));
+    assert!(matches!(
+        reader.get_all_secrets(&Find::default()).await,
+        Err(ProviderError { kind: FailureKind::Auth, .. })
+    ));
 }
 
 #[tokio::test]
@@ -77,5 +83,5 @@ async fn the_response_of_another_service_fails_validation() {
     let api = Api::default();
     let reader = api.world.open("onboardbase", &api.spec()).await.unwrap().reader;
     api.world.network.inject(0..1, Ok(Response::json(200, &json!("ok"))));
-    assert!(matches!(reader.validate().await, Err(ProviderError::Retryable(_))));
+    assert!(matches!(reader.validate().await, Err(ProviderError { kind: FailureKind::Retryable, .. })));
 }

@@ -1,6 +1,6 @@
 //! The 1Password provider against a mock Connect server.
 
-use coffer_providers::contract::{Clients, Find, ProviderError, RemoteRef};
+use coffer_providers::contract::{Clients, FailureKind, Find, ProviderError, RemoteRef};
 use coffer_sim::mocks::{MockServer, OnePassword, Response};
 use serde_json::{Value as Json, json};
 
@@ -103,7 +103,7 @@ async fn a_transient_denial_is_retried() {
     server.mock().transient_denials = 2;
     clients.reader.validate().await.unwrap();
     server.mock().transient_denials = 3;
-    assert!(matches!(clients.reader.validate().await, Err(ProviderError::Auth(_))));
+    assert!(matches!(clients.reader.validate().await, Err(ProviderError { kind: FailureKind::Auth, .. })));
 }
 
 #[tokio::test]

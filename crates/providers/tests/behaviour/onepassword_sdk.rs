@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use coffer_providers::contract::{
-    Clients, Environment as _, Find, Found, ProcessEnvironment, ProviderError, Push, SecretMap, SourceSecret,
+    Clients, Environment as _, FailureKind, Find, Found, ProcessEnvironment, ProviderError, Push, SecretMap,
+    SourceSecret,
 };
 use coffer_providers::stores::onepassword_sdk::{Core, OnePasswordSdk, Reply};
 use coffer_sim::mocks::onepassword_sdk::MockCore;
@@ -83,13 +84,25 @@ async fn reads_references_fields_and_files() {
     let files = clients.reader.get_secret_map(&remote_ref("db", "file/ca")).await.unwrap();
     assert_eq!(files["ca"].expose(), b"ca\xff");
 
-    assert!(matches!(read(&clients, "db/none", "").await, Err(ProviderError::Retryable(_))));
-    assert!(matches!(extract(&clients, "none", "").await, Err(ProviderError::Retryable(_))));
+    assert!(matches!(
+        read(&clients, "db/none", "").await,
+        Err(ProviderError { kind: FailureKind::Retryable, .. })
+    ));
+    assert!(matches!(
+        extract(&clients, "none", "").await,
+        Err(ProviderError { kind: FailureKind::Retryable, .. })
+    ));
     let mut versioned = remote_ref("db/password", "");
     versioned.remote.version = "1".to_owned();
-    assert!(matches!(clients.reader.get_secret(&versioned).await, Err(ProviderError::Config(_))));
+    assert!(matches!(
+        clients.reader.get_secret(&versioned).await,
+        Err(ProviderError { kind: FailureKind::Config, .. })
+    ));
     core.mock.lock().add("db", &[], &[]);
-    assert!(matches!(extract(&clients, "db", "").await, Err(ProviderError::Config(_))));
+    assert!(matches!(
+        extract(&clients, "db", "").await,
+        Err(ProviderError { kind: FailureKind::Config, .. })
+    ));
 }
 
 #[tokio::test]
@@ -103,7 +116,10 @@ async fn finds_by_tag_title_and_label_and_rejects_equal_labels() {
         let found = clients.reader.get_all_secrets(&find).await.unwrap();
         assert_eq!(Vec::from_iter(found.into_keys()).join(" "), keys);
     }
-    assert!(matches!(clients.reader.get_all_secrets(&Find::default()).await, Err(ProviderError::Config(_))));
+    assert!(matches!(
+        clients.reader.get_all_secrets(&Find::default()).await,
+        Err(ProviderError { kind: FailureKind::Config, .. })
+    ));
 }
 
 #[tokio::test]
@@ -113,7 +129,10 @@ async fn an_environment_is_read_only() {
     assert_eq!(extract(&clients, "any", "").await.unwrap(), json!({"A": "1", "B": "2"}));
     assert_eq!(extract(&clients, "any", "B").await.unwrap(), json!({"B": "2"}));
     assert!(read(&clients, "C", "").await.is_err() && extract(&clients, "any", "C").await.is_err());
-    assert!(matches!(push(&clients, &push_ref("A", ""), b"2").await, Err(ProviderError::Config(_))));
+    assert!(matches!(
+        push(&clients, &push_ref("A", ""), b"2").await,
+        Err(ProviderError { kind: FailureKind::Config, .. })
+    ));
 }
 
 #[tokio::test]
@@ -210,7 +229,7 @@ async fn faults_change_nothing_and_leak_nothing() {
 #[tokio::test]
 async fn logs_in_again_after_a_trap_or_a_rejected_session() {
     let (_world, core, clients) = setup(json!({"vault": "shop"})).await;
-    for fault in [Err(ProviderError::Retryable("trap".to_owned())), failure("authentication error")] {
+    for fault in [Err(ProviderError::retryable("trap")), failure("authentication error")] {
         *core.fault.lock() = Some(("SecretsResolve", fault));
         assert!(read(&clients, "db/user", "").await.is_err());
         assert_eq!(read(&clients, "db/user", "").await.unwrap(), "admin");
@@ -222,7 +241,7 @@ async fn logs_in_again_after_a_trap_or_a_rejected_session() {
 async fn needs_a_valid_token_and_a_known_vault() {
     let (world, core) = (World::default(), TestCore::default());
     let rejected = connect(&world, &core, with_token(&world, "wrong", json!({"vault": "shop"}))).await;
-    assert!(matches!(rejected, Err(ProviderError::Auth(_))));
+    assert!(matches!(rejected, Err(ProviderError { kind: FailureKind::Auth, .. })));
     let unknown = connect(&world, &core, with_token(&world, MockCore::TOKEN, json!({"vault": "none"}))).await;
     assert_eq!(unknown.err().unwrap().to_string(), "vault none not found");
 }
@@ -231,7 +250,10 @@ async fn needs_a_valid_token_and_a_known_vault() {
 async fn needs_one_source_a_token_of_its_own_namespace_and_the_pinned_core() {
     async fn assert_invalid(world: &World, spec: &Json, expected: &str) {
         let error = world.open("onepasswordSDK", spec).await.err().unwrap();
-        assert!(matches!(&error, ProviderError::Config(text) if text.contains(expected)), "{error}");
+        assert!(
+            matches!(&error, ProviderError { kind: FailureKind::Config, message: text, .. } if text.contains(expected)),
+            "{error}"
+        );
     }
     let mut world = World::default();
     for spec in [json!({}), json!({"vault": "shop", "environment": "staging"})] {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use coffer_providers::contract::{Find, ProviderError, Validation};
+use coffer_providers::contract::{FailureKind, Find, ProviderError, Validation};
 use coffer_sim::mocks::oracle::Oracle;
 use coffer_sim::mocks::{Certificate, MockServer, Response, SigningKey};
 use serde_json::{Value as Json, json};
@@ -127,7 +127,10 @@ async fn the_region_selects_the_realm_and_cannot_name_another_host() {
         assert_eq!(vault.world.network.reset()[0].uri().host(), Some(host));
     }
     vault.spec["region"] = json!("other.test");
-    assert!(matches!(vault.world.open("oracle", &vault.spec).await, Err(ProviderError::Config(_))));
+    assert!(matches!(
+        vault.world.open("oracle", &vault.spec).await,
+        Err(ProviderError { kind: FailureKind::Config, .. })
+    ));
 }
 
 #[tokio::test]
@@ -137,7 +140,7 @@ async fn validation_tells_a_wrong_key_from_a_missing_permission() {
     let validate = async || vault.world.open("oracle", &vault.spec).await?.reader.validate().await;
     assert!(matches!(validate().await, Ok(Validation::Undetermined(_))));
     vault.world.secret("oci", "fingerprint", "wrong");
-    assert!(matches!(validate().await, Err(ProviderError::Auth(_))));
+    assert!(matches!(validate().await, Err(ProviderError { kind: FailureKind::Auth, .. })));
 }
 
 #[tokio::test]
@@ -151,7 +154,10 @@ async fn versions_are_stages_and_any_tag_matches() {
     reference.remote.version = "PREVIOUS".to_owned();
     assert_eq!(text(&clients.reader.get_secret(&reference).await.unwrap()), "old");
     reference.remote.version = "1".to_owned();
-    assert!(matches!(clients.reader.get_secret(&reference).await, Err(ProviderError::Config(_))));
+    assert!(matches!(
+        clients.reader.get_secret(&reference).await,
+        Err(ProviderError { kind: FailureKind::Config, .. })
+    ));
     for (name, tag) in [("a", "prod"), ("b", "test"), ("deleted", "prod")] {
         let mut mock = vault.server.mock();
         let secret = mock.put(name, b"x");

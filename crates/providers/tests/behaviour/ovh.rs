@@ -4,7 +4,7 @@ use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::TcpListener;
 use std::sync::Arc;
 
-use coffer_providers::contract::{Find, ProviderError, PushRef, RemoteRef, Validation};
+use coffer_providers::contract::{FailureKind, Find, ProviderError, PushRef, RemoteRef, Validation};
 use coffer_sim::mocks::ovh::Ovh;
 use coffer_sim::mocks::{MockServer, Response};
 use coffer_sim::peers::Pki;
@@ -129,13 +129,19 @@ async fn a_push_embeds_json_and_checks_the_version_when_required() {
     domain.spec["casRequired"] = json!(true);
     let checked = domain.world.open("ovh", &domain.spec).await.unwrap();
     push(&checked, &remote, b"text").await.unwrap();
-    assert!(matches!(push(&checked, &remote, b"\xff").await, Err(ProviderError::Config(_))));
+    assert!(matches!(
+        push(&checked, &remote, b"\xff").await,
+        Err(ProviderError { kind: FailureKind::Config, .. })
+    ));
     let expected = [json!({"outer": {"value": {"a": 2, "b": 1}}}), json!({"outer": {"value": "text"}})];
     assert_eq!(domain.server.mock().secrets["db"], expected);
     let mut first = remote_ref("db", "outer.value");
     first.remote.version = "1".to_owned();
     assert_eq!(shown(&checked.reader.get_secret_map(&first).await.unwrap()), json!({"a": "2", "b": "1"}));
-    assert!(matches!(read(&checked, "db", "missing").await, Err(ProviderError::Config(_))));
+    assert!(matches!(
+        read(&checked, "db", "missing").await,
+        Err(ProviderError { kind: FailureKind::Config, .. })
+    ));
 }
 
 #[tokio::test]

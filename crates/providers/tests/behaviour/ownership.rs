@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use coffer_providers::contract::{
-    Address, Clients, Found, Leftover, ProviderError, Receipt, RemoteKey, SourceSecret,
+    Address, Clients, FailureKind, Found, Leftover, ProviderError, Receipt, RemoteKey, SourceSecret,
 };
 
 use super::{MIN_CREDENTIAL_LENGTH, Suite, VALUE};
@@ -114,7 +114,11 @@ impl Suite<'_> {
         let earlier = fetch(format!("{prefix}{written}")).await;
         if self.subject.key() == "scaleway" {
             // The push has disabled it. A transient error would hold the deletion.
-            assert!(matches!(earlier, Err(ProviderError::Config(_))), "{:?}", earlier.err());
+            assert!(
+                matches!(earlier, Err(ProviderError { kind: FailureKind::Config, .. })),
+                "{:?}",
+                earlier.err()
+            );
         } else {
             // Kubernetes keeps no earlier version, and returns the current one.
             let (earlier, is_kept) = (earlier.unwrap(), self.subject.key() != "kubernetes");
@@ -123,7 +127,16 @@ impl Suite<'_> {
         entry.writer.retract(&receipt).await.unwrap();
         // A transient error would hold a repeated deletion. Secrets Manager rejects a read in its recovery window.
         let gone = fetch(String::new()).await.err();
-        assert!(matches!(gone, Some(ProviderError::NotFound | ProviderError::Config(_))), "{gone:?}");
+        assert!(
+            matches!(
+                gone,
+                Some(
+                    ProviderError { kind: FailureKind::NotFound, .. }
+                        | ProviderError { kind: FailureKind::Config, .. }
+                )
+            ),
+            "{gone:?}"
+        );
         assert_eq!(entry.inspect(OURS).await, Ok(Found::Absent));
     }
 

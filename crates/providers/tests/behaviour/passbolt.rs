@@ -1,7 +1,7 @@
 //! The Passbolt provider against a mock.
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use coffer_providers::contract::{Clients, ProviderError, RemoteRef};
+use coffer_providers::contract::{Clients, FailureKind, ProviderError, RemoteRef};
 use coffer_sim::mocks::passbolt::Passbolt;
 use coffer_sim::mocks::{MockServer, Response};
 use serde_json::{Value as Json, json};
@@ -83,7 +83,10 @@ async fn decrypts_metadata_with_personal_and_shared_keys() {
     let found = clients.reader.get_all_secrets(&server.find("^shared$")).await.unwrap();
     assert_eq!(shown(&found), json!({Passbolt::id("shared"): expected("shared")}));
     for (key, property) in [(&*Passbolt::id("personal"), "totp"), ("../users/me", "")] {
-        assert!(matches!(read(&clients, key, property).await, Err(ProviderError::Config(_))));
+        assert!(matches!(
+            read(&clients, key, property).await,
+            Err(ProviderError { kind: FailureKind::Config, .. })
+        ));
     }
     clients.reader.close().await;
     assert_eq!(server.server.mock().sessions, [""; 0]);
@@ -125,10 +128,15 @@ async fn a_wrong_passphrase_key_or_scheme_fails_without_a_request() {
     let server = server();
     for key in ["passphrase", "key"] {
         server.world.secret("passbolt", key, "canary");
-        assert!(matches!(server.open().await, Err(ProviderError::Auth(text)) if !text.contains("canary")));
+        assert!(
+            matches!(server.open().await, Err(ProviderError { kind: FailureKind::Auth, message: text, .. }) if !text.contains("canary"))
+        );
     }
     let mut spec = server.spec();
     spec["host"] = server.server.url().replace("https", "http").into();
-    assert!(matches!(server.world.open(server.key(), &spec).await, Err(ProviderError::Config(_))));
+    assert!(matches!(
+        server.world.open(server.key(), &spec).await,
+        Err(ProviderError { kind: FailureKind::Config, .. })
+    ));
     assert_eq!(server.server.requests().len(), 0);
 }

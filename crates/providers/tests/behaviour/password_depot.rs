@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use coffer_providers::contract::{ProviderError, RemoteRef};
+use coffer_providers::contract::{FailureKind, ProviderError, RemoteRef};
 use coffer_sim::mocks::password_depot::PasswordDepot;
 use coffer_sim::mocks::{MockServer, Response};
 use serde_json::{Value as Json, json};
@@ -70,7 +70,10 @@ async fn an_exact_name_wins_over_an_earlier_partial_match() {
     assert_eq!(read(&clients, "pro.backup", "pass").await.unwrap(), "partial");
     for (key, property) in [("prod.", "pass"), ("prod.db", ""), ("prod.db", "date")] {
         assert!(
-            matches!(read(&clients, key, property).await, Err(ProviderError::Config(_))),
+            matches!(
+                read(&clients, key, property).await,
+                Err(ProviderError { kind: FailureKind::Config, .. })
+            ),
             "{key} {property}"
         );
     }
@@ -83,7 +86,10 @@ async fn the_host_cannot_carry_other_parts_of_a_url() {
         let mut spec = api.spec();
         spec["host"] = json!(host);
         assert!(
-            matches!(api.world.open("passworddepot", &spec).await, Err(ProviderError::Config(_))),
+            matches!(
+                api.world.open("passworddepot", &spec).await,
+                Err(ProviderError { kind: FailureKind::Config, .. })
+            ),
             "{host}"
         );
     }
@@ -96,5 +102,8 @@ async fn a_folder_without_a_fingerprint_does_not_stand_for_the_root() {
     let clients = api.world.open("passworddepot", &api.spec()).await.unwrap();
     let listing = json!({"entries": [{"name": "prod", "fingerprint": ""}]});
     api.world.network.inject(1..2, Ok(Response::json(200, &listing)));
-    assert!(matches!(read(&clients, "prod.db", "pass").await, Err(ProviderError::Retryable(_))));
+    assert!(matches!(
+        read(&clients, "prod.db", "pass").await,
+        Err(ProviderError { kind: FailureKind::Retryable, .. })
+    ));
 }

@@ -1,6 +1,6 @@
 //! The Previder provider against a mock API.
 
-use coffer_providers::contract::ProviderError;
+use coffer_providers::contract::{FailureKind, ProviderError};
 use coffer_sim::mocks::previder::Previder;
 use coffer_sim::mocks::{MockServer, Response};
 use serde_json::{Value as Json, json};
@@ -63,7 +63,7 @@ async fn a_wrong_token_fails_validation() {
     let api = Api::default();
     api.world.secret("previder", "token", "wrong");
     let reader = api.world.open("previder", &api.spec()).await.unwrap().reader;
-    assert!(matches!(reader.validate().await, Err(ProviderError::Auth(_))));
+    assert!(matches!(reader.validate().await, Err(ProviderError { kind: FailureKind::Auth, .. })));
 }
 
 #[tokio::test]
@@ -71,5 +71,5 @@ async fn the_response_of_another_service_fails_validation() {
     let api = Api::default();
     let reader = api.world.open("previder", &api.spec()).await.unwrap().reader;
     api.world.network.inject(0..1, Ok(Response::json(200, &json!({"status": "ok"}))));
-    assert!(matches!(reader.validate().await, Err(ProviderError::Retryable(_))));
+    assert!(matches!(reader.validate().await, Err(ProviderError { kind: FailureKind::Retryable, .. })));
 }

@@ -1,6 +1,6 @@
 //! The Pulumi provider against a mock API.
 
-use coffer_providers::contract::ProviderError;
+use coffer_providers::contract::{FailureKind, ProviderError};
 use coffer_sim::mocks::pulumi::Pulumi;
 use coffer_sim::mocks::{MockServer, Response};
 use serde_json::{Value as Json, json};
@@ -91,7 +91,10 @@ async fn a_push_keeps_the_rest_of_the_definition_and_is_never_evaluated() {
     assert_eq!(read(&clients, "app.token", "").await.unwrap(), "${db.password}");
     for key in ["db.user.name", "db.password.x", "app.fn::secret", "${db}", "a..b"] {
         assert!(
-            matches!(push(&clients, &push_ref(key, ""), b"v").await, Err(ProviderError::Config(_))),
+            matches!(
+                push(&clients, &push_ref(key, ""), b"v").await,
+                Err(ProviderError { kind: FailureKind::Config, .. })
+            ),
             "{key}"
         );
     }

@@ -1,7 +1,7 @@
 //! The QuayAccessToken generator against a mock API.
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use coffer_providers::contract::{ProviderContext, ProviderError};
+use coffer_providers::contract::{FailureKind, ProviderContext, ProviderError};
 use coffer_providers::registry;
 use coffer_sim::mocks::quay::{Quay, trusted_token, unsigned_jwt};
 use coffer_sim::mocks::{MockServer, Response};
@@ -18,7 +18,7 @@ fn setup() -> (World, Json) {
 }
 
 async fn generate(spec: &Json, context: ProviderContext) -> Result<Json, ProviderError> {
-    Ok(shown(&registry::generator("QuayAccessToken").unwrap().generate(spec, &context).await?.data))
+    Ok(shown(&registry::generator("QuayAccessToken").unwrap().issue(spec, &context).await?.data))
 }
 
 #[tokio::test]
@@ -38,9 +38,15 @@ async fn needs_https_and_a_trusted_account_of_its_own_namespace() {
     let (world, mut spec) = setup();
     assert!(generate(&spec, world.context_for(scope(false, "other"))).await.is_err());
     spec["robotAccount"] = "acme+other".into();
-    assert!(matches!(generate(&spec, world.context()).await, Err(ProviderError::Auth(_))));
+    assert!(matches!(
+        generate(&spec, world.context()).await,
+        Err(ProviderError { kind: FailureKind::Auth, .. })
+    ));
     spec["url"] = "http://quay.io".into();
-    assert!(matches!(generate(&spec, world.context()).await, Err(ProviderError::Config(_))));
+    assert!(matches!(
+        generate(&spec, world.context()).await,
+        Err(ProviderError { kind: FailureKind::Config, .. })
+    ));
     assert_eq!(world.network.reset().len(), 1);
 }
 

@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
+use coffer_http::Options;
 use coffer_providers::budget::{Budget, Pool};
-use coffer_providers::client::{HttpClient, Options, Request};
-use coffer_providers::contract::ProviderError;
+use coffer_providers::client::{HttpClient, Request};
+use coffer_providers::contract::{FailureKind, ProviderError};
 use coffer_providers::pattern::NamePattern;
 use coffer_sim::mocks::{self, Mock, MockServer, Response};
 
@@ -86,7 +87,7 @@ async fn a_write_waits_before_it_is_sent_and_is_never_repeated() {
 
     let error = receive(pool.budget("busy"), post()).await.unwrap().unwrap_err();
     assert!(
-        matches!(&error, ProviderError::Retryable(why) if why.contains("the response was dropped")),
+        matches!(&error, ProviderError { kind: FailureKind::Retryable, message: why, .. } if why.contains("the response was dropped")),
         "{error}"
     );
     assert_eq!(server.requests().len(), 1);

@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use coffer_http::{Answer, HttpsError, Network, Transport};
-use coffer_providers::client::{Options, Request};
-use coffer_providers::contract::{Ambient, Context, ProviderContext, RetrySettings};
+use coffer_http::{Answer, ErrorKind, Network, Options, Transport, TransportError};
+use coffer_providers::client::Request;
+use coffer_providers::contract::{Ambient, ProviderContext, RetrySettings, Services};
 use coffer_providers::registry;
 use coffer_runtime::random::SystemRandom;
 use coffer_sim::mocks::Response;
@@ -37,14 +37,14 @@ pub(crate) async fn assert_throttled_pushes_are_retried(world: &World, subject: 
 
 #[tokio::test]
 async fn a_write_is_repeated_only_if_it_was_not_executed() {
-    let unreachable = |cause: &str| Err(HttpsError::Unreachable(cause.to_owned()));
+    let unreachable = |cause: &str| Err(TransportError::new(ErrorKind::Connection, cause));
     for (fault, attempts) in [
         (Ok(Response::new(429, "")), 3),
         (Ok(Response::new(500, "")), 1),
         (Ok(Response::new(503, "").header("retry-after", "1")), 1),
         (unreachable("client error (SendRequest): connection closed before message completed"), 1),
         (unreachable("client error (Connect): only the wording of an unopened connection"), 1),
-        (Err(HttpsError::TimedOut(30)), 1),
+        (Err(TransportError::timed_out(30)), 1),
     ] {
         let world = World::default();
         world.network.inject(0..usize::MAX, fault);
@@ -91,14 +91,14 @@ async fn retries_end_after_five_minutes_or_a_hundred_of_them() {
 struct Slow(Arc<SkippingClock>, Duration);
 
 impl Network for Slow {
-    fn transport(&self, options: Options) -> Result<Arc<dyn Transport>, HttpsError> {
+    fn transport(&self, options: Options) -> Result<Arc<dyn Transport>, TransportError> {
         Ok(Arc::new(Self(self.0.clone(), options.timeout)))
     }
 }
 
 #[async_trait]
 impl Transport for Slow {
-    async fn round_trip(&self, _: http::Request<Vec<u8>>) -> Result<Answer, HttpsError> {
+    async fn exchange(&self, _: http::Request<Vec<u8>>) -> Result<Answer, TransportError> {
         let status = if self.0.monotonic().is_zero() { 503 } else { 307 };
         self.0.advance(self.1);
         let Response { status, headers, body } = Response::new(status, "").header("location", URL);
@@ -109,7 +109,7 @@ impl Transport for Slow {
 #[tokio::test]
 async fn a_call_ends_within_ten_minutes_whatever_its_timeout() {
     let world = World::default();
-    let base = Context {
+    let base = Services {
         access: world.cluster.clone(),
         clock: world.clock.clone(),
         random: Arc::new(SystemRandom::default()),
@@ -170,7 +170,7 @@ async fn vaults_412_is_retried_on_a_login_a_write_and_a_generators_read() {
         world.network.inject(position..position + 1, Ok(Response::new(412, "")));
         let spec = json!({"provider": provider, "path": "db/creds/app", "method": method});
         let generator = registry::generator("VaultDynamicSecret").unwrap();
-        assert!(generator.generate(&spec, &world.context()).await.is_ok(), "{method} {position}");
+        assert!(generator.issue(&spec, &world.context()).await.is_ok(), "{method} {position}");
         assert_eq!(world.network.reset().len(), 3);
     }
 }

@@ -1,6 +1,6 @@
 //! The Scaleway provider against a mock API.
 
-use coffer_providers::contract::{Find, Found, ProviderError, RemoteRef};
+use coffer_providers::contract::{FailureKind, Find, Found, ProviderError, RemoteRef};
 use coffer_sim::mocks::scaleway::Scaleway;
 use coffer_sim::mocks::{MockServer, Response};
 use serde_json::{Value as Json, json};
@@ -66,11 +66,14 @@ async fn keys_select_by_id_name_or_path() {
     for key in [&format!("id:{}", Scaleway::id("/app", "db")), "name:db", "path:/app/db"] {
         assert_eq!(read(&clients, key, "number").await.unwrap(), "1.50");
         assert_eq!(read(&clients, key, "text").await.unwrap(), "1.50");
-        assert_eq!(read(&clients, key, "missing").await, Err(ProviderError::NotFound));
+        assert_eq!(read(&clients, key, "missing").await, Err(ProviderError::not_found()));
     }
-    assert_eq!(read(&clients, "path:/db", "").await, Err(ProviderError::NotFound));
+    assert_eq!(read(&clients, "path:/db", "").await, Err(ProviderError::not_found()));
     for key in ["db", "name:", "path:db", "path:/app/", "id:..", "other:db"] {
-        assert!(matches!(read(&clients, key, "").await, Err(ProviderError::Config(_))), "{key}");
+        assert!(
+            matches!(read(&clients, key, "").await, Err(ProviderError { kind: FailureKind::Config, .. })),
+            "{key}"
+        );
     }
 }
 

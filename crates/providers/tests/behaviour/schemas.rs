@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use coffer_http::{Answer, HttpsError, Network, Options, Transport};
+use coffer_http::{Answer, Network, Options, Transport, TransportError};
 use coffer_providers::contract::{
-    Access, Ambient, Claim, Context, Find, ProviderContext, ProviderError, SecretMap, ServiceAccount,
-    StaticEnvironment,
+    Access, AccessError, Ambient, Claim, Find, OpenSessions, ProviderContext, ProviderError, SecretMap,
+    ServiceAccount, Services, StaticEnvironment,
 };
 use coffer_providers::registry;
 use coffer_runtime::random::SystemRandom;
@@ -24,7 +24,7 @@ const FOREIGN: &str = "foreign";
 struct Everything(Mutex<Vec<String>>);
 
 impl Everything {
-    fn read<T>(&self, namespace: &str, object: T) -> Result<T, String> {
+    fn read<T>(&self, namespace: &str, object: T) -> Result<T, AccessError> {
         self.0.lock().push(namespace.to_owned());
         Ok(object)
     }
@@ -32,7 +32,7 @@ impl Everything {
 
 #[async_trait]
 impl Access for Everything {
-    async fn secret(&self, namespace: &str, _: &str) -> Result<Arc<SecretMap>, String> {
+    async fn secret(&self, namespace: &str, _: &str) -> Result<Arc<SecretMap>, AccessError> {
         self.read(namespace, Arc::new(SecretMap::from([("key".to_owned(), CREDENTIAL.to_owned().into())])))
     }
 
@@ -40,11 +40,11 @@ impl Access for Everything {
         &self,
         namespace: &str,
         _: &str,
-    ) -> Result<std::collections::BTreeMap<String, String>, String> {
+    ) -> Result<std::collections::BTreeMap<String, String>, AccessError> {
         self.read(namespace, [("key".to_owned(), "text".to_owned())].into())
     }
 
-    async fn service_account(&self, namespace: &str, _: &str) -> Result<ServiceAccount, String> {
+    async fn service_account(&self, namespace: &str, _: &str) -> Result<ServiceAccount, AccessError> {
         self.read(namespace, ServiceAccount::default())
     }
 
@@ -54,11 +54,11 @@ impl Access for Everything {
         _: &str,
         _: &[String],
         _: i64,
-    ) -> Result<SecretBytes, String> {
+    ) -> Result<SecretBytes, AccessError> {
         self.read(namespace, CREDENTIAL.to_owned().into())
     }
 
-    async fn pod_token(&self) -> Result<SecretBytes, String> {
+    async fn pod_token(&self) -> Result<SecretBytes, AccessError> {
         Ok(CREDENTIAL.to_owned().into())
     }
 }
@@ -67,21 +67,21 @@ impl Access for Everything {
 struct Echo;
 
 impl Network for Echo {
-    fn transport(&self, _: Options) -> Result<Arc<dyn Transport>, HttpsError> {
+    fn transport(&self, _: Options) -> Result<Arc<dyn Transport>, TransportError> {
         Ok(Arc::new(Self))
     }
 }
 
 #[async_trait]
 impl Transport for Echo {
-    async fn round_trip(&self, _: http::Request<Vec<u8>>) -> Result<Answer, HttpsError> {
+    async fn exchange(&self, _: http::Request<Vec<u8>>) -> Result<Answer, TransportError> {
         let body = format!("<html>{CREDENTIAL}</html>").into();
         Ok(Answer { status: 403, headers: http::HeaderMap::new(), body })
     }
 }
 
 fn context(cluster: &Arc<Everything>) -> ProviderContext {
-    let base = Context {
+    let base = Services {
         access: cluster.clone(),
         clock: Arc::new(SkippingClock::default()),
         random: Arc::new(SystemRandom::default()),
@@ -270,9 +270,10 @@ async fn no_reference_of_a_generator_leaves_its_namespace_or_reaches_an_error() 
         let operation = async |spec: &Json, context: &ProviderContext| {
             let prepared =
                 entry.generator.prepare(spec, &Claim::new(String::new(), String::new()), context).await;
-            let generated = entry.generator.generate(spec, context).await;
+            let generated = entry.generator.issue(spec, context).await;
             // It reads the references of a spec that could not issue, too.
-            let cleaned = entry.generator.cleanup(spec, &json!({"id": "1"}), context).await;
+            let cleaned =
+                entry.generator.cleanup(spec, &json!({"id": "1"}), OpenSessions::Keep, context).await;
             [prepared.err(), generated.err(), cleaned.err()].into_iter().flatten().collect()
         };
         if !check(kind, (entry.schema)().as_value(), operation).await {

@@ -1,6 +1,6 @@
 //! The Secret Server provider against a mock API.
 
-use coffer_http::HttpsError;
+use coffer_http::TransportError;
 use coffer_providers::contract::{Clients, ProviderError, Push, RemoteRef, SecretMap, SourceSecret};
 use coffer_sim::mocks::secret_server::SecretServer;
 use coffer_sim::mocks::{MockServer, Response};
@@ -103,7 +103,7 @@ async fn keys_are_ids_paths_or_names_on_any_page() {
     for (key, expected) in [("a b", "1"), ("2", "2"), ("/3/a b", "3"), ("folderId:31/a b", "31")] {
         assert_eq!(read(&clients, key, "n").await.unwrap(), expected, "{key}");
     }
-    assert_eq!(read(&clients, "99", "none").await, Err(ProviderError::NotFound));
+    assert_eq!(read(&clients, "99", "none").await, Err(ProviderError::not_found()));
     assert_eq!(clients.reader.get_secret(&remote_ref("99", "Key File")).await.unwrap().expose(), b"\xff");
     let whole = read(&clients, "99", "").await.unwrap();
     assert!(whole.starts_with(r#"{"Name":"99","FolderID":1,"ID":32,"SiteID":1,"#), "{whole}");
@@ -215,7 +215,7 @@ async fn a_path_outside_the_metadatas_folder_creates_no_duplicates() {
 #[tokio::test]
 async fn a_platform_may_redirect_the_health_check_of_a_server() {
     let api = api("/platform");
-    api.world.network.inject(0..1, Err(HttpsError::Redirect(302)));
+    api.world.network.inject(0..1, Err(TransportError::redirect(302)));
     api.seed("db", b"word");
     assert_eq!(read(&api.open().await, "db", "password").await.unwrap(), "word");
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use coffer_providers::contract::{ProviderError, RemoteRef};
+use coffer_providers::contract::{FailureKind, ProviderError, RemoteRef};
 use coffer_sim::mocks::senhasegura::Senhasegura;
 use coffer_sim::mocks::{MockServer, Response};
 use serde_json::{Value as Json, json};
@@ -77,7 +77,10 @@ async fn a_response_without_a_valid_list_is_not_absence() {
         json!({"application": {"secrets": [{"identity": "db"}]}}),
     ] {
         api.0.network.inject(0..1, Ok(Response::json(200, &body)));
-        assert!(matches!(read(&clients, "db", "").await, Err(ProviderError::Retryable(_))));
+        assert!(matches!(
+            read(&clients, "db", "").await,
+            Err(ProviderError { kind: FailureKind::Retryable, .. })
+        ));
     }
 }
 

@@ -11,7 +11,7 @@ mod ownership;
 use std::cell::Cell;
 use std::fmt::Debug;
 
-use coffer_http::HttpsError;
+use coffer_http::{ErrorKind, TransportError};
 use coffer_providers::catalog::{self, Operation};
 use coffer_providers::contract::{Clients, ProviderContext, ProviderError, SecretWriter, Validation};
 use coffer_providers::registry;
@@ -146,7 +146,7 @@ impl<'a> Suite<'a> {
 
     async fn a_missing_secret_has_no_value(&self) {
         let error = self.read(&self.open().await, "missing").await.unwrap_err();
-        assert_eq!(error == ProviderError::NotFound, self.has(Feature::Absent), "{error}");
+        assert_eq!(error == ProviderError::not_found(), self.has(Feature::Absent), "{error}");
     }
 
     async fn url_syntax_in_a_key_is_text(&self) {
@@ -305,7 +305,7 @@ impl<'a> Suite<'a> {
                 self.world.network.inject(position..usize::MAX, fault);
                 let case = format!("{what}: {name} from request {position}");
                 let error = operation().await.expect_err(&case);
-                assert_ne!(error, ProviderError::NotFound, "{case}");
+                assert_ne!(error, ProviderError::not_found(), "{case}");
                 self.assert_no_leak(&error);
             }
             // A lost login would shift the positions of the next requests.
@@ -339,9 +339,9 @@ impl<'a> Suite<'a> {
             ("forbidden", html(403)),
             ("throttled", html(429)),
             ("unavailable", html(503)),
-            ("timed out", Err(HttpsError::TimedOut(30))),
-            ("oversized", Err(HttpsError::TooLarge)),
-            ("disconnected", Err(HttpsError::Unreachable("connection reset".to_owned()))),
+            ("timed out", Err(TransportError::timed_out(30))),
+            ("oversized", Err(TransportError::too_large())),
+            ("disconnected", Err(TransportError::new(ErrorKind::Connection, "connection reset"))),
         ];
         if !self.has(Feature::StatusOnly) {
             faults.extend([

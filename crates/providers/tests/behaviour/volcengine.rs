@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use coffer_providers::contract::ProviderError;
+use coffer_providers::contract::{FailureKind, ProviderError};
 use coffer_sim::mocks::volcengine::Volcengine;
 use coffer_sim::mocks::{MockServer, Response};
 use serde_json::{Value as Json, json};
@@ -65,7 +65,10 @@ async fn passes_the_suite_with_permanent_and_temporary_keys() {
 #[tokio::test]
 async fn the_operator_assumes_its_role_and_renews_a_rejected_key() {
     let mut account = with_key(&[""; 0]);
-    assert!(matches!(account.world.open("volcengine", &account.spec).await, Err(ProviderError::Config(_))));
+    assert!(matches!(
+        account.world.open("volcengine", &account.spec).await,
+        Err(ProviderError { kind: FailureKind::Config, .. })
+    ));
     let environment = &mut account.world.environment;
     environment.variables =
         strings(&[("VOLCENGINE_OIDC_TOKEN_FILE", "/token"), ("VOLCENGINE_OIDC_ROLE_TRN", Volcengine::ROLE)]);
@@ -81,7 +84,7 @@ async fn the_operator_assumes_its_role_and_renews_a_rejected_key() {
 async fn a_rejected_key_is_never_shown() {
     let account = with_key(&[Volcengine::KEY[0], "wrong"]);
     let clients = account.world.open("volcengine", &account.spec).await.unwrap();
-    assert!(matches!(read(&clients, "db", "").await, Err(ProviderError::Auth(_))));
+    assert!(matches!(read(&clients, "db", "").await, Err(ProviderError { kind: FailureKind::Auth, .. })));
     let error =
         json!({"Code": "InvalidAccessKey", "Message": format!("[{}] is invalid", Volcengine::KEY[0])});
     account
@@ -97,7 +100,10 @@ async fn properties_are_top_level_names_and_extract_keeps_quotes() {
     account.seed("db", br#"{"a.b": "text", "a": {"c": 1}}"#);
     let clients = account.world.open("volcengine", &account.spec).await.unwrap();
     assert_eq!(read(&clients, "db", "a.b").await.unwrap(), "text");
-    assert!(matches!(read(&clients, "db", "a.c").await, Err(ProviderError::Config(_))));
+    assert!(matches!(
+        read(&clients, "db", "a.c").await,
+        Err(ProviderError { kind: FailureKind::Config, .. })
+    ));
     account.seed("db", b"newer");
     let mut reference = remote_ref("db", "");
     reference.remote.version = "v1".to_owned();

@@ -1,6 +1,6 @@
 //! The webhook provider and generator against a mock key-value service.
 
-use coffer_providers::contract::{Clients, Found, ProviderError};
+use coffer_providers::contract::{Clients, FailureKind, Found, ProviderError};
 use coffer_providers::registry;
 use coffer_sim::mocks::{Fault, MockServer, Request, Response, Webhook};
 use serde_json::{Value as Json, json};
@@ -89,7 +89,7 @@ async fn json_paths_select_as_upstream() {
     let clients = service.open(json!({"result": {"jsonPath": "{{ .remoteRef.property }}"}})).await;
     for case in table["cases"].as_array().unwrap() {
         let value = read(&clients, "document", case[0].as_str().unwrap()).await;
-        assert_ne!(value, Err(ProviderError::NotFound));
+        assert_ne!(value, Err(ProviderError::not_found()));
         assert_eq!(value.as_deref().ok(), case[1].as_str(), "{}", case[0]);
     }
     for garbage in ["", "<html>canary", r#"{"a":"canary"#, &"[".repeat(100_000)] {
@@ -125,7 +125,10 @@ async fn failures_are_not_absence_and_do_not_show_the_url() {
     for fault in [respond(404, "<HTML>"), respond(304, ""), Fault::Disconnect, Fault::Hang] {
         service.server.inject(Some(fault));
         let error = read(&clients, "key", "").await.unwrap_err();
-        assert!(error != ProviderError::NotFound && !error.to_string().contains(Webhook::TOKEN), "{error}");
+        assert!(
+            error != ProviderError::not_found() && !error.to_string().contains(Webhook::TOKEN),
+            "{error}"
+        );
     }
 }
 
@@ -162,7 +165,7 @@ async fn ntlm_rejects_a_wrong_password_and_a_truncated_challenge() {
     let service = Service::new("ntlm");
     service.world.secret("login", "token", "wrong");
     let clients = service.open(json!({})).await;
-    assert!(matches!(read(&clients, "key", "").await, Err(ProviderError::Auth(_))));
+    assert!(matches!(read(&clients, "key", "").await, Err(ProviderError { kind: FailureKind::Auth, .. })));
     service
         .world
         .network
@@ -175,8 +178,8 @@ async fn the_generator_returns_the_selected_object_and_is_never_executed_twice()
     let service = Service::new("bearer");
     let spec = service.spec_with(json!({"url": service.url("lease"), "result": {"jsonPath": "$.data"}}));
     let generate =
-        async || registry::generator("Webhook").unwrap().generate(&spec, &service.world.context()).await;
-    assert!(matches!(generate().await, Err(ProviderError::Retryable(_))));
+        async || registry::generator("Webhook").unwrap().issue(&spec, &service.world.context()).await;
+    assert!(matches!(generate().await, Err(ProviderError { kind: FailureKind::Retryable, .. })));
     service.seed("lease", br#"{"data": {"user": "ada", "ttl": 1.50}}"#);
     service.world.network.inject(0..1, Ok(Response::new(503, "")));
     assert!(generate().await.is_err());
@@ -211,7 +214,7 @@ async fn only_status_403_shows_a_login_that_may_only_write() {
     let (entry, secret) = (Entry::new(&service.open(json!({})).await, "new", ""), source(b"v"));
     for (status, expected) in [(401, false), (403, true)] {
         service.server.inject(Some(Fault::Respond(Response::new(status, ""))));
-        assert!(matches!(entry.inspect(b"v").await, Err(ProviderError::Auth(_))));
+        assert!(matches!(entry.inspect(b"v").await, Err(ProviderError { kind: FailureKind::Auth, .. })));
         assert_eq!(entry.writer.may_only_write(&entry.push(&secret)).await, Ok(expected));
     }
 }

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use coffer_providers::contract::{
-    Access, Address, Ambient, Calls, Clients, Context, Destination, Found, ProviderContext, ProviderError,
-    Push, PushRef, Receipt, RemoteKey, RemoteRef, Scope, SecretMap, SecretWriter, ServiceAccount,
-    SourceSecret, StaticEnvironment,
+    Access, AccessError, Address, Ambient, Calls, Clients, Destination, Found, ProviderContext,
+    ProviderError, Push, PushRef, Receipt, RemoteKey, RemoteRef, Scope, SecretMap, SecretWriter,
+    ServiceAccount, Services, SourceSecret, StaticEnvironment,
 };
 use coffer_providers::registry;
 use coffer_runtime::clock::SystemClock;
@@ -55,7 +55,7 @@ impl World {
     }
 
     pub(crate) fn context_for(&self, scope: Scope) -> ProviderContext {
-        let base = Context {
+        let base = Services {
             access: self.cluster.clone(),
             clock: self.clock.clone(),
             random: Arc::new(SystemRandom::default()),
@@ -93,31 +93,35 @@ pub(crate) struct Cluster {
     pub(crate) calls: Mutex<Vec<(&'static str, bool)>>,
 }
 
-fn lookup<T: Clone>(objects: &Mutex<BTreeMap<String, T>>, namespace: &str, name: &str) -> Result<T, String> {
+fn lookup<T: Clone>(
+    objects: &Mutex<BTreeMap<String, T>>,
+    namespace: &str,
+    name: &str,
+) -> Result<T, AccessError> {
     let found = objects.lock().get(name).filter(|_| namespace == NAMESPACE).cloned();
-    found.ok_or_else(|| format!("{namespace}/{name} not found"))
+    found.ok_or_else(|| AccessError { message: format!("{namespace}/{name} not found"), is_absent: true })
 }
 
 #[async_trait]
 impl Access for Cluster {
-    async fn secret(&self, namespace: &str, name: &str) -> Result<Arc<SecretMap>, String> {
+    async fn secret(&self, namespace: &str, name: &str) -> Result<Arc<SecretMap>, AccessError> {
         lookup(&self.secrets, namespace, name).map(Arc::new)
     }
 
-    async fn secret_labels(&self, namespace: &str, name: &str) -> Result<Strings, String> {
+    async fn secret_labels(&self, namespace: &str, name: &str) -> Result<Strings, AccessError> {
         lookup(&self.secrets, namespace, name)?;
         Ok(lookup(&self.secret_labels, namespace, name).unwrap_or_default())
     }
 
-    async fn config_map(&self, namespace: &str, name: &str) -> Result<Strings, String> {
+    async fn config_map(&self, namespace: &str, name: &str) -> Result<Strings, AccessError> {
         lookup(&self.config_maps, namespace, name)
     }
 
-    async fn service_account(&self, namespace: &str, name: &str) -> Result<ServiceAccount, String> {
+    async fn service_account(&self, namespace: &str, name: &str) -> Result<ServiceAccount, AccessError> {
         lookup(&self.accounts, namespace, name)
     }
 
-    async fn service_account_labels(&self, namespace: &str, name: &str) -> Result<Strings, String> {
+    async fn service_account_labels(&self, namespace: &str, name: &str) -> Result<Strings, AccessError> {
         lookup(&self.accounts, namespace, name)?;
         Ok(lookup(&self.account_labels, namespace, name).unwrap_or_default())
     }
@@ -128,12 +132,12 @@ impl Access for Cluster {
         name: &str,
         audiences: &[String],
         seconds: i64,
-    ) -> Result<SecretBytes, String> {
+    ) -> Result<SecretBytes, AccessError> {
         self.token_requests.lock().push((audiences.to_vec(), seconds));
         lookup(&self.tokens, namespace, name).map(SecretBytes::from)
     }
 
-    async fn pod_token(&self) -> Result<SecretBytes, String> {
+    async fn pod_token(&self) -> Result<SecretBytes, AccessError> {
         lookup(&self.tokens, NAMESPACE, "operator").map(SecretBytes::from)
     }
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use coffer_providers::contract::ProviderError;
+use coffer_providers::contract::{FailureKind, ProviderError};
 use coffer_sim::mocks::yandex::Yandex;
 use coffer_sim::mocks::{MockServer, Response};
 use serde_json::{Value as Json, json};
@@ -96,7 +96,10 @@ mod lockbox {
             br#"{"entry":"\u003cold\u003e"}"#
         );
         assert_eq!(shown(&clients.reader.get_secret_map(&old).await.unwrap()), json!({"entry": "<old>"}));
-        assert!(matches!(read(&clients, "id", "other").await, Err(ProviderError::Config(_))));
+        assert!(matches!(
+            read(&clients, "id", "other").await,
+            Err(ProviderError { kind: FailureKind::Config, .. })
+        ));
 
         cloud.spec["fetching"] = json!({"byName": {"folderID": "folder"}});
         old.remote.key = "name-id".to_owned();
@@ -109,7 +112,10 @@ mod lockbox {
     #[tokio::test]
     async fn rejects_unknown_keys_and_invalid_specs() {
         let cloud = cloud("unknown");
-        assert!(matches!(cloud.world.open(cloud.key(), &cloud.spec).await, Err(ProviderError::Auth(_))));
+        assert!(matches!(
+            cloud.world.open(cloud.key(), &cloud.spec).await,
+            Err(ProviderError { kind: FailureKind::Auth, .. })
+        ));
         for (field, value) in [
             ("apiEndpoint", json!("localhost/path")),
             ("fetching", json!({})),
@@ -119,7 +125,10 @@ mod lockbox {
             let mut spec = cloud.spec();
             spec[field] = value;
             assert!(
-                matches!(cloud.world.open(cloud.key(), &spec).await, Err(ProviderError::Config(_))),
+                matches!(
+                    cloud.world.open(cloud.key(), &spec).await,
+                    Err(ProviderError { kind: FailureKind::Config, .. })
+                ),
                 "{field}"
             );
         }
@@ -197,8 +206,14 @@ mod certificates {
             }
             let map = clients.reader.get_secret_map(&remote_ref(key, "")).await.unwrap();
             assert_eq!(shown(&map), json!({"chain": "leaf\n\n root", "privateKey": "key\n\n"}));
-            assert!(matches!(read(&clients, key, "other").await, Err(ProviderError::Config(_))));
-            assert!(matches!(read(&clients, "missing", "").await, Err(ProviderError::Retryable(_))));
+            assert!(matches!(
+                read(&clients, key, "other").await,
+                Err(ProviderError { kind: FailureKind::Config, .. })
+            ));
+            assert!(matches!(
+                read(&clients, "missing", "").await,
+                Err(ProviderError { kind: FailureKind::Retryable, .. })
+            ));
             cloud.world.network.inject(0..1, Ok(Response::grpc(&())));
             read(&clients, key, "").await.expect_err("an empty message is not a certificate");
         }

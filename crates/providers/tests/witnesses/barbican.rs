@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::process::Command;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use coffer_providers::client::{Options, Request};
+use coffer_http::Options;
+use coffer_providers::client::Request;
 use coffer_providers::contract::{ProviderError, RemoteRef};
 use coffer_sim::peers::{Process, free_port, program, request};
 use parking_lot::Mutex;
@@ -46,7 +47,7 @@ async fn passes_the_suite_against_barbican_and_keystone() {
     assert!(error.to_string().starts_with("no secret found"), "{error}");
 
     world.secret("keystone", "password", "wrong");
-    assert!(matches!(world.open("barbican", &cloud.spec()).await, Err(ProviderError::Auth(_))));
+    assert!(matches!(world.open("barbican", &cloud.spec()).await, Err(ProviderError::auth(_))));
 }
 
 async fn token(world: &World, keystone: &str) -> String {

@@ -36,7 +36,7 @@ async fn passes_the_suite_against_goiardi() {
     assert_eq!(bag["empty"], r#"{"id":"empty","value":""}"#);
     world.secret("chef", "key", &SigningKey::shared().private_pem);
     let reader = world.open("chef", &server.spec()).await.unwrap().reader;
-    assert!(matches!(reader.validate().await, Err(ProviderError::Auth(_))));
+    assert!(matches!(reader.validate().await, Err(ProviderError::auth(_))));
 }
 
 struct Goiardi {

@@ -23,7 +23,7 @@ async fn the_generator_sends_the_same_request_as_the_cli() {
     let world = World::default();
     let account = world.service_account("app", &[], &trusted_token());
     let spec = json!({"apiUrl": server.url(), "orgSlug": "acme", "serviceSlug": "pull", "serviceAccountRef": account});
-    registry::generator("CloudsmithAccessToken").unwrap().generate(&spec, &world.context()).await.unwrap();
+    registry::generator("CloudsmithAccessToken").unwrap().issue(&spec, &world.context()).await.unwrap();
     let requests: Vec<_> = server.requests().iter().map(|exchange| exchange.request.summary()).collect();
     assert_eq!(requests.len(), 2);
     assert_eq!(requests[0], requests[1]);

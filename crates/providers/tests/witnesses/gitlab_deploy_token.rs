@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::process::Command;
 
+use coffer_providers::contract::OpenSessions;
 use coffer_providers::registry;
 use coffer_sim::mocks::MockServer;
 use coffer_sim::mocks::gitlab::GitLab;
@@ -27,8 +28,8 @@ async fn the_generator_sends_the_same_requests_as_the_sdk() {
             "url": ours.url(), field: id, "auth": {"token": {"secretRef": world.secret("gitlab", "token", GitLab::TOKEN)}},
             "name": "pull", "scopes": ["read_registry"], "username": "robot", "expiresAt": "2099-01-01T00:00:00Z",
         });
-        let state = generator.generate(&spec, &world.context()).await.unwrap().state.unwrap();
-        generator.cleanup(&spec, &state, &world.context()).await.unwrap();
+        let state = generator.issue(&spec, &world.context()).await.unwrap().state.unwrap();
+        generator.cleanup(&spec, &state, OpenSessions::Keep, &world.context()).await.unwrap();
     }
     let [theirs, ours] = [theirs, ours].map(|server| {
         server.requests().iter().map(|exchange| exchange.request.summary()).collect::<BTreeSet<_>>()

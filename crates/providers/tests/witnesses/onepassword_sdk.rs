@@ -5,7 +5,7 @@ use std::sync::{Arc, LazyLock};
 
 use async_trait::async_trait;
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine as _};
-use coffer_http::HttpsError;
+use coffer_http::{ErrorKind, TransportError};
 use coffer_providers::contract::{Clients, Find, ProviderError, PushRef, RemoteRef};
 use coffer_providers::stores::onepassword_sdk::{Core, OnePasswordSdk, Reply, WasmCore};
 use coffer_sim::mocks::onepassword_account::Account;
@@ -162,8 +162,8 @@ async fn a_login_leaves_the_runtime_free_and_outlasts_an_outage() {
         server.handle(request)
     });
     let clients = service.open().await;
-    service.world.network.inject(0..1, Err(HttpsError::TimedOut(30)));
-    assert!(matches!(read(&clients, "db/password", "").await, Err(ProviderError::Retryable(_))));
+    service.world.network.inject(0..1, Err(TransportError::timed_out(30)));
+    assert!(matches!(read(&clients, "db/password", "").await, Err(ProviderError::retryable(_))));
     assert_eq!(read(&clients, "db/password", "").await.unwrap(), "hunter2");
     assert_eq!(service.server.mock().logins, 1);
 }
@@ -174,7 +174,7 @@ async fn a_wrong_secret_fails_the_key_exchange_as_in_the_go_sdk() {
     let error = login_error(&service.world, &token).await;
     assert_eq!(service.server.requests().pop().unwrap().request.path, "/api/v2/auth/confirm-key");
     let [theirs] = go_runs(&service.server, &[token]);
-    assert_eq!(error, ProviderError::Auth(theirs["error"].as_str().unwrap().to_owned()));
+    assert_eq!(error, ProviderError::auth(theirs["error"].as_str().unwrap().to_owned()));
 }
 
 #[tokio::test]
@@ -188,7 +188,7 @@ async fn logins_have_the_errors_and_the_first_request_of_the_go_sdk() {
     let world = world();
     for (token, login) in tokens.iter().zip(&logins) {
         let unquoted = login["error"].as_str().unwrap().split(['"', '`']).next().unwrap();
-        assert_eq!(login_error(&world, token).await, ProviderError::Auth(unquoted.to_owned()));
+        assert_eq!(login_error(&world, token).await, ProviderError::auth(unquoted.to_owned()));
         assert!(!unquoted.contains("canary"));
     }
     let [ours] = &world.network.reset()[..] else { panic!("expected one request") };
@@ -221,9 +221,9 @@ async fn a_foreign_host_gets_no_request_and_an_outage_is_retryable() {
             .contains("not in a domain of 1Password")
     );
     assert!(world.network.reset().is_empty());
-    world.network.inject(0..usize::MAX, Err(HttpsError::Unreachable("outage".to_owned())));
+    world.network.inject(0..usize::MAX, Err(TransportError::new(ErrorKind::Connection, "outage")));
     assert!(
-        matches!(login_error(&world, &Account::token(HOST)).await, ProviderError::Retryable(text) if text.contains("outage"))
+        matches!(login_error(&world, &Account::token(HOST)).await, ProviderError::retryable(text) if text.contains("outage"))
     );
 }
 

@@ -11,7 +11,6 @@ use crate::{Error, ErrorKind};
 
 /// An entry of a spec. It is displayed as a field path, such as `spec.data[0]`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum EntryPath {
     /// An index into `spec.data`.
     Data(usize),

@@ -32,7 +32,6 @@ use crate::stores::Freshness;
 use crate::{Error, ErrorKind, Resolver};
 
 /// What the stores and generators returned.
-#[non_exhaustive]
 pub struct Fetched {
     /// The values by key.
     pub data: SecretMap,
@@ -82,13 +81,15 @@ impl Resolver {
         // Read all stores first. An entry that its store lacks is collected, and fails only under the policy `Retain`.
         let mut maps = Vec::with_capacity(spec.data_from.len());
         for (index, entry) in spec.data_from.iter().enumerate() {
-            let map = optional.read(EntryPath::DataFrom(index), pin!(reader.values(index, entry))).await;
-            maps.push(absent.classify(EntryPath::DataFrom(index), map)?.flatten().unwrap_or_default());
+            let path = EntryPath::DataFrom(index);
+            let map = optional.accept(path, reader.values(index, entry, optional.need(path)).await);
+            maps.push(absent.classify(path, map)?.flatten().unwrap_or_default());
         }
         let mut values = SecretMap::new();
         for (index, entry) in spec.data.iter().enumerate() {
-            let value = optional.read(EntryPath::Data(index), pin!(reader.value(entry))).await;
-            let value = absent.classify(EntryPath::Data(index), value)?.flatten();
+            let path = EntryPath::Data(index);
+            let value = optional.accept(path, reader.value(entry, optional.need(path)).await);
+            let value = absent.classify(path, value)?.flatten();
             values.extend(value.map(|value| (entry.secret_key.to_string(), value)));
         }
         reader.end_reads();

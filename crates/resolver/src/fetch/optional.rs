@@ -4,6 +4,7 @@ use std::pin::Pin;
 
 use coffer_model::annotations::optional::{OPTIONAL, OptionalEntries};
 use coffer_providers::absence::{self, Evidence};
+use coffer_providers::contract::ProviderError;
 
 use super::EntryPath;
 use super::absence::Missing;
@@ -21,26 +22,46 @@ pub(super) struct OptionalReads<'a> {
     pub(super) absent: Vec<EntryPath>,
 }
 
+/// Whether a Secret can do without an entry.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Need {
+    Required,
+    Optional,
+}
+
+impl Need {
+    /// Returns what the failed read of such an entry means.
+    pub(super) fn interpret(self, error: ProviderError) -> ProviderError {
+        match self {
+            Self::Required => error,
+            Self::Optional => error.for_optional_read(),
+        }
+    }
+}
+
 impl<'a> OptionalReads<'a> {
     pub(super) fn new(resolver: &'a Resolver, owner: &'a ExternalSecret, spec: &'a Spec) -> Self {
         Self { resolver, owner, spec, entries: OptionalEntries::of(&owner.annotations), absent: Vec::new() }
     }
 
-    /// Awaits the `read` of `entry`, optional or not. Returns `None` if it is optional and its store has shown that
-    /// it is absent.
-    pub(super) async fn read<T>(
+    /// Whether the Secret can do without `entry`.
+    pub(super) fn need(&self, entry: EntryPath) -> Need {
+        match entry.reference(self.spec) {
+            Some(it) if self.entries.covers(&it.remote.key, &it.property) => Need::Optional,
+            _ => Need::Required,
+        }
+    }
+
+    /// Takes the `result` of reading `entry`, optional or not. Returns `None` if it is optional and its store has shown
+    /// that it is absent.
+    pub(super) fn accept<T>(
         &mut self,
         entry: EntryPath,
-        read: Pin<&mut impl Future<Output = Result<T, Error>>>,
+        result: Result<T, Error>,
     ) -> Result<Option<T>, Error> {
-        let reference = entry.reference(self.spec);
-        if !reference.is_some_and(|it| self.entries.covers(&it.remote.key, &it.property)) {
-            return read.await.map(Some);
-        }
-
-        let error = match absence::reported(read).await {
-            Ok(value) => return Ok(Some(value)),
-            Err(error) => error,
+        let error = match result {
+            Err(error) if self.need(entry) == Need::Optional => error,
+            result => return result.map(Some),
         };
 
         let lacks_property = error.absence().is_some_and(|absence| absence.missing == Missing::Property);

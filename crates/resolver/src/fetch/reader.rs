@@ -6,7 +6,7 @@ use coffer_model::eso::external_secret::StoreRef;
 use coffer_model::eso::store::StoreKey;
 use coffer_providers::budget::{self, Budget};
 use coffer_providers::contract::{
-    Document, Find, PropertyRoot, ProviderError, RemoteRef, SecretMap, SecretsClient,
+    Document, FailureKind, Find, PropertyRoot, ProviderError, RemoteRef, SecretMap, SecretsClient,
 };
 use coffer_providers::property::Outline;
 use coffer_providers::{absence, strategies};
@@ -17,6 +17,7 @@ use parking_lot::Mutex;
 
 use super::absence::Missing;
 use super::entry::EntryPath;
+use super::optional::Need;
 use super::read_stores::ReadStores;
 use super::repeated::Repeated;
 use super::rewrite;
@@ -85,25 +86,29 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads and decodes the value of one entry of `data`.
-    pub(super) async fn value(&self, entry: &DataEntry) -> Result<SecretBytes, Error> {
+    pub(super) async fn value(&self, entry: &DataEntry, need: Need) -> Result<SecretBytes, Error> {
         let store = self.store(entry.store.as_deref());
         let connection = self.connection(&store).await?;
         let value = if connection.client.shares_reads() {
-            let document = self.document(store, &connection, &entry.remote).await.map_err(|error| {
+            let document = self.document(store, &connection, &entry.remote, need).await.map_err(|error| {
                 let error = match error {
-                    ProviderError::NotFound => connection.client.missing_value(&entry.remote),
+                    ProviderError { kind: FailureKind::NotFound, .. } => {
+                        need.interpret(connection.client.missing_value(&entry.remote))
+                    }
                     other => other,
                 };
                 Error::of_reference(error, &entry.remote, Missing::Key)
             })?;
             let root = connection.client.property_root();
-            self.select(&connection, document, root, &entry.remote, |client, document, remote| {
+            self.select(&connection, document, root, &entry.remote, need, |client, document, remote| {
                 client.value(document, remote)
             })
             .await?
         } else {
             let value = self.budget.read(|| connection.client.get_secret(&entry.remote)).await;
-            value.map_err(|error| Error::of_reference(error, &entry.remote, Missing::KeyOrProperty))?
+            value.map_err(|error| {
+                Error::of_reference(need.interpret(error), &entry.remote, Missing::KeyOrProperty)
+            })?
         };
 
         self.budget.keep(budget::entry_size(&entry.secret_key, &value)).await?;
@@ -117,26 +122,32 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads the values of `dataFrom[index]`. The map is empty for a generator, which the caller runs.
-    pub(super) async fn values(&self, index: usize, entry: &FromEntry) -> Result<SecretMap, Error> {
+    pub(super) async fn values(
+        &self,
+        index: usize,
+        entry: &FromEntry,
+        need: Need,
+    ) -> Result<SecretMap, Error> {
         let map = match &entry.source {
             Source::Nothing | Source::Generator(_) => return Ok(SecretMap::new()),
-            Source::Extract(remote) => self.extract(entry, remote).await?,
+            Source::Extract(remote) => self.extract(entry, remote, need).await?,
             Source::Find(find) => self.find(index, entry, find).await?,
         };
         self.refine(index, entry, Arc::new(map)).await
     }
 
-    async fn extract(&self, entry: &FromEntry, remote: &RemoteRef) -> Result<SecretMap, Error> {
+    async fn extract(&self, entry: &FromEntry, remote: &RemoteRef, need: Need) -> Result<SecretMap, Error> {
         let store = self.store(entry.store.as_ref());
         let connection = self.connection(&store).await?;
         if !connection.client.shares_reads() {
             let map = self.budget.read(|| connection.client.get_secret_map(remote)).await;
-            return map.map_err(|error| Error::of_reference(error, remote, Missing::KeyOrProperty));
+            return map
+                .map_err(|error| Error::of_reference(need.interpret(error), remote, Missing::KeyOrProperty));
         }
 
-        let document = self.document(store, &connection, remote).await;
+        let document = self.document(store, &connection, remote, need).await;
         let document = document.map_err(|error| Error::of_reference(error, remote, Missing::Key))?;
-        self.select(&connection, document, PropertyRoot::Unknown, remote, |client, document, remote| {
+        self.select(&connection, document, PropertyRoot::Unknown, remote, need, |client, document, remote| {
             client.map(document, remote)
         })
         .await
@@ -209,16 +220,16 @@ impl<'a> Reader<'a> {
         outline: Arc<Outline>,
         root: PropertyRoot,
         remote: &RemoteRef,
+        need: Need,
         select: fn(&dyn SecretsClient, &Document, &RemoteRef) -> Result<T, ProviderError>,
     ) -> Result<T, Error> {
         let client = connection.client.clone();
         let remote = remote.clone();
-        let is_optional = absence::is_reported();
 
         let work = move |meter: &Meter| -> Result<T, Error> {
             let document = outline.excerpt(meter, root, &remote)?;
             budget::pay_for_decoding(meter, document.content.expose())?;
-            let selected = absence::reported_if(is_optional, || select(client.as_ref(), &document, &remote));
+            let selected = select(client.as_ref(), &document, &remote).map_err(|error| need.interpret(error));
             selected.map_err(|error| match meter.exceeded() {
                 Some(_) => Error::caused_by(ErrorKind::Limit, "", error),
                 None => Error::of_reference(error, &remote, Missing::Property),
@@ -234,16 +245,20 @@ impl<'a> Reader<'a> {
         store: StoreKey,
         connection: &Connection,
         remote: &RemoteRef,
+        need: Need,
     ) -> Result<Arc<Outline>, ProviderError> {
         let location = (store, remote.remote.clone());
         if let Some(document) = self.repeated.lock().get(&location) {
             return Ok(document);
         }
 
-        let is_optional = absence::is_reported();
+        let is_optional = need == Need::Optional;
         let read = || async {
-            match connection.client.fetch_leased(&remote.remote).await {
-                Err(ProviderError::NotFound) if is_optional => Ok(ReadResult::Absent),
+            match connection.client.fetch_leased(&remote.remote).await.map_err(|error| need.interpret(error))
+            {
+                Err(ProviderError { kind: FailureKind::NotFound, .. }) if is_optional => {
+                    Ok(ReadResult::Absent)
+                }
                 result => result.map(|(document, expires)| ReadResult::Document(document, expires)),
             }
         };
@@ -261,8 +276,8 @@ impl<'a> Reader<'a> {
                 self.repeated.lock().keep(location, &outline, &self.budget);
                 Ok(outline)
             }
-            ReadResult::Absent => Err(ProviderError::NotFound),
-            ReadResult::Search(_) => Err(ProviderError::Retryable("the read gave a list".to_owned())),
+            ReadResult::Absent => Err(ProviderError::not_found()),
+            ReadResult::Search(_) => Err(ProviderError::retryable("the read gave a list")),
         }
     }
 

@@ -35,7 +35,6 @@ struct Entry {
 /// The entries that give no value now, and were not skipped at the target's last sync. Each is new or has vanished from
 /// its store.
 #[derive(Default)]
-#[non_exhaustive]
 pub struct NewlySkipped {
     /// The entries that `coffer.dev/optional` names.
     pub optional: Vec<EntryPath>,

@@ -97,7 +97,6 @@ impl fmt::Display for Consumer {
 
 /// Where a variable of a container gets its value.
 #[derive(Clone, Copy)]
-#[non_exhaustive]
 pub enum Variable<'a> {
     /// The value is written in the manifest.
     Literal(&'a str),

@@ -190,7 +190,6 @@ pub fn refers_to(template: &str, name: &str) -> bool {
 
 /// A container that reads the password of a credential, but not its name. `Display` describes the problem.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct PasswordOnly {
     /// As `KIND/NAME`.
     pub consumer: String,

@@ -88,7 +88,6 @@ impl Part<'_> {
 
 /// The entries that a template produces for a Secret.
 #[derive(Clone, Default)]
-#[non_exhaustive]
 pub struct Rendered {
     /// The values by key.
     pub data: SecretMap,

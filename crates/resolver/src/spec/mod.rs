@@ -32,7 +32,6 @@ pub const MIN_INTERVAL: Duration = Duration::from_secs(1);
 
 /// One ExternalSecret.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct ExternalSecret {
     /// Its namespace and name.
     pub key: ObjectKey,
@@ -83,7 +82,6 @@ impl Intended {
 
 /// A valid spec, with its defaults applied.
 #[derive(Debug, Clone, PartialEq)]
-#[non_exhaustive]
 pub struct Spec {
     /// The store of the entries that name none.
     pub store: Option<StoreRef>,
@@ -155,7 +153,6 @@ impl Spec {
 
 /// When the values are read again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum RefreshPolicy {
     /// At the interval, and after an edit.
     Periodic,
@@ -167,7 +164,6 @@ pub enum RefreshPolicy {
 
 /// Whether the target is created, and who owns it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum CreationPolicy {
     /// The target is created with an owner reference.
     Owner,
@@ -212,7 +208,6 @@ impl CreationPolicy {
 
 /// What happens when the store no longer has the values.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum DeletionPolicy {
     /// The target stays, and the sync fails.
     Retain,
@@ -275,7 +270,6 @@ impl FromEntry {
 
 /// Where the values of a `dataFrom` entry come from.
 #[derive(Debug, Clone, PartialEq)]
-#[non_exhaustive]
 pub enum Source {
     /// Every remote secret that matches.
     Find(Find),

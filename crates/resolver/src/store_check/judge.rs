@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use coffer_http::{CertificateFailure, ErrorKind, TlsFailure};
 use coffer_providers::client::HANDSHAKE_ADVICE;
-use coffer_providers::contract::{Cause, Diagnosis, Provider, ProviderError, Rejection};
+use coffer_providers::contract::{Cause, Diagnosis, FailureKind, Provider, ProviderError, Rejection};
 
 use super::observe::{Event, Object, Response};
 use super::{PROBE_KEY, Status, Step, StepName};
@@ -41,13 +41,13 @@ impl Attempt<'_> {
 
     /// Returns the provider's last lookup, request or TLS setup.
     fn last_action(&self) -> Option<&Event> {
-        self.events.iter().rfind(|event| !matches!(event, Event::Cause(_)))
+        self.events.last()
     }
 
-    /// Returns the cause that the provider reported after its last action. It has recovered from earlier ones.
+    /// Returns the cause of the provider's error.
     fn cause(&self) -> Option<Cause> {
-        match self.events.last()? {
-            Event::Cause(cause) => Some(*cause),
+        match &self.ending {
+            Ending::Error(error) | Ending::Probed(Some(error)) => error.cause,
             _ => None,
         }
     }
@@ -122,11 +122,13 @@ fn last_step(attempt: &Attempt<'_>) -> Step {
     // the store, so a test key was read instead, with the given error if any.
     let error = match &attempt.ending {
         Ending::InvalidSpec(why) => return invalid_spec(why),
-        Ending::Valid | Ending::Probed(None | Some(ProviderError::NotFound)) if !attempt.has_server() => {
+        Ending::Valid | Ending::Probed(None | Some(ProviderError { kind: FailureKind::NotFound, .. }))
+            if !attempt.has_server() =>
+        {
             return step(StepName::Login, Status::Skipped, "the provider has no server", "");
         }
         Ending::Valid | Ending::Probed(None) => return accepted(""),
-        Ending::Undetermined(why) => ProviderError::Retryable(why.clone()),
+        Ending::Undetermined(why) => ProviderError::retryable(why.clone()),
         Ending::Error(error) | Ending::Probed(Some(error)) => error.clone(),
     };
 
@@ -276,7 +278,7 @@ fn rejected(attempt: &Attempt<'_>, error: &ProviderError, response: Response) ->
         Some(Diagnosis::Accepted) => accepted(""),
         Some(Diagnosis::KeyDenied) => accepted(&format!(", but not for the key {PROBE_KEY}: {cause}")),
         Some(_) => unproven(&format!("reading the key {PROBE_KEY} gave status {status}")),
-        None if matches!(error, ProviderError::Auth(_)) => wrong_credentials(),
+        None if matches!(error, ProviderError { kind: FailureKind::Auth, .. }) => wrong_credentials(),
         None if matches!(attempt.ending, Ending::Undetermined(_) | Ending::Probed(_)) => unproven(&cause),
         None => failed(
             "check that the address leads to the right service, and the store's paths and login settings",
@@ -289,7 +291,9 @@ fn rejected(attempt: &Attempt<'_>, error: &ProviderError, response: Response) ->
 fn general_diagnosis(rejection: Rejection, error: &ProviderError) -> Option<Diagnosis> {
     match (rejection.cause, error) {
         _ if !rejection.is_probe => None,
-        (Some(Cause::NoSuchSecret), _) | (_, ProviderError::NotFound) => Some(Diagnosis::Accepted),
+        (Some(Cause::NoSuchSecret), _) | (_, ProviderError { kind: FailureKind::NotFound, .. }) => {
+            Some(Diagnosis::Accepted)
+        }
         (Some(Cause::Forbidden), _) => Some(Diagnosis::KeyDenied),
         _ => None,
     }

@@ -10,8 +10,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coffer_providers::contract::{
-    Ambient, Clients, Context, Provider, ProviderContext, ProviderError, RemoteKey, RetrySettings, Scope,
-    Validation,
+    Access, Ambient, Clients, Provider, ProviderContext, ProviderError, RemoteKey, RetrySettings, Scope,
+    Services, Validation,
 };
 use coffer_runtime::api::Resource;
 use coffer_types::random::Random;
@@ -87,7 +87,6 @@ pub enum Status {
 
 /// The outcome of one step of a store check.
 #[derive(Debug, Clone, Serialize)]
-#[non_exhaustive]
 pub struct Step {
     /// Which step.
     pub name: StepName,
@@ -101,7 +100,6 @@ pub struct Step {
 
 /// The result of a check.
 #[derive(Debug, Clone, Serialize)]
-#[non_exhaustive]
 pub struct Report {
     /// SecretStore or ClusterSecretStore.
     pub kind: &'static str,
@@ -130,14 +128,8 @@ pub fn run(client: kube::Client, config: Config, object: &Json) -> BoxFuture<'st
     async move { Some(check(&config, access, &store?).await) }.boxed()
 }
 
-impl observe::Objects for Recording {
-    fn take_absence(&self) -> bool {
-        std::mem::take(&mut self.absent.lock())
-    }
-}
-
 /// Logs in to `store` as the operator would, and derives the result of each step from what the provider did.
-async fn check(config: &Config, access: Arc<dyn observe::Objects>, store: &Store) -> Report {
+async fn check(config: &Config, access: Arc<dyn Access>, store: &Store) -> Report {
     let key = &store.key;
     let namespace = if key.cluster { &config.namespace } else { &key.namespace };
     let scope = Scope { cluster: key.cluster, store: key.name.clone(), namespace: namespace.clone() };
@@ -149,7 +141,7 @@ async fn check(config: &Config, access: Arc<dyn observe::Objects>, store: &Store
     let ending = match validate_spec(store, &scope, &mut warnings) {
         Err(why) => Ending::InvalidSpec(why.to_string()),
         Ok((provider, spec)) => {
-            let base = Context {
+            let base = Services {
                 access: log.access(access),
                 clock: config.clock.clone(),
                 random: config.random.clone(),
@@ -157,8 +149,7 @@ async fn check(config: &Config, access: Arc<dyn observe::Objects>, store: &Store
                 retry: Some(RetrySettings { max_retries: Some(0), interval: None }),
             };
             let context =
-                ProviderContext::new(scope, base, log.ambient(&config.ambient, config.ambient_credentials))
-                    .with_cause_observer(log.causes());
+                ProviderContext::new(scope, base, log.ambient(&config.ambient, config.ambient_credentials));
             let ending = attempt(&*provider, &spec, &context, &log).await;
             if context.is_per_namespace() {
                 warnings
@@ -232,7 +223,7 @@ async fn attempt(provider: &dyn Provider, spec: &Json, context: &ProviderContext
     let ending = tokio::select! {
         result = log_in(provider, spec, context, log, &mut opened) => result.unwrap_or_else(Ending::Error),
         () = clock.sleep(TIMEOUT) => {
-            Ending::Error(ProviderError::Retryable(format!("no response within {} s", TIMEOUT.as_secs())))
+            Ending::Error(ProviderError::retryable(format!("no response within {} s", TIMEOUT.as_secs())))
         }
     };
 

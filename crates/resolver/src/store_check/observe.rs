@@ -5,8 +5,10 @@ use std::fmt;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use coffer_http::{Answer, HttpsError, Network, Options, Transport, TransportError};
-use coffer_providers::contract::{Access, Ambient, Cause, SecretMap, ServiceAccount, StaticEnvironment};
+use coffer_http::{Answer, Network, Options, Transport, TransportError};
+use coffer_providers::contract::{
+    Access, AccessError, Ambient, Cause, SecretMap, ServiceAccount, StaticEnvironment,
+};
 use coffer_types::SecretBytes;
 use parking_lot::Mutex;
 
@@ -19,13 +21,11 @@ const WANTS_TLS: [&str; 2] = ["HTTP request to an HTTPS server", "plain HTTP req
 #[derive(Debug, Clone)]
 pub(super) enum Event {
     /// It read an object of the cluster.
-    Lookup { object: Object, result: Option<Result<(), Unreadable>> },
+    Lookup { object: Object, result: Option<Result<(), AccessError>> },
     /// Its CA bundle or client certificate is unusable.
     InvalidTls,
     /// It sent a request to `host`, which includes the port if the URL has one.
     Request { https: bool, host: String, result: Option<Result<Response, TransportError>> },
-    /// It reported the cause of an error.
-    Cause(Cause),
 }
 
 /// What a provider reads from the cluster. Names have the form `NAMESPACE/NAME`.
@@ -46,19 +46,6 @@ impl fmt::Display for Object {
             Self::PodToken => formatter.write_str("the token of the operator's pod"),
         }
     }
-}
-
-/// A failed lookup.
-#[derive(Debug, Clone)]
-pub(super) struct Unreadable {
-    pub(super) message: String,
-    pub(super) is_absent: bool,
-}
-
-/// An [`Access`] that can classify its errors, which are only messages.
-pub(super) trait Objects: Access {
-    /// Whether the read that just failed found no object. Each absence is reported once.
-    fn take_absence(&self) -> bool;
 }
 
 /// What is kept of a response.
@@ -87,7 +74,7 @@ struct Observed<T: ?Sized> {
 }
 
 impl Log {
-    pub(super) fn access(&self, inner: Arc<dyn Objects>) -> Arc<dyn Access> {
+    pub(super) fn access(&self, inner: Arc<dyn Access>) -> Arc<dyn Access> {
         Arc::new(Observed { inner, log: self.clone() })
     }
 
@@ -99,13 +86,6 @@ impl Log {
             return Ambient { network, environment: ambient.environment.clone() };
         }
         Ambient { network, environment: Arc::new(StaticEnvironment::without_identity()) }
-    }
-
-    pub(super) fn causes(&self) -> impl Fn(Cause) + use<> {
-        let log = self.clone();
-        move |cause| {
-            log.record(None, Event::Cause(cause));
-        }
     }
 
     pub(super) fn events(&self) -> Vec<Event> {
@@ -143,32 +123,30 @@ impl Log {
     }
 }
 
-impl Observed<dyn Objects> {
+impl Observed<dyn Access> {
     async fn lookup<T>(
         &self,
         object: Object,
-        read: impl Future<Output = Result<T, String>>,
-    ) -> Result<T, String> {
+        read: impl Future<Output = Result<T, AccessError>>,
+    ) -> Result<T, AccessError> {
         let pending = self.log.record(None, Event::Lookup { object: object.clone(), result: None });
         let found = read.await;
-        let unreadable =
-            |message: &String| Unreadable { message: message.clone(), is_absent: self.inner.take_absence() };
-        let result = Some(found.as_ref().map(|_| ()).map_err(unreadable));
+        let result = Some(found.as_ref().map(|_| ()).map_err(AccessError::clone));
         self.log.record(pending, Event::Lookup { object, result });
         found
     }
 }
 
 #[async_trait]
-impl Access for Observed<dyn Objects> {
-    async fn secret(&self, namespace: &str, name: &str) -> Result<Arc<SecretMap>, String> {
+impl Access for Observed<dyn Access> {
+    async fn secret(&self, namespace: &str, name: &str) -> Result<Arc<SecretMap>, AccessError> {
         let object = Object::Secret(format!("{namespace}/{name}"));
         let data = self.lookup(object, self.inner.secret(namespace, name)).await?;
         self.log.0.lock().credentials.extend(data.values().cloned());
         Ok(data)
     }
 
-    async fn config_map(&self, namespace: &str, name: &str) -> Result<BTreeMap<String, String>, String> {
+    async fn config_map(&self, namespace: &str, name: &str) -> Result<BTreeMap<String, String>, AccessError> {
         let object = Object::ConfigMap(format!("{namespace}/{name}"));
         self.lookup(object, self.inner.config_map(namespace, name)).await
     }
@@ -179,23 +157,27 @@ impl Access for Observed<dyn Objects> {
         name: &str,
         audiences: &[String],
         seconds: i64,
-    ) -> Result<SecretBytes, String> {
+    ) -> Result<SecretBytes, AccessError> {
         let request = self.inner.service_account_token(namespace, name, audiences, seconds);
         let token = self.lookup(Object::ServiceAccount(format!("{namespace}/{name}")), request).await?;
         self.log.0.lock().credentials.push(token.clone());
         Ok(token)
     }
 
-    async fn pod_token(&self) -> Result<SecretBytes, String> {
+    async fn pod_token(&self) -> Result<SecretBytes, AccessError> {
         self.lookup(Object::PodToken, self.inner.pod_token()).await
     }
 
-    async fn secret_labels(&self, namespace: &str, name: &str) -> Result<BTreeMap<String, String>, String> {
+    async fn secret_labels(
+        &self,
+        namespace: &str,
+        name: &str,
+    ) -> Result<BTreeMap<String, String>, AccessError> {
         let object = Object::Secret(format!("{namespace}/{name}"));
         self.lookup(object, self.inner.secret_labels(namespace, name)).await
     }
 
-    async fn service_account(&self, namespace: &str, name: &str) -> Result<ServiceAccount, String> {
+    async fn service_account(&self, namespace: &str, name: &str) -> Result<ServiceAccount, AccessError> {
         let object = Object::ServiceAccount(format!("{namespace}/{name}"));
         self.lookup(object, self.inner.service_account(namespace, name)).await
     }
@@ -207,7 +189,7 @@ impl Network for Observed<dyn Network> {
         self.inner.addresses(host, port).await
     }
 
-    fn transport(&self, options: Options) -> Result<Arc<dyn Transport>, HttpsError> {
+    fn transport(&self, options: Options) -> Result<Arc<dyn Transport>, TransportError> {
         let inner = self.inner.transport(options).inspect_err(|_| {
             self.log.record(None, Event::InvalidTls);
         })?;
@@ -217,10 +199,6 @@ impl Network for Observed<dyn Network> {
 
 #[async_trait]
 impl Transport for Observed<dyn Transport> {
-    async fn round_trip(&self, request: http::Request<Vec<u8>>) -> Result<Answer, HttpsError> {
-        Ok(self.exchange(request).await?)
-    }
-
     async fn exchange(&self, request: http::Request<Vec<u8>>) -> Result<Answer, TransportError> {
         let uri = request.uri();
         let https = uri.scheme_str() == Some("https");

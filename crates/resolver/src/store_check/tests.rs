@@ -4,10 +4,9 @@ use std::collections::BTreeMap;
 
 use async_trait::async_trait;
 use coffer_http::{
-    Answer, CertificateFailure, ErrorKind, HttpsError, Network, Options, TlsFailure, Transport,
-    TransportError,
+    Answer, CertificateFailure, ErrorKind, Network, Options, TlsFailure, Transport, TransportError,
 };
-use coffer_providers::contract::{Access, Cause, SecretMap, StaticEnvironment};
+use coffer_providers::contract::{Access, AccessError, Cause, SecretMap, StaticEnvironment};
 use coffer_providers::registry;
 use coffer_runtime::clock::SystemClock;
 use coffer_runtime::random::SystemRandom;
@@ -22,32 +21,20 @@ const KEYSTONE_TOKEN: &str = r#"{"token": {"expires_at": "2100-01-01T00:00:00Z",
     {"type": "key-manager", "endpoints": [{"interface": "public", "url": "https://barbican.example.com"}]}]}}"#;
 
 /// Has the Secret `good`, and forbids the Secret `private`.
-#[derive(Default)]
-struct Cluster {
-    absent: Mutex<bool>,
-}
-
-impl observe::Objects for Cluster {
-    fn take_absence(&self) -> bool {
-        std::mem::take(&mut self.absent.lock())
-    }
-}
+struct Cluster;
 
 #[async_trait]
 impl Access for Cluster {
-    async fn secret(&self, _: &str, name: &str) -> Result<Arc<SecretMap>, String> {
+    async fn secret(&self, _: &str, name: &str) -> Result<Arc<SecretMap>, AccessError> {
         match name {
             "good" => Ok(Arc::new([("k".to_owned(), CREDENTIAL.to_owned().into())].into())),
-            "private" => Err("forbidden: role not found".to_owned()),
-            _ => {
-                *self.absent.lock() = true;
-                Err(format!("there is no {name}"))
-            }
+            "private" => Err(AccessError::failed("forbidden: role not found")),
+            _ => Err(AccessError { message: format!("there is no {name}"), is_absent: true }),
         }
     }
 
-    async fn config_map(&self, _: &str, name: &str) -> Result<BTreeMap<String, String>, String> {
-        Err(format!("configmaps {name:?} not found"))
+    async fn config_map(&self, _: &str, name: &str) -> Result<BTreeMap<String, String>, AccessError> {
+        Err(AccessError::not_found("configmaps", name))
     }
 
     async fn service_account_token(
@@ -56,12 +43,12 @@ impl Access for Cluster {
         _: &str,
         _: &[String],
         _: i64,
-    ) -> Result<SecretBytes, String> {
-        Err("forbidden".to_owned())
+    ) -> Result<SecretBytes, AccessError> {
+        Err(AccessError::failed("forbidden"))
     }
 
-    async fn pod_token(&self) -> Result<SecretBytes, String> {
-        Err("only the operator's own pod can log in to this store".to_owned())
+    async fn pod_token(&self) -> Result<SecretBytes, AccessError> {
+        Err(AccessError::failed("only the operator's own pod can log in to this store"))
     }
 }
 
@@ -71,14 +58,14 @@ impl Access for Cluster {
 struct Server(u16, &'static str);
 
 impl Network for Server {
-    fn transport(&self, _: Options) -> Result<Arc<dyn Transport>, HttpsError> {
+    fn transport(&self, _: Options) -> Result<Arc<dyn Transport>, TransportError> {
         Ok(Arc::new(*self))
     }
 }
 
 #[async_trait]
 impl Transport for Server {
-    async fn round_trip(&self, request: http::Request<Vec<u8>>) -> Result<Answer, HttpsError> {
+    async fn exchange(&self, request: http::Request<Vec<u8>>) -> Result<Answer, TransportError> {
         let Self(status, body) = match request.uri().host() {
             Some("login.microsoftonline.com") => Self(200, r#"{"access_token": "t", "expires_in": 3600}"#),
             Some("keystone.example.com") => Self(201, KEYSTONE_TOKEN),
@@ -98,23 +85,19 @@ impl Transport for Server {
 struct Broken(ErrorKind);
 
 impl Network for Broken {
-    fn transport(&self, _: Options) -> Result<Arc<dyn Transport>, HttpsError> {
+    fn transport(&self, _: Options) -> Result<Arc<dyn Transport>, TransportError> {
         Ok(Arc::new(*self))
     }
 }
 
 #[async_trait]
 impl Transport for Broken {
-    async fn round_trip(&self, request: http::Request<Vec<u8>>) -> Result<Answer, HttpsError> {
-        Ok(self.exchange(request).await?)
-    }
-
     async fn exchange(&self, request: http::Request<Vec<u8>>) -> Result<Answer, TransportError> {
         if request.uri().host() == Some("login.microsoftonline.com") {
             return Server(200, "").exchange(request).await;
         }
         let message = "dns error: invalid peer certificate: UnknownIssuer".to_owned();
-        Err(TransportError::new(self.0, HttpsError::Unreachable(message)))
+        Err(TransportError::new(self.0, message))
     }
 }
 
@@ -143,7 +126,7 @@ async fn expect(
         namespace: "ns".to_owned(),
     };
     let store = json!({"metadata": {"name": "s", "namespace": "ns"}, "spec": {"provider": provider}});
-    let report = check(&config, Arc::new(Cluster::default()), &Store::parse(&store, false).unwrap()).await;
+    let report = check(&config, Arc::new(Cluster), &Store::parse(&store, false).unwrap()).await;
     let letters = report.steps.iter().map(|step| match step.status {
         Status::Passed => 'p',
         Status::Failed => 'f',
@@ -238,11 +221,9 @@ async fn the_kind_of_a_connection_error_names_the_step_whatever_its_message() {
 fn a_cause_counts_only_until_the_next_request() {
     let result = Some(Ok(observe::Response { status: 400, wants_tls: false }));
     let request = observe::Event::Request { https: true, host: "store.example.com".to_owned(), result };
-    let cause = observe::Event::Cause(Cause::Forbidden);
-    for (events, expected) in
-        [([request.clone(), cause.clone()], Status::Passed), ([cause, request], Status::Unknown)]
-    {
-        let ending = Ending::Probed(Some(ProviderError::Config("rejected".to_owned())));
+    let events = [request];
+    for (cause, expected) in [(Some(Cause::Forbidden), Status::Passed), (None, Status::Unknown)] {
+        let ending = Ending::Probed(Some(ProviderError { cause, ..ProviderError::config("rejected") }));
         let attempt =
             Attempt { provider: registry::store("aws"), events: &events, ending, ambient_credentials: false };
         assert_eq!(judge::steps(&attempt).last().map(|step| step.status), Some(expected));
@@ -309,7 +290,7 @@ fn a_passbolt_login_passes_although_the_probe_is_not_a_valid_key() {
     let attempt = Attempt {
         provider: registry::store("passbolt"),
         events: &[observe::Event::Request { https: true, host: "passbolt.example.com".to_owned(), result }],
-        ending: Ending::Probed(Some(ProviderError::Config("the key is not a UUID".to_owned()))),
+        ending: Ending::Probed(Some(ProviderError::config("the key is not a UUID"))),
         ambient_credentials: false,
     };
     assert_eq!(judge::steps(&attempt).last().map(|step| step.status), Some(Status::Passed));
@@ -327,7 +308,7 @@ fn the_advice_for_a_rejected_service_account_names_it() {
     ];
     for (provider, text) in [("vault", "system:auth-delegator"), ("conjur", "trusts this cluster")] {
         let provider = registry::store(provider);
-        let ending = Ending::Error(ProviderError::Auth("permission denied".to_owned()));
+        let ending = Ending::Error(ProviderError::auth("permission denied"));
         let steps = judge::steps(&Attempt { provider, events: &events, ending, ambient_credentials: false });
         let fix = &steps.last().unwrap().fix;
         assert!(fix.contains("ServiceAccount ns/app") && fix.contains(text), "{fix}");

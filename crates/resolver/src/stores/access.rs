@@ -7,7 +7,9 @@ use std::sync::{Arc, OnceLock};
 
 use async_trait::async_trait;
 use coffer_model::secret::Secret;
-use coffer_providers::contract::{Access, ProviderError, SecretMap, ServiceAccount};
+use coffer_providers::contract::{
+    Access, AccessError, FailureKind, ProviderError, SecretMap, ServiceAccount,
+};
 use coffer_runtime::api::{Api, ApiError, CONFIG_MAPS, ObjectKey, SECRETS, SERVICE_ACCOUNTS};
 use coffer_types::SecretBytes;
 use parking_lot::Mutex;
@@ -98,15 +100,14 @@ pub struct Recording {
     cleanup_namespace: Option<String>,
     saved: OnceLock<SavedLogin>,
     deleted: Mutex<Option<Deleted>>,
-    /// Set when a read finds no object. The store check resets it.
-    pub(crate) absent: Mutex<bool>,
+    /// Set when a read finds no object.
+    absent: Mutex<bool>,
 }
 
 /// Copies of the Secrets and ConfigMaps with which a generator logs in, by name. They let it revoke a credential after
 /// the originals are deleted.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct SavedLogin {
     /// Secrets with their data and labels.
     pub secrets: BTreeMap<String, Secret>,
@@ -156,7 +157,7 @@ impl Recording {
     /// Whether a revocation or deletion has failed with `error` because an object that it needs to log in was deleted,
     /// so that only restoring that can help.
     pub fn explains(&self, error: &ProviderError) -> bool {
-        let denied = matches!(error, ProviderError::Auth(_));
+        let denied = matches!(error, ProviderError { kind: FailureKind::Auth, .. });
         self.deleted.lock().is_some_and(|deleted| deleted == Deleted::Lost || denied)
     }
 
@@ -173,13 +174,13 @@ impl Recording {
         }
     }
 
-    async fn read_service_account(&self, namespace: &str, name: &str) -> Result<Object, String> {
+    async fn read_service_account(&self, namespace: &str, name: &str) -> Result<Object, AccessError> {
         self.unwatched.store(true, Ordering::Relaxed);
         let account =
             self.credentials.api.get::<Object>(&SERVICE_ACCOUNTS, &ObjectKey::new(namespace, name)).await;
-        let account = account.map_err(|error| error.to_string())?;
+        let account = account.map_err(AccessError::failed)?;
         account
-            .ok_or_else(|| format!("serviceaccounts {name:?} not found"))
+            .ok_or_else(|| AccessError::not_found("serviceaccounts", name))
             .inspect_err(|_| self.record_missing(namespace, Deleted::Lost))
     }
 
@@ -196,13 +197,13 @@ impl Recording {
 
 #[async_trait]
 impl Access for Recording {
-    async fn secret(&self, namespace: &str, name: &str) -> Result<Arc<SecretMap>, String> {
+    async fn secret(&self, namespace: &str, name: &str) -> Result<Arc<SecretMap>, AccessError> {
         let key = ObjectKey::new(namespace, name);
         let found = self.credentials.read(&key).await;
         // A failed read is recorded like an absent Secret, so that its creation is noticed.
         let version = found.iter().flatten().map(|(version, _)| version.clone()).next();
         self.read.lock().insert(key.clone(), version.unwrap_or_default());
-        if let Some((_, data)) = found.map_err(|error| error.to_string())? {
+        if let Some((_, data)) = found.map_err(AccessError::failed)? {
             return Ok(data);
         }
 
@@ -210,10 +211,10 @@ impl Access for Recording {
         let last = last.filter(|_| self.cleanup_namespace.as_deref() == Some(namespace));
         let last = last.or_else(|| Some(Arc::new(self.saved(namespace)?.secrets.get(name)?.data.clone())));
         self.record_missing(namespace, if last.is_some() { Deleted::Copied } else { Deleted::Lost });
-        last.ok_or_else(|| format!("secrets {name:?} not found"))
+        last.ok_or_else(|| AccessError::not_found("secrets", name))
     }
 
-    async fn config_map(&self, namespace: &str, name: &str) -> Result<BTreeMap<String, String>, String> {
+    async fn config_map(&self, namespace: &str, name: &str) -> Result<BTreeMap<String, String>, AccessError> {
         self.unwatched.store(true, Ordering::Relaxed);
         #[derive(Deserialize)]
         struct ConfigMap {
@@ -222,11 +223,11 @@ impl Access for Recording {
         }
         let key = ObjectKey::new(namespace, name);
         let map: Option<ConfigMap> =
-            self.credentials.api.get(&CONFIG_MAPS, &key).await.map_err(|error| error.to_string())?;
+            self.credentials.api.get(&CONFIG_MAPS, &key).await.map_err(AccessError::failed)?;
         let data = map.map(|map| map.data.unwrap_or_default());
         *self.absent.lock() |= data.is_none();
         let data = data.or_else(|| self.saved(namespace)?.config_maps.get(name).cloned());
-        data.ok_or_else(|| format!("configmaps {name:?} not found"))
+        data.ok_or_else(|| AccessError::not_found("configmaps", name))
             .inspect_err(|_| self.record_missing(namespace, Deleted::Lost))
     }
 
@@ -236,7 +237,7 @@ impl Access for Recording {
         name: &str,
         audiences: &[String],
         seconds: i64,
-    ) -> Result<SecretBytes, String> {
+    ) -> Result<SecretBytes, AccessError> {
         self.unwatched.store(true, Ordering::Relaxed);
         let mut body = json!({
             "apiVersion": "authentication.k8s.io/v1", "kind": "TokenRequest",
@@ -247,58 +248,60 @@ impl Access for Recording {
         }
 
         let key = ObjectKey::new(namespace, name);
-        let response: Json = self
-            .credentials
-            .api
-            .create(&SERVICE_ACCOUNTS, &key, "token", &body, "")
-            .await
-            .inspect_err(|error| {
-                // A terminating namespace issues no tokens.
-                if matches!(error.code, 403 | 404) {
-                    self.record_missing(namespace, Deleted::Lost);
-                    *self.absent.lock() = error.code == 404;
-                }
-            })
-            .map_err(|error| error.to_string())?;
+        let response: Json =
+            self.credentials.api.create(&SERVICE_ACCOUNTS, &key, "token", &body, "").await.map_err(
+                |error| {
+                    // A terminating namespace issues no tokens.
+                    if matches!(error.code, 403 | 404) {
+                        self.record_missing(namespace, Deleted::Lost);
+                        *self.absent.lock() = error.code == 404;
+                    }
+                    AccessError { is_absent: error.code == 404, message: error.to_string() }
+                },
+            )?;
         match response["status"]["token"].as_str() {
             Some(token) => Ok(SecretBytes::from(token.to_owned())),
-            None => Err("the answer holds no token".to_owned()),
+            None => Err(AccessError::failed("the answer holds no token")),
         }
     }
 
-    async fn secret_labels(&self, namespace: &str, name: &str) -> Result<BTreeMap<String, String>, String> {
+    async fn secret_labels(
+        &self,
+        namespace: &str,
+        name: &str,
+    ) -> Result<BTreeMap<String, String>, AccessError> {
         // Records the version, so that a change of labels replaces the connection.
         self.secret(namespace, name).await?;
         let secret = self.credentials.api.get::<Object>(&SECRETS, &ObjectKey::new(namespace, name)).await;
-        let secret = secret.map_err(|error| error.to_string())?;
+        let secret = secret.map_err(AccessError::failed)?;
         let saved = || self.saved(namespace)?.secrets.get(name)?.metadata.labels.clone();
         secret
             .map(|it| it.metadata.labels)
             .or_else(saved)
-            .ok_or_else(|| format!("secrets {name:?} not found"))
+            .ok_or_else(|| AccessError::not_found("secrets", name))
     }
 
     async fn service_account_labels(
         &self,
         namespace: &str,
         name: &str,
-    ) -> Result<BTreeMap<String, String>, String> {
+    ) -> Result<BTreeMap<String, String>, AccessError> {
         Ok(self.read_service_account(namespace, name).await?.metadata.labels)
     }
 
-    async fn service_account(&self, namespace: &str, name: &str) -> Result<ServiceAccount, String> {
+    async fn service_account(&self, namespace: &str, name: &str) -> Result<ServiceAccount, AccessError> {
         let Object { metadata, secrets } = self.read_service_account(namespace, name).await?;
         let secrets = secrets.into_iter().map(|secret| secret.name).collect();
         Ok(ServiceAccount { annotations: metadata.annotations, secrets })
     }
 
-    async fn pod_token(&self) -> Result<SecretBytes, String> {
+    async fn pod_token(&self) -> Result<SecretBytes, AccessError> {
         if !self.credentials.pod_token {
-            return Err("only the operator's own pod can log in to this store".to_owned());
+            return Err(AccessError::failed("only the operator's own pod can log in to this store"));
         }
         self.unwatched.store(true, Ordering::Relaxed);
         let read = tokio::fs::read_to_string(POD_TOKEN).await;
-        let text = read.map_err(|error| format!("cannot read {POD_TOKEN}: {error}"))?;
+        let text = read.map_err(|error| AccessError::failed(format!("cannot read {POD_TOKEN}: {error}")))?;
         Ok(SecretBytes::from(text.trim().to_owned()))
     }
 }

@@ -15,8 +15,8 @@ use coffer_model::eso::store::StoreKey;
 use coffer_providers::budget::Pool;
 use coffer_providers::client::Pauses;
 use coffer_providers::contract::{
-    Address, Ambient, Author, Calls, Context, Destination, Found, Leftover, Provider, ProviderContext,
-    ProviderError, Push, PushRef, Receipt, RetrySettings, Scope, SecretWriter, SecretsClient,
+    Address, Ambient, Author, Calls, Destination, Found, Leftover, Provider, ProviderContext, ProviderError,
+    Push, PushRef, Receipt, RetrySettings, Scope, SecretWriter, SecretsClient, Services,
 };
 use coffer_runtime::api::ObjectKey;
 use coffer_runtime::queue::core::backoff;
@@ -272,10 +272,9 @@ impl Connections {
         &self,
         store: &'a Store,
     ) -> Result<(Arc<dyn Provider>, &'a serde_json::Value), ProviderError> {
-        let (key, spec) =
-            store.provider.as_ref().map_err(|error| ProviderError::Config(error.clone().into()))?;
+        let (key, spec) = store.provider.as_ref().map_err(|error| ProviderError::config(error.clone()))?;
         let provider = self.provider_by_key(key).cloned().ok_or_else(|| {
-            ProviderError::Config(coffer_providers::catalog::unregistered(key, &store.key.name))
+            ProviderError::config(coffer_providers::catalog::unregistered(key, &store.key.name))
         })?;
         Ok((provider, spec))
     }
@@ -371,12 +370,12 @@ impl Connections {
 
     async fn writer_of(&self, store: &Store, connection: Connection) -> Result<Writable, ProviderError> {
         let writer = connection.writer.clone().ok_or_else(|| {
-            ProviderError::Config(format!("the {} provider is read-only", connection.provider.key()))
+            ProviderError::config(format!("the {} provider is read-only", connection.provider.key()))
         })?;
         let reader = connection.client.clone();
         let permission = match &self.write_check {
             Some(check) => {
-                check.check(store).await.map_err(|hold| ProviderError::Retryable(hold.to_string()))
+                check.check(store).await.map_err(|hold| ProviderError::retryable(hold.to_string()))
             }
             None => Ok(()),
         };
@@ -414,7 +413,7 @@ impl Connections {
         pauses: Pauses,
     ) -> (Arc<Recording>, ProviderContext) {
         let recording = Arc::new(recording);
-        let base = Context {
+        let base = Services {
             access: recording.clone(),
             clock: self.clock.clone(),
             random: self.random.clone(),
@@ -525,7 +524,6 @@ impl Connections {
 }
 
 /// The reader and the writer of one connection. The reader bypasses the shared reads.
-#[non_exhaustive]
 pub struct Writable {
     /// Reads the store directly.
     pub reader: Arc<dyn SecretsClient>,

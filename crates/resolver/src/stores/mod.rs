@@ -2,7 +2,6 @@
 
 pub(crate) mod access;
 mod connections;
-pub mod reader;
 pub(crate) mod reads;
 mod store;
 mod usage;

@@ -36,7 +36,6 @@ const FAILURE_KEPT: Duration = Duration::from_secs(900);
 
 /// How recent a cached result of a store read has to be for a caller to accept it.
 #[derive(Debug, Clone, Copy)]
-#[non_exhaustive]
 pub struct Freshness {
     /// The age of the oldest acceptable read. With zero, only a read that begins from now on counts, and earlier
     /// failures are ignored too.
@@ -68,8 +67,8 @@ impl Freshness {
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) enum ReadKey {
     Key(RemoteKey),
-    /// The read of a key that may be absent. A provider reports more errors as absence for it, so it is not shared with
-    /// the reads of required keys.
+    /// The read of a key that may be absent. Its absence causes no back-off, so it is not shared with the reads of
+    /// required keys.
     OptionalKey(RemoteKey),
     Find(Find),
 }
@@ -297,7 +296,7 @@ mod tests {
                 calls.fetch_add(1, Ordering::SeqCst);
                 tokio::task::yield_now().await;
                 let document = ReadResult::Document(Document::new(SecretBytes::from("x".to_owned())), None);
-                if found { Ok(document) } else { Err(ProviderError::NotFound) }
+                if found { Ok(document) } else { Err(ProviderError::not_found()) }
             };
             self.reads
                 .get(connection, read_key, Freshness::within(Duration::from_millis(max_age)), read)

@@ -53,7 +53,7 @@ const SITE_MAX_AGE: Duration = Duration::from_secs(2);
 const CONCURRENT: usize = 8;
 
 /// The controller's scope and limits.
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub struct Settings {
     /// The namespace, or "" for all.
     pub namespace: String,
@@ -65,12 +65,6 @@ pub struct Settings {
     pub interval: Duration,
     /// The minimum time between two restarts of one workload.
     pub cooldown: Duration,
-}
-
-/// The optional settings of the restart controller, which [`run_with`] takes besides [`Settings`].
-#[derive(Clone)]
-#[non_exhaustive]
-pub struct Controls {
     /// Whether changes of ConfigMaps cause restarts too.
     pub config_maps: bool,
     /// Whether new versions in the mounts of the Secrets Store CSI driver cause restarts too.
@@ -96,9 +90,14 @@ pub struct Controls {
     pub listener: Option<Listener>,
 }
 
-impl Default for Controls {
+impl Default for Settings {
     fn default() -> Self {
         Self {
+            namespace: String::new(),
+            unannotated: false,
+            delay: Duration::ZERO,
+            interval: Duration::ZERO,
+            cooldown: Duration::ZERO,
             config_maps: false,
             csi: false,
             evict: false,
@@ -114,22 +113,11 @@ impl Default for Controls {
     }
 }
 
-/// Runs the controller like [`run_with`], with the default [`Controls`].
+/// Runs the controller, which restarts stale workloads, until `stop` is cancelled.
 pub fn run(
     client: Client,
     options: Options,
     settings: Settings,
-    stop: CancellationToken,
-) -> BoxFuture<'static, ()> {
-    run_with(client, options, settings, Controls::default(), stop)
-}
-
-/// Runs the controller, which restarts stale workloads, until `stop` is cancelled.
-pub fn run_with(
-    client: Client,
-    options: Options,
-    settings: Settings,
-    controls: Controls,
     stop: CancellationToken,
 ) -> BoxFuture<'static, ()> {
     Box::pin(async move {
@@ -141,25 +129,25 @@ pub fn run_with(
         // work.
         let policy = Policy {
             keeps_windows: true,
-            evict: controls.evict,
-            max_parallel: controls.max_parallel,
-            probation: controls.probation,
+            evict: settings.evict,
+            max_parallel: settings.max_parallel,
+            probation: settings.probation,
             delay: settings.delay,
             cooldown: settings.cooldown,
             interval: settings.interval,
             ..Policy::default()
         };
         let mut engine = Engine::new(api.clone(), clock.clone(), policy);
-        engine.trusted_namespaces = controls.trusted_namespaces.clone();
-        engine.outages = Some(Outages::new("restart", clock.clone()).exported(&controls.metrics));
+        engine.trusted_namespaces = settings.trusted_namespaces.clone();
+        engine.outages = Some(Outages::new("restart", clock.clone()).exported(&settings.metrics));
 
         // Each `Outages` tracks one kind of request that keeps failing. A round reconciles the namespaces that are
         // `due`.
         let restarter = Restarter {
-            notices: Notices::new(recorder, controls.listener.clone(), &controls.metrics),
-            watch_outages: Outages::grouped("restart-watch", clock.clone()).exported(&controls.metrics),
+            notices: Notices::new(recorder, settings.listener.clone(), &settings.metrics),
+            watch_outages: Outages::grouped("restart-watch", clock.clone()).exported(&settings.metrics),
             rollout_outages: Outages::new("restart-watch", clock.clone()),
-            round_outages: Outages::grouped("restart-round", clock).exported(&controls.metrics),
+            round_outages: Outages::grouped("restart-round", clock).exported(&settings.metrics),
             caches: Mutex::default(),
             due: Mutex::default(),
             wake: Notify::new(),
@@ -167,7 +155,6 @@ pub fn run_with(
             api,
             options,
             settings,
-            controls,
         };
         // `writer` sends the Kubernetes events that `recorder` queues.
         let work = async { tokio::join!(watches::run(&restarter), restarter.repeat_rounds(engine)) };
@@ -180,7 +167,6 @@ struct Restarter {
     api: Api,
     options: Options,
     settings: Settings,
-    controls: Controls,
     notices: Notices,
     watch_outages: Outages,
     /// The failures of the watch of Argo Rollouts. They are only logged, because a role without Rollouts is no

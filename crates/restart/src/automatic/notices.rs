@@ -17,7 +17,6 @@ use crate::symptoms::START_UP;
 
 /// What has happened to a workload. Each name is also the reason of an event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
-#[non_exhaustive]
 pub enum Reason {
     /// Its restart has begun.
     Restarted,
@@ -51,7 +50,6 @@ impl Reason {
 
 /// One step of an automatic restart. It contains no secret value.
 #[derive(Debug, Clone, Serialize)]
-#[non_exhaustive]
 pub struct Notice {
     /// What has happened.
     pub reason: Reason,

@@ -12,7 +12,7 @@ use coffer_inventory::object::Object;
 use coffer_inventory::secret::Secret;
 use coffer_inventory::workload::Controller;
 use coffer_inventory::workload::reloader::{Choice, Marks};
-use coffer_runtime::api::{ApiError, NAMESPACES, ObjectKey};
+use coffer_runtime::api::{ApiError, NAMESPACES, ObjectKey, PODS};
 
 use super::Restarter;
 use crate::annotation::Annotation;
@@ -39,7 +39,7 @@ struct Cached {
 impl Restarter {
     /// The kinds whose changes cause restarts.
     pub(super) fn kinds(&self) -> &'static [InputKind] {
-        match (self.controls.config_maps, self.controls.csi) {
+        match (self.settings.config_maps, self.settings.csi) {
             (false, false) => &[InputKind::Secret],
             (false, true) => &[InputKind::Secret, InputKind::ProviderClass],
             (true, false) => &InputKind::ALL,
@@ -66,7 +66,7 @@ impl Restarter {
     /// is marked as causing no restarts.
     pub(super) fn content(&self, object: &Secret) -> Content {
         let mut content = Content::new(object);
-        content.marks.is_ignored |= self.controls.input_selector.as_ref().is_some_and(|selector| {
+        content.marks.is_ignored |= self.settings.input_selector.as_ref().is_some_and(|selector| {
             !selector.matches_with(|key| object.metadata.labels.as_ref()?.get(key).map(String::as_str))
         });
         content
@@ -184,7 +184,7 @@ impl Restarter {
     }
 
     async fn selects(&self, namespace: &str) -> Result<bool, ApiError> {
-        let Some(selector) = &self.controls.namespace_selector else { return Ok(true) };
+        let Some(selector) = &self.settings.namespace_selector else { return Ok(true) };
         let found = self.api.get::<Object>(&NAMESPACES, &ObjectKey::new("", namespace)).await?;
         Ok(found.is_some_and(|it| selector.matches_with(|key| it.metadata.labels[key].as_str())))
     }
@@ -202,11 +202,8 @@ impl Restarter {
             kinds::CONTROLLERS.into_iter().filter(|kind| workloads.iter().any(|it| it.resource == *kind)),
         );
         // The name of a pod's ReplicaSet shows its Deployment, but not its Argo Rollout.
-        let owned: &[_] = if used.contains(&kinds::ROLLOUTS) {
-            &[kinds::PODS, kinds::REPLICA_SETS]
-        } else {
-            &[kinds::PODS]
-        };
+        let owned: &[_] =
+            if used.contains(&kinds::ROLLOUTS) { &[PODS, kinds::REPLICA_SETS] } else { &[PODS] };
 
         let mut lists = Vec::new();
         if FEW < workloads.len() || workloads.iter().any(|it| it.selector.is_empty()) {

@@ -115,7 +115,7 @@ impl Restarter {
     /// Calls `edit` on the cache of `namespace`, unless that namespace is ignored. A cache that ends up empty is
     /// removed.
     fn cache(&self, namespace: &str, edit: impl FnOnce(&mut Cache)) {
-        if !self.controls.ignored_namespaces.contains(namespace) {
+        if !self.settings.ignored_namespaces.contains(namespace) {
             let mut caches = self.caches.lock();
             let cache = caches.entry(namespace.to_owned()).or_default();
             edit(cache);

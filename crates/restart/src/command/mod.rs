@@ -17,7 +17,7 @@ use coffer_inventory::verdict::Verdict;
 use coffer_inventory::{kinds, text};
 use coffer_lang::label_selector::LabelSelector;
 use coffer_model::ObjectRef;
-use coffer_runtime::api::{Api, ApiError, ObjectKey};
+use coffer_runtime::api::{Api, ApiError, ObjectKey, PODS};
 use coffer_types::time::Timestamp;
 use futures::future::BoxFuture;
 use kube::{Client, Error};
@@ -43,7 +43,6 @@ const HINDRANCE_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// What [`roll`] restarts, and how.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct Request {
     /// The namespace, or "" for all.
     pub namespace: String,
@@ -99,7 +98,6 @@ impl Default for Request {
 
 /// The result of [`roll`].
 #[derive(Debug, Clone, Serialize)]
-#[non_exhaustive]
 pub struct Reports {
     /// The worst verdict of `items`.
     pub verdict: Verdict,
@@ -475,5 +473,5 @@ pub(crate) async fn inventory(client: &Client, options: &Options, namespace: &st
 pub(crate) fn complete(inventory: &Inventory) -> Result<(), String> {
     let failed =
         inventory.searched.iter().find(|it| it.result == SearchResult::Failed).map(|it| it.message.as_str());
-    inventory.failure(&kinds::PODS).or(failed).map_or(Ok(()), |why| Err(why.to_owned()))
+    inventory.failure(&PODS).or(failed).map_or(Ok(()), |why| Err(why.to_owned()))
 }

@@ -108,7 +108,7 @@ async fn a_halt_is_shown_with_its_override_and_ends_when_the_database_returns() 
     );
     assert_eq!(change.fix, "coffer restart -n n secret/db --exclude Deployment/a --wait");
 
-    let metrics = run.controls.metrics.render();
+    let metrics = run.settings.metrics.render();
     for sample in [
         r#"restarts_total{namespace="n",workload="Deployment/a"} 1"#,
         r#"workload="Deployment/b",phase="halted"} 1"#,

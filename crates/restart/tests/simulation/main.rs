@@ -13,7 +13,7 @@ mod server;
 use std::sync::Arc;
 use std::time::Duration;
 
-use coffer_restart::automatic::{self, Controls, Settings};
+use coffer_restart::automatic::{self, Settings};
 use coffer_restart::{Options, Request, roll};
 use coffer_sim::clock::SimClock;
 use coffer_sim::random::SeededRandom;
@@ -52,7 +52,7 @@ struct Run {
     clock: SimClock,
     drivers: Vec<Driver>,
     tasks: Vec<AbortOnDropHandle<()>>,
-    controls: Controls,
+    settings: Settings,
     serial: u64,
 }
 
@@ -74,16 +74,22 @@ impl Run {
         let log = server.clone();
         let listener: automatic::Listener =
             Arc::new(move |it| log.lock().note(format!("{:?} {}: {}", it.reason, it.workload, it.message)));
-        let mut controls = Controls::default();
-        controls.evict = true;
-        controls.listener = Some(listener);
+        let [delay, interval, cooldown] = [10, 5, 60].map(Duration::from_secs);
+        let settings = Settings {
+            delay,
+            interval,
+            cooldown,
+            evict: true,
+            listener: Some(listener),
+            ..Settings::default()
+        };
 
         let mut run = Self {
             server,
             clock: SimClock::default(),
             drivers: drivers.to_vec(),
             tasks: Vec::new(),
-            controls,
+            settings,
             serial: 0,
         };
         for secret in [DB, API, TWIN, COPY] {
@@ -117,22 +123,16 @@ impl Run {
         let client = server::client(&self.server);
         let options = self.options();
         let server = self.server.clone();
-        let [delay, interval, cooldown] = [10, 5, 60].map(Duration::from_secs);
-        let settings = Settings { namespace: String::new(), unannotated: false, delay, interval, cooldown };
         let mut request = Request::default();
         request.inputs = None;
         request.evict = true;
         request.wait = true;
-        request.probation = self.controls.probation;
+        request.probation = self.settings.probation;
 
         AbortOnDropHandle::new(match driver {
-            Driver::Controller => tokio::spawn(automatic::run_with(
-                client,
-                options,
-                settings,
-                self.controls.clone(),
-                CancellationToken::new(),
-            )),
+            Driver::Controller => {
+                tokio::spawn(automatic::run(client, options, self.settings.clone(), CancellationToken::new()))
+            }
             Driver::Command => tokio::spawn(async move {
                 loop {
                     roll(&client, &request, &options, &mut |line| server.lock().note(line)).await.unwrap();
@@ -260,7 +260,7 @@ async fn history(seed: u64, mistake: Option<Mistake>) -> Run {
 
     let mut run = Run::new(drivers[usize::try_from(seed % 3).unwrap()], workloads.into());
     if mistake == Some(Mistake::NoProbation) {
-        run.controls.probation = Duration::ZERO;
+        run.settings.probation = Duration::ZERO;
     }
     {
         let mut server = run.server.lock();

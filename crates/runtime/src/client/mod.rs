@@ -47,7 +47,6 @@ pub struct Sources {
 
 /// Why no cluster could be selected. Never contains credentials.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum ConfigError {
     /// No kubeconfig exists at these paths, and the process is not in a pod.
     #[error("no kubeconfig was found at {0}")]

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coffer_http::tls::{Trust, client_config};
-use coffer_http::{HttpsError, Lifetime, Proxies, Tls};
+use coffer_http::{Lifetime, Proxies, Tls, TransportError};
 use parking_lot::Mutex;
 
 use super::Config;
@@ -36,14 +36,13 @@ pub(super) struct Connection {
 }
 
 impl Pool {
-    pub(super) fn new(config: &Config, tls: &Tls) -> Result<Self, HttpsError> {
+    pub(super) fn new(config: &Config, tls: &Tls) -> Result<Self, TransportError> {
         let name = &config.cluster.tls_server_name;
         let mut trust = if config.cluster.insecure_skip_tls_verify {
             Trust::insecure()
         } else {
-            Trust::new(tls.authority.as_deref()).map_err(|_| {
-                HttpsError::Invalid("the certificate authority has no PEM certificate".to_owned())
-            })?
+            Trust::new(tls.authority.as_deref())
+                .map_err(|_| TransportError::invalid("the certificate authority has no PEM certificate"))?
         };
 
         let mut url = config.server.clone();
@@ -71,7 +70,7 @@ impl Pool {
 
     /// Returns a connection to the API server that has room for another request, or creates one. Connections that have
     /// failed, or are too old at the monotonic time `now`, are dropped first.
-    pub(super) fn connection(&self, is_watch: bool, now: Duration) -> Result<Connection, HttpsError> {
+    pub(super) fn connection(&self, is_watch: bool, now: Duration) -> Result<Connection, TransportError> {
         let mut connections = self.connections.lock();
         connections.retain(|connection| {
             if connection.has_watched {
@@ -100,7 +99,7 @@ impl Pool {
     }
 
     /// Returns a client for one WebSocket, which needs an HTTP/1.1 connection of its own.
-    pub(super) fn upgrading_client(&self, now: Duration) -> Result<Connection, HttpsError> {
+    pub(super) fn upgrading_client(&self, now: Duration) -> Result<Connection, TransportError> {
         let mut tls = self.tls.clone();
         tls.alpn_protocols = vec![b"http/1.1".to_vec()];
         Ok(Connection {

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use coffer_http::HttpsError;
+use coffer_http::TransportError;
 use coffer_types::time::Clock;
 use futures::StreamExt;
 use futures::stream::BoxStream;
@@ -196,7 +196,7 @@ impl Transport {
         // The extensions carry the connection of an upgrade.
         let extensions = std::mem::take(received.extensions_mut());
         if status.is_redirection() {
-            return Err(HttpsError::Redirect(status.as_u16()).into());
+            return Err(TransportError::redirect(status.as_u16()).into());
         }
 
         // The stream owns `client`, because the pool counts its clones to know how many requests use the connection.
@@ -235,7 +235,7 @@ impl Transport {
                 if !self.is_silent.swap(true, Ordering::Relaxed) {
                     tracing::warn!(server = self.config.url(), "the API server stopped responding");
                 }
-                Err(HttpsError::TimedOut(self.config.silence.as_secs().max(1)).into())
+                Err(TransportError::timed_out(self.config.silence.as_secs().max(1)).into())
             }
         }
     }

@@ -10,7 +10,6 @@
 
 mod position;
 mod reflector;
-mod released;
 #[cfg(test)]
 mod tests;
 
@@ -39,7 +38,6 @@ const METADATA: &str = "application/json;as=PartialObjectMetadata;g=meta.k8s.io;
 
 /// What a list and watch reports to its consumer: an object, or a change in the health of the watch.
 #[derive(Debug)]
-#[non_exhaustive]
 pub enum Update<K> {
     /// A listed or changed object. Each list begins with [`Event::Init`], and is complete only after
     /// [`Event::InitDone`].
@@ -72,10 +70,6 @@ impl<K> Update<K> {
 pub trait Watchable: kube::Resource + Clone + DeserializeOwned + Send + 'static {}
 
 impl<K: kube::Resource + Clone + DeserializeOwned + Send + 'static> Watchable for K {}
-
-/// A stream of lists and changes. Each list begins with [`Event::Init`], and is complete only after
-/// [`Event::InitDone`].
-pub type Events<K> = BoxStream<'static, watcher::Result<Event<K>>>;
 
 /// A type that can stand for the objects of any resource.
 pub trait Listed:

@@ -27,7 +27,6 @@ struct Run {
 /// A note that a reconcile leaves about itself, so that the metrics count it correctly as an error or not. It does not
 /// affect when the key runs again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum Remark {
     /// The reconcile read from a cache that was behind, so its retry does not count as an error.
     Stale,

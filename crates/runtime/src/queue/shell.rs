@@ -46,7 +46,6 @@ pub struct Work<K> {
 
 /// The state of a queue that is being run, for probes and metrics.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct QueueStatus {
     /// How many keys are ready and wait for their turn.
     pub depth: usize,

@@ -4,14 +4,14 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use async_trait::async_trait;
+use coffer_auth::authn::{FrontProxy, JwtIssuers, TokenAuthenticator, TokenFile, TokenUser, X509};
+use coffer_auth::authz::{Abac, Authorizers};
 use coffer_config::authentication::{self, AuthenticationConfiguration, OidcFlags};
 use coffer_config::authorization::{self, AuthorizationConfiguration};
 use coffer_http::tls::Bundle;
 
 use super::reload::Target;
 use super::{Services, Stat};
-use crate::authn::{FrontProxy, JwtIssuers, TokenAuthenticator, TokenFile, TokenUser, X509};
-use crate::authz::{Abac, Authorizers};
 
 /// Puts a changed `--authorization-config` file into effect, by replacing the authorizers.
 pub(super) struct AuthorizationFile {

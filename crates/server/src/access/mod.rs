@@ -1,4 +1,4 @@
-//! Authentication and authorization that depend on other services or on files that are reloaded.
+//! The settings of authentication and authorization, and the reloading of the files that they come from.
 
 mod files;
 mod reload;
@@ -8,7 +8,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-pub use coffer_auth::outbound::Services;
+use coffer_auth::authn::{
+    FrontProxy, JwtIssuers, TokenAuthenticator, TokenCache, TokenFile, TokenWebhook, X509, trust,
+};
+use coffer_auth::authz::{Abac, Authorizers, Mode};
+use coffer_auth::outbound::Services;
+use coffer_auth::ports::Objects;
+use coffer_auth::tokens::cleanup::LegacyTokenCleaner;
 use coffer_config::authentication::{Anonymous, AuthenticationConfiguration, OidcFlags};
 use coffer_config::authorization::AuthorizationConfiguration;
 use coffer_types::Status;
@@ -18,15 +24,9 @@ use futures::future::join_all;
 use self::files::{AuthenticationFile, AuthorizationFile, CaFile, OidcCaFile, StaticTokens};
 pub use self::reload::LoadedFile;
 use self::reload::{AUTHENTICATION_METRICS, AUTHORIZATION_METRICS, Reloader};
-use crate::authn::{
-    FrontProxy, JwtIssuers, TokenAuthenticator, TokenCache, TokenFile, TokenWebhook, X509, trust,
-};
-use crate::authz::{Abac, Authorizers};
 use crate::controllers::root_ca::Verifies;
-use crate::ports::Objects;
-use crate::security::SecurityConfig;
 use crate::serve::tls::ServerCertificate;
-use crate::tokens::cleanup::LegacyTokenCleaner;
+use crate::service_addresses::Range;
 
 const PUBLISH_INTERVAL: Duration = Duration::from_secs(60);
 const CLEANUP_INTERVAL: Duration = Duration::from_secs(24 * 60 * 60);
@@ -39,9 +39,33 @@ const QUIET_RETRIES: Duration = Duration::from_secs(5);
 /// Returns whether a path is a regular file.
 pub type Stat = fn(&str) -> Result<bool, String>;
 
-/// The settings and reloadable files that extend a [`SecurityConfig`]. The default adds nothing.
-#[derive(Default)]
-pub struct Access {
+/// The security settings that come from flags and the files that they name.
+pub struct SecurityConfig {
+    /// The PEM of `--client-ca-file`. Without it, client certificates are ignored.
+    pub client_ca: Option<Vec<u8>>,
+    /// `--enable-bootstrap-token-auth`: whether the bootstrap tokens in `kube-system` are accepted.
+    pub bootstrap_tokens: bool,
+    /// `--anonymous-auth`: which requests without credentials run as `system:anonymous`.
+    pub anonymous: Anonymous,
+    /// `--service-account-issuer`. New tokens name the first issuer, and tokens of all of them are accepted.
+    pub issuers: Vec<String>,
+    /// `--api-audiences`. If it is empty, the issuers are the audiences.
+    pub api_audiences: Vec<String>,
+    /// PEM of the key that signs service account tokens.
+    pub signing_key: Vec<u8>,
+    /// The PEMs of further keys that verify tokens (`--service-account-key-file`).
+    pub verification_keys: Vec<Vec<u8>>,
+    /// `--service-account-extend-token-expiration`: whether the tokens that are projected into pods get a longer
+    /// lifetime than requested.
+    pub extend_expiration: bool,
+    /// Host and port under which clients reach the server.
+    pub external_address: String,
+    /// PEM of the CA that pods verify the server with.
+    pub root_ca: String,
+    /// Whether the server binds pods without a node to a ready node, in place of a scheduler.
+    pub bind_pods: bool,
+    /// The range of the cluster IPs of Services (`--service-cluster-ip-range`).
+    pub service_range: Range,
     /// `--service-account-max-token-expiration`: the longest lifetime that a TokenRequest is granted.
     pub max_token_expiration: Option<Duration>,
     /// `--service-account-jwks-uri`: the URL of the token-verifying keys that OpenID discovery announces instead of the
@@ -52,18 +76,55 @@ pub struct Access {
     pub legacy_token_period: Option<Duration>,
     pub(crate) only_upstream_roles: bool,
     pub(crate) namespace_deletion_delay: Duration,
-    pub(crate) authorizers: Option<Arc<ArcSwap<Authorizers>>>,
-    pub(crate) anonymous: Option<Anonymous>,
-    pub(crate) client_ca: Option<Arc<X509>>,
+    pub(crate) authorizers: Arc<ArcSwap<Authorizers>>,
+    /// Replaces `client_ca` if that comes from a file.
+    pub(crate) reloaded_client_ca: Option<Arc<X509>>,
     pub(crate) front_proxy: Option<FrontProxy>,
     pub(crate) verifies_server: Option<Verifies>,
     pub(crate) static_tokens: Option<StaticTokens>,
-    issuers: Option<Arc<ArcSwap<JwtIssuers>>>,
+    jwt_issuers: Option<Arc<ArcSwap<JwtIssuers>>>,
     token_webhook: Option<Arc<dyn TokenAuthenticator>>,
     reloaders: Vec<Reloader>,
 }
 
-impl Access {
+impl SecurityConfig {
+    /// Returns the settings of a single-node cluster. `ca` verifies both clients and the server, the Node and RBAC
+    /// authorizers are on, and the server binds pods itself.
+    pub fn of(ca: &[u8], signing_key: &[u8], issuer: &str, external_address: &str) -> Self {
+        Self {
+            client_ca: Some(ca.to_vec()),
+            bootstrap_tokens: false,
+            anonymous: Anonymous { enabled: true, paths: Vec::new() },
+            issuers: vec![issuer.to_owned()],
+            api_audiences: Vec::new(),
+            signing_key: signing_key.to_vec(),
+            verification_keys: Vec::new(),
+            extend_expiration: true,
+            external_address: external_address.to_owned(),
+            root_ca: String::from_utf8_lossy(ca).into_owned(),
+            bind_pods: true,
+            service_range: Range::default(),
+            max_token_expiration: None,
+            jwks_uri: None,
+            legacy_token_period: None,
+            only_upstream_roles: false,
+            namespace_deletion_delay: Duration::ZERO,
+            authorizers: Arc::new(ArcSwap::from_pointee(Authorizers::of(&[Mode::Node, Mode::Rbac]))),
+            reloaded_client_ca: None,
+            front_proxy: None,
+            verifies_server: None,
+            static_tokens: None,
+            jwt_issuers: None,
+            token_webhook: None,
+            reloaders: Vec::new(),
+        }
+    }
+
+    /// The audiences for which this server accepts tokens.
+    pub fn audiences(&self) -> &[String] {
+        if self.api_audiences.is_empty() { &self.issuers } else { &self.api_audiences }
+    }
+
     /// Sets the authorizers. If they come from a file, it is reloaded.
     pub async fn set_authorization(
         &mut self,
@@ -75,7 +136,7 @@ impl Access {
         let abac = abac.map(Arc::new);
         let current =
             Arc::new(ArcSwap::from_pointee(Authorizers::load(&initial, abac.as_ref(), services).await?));
-        self.authorizers = Some(current.clone());
+        self.authorizers = current.clone();
         if let Some((file, stat)) = file {
             let target = AuthorizationFile { initial, current, abac, stat, services: services.clone() };
             self.reloaders.push(Reloader::new(file, target).with_metrics(AUTHORIZATION_METRICS, services));
@@ -88,16 +149,17 @@ impl Access {
         &mut self,
         initial: AuthenticationConfiguration,
         file: Option<LoadedFile>,
-        security: &SecurityConfig,
         services: &Services,
     ) -> Result<(), String> {
-        let audiences = security.audiences().to_vec();
+        let audiences = self.audiences().to_vec();
         let current =
             Arc::new(ArcSwap::from_pointee(JwtIssuers::new(&initial.jwt, audiences.clone(), services)?));
-        self.issuers = Some(current.clone());
-        self.anonymous.clone_from(&initial.anonymous);
+        self.jwt_issuers = Some(current.clone());
+        if let Some(anonymous) = &initial.anonymous {
+            self.anonymous.clone_from(anonymous);
+        }
         if let Some(file) = file {
-            let reserved = security.issuers.clone();
+            let reserved = self.issuers.clone();
             let target =
                 AuthenticationFile { initial, current, reserved, audiences, services: services.clone() };
             self.reloaders.push(Reloader::new(file, target).with_metrics(AUTHENTICATION_METRICS, services));
@@ -106,33 +168,24 @@ impl Access {
     }
 
     /// Reloads the CA of the issuer that `flags` describe. Call it after [`Self::set_authentication`].
-    pub fn reload_oidc_ca(
-        &mut self,
-        flags: OidcFlags,
-        file: LoadedFile,
-        security: &SecurityConfig,
-        services: &Services,
-    ) {
-        let Some(current) = self.issuers.clone() else { return };
-        let audiences = security.audiences().to_vec();
+    pub fn reload_oidc_ca(&mut self, flags: OidcFlags, file: LoadedFile, services: &Services) {
+        let Some(current) = self.jwt_issuers.clone() else { return };
+        let audiences = self.audiences().to_vec();
         let target = OidcCaFile { flags, current, audiences, services: services.clone() };
         self.reloaders.push(Reloader::new(file, target));
     }
 
-    /// Takes the static tokens from `file` instead of [`SecurityConfig::token_file`], and reloads it.
-    pub fn reload_tokens(&mut self, file: LoadedFile, security: &SecurityConfig) -> Result<(), String> {
-        let audiences = security.audiences().to_vec();
-        let text = String::from_utf8_lossy(file.content.expose());
-        let initial = TokenFile::parse(&file.name, &text, audiences.clone())?;
-
-        let tokens = StaticTokens {
-            path: file.name.clone(),
-            current: Arc::new(ArcSwap::from_pointee(initial)),
-            audiences,
-        };
-        self.static_tokens = Some(tokens.clone());
-        self.reloaders.push(Reloader::new(file, tokens));
+    /// Sets the static tokens to those in `text`, the content of the file `path`.
+    pub fn set_tokens(&mut self, path: &str, text: &str) -> Result<(), String> {
+        let audiences = self.audiences().to_vec();
+        let current = Arc::new(ArcSwap::from_pointee(TokenFile::parse(path, text, audiences.clone())?));
+        self.static_tokens = Some(StaticTokens { path: path.to_owned(), current, audiences });
         Ok(())
+    }
+
+    /// Reloads the tokens of [`Self::set_tokens`] when their file changes.
+    pub fn reload_tokens(&mut self, file: LoadedFile) {
+        self.reloaders.extend(self.static_tokens.clone().map(|tokens| Reloader::new(file, tokens)));
     }
 
     /// Sends unknown tokens to the webhook of `kubeconfig`, and caches its responses for `ttl`.
@@ -141,11 +194,9 @@ impl Access {
         kubeconfig: &Path,
         version: &str,
         ttl: Duration,
-        security: &SecurityConfig,
         services: &Services,
     ) -> Result<(), String> {
-        let webhook =
-            TokenWebhook::load(kubeconfig, version, security.audiences().to_vec(), services).await?;
+        let webhook = TokenWebhook::load(kubeconfig, version, self.audiences().to_vec(), services).await?;
         let cache = TokenCache::new(Arc::new(webhook), services.clock.clone(), &*services.random);
         self.token_webhook = Some(Arc::new(cache.map_err(|error| error.to_string())?.with_ttl(ttl)));
         Ok(())
@@ -169,7 +220,7 @@ impl Access {
             }
         }
 
-        self.client_ca = clients;
+        self.reloaded_client_ca = clients;
         self.front_proxy = proxy;
         Ok(())
     }
@@ -194,7 +245,14 @@ impl Access {
     /// Runs the background work of access control until it is dropped: reloads changed files, publishes the client CAs
     /// in their ConfigMap, and cleans up unused ServiceAccount token Secrets.
     pub async fn run(self, objects: Arc<dyn Objects>, clock: Arc<dyn Clock>) {
-        let Self { reloaders, issuers, client_ca, front_proxy, legacy_token_period, .. } = self;
+        let Self {
+            reloaders,
+            jwt_issuers: issuers,
+            reloaded_client_ca: client_ca,
+            front_proxy,
+            legacy_token_period,
+            ..
+        } = self;
         let reload = join_all(reloaders.into_iter().map(|reloader| reloader.run(clock.clone())));
         let prefetch = async {
             // A failure is logged, and the first token of that issuer causes another attempt.
@@ -218,7 +276,7 @@ impl Access {
 
     /// The JWT issuers and the token webhook, which are tried in this order after the built-in token authenticators.
     pub(crate) fn token_authenticators(&self) -> impl Iterator<Item = Arc<dyn TokenAuthenticator>> {
-        let issuers = self.issuers.clone().map(|issuers| issuers as Arc<dyn TokenAuthenticator>);
+        let issuers = self.jwt_issuers.clone().map(|issuers| issuers as Arc<dyn TokenAuthenticator>);
         issuers.into_iter().chain(self.token_webhook.clone())
     }
 }

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use coffer_auth::authz::bootstrap::{GROUP, Reconciliation, objects, reconcile};
+use coffer_auth::authz::rbac::PolicyKind;
+use coffer_auth::ports::{GroupResource, ServedResource};
 use coffer_types::Value;
 use coffer_types::meta::Meta as _;
 
 use super::{Action, Controller, Edit, Event, Mirror, Target};
-use crate::authz::bootstrap::{GROUP, Reconciliation, objects, reconcile};
-use crate::authz::rbac::PolicyKind;
-use crate::ports::{GroupResource, ServedResource};
 
 /// The controller that creates or repairs the default RBAC roles and bindings at start, and then stops. An
 /// administrator's later changes are kept.

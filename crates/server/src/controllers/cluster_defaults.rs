@@ -1,12 +1,12 @@
 //! Creates the objects that every cluster has: the system PriorityClasses, the default ServiceCIDR, and the Service
 //! `kubernetes`.
 
+use coffer_auth::ports::{GroupResource, ServedResource};
 use coffer_types::Value;
 use coffer_types::meta::Meta as _;
 use coffer_types::validation::kinds::system_priority_classes;
 
 use super::{Action, Controller, Event, Mirror, core};
-use crate::ports::{GroupResource, ServedResource};
 use crate::service_addresses::Range;
 
 /// The controller that creates the system PriorityClasses, the default ServiceCIDR and the Service `kubernetes`, and

@@ -11,17 +11,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use coffer_auth::ports::{Change, GroupResource, ServedResource};
+use coffer_crd::definition::FINALIZER;
+use coffer_crd::names::{self, Verdict};
 use coffer_types::Value;
 use coffer_types::go::quote::aggregate;
 use coffer_types::meta::Meta as _;
 use coffer_types::time::Timestamp;
 
 use super::{Action, Condition, Controller, Edit, Event, Mirror, Report, Target};
-use crate::crd::names::{self, Verdict};
-use crate::ports::{Change, GroupResource, ServedResource};
 use crate::resources::custom::has_store;
-
-pub use coffer_crd::definition::FINALIZER;
 
 const GROUP: &str = "apiextensions.k8s.io";
 /// The delay before the objects of a deleted CRD are deleted again, if some remain, usually because of finalizers.

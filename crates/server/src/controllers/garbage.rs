@@ -16,11 +16,11 @@
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
+use coffer_auth::ports::{Change, GroupResource, Interest, Propagation, ServedResource};
 use coffer_types::Value;
 use coffer_types::meta::Meta as _;
 
 use super::{Action, Controller, Edit, Event, OptionalController, Owner, Precondition, Target};
-use crate::ports::{Change, GroupResource, Interest, Propagation, ServedResource};
 
 const FOREGROUND: &str = "foregroundDeletion";
 const ORPHAN: &str = "orphan";

@@ -31,6 +31,8 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
+use coffer_auth::ports::{Change, Deletion, GroupResource, Interest, Propagation, ServedResource};
+use coffer_auth::tokens::jws::SigningKey;
 use coffer_types::Value;
 use coffer_types::meta::Meta as _;
 use coffer_types::time::Timestamp;
@@ -39,10 +41,7 @@ pub use self::namespaces::SYSTEM_NAMESPACES;
 pub use self::selection::{OptionalController, Selection};
 pub use self::shell::{feed_node_graph, feed_policy, run};
 pub use self::token_secrets::Filling;
-use crate::access::Access;
-use crate::ports::{Change, Deletion, GroupResource, Interest, Propagation, ServedResource};
 use crate::service_addresses::Range;
-use crate::tokens::jws::SigningKey;
 
 /// What a controller reacts to: a change of stored objects, a timer, or the result of one of its actions.
 #[derive(Debug, Clone, PartialEq)]
@@ -360,6 +359,12 @@ pub struct Settings {
     pub bind_pods: bool,
     /// The range of the cluster IPs of Services.
     pub service_range: Range,
+    /// Tests whether a CA that the cluster already publishes verifies this server, and can therefore stay.
+    pub verifies_server: Option<root_ca::Verifies>,
+    /// Whether the roles for Coffer's other parts are left out.
+    pub only_upstream_roles: bool,
+    /// How long a deleted namespace keeps its content.
+    pub namespace_deletion_delay: Duration,
 }
 
 /// Builds every controller of the server. The caller runs each with [`run`], in a task of its own.
@@ -367,15 +372,9 @@ pub struct Settings {
 /// # Errors
 /// When the built-in bootstrap policy is malformed, which a test rules out.
 pub fn all(settings: &Settings) -> Result<Vec<Box<dyn Controller>>, String> {
-    all_with(settings, &Access::default())
-}
-
-/// Builds every controller of the server. `access` adds which CA is published, whether Coffer's own roles are created,
-/// and how long a deleted namespace keeps its content.
-pub(crate) fn all_with(settings: &Settings, access: &Access) -> Result<Vec<Box<dyn Controller>>, String> {
-    let ca = root_ca::ClusterCa::new(&settings.root_ca, access.verifies_server.clone());
+    let ca = root_ca::ClusterCa::new(&settings.root_ca, settings.verifies_server.clone());
     let mut policy = bootstrap_policy::BootstrapPolicy::new(settings.policy_ready.clone())?;
-    if access.only_upstream_roles {
+    if settings.only_upstream_roles {
         policy.omit_own_roles();
     }
 
@@ -386,7 +385,7 @@ pub(crate) fn all_with(settings: &Settings, access: &Access) -> Result<Vec<Box<d
         Box::new(role_aggregation::RoleAggregation::default()),
         Box::new(service_accounts::DefaultServiceAccounts::default()),
         Box::new(root_ca::RootCa::new(ca.clone())),
-        Box::new(namespace_deletion::NamespaceDeletion::after(access.namespace_deletion_delay)),
+        Box::new(namespace_deletion::NamespaceDeletion::after(settings.namespace_deletion_delay)),
         Box::new(garbage::GarbageCollector::default()),
         Box::new(custom_resources::CrdLifecycle::default()),
         Box::new(node_lifecycle::NodeLifecycle::default()),

@@ -10,11 +10,11 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use coffer_auth::ports::{GroupResource, ServedResource};
 use coffer_types::Value;
 use coffer_types::meta::Meta as _;
 
 use super::{Action, Condition, Controller, Edit, Event, Mirror, OptionalController, Report, Target, core};
-use crate::ports::{GroupResource, ServedResource};
 
 /// The type, reason and message of each condition of a terminating namespace while it reports no problem, in upstream's
 /// order.

@@ -1,10 +1,10 @@
 //! The namespaces that every cluster has.
 
+use coffer_auth::ports::{GroupResource, ServedResource};
 use coffer_types::Value;
 use coffer_types::meta::Meta as _;
 
 use super::{Action, Controller, Event, Mirror, core};
-use crate::ports::{GroupResource, ServedResource};
 
 /// The namespaces that every cluster has.
 pub const SYSTEM_NAMESPACES: [&str; 4] = ["kube-system", "kube-public", "kube-node-lease", "default"];

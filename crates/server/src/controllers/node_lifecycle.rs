@@ -17,13 +17,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use coffer_auth::ports::{Change, GroupResource, ServedResource};
 use coffer_types::Value;
 use coffer_types::meta::Meta as _;
 
 use super::{
     Action, Condition, Controller, Edit, Event, Mirror, OptionalController, Precondition, Target, core,
 };
-use crate::ports::{Change, GroupResource, ServedResource};
 
 /// How long a node may send no heartbeat before its conditions become Unknown: upstream's default since 1.32.
 const GRACE: Duration = Duration::from_secs(50);

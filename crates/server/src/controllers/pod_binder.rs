@@ -3,11 +3,11 @@
 //! It ignores resources, taints and affinities. Among several nodes that are ready and schedulable, it takes the
 //! first by name.
 
+use coffer_auth::ports::{GroupResource, ServedResource};
 use coffer_types::Value;
 use coffer_types::meta::Meta as _;
 
 use super::{Action, Controller, Event, Mirror, core};
-use crate::ports::{GroupResource, ServedResource};
 
 const SCHEDULER: &str = "default-scheduler";
 

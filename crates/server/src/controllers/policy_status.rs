@@ -1,9 +1,9 @@
 //! Requests a type check of each new generation of a ValidatingAdmissionPolicy.
 
+use coffer_auth::ports::{Change, GroupResource, ServedResource};
 use coffer_types::Value;
 
 use super::{Action, Controller, Event, Mirror, OptionalController, Target};
-use crate::ports::{Change, GroupResource, ServedResource};
 
 /// The controller that type-checks each new generation of a ValidatingAdmissionPolicy, for its `status.typeChecking`.
 #[derive(Default)]

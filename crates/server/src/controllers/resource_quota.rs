@@ -18,13 +18,13 @@ use std::time::Duration;
 
 use coffer_admission::quota::amounts::{Amounts, add, amounts};
 use coffer_admission::quota::usage::Counted;
+use coffer_auth::ports::{Change, GroupResource, Interest, ServedResource};
 use coffer_types::Value;
 use coffer_types::codec::quantity::Fixed as Quantity;
 use coffer_types::meta::Meta as _;
 use coffer_types::time::Timestamp;
 
 use super::{Action, Controller, Edit, Event, Mirror, OptionalController, Target, core};
-use crate::ports::{Change, GroupResource, Interest, ServedResource};
 
 /// How long deletions in a namespace are batched before its quota usage is counted again.
 const DELETION_DELAY: Duration = Duration::from_millis(250);

@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use coffer_auth::authz::bootstrap::{GROUP, aggregate};
+use coffer_auth::ports::{Change, GroupResource, ServedResource};
 use coffer_lang::label_selector::LabelSelector;
 use coffer_types::codec::json;
 use coffer_types::meta::Meta as _;
 use coffer_types::{Map, Value};
 
 use super::{Action, Controller, Edit, Event, OptionalController, Target};
-use crate::authz::bootstrap::{GROUP, aggregate};
-use crate::ports::{Change, GroupResource, ServedResource};
 
 /// The controller that fills the rules of aggregated ClusterRoles from the roles that they select.
 #[derive(Default)]

@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
+use coffer_auth::authn::trust::certificates_only;
+use coffer_auth::ports::{Change, GroupResource, Interest, ServedResource};
 use coffer_types::Value;
 use coffer_types::meta::Meta as _;
 
 use super::service_accounts::live;
 use super::{Action, Controller, Edit, Event, Mirror, OptionalController, Target, core};
-use crate::authn::trust::certificates_only;
-use crate::ports::{Change, GroupResource, Interest, ServedResource};
 
 pub(super) const NAME: &str = "kube-root-ca.crt";
 const KEY: &str = "ca.crt";

@@ -6,7 +6,6 @@ use super::Controller;
 
 /// One of kube-controller-manager's controllers that this server also has, and that `--controllers` can turn off.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum OptionalController {
     /// Fills aggregated ClusterRoles.
     RoleAggregation,

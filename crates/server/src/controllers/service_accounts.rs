@@ -1,10 +1,10 @@
 //! Gives every active namespace a ServiceAccount named `default`.
 
+use coffer_auth::ports::{GroupResource, ServedResource};
 use coffer_types::Value;
 use coffer_types::meta::Meta as _;
 
 use super::{Action, Controller, Event, Mirror, OptionalController, core};
-use crate::ports::{GroupResource, ServedResource};
 
 const NAME: &str = "default";
 

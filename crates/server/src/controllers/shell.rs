@@ -6,6 +6,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use coffer_admission::policies::type_checking;
+use coffer_auth::authz::rbac::PolicyKind;
+use coffer_auth::authz::{NodeAuthorizer, Rbac};
+use coffer_auth::ports::{Change, Deletion, GroupResource, Interest, Objects, ServedResource};
 use coffer_runtime::queue::core::backoff;
 use coffer_types::meta::{Meta as _, split_api_version};
 use coffer_types::time::Clock;
@@ -18,10 +22,6 @@ use super::{
     Action, Controller, Edit, Event, Owner, Precondition, Report, Target, core, custom_resources,
     policy_status,
 };
-use crate::admission::policies::type_checking;
-use crate::authz::rbac::PolicyKind;
-use crate::authz::{NodeAuthorizer, Rbac};
-use crate::ports::{Change, Deletion, GroupResource, Interest, Objects, ServedResource};
 
 /// The interval of the periodic resync, which also picks up newly served resources, as in upstream's garbage
 /// collector.
@@ -228,7 +228,7 @@ fn deleted_resource(action: &Action) -> Option<&GroupResource> {
 /// been listed.
 pub async fn feed_policy(rbac: Arc<Rbac>, objects: Arc<dyn Objects>, ready: Arc<AtomicBool>) {
     let streams = PolicyKind::ALL.map(|kind| {
-        let resource = GroupResource::new(crate::authz::bootstrap::GROUP, kind.resource());
+        let resource = GroupResource::new(coffer_auth::authz::bootstrap::GROUP, kind.resource());
         objects.watch(&resource, Interest::Whole).map(move |change| (kind, change)).boxed()
     });
     let mut changes = futures::stream::select_all(streams);
@@ -466,7 +466,8 @@ async fn empty_resource(
 
     let mut first_error = None;
     for object in found.iter().filter(|object| object.deletion_timestamp().is_none()) {
-        let deletion = Target::of(resource, object).deletion(Some(crate::ports::Propagation::Background));
+        let deletion =
+            Target::of(resource, object).deletion(Some(coffer_auth::ports::Propagation::Background));
         let deleted = objects.delete(resource, object.namespace(), object.name(), &deletion).await;
         let Err(status) = ignore_gone(deleted) else { continue };
         first_error.get_or_insert(status.message);

@@ -6,12 +6,12 @@ mod safeguards;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
+use coffer_auth::ports::{Change, GroupResource, Objects as _, Propagation, ServedResource};
 use coffer_auth::testing::{MemoryObjects, TestClock};
 use coffer_types::Value;
 use coffer_types::meta::Meta as _;
 
 use super::*;
-use crate::ports::{Change, GroupResource, Objects as _, Propagation, ServedResource};
 
 const NOW: &str = "2026-01-02T03:04:05Z";
 
@@ -486,8 +486,8 @@ fn dependents_are_orphaned_before_their_owner_is_removed() {
     );
 }
 
-fn signing_key() -> crate::tokens::jws::SigningKey {
-    crate::tokens::jws::SigningKey::from_pem(include_bytes!("../../../auth/testdata/tokens/es256.pem"))
+fn signing_key() -> coffer_auth::tokens::jws::SigningKey {
+    coffer_auth::tokens::jws::SigningKey::from_pem(include_bytes!("../../../auth/testdata/tokens/es256.pem"))
         .expect("a key")
 }
 
@@ -560,7 +560,7 @@ fn a_filled_token_verifies_and_is_kept() {
     assert_eq!((text("ca.crt").as_str(), text("namespace").as_str()), ("PEM", "a"));
 
     let token = text("token");
-    let jws = crate::tokens::jws::Jws::parse(&token).expect("a token");
+    let jws = coffer_auth::tokens::jws::Jws::parse(&token).expect("a token");
     assert_eq!(signing_key().public().verify(&jws), Ok(()));
     let expected = serde_json::json!({
         "iss": "kubernetes/serviceaccount",
@@ -747,7 +747,7 @@ async fn the_watches_are_chosen_once_for_what_is_served() {
 async fn the_bootstrap_policy_is_stored_once() {
     let done = Arc::new(AtomicBool::new(false));
     let objects = Arc::new(MemoryObjects::default());
-    let expected = crate::authz::bootstrap::objects().expect("a table");
+    let expected = coffer_auth::authz::bootstrap::objects().expect("a table");
     run_for_a_while(
         Box::new(bootstrap_policy::BootstrapPolicy::new(done.clone()).expect("a table")),
         objects.clone(),
@@ -769,7 +769,7 @@ async fn the_bootstrap_policy_is_stored_once() {
 #[tokio::test]
 async fn aggregated_roles_are_filled() {
     let objects = Arc::new(MemoryObjects::default());
-    for role in crate::authz::bootstrap::objects().expect("a table") {
+    for role in coffer_auth::authz::bootstrap::objects().expect("a table") {
         if role.kind() == "ClusterRole" {
             objects.put("rbac.authorization.k8s.io", "clusterroles", role);
         }
@@ -785,7 +785,7 @@ async fn aggregated_roles_are_filled() {
 #[tokio::test]
 async fn the_policy_is_fed_and_then_ready() {
     let objects = Arc::new(MemoryObjects::default());
-    let rbac = Arc::new(crate::authz::Rbac::default());
+    let rbac = Arc::new(coffer_auth::authz::Rbac::default());
     let ready = Arc::new(AtomicBool::new(false));
     let task = feed_policy(rbac, objects, ready.clone());
     let mut task = std::pin::pin!(task);
@@ -805,6 +805,9 @@ fn every_controller_is_started() {
         signing_key: Some(signing_key()),
         bind_pods: true,
         service_range: crate::service_addresses::Range::default(),
+        verifies_server: None,
+        only_upstream_roles: false,
+        namespace_deletion_delay: Duration::ZERO,
     };
     let names: Vec<&str> =
         all(&settings).expect("controllers").iter().map(|controller| controller.name()).collect();

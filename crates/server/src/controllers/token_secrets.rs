@@ -8,16 +8,16 @@
 //!
 //! An existing token is never reissued.
 
+use coffer_auth::authn::service_account_username;
+use coffer_auth::ports::{Change, GroupResource, Interest, ServedResource};
+use coffer_auth::tokens::LEGACY_ISSUER;
+use coffer_auth::tokens::jws::SigningKey;
 use coffer_types::meta::Meta as _;
 use coffer_types::{SecretBytes, Value};
 use serde_json::{Map, Value as Json};
 
 use super::root_ca::{self, ClusterCa};
 use super::{Action, Controller, Edit, Event, Mirror, OptionalController, Owner, Precondition, Target, core};
-use crate::authn::service_account_username;
-use crate::ports::{Change, GroupResource, Interest, ServedResource};
-use crate::tokens::LEGACY_ISSUER;
-use crate::tokens::jws::SigningKey;
 
 const SECRET_TYPE: &str = "kubernetes.io/service-account-token";
 const NAME_ANNOTATION: &str = "kubernetes.io/service-account.name";

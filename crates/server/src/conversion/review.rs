@@ -3,13 +3,13 @@
 //! No error holds a value of an object.
 
 use coffer_admission::webhook::ReviewVersion;
+use coffer_crd::go_value::go_type;
 use coffer_types::codec::json;
 use coffer_types::meta::Meta as _;
 use coffer_types::validation::field::{Path, aggregate, go_json};
 use coffer_types::validation::meta;
 use coffer_types::{Map, Value};
 
-use crate::crd::go_value::go_type;
 use crate::quote;
 
 fn api_version_of(version: ReviewVersion) -> &'static str {

@@ -1,6 +1,7 @@
 //! POST pods/NAME/binding: assigns a pod to a node.
 
 use async_trait::async_trait;
+use coffer_auth::ports::Operation;
 use coffer_store::registry::{Current, Preconditions, Updater};
 use coffer_types::meta::Meta as _;
 use coffer_types::validation::field::{FieldError, Path, to_status};
@@ -12,7 +13,6 @@ use super::options::{WriteOptions, WriteVerb};
 use super::write::Scope;
 use crate::body::Body;
 use crate::negotiate::{self, Offers};
-use crate::ports::Operation;
 use crate::resources::Resource;
 use crate::respond;
 use crate::wire::{self, Wire};

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use coffer_auth::ports::{Attributes, Trail};
 use coffer_store::registry::Stored;
 use coffer_types::{Status, Value};
 use http::{HeaderMap, Method};
@@ -12,7 +13,6 @@ use parking_lot::Mutex;
 
 use super::options;
 use crate::body::{self, Body};
-use crate::ports::{Attributes, Trail};
 use crate::query::Query;
 use crate::route::RequestInfo;
 use crate::state::Server;

@@ -1,5 +1,6 @@
 //! POST: creates an object.
 
+use coffer_auth::ports::Operation;
 use coffer_store::registry::ReadAt;
 use coffer_types::meta::Meta as _;
 use coffer_types::validation::meta;
@@ -11,11 +12,9 @@ use super::call::{Call, Output};
 use super::options::{WriteOptions, WriteVerb};
 use super::write::{Scope, is_too_large};
 use crate::body::Body;
-use crate::negotiate;
-use crate::ports::Operation;
 use crate::resources::Resource;
 use crate::resources::strategy::Stamp;
-use crate::service_addresses;
+use crate::{negotiate, service_addresses};
 
 /// How often a generated name is tried before giving up.
 const GENERATE_ATTEMPTS: usize = 8;

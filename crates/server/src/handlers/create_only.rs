@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use coffer_auth::ports::{CreateOnly, Operation};
+use coffer_auth::tokens;
 use coffer_types::Status;
 use coffer_types::meta::Meta as _;
 use http::{Response, StatusCode};
@@ -11,10 +13,9 @@ use super::options::{WriteOptions, WriteVerb};
 use super::write::Scope;
 use crate::body::Body;
 use crate::negotiate::{self, Offers};
-use crate::ports::{CreateOnly, Operation};
 use crate::resources::Resource;
+use crate::respond;
 use crate::wire::Wire;
-use crate::{respond, tokens};
 
 pub(super) async fn handle(call: &mut Call, resource: &Resource) -> Result<Response<Body>, Status> {
     let (handler, wire) = handler_and_codec(resource, &call.info.subresource)?;

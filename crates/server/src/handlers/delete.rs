@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use async_trait::async_trait;
+use coffer_auth::ports::Decision;
 use coffer_store::registry::{Current, DeleteCheck, Preconditions, ReadAt, Updater};
 use coffer_types::meta::Meta as _;
 use coffer_types::time::{Timestamp, rfc3339};
@@ -16,11 +17,8 @@ use super::options::{DeleteOptions, WriteOptions};
 use super::write::Scope;
 use crate::body::Body;
 use crate::negotiate::{self, Accepted, Offers, Shape};
-use crate::ports::Decision;
 use crate::resources::Resource;
-use crate::respond;
-use crate::service_addresses;
-use crate::wire;
+use crate::{respond, service_addresses, wire};
 
 /// How often a deletion is attempted on a changing object before the client gets a conflict.
 const ATTEMPTS: usize = 8;

@@ -1,13 +1,13 @@
 //! Converts and encodes the object of a write in other versions, for admission webhooks and policies.
 
 use async_trait::async_trait;
+use coffer_auth::ports::{Attributes, Equivalent, Forms};
 use coffer_types::codec::autoscaling;
 use coffer_types::fields::Schema;
 use coffer_types::meta::{GroupVersionKind, Meta as _};
 use coffer_types::{Value, schema};
 
 use crate::negotiate::Media;
-use crate::ports::{Attributes, Equivalent, Forms};
 use crate::resources::Resource;
 use crate::resources::info::ResourceInfo;
 use crate::state::Server;

@@ -4,23 +4,22 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use coffer_auth::ports::{
+    Attributes, Change, Deletion, GroupResource, Interest, Objects, Propagation, ServedResource, Trail,
+    UserInfo,
+};
 use coffer_lang::label_selector::LabelSelector;
 use coffer_store::registry::{Event, EventType, ListRequest, Predicate, ReadAt, Stored, WatchOptions};
 use coffer_types::meta::Meta as _;
 use coffer_types::{Status, Value};
-use futures::stream::BoxStream;
-use futures::{StreamExt as _, stream};
-
+use futures::StreamExt as _;
+use futures::stream::{self, BoxStream};
 use tokio::sync::SetOnce;
 
 use crate::handlers::options::{DeleteOptions, WriteOptions};
-use crate::handlers::update::Change as Write;
+use crate::handlers::update::{self, Change as Write};
 use crate::handlers::write::{Scope, decoded};
-use crate::handlers::{bind, create, delete, update};
-use crate::ports::{
-    Attributes, Change, Deletion, GroupResource, Interest, Objects, Propagation, ServedResource, Trail,
-    UserInfo,
-};
+use crate::handlers::{bind, create, delete};
 use crate::resources::Resource;
 use crate::state::Server;
 

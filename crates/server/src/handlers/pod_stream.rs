@@ -3,6 +3,7 @@
 //! The tunnelled protocol, SPDY or WebSocket, is between the client and the kubelet. None of its bytes are parsed or
 //! logged.
 
+use coffer_auth::ports::{Attributes, Decision, Operation};
 use coffer_types::meta::Meta as _;
 use coffer_types::{Status, Value};
 use http::header::SEC_WEBSOCKET_PROTOCOL;
@@ -15,7 +16,6 @@ use super::options::WriteOptions;
 use super::pod_target::{container_of, kubelet_of, pod_of};
 use super::write::Scope;
 use crate::body::{self, Body, BoxError};
-use crate::ports::{Attributes, Decision, Operation};
 use crate::query::{Query, escape};
 use crate::resources::Resource;
 use crate::{quote, respond, websocket};

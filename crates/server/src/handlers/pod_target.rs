@@ -1,12 +1,12 @@
 //! Finds the pod, container and kubelet for a request for logs or a stream.
 
+use coffer_auth::ports::GroupResource;
 use coffer_store::registry::ReadAt;
 use coffer_types::meta::Meta as _;
 use coffer_types::{Status, Value};
 
 use super::call::Call;
 use crate::kubelet::Kubelets;
-use crate::ports::GroupResource;
 use crate::resources::Resource;
 use crate::respond;
 

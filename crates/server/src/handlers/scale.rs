@@ -1,6 +1,7 @@
 //! The `scale` subresource, which reads and writes an object's replica count through a Scale.
 
 use async_trait::async_trait;
+use coffer_auth::ports::Operation;
 use coffer_store::registry::{Current, Preconditions, ReadAt, Updater};
 use coffer_types::fields::ignore_timestamps;
 use coffer_types::meta::Meta as _;
@@ -17,7 +18,6 @@ use super::update::{Change, check_version, named_as_url};
 use super::write::{Scope, decoded, is_too_large};
 use crate::body::Body;
 use crate::negotiate;
-use crate::ports::Operation;
 use crate::resources::Resource;
 use crate::resources::scale::Scale;
 

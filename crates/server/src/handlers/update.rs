@@ -1,6 +1,7 @@
 //! PUT, and the steps from the stored object to the new one that PUT and PATCH share.
 
 use async_trait::async_trait;
+use coffer_auth::ports::{Decision, Operation};
 use coffer_store::registry::{Current, DeleteCheck, Preconditions, ReadAt, Updater};
 use coffer_types::fields::ignore_timestamps;
 use coffer_types::meta::Meta as _;
@@ -17,7 +18,6 @@ use super::patching::{Kind, Patch};
 use super::write::{Scope, is_too_large};
 use crate::body::Body;
 use crate::negotiate;
-use crate::ports::{Decision, Operation};
 use crate::resources::Resource;
 use crate::resources::strategy::Stamp;
 use crate::service_addresses::{self, Claims};
@@ -253,7 +253,7 @@ impl ObjectUpdater<'_, '_> {
             && let (Decision::Deny(reason) | Decision::NoOpinion(reason), _) =
                 scope.server.authorizer.authorize(&attributes).await
         {
-            return Err(crate::authz::forbidden(&attributes, &reason));
+            return Err(coffer_auth::authz::forbidden(&attributes, &reason));
         }
 
         let replaces = matches!(self.change, Change::Replace(_));

@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::time::Duration;
 
+use coffer_auth::ports::{Admission, Attributes, Context, Operation, Reinvocation, Trail};
 use coffer_types::meta::Meta as _;
 use coffer_types::validation::field::{FieldErrors, to_status};
 use coffer_types::validation::meta;
@@ -11,7 +12,6 @@ use coffer_types::{Status, Value, random};
 use super::call::{Call, Output};
 use super::forms::ResourceForms;
 use super::options::{FieldValidation, WriteOptions};
-use crate::ports::{Admission, Attributes, Context, Operation, Reinvocation, Trail};
 use crate::resources::Resource;
 use crate::state::Server;
 use crate::wire::{Decoded, Writer};

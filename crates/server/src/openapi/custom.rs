@@ -1,5 +1,6 @@
 //! Publishes the schemas of custom resources as their CRDs define them, including descriptions.
 
+use coffer_crd::selectable::SelectableField;
 use coffer_types::Value as Tree;
 use coffer_types::codec::json;
 use coffer_types::schema::{Shape, Type, lookup};
@@ -7,7 +8,6 @@ use serde_json::{Map, Value, json};
 
 use super::descriptions::describe_own;
 use super::schemas::{self, Components, reference};
-use crate::crd::selectable::SelectableField;
 use crate::resources::info::ResourceInfo;
 
 /// Adds the OpenAPI schemas of a custom kind and of its list to `components`, and returns their names. `definition` is

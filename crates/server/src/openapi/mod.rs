@@ -10,6 +10,7 @@ mod version_2;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use coffer_auth::ports::GroupResource;
 use coffer_store::registry::ReadAt;
 use coffer_types::Status;
 use http::header::{ACCEPT, CACHE_CONTROL, EXPIRES, HeaderValue, LOCATION, VARY};
@@ -21,7 +22,6 @@ use crate::discovery::document::{etag, tagged};
 use crate::discovery::version::{GIT_VERSION, MINOR_VERSION};
 use crate::handlers::call::Call;
 use crate::negotiate::Offers;
-use crate::ports::GroupResource;
 use crate::resources::Served;
 use crate::respond;
 

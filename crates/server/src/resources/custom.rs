@@ -5,13 +5,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use coffer_auth::ports::{Change, GroupResource, Interest, Objects};
+use coffer_crd::columns::Columns;
+use coffer_crd::definition::{self, FINALIZER};
+use coffer_crd::names::is_established;
+use coffer_crd::resource;
+use coffer_crd::scale::ScalePaths;
 use coffer_store::Storage;
-use coffer_types::Value;
 use coffer_types::fields::scale::ReplicasPaths;
 use coffer_types::meta::Meta as _;
-use coffer_types::names;
 use coffer_types::validation::field::{FieldError, FieldErrors};
 use coffer_types::validation::meta::{self, MetaRules};
+use coffer_types::{Value, names};
 use futures::StreamExt as _;
 
 use super::custom_store::CustomStore;
@@ -20,13 +25,7 @@ use super::printer::Printer;
 use super::scale::Scale;
 use super::strategy::Strategy;
 use super::{CustomGroup, Resource, Unserved, builtin};
-use crate::crd::columns::Columns;
-use crate::crd::definition::FINALIZER;
-use crate::crd::names::is_established;
-use crate::crd::scale::ScalePaths;
-use crate::crd::{definition, resource};
 use crate::negotiate::Offers;
-use crate::ports::{Change, GroupResource, Interest, Objects};
 use crate::state::Server;
 use crate::wire::{CustomWire, Wire};
 

@@ -8,6 +8,8 @@ use std::sync::Arc;
 
 use aws_lc_rs::digest::{SHA256, digest};
 use coffer_admission::webhook::Services;
+use coffer_auth::ports::Objects;
+use coffer_crd::definition;
 use coffer_store::Storage;
 use coffer_store::key::Origin;
 use coffer_store::registry::{Registry, ResourceConfig};
@@ -18,8 +20,6 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::conversion::Converter;
 use crate::conversion::registry::Converted;
-use crate::crd::definition;
-use crate::ports::Objects;
 use crate::state::Server;
 use crate::wire::schemas::Schemas;
 use crate::wire::{CustomCodec, CustomWire, StorageCodec};

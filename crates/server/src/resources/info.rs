@@ -1,7 +1,8 @@
 //! The description of a resource, apart from its store and its codec.
 
+use coffer_auth::ports::{GroupResource, ServedResource};
+
 use crate::negotiate::Offers;
-use crate::ports::{GroupResource, ServedResource};
 
 /// Verbs of a stored built-in resource, alphabetical as upstream lists them.
 pub(crate) const ALL_VERBS: &[&str] =

@@ -15,6 +15,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
 use arc_swap::ArcSwap;
+use coffer_auth::ports::{CreateOnly, GroupResource, ServedResource};
 use coffer_store::registry::Registry;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
@@ -24,7 +25,6 @@ use self::info::ResourceInfo;
 use self::printer::Printer;
 use self::strategy::Strategy;
 use crate::negotiate::Offers;
-use crate::ports::{CreateOnly, GroupResource, ServedResource};
 use crate::wire::Wire;
 
 /// One version of a served resource.

@@ -2,13 +2,12 @@
 
 use std::sync::Arc;
 
+use coffer_crd::columns::Columns;
 use coffer_types::Value;
 use coffer_types::codec::autoscaling;
 use coffer_types::meta::Meta as _;
 use coffer_types::print::{self, Column};
 use coffer_types::time::Timestamp;
-
-use crate::crd::columns::Columns;
 
 /// How the objects of one resource are shown in a Table, the form that `kubectl get` prints.
 #[derive(Debug, Clone)]

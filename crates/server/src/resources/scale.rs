@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use coffer_crd::columns::Columns;
+use coffer_crd::scale::ScalePaths;
 use coffer_types::Value;
 use coffer_types::fields::scale::ReplicasPaths;
 use coffer_types::validation::field::{FieldError, FieldErrors, Path};
@@ -12,8 +14,6 @@ use super::Resource;
 use super::info::{Behaviour, ResourceInfo};
 use super::printer::Printer;
 use super::strategy::Strategy;
-use crate::crd::columns::Columns;
-use crate::crd::scale::ScalePaths;
 use crate::negotiate::Offers;
 use crate::wire::Wire;
 

@@ -2,19 +2,17 @@
 
 use std::sync::Arc;
 
+use coffer_admission::expressions::conditions;
+use coffer_admission::policies::checks;
+use coffer_auth::ports::UserInfo;
 use coffer_types::codec::autoscaling;
 use coffer_types::meta::Meta as _;
-use coffer_types::names;
 use coffer_types::validation::field::{self, FieldErrors};
 use coffer_types::validation::kinds::{self, KindRules};
 use coffer_types::validation::meta::{self, MetaRules};
 use coffer_types::validation::{node, plain, pod, rbac, secret};
-use coffer_types::{SecretBytes, Value};
+use coffer_types::{SecretBytes, Value, names};
 use x509_parser::prelude::FromDer as _;
-
-use crate::admission::expressions::conditions;
-use crate::admission::policies::checks;
-use crate::ports::UserInfo;
 
 /// The rules of one resource: how its objects are defaulted, prepared, validated and deleted.
 pub(crate) trait Strategy: Send + Sync + 'static {

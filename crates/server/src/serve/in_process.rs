@@ -6,11 +6,11 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
+use coffer_auth::ports::UserInfo;
 use http::{Request, Response};
 
 use super::pipeline::{Peer, Pipeline};
 use crate::body::{self, Body, BoxError};
-use crate::ports::UserInfo;
 
 /// A `tower` service that passes requests to the server as one fixed user.
 ///

@@ -30,7 +30,6 @@ const LEGACY_SUITES: [&str; 16] = [
 
 /// Serving settings. The defaults are kube-apiserver's.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct Options {
     /// The TLS cipher suites and key exchange groups that the listener offers. [`tls_provider`] builds them from flags.
     pub tls: CryptoProvider,

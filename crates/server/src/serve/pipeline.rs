@@ -8,6 +8,11 @@ use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 
+use coffer_auth::authz::{self, Selectors, impersonation};
+use coffer_auth::ports::{
+    Attributes, Authenticated, AuthenticationSource, Authorizer, Credentials, Decision, MAX_BODY, Trail,
+    UserInfo,
+};
 use coffer_types::go::duration;
 use coffer_types::{Status, random};
 use futures::FutureExt as _;
@@ -22,19 +27,14 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use super::options::Options;
 use super::{deadline, limited_body, warnings};
 use crate::audit_log::{AuditLog, Entry, Received};
-use crate::authz::{self, Selectors, impersonation};
 use crate::body::{self, Body};
 use crate::handlers::call::Call;
 use crate::handlers::dispatch::dispatch;
-use crate::negotiate;
-use crate::ports::{
-    Attributes, Authenticated, AuthenticationSource, Authorizer, Credentials, Decision, Trail, UserInfo,
-};
 use crate::query::{self, Query};
-use crate::respond;
 use crate::route::RequestInfo;
 use crate::state::Server;
 use crate::websocket::Closed;
+use crate::{negotiate, respond};
 
 /// The upper limit on the timeout of a write.
 const WRITE_DEADLINE: Duration = Duration::from_secs(34);
@@ -245,7 +245,7 @@ impl Pipeline {
     ) -> Result<Response<Body>, Status> {
         // Reject a body that is declared too large, which is cheap enough to do before authentication, and work out the
         // request's timeout.
-        let deadline = if content_length(parts).is_some_and(|length| length > body::MAX_BODY as u64) {
+        let deadline = if content_length(parts).is_some_and(|length| length > MAX_BODY as u64) {
             Err(body::too_large())
         } else {
             (!is_long_running(info))

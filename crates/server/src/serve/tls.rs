@@ -64,15 +64,9 @@ fn certified(
     CertifiedKey::from_der(chain, key, &provider)
 }
 
-/// Builds the listener's default TLS configuration, which offers HTTP/2 and HTTP/1.1 and requests client
-/// certificates.
-pub fn server_config(certificate: Arc<ServerCertificate>) -> Result<Arc<ServerConfig>, rustls::Error> {
-    server_config_with(certificate, &Options::default())
-}
-
 /// Builds the listener's TLS configuration, with the cipher suites, groups and HTTP versions of `options`. It requests
 /// client certificates, but leaves their verification to authentication.
-pub(crate) fn server_config_with(
+pub(crate) fn server_config(
     certificate: Arc<ServerCertificate>,
     options: &Options,
 ) -> Result<Arc<ServerConfig>, rustls::Error> {

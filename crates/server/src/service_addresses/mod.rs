@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 
 use async_trait::async_trait;
+use coffer_auth::ports::{GroupResource, Interest};
 use coffer_store::registry::{DeleteCheck, ListRequest, Preconditions, ReadAt};
 use coffer_types::meta::Meta as _;
 use coffer_types::validation::field::{FieldError, Path, Shown, to_status};
@@ -16,7 +17,6 @@ use coffer_types::{Status, Value, random};
 
 pub use self::range::Range;
 use crate::handlers::write::Scope;
-use crate::ports::{GroupResource, Interest};
 use crate::state::Server;
 
 /// How many random cluster IPs are tried for a Service before the range counts as full.

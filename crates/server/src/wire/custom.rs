@@ -4,6 +4,10 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use coffer_crd::schema::Schema;
+use coffer_crd::selectable::SelectableField;
+use coffer_crd::validations::{self, Said};
+use coffer_crd::{defaults, embedded, list_type, prune, validate};
 use coffer_store::registry::{PreparedJson, Stored};
 use coffer_types::codec::{json, transcode, yaml};
 use coffer_types::meta::{Meta as _, split_api_version};
@@ -14,10 +18,6 @@ use coffer_types::{SecretBytes, Status, Value};
 use super::Decoded;
 use super::schemas::Schemas;
 use crate::conversion::Converter;
-use crate::crd::schema::Schema;
-use crate::crd::selectable::SelectableField;
-use crate::crd::validations::{self, Said};
-use crate::crd::{defaults, embedded, list_type, prune, validate};
 use crate::negotiate::Media;
 use crate::quote;
 

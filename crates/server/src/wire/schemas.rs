@@ -3,13 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
 
+use coffer_crd::schema::Schema;
+use coffer_crd::validations::{self, Validations};
+use coffer_crd::{defaults, prune};
 use coffer_types::Value;
 use coffer_types::codec::json;
 use coffer_types::meta::Meta as _;
-
-use crate::crd::schema::Schema;
-use crate::crd::validations::{self, Validations};
-use crate::crd::{defaults, prune};
 
 /// The schemas of all versions of a CRD, by `apiVersion`. A version may have none.
 pub(crate) struct Schemas(BTreeMap<String, Option<Version>>);

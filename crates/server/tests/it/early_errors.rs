@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use coffer_auth::tokens::discovery::{CACHE_CONTROL, JWKS_CONTENT_TYPE, JWKS_PATH};
 use coffer_runtime::clock::SystemClock;
 use coffer_server::api::Route;
-use coffer_server::tokens::discovery::{CACHE_CONTROL, JWKS_CONTENT_TYPE, JWKS_PATH};
 use futures::StreamExt as _;
 use http_body::Frame;
 use http_body_util::StreamBody;

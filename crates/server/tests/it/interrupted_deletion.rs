@@ -3,8 +3,8 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
+use coffer_auth::ports::{Admission, Admit};
 use coffer_runtime::clock::SystemClock;
-use coffer_server::ports::{Admission, Admit};
 use coffer_types::meta::Meta as _;
 use coffer_types::{Status, Value};
 use serde_json::json;

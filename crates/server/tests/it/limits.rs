@@ -6,15 +6,14 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use coffer_auth::ports::MAX_BODY;
 use coffer_runtime::clock::SystemClock;
 use coffer_server::api::{ApiServer, Route};
 use coffer_server::health::HealthCheck;
 use coffer_server::serve::MAX_READS;
-use coffer_server::serve::body::MAX_BODY;
 use coffer_server::serve::listener::MAX_HALF_OPEN;
 use coffer_types::time::{Clock, Sleep, Timestamp};
-use futures::StreamExt as _;
-use futures::stream;
+use futures::{StreamExt as _, stream};
 use http_body_util::BodyExt as _;
 use rustix::process::{Resource, Rlimit};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};

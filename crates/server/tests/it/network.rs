@@ -48,7 +48,7 @@ async fn kube_works_over_the_in_process_connection() {
     use kube::api::{ListParams, PostParams};
 
     let api = server().await;
-    let user = coffer_server::ports::UserInfo { name: "admin".to_owned(), ..Default::default() };
+    let user = coffer_auth::ports::UserInfo { name: "admin".to_owned(), ..Default::default() };
     let client = kube::Client::new(api.in_process(user), "default");
     let secrets: kube::Api<Secret> = kube::Api::namespaced(client, "default");
     let mut secret = Secret::default();

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
+use coffer_auth::ports::{Admission, Admit};
 use coffer_runtime::clock::SystemClock;
-use coffer_server::ports::{Admission, Admit};
 use coffer_types::{Status, Value};
 use parking_lot::Mutex;
 use serde_json::json;

@@ -16,9 +16,9 @@ use coffer_runtime::metrics::Registry;
 use coffer_runtime::random::SystemRandom;
 use coffer_server::encryption::{ConfigFile, Encryption, Loader, LoaderParts, OnDisk, Reloader, SETTLE, Vet};
 use coffer_sim::SimClock;
-use coffer_store::Storage;
 use coffer_store::embedded::{Embedded, EmbeddedOptions};
 use coffer_store::kv::{Kv, RangeRequest};
+use coffer_store::{Storage, StorageConfig};
 use coffer_types::SecretBytes;
 use coffer_types::time::{Clock, Timestamp};
 use parking_lot::Mutex;
@@ -566,7 +566,7 @@ async fn keys_are_rotated_without_a_restart() {
     })
     .await;
     let first = by_resource(harness.encryption.current().transformers());
-    let storage = Storage::new(kv.clone(), clock.clone(), "/registry", first);
+    let storage = Storage::new(StorageConfig::single(kv.clone(), clock.clone(), "/registry", first));
     *storage_slot.lock() = Some(storage.clone());
     let api = secured_over(storage, clock, Vec::new(), None).await;
     let admin = Client::in_groups(&api, "admin", &["system:masters"]);

@@ -6,25 +6,25 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use coffer_auth::pki::{self, Files, Wanted};
+use coffer_auth::ports::{
+    AdmissionChain, Attributes, Authenticated, Authenticator, Authorizer, Credentials, Decision, UserInfo,
+};
 use coffer_crypto::Identity;
 use coffer_runtime::clock::SystemClock;
 use coffer_runtime::random::SystemRandom;
-use coffer_server::access::Access;
+use coffer_server::access::SecurityConfig;
 use coffer_server::api::{ApiServer, ApiServerConfig, Foundation, Policy, Route};
 use coffer_server::controllers::{self, Controller, Settings};
 use coffer_server::health::HealthCheck;
 use coffer_server::kubelet::Kubelets;
-use coffer_server::pki::{self, Files, Wanted};
-use coffer_server::ports::{
-    AdmissionChain, Attributes, Authenticated, Authenticator, Authorizer, Credentials, Decision, UserInfo,
-};
-use coffer_server::security::{Security, SecurityConfig};
+use coffer_server::security::Security;
 use coffer_server::serve::Body;
 use coffer_server::serve::options::Options;
 use coffer_server::service_addresses::Range;
 use coffer_store::embedded::{Embedded, EmbeddedOptions};
 use coffer_store::kv::Kv;
-use coffer_store::{Storage, Transformers};
+use coffer_store::{Storage, StorageConfig, Transformers};
 use coffer_types::Status;
 use coffer_types::time::{Clock, Sleep, Timestamp};
 use http::{Request, Response};
@@ -127,7 +127,12 @@ pub(crate) async fn server_of(
     health_checks: Vec<Arc<dyn HealthCheck>>,
 ) -> ApiServer {
     let kv = Embedded::in_memory(EmbeddedOptions::new(clock.clone())).await.expect("a store in memory");
-    let storage = Storage::new(Arc::new(kv), clock.clone(), "/registry", Box::new(|_, _| Arc::new(Identity)));
+    let storage = Storage::new(StorageConfig::single(
+        Arc::new(kv),
+        clock.clone(),
+        "/registry",
+        Box::new(|_, _| Arc::new(Identity)),
+    ));
     let foundation = Foundation::open(ApiServerConfig {
         writing: Default::default(),
         storage,
@@ -152,8 +157,9 @@ pub(crate) async fn server_of(
         health_checks,
         kubelets: None,
         audit_log: None,
+        serving: Options::default(),
     };
-    let api = foundation.build_with(policy, Options::default());
+    let api = foundation.build(policy);
 
     let settings = Settings {
         root_ca: String::new(),
@@ -161,6 +167,9 @@ pub(crate) async fn server_of(
         signing_key: None,
         bind_pods: false,
         service_range: Range::default(),
+        verifies_server: None,
+        only_upstream_roles: false,
+        namespace_deletion_delay: Duration::ZERO,
     };
     for controller in extra_controllers {
         tokio::spawn(controllers::run(controller, objects.clone(), clock.clone()));
@@ -203,7 +212,12 @@ pub(crate) async fn secured_with(clock: Arc<dyn Clock>, routes: Vec<Route>) -> A
 pub(crate) async fn secured_with_kubelets(kubelets: Kubelets) -> ApiServer {
     let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
     let kv = Embedded::in_memory(EmbeddedOptions::new(clock.clone())).await.expect("a store in memory");
-    let storage = Storage::new(Arc::new(kv), clock.clone(), "/registry", Box::new(|_, _| Arc::new(Identity)));
+    let storage = Storage::new(StorageConfig::single(
+        Arc::new(kv),
+        clock.clone(),
+        "/registry",
+        Box::new(|_, _| Arc::new(Identity)),
+    ));
     secured_over(storage, clock, Vec::new(), Some(kubelets)).await
 }
 
@@ -214,7 +228,13 @@ pub(crate) async fn secured_on(
     clock: Arc<dyn Clock>,
     routes: Vec<Route>,
 ) -> ApiServer {
-    secured_over(Storage::new(kv, clock.clone(), "/registry", transformers), clock, routes, None).await
+    secured_over(
+        Storage::new(StorageConfig::single(kv, clock.clone(), "/registry", transformers)),
+        clock,
+        routes,
+        None,
+    )
+    .await
 }
 
 /// Starts a complete server on `storage`, and waits until its default objects and bootstrap policy are stored.
@@ -240,13 +260,10 @@ pub(crate) async fn secured_over(
 
     let ca = files["ca.crt"].expose();
     let key = files["service-account.key"].expose();
-    let config = SecurityConfig {
-        token_file: Some(("tokens.csv".to_owned(), TOKENS.to_owned())),
-        root_ca: "PEM".to_owned(),
-        ..SecurityConfig::of(ca, key, "https://kubernetes.default.svc", "127.0.0.1:6443")
-    };
-    let security = Security::with(config, &Access::default(), objects.clone(), clock.clone(), random)
-        .expect("put together");
+    let mut config = SecurityConfig::of(ca, key, "https://kubernetes.default.svc", "127.0.0.1:6443");
+    config.set_tokens("tokens.csv", TOKENS).expect("valid");
+    config.root_ca = "PEM".to_owned();
+    let security = Security::new(&config, objects.clone(), clock.clone(), random).expect("put together");
     let policy = Policy {
         authenticator: security.authn,
         authorizer: security.authorizer,
@@ -256,8 +273,9 @@ pub(crate) async fn secured_over(
         health_checks: Vec::new(),
         kubelets,
         audit_log: None,
+        serving: Options::default(),
     };
-    let api = foundation.build_with(policy, Options::default());
+    let api = foundation.build(policy);
 
     let rbac_loaded = Arc::default();
     tokio::spawn(controllers::feed_policy(security.rbac, objects.clone(), Arc::clone(&rbac_loaded)));

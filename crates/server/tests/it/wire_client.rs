@@ -3,8 +3,8 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use coffer_auth::pki::{self, Files, Wanted};
 use coffer_server::api::ApiServer;
-use coffer_server::pki::{self, Files, Wanted};
 use coffer_server::serve::tls::ServerCertificate;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};

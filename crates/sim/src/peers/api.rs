@@ -15,7 +15,6 @@ use super::http::{Answer, connect, exchange};
 use super::until;
 
 /// A client for frequent requests.
-#[non_exhaustive]
 pub struct Api {
     /// `HOST:PORT`.
     address: String,

@@ -19,7 +19,6 @@ const ACCESS_KINDS: [&str; 5] =
 
 /// A controller of the chart.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum Controller {
     /// `coffer operator`.
     Operator,
@@ -77,7 +76,6 @@ impl Release {
 
 /// The service account of an installed [`Release`].
 #[derive(Clone)]
-#[non_exhaustive]
 pub struct Account {
     /// Its name for the API server.
     pub user: String,
@@ -91,7 +89,6 @@ pub struct Account {
 
 /// A request that the authorizer has denied.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub struct Denial {
     /// Who sent it.
     pub user: String,

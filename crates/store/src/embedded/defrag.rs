@@ -19,7 +19,6 @@ use crate::kv::{Kv, KvError, Revision};
 /// The result of a defragmentation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Defragmented {
     /// The file contains no value that was replaced or deleted up to this revision.
     pub revision: Revision,

@@ -5,7 +5,6 @@ use std::path::PathBuf;
 
 /// Why a data directory could not be opened, or a snapshot could not be restored into it.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum OpenError {
     /// Another process has locked the data directory.
     #[error(

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
-use coffer_http::HttpsError;
+use coffer_http::TransportError;
 use coffer_http::tls::{Trust, client_config};
 use coffer_types::time::Clock;
 use http::Uri;
@@ -100,7 +100,7 @@ impl Dialer {
     }
 }
 
-fn tls_config(config: &EtcdConfig) -> Result<Arc<ClientConfig>, HttpsError> {
+fn tls_config(config: &EtcdConfig) -> Result<Arc<ClientConfig>, TransportError> {
     let identity = config.identity.as_ref().map(|(chain, key)| (&chain[..], key.expose()));
     let mut tls = client_config(Trust::new(config.ca.as_deref())?, identity)?;
     tls.alpn_protocols = vec![b"h2".to_vec()];

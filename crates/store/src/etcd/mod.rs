@@ -70,6 +70,10 @@ pub struct EtcdConfig {
     pub keepalive_time: Duration,
     /// How long to wait for the response to a ping before the connection is closed.
     pub keepalive_timeout: Duration,
+    /// How long connecting, and each later call, waits while no endpoint can be reached.
+    pub wait: Duration,
+    /// Reads renewed certificates before each TLS handshake.
+    pub reload: Option<ReloadCertificates>,
 }
 
 impl EtcdConfig {
@@ -85,6 +89,8 @@ impl EtcdConfig {
             dial_timeout: DIAL_TIMEOUT,
             keepalive_time: KEEPALIVE_TIME,
             keepalive_timeout: KEEPALIVE_TIMEOUT,
+            wait: Duration::ZERO,
+            reload: None,
         }
     }
 }
@@ -92,18 +98,8 @@ impl EtcdConfig {
 /// Reads the configuration again. Its certificates are used for the next connection.
 pub type ReloadCertificates = Arc<dyn Fn() -> Result<EtcdConfig, String> + Send + Sync>;
 
-/// How a long-running client survives outages and certificate renewals. By default it does neither.
-#[derive(Clone, Default)]
-pub struct Reconnect {
-    /// How long connecting, and each later call, waits while no endpoint can be reached.
-    pub wait: Duration,
-    /// Called before each TLS handshake.
-    pub reload: Option<ReloadCertificates>,
-}
-
 /// The reason that a client could not connect to etcd.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum ConnectError {
     /// The list of endpoints is empty.
     #[error("--etcd-servers must be specified")]
@@ -154,18 +150,12 @@ enum Retry {
 }
 
 impl EtcdKv {
-    /// Connects, and requests every endpoint's version. At least one endpoint must respond.
+    /// Connects to etcd, and requests every endpoint's version. At least one endpoint must respond.
     pub async fn connect(config: EtcdConfig) -> Result<Self, ConnectError> {
-        Self::connect_with(config, Reconnect::default()).await
-    }
-
-    /// Connects to etcd, and requests every endpoint's version. `reconnect` says how long to wait for an endpoint to
-    /// respond, and how to reload certificates.
-    pub async fn connect_with(config: EtcdConfig, reconnect: Reconnect) -> Result<Self, ConnectError> {
         let endpoints = config
             .endpoints
             .iter()
-            .map(|url| Endpoint::new(url, &config, reconnect.reload.clone()).map(Arc::new))
+            .map(|url| Endpoint::new(url, &config, config.reload.clone()).map(Arc::new))
             .collect::<Result<Vec<_>, _>>()?;
         if endpoints.is_empty() {
             return Err(ConnectError::NoEndpoint);
@@ -178,7 +168,7 @@ impl EtcdKv {
             supports_progress: AtomicBool::new(true),
             clock: config.clock,
             request_timeout: config.request_timeout,
-            wait: reconnect.wait,
+            wait: config.wait,
         };
 
         // Ask all endpoints until one responds or the wait is over. Later calls start with the first that has

@@ -7,7 +7,7 @@ use std::time::Duration;
 use coffer_sim::clock::SimClock;
 use coffer_sim::mocks::{MockServer, Request, Response};
 use coffer_sim::peers::free_port;
-use coffer_store::etcd::{ConnectError, EtcdConfig, EtcdKv, Reconnect};
+use coffer_store::etcd::{ConnectError, EtcdConfig, EtcdKv};
 use coffer_store::kv::{Kv, KvError, Txn};
 use coffer_types::time::Clock as _;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -211,7 +211,7 @@ async fn a_call_waits_for_the_return_of_the_server_but_only_for_its_limit() {
     let clock = SimClock::default();
     let wait = Duration::from_secs(20);
     let config = EtcdConfig::new(vec![server.url()], Arc::new(clock.clone()));
-    let kv = EtcdKv::connect_with(config, Reconnect { wait, reload: None }).await.expect("connects");
+    let kv = EtcdKv::connect(EtcdConfig { wait, ..config }).await.expect("connects");
 
     server.stop();
     // The read also shows the client that its connection is closed, so that the write is not lost with that.

@@ -11,7 +11,6 @@ pub fn diagnose(stream: &str) -> Option<String> {
 }
 
 /// The line of each key and list item of one document, for a reader that reports many problems.
-#[non_exhaustive]
 pub struct Outline {
     lines: HashMap<Vec<String>, usize>,
     /// The path of the first key that appears twice in its map.
@@ -21,7 +20,6 @@ pub struct Outline {
 }
 
 /// The position and cause of a YAML syntax error.
-#[non_exhaustive]
 pub struct SyntaxError {
     /// The line, counted from 1.
     pub line: usize,

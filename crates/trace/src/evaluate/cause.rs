@@ -12,6 +12,7 @@ use coffer_inventory::references::Usage;
 use coffer_inventory::secret::Subject;
 use coffer_inventory::text::count;
 use coffer_model::ObjectRef;
+use coffer_runtime::api::PODS;
 
 use super::under_way::UnderWay;
 use crate::output::summary::{DEPARTED, OLD_VALUE_NOT_FOUND};
@@ -203,7 +204,7 @@ impl fmt::Display for Cause<'_> {
             Self::Use(uses) => write!(out, "{uses}: {}", uses.first.consumer.message),
             Self::StaleUse(uses, replacement) => replacement.describe(*uses, out),
             Self::Unhealthy { first: Holder { pod, consumer, .. }, pods } => {
-                if pod.workload.kind == kinds::PODS.kind {
+                if pod.workload.kind == PODS.kind {
                     write!(out, "pod {}", consumer.pod)?;
                 } else {
                     write!(out, "{} ({})", pod.workload, count(*pods, "pod"))?;
@@ -365,7 +366,7 @@ impl fmt::Display for Uses<'_> {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Holder { pod, kind, consumer, .. } = self.first;
         let usage = kind.at(&consumer.place);
-        if pod.workload.kind == kinds::PODS.kind {
+        if pod.workload.kind == PODS.kind {
             write!(out, "pod {} ({usage})", consumer.pod)
         } else {
             write!(out, "{} ({}, {usage})", pod.workload, count(self.pods, "pod"))

@@ -119,7 +119,6 @@ pub(crate) struct Conclusion {
 
 /// Typed facts about a [`Finding`], so that a caller need not parse its message.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
-#[non_exhaustive]
 pub struct FindingDetail {
     /// What the finding is about.
     pub kind: FindingKind,
@@ -131,7 +130,6 @@ pub struct FindingDetail {
 /// The kinds of finding that reports display specially.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub enum FindingKind {
     /// The finding repeats an item of [`Trace::under_way`] that needs a person.
     StuckChange,
@@ -144,7 +142,6 @@ pub enum FindingKind {
 
 /// The report on one Secret or ConfigMap: a [`Life`], and the typed facts for which that has no field.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
-#[non_exhaustive]
 pub struct Trace {
     /// The kind of the traced object.
     pub kind: InputKind,
@@ -454,7 +451,6 @@ fn workloads(
 
 /// The reports on several Secrets and ConfigMaps.
 #[derive(Debug, Clone, PartialEq, Serialize)]
-#[non_exhaustive]
 pub struct Traces {
     /// The worst verdict, or current if there are no Secrets.
     pub verdict: Verdict,

@@ -10,7 +10,6 @@ use crate::search::options::Options;
 
 /// One reason for a person to inspect a listed Secret.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
-#[non_exhaustive]
 pub struct Problem {
     /// What is wrong.
     pub kind: ProblemKind,
@@ -32,7 +31,6 @@ pub struct Problem {
 /// The kind of a [`Problem`]. The variants are ordered so that a cause comes before its effects.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub enum ProblemKind {
     /// A rotation needs a person.
     RotationStuck,

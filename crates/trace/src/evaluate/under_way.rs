@@ -18,7 +18,6 @@ use crate::search::options::Options;
 
 /// An unfinished rotation or restart for one Secret or ConfigMap.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
-#[non_exhaustive]
 pub struct UnderWay {
     /// `InProgress`, or `Stale` if the change cannot continue without a person. `Current` for a stalled rotation that
     /// has finished.
@@ -46,7 +45,6 @@ pub struct UnderWay {
 /// The kind and the state of an [`UnderWay`].
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub enum ChangeKind {
     /// The operator is working on a rotation, and needs no help.
     #[default]

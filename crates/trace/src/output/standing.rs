@@ -12,7 +12,6 @@ use super::Severity;
 /// presumed staleness, and shows that a change is still being delivered.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub enum Standing {
     /// The object has the current value.
     Current,
@@ -29,7 +28,6 @@ pub enum Standing {
 
 /// Whether a finding will end without a person, from most to least likely.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum Outlook {
     /// A restart, a refresh or the kubelet will end the finding, even if that takes long.
     Passing,

@@ -61,7 +61,6 @@ pub(crate) fn qualified(result: String, has_unfound_value: bool) -> String {
 
 /// The two parts of a report's last line. `Display` gives the whole line.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Summary {
     /// What was found, without a final period.
     pub result: String,

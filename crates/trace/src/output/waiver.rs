@@ -11,7 +11,6 @@ const FLAG: &str = "--acknowledge";
 
 /// What a person can give to `--acknowledge` so that a finding no longer blocks `coffer trace --wait`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Waiver {
     /// The argument of `--acknowledge`: `[NAMESPACE:]KIND/NAME`, quoted for a shell.
     pub name: String,
@@ -21,7 +20,6 @@ pub struct Waiver {
 
 /// What a person accepts with `--acknowledge`, although trace could not check it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Waived {
     /// An object or a key that may have an old value.
     Holder,

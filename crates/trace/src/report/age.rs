@@ -13,7 +13,6 @@ const RECORDING_DELAY: i64 = 5;
 
 /// The age of the oldest credential in a Secret.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
-#[non_exhaustive]
 pub struct Age {
     /// The key that contains the credential.
     pub key: String,

@@ -29,7 +29,6 @@ pub type ProgressListener = Arc<dyn Fn(u64, u64) + Send + Sync>;
 
 /// The settings of a trace.
 #[derive(Clone)]
-#[non_exhaustive]
 pub struct Options {
     /// The clock for timeouts. The current time is taken from the API server where possible.
     pub clock: Arc<dyn Clock>,
@@ -89,7 +88,7 @@ pub struct Options {
     pub dates_versions: bool,
     /// Receives the progress of a listing while it reads containers or stores.
     pub on_progress: Option<ProgressListener>,
-    /// Receives the progress of the restarts of `restart::roll`.
+    /// Receives the progress of the restarts of [`coffer_restart::roll`].
     pub on_restart: Option<RestartListener>,
     /// The copies that earlier traces with `follow_copies` have found.
     pub(crate) copies: Arc<Memory>,
@@ -165,7 +164,7 @@ impl Options {
     }
 
     /// The part of these options that restarts use.
-    pub(crate) fn for_restarts(&self) -> coffer_restart::Options {
+    pub fn for_restarts(&self) -> coffer_restart::Options {
         let mut options = coffer_restart::Options::new(self.clock.clone());
         options.verify = self.verify;
         options.files_read_once = self.files_read_once;

@@ -18,7 +18,6 @@ const BAD: [&str; 4] = ["Failed", "Error", "Degraded", "Stalled"];
 
 /// One condition in the status of a Secret's owner.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
-#[non_exhaustive]
 pub struct OwnerCondition {
     /// Its `type`.
     #[serde(rename = "type")]

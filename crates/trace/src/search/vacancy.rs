@@ -15,6 +15,7 @@ use coffer_inventory::references::{Referrer, Stated, Usage};
 use coffer_inventory::secret::Timeline;
 use coffer_inventory::text::count;
 use coffer_model::ObjectRef;
+use coffer_runtime::api::PODS;
 
 /// A workload that lacks pods with the Secret.
 pub(crate) struct Vacancy<'a> {
@@ -49,7 +50,7 @@ pub(crate) fn find<'a>(
     inventory: &'a Inventory,
     referrers: &[Referrer<'a>],
 ) -> Vec<Vacancy<'a>> {
-    if inventory.failure(&kinds::PODS).is_some() {
+    if inventory.failure(&PODS).is_some() {
         return Vec::new();
     }
 

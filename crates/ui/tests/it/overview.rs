@@ -1,6 +1,9 @@
 //! The overview of a large cluster.
 
-use coffer_trace::{Consumer, Problem, Row, UseKind, Verdict};
+use coffer_inventory::consumers::Consumer;
+use coffer_inventory::pod::uses::UseKind;
+use coffer_inventory::verdict::Verdict;
+use coffer_trace::{Problem, Row};
 use serde_json::json;
 
 use super::*;

@@ -1,7 +1,7 @@
 //! The findings of a check, and their forms for people and for programs.
 
+use coffer_inventory::text::{count, printable, quote};
 use coffer_runtime::api::ApiError;
-use coffer_trace::text::{count, printable, quote};
 use serde::Serialize;
 
 use super::stores::StoreRow;

@@ -6,8 +6,8 @@ mod story;
 
 use std::path::{Path, PathBuf};
 
+use coffer_inventory::text::quote;
 use coffer_runtime::clock::SystemClock;
-use coffer_trace::text::quote;
 use coffer_types::SecretBytes;
 use coffer_types::time::Clock;
 

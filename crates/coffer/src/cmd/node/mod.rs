@@ -5,6 +5,7 @@ pub(crate) mod settings;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use coffer_inventory::text::quote;
 use coffer_node::files::RealFiles;
 use coffer_node::volume::mounter::RealMounter;
 use coffer_node::volume::tmpfs::{self, InUse};
@@ -12,17 +13,16 @@ use coffer_node::{NodeConfig, NodeError};
 use coffer_runtime::clock::SystemClock;
 use coffer_runtime::metrics::Registry;
 use coffer_runtime::random::SystemRandom;
-use coffer_trace::text::quote;
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
 use crate::cli::{Global, Node};
-use crate::client::Server;
+use crate::client::{self, Server};
 use crate::environment::host_name;
 use crate::exit::{Exit, Failure};
 use crate::listen::bind;
+use crate::say;
 use crate::signals::{self, Signals};
-use crate::{client, say};
 
 /// Runs the node agent until a signal arrives.
 pub(crate) async fn run(global: &Global, flags: &Node) -> Result<Exit, Failure> {
@@ -39,8 +39,8 @@ pub(crate) async fn run(global: &Global, flags: &Node) -> Result<Exit, Failure> 
     let (started, location) = oneshot::channel();
     let mut config = config(client, name.clone(), root.clone(), Arc::default());
     config.started = Some(started);
-    let settings = settings::standalone(flags, file, &config).await?;
-    let runtime = settings.runtime.as_ref().map(coffer_node::Runtime::version);
+    settings::standalone(flags, file, &mut config).await?;
+    let runtime = config.runtime.as_ref().map(coffer_node::Runtime::version);
 
     if let Some(address) = flags.metrics_addr {
         let listener = bind(address, "--metrics-addr").await?;
@@ -52,7 +52,7 @@ pub(crate) async fn run(global: &Global, flags: &Node) -> Result<Exit, Failure> 
         ));
     }
 
-    let node = coffer_node::run_with(config, settings, stop.clone());
+    let node = coffer_node::run(config, stop.clone());
     tokio::pin!(node);
     // Print the startup message once the node has started. This future never ends.
     let announce = async {
@@ -97,6 +97,8 @@ pub(crate) fn config(
         node_name,
         root,
         memory_candidates: memory_candidates(),
+        file: Default::default(),
+        runtime: None,
         clock: Arc::new(SystemClock::new()),
         random: Arc::new(SystemRandom::new()),
         mounter: Arc::new(RealMounter),

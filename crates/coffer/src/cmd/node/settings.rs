@@ -5,7 +5,7 @@ use std::path::Path;
 
 use coffer_node::pull::Plugins;
 use coffer_node::server::Server;
-use coffer_node::settings::{KubeletConfiguration, Settings};
+use coffer_node::settings::KubeletConfiguration;
 use coffer_node::{NodeConfig, Runtime};
 use coffer_server::kubelet::Kubelets;
 
@@ -32,18 +32,17 @@ pub(super) fn read(path: &Path) -> Result<KubeletConfiguration, Failure> {
     Ok(file)
 }
 
-/// The settings of `coffer node`. Flags override the file.
+/// Completes the configuration of `coffer node`. Flags override the file.
 pub(super) async fn standalone(
     flags: &Node,
     mut file: KubeletConfiguration,
-    config: &NodeConfig,
-) -> Result<Settings, Failure> {
+    config: &mut NodeConfig,
+) -> Result<(), Failure> {
     if config.root.join(KUBELET_DIRECTORY).exists() {
         return Err(Failure::usage(format!("{} is a kubelet's root directory", config.root.display()))
             .next("select another with --root-dir"));
     }
 
-    let mut settings = Settings::default();
     let endpoint =
         flags.runtime.container_runtime_endpoint.as_ref().unwrap_or(&file.container_runtime_endpoint);
     if endpoint.is_empty() {
@@ -52,11 +51,11 @@ pub(super) async fn standalone(
         let node_ip = flags.node_ip.or_else(coffer_node::default_address).unwrap_or(LOOPBACK);
         let address = (file.address.unwrap_or(node_ip), flags.port.or(file.port).unwrap_or(KUBELET_PORT));
         let server = Server::bind(address.into(), node_ip, &file).await.map_err(Failure::problem)?;
-        settings.runtime = Some(connect(&flags.runtime, endpoint, config, node_ip, server).await?);
+        config.runtime = Some(connect(&flags.runtime, endpoint, config, node_ip, server).await?);
         file.pod_logs_dir.get_or_insert_with(|| "/var/log/pods".into());
     }
-    settings.file = file;
-    Ok(settings)
+    config.file = file;
+    Ok(())
 }
 
 /// Starts the kubelet endpoint of the node in `coffer up`, and returns it with the API server's client for it.
@@ -77,17 +76,16 @@ pub(crate) async fn private_server(
     Ok((Some(server), Some(kubelets.map_err(Failure::problem)?)))
 }
 
-/// The settings of the node in `coffer up`.
+/// Completes the configuration of the node in `coffer up`.
 pub(crate) async fn embedded(
     flags: &RuntimeFlags,
     server: Option<Server>,
-    config: &NodeConfig,
-) -> Result<Settings, Failure> {
-    let mut settings = Settings::default();
+    config: &mut NodeConfig,
+) -> Result<(), Failure> {
     if let Some((endpoint, server)) = flags.container_runtime_endpoint.as_ref().zip(server) {
-        settings.runtime = Some(connect(flags, endpoint, config, LOOPBACK, server).await?);
+        config.runtime = Some(connect(flags, endpoint, config, LOOPBACK, server).await?);
     }
-    Ok(settings)
+    Ok(())
 }
 
 /// Connects to the container runtime at `endpoint`, and checks that it can see the node's mounts.

@@ -10,9 +10,9 @@ use crate::{client, put, say};
 
 pub(super) async fn run(global: &Global, flags: &Operator, dry_run: bool) -> Result<Exit, Failure> {
     let server = client::connect(global).await?;
-    let (config, options) = super::settings(global, flags, server.client);
+    let config = super::settings(global, flags, server.client);
     let namespace = config.namespace.clone();
-    let report = hand_back::run(config, options, dry_run).await.map_err(|error| {
+    let report = hand_back::run(config, dry_run).await.map_err(|error| {
         Failure::unreachable(format!("{}: {error}", server.url))
             .next("check your access with: kubectl get externalsecrets,pushsecrets --all-namespaces")
     })?;

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coffer_holders::Tracer;
-use coffer_operator::TrustedNamespaces;
 use coffer_operator::holders::Rotations;
+use coffer_resolver::TrustedNamespaces;
 use coffer_types::time::Clock;
 use kube::Client;
 

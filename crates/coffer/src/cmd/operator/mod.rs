@@ -15,7 +15,7 @@ pub(super) mod webhook;
 use std::sync::Arc;
 
 use clap::{Args as _, FromArgMatches as _};
-use coffer_operator::{OperatorConfig, Options};
+use coffer_operator::OperatorConfig;
 use coffer_providers::contract::Ambient;
 use coffer_runtime::clock::SystemClock;
 use coffer_runtime::random::SystemRandom;
@@ -61,27 +61,26 @@ pub(crate) async fn run(global: &Global, flags: &Operator) -> Result<Exit, Failu
     let Server { client, url } = start::connect(&configuration, &SystemClock::new()).await?;
 
     // Turn the flags into the operator's settings, including those of restarts and rotations.
-    let (mut config, mut options) = settings(global, flags, client.clone());
+    let mut config = settings(global, flags, client.clone());
     config.leader_election = election;
     config.metrics = process.metrics.clone();
     // Automatic restarts run only in the replica that leads.
-    options.leader_task = restarts.map(|restarts| {
-        restarts.trusting(&options.trusted_namespaces).task(client.clone(), config.metrics.clone())
+    config.leader_task = restarts.map(|restarts| {
+        restarts.trusting(&config.trusted_namespaces).task(client.clone(), config.metrics.clone())
     });
-    options.rotations = holders::rotations(
+    config.rotations = holders::rotations(
         &client,
         &config.clock,
         &flags.rotations,
         &flags.restarts,
-        &options.trusted_namespaces,
+        &config.trusted_namespaces,
     );
-    options.warn_about_trust = true;
-    options.own_namespace.clone_from(&configuration.namespace);
-    options.health = Some(process.health.clone());
+    config.warn_about_trust = true;
+    config.own_namespace.clone_from(&configuration.namespace);
+    config.health = Some(process.health.clone());
     // Publish the operator's version and scope on a Lease, for commands such as `coffer check`.
     presence::announce(
-        &config,
-        &mut options,
+        &mut config,
         client.clone(),
         &configuration.namespace,
         Some(flags.trusted_namespaces.clone()),
@@ -95,7 +94,7 @@ pub(crate) async fn run(global: &Global, flags: &Operator) -> Result<Exit, Failu
     let mut endpoints = process.listen(flags.live_addr, "--live-addr").await?;
     if let Some((endpoint, url)) = notify::listen(&flags.notifications, &config, process.stop.clone()).await?
     {
-        options.notifications = Some(endpoint);
+        config.notifications = Some(endpoint);
         endpoints += &format!(", notifications {url}");
     }
 
@@ -113,7 +112,7 @@ pub(crate) async fn run(global: &Global, flags: &Operator) -> Result<Exit, Failu
         standby: config.leader_election.is_some(),
     };
     let synced = config.synced.clone();
-    let operator = coffer_operator::run_with(config, options, process.stop.clone());
+    let operator = coffer_operator::run(config, process.stop.clone());
     // `report_startup` prints what blocks the start, and then the banner. It never returns.
     let work = async {
         tokio::select! {
@@ -125,8 +124,8 @@ pub(crate) async fn run(global: &Global, flags: &Operator) -> Result<Exit, Failu
 }
 
 /// The operator's settings from its flags and the environment, without leader election.
-fn settings(global: &Global, flags: &Operator, client: Client) -> (OperatorConfig, Options) {
-    let mut config = OperatorConfig::new(client, Arc::new(SystemClock::new()), Arc::new(SystemRandom::new()));
+fn settings(global: &Global, flags: &Operator, client: Client) -> OperatorConfig {
+    let mut config = default_config(client, Arc::new(SystemClock::new()), Arc::new(SystemRandom::new()));
     config.concurrent = usize::from(flags.concurrent);
     config.controller_class.clone_from(&flags.controller_class);
     config.namespace = global.namespace.clone().unwrap_or_default();
@@ -136,33 +135,33 @@ fn settings(global: &Global, flags: &Operator, client: Client) -> (OperatorConfi
     config.enable_secret_store_reconciler = flags.enable_secret_store_reconciler;
     config.refuse_foreign_keys = flags.refuse_foreign_keys;
     config.record_source_versions = flags.record_source_versions;
-
-    let mut options = default_options(&config);
-    options.concurrent_total = usize::from(flags.concurrent_total);
-    options.rate_limit = flags.process.rate_limit();
-    options.push_secrets = flags.enable_push_secret_reconciler;
-    options.cluster_push_secrets = flags.enable_cluster_push_secret_reconciler;
-    options.cluster_external_secrets = flags.enable_cluster_external_secret_reconciler;
-    options.generic_targets = flags.unsafe_allow_generic_targets;
-    options.internal_secret_labels.clone_from(&flags.internal_secret_labels);
-    options.trusted_namespaces = flags.trusted_namespaces.iter().cloned().collect();
-    options.login_check_hosts.clone_from(&flags.login_check_hosts);
-    options.optional_copies = flags.optional_copies;
-    options.generator_state = flags.enable_generator_state;
-    options.generator_gc_grace_period = flags.generator_gc_grace_period;
-    options.login_check_interval = flags.rotations.login_check_interval;
-    options.template_left_delimiter.clone_from(&flags.template_left_delimiter);
-    options.template_right_delimiter.clone_from(&flags.template_right_delimiter);
-    (config, options)
+    config.record_key_changes = flags.record_source_versions;
+    config.concurrent_total = usize::from(flags.concurrent_total);
+    config.rate_limit = flags.process.rate_limit();
+    config.push_secrets = flags.enable_push_secret_reconciler;
+    config.cluster_push_secrets = flags.enable_cluster_push_secret_reconciler;
+    config.cluster_external_secrets = flags.enable_cluster_external_secret_reconciler;
+    config.generic_targets = flags.unsafe_allow_generic_targets;
+    config.internal_secret_labels.clone_from(&flags.internal_secret_labels);
+    config.trusted_namespaces = flags.trusted_namespaces.iter().cloned().collect();
+    config.login_check_hosts.clone_from(&flags.login_check_hosts);
+    config.optional_copies = flags.optional_copies;
+    config.generator_state = flags.enable_generator_state;
+    config.generator_gc_grace_period = flags.generator_gc_grace_period;
+    config.login_check_interval = flags.rotations.login_check_interval;
+    config.template_left_delimiter.clone_from(&flags.template_left_delimiter);
+    config.template_right_delimiter.clone_from(&flags.template_right_delimiter);
+    config
 }
 
 /// The defaults, with this process's proxies and cloud credentials.
-fn default_options(config: &OperatorConfig) -> Options {
-    let mut options = Options::default();
-    options.idle_on_standby = true;
-    options.record_key_changes = config.record_source_versions;
-    options.ambient = Some(Ambient::system(environment::variables(), config.clock.clone()));
-    options
+fn default_config(client: Client, clock: Arc<dyn Clock>, random: Arc<dyn Random>) -> OperatorConfig {
+    OperatorConfig {
+        idle_on_standby: true,
+        record_key_changes: true,
+        ambient: Some(Ambient::system(environment::variables(), clock.clone())),
+        ..OperatorConfig::new(client, clock, random)
+    }
 }
 
 /// The dependencies of the operator that runs inside `coffer up`.
@@ -180,21 +179,19 @@ pub(crate) struct Parts {
 
 /// Runs the operator of `coffer up` until `stop` is cancelled.
 pub(crate) async fn start(parts: Parts, stop: CancellationToken) -> Result<(), Failure> {
-    let mut config = OperatorConfig::new(parts.client, parts.clock, parts.random);
+    let mut config = default_config(parts.client, parts.clock, parts.random);
     config.concurrent = CONCURRENT;
     config.synced = parts.synced;
-
-    let mut options = default_options(&config);
-    options.rotations = match &parts.retire {
+    config.rotations = match &parts.retire {
         Some(flags) => {
-            options.login_check_interval = flags.login_check_interval;
+            config.login_check_interval = flags.login_check_interval;
             let restarts = default_restarts().map_err(Failure::problem)?;
-            holders::rotations(&parts.admin, &config.clock, flags, &restarts, &options.trusted_namespaces)
+            holders::rotations(&parts.admin, &config.clock, flags, &restarts, &config.trusted_namespaces)
         }
         None => Some(holders::of_demo(parts.admin.clone(), config.clock.clone())),
     };
-    presence::announce(&config, &mut options, parts.admin, "kube-system", None);
-    done(coffer_operator::run_with(config, options, stop).await)
+    presence::announce(&mut config, parts.admin, "kube-system", None);
+    done(coffer_operator::run(config, stop).await)
 }
 
 /// Returns the default values of the restart flags, by parsing an empty command line.

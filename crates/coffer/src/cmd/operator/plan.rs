@@ -49,7 +49,7 @@ pub(super) async fn run(
 ) -> Result<Exit, Failure> {
     let server = client::connect(global).await?;
     let api = Api::new(server.client.clone());
-    let (mut config, options) = super::settings(global, flags, server.client);
+    let mut config = super::settings(global, flags, server.client);
     // An operator that is limited to one namespace does not serve ClusterSecretStores.
     config.enable_cluster_store_reconciler &= !is_operator_limited();
     let namespace = ObjectKey::new("", &config.namespace);
@@ -57,7 +57,7 @@ pub(super) async fn run(
     // Compute the plan. It reads the stores, and the `borrowers` among them would log in with the caller's cloud
     // identity, which needs consent.
     let consent: plan::Consent = Box::new(move |borrowers| Box::pin(lends_identity(ambient, borrowers)));
-    let report = plan::run_with_consent(config, options, consent).await.map_err(|error| {
+    let report = plan::run_with_consent(config, consent).await.map_err(|error| {
         Failure::unreachable(format!("{}: {error}", server.url)).next(match error.code {
             404 => "check that the cluster serves external-secrets.io/v1: kubectl api-versions",
             401 | 403 => {

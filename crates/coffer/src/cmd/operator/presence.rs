@@ -8,7 +8,7 @@ use std::time::Duration;
 use coffer_lang::label_selector::LabelSelector;
 use coffer_model::hash::text_hash;
 use coffer_model::{Labels, Object};
-use coffer_operator::{LeaderTask, OperatorConfig, Options};
+use coffer_operator::{LeaderTask, OperatorConfig};
 use coffer_runtime::api::{Api, ApiError, LEASES, NAMESPACES, ObjectKey, Preconditions, Resource};
 use coffer_types::time::{Clock, Timestamp, rfc3339_micro};
 use futures::FutureExt as _;
@@ -144,14 +144,13 @@ pub(crate) async fn is_served(api: &Api, namespace: &str, clock: &dyn Clock) -> 
 /// namespaces are `trusted`. It uses the Lease of the leader election, which the operator may already write, or else
 /// creates one in the namespace `home`.
 pub(super) fn announce(
-    config: &OperatorConfig,
-    options: &mut Options,
+    config: &mut OperatorConfig,
     client: Client,
     home: &str,
     trusted: Option<Vec<String>>,
 ) {
     // Work out where the operator rotates. If it serves only one namespace, the other listed ones do not count.
-    let rotations = options.rotations.as_ref();
+    let rotations = config.rotations.as_ref();
     let only_namespace = Some(config.namespace.clone()).filter(|it| !it.is_empty());
     let mut namespaces = rotations.map(|it| it.namespaces.clone()).unwrap_or_default();
     if let Some(only) = &only_namespace {
@@ -186,9 +185,9 @@ pub(super) fn announce(
         scope: Scope { holder, namespaces, selector, trusted, version, only_namespace },
     });
 
-    // `options` has room for only one task that runs while this replica leads, so the new one runs both the announcer
+    // `config` has room for only one task that runs while this replica leads, so the new one runs both the announcer
     // and the `other` task that was set before.
-    let other = options.leader_task.take();
+    let other = config.leader_task.take();
     let task: LeaderTask = Arc::new(move |stop: CancellationToken| {
         // If the other task ends early, stop the announcer too, so that the liveness probe notices.
         let stop = stop.child_token();
@@ -198,7 +197,7 @@ pub(super) fn announce(
         }));
         join(other, announcer.clone().run(stop)).map(drop).boxed()
     });
-    options.leader_task = Some(task);
+    config.leader_task = Some(task);
 }
 
 /// Keeps an operator's [`Scope`] on a Lease while that operator leads.

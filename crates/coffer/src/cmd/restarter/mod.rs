@@ -5,14 +5,15 @@ mod alerts;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use coffer_operator::{LeaderTask, TrustedNamespaces};
+use coffer_inventory::text::printable;
+use coffer_operator::LeaderTask;
+use coffer_resolver::TrustedNamespaces;
+use coffer_restart::Options;
+use coffer_restart::automatic::{self, Settings};
 use coffer_runtime::api::Api;
 use coffer_runtime::clock::SystemClock;
 use coffer_runtime::lease::Election;
 use coffer_runtime::metrics::Registry;
-use coffer_trace::Options;
-use coffer_trace::restart::automatic::{self, Controls, Settings};
-use coffer_trace::text::printable;
 use coffer_types::time::Clock;
 use futures::FutureExt as _;
 use kube::Client;
@@ -84,7 +85,6 @@ fn watches_are_current(registry: &Registry) -> bool {
 pub(super) struct Restarts {
     clock: Arc<dyn Clock>,
     settings: Settings,
-    controls: Controls,
     webhook: Option<Arc<Webhook>>,
 }
 
@@ -97,38 +97,33 @@ impl Restarts {
             delay: flags.restart_delay,
             interval: flags.restart_interval,
             cooldown: flags.restart_cooldown,
+            config_maps: flags.restart_config_maps,
+            evict: flags.restart_evict,
+            csi: flags.restart_csi,
+            max_parallel: flags.restart_max_parallel,
+            probation: flags.restart_probation,
+            namespace_selector: flags.restart_namespace_selector.clone(),
+            input_selector: flags.restart_resource_selector.clone(),
+            ignored_namespaces: flags.restart_ignore_namespaces.iter().cloned().collect(),
+            ..Settings::default()
         };
-
-        let mut controls = Controls::default();
-        controls.config_maps = flags.restart_config_maps;
-        controls.evict = flags.restart_evict;
-        controls.csi = flags.restart_csi;
-        controls.max_parallel = flags.restart_max_parallel;
-        controls.probation = flags.restart_probation;
-        controls.namespace_selector.clone_from(&flags.restart_namespace_selector);
-        controls.input_selector.clone_from(&flags.restart_resource_selector);
-        controls.ignored_namespaces.extend(flags.restart_ignore_namespaces.iter().cloned());
 
         let webhook = flags.restart_alert_url_file.clone();
         let webhook = webhook.map(|file| Webhook::new(file, flags.restart_alert_format, clock.clone()));
-        Ok(Self { webhook: webhook.transpose()?.map(Arc::new), clock, settings, controls })
+        Ok(Self { webhook: webhook.transpose()?.map(Arc::new), clock, settings })
     }
 
     pub(super) fn trusting(mut self, namespaces: &TrustedNamespaces) -> Self {
-        self.controls.trusted_namespaces = namespaces.clone();
+        self.settings.trusted_namespaces = namespaces.clone();
         self
     }
 
     /// Returns the task that runs the restart controller and its alerts while this process leads.
     pub(super) fn task(self, client: Client, metrics: Arc<Registry>) -> LeaderTask {
         Arc::new(move |stop| {
-            let mut controls = self.controls.clone();
-            controls.metrics = metrics.clone();
             let (listener, sender) = self.webhook.clone().map(|it| it.channel(&metrics)).unzip();
-            controls.listener = listener;
-            let options = Options::new(self.clock.clone());
-            let controller =
-                automatic::run_with(client.clone(), options, self.settings.clone(), controls, stop);
+            let settings = Settings { metrics: metrics.clone(), listener, ..self.settings.clone() };
+            let controller = automatic::run(client.clone(), Options::new(self.clock.clone()), settings, stop);
             match sender {
                 Some(sender) => sender.run_alongside(controller).boxed(),
                 None => controller,

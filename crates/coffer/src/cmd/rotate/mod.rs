@@ -11,6 +11,7 @@ mod subject;
 mod untested;
 mod watch;
 
+use coffer_inventory::text::printable;
 use coffer_model::annotations::login::CONSUMER_WOULD_FAIL;
 use coffer_model::annotations::rotation::{RETIRE, ROTATE, Rotation};
 use coffer_model::eso::Condition;
@@ -19,7 +20,6 @@ use coffer_operator::rotation_requests::request::{
     Companion, Follower, Outcome, Position, Progress, Remainder,
 };
 use coffer_operator::rotation_status;
-use coffer_trace::text::printable;
 use coffer_types::time::Clock as _;
 use serde::Serialize;
 use serde_json::{Value as Json, json};
@@ -31,8 +31,7 @@ use self::watch::Watch;
 use crate::cli::rotate::Rotate;
 use crate::cli::{Global, Output};
 use crate::exit::{Exit, Failure};
-use crate::print::document;
-use crate::print::rotate as print;
+use crate::print::{document, rotate as print};
 use crate::{put, say};
 
 /// The report in JSON and YAML.

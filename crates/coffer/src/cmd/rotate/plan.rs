@@ -2,9 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use coffer_inventory::verdict::Verdict;
 use coffer_model::annotations::rotation::{self, Rotation};
 use coffer_operator::rotation_requests::request::{self, Coverage};
-use coffer_trace::{Verdict, Waived, gather};
+use coffer_trace::{Waived, gather};
 use coffer_types::time::Clock as _;
 use serde::Serialize;
 

@@ -1,11 +1,11 @@
 //! Finds the ExternalSecret that the argument of `rotate` or `refresh` means.
 
+use coffer_inventory::input::InputKind;
+use coffer_inventory::target::Target;
 use coffer_resolver::EXTERNAL_SECRETS;
 use coffer_resolver::spec::{CreationPolicy, ExternalSecret};
 use coffer_runtime::api::ObjectKey;
 use coffer_runtime::pages::Pages;
-use coffer_trace::InputKind;
-use coffer_trace::target::Target;
 
 use crate::client::Server;
 use crate::cmd::check::notices;
@@ -124,7 +124,7 @@ mod tests {
             ("configmap/app", ""),
         ] {
             let arguments = Vec::from_iter(line.split(' ').map(str::to_owned));
-            let reference = Reference::of(&coffer_trace::target::parse(&arguments).unwrap(), &arguments);
+            let reference = Reference::of(&coffer_inventory::target::parse(&arguments).unwrap(), &arguments);
             let fitting =
                 objects.iter().filter(|object| reference.as_ref().is_some_and(|it| it.fits(object)));
             assert_eq!(Vec::from_iter(fitting.map(|it| it.key.name.as_str())).join(" "), expected, "{line}");

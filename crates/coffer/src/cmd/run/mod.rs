@@ -8,13 +8,14 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use child::Child;
+use coffer_inventory::input::{Input, InputKind};
+use coffer_inventory::text::printable;
 use coffer_node::manager::table::{Key, Kind};
 use coffer_node::process::{Directory, Request, Subscription, Values};
 use coffer_node::volume::mounter::RealMounter;
 use coffer_runtime::clock::SystemClock;
 use coffer_runtime::random::SystemRandom;
-use coffer_trace::text::printable;
-use coffer_trace::{Input, InputKind};
 use coffer_types::time::{Clock, Sleep};
 use futures::StreamExt;
 use futures::stream::BoxStream;
@@ -26,7 +27,6 @@ use crate::cli::run::{Run, Variable};
 use crate::client::{self, Server};
 use crate::exit::{Exit, Failure};
 use crate::say;
-use child::Child;
 
 /// The environment variable through which the command gets the directory of the mounted files.
 const DIRECTORY_VARIABLE: &str = "COFFER_SECRETS_DIR";

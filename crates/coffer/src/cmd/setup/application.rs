@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use coffer_inventory::target::Target;
 use coffer_model::Labels;
 use coffer_model::secret::Secret;
 use coffer_resolver::EXTERNAL_SECRETS;
@@ -9,7 +10,6 @@ use coffer_resolver::login_keys::{Consumer, Container, Variable};
 use coffer_resolver::spec::{CreationPolicy, ExternalSecret};
 use coffer_runtime::api::{Api, ApiError, CONFIG_MAPS, ObjectKey, Resource, SECRETS};
 use coffer_runtime::pages::Pages;
-use coffer_trace::target::Target;
 use serde_json::Value as Json;
 
 use crate::client::{self, Server};
@@ -152,7 +152,7 @@ impl Application {
                 }
             }
         }
-        names.into_iter().filter(|it| coffer_trace::target::is_name(it)).map(str::to_owned).collect()
+        names.into_iter().filter(|it| coffer_inventory::input::is_name(it)).map(str::to_owned).collect()
     }
 }
 

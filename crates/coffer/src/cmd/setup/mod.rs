@@ -16,13 +16,13 @@ mod tests;
 
 use std::sync::Arc;
 
+use coffer_inventory::target::{self, Target};
+use coffer_inventory::text::quote;
 use coffer_model::secret::Secret;
 use coffer_runtime::api::{Api, ApiError, ObjectKey, SECRETS};
 use coffer_runtime::clock::SystemClock;
 use coffer_runtime::random::SystemRandom;
 use coffer_trace::gather;
-use coffer_trace::target::{self, Target};
-use coffer_trace::text::quote;
 
 use self::advice::{Advice, Surroundings};
 pub(super) use self::advice::{ending_statement, ignoring_arguments};

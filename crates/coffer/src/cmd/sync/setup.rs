@@ -8,7 +8,7 @@ use coffer_keys::sync::{Error, KeyProof, Link, Preset, Rules, load_rules, verify
 use coffer_runtime::api::Api;
 use coffer_runtime::clock::SystemClock;
 use coffer_runtime::random::SystemRandom;
-use coffer_store::etcd::{ConnectError, EtcdConfig, EtcdKv, Reconnect};
+use coffer_store::etcd::{ConnectError, EtcdConfig, EtcdKv};
 use coffer_store::key::clean_prefix;
 use coffer_store::kv::Kv;
 use coffer_types::SecretBytes;
@@ -96,7 +96,7 @@ async fn etcd(
     let config = etcd_config(flag, &servers, &files)?;
     let reload = Arc::new(move || etcd_config(flag, &servers, &files).map_err(|failure| failure.message));
 
-    match EtcdKv::connect_with(config, Reconnect { reload: Some(reload), ..Reconnect::default() }).await {
+    match EtcdKv::connect(EtcdConfig { reload: Some(reload), ..config }).await {
         Ok(store) => Ok(Arc::new(store)),
         Err(error @ ConnectError::Unreachable(_)) => Err(Failure::unreachable(error)
             .next(format!("check {flag}-servers and, for TLS, {flag}-cafile, -certfile and -keyfile"))),

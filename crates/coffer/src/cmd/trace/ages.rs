@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use coffer_trace::text::{count, printable, span};
-use coffer_trace::{Age, Basis, ListedSecret, Listing};
+use coffer_inventory::secret::lifetimes::Basis;
+use coffer_inventory::text::{count, printable, span};
+use coffer_trace::{Age, ListedSecret, Listing};
 use coffer_types::time::Timestamp;
 use serde::Serialize;
 

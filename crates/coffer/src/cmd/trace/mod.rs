@@ -8,13 +8,14 @@ use std::fmt::Display;
 use std::path::Path;
 use std::sync::Arc;
 
+use coffer_inventory::input::{Input, InputKind};
+use coffer_inventory::target;
+use coffer_inventory::text::printable;
 use coffer_keys::inspect::{Explained, Opened};
 use coffer_providers::contract::Ambient;
 use coffer_runtime::clock::SystemClock;
-use coffer_trace::target;
-use coffer_trace::text::printable;
 use coffer_trace::wait::{self, Progress};
-use coffer_trace::{AtRest, Course, Input, InputKind, Options, Value, ValueSearch, csi, gather};
+use coffer_trace::{AtRest, Course, Options, Value, ValueSearch, csi, gather};
 use coffer_types::SecretBytes;
 
 use super::check::notices;

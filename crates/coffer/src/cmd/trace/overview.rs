@@ -3,8 +3,9 @@
 use std::io::IsTerminal as _;
 use std::sync::Arc;
 
-use coffer_trace::text::printable;
-use coffer_trace::{Listing, Verdict, wait};
+use coffer_inventory::text::printable;
+use coffer_inventory::verdict::Verdict;
+use coffer_trace::{Listing, wait};
 use parking_lot::Mutex;
 
 use super::{Request, failed};

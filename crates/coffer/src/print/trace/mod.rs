@@ -4,10 +4,14 @@ pub(crate) mod overview;
 
 use std::cmp::Reverse;
 
-use coffer_trace::text::{count, printable, span};
+use coffer_inventory::external::{Entry, Source};
+use coffer_inventory::input::InputKind;
+use coffer_inventory::list::SearchResult;
+use coffer_inventory::pod::uses::UseKind;
+use coffer_inventory::text::{count, printable, span};
+use coffer_inventory::verdict::Verdict;
 use coffer_trace::{
-    AtRest, Entry, FindingKind, InputKind, Life, Locations, Part, SearchResult, Severity, Source, Standing,
-    Summary, Trace, Traces, UnderWay, UseKind, Verdict,
+    AtRest, FindingKind, Life, Locations, Part, Severity, Standing, Summary, Trace, Traces, UnderWay,
 };
 use jiff::Timestamp;
 

@@ -3,8 +3,9 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use coffer_trace::text::{count, span};
-use coffer_trace::{ListedSecret, Listing, Options, Problem, ProblemKind, Standing, Summary, Verdict};
+use coffer_inventory::text::{count, span};
+use coffer_inventory::verdict::Verdict;
+use coffer_trace::{ListedSecret, Listing, Options, Problem, ProblemKind, Standing, Summary};
 use jiff::Timestamp;
 
 use super::{Printer, cells};

@@ -2,9 +2,9 @@
 
 use std::process::Command;
 
+use coffer_auth::tokens::discovery::{self, CONFIGURATION_PATH, JWKS_PATH};
+use coffer_auth::tokens::jws::SigningKey;
 use coffer_http::Tls;
-use coffer_server::tokens::discovery::{self, CONFIGURATION_PATH, JWKS_PATH};
-use coffer_server::tokens::jws::SigningKey;
 use coffer_sim::mocks::{self, Mock, MockServer, Request, Response};
 use coffer_sim::peers::{Process, free_port, program};
 use serde_json::{Value, json};

@@ -1,7 +1,7 @@
 //! Every kind of caller × every verb × Secrets, pods and tokens × own and foreign namespaces.
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use coffer_server::tokens::jws::{Jws, SigningKey};
+use coffer_auth::tokens::jws::{Jws, SigningKey};
 use coffer_sim::peers::until;
 use serde_json::{Value, json};
 

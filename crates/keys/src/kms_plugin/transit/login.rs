@@ -18,7 +18,6 @@ const LARGEST_FILE: usize = 16 * 1024;
 
 /// An AppRole login. Its files are read again for each login.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct AppRole {
     pub(super) mount: String,
     role_id_file: PathBuf,

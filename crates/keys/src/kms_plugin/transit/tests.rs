@@ -94,7 +94,7 @@ struct Server(Arc<Mutex<Model>>);
 
 #[async_trait]
 impl coffer_http::Transport for Server {
-    async fn round_trip(&self, request: Request<Vec<u8>>) -> Result<Answer, HttpsError> {
+    async fn exchange(&self, request: Request<Vec<u8>>) -> Result<Answer, TransportError> {
         let response = self.0.lock().respond(&request);
         let (status, body) = match response {
             Ok(body) => (200, body),

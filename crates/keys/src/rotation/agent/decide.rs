@@ -11,7 +11,6 @@ const MOST_KNOWN_KEYS: usize = 200;
 
 /// A description of a node's EncryptionConfiguration file, without its secrets.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Layout {
     /// The hash of the file's content.
     pub hash: String,
@@ -25,7 +24,6 @@ pub struct Layout {
 
 /// The result of a request for the server's metrics.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Scrape {
     /// The server is down or overloaded.
     Unreachable,
@@ -37,7 +35,6 @@ pub enum Scrape {
 
 /// What the key manager tells a node's agent, and what the agent has reported, as read from the EtcdEncryptionConfig.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct Orders {
     /// The changes that the manager wants in the file.
     pub plan: Plan,

@@ -36,7 +36,6 @@ impl Proof {
 
 /// What one response of `/metrics` shows about a server's process and configuration.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Metrics {
     /// The hash of the server's identity; empty if it is unknown.
     pub server: String,

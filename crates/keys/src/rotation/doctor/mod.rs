@@ -20,7 +20,6 @@ use super::role::Role;
 
 /// The precondition of key rotation or replication that a check of `coffer keys doctor` is about.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
-#[non_exhaustive]
 pub enum Subject {
     /// The API server responds, and is recent enough.
     Version,
@@ -71,7 +70,6 @@ pub enum Subject {
 
 /// The result of a check, from the best to the worst.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-#[non_exhaustive]
 pub enum Outcome {
     /// The precondition holds.
     Passed,
@@ -85,7 +83,6 @@ pub enum Outcome {
 
 /// One evaluated precondition.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-#[non_exhaustive]
 pub struct Check {
     /// The site of a pair; `None` for a single cluster, and for checks of both sites.
     pub site: Option<Role>,
@@ -101,7 +98,6 @@ pub struct Check {
 
 /// The output of `coffer keys doctor`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-#[non_exhaustive]
 pub struct Diagnosis {
     /// The worst outcome of the checks.
     pub outcome: Outcome,

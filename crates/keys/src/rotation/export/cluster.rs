@@ -22,7 +22,6 @@ const ATTEMPTS: usize = 20;
 
 /// Which of the cluster's encryption keys an export lacks.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
-#[non_exhaustive]
 pub struct Coverage {
     /// The keys that the collection lacks.
     pub missing: Vec<Missing>,
@@ -33,7 +32,6 @@ pub struct Coverage {
 /// An encryption key that the cluster knows of, and that an export lacks.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Missing {
     /// The key's name, such as `key_3` or `aescbc/key1`, or `root` for the secret from which keys are derived.
     pub name: String,

@@ -16,7 +16,6 @@ pub(super) const MOST_KEY_IDS: usize = 50;
 /// The keys of the KMS that the manager follows.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-#[non_exhaustive]
 pub struct Kms {
     /// The key IDs that the manager has seen, the most recently discovered first.
     pub keys: Vec<KmsKey>,
@@ -29,7 +28,6 @@ pub struct Kms {
 /// One key ID of a KMS v2 plugin.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-#[non_exhaustive]
 pub struct KmsKey {
     /// The key ID. It is unknown until a value is stored under it, because servers publish only its hash.
     pub key_id: Option<String>,
@@ -45,7 +43,6 @@ pub struct KmsKey {
 
 /// Whether a cluster needs a key of its KMS.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum KeyUse {
     /// Some API server of either site writes with it.
     Write,

@@ -22,7 +22,6 @@ pub struct Members {
 
 /// A reason for which a condition is not healthy.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Concern {
     /// The evidence shows a fault, and the condition is `False`.
     Failed(Problem),

@@ -37,7 +37,6 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 
 /// One step of a pairing or a failover, as it is shown to the user.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
-#[non_exhaustive]
 pub struct Entry {
     /// The step, as an instruction.
     pub step: String,
@@ -51,7 +50,6 @@ pub struct Entry {
 }
 
 /// One execution of a pairing or a failover: its limits, and the callback that shows its steps to the user.
-#[non_exhaustive]
 pub struct Run<'a> {
     /// Whether to report the remaining steps instead of performing them.
     pub dry_run: bool,
@@ -63,7 +61,6 @@ pub struct Run<'a> {
 
 /// Why a pairing or a failover has stopped before its end.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum Stopped {
     /// The state of the sites does not allow the procedure.
     #[error("{cause}")]

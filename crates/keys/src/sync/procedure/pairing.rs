@@ -34,7 +34,6 @@ const REQUIRED: [Subject; 8] = [
 
 /// The user's choices for a pair.
 #[derive(Default)]
-#[non_exhaustive]
 pub struct PairSettings {
     /// The file that has or receives the root secret, from which both sites derive their keys. If it is empty or the
     /// Active uses a KMS, no keys are set up.

@@ -36,7 +36,6 @@ const SIGNS_OF_USE: [Resource; 5] = [
 ];
 
 /// One cluster of a pair.
-#[non_exhaustive]
 pub struct Site {
     /// The site's API server.
     pub api: Api,

@@ -49,7 +49,6 @@ const FIELD: &str = "preset";
 /// life.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-#[non_exhaustive]
 pub enum Preset {
     /// Leaves out the state of network and storage plugins.
     Standard,

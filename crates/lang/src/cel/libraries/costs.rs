@@ -1,15 +1,15 @@
 //! Kubernetes' estimated and actual costs of calls, by function name.
 
+use coffer_types::go::url::Url;
+
 use crate::cel::estimate::{
     CallEstimate, CallSite, LIST_CREATE, REGEX_LENGTH, Range, STRING_TRAVERSAL, STRUCT_CREATE, multiply_by,
 };
 use crate::cel::functions::{CallCosts, Estimate, NamedCost};
-use crate::cel::libraries::authorizer;
 use crate::cel::libraries::formats::Format;
 use crate::cel::libraries::quantity::Quantity;
 use crate::cel::libraries::semver::Semver;
-use crate::cel::libraries::url::Url;
-use crate::cel::libraries::{Cidr, Ip};
+use crate::cel::libraries::{Cidr, Ip, authorizer};
 use crate::cel::types::Type;
 use crate::cel::value::Value;
 

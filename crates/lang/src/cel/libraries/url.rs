@@ -2,7 +2,7 @@
 
 use std::any::Any;
 
-pub use coffer_types::go::url::Url;
+use coffer_types::go::url::Url;
 pub(super) use coffer_types::go::url::is_request_uri;
 
 use crate::cel::error::Error;

@@ -1,6 +1,8 @@
 //! The URL library, which parses URLs and returns their parts.
 
-use super::url::{Url, is_request_uri, url_type};
+use coffer_types::go::url::Url;
+
+use super::url::{is_request_uri, url_type};
 use super::{charged_list, charged_string};
 use crate::cel::error::Error;
 use crate::cel::functions::{Context, Evaluate, Function, Library, Overload};

@@ -11,7 +11,6 @@ const MAX_SHOWN_BYTES: usize = 317;
 
 /// A label or annotation that will not do what its author has meant.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Mistake {
     /// Whether the mistake is in a label or in an annotation.
     pub form: Form,

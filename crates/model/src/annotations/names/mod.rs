@@ -23,7 +23,6 @@ pub use self::spelling::is_meant_for_coffer;
 use self::values::Syntax;
 
 /// The names under one heading of the manual.
-#[non_exhaustive]
 pub struct Section {
     /// The heading of the section in the manual.
     pub title: &'static str,
@@ -46,7 +45,6 @@ pub static SECTIONS: [Section; 10] = [
 ];
 
 /// The description of one label, annotation or other name under `coffer.dev`.
-#[non_exhaustive]
 pub struct Name {
     /// The name. A final `HASH` stands for any ending.
     pub name: &'static str,
@@ -69,7 +67,6 @@ pub struct Name {
 
 /// Who sets a label, annotation or other name under `coffer.dev`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Writer {
     /// A person sets the name in a manifest.
     Person,
@@ -81,7 +78,6 @@ pub enum Writer {
 
 /// Whether a name is an annotation, a label or something else.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Form {
     /// An annotation.
     Annotation,
@@ -93,7 +89,6 @@ pub enum Form {
 
 /// The kinds of object on which Coffer reads its labels and annotations, so that a misplaced one can be reported.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Kind {
     /// An ExternalSecret.
     ExternalSecret,

@@ -19,7 +19,6 @@ const MIN_WINDOW: Duration = Duration::from_secs(60);
 const MAX_WINDOW_BYTES: usize = 256;
 
 /// The values that a setting accepts.
-#[non_exhaustive]
 pub struct Syntax {
     /// A description of the valid values, which completes the sentence "the annotation must be".
     pub expected: &'static str,

@@ -6,7 +6,7 @@ mod sub_paths;
 mod tokens;
 mod updates;
 
-use coffer_node::report::ConsumerState;
+use coffer_model::annotations::report::ConsumerState;
 use serde_json::{Value, json};
 
 use crate::world::World;

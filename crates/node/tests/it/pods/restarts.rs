@@ -1,7 +1,7 @@
 //! What a node keeps, removes and reports after a restart or an outage.
 
+use coffer_model::annotations::report::ConsumerState;
 use coffer_node::NodeError;
-use coffer_node::report::ConsumerState;
 use serde_json::{Value, json};
 
 use super::{only_consumer, version, with_volume};
@@ -206,8 +206,7 @@ fn a_node_restores_conditions_that_a_controller_has_overwritten() {
         lost["status"]["conditions"][0]["status"] = json!("Unknown");
         world.api.put("nodes", lost);
         let mut pod = world.api.get("pods", "ns", "web").expect("a pod");
-        let unknown =
-            json!([{"type": coffer_node::report::CONDITION, "status": "Unknown", "message": "stopped"}]);
+        let unknown = json!([{"type": coffer_model::annotations::report::CONDITION, "status": "Unknown", "message": "stopped"}]);
         pod["status"]["conditions"] = unknown;
         world.api.put("pods", pod);
 

@@ -1,6 +1,6 @@
 //! Mounts by subPath, with missing keys and with links that another process puts into the volume.
 
-use coffer_node::report::{ConsumerKind, ConsumerState};
+use coffer_model::annotations::report::{ConsumerKind, ConsumerState};
 use serde_json::json;
 
 use super::{only_consumer, version, with_volume};

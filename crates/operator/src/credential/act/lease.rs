@@ -95,8 +95,8 @@ async fn extend(
                 .renew(resolved.spec(), &stored.spec.state, known, &resolved.context(&context))
                 .await
         }
-        Ok(Err(unknown)) => Err(ProviderError::Auth(unknown.to_string())),
-        Err(error) => Err(ProviderError::Retryable(error.to_string())),
+        Ok(Err(unknown)) => Err(ProviderError::auth(unknown.to_string())),
+        Err(error) => Err(ProviderError::retryable(error.to_string())),
     };
     result.inspect_err(|error| tracing::debug!(state = %stored.key, %error, "cannot renew a lease"))
 }

@@ -1,7 +1,9 @@
 //! Sends the request that revokes a credential, and checks with the server whether it has worked.
 
 use coffer_model::secret::SecretMap;
-use coffer_providers::contract::{Cause, ProviderContext, ProviderError, Relation};
+use coffer_providers::contract::{
+    Cause, FailureKind, OpenSessions, ProviderContext, ProviderError, Relation,
+};
 use coffer_providers::login::Outcome;
 use coffer_runtime::api::ApiError;
 use serde_json::Value as Json;
@@ -14,7 +16,7 @@ use crate::credential::ledger::{self, Edit};
 use crate::credential::observe::identity;
 use crate::credential::plan::revocation::{Attempt, Evidence};
 use crate::credential::plan::{Returned, Revocable};
-use crate::generator::{Resolved, with_last_cause};
+use crate::generator::Resolved;
 
 /// Tries once to revoke the credential of `stored`, and collects the evidence of its end. `progress` has what earlier
 /// attempts have learned from the server, and is updated. `saved` has the credential's values and a copy of the
@@ -64,8 +66,8 @@ pub(crate) async fn attempt(
     // Send the request. For a leaked credential, which its ExternalSecret names, it also ends the open sessions.
     stored.shared.caches.external_secrets.wait_synced().await;
     let is_leaked = ledger::is_leaked(stored.shared, stored.key, &stored.record);
-    let (request_context, cause) = with_last_cause(&context);
-    let error = request(&resolved, &stored.spec.state, is_leaked, &request_context, &proof).await.err();
+    let error = request(&resolved, &stored.spec.state, is_leaked, &context, &proof).await.err();
+    let cause = error.as_ref().and_then(|error| error.cause);
     progress.has_request_succeeded |= error.is_none();
     // A token that is not known to have worked needs only one successful request. A service can reject the next.
     let may_never_have_worked = login_values.is_some() && !stored.record.confirmed && !progress.has_passed;
@@ -73,10 +75,10 @@ pub(crate) async fn attempt(
 
     // Classify a failure: is an object with the administrator's login missing, or was the server not reached? A
     // rejected login does not count as missing, because that can be a transient fault of the server.
-    let lacks_login = error.is_some() && recording.explains(&ProviderError::NotFound);
-    let has_no_response =
-        matches!(error, Some(ProviderError::Retryable(_))) && !cause.is(Cause::StatementFailed);
-    let is_unreachable = has_no_response || cause.is(Cause::NoConnection);
+    let lacks_login = error.is_some() && recording.explains(&ProviderError::not_found());
+    let has_no_response = matches!(error, Some(ProviderError { kind: FailureKind::Retryable, .. }))
+        && cause != Some(Cause::StatementFailed);
+    let is_unreachable = has_no_response || cause == Some(Cause::NoConnection);
 
     let former_error = match former {
         Some(former) => request(&former, &stored.spec.state, is_leaked, &context, &proof).await.err(),
@@ -91,7 +93,7 @@ pub(crate) async fn attempt(
         // The generator cannot end the credential, so it stays valid unless a login shows that it has ended anyway.
         // This excludes a leftover's GeneratorState, which has no destination: it would be deleted, and the command
         // that has created it would report that as a revocation.
-        _ if cause.is(Cause::StaysValid) && stored.destination.is_some() => match saved {
+        _ if cause == Some(Cause::StaysValid) && stored.destination.is_some() => match saved {
             Some(saved)
                 if confirm(stored, &resolved, &saved.values, false, &context).await? == Evidence::Refused =>
             {
@@ -146,11 +148,8 @@ pub(super) async fn request(
     _: &Revocable,
 ) -> Result<(), ProviderError> {
     let context = &resolved.context(context);
-    if is_urgent {
-        resolved.generator().cleanup_urgently(resolved.spec(), state, context).await
-    } else {
-        resolved.generator().cleanup(resolved.spec(), state, context).await
-    }
+    let sessions = if is_urgent { OpenSessions::End } else { OpenSessions::Keep };
+    resolved.generator().cleanup(resolved.spec(), state, sessions, context).await
 }
 
 /// Logs in with the revoked `values` to see whether they have stopped working.

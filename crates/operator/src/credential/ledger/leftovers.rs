@@ -13,7 +13,6 @@ use serde_json::{Value as Json, json};
 use super::record::{FINALIZER, GENERATOR_STATES, Record};
 
 /// A leftover, with the generator that can revoke it.
-#[non_exhaustive]
 pub struct SurveyedLeftover {
     /// The credential as its server has last listed it.
     pub leftover: Leftover,

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use coffer_model::annotations::credentials::Leftover;
 use coffer_model::hash;
-use coffer_providers::contract::{CheckedSurvey, ProviderError, Relation, ValidCredential};
+use coffer_providers::contract::{self, FailureKind, ProviderError, Relation, ValidCredential};
 use coffer_runtime::api::{ApiError, ObjectKey};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -132,7 +132,7 @@ impl Surveys {
             Ok(Some(Found { leftovers, check: Some(check) })) => (leftovers, check.err()),
             Ok(Some(Found { leftovers, check: None })) => match next_issuer {
                 Some(Ok(next)) => (leftovers, check_issue(stored, &next, login_id(&next)).await.err()),
-                Some(Err(unresolved)) => (leftovers, Some(ProviderError::Config(unresolved.into()))),
+                Some(Err(unresolved)) => (leftovers, Some(ProviderError::config(unresolved))),
                 None => (leftovers, None),
             },
             Err(error) => {
@@ -204,9 +204,10 @@ fn until_next(stored: &StoredState<'_>) -> Duration {
 /// has requested on a full server keeps the known message, because a message with a request ID would change the
 /// rotation's record, and so cause the next refresh and listing.
 fn failure(stored: &StoredState<'_>, error: &ProviderError) -> SurveyFailure {
-    let is_outage = matches!(error, ProviderError::Retryable(_));
+    let is_outage = matches!(error, ProviderError { kind: FailureKind::Retryable, .. });
     let known = stored.record.survey.failure.clone().filter(|it| it.is_outage == is_outage);
-    let keeps_message = stored.wants_survey() && !matches!(error, ProviderError::Config(_));
+    let keeps_message =
+        stored.wants_survey() && !matches!(error, ProviderError { kind: FailureKind::Config, .. });
     SurveyFailure {
         since: known.as_ref().map_or(stored.shared.clock.now().as_second(), |it| it.since),
         is_outage,
@@ -223,12 +224,14 @@ async fn with_back_off<T>(
     request: impl Future<Output = Result<T, ProviderError>>,
 ) -> Result<T, ProviderError> {
     if let Some((_, cause)) = shared.lockouts.wait(login, shared.clock.monotonic()) {
-        return Err(ProviderError::Auth(cause));
+        return Err(ProviderError::auth(cause));
     }
     let result = request.await;
     match &result {
         Ok(_) => shared.lockouts.accepted(login),
-        Err(ProviderError::Auth(cause)) => shared.lockouts.rejected(login, cause, shared.clock.monotonic()),
+        Err(ProviderError { kind: FailureKind::Auth, message: cause, .. }) => {
+            shared.lockouts.rejected(login, cause, shared.clock.monotonic())
+        }
         Err(_) => {}
     }
     result
@@ -265,30 +268,28 @@ async fn find(
     let StoredState { shared, key, .. } = stored;
     let (recording, context) = stored.cleanup_context(saved);
     let context = resolved.context(&context);
-    let survey = || resolved.generator().survey(resolved.spec(), &stored.spec.state, &context);
-    let first = async {
-        if issues_next
-            && let Some(CheckedSurvey { others, check, .. }) =
-                resolved.generator().survey_and_check(resolved.spec(), &stored.spec.state, &context).await?
-        {
-            // An issue cannot use saved copies, so a check that has used one is repeated without them.
-            return Ok(Some((others, Some(check).filter(|_| !recording.has_missed_an_object()))));
-        }
-        Ok(survey().await?.map(|others| (others, None)))
+    let survey = |checks_issue| {
+        resolved.generator().survey(resolved.spec(), &stored.spec.state, checks_issue, &context)
     };
-    let Some((mut unknown, check)) = with_back_off(shared, login, first).await? else { return Ok(None) };
+    let Some(contract::Survey { others: mut unknown, check }) =
+        with_back_off(shared, login, survey(issues_next)).await?
+    else {
+        return Ok(None);
+    };
+    // An issue cannot use saved copies, so a check that has used one is repeated without them.
+    let check = check.filter(|_| !recording.has_missed_an_object());
 
     // A state is created before its credential is enabled, so the list that follows the survey lacks no new one.
     // A credential that has returned stays listed until the server no longer has it.
     if !unknown.is_empty() {
         let states = shared.list(GENERATOR_STATES.path(&key.namespace, "", "")).await;
-        let mut states = states.map_err(|error| ProviderError::Retryable(error.to_string()))?;
+        let mut states = states.map_err(|error| ProviderError::retryable(error.to_string()))?;
         states.retain(|it| matches!(Record::of(it), Record { is_copy: false, has_returned: false, .. }));
         unknown.retain(|valid| states.iter().all(|it| it.spec["state"] != valid.state));
     }
     // That list does lack the state of a credential that was revoked in between, so a second survey has to confirm.
     if !unknown.is_empty() {
-        let still_valid = survey().await?.unwrap_or_default();
+        let still_valid = survey(false).await?.map(|it| it.others).unwrap_or_default();
         unknown.retain(|valid| still_valid.iter().any(|it| it.state == valid.state));
     }
     Ok(Some(Found { leftovers: unknown.into_iter().map(leftover).collect(), check }))

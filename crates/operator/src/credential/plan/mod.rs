@@ -16,7 +16,6 @@ pub(crate) mod history;
 mod hold;
 mod keep;
 pub(crate) mod predecessor;
-#[doc(hidden)]
 pub mod request;
 pub(crate) mod revocation;
 pub(crate) mod scope;

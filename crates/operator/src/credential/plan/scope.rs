@@ -13,7 +13,6 @@ use crate::credential::ledger::{self, Records};
 
 /// What a rotation revokes, and what it cannot.
 #[derive(Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Scope {
     /// The names of the GeneratorStates whose credentials are revoked.
     pub revokes: BTreeSet<String>,
@@ -23,7 +22,6 @@ pub struct Scope {
 
 /// Why an emergency rotation could not revoke the credential that has leaked.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum NotRevocable {
     /// Only the original record of a credential can revoke it.
     #[error(
@@ -37,7 +35,6 @@ pub enum NotRevocable {
 
 /// Why an undo cannot begin.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum NotRestorable {
     /// No earlier generation is valid.
     #[error("no earlier value can be restored: each has failed, has expired or was retired")]

@@ -113,12 +113,11 @@ impl Family {
         };
         let client = world.api.intercepted_client("operator", Arc::new(interceptor));
 
-        let mut config =
-            OperatorConfig::new(client, Arc::new(world.clock.clone()), Arc::new(SystemRandom::default()));
+        let mut config = world.config_with(client);
         config.providers = vec![self.test.backends.provider("memory")];
 
         let stop = CancellationToken::new();
-        let task = tokio::spawn(coffer_operator::run_with(config, world.options.clone(), stop.clone()));
+        let task = tokio::spawn(coffer_operator::run(config, stop.clone()));
         self.operator = Some((stop, task));
         world.pass(seconds(30)).await;
     }

@@ -95,7 +95,7 @@ impl SessionWatch for Watch {
         let now = self.services.clock.monotonic();
         let mut outside = self.services.outside.lock();
         if is_down || outside.clients.restarts != self.restarts {
-            return Err(ProviderError::Retryable("the connection is closed".to_owned()));
+            return Err(ProviderError::retryable("the connection is closed"));
         }
 
         outside.clients.lists += 1;

@@ -12,8 +12,8 @@ use std::time::Duration;
 use async_trait::async_trait;
 use coffer_operator::holders::{Holders, Inquiry, Inspection, PodAddress, Rollout, Sighting, StaleCopy};
 use coffer_providers::contract::{
-    CheckedSurvey, Generated, Generator, Issued, Lifetime, ProviderContext, ProviderError, Relation,
-    SecretMap, ValidCredential,
+    Generated, Generator, Lifetime, OpenSessions, ProviderContext, ProviderError, Relation, SecretMap,
+    Survey, ValidCredential,
 };
 use coffer_providers::login::{Outcome, SessionWatch, Sessions};
 use coffer_runtime::api::ObjectKey;
@@ -312,9 +312,7 @@ impl Services {
         if matches!(fault, Fault::Hang { .. }) {
             std::future::pending::<()>().await;
         }
-        result
-            .filter(|_| fault == Fault::None)
-            .ok_or_else(|| ProviderError::Retryable("unavailable".to_owned()))
+        result.filter(|_| fault == Fault::None).ok_or_else(|| ProviderError::retryable("unavailable"))
     }
 
     /// Logs in as the administrator. If the spec has `admin`, this needs the Secret and the ConfigMap of that
@@ -328,7 +326,7 @@ impl Services {
             context.config_map_key(None, name, "ca.crt").await?;
         }
         match self.outside.lock().rejects_administrator {
-            true => Err(ProviderError::Auth("wrong password".to_owned())),
+            true => Err(ProviderError::auth("wrong password")),
             false => Ok(()),
         }
     }
@@ -337,7 +335,7 @@ impl Services {
     async fn could_issue(&self, spec: &Json, context: &ProviderContext) -> Result<(), ProviderError> {
         self.log_in(spec, context).await?;
         match spec["role"] == WRONG {
-            true => Err(ProviderError::Config("no such role".to_owned())),
+            true => Err(ProviderError::config("no such role")),
             false => Ok(()),
         }
     }
@@ -404,11 +402,7 @@ impl Generator for Services {
         self.outside.lock().kind.unwrap_or("Token")
     }
 
-    async fn generate(&self, spec: &Json, context: &ProviderContext) -> Result<Generated, ProviderError> {
-        Ok(self.issue(spec, context).await?.generated)
-    }
-
-    async fn issue(&self, spec: &Json, context: &ProviderContext) -> Result<Issued, ProviderError> {
+    async fn issue(&self, spec: &Json, context: &ProviderContext) -> Result<Generated, ProviderError> {
         self.could_issue(spec, context).await?;
         let issue = |outside: &mut Outside, now: Duration| {
             let ends = now + outside.lifetime.0;
@@ -417,14 +411,14 @@ impl Generator for Services {
             outside.leases.push(Lease { granted: now, ends, limit, is_revoked: false, works });
             let id = outside.leases.len();
 
-            let mut issued = Issued::default();
-            issued.generated.data.clone_from(&outside.other_values);
-            issued.generated.data.insert("token".to_owned(), value(id).into());
+            let mut issued = Generated::default();
+            issued.data.clone_from(&outside.other_values);
+            issued.data.insert("token".to_owned(), value(id).into());
             // The maximum lifetime becomes known only with a renewal.
             issued.lifetime = (!outside.issues_tokens).then(|| Lifetime::new(self.wall(ends), None));
             let identifier = Some(json!(if outside.repeats_identifier { 1 } else { id }));
             if outside.issues_tokens {
-                issued.generated.state = identifier;
+                issued.state = identifier;
             } else {
                 issued.lease = identifier;
             }
@@ -446,7 +440,7 @@ impl Generator for Services {
         _: &ProviderContext,
     ) -> Result<Option<Lifetime>, ProviderError> {
         if self.outside.lock().denied == Some(index(lease) + 1) {
-            return Err(ProviderError::Retryable("denied".to_owned()));
+            return Err(ProviderError::retryable("denied"));
         }
         let renew = |outside: &mut Outside, now: Duration| {
             outside.renewals += 1;
@@ -482,10 +476,11 @@ impl Generator for Services {
 
     async fn survey(
         &self,
-        _: &Json,
+        spec: &Json,
         lease: &Json,
-        _: &ProviderContext,
-    ) -> Result<Option<Vec<ValidCredential>>, ProviderError> {
+        checks_issue: bool,
+        context: &ProviderContext,
+    ) -> Result<Option<Survey>, ProviderError> {
         if !self.outside.lock().lists_credentials {
             return Ok(None);
         }
@@ -501,20 +496,9 @@ impl Generator for Services {
             });
             Some(others.collect())
         };
-        self.call(SERVER, survey)
-            .await?
-            .map(Some)
-            .ok_or_else(|| ProviderError::Auth("wrong password".to_owned()))
-    }
-
-    async fn survey_and_check(
-        &self,
-        spec: &Json,
-        lease: &Json,
-        context: &ProviderContext,
-    ) -> Result<Option<CheckedSurvey>, ProviderError> {
-        let Some(others) = self.survey(spec, lease, context).await? else { return Ok(None) };
-        Ok(Some(CheckedSurvey::new(others, self.could_issue(spec, context).await)))
+        let others = self.call(SERVER, survey).await?.ok_or_else(|| ProviderError::auth("wrong password"))?;
+        let check = if checks_issue { Some(self.could_issue(spec, context).await) } else { None };
+        Ok(Some(Survey { others, check }))
     }
 
     fn identity_recipient(&self, spec: &Json, _: &Json) -> Option<String> {
@@ -582,6 +566,7 @@ impl Generator for Services {
         &self,
         spec: &Json,
         lease: &Json,
+        _sessions: OpenSessions,
         context: &ProviderContext,
     ) -> Result<(), ProviderError> {
         self.log_in(spec, context).await?;
@@ -603,10 +588,14 @@ impl Generator for Services {
 
 #[async_trait]
 impl Holders for Services {
-    async fn has_consumers(&self, _: &ObjectKey) -> bool {
+    async fn is_consumed(&self, _: &ObjectKey) -> Option<bool> {
         let has_pod = |it: &Workload| it.running.is_some() || it.failing.is_some();
         let found = self.call(SEARCH, |outside, _| outside.workloads.iter().any(has_pod)).await;
-        found.unwrap_or(true) && self.mistake != Some(Mistake::IgnoresPodsOfDeletedSecret)
+        Some(found.unwrap_or(true) && self.mistake != Some(Mistake::IgnoresPodsOfDeletedSecret))
+    }
+
+    async fn copies(&self, _: &ObjectKey) -> Result<Vec<String>, coffer_runtime::api::ApiError> {
+        Ok(Vec::new())
     }
 
     async fn workloads(&self, _: &str) -> Result<Vec<Json>, coffer_runtime::api::ApiError> {

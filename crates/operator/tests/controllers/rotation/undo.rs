@@ -68,7 +68,7 @@ async fn the_end_of_a_takeover_says_that_the_hand_made_value_stays_valid() {
 async fn the_plan_reports_the_hold_of_an_undo() {
     let site = undoing().await;
     site.pass(700).await;
-    let report = plan::run(site.world.config("plan"), site.world.options.clone()).await.unwrap();
+    let report = plan::run(site.world.config("plan")).await.unwrap();
     assert_eq!(report.items[0].verdict, plan::Verdict::Unknown);
     assert!(report.items[0].detail.contains("the values that were undone"), "{:?}", report.items);
 }

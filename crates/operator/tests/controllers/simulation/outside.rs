@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use coffer_providers::contract::{
-    Address, Capabilities, Clients, Context, Destination, Document, Find, Found, Generated, Generator,
+    Address, Capabilities, Clients, Destination, Document, Find, Found, Generated, Generator, OpenSessions,
     Provider, ProviderContext, ProviderError, Push, PushRef, RemoteKey, RemoteRef, Scope, SecretMap,
-    SecretWriter, SecretsClient, Validation,
+    SecretWriter, SecretsClient, Services, Validation,
 };
 use coffer_types::SecretBytes;
 use parking_lot::Mutex;
@@ -144,9 +144,7 @@ impl Services {
         if let Fault::Hang { .. } = fault {
             std::future::pending::<()>().await;
         }
-        result
-            .filter(|_| fault == Fault::None)
-            .ok_or_else(|| ProviderError::Retryable("unavailable".to_owned()))
+        result.filter(|_| fault == Fault::None).ok_or_else(|| ProviderError::retryable("unavailable"))
     }
 }
 
@@ -156,26 +154,32 @@ impl Generator for Services {
         self.backend
     }
 
-    async fn generate(&self, _: &Json, _: &ProviderContext) -> Result<Generated, ProviderError> {
+    async fn issue(&self, _: &Json, _: &ProviderContext) -> Result<Generated, ProviderError> {
         let issue = |outside: &mut Outside| {
             if self.backend == "Password" {
                 outside.passwords += 1;
                 let password = format!("password-{:06}", outside.passwords);
                 outside.undelivered.insert(password.clone());
-                return Generated { state: None, data: [("value".to_owned(), password.into())].into() };
+                return SecretMap::from([("value".to_owned(), password.into())]).into();
             }
 
             let token = format!("token-{:06}", outside.issued.len());
             outside.undelivered.insert(token.clone());
             outside.issued.push(token.clone());
             outside.live.insert(token.clone());
-            Generated { state: Some(json!(token)), data: [("value".to_owned(), token.into())].into() }
+            Generated::with_state([("value".to_owned(), token.clone().into())].into(), json!(token))
         };
         self.call("tokens", issue).await
     }
 
     /// Revokes a token, and checks that no Secret or store still has it (invariant 6).
-    async fn cleanup(&self, _: &Json, state: &Json, _: &ProviderContext) -> Result<(), ProviderError> {
+    async fn cleanup(
+        &self,
+        _: &Json,
+        state: &Json,
+        _sessions: OpenSessions,
+        _: &ProviderContext,
+    ) -> Result<(), ProviderError> {
         let token = state.as_str().unwrap();
         let revoke = |outside: &mut Outside| {
             let secrets = self.api.all(SECRETS).into_iter().filter(|secret| {
@@ -211,15 +215,6 @@ impl Provider for Services {
 
     fn check(&self, _: &Json, _: &Scope) -> Result<Vec<String>, ProviderError> {
         Ok(Vec::new())
-    }
-
-    async fn connect(
-        &self,
-        _: &Json,
-        _: &Scope,
-        _: &Context,
-    ) -> Result<Arc<dyn SecretsClient>, ProviderError> {
-        unreachable!("the operator calls open")
     }
 
     async fn open(&self, spec: &Json, _: &ProviderContext) -> Result<Clients, ProviderError> {
@@ -355,7 +350,7 @@ impl SecretsClient for Client {
             let current: Json =
                 stored_values.map(|(at, stored)| (at.part.clone(), stored.value.clone())).collect();
             if current == json!({}) {
-                return Err(ProviderError::NotFound);
+                return Err(ProviderError::not_found());
             }
 
             let versions = outside.versions.entry(whole.clone()).or_default();
@@ -376,12 +371,12 @@ impl SecretsClient for Client {
             .as_str()
             .map(str::to_owned)
             .or(whole)
-            .ok_or(ProviderError::NotFound)?
+            .ok_or_else(ProviderError::not_found)?
             .into())
     }
 
     fn map(&self, _: &Document, _: &RemoteRef) -> Result<SecretMap, ProviderError> {
-        Err(ProviderError::NotFound)
+        Err(ProviderError::not_found())
     }
 
     async fn get_all_secrets(&self, _: &Find) -> Result<SecretMap, ProviderError> {

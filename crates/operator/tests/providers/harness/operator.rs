@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
-use coffer_operator::{OperatorConfig, Options};
+use coffer_operator::OperatorConfig;
 use coffer_providers::contract::Ambient;
 use coffer_runtime::clock::SystemClock;
 use coffer_runtime::random::SystemRandom;
@@ -75,9 +75,9 @@ fn coffer(variables: BTreeMap<String, String>, kubeconfig: &Path) -> Runtime {
             .unwrap()
     });
 
-    let config = OperatorConfig::new(client, Arc::new(SystemClock::new()), Arc::new(SystemRandom::default()));
-    let mut options = Options::default();
-    options.ambient = Some(Ambient::system(variables, config.clock.clone()));
-    runtime.spawn(coffer_operator::run_with(config, options, CancellationToken::new()));
+    let mut config =
+        OperatorConfig::new(client, Arc::new(SystemClock::new()), Arc::new(SystemRandom::default()));
+    config.ambient = Some(Ambient::system(variables, config.clock.clone()));
+    runtime.spawn(coffer_operator::run(config, CancellationToken::new()));
     runtime
 }

@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
-use coffer_http::Answer;
+use coffer_http::{Answer, Tls};
 use coffer_types::SecretBytes;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value as Json, json};
 
 use super::{Service, Session};
-use crate::client::{HttpClient, PAGE_LIMIT, Request, Response, Tls};
+use crate::client::{HttpClient, PAGE_LIMIT, Request, Response};
 use crate::contract::{Cause, ProviderContext, ProviderError, Result, Validation};
 
 /// The error codes with which AWS throttles a request. They come with status 400 instead of 429.
@@ -78,7 +78,7 @@ impl Api {
         let mut failure = Failure::of(&response);
         // AWS authorizes only requests whose signature is valid.
         if failure.code.starts_with("AccessDenied") {
-            failure.error = self.http.caused_by(Cause::Forbidden, failure.error);
+            failure.error = failure.error.caused_by(Cause::Forbidden);
         }
         if STALE_KEY.contains(&failure.code.as_str()) {
             self.session.keys.invalidate(&key).await;
@@ -136,7 +136,7 @@ impl Pages<'_> {
             None | Some("") => self.is_complete = true,
             Some(token) if self.input[field] == token || PAGE_LIMIT <= self.requested => {
                 return Err(
-                    ProviderError::Retryable(format!("{}: the listing does not end", self.action)).into()
+                    ProviderError::retryable(format!("{}: the listing does not end", self.action)).into()
                 );
             }
             Some(token) => self.input[field] = json!(token),
@@ -153,10 +153,10 @@ impl Failure {
         let error = response.error(format!("{code}: {message}").trim_matches([':', ' ']));
         let error = match code.as_str() {
             code if THROTTLED.contains(&code) || TRANSIENT.contains(&code) => {
-                ProviderError::Retryable(error.to_string())
+                ProviderError::retryable(error.to_string())
             }
             code if STALE_KEY.contains(&code) || DENIED.contains(&code) => {
-                ProviderError::Auth(error.to_string())
+                ProviderError::auth(error.to_string())
             }
             _ => error,
         };

@@ -34,7 +34,7 @@ impl Instance {
             |name, wanted| context.variable(name).is_some_and(|value| value.eq_ignore_ascii_case(wanted));
         let http = metadata_client(context, Service::STS.label)?;
         if is_set_to("AWS_EC2_METADATA_DISABLED", "true") {
-            return Err(ProviderError::Auth("instance metadata is disabled".to_owned()));
+            return Err(ProviderError::auth("instance metadata is disabled"));
         }
 
         let base = match context.variable("AWS_EC2_METADATA_SERVICE_ENDPOINT") {
@@ -70,7 +70,7 @@ impl Instance {
         const ROLES: &str = "iam/security-credentials/";
         let roles = self.read("GetCredentials", ROLES).await?.body;
         let role = text(&roles)?.lines().next();
-        let role = role.ok_or_else(|| ProviderError::Auth("the instance has no role".to_owned()))?;
+        let role = role.ok_or_else(|| ProviderError::auth("the instance has no role"))?;
         let request = format!("{ROLES}{}", role_segment(role)?);
         let response = self.read("GetCredentials", &request).await?;
 

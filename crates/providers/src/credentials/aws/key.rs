@@ -47,10 +47,9 @@ impl AccessKey {
     pub(super) async fn from_instance(context: &ProviderContext) -> Result<Self> {
         let key = async { Instance::connect(context).await?.key().await };
         key.await.map_err(|error| {
-            context.caused_by(
-                Cause::NoIdentity,
-                error.context("the spec has no auth and the operator has no AWS credentials"),
-            )
+            error
+                .context("the spec has no auth and the operator has no AWS credentials")
+                .caused_by(Cause::NoIdentity)
         })
     }
 

@@ -91,7 +91,7 @@ async fn instance_region(context: &ProviderContext) -> Result<String> {
         return Ok(region.to_owned());
     }
     let region = async { Instance::connect(context).await?.region().await };
-    region.await.map_err(|error| context.caused_by(Cause::NoIdentity, error.context("AWS_REGION is not set")))
+    region.await.map_err(|error| error.context("AWS_REGION is not set").caused_by(Cause::NoIdentity))
 }
 
 /// The headers, with names capitalised as Go's clients send them.

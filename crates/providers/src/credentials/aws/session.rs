@@ -60,7 +60,7 @@ impl Session {
     pub(crate) async fn open(context: &ProviderContext, mut identity: Identity) -> Result<Self> {
         if identity.region.is_empty() {
             let region = default_region(context).ok_or_else(|| {
-                context.caused_by(Cause::NoIdentity, config("region is empty and AWS_REGION is not set"))
+                config("region is empty and AWS_REGION is not set").caused_by(Cause::NoIdentity)
             });
             identity.region = region?.to_owned();
         }

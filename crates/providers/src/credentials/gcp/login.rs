@@ -1,5 +1,6 @@
 //! Service account keys, Workload Identity on GKE and Application Default Credentials.
 
+use coffer_http::Options;
 use coffer_types::SecretBytes;
 use jiff::Timestamp;
 use reqsign_core::ProvideCredential;
@@ -7,7 +8,7 @@ use reqsign_google::{Credential, ServiceAccountTokenCredentialProvider, StaticCr
 use serde_json::{Value as Json, json};
 
 use super::{Auth, SecretRef, WorkloadIdentity};
-use crate::client::{HttpClient, Options, Request};
+use crate::client::{HttpClient, Request};
 use crate::contract::{Cause, ProviderContext, ProviderError, Result, config, parse};
 use crate::credentials::jwt::RsaKey;
 use crate::credentials::oauth::{
@@ -193,7 +194,7 @@ impl Login {
                 self.metadata_request("instance/service-accounts/default/token").query("scopes", SCOPE);
             let grant = oauth::grant(&metadata_client(context, LABEL)?, "GetMetadata", request).await;
             return grant.map_err(|error| {
-                context.caused_by(Cause::NoIdentity, error.context("could not find default credentials"))
+                error.context("could not find default credentials").caused_by(Cause::NoIdentity)
             });
         };
 
@@ -251,8 +252,7 @@ impl Login {
 
     async fn load(&self, source: impl ProvideCredential<Credential = Credential>) -> Result<Grant> {
         let token = reqsign::load(source, &self.context, &self.http).await?.and_then(|found| found.token);
-        let token =
-            token.ok_or_else(|| ProviderError::Auth("the credentials yield no access token".to_owned()))?;
+        let token = token.ok_or_else(|| ProviderError::auth("the credentials yield no access token"))?;
         Ok((
             token.access_token.into(),
             lifetime_until(&self.context, token.expires_at.map(|time| time.as_second())),

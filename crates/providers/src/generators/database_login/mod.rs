@@ -18,8 +18,8 @@ use self::spec::Spec;
 use self::user::Account;
 use super::issuing;
 use crate::contract::{
-    Cause, CheckedSurvey, Claim, Generated, GeneratorBackend, Prepared, ProviderContext, ProviderError,
-    Relation, Result, SecretMap, ValidCredential, config, parse,
+    Cause, Claim, FailureKind, Generated, GeneratorBackend, OpenSessions, Prepared, ProviderContext,
+    ProviderError, Relation, Result, SecretMap, Survey, ValidCredential, config, parse,
 };
 use crate::login::sql::{Connection, Database, Role};
 use crate::login::{Credential, Outcome, SessionWatch, Sessions};
@@ -38,7 +38,7 @@ async fn administer<T, F: Future<Output = Result<T>>>(
     let connected = async {
         let server = database.connect(&administrator, Role::Administrator, context).await;
         let server = server.map_err(|error| match error {
-            ProviderError::Auth(why) => ProviderError::Auth(format!(
+            ProviderError { kind: FailureKind::Auth, message: why, .. } => ProviderError::auth(format!(
                 "{why}. Check spec.database, and the Secret of spec.adminSecretRef"
             )),
             other => other,
@@ -59,8 +59,8 @@ async fn disable(spec: &Spec, state: &Json, ends_sessions: bool, context: &Provi
         }
     };
     administer(spec, context, work).await.map_err(|error| match error {
-        _ if !has_connected.load(Ordering::Relaxed) => context.caused_by(Cause::NoConnection, error),
-        ProviderError::Retryable(_) => context.caused_by(Cause::StatementFailed, error),
+        _ if !has_connected.load(Ordering::Relaxed) => error.caused_by(Cause::NoConnection),
+        ProviderError { kind: FailureKind::Retryable, .. } => error.caused_by(Cause::StatementFailed),
         _ => error,
     })
 }
@@ -116,7 +116,7 @@ impl GeneratorBackend for DatabaseLogin {
             issuing::password(context)?,
         );
         let state = State { username, id: issuing::random(context)?, claim: claim.clone() };
-        Ok(Prepared::Ready(Generated { data, state: Some(json!(state)) }))
+        Ok(Prepared::Ready(Generated::with_state(data, json!(state))))
     }
 
     async fn enable(spec: Spec, prepared: &Generated, context: &ProviderContext) -> Result<()> {
@@ -194,12 +194,13 @@ impl GeneratorBackend for DatabaseLogin {
         database.watch_sessions(&administrator, Some(user), successors, context).await.map(Some)
     }
 
-    async fn release(spec: Spec, state: &Json, context: &ProviderContext) -> Result<()> {
-        disable(&spec, state, false, context).await
-    }
-
-    async fn release_urgently(spec: Spec, state: &Json, context: &ProviderContext) -> Result<()> {
-        disable(&spec, state, true, context).await
+    async fn release(
+        spec: Spec,
+        state: &Json,
+        sessions: OpenSessions,
+        context: &ProviderContext,
+    ) -> Result<()> {
+        disable(&spec, state, sessions == OpenSessions::End, context).await
     }
 
     fn account_of(spec: &Spec) -> Option<String> {
@@ -213,22 +214,6 @@ impl GeneratorBackend for DatabaseLogin {
         }
     }
 
-    async fn survey_server(
-        spec: Spec,
-        state: &Json,
-        context: &ProviderContext,
-    ) -> Result<Option<Vec<ValidCredential>>> {
-        let spec = &spec;
-        let state = &parse(state, "invalid state")?;
-        let work = |mut server: Box<dyn Connection>| async move {
-            match spec.user {
-                Some(_) => Account::lock(server, spec, context).await?.survey(state).await,
-                None => role::survey(&mut *server, spec, state, context).await,
-            }
-        };
-        administer(spec, context, work).await.map(Some)
-    }
-
     async fn check_server(spec: Spec, context: &ProviderContext) -> Result<()> {
         let spec = &spec;
         let work = |mut server: Box<dyn Connection>| async move {
@@ -240,11 +225,12 @@ impl GeneratorBackend for DatabaseLogin {
         administer(spec, context, work).await
     }
 
-    async fn survey_and_check_server(
+    async fn survey_server(
         spec: Spec,
         state: &Json,
+        checks_issue: bool,
         context: &ProviderContext,
-    ) -> Result<Option<CheckedSurvey>> {
+    ) -> Result<Option<Survey>> {
         let spec = &spec;
         let state = &parse(state, "invalid state")?;
         // The check comes last, because its failure can leave a transaction aborted.
@@ -252,19 +238,27 @@ impl GeneratorBackend for DatabaseLogin {
             Ok(match spec.user {
                 Some(_) => {
                     let mut account = Account::lock(server, spec, context).await?;
-                    (account.survey(state).await?, account.check_issue(spec).await)
+                    let others = account.survey(state).await?;
+                    (others, if checks_issue { Some(account.check_issue(spec).await) } else { None })
                 }
                 None => {
                     let others = role::survey(&mut *server, spec, state, context).await?;
-                    (others, role::check_issue(&mut *server, spec, context).await)
+                    (
+                        others,
+                        if checks_issue {
+                            Some(role::check_issue(&mut *server, spec, context).await)
+                        } else {
+                            None
+                        },
+                    )
                 }
             })
         };
         let (others, mut check) = administer(spec, context, work).await?;
-        if let Err(error) = check {
-            check = Err(error.context(&spec.database(context).await?.to_string()));
+        if let Some(Err(error)) = check {
+            check = Some(Err(error.context(&spec.database(context).await?.to_string())));
         }
-        Ok(Some(CheckedSurvey::new(others, check)))
+        Ok(Some(Survey { others, check }))
     }
 
     async fn find_original(

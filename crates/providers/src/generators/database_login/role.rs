@@ -46,7 +46,7 @@ pub(super) async fn check_issue(
 
 /// Inspects the login `username`, with which `server` is connected, and warns about rights that only it has.
 ///
-/// [`ProviderError::Auth`] means that it has lost its role. Any other error says nothing about the login.
+/// [`FailureKind::Auth`](crate::contract::FailureKind::Auth) means that it has lost its role. Any other error says nothing about the login.
 pub(super) async fn check_login(
     server: &mut dyn Connection,
     spec: &Spec,
@@ -90,8 +90,8 @@ pub(super) async fn enable(
     server.lock(&spec.role).await?;
     let logins = read_logins(&mut *server, spec, namespace).await?;
     let Some(progress) = logins.progress(state) else {
-        let error = ProviderError::Retryable(format!("somebody else has just taken the login {username:?}"));
-        return Err(context.caused_by(Cause::NameTaken, error));
+        let error = ProviderError::retryable(format!("somebody else has just taken the login {username:?}"));
+        return Err(error.caused_by(Cause::NameTaken));
     };
 
     // `last` is the mark from an earlier use of this name, or from an earlier attempt to issue this login.

@@ -48,7 +48,7 @@ impl<'a> Account<'a> {
                 spec.user_host.as_ref().map(|it| format!(" with the userHost {it:?}")).unwrap_or_default();
             // A renamed account keeps its passwords.
             let error = config(format!("user: the account {name:?}{host} does not exist"));
-            return Err(context.caused_by(Cause::StaysValid, error));
+            return Err(error.caused_by(Cause::StaysValid));
         };
 
         // Without a readable mark, all passwords are somebody else's.
@@ -80,10 +80,10 @@ impl<'a> Account<'a> {
             return self.write_mark().await;
         }
         let Some(kept) = self.kept_at_issue() else {
-            let error = ProviderError::Retryable(
+            let error = ProviderError::retryable(
                 "somebody else has just given the account a second password".to_owned(),
             );
-            return Err(self.context.caused_by(Cause::NameTaken, error));
+            return Err(error.caused_by(Cause::NameTaken));
         };
 
         let kept = self.passwords.swap_remove(kept);
@@ -103,7 +103,7 @@ impl<'a> Account<'a> {
     /// Removes the password of `state`, unless it is the account's last.
     pub(super) async fn remove(mut self, state: &State, ends_sessions: bool) -> Result<()> {
         let name = self.user.name.clone();
-        let stays_valid = |why: String| Err(self.context.caused_by(Cause::StaysValid, config(why)));
+        let stays_valid = |why: String| Err(config(why).caused_by(Cause::StaysValid));
         let is_own = self.mark.namespace == self.namespace;
 
         // An interrupted undo leaves the same password in both places.
@@ -225,7 +225,7 @@ fn mark_name(user: &User) -> String {
 }
 
 fn unchanged(user: &User) -> ProviderError {
-    ProviderError::Retryable(format!(
+    ProviderError::retryable(format!(
         "the server did not change the passwords of the account {:?}",
         user.name
     ))
@@ -250,10 +250,10 @@ pub(super) async fn find_original(
         match database.try_login(&credential, context).await {
             Outcome::Accepted => {
                 let data = SecretMap::from([("password".to_owned(), value)]);
-                return Ok(Some(Generated { data, state: Some(json!(original.state)) }));
+                return Ok(Some(Generated::with_state(data, json!(original.state))));
             }
             Outcome::Rejected(_) => {}
-            Outcome::Unreachable(why) => return Err(ProviderError::Retryable(why)),
+            Outcome::Unreachable(why) => return Err(ProviderError::retryable(why)),
         }
     }
     Ok(None)

@@ -18,8 +18,8 @@ use self::spec::{Call, Spec};
 use super::issuing;
 use crate::client::Method;
 use crate::contract::{
-    Cause, Claim, Generated, GeneratorBackend, Issued, Prepared, ProviderContext, ProviderError, Relation,
-    Result, SecretMap, config, parse,
+    Cause, Claim, Generated, GeneratorBackend, OpenSessions, Prepared, ProviderContext, ProviderError,
+    Relation, Result, SecretMap, config, parse,
 };
 use crate::login::Outcome;
 use crate::stores::support::is_html;
@@ -35,10 +35,6 @@ impl GeneratorBackend for HttpCredential {
     type Spec = Spec;
 
     async fn create(spec: Spec, context: &ProviderContext) -> Result<Generated> {
-        Ok(Self::grant(spec, context).await?.generated)
-    }
-
-    async fn grant(spec: Spec, context: &ProviderContext) -> Result<Issued> {
         spec.validate()?;
         let result =
             spec.result.ok_or_else(|| config("chosen values have to be recorded before their issue"))?;
@@ -59,7 +55,7 @@ impl GeneratorBackend for HttpCredential {
 
         let lost = |error: ProviderError| {
             let error = error.context("the new token may be valid, so revoke it at the service");
-            context.caused_by(Cause::CredentialLost, error)
+            error.caused_by(Cause::CredentialLost)
         };
         let id = result.id(&body).map_err(lost)?;
         match result.read(&body, &id, now) {
@@ -90,9 +86,9 @@ impl GeneratorBackend for HttpCredential {
 
         // A record with a mistyped host could never be revoked.
         match check(&mut session, spec.check, &data).await? {
-            Outcome::Rejected(_) => Ok(Prepared::Ready(Generated { data, state: Some(json!(State { id })) })),
+            Outcome::Rejected(_) => Ok(Prepared::Ready(Generated::with_state(data, json!(State { id })))),
             Outcome::Accepted => Err(config("check accepts a user that does not exist yet")),
-            Outcome::Unreachable(why) => Err(ProviderError::Retryable(format!("check: {why}"))),
+            Outcome::Unreachable(why) => Err(ProviderError::retryable(format!("check: {why}"))),
         }
     }
 
@@ -112,7 +108,12 @@ impl GeneratorBackend for HttpCredential {
         check(&mut Session::new(spec.login, spec.secrets, context), spec.check, values).await.map(Some)
     }
 
-    async fn release(spec: Spec, state: &Json, context: &ProviderContext) -> Result<()> {
+    async fn release(
+        spec: Spec,
+        state: &Json,
+        _sessions: OpenSessions,
+        context: &ProviderContext,
+    ) -> Result<()> {
         let State { id } = parse(state, "error parsing generator state")?;
         let revoker = Session::new(spec.login, spec.secrets, context).revoker(spec.revoke).await?;
         revoker.revoke(&id).await.map_err(|error| failed_step("revoke", error))

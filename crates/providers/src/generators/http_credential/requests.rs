@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::response::{self, check_id, require_success};
 use super::spec::{LOGIN, Login, Revocation};
 use crate::client::Method;
-use crate::contract::{ProviderContext, ProviderError, Result, SecretMap};
+use crate::contract::{FailureKind, ProviderContext, ProviderError, Result, SecretMap};
 use crate::generators::webhook::{LocalSecret, selectors};
 use crate::stores::support::is_html;
 use crate::stores::webhook::endpoint::{Dialect, Endpoint, Operation};
@@ -80,7 +80,7 @@ impl<'a> Session<'a> {
 /// denial.
 pub(super) fn failed_step(step: &str, error: ProviderError) -> ProviderError {
     match error.context(step) {
-        ProviderError::Auth(why) => ProviderError::Auth(format!(
+        ProviderError { kind: FailureKind::Auth, message: why, .. } => ProviderError::auth(format!(
             "{why}. Check that the credential in spec.secrets is valid, and may send this request"
         )),
         other => other,

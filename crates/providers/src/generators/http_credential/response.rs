@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 
 use crate::client::Response;
-use crate::contract::{Generated, Issued, ProviderError, Result, SecretMap, config};
+use crate::contract::{Generated, ProviderError, Result, SecretMap, config};
 use crate::generators::expiry;
 use crate::stores::support::is_html;
 use crate::stores::webhook::select;
@@ -60,7 +60,7 @@ impl Paths {
         check_id(&id).map(|()| id)
     }
 
-    pub(super) fn read(&self, body: &SecretBytes, id: &str, now: Timestamp) -> Result<Issued> {
+    pub(super) fn read(&self, body: &SecretBytes, id: &str, now: Timestamp) -> Result<Generated> {
         let mut data = SecretMap::new();
         for (key, path) in &self.keys {
             let value = text(body, &format!("keys.{key}"), path)?;
@@ -76,7 +76,7 @@ impl Paths {
             data.insert(key.clone(), value.into());
         }
         let state = json!(State { id: id.to_owned() });
-        Ok(Issued::until(Generated { data, state: Some(state) }, self.expiry(body, now)?))
+        Ok(Generated::with_state(data, state).until(self.expiry(body, now)?))
     }
 
     /// Reads the credential's expiry from a response. `None` if the spec has no path for it, or the response has
@@ -103,7 +103,7 @@ pub(super) fn validate_paths<'a>(field: &str, mut paths: impl Iterator<Item = &'
 }
 
 /// Fails unless the response is a success and has the values in `expect`. A different value is a rejection
-/// ([`ProviderError::Auth`]), but a missing member is not.
+/// ([`FailureKind::Auth`](crate::contract::FailureKind::Auth)), but a missing member is not.
 pub(super) fn require_success(response: Response, expect: &BTreeMap<String, String>) -> Result<()> {
     let response = response.success()?;
     // A web interface or a sign-in proxy returns its page for any path and token.
@@ -113,7 +113,7 @@ pub(super) fn require_success(response: Response, expect: &BTreeMap<String, Stri
     for (path, expected) in expect {
         let found = select::value(&response.body, path).map_err(|error| error.context(path))?;
         if found.expose() != expected.as_bytes() {
-            return Err(ProviderError::Auth(format!("{}: {path} is not {expected:?}", response.describe())));
+            return Err(ProviderError::auth(format!("{}: {path} is not {expected:?}", response.describe())));
         }
     }
     Ok(())
@@ -130,7 +130,7 @@ pub(super) fn scalar(body: &SecretBytes, path: &str) -> Result<String> {
         list_paths(&serde_json::from_slice(body.expose()).unwrap_or_default(), "$", &mut paths);
         match paths.is_empty() {
             true => error,
-            false => ProviderError::Retryable(format!("{error}; the response has {}", paths.join(", "))),
+            false => ProviderError::retryable(format!("{error}; the response has {}", paths.join(", "))),
         }
     })
 }

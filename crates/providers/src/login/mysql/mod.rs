@@ -144,7 +144,7 @@ fn login_error(error: Error) -> ProviderError {
         3118 | 3955 | 4150 | 4151 => "the account is locked",
         _ => return failure(&format!("the server did not accept the connection (error {code})")),
     };
-    ProviderError::Auth(format!("{why} (error {code})"))
+    ProviderError::auth(format!("{why} (error {code})"))
 }
 
 fn code(error: &Error) -> Option<u16> {

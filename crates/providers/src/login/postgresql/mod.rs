@@ -124,7 +124,7 @@ fn login_error(error: Error) -> ProviderError {
         "42501" => "the user may not connect to the database",
         _ => return failure(&format!("the server did not accept the connection (SQLSTATE {code:.5})")),
     };
-    ProviderError::Auth(format!("{why} (SQLSTATE {code})"))
+    ProviderError::auth(format!("{why} (SQLSTATE {code})"))
 }
 
 fn statement_error(error: Error) -> ProviderError {
@@ -179,7 +179,7 @@ impl Postgresql {
     async fn grant_role(&mut self, role: &str, login: &str) -> Result<()> {
         match self.send(&format!("{SEARCH_PATH}; GRANT {role} TO {login}")).await? {
             Err(error) if error.code() == Some(&SqlState::INSUFFICIENT_PRIVILEGE) => {
-                Err(ProviderError::Retryable(format!(
+                Err(ProviderError::retryable(format!(
                     "{}. If nobody may grant that role, as with a managed server's first user, give its objects to a new \
                  role: see \"The server's first user\" in docs/rotation/managed-databases.md",
                     statement_error(error)
@@ -336,7 +336,7 @@ impl Connection for Postgresql {
         );
 
         if self.rows(&query).await? == [["f"]] {
-            return Err(ProviderError::Auth(format!(
+            return Err(ProviderError::auth(format!(
                 "the login is no longer a member of the role {role:?}, so it has lost that role's rights"
             )));
         }

@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
+use coffer_http::Tls;
 use coffer_types::SecretBytes;
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
 
 use super::spec::{PUBLIC_API, Spec};
 use super::{LABEL, login};
-use crate::client::{HttpClient, Request, Response, Tls};
+use crate::client::{HttpClient, Request, Response};
 use crate::contract::{ProviderContext, Result, config};
 use crate::credentials::TokenCache;
 use crate::credentials::oauth::{lifetime_until, text};

@@ -1,12 +1,13 @@
 //! The proof of identity that each access type sends.
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
+use coffer_http::Options;
 use coffer_types::SecretBytes;
 use serde_json::{Value as Json, json};
 
 use super::LABEL;
 use super::spec::{Auth, Kubernetes};
-use crate::client::{Options, Request};
+use crate::client::Request;
 use crate::contract::{ProviderContext, Result, config};
 use crate::credentials::aws;
 use crate::credentials::jwt::RsaKey;

@@ -30,10 +30,8 @@ struct Page {
 impl SecretsClient for Api {
     async fn fetch(&self, RemoteKey { key, version, .. }: &RemoteKey) -> Result<Document> {
         // Not `NotFound`: upstream applies no deletion policy to this provider.
-        let item = self
-            .describe(key)
-            .await?
-            .ok_or_else(|| ProviderError::Retryable("item does not exist".to_owned()))?;
+        let item =
+            self.describe(key).await?.ok_or_else(|| ProviderError::retryable("item does not exist"))?;
         self.content(key, &item.item_type, version.parse().unwrap_or(0)).await.map(Document::new)
     }
 
@@ -140,6 +138,6 @@ impl Api {
                 None => return Ok(names),
             }
         }
-        Err(ProviderError::Retryable(format!("the items fill more than {PAGE_LIMIT} pages")))
+        Err(ProviderError::retryable(format!("the items fill more than {PAGE_LIMIT} pages")))
     }
 }

@@ -76,7 +76,7 @@ impl Client {
         let value = parameters
             .find_map(|pair| pair.strip_prefix("resource=").or_else(|| pair.strip_prefix("scope=")));
         let value = value.ok_or_else(|| {
-            ProviderError::Retryable(format!("{}: no authentication challenge", response.describe()))
+            ProviderError::retryable(format!("{}: no authentication challenge", response.describe()))
         })?;
         Ok(value.trim_matches('"').trim_end_matches("/.default").to_owned())
     }

@@ -1,12 +1,13 @@
 //! Requests to a vault.
 
+use coffer_http::Options;
 use coffer_types::SecretBytes;
 use futures::FutureExt as _;
 use serde_json::Value as Json;
 
 use super::Spec;
 use crate::budget::Listing;
-use crate::client::{HttpClient, Method, Options, PAGE_LIMIT, Request, Response};
+use crate::client::{HttpClient, Method, PAGE_LIMIT, Request, Response};
 use crate::contract::{ProviderContext, ProviderError, Result, config};
 use crate::credentials::TokenCache;
 use crate::credentials::azure::LABEL;
@@ -124,7 +125,7 @@ impl Client {
             let (_, query) = link.split_once('?').ok_or_else(|| malformed("nextLink"))?;
             request = Request::get(self.url(&format!("secrets?{query}")));
         }
-        Err(ProviderError::Retryable(format!("the list of secrets has more than {PAGE_LIMIT} pages")))
+        Err(ProviderError::retryable(format!("the list of secrets has more than {PAGE_LIMIT} pages")))
     }
 
     pub(super) async fn send(&self, call: &'static str, request: Request) -> Result<Response> {

@@ -9,7 +9,6 @@ use serde_json::Value as Json;
 
 use super::client::{Client, Kind, Object, id_suffix};
 use super::jwk;
-use crate::absence::absent;
 use crate::contract::{
     Document, Find, PropertyRoot, ProviderError, RemoteKey, RemoteRef, Result, SecretMap, SecretsClient,
     Validation, config,
@@ -55,7 +54,7 @@ impl Client {
 #[async_trait]
 impl SecretsClient for Client {
     async fn fetch(&self, remote: &RemoteKey) -> Result<Document> {
-        self.read(remote.clone()).await?.ok_or(ProviderError::NotFound)
+        self.read(remote.clone()).await?.ok_or_else(ProviderError::not_found)
     }
 
     async fn version_date(&self, remote: &RemoteKey) -> Result<Option<Timestamp>> {
@@ -117,9 +116,9 @@ impl SecretsClient for Client {
 /// Selects a property. Unlike in the other clouds, a path takes precedence over a member whose name has dots.
 fn select(text: &str, path: &str, key: &str) -> Result<SecretBytes> {
     let found = property::get(text, path)?.or_else(|| cloud::dotted_member(text, path));
-    found
-        .map(Into::into)
-        .ok_or_else(|| absent(config(format!("property {path} does not exist in key {key}"))))
+    found.map(Into::into).ok_or_else(|| {
+        property::not_in(text, path, config(format!("property {path} does not exist in key {key}")))
+    })
 }
 
 fn stored_tags(document: &Document) -> Tags {
@@ -132,7 +131,7 @@ fn tag(tags: &Tags, name: &str) -> Result<SecretBytes> {
         return Ok(value.clone().into());
     }
     let nested = name.split_once('.').and_then(|(tag, path)| Some((tags.get(tag)?, path)));
-    let (text, path) = nested.ok_or_else(|| absent(config(format!("tag {name} does not exist"))))?;
+    let (text, path) = nested.ok_or_else(|| config(format!("tag {name} does not exist")).absent())?;
     select(text, path, name)
 }
 

@@ -6,7 +6,7 @@ use serde::Deserialize;
 use serde_json::Value as Json;
 
 use super::keystone::Api;
-use crate::absence::{absent, absent_if};
+use crate::absence::absent_if;
 use crate::budget::Listing;
 use crate::client::PAGE_LIMIT;
 use crate::contract::{
@@ -46,7 +46,7 @@ impl Api {
             // Not `NotFound`: upstream applies no deletion policy to this provider.
             return Err(if body["code"] == 404 {
                 let error = absent_if(body["description"].is_string(), error.context("no secret found"));
-                self.http.caused_by(Cause::NoSuchSecret, error)
+                error.caused_by(Cause::NoSuchSecret)
             } else {
                 error
             });
@@ -78,7 +78,7 @@ impl Api {
                 .is_some_and(|last| listed.next().is_none_or(|first| first.secret_ref != last.secret_ref));
             let stalled = listed.as_slice().is_empty() && page.total > 0;
             if *total.get_or_insert(page.total) != page.total || shifted || stalled {
-                return Err(ProviderError::Retryable(
+                return Err(ProviderError::retryable(
                     "the secrets changed while they were listed".to_owned(),
                 ));
             }
@@ -103,7 +103,7 @@ impl SecretsClient for Api {
             return Ok(SecretBytes::clone(&document.content));
         }
         let value = raw_members(&document.content)?.remove(property);
-        value.ok_or_else(|| absent(config(format!("property {property} not found in secret payload"))))
+        value.ok_or_else(|| config(format!("property {property} not found in secret payload")).absent())
     }
 
     fn map(&self, document: &Document, remote: &RemoteRef) -> Result<SecretMap> {
@@ -131,7 +131,7 @@ impl SecretsClient for Api {
             }
         }
         if ids.is_empty() {
-            return Err(ProviderError::Retryable("no secrets found".to_owned()));
+            return Err(ProviderError::retryable("no secrets found"));
         }
         read_all(ids, |id| async move { self.payload(&id).await.map(Some) }).await
     }

@@ -3,12 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use coffer_http::Options;
 use coffer_types::SecretBytes;
 use coffer_types::time::{Clock, Timestamp};
 use serde_json::{Value as Json, json};
 
 use super::Spec;
-use crate::client::{HttpClient, Options, Request, Response};
+use crate::client::{HttpClient, Request, Response};
 use crate::contract::{ProviderContext, Result, config};
 use crate::credentials::TokenCache;
 use crate::stores::cloud::{string, utf8};

@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
+use coffer_http::Options;
 use coffer_types::SecretBytes;
 use parking_lot::Mutex;
 use serde_json::Value as Json;
 
 use super::NO_AUTH;
 use super::spec::{Server, Spec};
-use crate::client::{HttpClient, Method, Options, Request, Response};
+use crate::client::{HttpClient, Method, Request, Response};
 use crate::contract::{ProviderContext, Result, config};
 use crate::credentials::TokenCache;
 use crate::credentials::oauth::{Grant, grant};

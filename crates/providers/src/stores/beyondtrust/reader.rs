@@ -5,7 +5,6 @@ use coffer_types::SecretBytes;
 use serde_json::{Value as Json, json};
 
 use super::api::{Api, titled};
-use crate::absence::absent;
 use crate::client::Method;
 use crate::contract::{
     Document, Find, ProviderError, RemoteKey, RemoteRef, Result, SecretMap, SecretsClient, Validation, config,
@@ -64,7 +63,7 @@ impl Api {
         let secret = titled(&self.send("GetSecret", request).await?, title)?;
         // Not `NotFound`: upstream applies no deletion policy to this provider.
         let missing =
-            || absent(ProviderError::Retryable(format!("secret {title:?} was not found in {path:?}")));
+            || ProviderError::retryable(format!("secret {title:?} was not found in {path:?}")).absent();
         let secret = secret.ok_or_else(missing)?;
         let id = segment(string(&secret, "Id")?)?;
         if !secret["SecretType"].as_str().is_some_and(|kind| kind.eq_ignore_ascii_case("FILE")) {

@@ -1,17 +1,17 @@
 //! Requests to the API, and reading static secrets.
 
 use async_trait::async_trait;
+use coffer_http::Tls;
 use coffer_types::SecretBytes;
 use serde_json::Value as Json;
 use serde_json::value::RawValue;
 
 use super::{Spec, base_url};
-use crate::absence::absent;
 use crate::budget;
-use crate::client::{HttpClient, Method, Request, Response, Tls};
+use crate::client::{HttpClient, Method, Request, Response};
 use crate::contract::{
-    Document, Find, PropertyRoot, ProviderContext, ProviderError, RemoteKey, RemoteRef, Result, SecretMap,
-    SecretsClient, Validation, config,
+    Document, FailureKind, Find, PropertyRoot, ProviderContext, ProviderError, RemoteKey, RemoteRef, Result,
+    SecretMap, SecretsClient, Validation, config,
 };
 use crate::https::segment;
 use crate::json::{self, Numbers};
@@ -66,7 +66,7 @@ impl Client {
         let [error, message] = ["error", "message"].map(|field| body[field].as_str().unwrap_or_default());
         match response.status {
             200..300 if error.is_empty() => Ok(response),
-            404 if is_read && !error.is_empty() => Err(ProviderError::NotFound),
+            404 if is_read && !error.is_empty() => Err(ProviderError::not_found()),
             _ => Err(response.error(or(message, error))),
         }
     }
@@ -75,7 +75,7 @@ impl Client {
     /// reachable.
     async fn get(&self, call: &'static str, path: &str, parameters: &[(&str, &str)]) -> Result<Response> {
         let result = self.send(call, Method::GET, path, parameters).await;
-        if matches!(result, Err(ProviderError::NotFound)) {
+        if matches!(result, Err(ProviderError { kind: FailureKind::NotFound, .. })) {
             self.validate()
                 .await
                 .map_err(|error| error.context("cannot confirm that the secret is absent"))?;
@@ -99,7 +99,7 @@ impl SecretsClient for Client {
             return Ok(SecretBytes::clone(&document.content));
         }
         let value = values(&document.content)?.remove(property);
-        value.ok_or_else(|| absent(config(format!("property {property} not found in secret"))))
+        value.ok_or_else(|| config(format!("property {property} not found in secret")).absent())
     }
 
     fn map(&self, document: &Document, _: &RemoteRef) -> Result<SecretMap> {
@@ -124,7 +124,7 @@ impl SecretsClient for Client {
                 continue;
             }
             let response = match self.secret(or(folder, root), name).await {
-                Err(ProviderError::NotFound) => continue,
+                Err(ProviderError { kind: FailureKind::NotFound, .. }) => continue,
                 result => result?,
             };
             let secret: Json = response.json()?;
@@ -139,12 +139,12 @@ impl SecretsClient for Client {
         }
 
         let found = found.into_map();
-        if found.is_empty() { Err(ProviderError::NotFound) } else { Ok(found) }
+        if found.is_empty() { Err(ProviderError::not_found()) } else { Ok(found) }
     }
 
     async fn validate(&self) -> Result<Validation> {
         match self.send("CheckSession", Method::GET, "session", &[]).await {
-            Err(ProviderError::NotFound) => Err(config("the site was not found")),
+            Err(ProviderError { kind: FailureKind::NotFound, .. }) => Err(config("the site was not found")),
             result => result.map(|_| Validation::Ready),
         }
     }

@@ -1,18 +1,18 @@
 //! Reads and writes through the SDK server's REST API.
 
 use async_trait::async_trait;
+use coffer_http::Tls;
 use coffer_types::SecretBytes;
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
 
 use super::{Spec, extract};
-use crate::absence::absent;
 use crate::budget;
-use crate::client::{HttpClient, Method, Request, Response, Tls};
+use crate::client::{HttpClient, Method, Request, Response};
 use crate::contract::{
-    Address, Cause, Destination, Document, Find, Found, Leftover, ProviderContext, ProviderError, Push,
-    PushRef, Receipt, RemoteKey, RemoteRef, Result, SecretMap, SecretWriter, SecretsClient, Validation,
-    config,
+    Address, Cause, Destination, Document, FailureKind, Find, Found, Leftover, ProviderContext,
+    ProviderError, Push, PushRef, Receipt, RemoteKey, RemoteRef, Result, SecretMap, SecretWriter,
+    SecretsClient, Validation, config,
 };
 use crate::credentials::Trust;
 use crate::stores::cloud::{or, utf8};
@@ -163,7 +163,7 @@ impl SecretsClient for Client {
         // Not `NotFound`: upstream applies no deletion policy to this provider.
         let secret = self.lookup(key).await?.ok_or_else(|| {
             let message = format!("no secret found for project id {} and name {key}", self.spec.project);
-            self.http.caused_by(Cause::NoSuchSecret, absent(ProviderError::Retryable(message)))
+            ProviderError::retryable(message).absent().caused_by(Cause::NoSuchSecret)
         })?;
         Ok(Document::new(secret.value.into()).with_version(secret.revision_date))
     }
@@ -284,8 +284,10 @@ fn failure(response: &Response) -> ProviderError {
     let body = String::from_utf8_lossy(response.body.expose());
     let causes: Vec<&str> = KNOWN_CAUSES.into_iter().filter(|cause| body.contains(cause)).collect();
     match response.error(&causes.join(": ")) {
-        ProviderError::Config(message) if causes.contains(&"invalid_client") => ProviderError::Auth(message),
-        ProviderError::Config(message) => ProviderError::Retryable(message),
+        ProviderError { kind: FailureKind::Config, message, .. } if causes.contains(&"invalid_client") => {
+            ProviderError::auth(message)
+        }
+        ProviderError { kind: FailureKind::Config, message, .. } => ProviderError::retryable(message),
         error => error,
     }
 }

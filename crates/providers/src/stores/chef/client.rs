@@ -9,10 +9,10 @@ use coffer_types::SecretBytes;
 use coffer_types::time::Clock;
 
 use super::Spec;
-use crate::absence::{absent, absent_if};
+use crate::absence::absent_if;
 use crate::client::{HttpClient, Request};
 use crate::contract::{
-    Document, Find, RemoteKey, RemoteRef, Result, SecretMap, SecretsClient, Validation, config,
+    Document, FailureKind, Find, RemoteKey, RemoteRef, Result, SecretMap, SecretsClient, Validation, config,
 };
 use crate::credentials::jwt::RsaKey;
 use crate::https::segment;
@@ -38,9 +38,8 @@ impl Client {
     fn request(&self, path: &str) -> Result<Request> {
         let user = &self.spec.username;
         let request = Request::get(format!("{}{path}", self.spec.server_url));
-        let path: String = self
-            .http
-            .build(&request)?
+        let path: String = request
+            .build()?
             .uri()
             .path()
             .split('/')
@@ -108,10 +107,8 @@ impl SecretsClient for Client {
         if path.is_empty() {
             return Ok(SecretBytes::clone(&document.content));
         }
-        let value = property::get(document.text()?, path)?;
-        value
-            .map(Into::into)
-            .ok_or_else(|| absent(config(format!("property {path} not found in data bag item"))))
+        let missing = || config(format!("property {path} not found in data bag item"));
+        property::require(document.text()?, path, missing).map(Into::into)
     }
 
     fn map(&self, _: &Document, _: &RemoteRef) -> Result<SecretMap> {
@@ -132,7 +129,7 @@ impl SecretsClient for Client {
         let read = |item: String| async move {
             match self.item(bag, &item).await {
                 // An item that was deleted since the listing does not make the whole bag absent.
-                Err(crate::contract::ProviderError::NotFound) => Ok(None),
+                Err(crate::contract::ProviderError { kind: FailureKind::NotFound, .. }) => Ok(None),
                 result => result.map(Some),
             }
         };

@@ -4,11 +4,11 @@ mod client;
 mod spec;
 
 use async_trait::async_trait;
+use coffer_http::Options;
 use http::Uri;
 pub use spec::Spec;
 
 use super::support::require_namespace;
-use crate::client::Options;
 use crate::contract::{Capabilities, Clients, ProviderContext, Result, Scope, StoreBackend, config};
 use crate::credentials::jwt::RsaKey;
 

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use async_trait::async_trait;
+use coffer_http::Options;
 use coffer_types::SecretBytes;
 use prost::Message;
 use serde_json::Value as Json;
@@ -12,9 +13,8 @@ use super::messages::{
     PayloadByPath, SEARCH, Search, Token,
 };
 use super::{Spec, access_key, is_uuid};
-use crate::absence::absent;
+use crate::client::Request;
 use crate::client::grpc::{Address, GrpcClient, Reply};
-use crate::client::{Options, Request};
 use crate::contract::{
     Document, Find, PropertyRoot, ProviderContext, ProviderError, RemoteKey, RemoteRef, Result, SecretMap,
     SecretsClient, Validation, config,
@@ -45,7 +45,7 @@ impl Client {
         let key_id = context.secret_text(&key.id).await?;
         let key_secret = context.secret_text(&key.secret).await?;
         if key_id.is_empty() || key_secret.is_empty() {
-            return Err(ProviderError::Auth("the access key's ID and secret must not be empty".to_owned()));
+            return Err(ProviderError::auth("the access key's ID and secret must not be empty"));
         }
         let (iam, secrets) =
             discover(context).await.map_err(|error| error.context("discover cloud.ru API endpoints"))?;
@@ -89,7 +89,7 @@ impl SecretsClient for Client {
         } else {
             self.read_by_path(key.clone(), version).await?
         };
-        found.ok_or(ProviderError::NotFound)
+        found.ok_or_else(ProviderError::not_found)
     }
 
     fn value(&self, document: &Document, remote: &RemoteRef) -> Result<SecretBytes> {
@@ -102,7 +102,7 @@ impl SecretsClient for Client {
         json::members(text).ok_or_else(|| not_json(key))?;
         let found = property::get(text, path)?.map(Into::into);
         found.ok_or_else(|| {
-            absent(config(format!("the requested property {path:?} does not exist in secret {key:?}")))
+            config(format!("the requested property {path:?} does not exist in secret {key:?}")).absent()
         })
     }
 
@@ -153,7 +153,7 @@ async fn discover(context: &ProviderContext) -> Result<(Address, Address)> {
     let body: Json = http.send("ListEndpoints", Request::get(DISCOVERY_URL)).await?.success()?.json()?;
     let address = |id: &str| match list(&body, "endpoints")?.iter().find(|endpoint| endpoint["id"] == id) {
         Some(endpoint) => Address::parse(string(endpoint, "address")?),
-        None => Err(ProviderError::Retryable(format!("{id} API is not available"))),
+        None => Err(ProviderError::retryable(format!("{id} API is not available"))),
     };
     Ok((address("iam")?, address("secret-manager")?))
 }

@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
+use coffer_http::Tls;
 use coffer_types::SecretBytes;
 use serde_json::Value as Json;
 
 use super::NO_JWT;
 use super::spec::{Login, Spec};
-use crate::client::{HttpClient, Request, Response, Tls};
+use crate::client::{HttpClient, Request, Response};
 use crate::contract::{ProviderContext, Result, config};
 use crate::credentials::oauth::{Grant, text};
 use crate::credentials::{TokenCache, Trust};

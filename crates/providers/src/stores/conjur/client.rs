@@ -5,7 +5,6 @@ use coffer_types::SecretBytes;
 use serde::Deserialize;
 
 use super::api::Api;
-use crate::absence::absent;
 use crate::budget::Listing;
 use crate::client::{PAGE_LIMIT, Response};
 use crate::contract::{
@@ -58,10 +57,8 @@ impl SecretsClient for Api {
         if path.is_empty() {
             return Ok(SecretBytes::clone(&document.content));
         }
-        let found = property::get(document.text()?, path)?;
-        found
-            .map(Into::into)
-            .ok_or_else(|| absent(config(format!("cannot find secret data for key: {path:?}"))))
+        let missing = || config(format!("cannot find secret data for key: {path:?}"));
+        property::require(document.text()?, path, missing).map(Into::into)
     }
 
     fn map(&self, document: &Document, remote: &RemoteRef) -> Result<SecretMap> {
@@ -90,7 +87,7 @@ impl SecretsClient for Api {
                 return read_all(ids, |id| async move { self.variable(&id).await.map(Some) }).await;
             }
         }
-        Err(ProviderError::Retryable(format!("the variables fill more than {PAGE_LIMIT} pages")))
+        Err(ProviderError::retryable(format!("the variables fill more than {PAGE_LIMIT} pages")))
     }
 
     async fn validate(&self) -> Result<Validation> {

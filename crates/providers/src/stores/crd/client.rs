@@ -6,12 +6,11 @@ use serde_json::{Value as Json, json};
 
 use super::Spec;
 use super::whitelist::Whitelist;
-use crate::absence::absent;
 use crate::budget::Budget;
 use crate::client::Method;
 use crate::contract::{
-    Cause, Criteria, Document, Find, ProviderContext, ProviderError, RemoteKey, RemoteRef, Result, SecretMap,
-    SecretsClient, Validation, config,
+    Cause, Criteria, Document, FailureKind, Find, ProviderContext, ProviderError, RemoteKey, RemoteRef,
+    Result, SecretMap, SecretsClient, Validation, config,
 };
 use crate::json::{self, Numbers};
 use crate::pattern::NamePattern;
@@ -54,8 +53,8 @@ impl Client {
                 && resource["name"].as_str().is_some_and(|name| !name.contains('/'))
         });
         let resource = resource.ok_or_else(|| {
-            let error = ProviderError::Retryable(format!("kind {kind:?} is not registered in {prefix}"));
-            context.caused_by(Cause::NoSuchResource, error)
+            let error = ProviderError::retryable(format!("kind {kind:?} is not registered in {prefix}"));
+            error.caused_by(Cause::NoSuchResource)
         })?;
         api.resource = string(resource, "name")?.to_owned();
 
@@ -125,8 +124,9 @@ impl SecretsClient for Client {
         }
         // Anything but a string is returned as JSON text, even null.
         let raw = property::get(text, path)?.and(property::get(text, &format!("{path}|@tostr"))?);
-        let raw =
-            raw.ok_or_else(|| absent(config(format!("property {path:?} not found in object {key:?}"))))?;
+        let raw = raw.ok_or_else(|| {
+            property::not_in(text, path, config(format!("property {path:?} not found in object {key:?}")))
+        })?;
         Ok(json::string(&raw).unwrap_or(raw).into())
     }
 
@@ -166,7 +166,7 @@ impl SecretsClient for Client {
         }
         let read = |key: String| async move {
             match self.read(&key, "").await {
-                Err(ProviderError::NotFound) => Ok(None),
+                Err(ProviderError { kind: FailureKind::NotFound, .. }) => Ok(None),
                 document => document.map(Some),
             }
         };
@@ -185,7 +185,7 @@ impl SecretsClient for Client {
             return Ok(Validation::Ready);
         }
         let error =
-            ProviderError::Auth(format!("not allowed to get resource {resource:?} in apiGroup {group:?}"));
-        Err(self.api.context.caused_by(Cause::Forbidden, error))
+            ProviderError::auth(format!("not allowed to get resource {resource:?} in apiGroup {group:?}"));
+        Err(error.caused_by(Cause::Forbidden))
     }
 }

@@ -3,13 +3,14 @@
 use std::time::Duration;
 
 use async_trait::async_trait;
+use coffer_http::Options;
 use coffer_types::SecretBytes;
 use serde_json::value::RawValue;
 use serde_json::{Value as Json, json};
 
 use super::spec::Spec;
 use crate::absence::absent_if;
-use crate::client::{HttpClient, Options, Request};
+use crate::client::{HttpClient, Request};
 use crate::contract::{
     Document, Find, PropertyRoot, ProviderContext, ProviderError, RemoteKey, RemoteRef, Result, SecretMap,
     SecretsClient, Validation, config,
@@ -91,7 +92,7 @@ impl SecretsClient for Client {
         if remote.property.is_empty() || document.content.is_empty() {
             return Ok(SecretBytes::clone(&document.content));
         }
-        property::get(document.text()?, &remote.property)?.map(Into::into).ok_or(ProviderError::NotFound)
+        property::require(document.text()?, &remote.property, ProviderError::not_found).map(Into::into)
     }
 
     fn map(&self, document: &Document, _: &RemoteRef) -> Result<SecretMap> {

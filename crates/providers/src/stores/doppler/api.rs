@@ -4,13 +4,14 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use coffer_http::Options;
 use coffer_types::SecretBytes;
 use parking_lot::Mutex;
 use serde_json::{Value as Json, json};
 
 use super::NO_AUTH;
 use super::spec::{Oidc, Spec, default_expiration};
-use crate::client::{HttpClient, Method, Options, Request, Response};
+use crate::client::{HttpClient, Method, Request, Response};
 use crate::contract::{ProviderContext, ProviderError, Result, config};
 use crate::credentials::TokenCache;
 use crate::stores::cloud::{string, utf8};

@@ -7,7 +7,6 @@ use coffer_types::SecretBytes;
 use serde_json::json;
 
 use super::api::Api;
-use crate::absence::absent;
 use crate::client::Response;
 use crate::contract::{
     Address, Criteria, Destination, Document, Find, Found, ProviderError, Push, PushRef, RemoteKey,
@@ -27,9 +26,8 @@ impl SecretsClient for Api {
             let value = secrets(&*self.download(&[("secrets", key)], JSON).await?)?.remove(key);
             // Not `NotFound`: upstream applies no deletion policy to this provider.
             value.ok_or_else(|| {
-                absent(ProviderError::Retryable(format!(
-                    "Doppler API Client Error: secret '{key}' not found"
-                )))
+                ProviderError::retryable(format!("Doppler API Client Error: secret '{key}' not found"))
+                    .absent()
             })
         };
         read.await.map(Document::new).map_err(|error| error.context(&format!("could not get secret {key}")))

@@ -1,11 +1,12 @@
 //! Sessions, listings and requests for entries.
 
+use coffer_http::Options;
 use coffer_types::SecretBytes;
 use serde_json::Value as Json;
 
 use super::Spec;
 use crate::budget::Listing;
-use crate::client::{HttpClient, Method, Options, PAGE_LIMIT, Request, Response};
+use crate::client::{HttpClient, Method, PAGE_LIMIT, Request, Response};
 use crate::contract::{ProviderContext, ProviderError, Result, config};
 use crate::credentials::TokenCache;
 use crate::credentials::identifiers::is_uuid;
@@ -74,7 +75,7 @@ impl Api {
                 return Ok(items);
             }
         }
-        Err(ProviderError::Retryable("the listing has too many pages".to_owned()))
+        Err(ProviderError::retryable("the listing has too many pages"))
     }
 
     /// Sends a request for one entry. Its 404 has no documented body, so it counts only if the vault is readable.
@@ -100,7 +101,7 @@ impl Api {
             &found.map_err(|error| error.context("cannot confirm that the entry is absent"))?.json()?,
             "id",
         )?;
-        Err(ProviderError::NotFound)
+        Err(ProviderError::not_found())
     }
 
     fn request(&self, method: Method, path: &str) -> Request {
@@ -124,7 +125,7 @@ impl Api {
         let request = Request::post(format!("{}/v1/login", self.base)).form(&form).idempotent(true);
         let body: Json = self.http.send("Login", request).await?.success()?.json()?;
         let token = body["tokenId"].as_str().or(body["TokenId"].as_str()).filter(|token| !token.is_empty());
-        let token = token.ok_or_else(|| ProviderError::Auth("the login returned no token".to_owned()))?;
+        let token = token.ok_or_else(|| ProviderError::auth("the login returned no token"))?;
         Ok((token.to_owned().into(), None))
     }
 }

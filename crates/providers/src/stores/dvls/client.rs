@@ -5,11 +5,10 @@ use coffer_types::SecretBytes;
 use serde_json::{Value as Json, json};
 
 use super::api::{Api, Location, uuid};
-use crate::absence::absent;
 use crate::client::Method;
 use crate::contract::{
-    Address, Destination, Document, Find, Found, Leftover, ProviderError, Push, PushRef, Receipt, RemoteKey,
-    RemoteRef, Result, SecretMap, SecretWriter, SecretsClient, Validation, config,
+    Address, Destination, Document, FailureKind, Find, Found, Leftover, ProviderError, Push, PushRef,
+    Receipt, RemoteKey, RemoteRef, Result, SecretMap, SecretWriter, SecretsClient, Validation, config,
 };
 use crate::https::segment;
 use crate::stores::cloud::{malformed, or, string, utf8};
@@ -70,7 +69,7 @@ impl Api {
             properties(entry).is_some() && (path.is_empty() || is_inside)
         });
         if entries.is_empty() {
-            return Err(ProviderError::NotFound);
+            return Err(ProviderError::not_found());
         }
 
         // An entry with a similar name must never be overwritten or deleted.
@@ -87,7 +86,7 @@ impl Api {
 
     /// The entry to change. One with a similar name does not count.
     async fn target(&self, key: &str) -> Result<(Location, Json)> {
-        self.read(key, ProviderError::NotFound).await
+        self.read(key, ProviderError::not_found()).await
     }
 
     async fn read(&self, key: &str, if_similar: ProviderError) -> Result<(Location, Json)> {
@@ -111,7 +110,7 @@ impl SecretsClient for Api {
     fn value(&self, document: &Document, remote: &RemoteRef) -> Result<SecretBytes> {
         let property = or(&remote.property, "password");
         let value = self.map(document, remote)?.remove(property);
-        value.ok_or_else(|| absent(config(format!("property {property:?} not found in entry"))))
+        value.ok_or_else(|| config(format!("property {property:?} not found in entry")).absent())
     }
 
     fn map(&self, document: &Document, _: &RemoteRef) -> Result<SecretMap> {
@@ -146,7 +145,7 @@ impl SecretWriter for Api {
             return Err(config("a DVLS push requires a secretKey whose value is not empty"));
         }
         match self.set_password(key, utf8(&value)?).await {
-            Err(ProviderError::NotFound) => {
+            Err(ProviderError { kind: FailureKind::NotFound, .. }) => {
                 Err(config(format!("entry {key:?} not found: entry must exist before pushing secrets")))
             }
             result => result,
@@ -167,7 +166,7 @@ impl SecretWriter for Api {
         let (vault, entry) = match self.locate(&remote.key).await {
             Ok(Some(Location { vault, entry })) => (vault, canonical(&entry)),
             // A push to a missing entry fails, so no receipt has this address.
-            Ok(None) | Err(ProviderError::NotFound) => {
+            Ok(None) | Err(ProviderError { kind: FailureKind::NotFound, .. }) => {
                 (self.vault.clone().unwrap_or_default(), remote.key.clone())
             }
             Err(error) => return Err(error),
@@ -177,7 +176,7 @@ impl SecretWriter for Api {
 
     async fn inspect(&self, push: &Push<'_>) -> Result<Found> {
         let entry = match self.target(&push.remote.key).await {
-            Err(ProviderError::NotFound) => return Ok(Found::Absent),
+            Err(ProviderError { kind: FailureKind::NotFound, .. }) => return Ok(Found::Absent),
             target => target?.1,
         };
         if !has_password(&entry) {
@@ -212,7 +211,7 @@ impl Api {
 
 fn is_present<T>(result: Result<T>) -> Result<bool> {
     match result {
-        Err(ProviderError::NotFound) => Ok(false),
+        Err(ProviderError { kind: FailureKind::NotFound, .. }) => Ok(false),
         result => result.map(|_| true),
     }
 }

@@ -11,9 +11,9 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 
 use crate::contract::{
-    Address, Calls, Capabilities, Clients, Criteria, Destination, Document, Find, Found, Maintenance,
-    NameFilter, PropertyRoot, ProviderContext, ProviderError, Push, PushRef, RemoteKey, RemoteRef, Scope,
-    SecretMap, SecretWriter, SecretsClient, StoreBackend, Validation, config,
+    Address, Calls, Capabilities, Clients, Criteria, Destination, Document, FailureKind, Find, Found,
+    Maintenance, NameFilter, PropertyRoot, ProviderContext, ProviderError, Push, PushRef, RemoteKey,
+    RemoteRef, Scope, SecretMap, SecretWriter, SecretsClient, StoreBackend, Validation, config,
 };
 use crate::pattern::NamePattern;
 use crate::stores::location::backend;
@@ -58,10 +58,10 @@ impl StoreBackend for Fake {
     fn validate(spec: &Spec, _: &Scope) -> Result<Vec<String>, ProviderError> {
         for (index, entry) in spec.data.iter().enumerate() {
             if entry.key.is_empty() {
-                return Err(ProviderError::Config(format!("key must be set in data {index}")));
+                return Err(ProviderError::config(format!("key must be set in data {index}")));
             }
             if entry.value.is_empty() {
-                return Err(ProviderError::Config(format!("at least one value must be set in data {index}")));
+                return Err(ProviderError::config(format!("at least one value must be set in data {index}")));
             }
         }
         Ok(Vec::new())
@@ -119,7 +119,7 @@ impl SecretsClient for Client {
         let found = entry
             .map(|entry| Document::new(entry.value.clone()).with_version(entry.version.as_str()))
             .or_else(|| self.pushed.get(&remote.key).filter(|_| remote.version.is_empty()).map(Document::new))
-            .ok_or(ProviderError::NotFound);
+            .ok_or_else(ProviderError::not_found);
         self.observed("GetSecret", found)
     }
 
@@ -127,16 +127,14 @@ impl SecretsClient for Client {
         if remote.property.is_empty() {
             return Ok((*document.content).clone());
         }
-        let found = property::get(document.text()?, &remote.property)?;
-        found.map(SecretBytes::from).ok_or(ProviderError::NotFound)
+        property::require(document.text()?, &remote.property, ProviderError::not_found).map(Into::into)
     }
 
     fn map(&self, document: &Document, remote: &RemoteRef) -> Result<SecretMap, ProviderError> {
         let whole = self.value(document, remote)?;
         let text = std::str::from_utf8(whole.expose()).unwrap_or_default();
-        let members = json::members(text).ok_or_else(|| {
-            ProviderError::Config("unable to unmarshal secret: invalid JSON format".to_owned())
-        })?;
+        let members = json::members(text)
+            .ok_or_else(|| ProviderError::config("unable to unmarshal secret: invalid JSON format"))?;
         Ok(members.into_iter().map(|(key, value)| (key, json::raw_bytes(value))).collect())
     }
 
@@ -157,7 +155,7 @@ impl SecretsClient for Client {
         let versions =
             self.entries.iter().filter(|entry| entry.key == key).map(|entry| entry.version.as_str());
         let newest =
-            versions.max().or_else(|| self.pushed.get(key).map(|_| "")).ok_or(ProviderError::NotFound);
+            versions.max().or_else(|| self.pushed.get(key).map(|_| "")).ok_or_else(ProviderError::not_found);
         let newest = newest.map(|version| (!version.is_empty()).then(|| version.to_owned()));
         self.observed("GetSecret", newest)
     }
@@ -166,7 +164,7 @@ impl SecretsClient for Client {
         match self.validation {
             0 => Ok(Validation::Ready),
             1 => Ok(Validation::Undetermined("unable to validate".to_owned())),
-            _ => Err(ProviderError::Config("unable to validate".to_owned())),
+            _ => Err(ProviderError::config("unable to validate")),
         }
     }
 }
@@ -217,7 +215,7 @@ impl Client {
 
     async fn find(&self, find: &Find) -> Result<SecretMap, ProviderError> {
         let Some(pattern) = &find.name else {
-            return Err(ProviderError::Config(
+            return Err(ProviderError::config(
                 "unsupported find operator: only name is supported".to_owned(),
             ));
         };
@@ -237,7 +235,7 @@ impl Client {
             map.extend(self.pushed.get(&key).map(|value| (key, value)));
         }
         map.extend(newest.into_iter().map(|(key, entry)| (key.to_owned(), entry.value.clone())));
-        strategies::convert_keys(&find.conversion, map).map_err(ProviderError::Config)
+        strategies::convert_keys(&find.conversion, map).map_err(ProviderError::config)
     }
 }
 
@@ -294,11 +292,11 @@ mod tests {
         let cases = [
             ("/foo", "", "", Ok("bar")),
             ("/foo", "v2", "", Ok("newer")),
-            ("/foo", "v3", "", Err(ProviderError::NotFound)),
-            ("/absent", "", "", Err(ProviderError::NotFound)),
+            ("/foo", "v3", "", Err(ProviderError::not_found())),
+            ("/absent", "", "", Err(ProviderError::not_found())),
             ("/json", "", "a", Ok("y")),
             ("/json", "", "o", Ok(r#"{"k": [1]}"#)),
-            ("/json", "", "absent", Err(ProviderError::NotFound)),
+            ("/json", "", "absent", Err(ProviderError::not_found())),
         ];
         for (key, version, property, expected) in cases {
             let found = client.get_secret(&reference(key, version, property)).await;
@@ -324,7 +322,7 @@ mod tests {
     async fn the_current_version_is_the_newest() {
         let client = client(Arc::default());
         let cases =
-            [("/foo", Ok(Some("v2"))), ("/json", Ok(None)), ("/absent", Err(ProviderError::NotFound))];
+            [("/foo", Ok(Some("v2"))), ("/json", Ok(None)), ("/absent", Err(ProviderError::not_found()))];
         for (key, expected) in cases {
             let expected = expected.map(|version| version.map(str::to_owned));
             assert_eq!(client.current_version(key).await, expected, "{key}");
@@ -339,7 +337,7 @@ mod tests {
         assert_eq!(map, ["a=y", "n=1.50", r#"o={"k": [1]}"#]);
         assert!(matches!(
             client.get_secret_map(&reference("/foo", "", "")).await,
-            Err(ProviderError::Config(text)) if text == "unable to unmarshal secret: invalid JSON format"
+            Err(ProviderError { kind: FailureKind::Config, message: text, .. }) if text == "unable to unmarshal secret: invalid JSON format"
         ));
     }
 

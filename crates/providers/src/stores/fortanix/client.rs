@@ -6,7 +6,7 @@ use async_trait::async_trait;
 use coffer_types::SecretBytes;
 use serde_json::{Value as Json, json};
 
-use crate::absence::{absent, absent_if};
+use crate::absence::absent_if;
 use crate::client::{HttpClient, Request};
 use crate::contract::{
     Document, Find, RemoteKey, RemoteRef, Result, SecretMap, SecretsClient, Validation, config,
@@ -47,7 +47,7 @@ impl SecretsClient for Client {
             return Ok(SecretBytes::clone(&document.content));
         }
         let value = strings(&document.content)?.remove(property);
-        value.ok_or_else(|| absent(config(format!("unable to get value for key {property}"))))
+        value.ok_or_else(|| config(format!("unable to get value for key {property}")).absent())
     }
 
     fn map(&self, document: &Document, remote: &RemoteRef) -> Result<SecretMap> {

@@ -154,7 +154,7 @@ impl Client {
                 Some(token) => request = first.clone().query("pageToken", token),
             }
         }
-        Err(ProviderError::Retryable(format!("{call}: more than {PAGE_LIMIT} pages")))
+        Err(ProviderError::retryable(format!("{call}: more than {PAGE_LIMIT} pages")))
     }
 }
 

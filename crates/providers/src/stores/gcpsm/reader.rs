@@ -5,7 +5,6 @@ use coffer_types::SecretBytes;
 use serde_json::{Value as Json, json};
 
 use super::client::Client;
-use crate::absence::absent;
 use crate::client::Request;
 use crate::contract::{
     Criteria, Document, Find, PropertyRoot, ProviderError, RemoteKey, RemoteRef, Result, SecretMap,
@@ -29,9 +28,12 @@ impl Client {
 impl SecretsClient for Client {
     async fn fetch(&self, remote: &RemoteKey) -> Result<Document> {
         if !remote.metadata {
-            return self.read(remote.key.clone(), &remote.version).await?.ok_or(ProviderError::NotFound);
+            return self
+                .read(remote.key.clone(), &remote.version)
+                .await?
+                .ok_or_else(ProviderError::not_found);
         }
-        let secret = self.secret(&remote.key).await?.ok_or(ProviderError::NotFound)?;
+        let secret = self.secret(&remote.key).await?.ok_or_else(ProviderError::not_found)?;
         let metadata = json!({"annotations": secret["annotations"], "labels": secret["labels"]});
         Ok(Document::new(metadata.to_string().into()))
     }
@@ -118,10 +120,11 @@ fn metadata(secret: &Json, remote: &RemoteRef) -> Result<SecretBytes> {
         ("annotations" | "labels", _) => Ok(encoded(property).into()),
         (_, Some((group @ ("annotations" | "labels"), name))) => match secret[group][name].as_str() {
             Some(value) => Ok(value.to_owned().into()),
-            None => Err(absent(config(format!(
+            None => Err(config(format!(
                 "{} with key {name} does not exist in secret {key}",
                 group.trim_end_matches('s')
-            )))),
+            ))
+            .absent()),
         },
         _ => Err(config(format!(
             "invalid property {property}: metadata property should start with either annotations or labels"

@@ -3,12 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use coffer_http::Options;
 use coffer_types::SecretBytes;
 use coffer_types::time::Clock;
 use serde_json::{Value as Json, json};
 
 use super::Spec;
-use crate::client::{HttpClient, Method, Options, Request, Response};
+use crate::client::{HttpClient, Method, Request, Response};
 use crate::contract::{ProviderContext, Result};
 use crate::credentials::TokenCache;
 use crate::credentials::jwt::RsaKey;

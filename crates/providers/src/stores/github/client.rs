@@ -119,7 +119,7 @@ impl Client {
                 break;
             }
         }
-        Err(ProviderError::Retryable("the list of selected repositories is incomplete".to_owned()))
+        Err(ProviderError::retryable("the list of selected repositories is incomplete"))
     }
 }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use async_trait::async_trait;
+use coffer_http::Tls;
 use coffer_types::SecretBytes;
 use http::StatusCode;
 use serde::Deserialize;
@@ -10,9 +11,8 @@ use serde::de::DeserializeOwned;
 use serde_json::Value as Json;
 
 use super::Spec;
-use crate::absence::absent;
 use crate::budget::{self, Listing};
-use crate::client::{HttpClient, PAGE_LIMIT, Request, Response, Tls};
+use crate::client::{HttpClient, PAGE_LIMIT, Request, Response};
 use crate::contract::{
     Document, Find, PropertyRoot, ProviderContext, ProviderError, RemoteKey, RemoteRef, Result, SecretMap,
     SecretsClient, Validation, config,
@@ -88,7 +88,7 @@ impl Client {
                 return Ok(all);
             }
         }
-        Err(ProviderError::Retryable(format!("{path} has more than {PAGE_LIMIT} pages")))
+        Err(ProviderError::retryable(format!("{path} has more than {PAGE_LIMIT} pages")))
     }
 
     /// The variable of a project or group in the store's environment, or else in the wildcard scope.
@@ -161,19 +161,16 @@ impl SecretsClient for Client {
             }
         }
         // Not `NotFound`: upstream applies no deletion policy to this provider.
-        Err(absent(ProviderError::Retryable(format!(
-            "error getting variable {key} from GitLab: 404 Not Found"
-        ))))
+        Err(ProviderError::retryable(format!("error getting variable {key} from GitLab: 404 Not Found"))
+            .absent())
     }
 
     fn value(&self, document: &Document, remote: &RemoteRef) -> Result<SecretBytes> {
         let path = &remote.property;
         let key = &remote.remote.key;
         if !path.is_empty() {
-            let found = property::get(document.text()?, path)?;
-            return found
-                .map(Into::into)
-                .ok_or_else(|| absent(config(format!("key {path} does not exist in secret {key}"))));
+            let missing = || config(format!("key {path} does not exist in secret {key}"));
+            return property::require(document.text()?, path, missing).map(Into::into);
         }
         if document.content.is_empty() {
             return Err(config(format!("invalid secret received. no secret string for key: {key}")));

@@ -3,13 +3,14 @@
 use std::time::Duration;
 
 use async_trait::async_trait;
+use coffer_http::Options;
 use coffer_types::SecretBytes;
 use serde_json::Value as Json;
 
 use super::secret::{self, Reference};
 use super::spec::{Container, Spec};
 use crate::absence::absent_if;
-use crate::client::{HttpClient, Options, Request};
+use crate::client::{HttpClient, Request};
 use crate::contract::{
     Document, Find, ProviderContext, RemoteKey, RemoteRef, Result, RetrySettings, SecretMap, SecretsClient,
     Validation, config,

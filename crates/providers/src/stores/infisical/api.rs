@@ -1,12 +1,13 @@
 //! Sessions and requests for single secrets.
 
+use coffer_http::Tls;
 use coffer_types::SecretBytes;
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
 
 use super::Spec;
 use super::login::{LABEL, proof};
-use crate::client::{HttpClient, Method, Request, Response, Tls};
+use crate::client::{HttpClient, Method, Request, Response};
 use crate::contract::{ProviderContext, ProviderError, Result, config};
 use crate::credentials::TokenCache;
 use crate::credentials::oauth::{Grant, lifetime_until};
@@ -37,7 +38,7 @@ impl Secret {
     /// Returns the value. It fails for the placeholder that Infisical sends without the permission to read it.
     pub(super) fn value(self) -> Result<SecretBytes> {
         if self.secret_value_hidden {
-            return Err(ProviderError::Auth(format!(
+            return Err(ProviderError::auth(format!(
                 "the identity may not read the value of {}",
                 self.secret_key
             )));

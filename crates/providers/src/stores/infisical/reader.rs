@@ -5,7 +5,6 @@ use coffer_types::SecretBytes;
 use serde::Deserialize;
 
 use super::api::{Api, Secret, success};
-use crate::absence::absent;
 use crate::contract::{
     Document, Find, PropertyRoot, ProviderError, RemoteKey, RemoteRef, Result, SecretMap, SecretsClient,
     Validation, config,
@@ -24,7 +23,7 @@ struct Listing {
 #[async_trait]
 impl SecretsClient for Api {
     async fn fetch(&self, remote: &RemoteKey) -> Result<Document> {
-        self.read(&remote.key, true).await?.map(Document::new).ok_or(ProviderError::NotFound)
+        self.read(&remote.key, true).await?.map(Document::new).ok_or_else(ProviderError::not_found)
     }
 
     fn value(&self, document: &Document, remote: &RemoteRef) -> Result<SecretBytes> {
@@ -33,10 +32,8 @@ impl SecretsClient for Api {
         if path.is_empty() {
             return Ok(SecretBytes::clone(&document.content));
         }
-        let found = property::get(document.text()?, path)?;
-        found
-            .map(Into::into)
-            .ok_or_else(|| absent(config(format!("property {path} does not exist in secret {key}"))))
+        let missing = || config(format!("property {path} does not exist in secret {key}"));
+        property::require(document.text()?, path, missing).map(Into::into)
     }
 
     fn map(&self, document: &Document, remote: &RemoteRef) -> Result<SecretMap> {

@@ -110,7 +110,7 @@ impl Api {
             success(response).map_err(|error| error.context(&format!("failed to {verb} secret {key:?}")))?;
         match response.json::<Json>()? {
             body if body["secret"].is_object() => Ok(()),
-            body if body["approval"].is_object() => Err(ProviderError::Retryable(format!(
+            body if body["approval"].is_object() => Err(ProviderError::retryable(format!(
                 "the change of secret {key:?} awaits approval in Infisical"
             ))),
             _ => Err(response.malformed()),

@@ -6,12 +6,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use aws_lc_rs::rand::SystemRandom;
 use aws_lc_rs::signature::{ECDSA_P256_SHA256_ASN1_SIGNING, EcdsaKeyPair};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
+use coffer_http::Options;
 use coffer_types::SecretBytes;
 use coffer_types::random::Random;
 use serde_json::Value as Json;
 
 use super::crypto::{KEY_LENGTH, decode, decrypt, encrypt, encrypt_to, random_bytes};
-use crate::client::{HttpClient, Options, Request, Response};
+use crate::client::{HttpClient, Request, Response};
 use crate::contract::{ProviderContext, ProviderError, Result, config};
 use crate::credentials::oauth::{is_host_label, text};
 
@@ -134,7 +135,7 @@ impl Api {
         let parts: Vec<_> = parts.into_iter().filter(|part| !part.is_empty()).collect();
         let error = response.error(&parts.join(": ").replace(&self.client_id, "[redacted]"));
         // Throttling has the status 403.
-        if error_code(&body) == "throttled" { ProviderError::Retryable(error.to_string()) } else { error }
+        if error_code(&body) == "throttled" { ProviderError::retryable(error.to_string()) } else { error }
     }
 }
 

@@ -9,7 +9,6 @@ use super::Spec;
 use super::api::Api;
 use super::content::{Content, Values};
 use super::vault::{Record, is_uid};
-use crate::absence::absent;
 use crate::budget;
 use crate::contract::{
     Address, Destination, Document, Find, Found, ProviderError, Push, PushRef, RemoteKey, RemoteRef, Result,
@@ -47,7 +46,7 @@ impl SecretsClient for Client {
         let missing = format!("no record {key:?} found");
         let record = found.ok_or_else(|| match failure {
             Some(error) => error.context(&format!("{missing} among those that can be read")),
-            None => absent(ProviderError::Retryable(missing)),
+            None => ProviderError::retryable(missing).absent(),
         })?;
         let content = self.api.content(&record).await?;
         Ok(Document::new(content.encode_to_vec().into()).with_version(record.revision.to_string()))

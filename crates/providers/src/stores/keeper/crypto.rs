@@ -14,7 +14,7 @@ pub(super) const KEY_LENGTH: usize = 32;
 
 pub(super) fn random_bytes(random: &dyn Random, length: usize) -> Result<SecretBytes> {
     let mut bytes = vec![0; length];
-    random.fill(&mut bytes).map_err(|error| ProviderError::Retryable(error.to_string()))?;
+    random.fill(&mut bytes).map_err(|error| ProviderError::retryable(error.to_string()))?;
     Ok(bytes.into())
 }
 
@@ -50,7 +50,7 @@ pub(super) fn decrypt(key: &SecretBytes, sealed: &[u8]) -> Option<SecretBytes> {
 /// Returns an ephemeral public key, followed by `plain` encrypted with the agreed key.
 pub(super) fn encrypt_to(public_key: &[u8], plain: &[u8], random: &dyn Random) -> Result<Vec<u8>> {
     // One in 2^32 random values is not a valid scalar; the retry draws another.
-    let unlucky = || ProviderError::Retryable("cannot generate an ephemeral key".to_owned());
+    let unlucky = || ProviderError::retryable("cannot generate an ephemeral key");
     let scalar = random_bytes(random, KEY_LENGTH)?;
     let ephemeral = PrivateKey::from_private_key(&ECDH_P256, scalar.expose()).map_err(|_| unlucky())?;
     let point = ephemeral.compute_public_key().map_err(|_| unlucky())?;

@@ -171,7 +171,7 @@ impl Api {
         let body = self.call("delete_secret", json!({"recordUids": [record.uid]})).await?;
         let results = optional_list(&body, "records")?;
         if results.iter().any(|result| result["responseCode"] != "ok") {
-            return Err(ProviderError::Auth(format!("Keeper did not permit deleting {:?}", record.title())));
+            return Err(ProviderError::auth(format!("Keeper did not permit deleting {:?}", record.title())));
         }
         Ok(())
     }
@@ -191,7 +191,7 @@ fn optional_list<'a>(object: &'a Json, field: &str) -> Result<&'a [Json]> {
 
 fn open(object: &Json, field: &str, key: &SecretBytes) -> Result<SecretBytes> {
     let plain = decode(string(object, field)?).and_then(|sealed| decrypt(key, sealed.expose()));
-    plain.ok_or_else(|| ProviderError::Auth(format!("cannot decrypt the {field:?} field of the response")))
+    plain.ok_or_else(|| ProviderError::auth(format!("cannot decrypt the {field:?} field of the response")))
 }
 
 fn open_object(object: &Json, key: &SecretBytes) -> Result<Json> {

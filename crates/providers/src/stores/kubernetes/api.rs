@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use coffer_http::{Options, Tls};
 use coffer_types::{SecretBytes, names};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -10,7 +11,7 @@ use serde_json::{Value as Json, json};
 use super::kubeconfig;
 use super::spec::{Auth, Server};
 use crate::budget::Listing;
-use crate::client::{HttpClient, Method, Options, PAGE_LIMIT, Request, Response, Tls};
+use crate::client::{HttpClient, Method, PAGE_LIMIT, Request, Response};
 use crate::contract::{ProviderContext, ProviderError, Result, config};
 use crate::credentials::TokenCache;
 use crate::https::segment;
@@ -38,7 +39,7 @@ pub(super) enum Bearer {
 }
 
 pub(crate) struct Api {
-    /// The plural name of the resource whose objects can be [`ProviderError::NotFound`].
+    /// The plural name of the resource whose objects can be [`FailureKind::NotFound`](crate::contract::FailureKind::NotFound).
     pub(crate) resource: String,
     pub(crate) context: ProviderContext,
     http: HttpClient,
@@ -135,7 +136,7 @@ impl Api {
     }
 
     /// Returns a successful response that has one of `kinds`. Only the API server's own Status about a
-    /// missing object becomes [`ProviderError::NotFound`].
+    /// missing object becomes [`FailureKind::NotFound`](crate::contract::FailureKind::NotFound).
     pub(crate) async fn send(
         &self,
         call: &'static str,
@@ -161,7 +162,7 @@ impl Api {
             200..=299 => Err(response.malformed()),
             _ if header.kind != "Status" => Err(response.error("")),
             404 if header.reason == "NotFound" && header.details.kind == self.resource => {
-                Err(ProviderError::NotFound)
+                Err(ProviderError::not_found())
             }
             status => Err(ProviderError::from_status(status, response.redact(&header.message))),
         }

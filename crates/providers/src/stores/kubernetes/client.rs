@@ -9,12 +9,11 @@ use serde_json::{Value as Json, json};
 
 use super::api::{Api, PAGE_SIZE, ReviewError, name_segment};
 use super::secret::{Secret, Strings, resource_version};
-use crate::absence::absent;
 use crate::budget::{Budget, Found};
 use crate::client::Method;
 use crate::contract::{
-    Cause, Criteria, Document, Find, PropertyRoot, ProviderError, RemoteKey, RemoteRef, Result, Search,
-    SecretMap, SecretsClient, Validation, config,
+    Cause, Criteria, Document, FailureKind, Find, PropertyRoot, ProviderError, RemoteKey, RemoteRef, Result,
+    Search, SecretMap, SecretsClient, Validation, config,
 };
 use crate::pattern::NamePattern;
 use crate::{go_json, strategies};
@@ -43,14 +42,13 @@ impl SecretsClient for Client {
         let secret = Secret::parse(&document.content)?;
         let key = &remote.remote.key;
         let property = &remote.property;
-        let (part, value) = if remote.remote.metadata {
-            ("metadata", secret.metadata_value(property)?)
+        let missing =
+            |part| config(format!("property {property} does not exist in {part} of secret {key:?}")).absent();
+        if remote.remote.metadata {
+            secret.metadata_value(property, || missing("metadata"))
         } else {
-            ("data", secret.data_value(property)?)
-        };
-        value.ok_or_else(|| {
-            absent(config(format!("property {property} does not exist in {part} of secret {key:?}")))
-        })
+            secret.data_value(property, || missing("data"))
+        }
     }
 
     fn map(&self, document: &Document, remote: &RemoteRef) -> Result<SecretMap> {
@@ -59,7 +57,7 @@ impl SecretsClient for Client {
 
     fn missing_value(&self, remote: &RemoteRef) -> ProviderError {
         // Upstream hands the API server's error through here, so no deletion policy applies.
-        absent(ProviderError::Retryable(format!("secrets {:?} not found", remote.remote.key)))
+        ProviderError::retryable(format!("secrets {:?} not found", remote.remote.key)).absent()
     }
 
     fn property_root(&self) -> PropertyRoot {
@@ -112,7 +110,7 @@ impl SecretsClient for Client {
             match self.api.for_each("ListSecrets", request, &["SecretList"], keep).await {
                 Err(error) if Budget::current().is_exhausted() => return Err(error),
                 // A page of large Secrets can exceed the size limit of a response. The single reads then take over.
-                Ok(()) | Err(ProviderError::Retryable(_)) => {}
+                Ok(()) | Err(ProviderError { kind: FailureKind::Retryable, .. }) => {}
                 Err(error) => return Err(error),
             }
         }
@@ -136,8 +134,8 @@ impl SecretsClient for Client {
         match self.may_get_secrets().await {
             Ok(true) => Ok(Validation::Ready),
             Ok(false) => {
-                let error = ProviderError::Auth("client is not allowed to get secrets".to_owned());
-                Err(self.api.context.caused_by(Cause::Forbidden, error))
+                let error = ProviderError::auth("client is not allowed to get secrets");
+                Err(error.caused_by(Cause::Forbidden))
             }
             Err(ReviewError { error, is_unauthenticated: true }) => {
                 Err(error.context("the API server rejects the store's credentials"))
@@ -152,7 +150,7 @@ impl SecretsClient for Client {
 impl Client {
     pub(super) async fn get(&self, namespace: &str, name: &str) -> Result<Option<Secret>> {
         match self.read(namespace, name).await {
-            Err(ProviderError::NotFound) => Ok(None),
+            Err(ProviderError { kind: FailureKind::NotFound, .. }) => Ok(None),
             body => Secret::parse(&body?).map(Some),
         }
     }

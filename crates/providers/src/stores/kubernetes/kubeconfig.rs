@@ -3,11 +3,11 @@
 //! Its author is a tenant, so unlike the operator's own kubeconfig it may not run programs or read files.
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
+use coffer_http::Tls;
 use coffer_template::yaml;
 use serde_json::Value as Json;
 
 use super::api::{Bearer, Endpoint};
-use crate::client::Tls;
 use crate::contract::{Result, config};
 
 /// Fields that are rejected, because ignoring them would change the identity or the route.

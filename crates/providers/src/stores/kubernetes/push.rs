@@ -12,8 +12,8 @@ use super::client::{Client, secret_path, secrets_path};
 use super::secret::{Secret, Strings};
 use crate::client::Method;
 use crate::contract::{
-    Address, Destination, Found, Leftover, ProviderError, Push, PushRef, Receipt, Result, SecretWriter,
-    SecretsClient, config,
+    Address, Destination, FailureKind, Found, Leftover, ProviderError, Push, PushRef, Receipt, Result,
+    SecretWriter, SecretsClient, config,
 };
 use crate::stores::cloud;
 use crate::stores::location::{backend, confirmed_properties, server};
@@ -218,7 +218,7 @@ impl Client {
         let path = secret_path(namespace, &secret.metadata.name)?;
         let request = self.api.request(Method::DELETE, &path).json(&options);
         match self.api.send("DeleteSecret", request, &["Status", "Secret"]).await {
-            Ok(_) | Err(ProviderError::NotFound) => Ok(()),
+            Ok(_) | Err(ProviderError { kind: FailureKind::NotFound, .. }) => Ok(()),
             Err(error) => Err(error),
         }
     }
@@ -272,7 +272,7 @@ fn updated(mut secret: Secret, push: &Push<'_>, options: &Options) -> Result<Sec
         secret.data =
             source.data.iter().map(|(key, value)| (key.clone(), BASE64_STANDARD.encode(value))).collect();
     } else if !secret.data.contains_key(&push.remote.property)
-        && secret.data_value(&push.remote.property).is_ok_and(|it| it.is_some())
+        && secret.data_value(&push.remote.property, ProviderError::not_found).is_ok()
     {
         return Err(cloud::would_hide(&push.remote.property));
     } else {

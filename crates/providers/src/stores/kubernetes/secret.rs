@@ -7,7 +7,6 @@ use coffer_types::SecretBytes;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value as Json, json};
 
-use crate::absence::absent;
 use crate::contract::{Document, ProviderError, RemoteRef, Result, SecretMap, config};
 use crate::json::{self, Numbers};
 use crate::{go_json, property};
@@ -110,20 +109,28 @@ impl Secret {
     }
 
     /// All data, one key, or `KEY.PATH` into a JSON value.
-    pub(super) fn data_value(&self, property: &str) -> Result<Option<SecretBytes>> {
+    pub(super) fn data_value(
+        &self,
+        property: &str,
+        missing: impl Fn() -> ProviderError,
+    ) -> Result<SecretBytes> {
         if property.is_empty() {
-            return Ok(Some(go_json::object(&self.values()?, false)));
+            return Ok(go_json::object(&self.values()?, false));
         }
         if let Some(value) = self.data.get(property) {
-            return decode(value).map(Some);
+            return decode(value);
         }
-        let Some((key, path)) = property.split_once('.') else { return Ok(None) };
-        let Some(value) = self.data.get(key).filter(|_| !path.is_empty()) else { return Ok(None) };
-        Ok(property::get(&String::from_utf8_lossy(decode(value)?.expose()), path)?.map(SecretBytes::from))
+        let (key, path) = property.split_once('.').ok_or_else(&missing)?;
+        let value = self.data.get(key).filter(|_| !path.is_empty()).ok_or_else(&missing)?;
+        property::require(&String::from_utf8_lossy(decode(value)?.expose()), path, missing).map(Into::into)
     }
 
     /// All metadata, `labels`, `annotations`, `labels.KEY`, or a path into the value of one.
-    pub(super) fn metadata_value(&self, property: &str) -> Result<Option<SecretBytes>> {
+    pub(super) fn metadata_value(
+        &self,
+        property: &str,
+        missing: impl Fn() -> ProviderError,
+    ) -> Result<SecretBytes> {
         let metadata = self.metadata_json();
         let found = match property.split('.').collect::<Vec<_>>().as_slice() {
             [] | [""] => Some(metadata.to_string()),
@@ -131,11 +138,11 @@ impl Secret {
             [part, key] => metadata[part][key].as_str().map(str::to_owned),
             // ESO joins the remaining segments without dots.
             [part, key, path @ ..] => match metadata[part][key].as_str() {
-                Some(value) => property::get(value, &path.concat())?,
+                Some(value) => Some(property::require(value, &path.concat(), &missing)?),
                 None => None,
             },
         };
-        Ok(found.map(SecretBytes::from))
+        found.map(SecretBytes::from).ok_or_else(missing)
     }
 
     /// The result of `dataFrom.extract`. With a property, values stay JSON-encoded, as in ESO.
@@ -155,7 +162,7 @@ impl Secret {
             found => found,
         };
         let found = found.ok_or_else(|| {
-            absent(config(format!("property {property} does not exist in key {}", remote.key)))
+            config(format!("property {property} does not exist in key {}", remote.key)).absent()
         })?;
         encoded_members(found.trim()).ok_or_else(|| config("failed to unmarshal secret: invalid JSON format"))
     }
@@ -185,7 +192,7 @@ fn decode(value: &str) -> Result<SecretBytes> {
 }
 
 fn malformed() -> ProviderError {
-    ProviderError::Retryable("the response is not a Secret".to_owned())
+    ProviderError::retryable("the response is not a Secret")
 }
 
 #[cfg(test)]
@@ -223,7 +230,7 @@ mod tests {
             ("spec", None),
         ];
         for (property, expected) in cases {
-            let found = object.metadata_value(property).unwrap();
+            let found = object.metadata_value(property, ProviderError::not_found).ok();
             let found = found.map(|value| String::from_utf8(value.expose().to_vec()).unwrap());
             assert_eq!(found.as_deref(), expected, "{property}");
         }

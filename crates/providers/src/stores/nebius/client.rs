@@ -56,7 +56,7 @@ impl Client {
         let reply =
             self.grpc.call_with_token(&self.address, method, &request, &self.token, || self.login()).await?;
         if reply.is_not_found() {
-            return Err(ProviderError::NotFound);
+            return Err(ProviderError::not_found());
         }
         let payload: Payload = reply.message()?;
         if payload.version_id.is_empty() && payload.data.is_empty() {

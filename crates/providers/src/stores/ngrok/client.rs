@@ -85,7 +85,7 @@ impl Client {
 
     async fn vault_id(&self) -> Result<String> {
         let id = self.find_vault().await?;
-        id.ok_or_else(|| ProviderError::Retryable(format!("vault {:?} not found", self.vault)))
+        id.ok_or_else(|| ProviderError::retryable(format!("vault {:?} not found", self.vault)))
     }
 
     async fn secret(&self, name: &str) -> Result<Option<Json>> {

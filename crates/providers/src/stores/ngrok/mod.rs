@@ -4,13 +4,13 @@ mod client;
 mod spec;
 
 use async_trait::async_trait;
+use coffer_http::Options;
 pub use spec::Spec;
 
 use super::cloud::or;
 use super::location::KnownId;
 use super::support::require_or_ignore_namespace;
 use super::write_only;
-use crate::client::Options;
 use crate::contract::{Capabilities, Clients, ProviderContext, Result, Scope, StoreBackend, config};
 use crate::references::SecretKeySelector;
 

@@ -9,7 +9,6 @@ use serde_json::Value as Json;
 use zeroize::Zeroizing;
 
 use super::{API, Spec};
-use crate::absence::absent;
 use crate::client::{HttpClient, Request};
 use crate::contract::{
     Document, Find, PropertyRoot, ProviderError, RemoteKey, RemoteRef, Result, SecretMap, SecretsClient,
@@ -46,7 +45,7 @@ impl Client {
         let body = self.send("GetSecrets", request).await?;
         let open = |secret: &Json, field: &str| {
             decrypt(string(secret, field)?, self.passcode.expose())
-                .ok_or_else(|| ProviderError::Auth(UNREADABLE.to_owned()))
+                .ok_or_else(|| ProviderError::auth(UNREADABLE.to_owned()))
         };
         let secrets = list(&body["data"], "secrets")?.iter();
         secrets.map(|secret| Ok((open(secret, "key")?, open(secret, "value")?.into()))).collect()
@@ -57,9 +56,9 @@ impl Client {
 impl SecretsClient for Client {
     async fn fetch(&self, RemoteKey { key, .. }: &RemoteKey) -> Result<Document> {
         // Not `NotFound`: upstream applies no deletion policy to this provider.
-        let missing = || ProviderError::Retryable(format!("secret {key} not found"));
+        let missing = || ProviderError::retryable(format!("secret {key} not found"));
         match self.secrets().await?.remove(key) {
-            None => Err(absent(missing())),
+            None => Err(missing().absent()),
             Some(value) if value.is_empty() => Err(missing()),
             Some(value) => Ok(Document::new(value)),
         }
@@ -75,7 +74,11 @@ impl SecretsClient for Client {
         // Upstream returns the JSON text, so a string keeps its quotes.
         let raw = property::get(text, path)?.and(property::get(text, &format!("{path}|@tostr"))?);
         raw.map(Into::into).ok_or_else(|| {
-            absent(config(format!("cannot find property {path} in secret data for key: {key:?}")))
+            property::not_in(
+                text,
+                path,
+                config(format!("cannot find property {path} in secret data for key: {key:?}")),
+            )
         })
     }
 

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use coffer_http::Options;
 use coffer_types::SecretBytes;
 use coffer_types::time::Clock;
 use serde::Deserialize;
@@ -9,7 +10,7 @@ use serde_json::json;
 
 use super::Spec;
 use super::item::{File, Item, Vault};
-use crate::client::{HttpClient, Method, Options, Request, Response};
+use crate::client::{HttpClient, Method, Request, Response};
 use crate::contract::{ProviderContext, ProviderError, Result, config};
 use crate::stores::location::KnownId;
 
@@ -102,7 +103,7 @@ impl Connect {
     pub(super) async fn download(&self, file: &File) -> Result<SecretBytes> {
         // Anything else would extend the host name and send the token elsewhere.
         if !file.content_path.starts_with('/') {
-            return Err(ProviderError::Retryable(format!(
+            return Err(ProviderError::retryable(format!(
                 "the file {:?} has an invalid content path",
                 file.name
             )));

@@ -3,7 +3,6 @@
 use coffer_types::SecretBytes;
 use serde::Deserialize;
 
-use crate::absence::absent;
 use crate::contract::{ProviderError, Result, SecretMap, config};
 use crate::https::segment;
 
@@ -75,7 +74,7 @@ impl Item {
 
     pub(super) fn field(&self, property: &str) -> Result<SecretBytes> {
         let label = label(property);
-        self.fields(label)?.remove(label).ok_or_else(|| absent(self.not_one_field(label)))
+        self.fields(label)?.remove(label).ok_or_else(|| self.not_one_field(label).absent())
     }
 
     /// The field with this label, or all fields for "".

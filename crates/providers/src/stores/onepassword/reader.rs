@@ -5,7 +5,7 @@ use coffer_types::SecretBytes;
 
 use super::api::Connect;
 use super::item::{Item, Part};
-use crate::absence::{absent, absent_if};
+use crate::absence::absent_if;
 use crate::budget;
 use crate::contract::{
     Document, Find, ProviderError, RemoteKey, RemoteRef, Result, SecretMap, SecretsClient, Validation, config,
@@ -22,7 +22,7 @@ impl SecretsClient for Connect {
         let response = self.find_item(&remote.key).await?.ok_or_else(|| {
             let message = format!("key not found in 1Password Vaults: {} in: {:?}", remote.key, self.vaults);
             // The 404 for an ID may be that of a proxy.
-            absent_if(!super::api::is_id(&remote.key), ProviderError::Retryable(message))
+            absent_if(!super::api::is_id(&remote.key), ProviderError::retryable(message))
         })?;
         let version = response.json::<Item>()?.version.map(|version| version.to_string());
         Ok(Document::new(response.body).with_version(version.unwrap_or_default()))
@@ -49,10 +49,10 @@ impl SecretsClient for Connect {
             Part::Field(label) => item.field(label),
             Part::File(name) => match item.files(name).first() {
                 Some(file) => self.download(file).await,
-                None => Err(absent(config(format!(
-                    "error finding 1Password Document: '{}', '{name}'",
-                    item.title
-                )))),
+                None => {
+                    Err(config(format!("error finding 1Password Document: '{}', '{name}'", item.title))
+                        .absent())
+                }
             },
         }
     }

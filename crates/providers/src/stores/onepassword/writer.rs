@@ -158,7 +158,7 @@ impl Connect {
             }
             self.clock.sleep(POLL_INTERVAL).await;
         }
-        Err(ProviderError::Retryable(format!(
+        Err(ProviderError::retryable(format!(
             "timed out waiting for the change to the 1Password item {:?}",
             remote.key
         )))

@@ -58,7 +58,7 @@ impl Client {
             let vaults: Vec<Overview> =
                 decode(&vaults.map_err(|error| error.context("failed to list vaults"))?)?;
             let found = vaults.into_iter().find(|found| found.title == vault || found.id == vault);
-            vault_id = found.ok_or_else(|| ProviderError::Retryable(format!("vault {vault} not found")))?.id;
+            vault_id = found.ok_or_else(|| ProviderError::retryable(format!("vault {vault} not found")))?.id;
         }
         Ok(Self { session, cache, vault, vault_id, environment })
     }
@@ -247,10 +247,10 @@ fn reject_version(remote: &RemoteKey) -> Result<()> {
     Err(config("'remoteRef.version' is not implemented in the 1Password SDK provider"))
 }
 
-/// The error for a missing item. It is not [`ProviderError::NotFound`], because upstream applies no deletion policy
+/// The error for a missing item. It is not [`FailureKind::NotFound`](crate::contract::FailureKind::NotFound), because upstream applies no deletion policy
 /// for this store.
 fn key_not_found() -> ProviderError {
-    ProviderError::Retryable("key not found".to_owned())
+    ProviderError::retryable("key not found")
 }
 
 fn is_missing(error: &ProviderError) -> bool {

@@ -9,7 +9,7 @@ use serde_json::{Value as Json, json};
 use tokio::sync::Mutex;
 
 use super::spec::Integration;
-use crate::contract::{ProviderError, Result};
+use crate::contract::{FailureKind, ProviderError, Result};
 
 /// The build number that is reported at the login. It is that of the Go SDK whose WebAssembly core Coffer runs.
 const SDK_BUILD: &str = "0040102";
@@ -62,7 +62,7 @@ impl Session {
             json!({"invocation": {"clientId": id, "parameters": {"name": method, "parameters": parameters}}});
         let reply = self.core.call("invoke", input.to_string().into()).await?;
         let result = output(reply, &input);
-        if !matches!(result, Err(ProviderError::Auth(_))) {
+        if !matches!(result, Err(ProviderError { kind: FailureKind::Auth, .. })) {
             *client_id = Some(id);
         }
         result
@@ -85,7 +85,7 @@ impl Session {
 /// Parses a result. The error does not quote it.
 pub(super) fn decode<T: DeserializeOwned>(output: &SecretBytes) -> Result<T> {
     serde_json::from_slice(output.expose())
-        .map_err(|_| ProviderError::Retryable("unexpected result from the 1Password core".to_owned()))
+        .map_err(|_| ProviderError::retryable("unexpected result from the 1Password core"))
 }
 
 fn output(reply: Reply, input: &Json) -> Result<SecretBytes> {
@@ -101,7 +101,7 @@ fn output(reply: Reply, input: &Json) -> Result<SecretBytes> {
     let message: String =
         message.chars().take_while(|c| !matches!(c, '"' | '`')).take(MESSAGE_LIMIT).collect();
     let is_auth = message.starts_with("authentication error") || message.contains("service account token");
-    Err(if is_auth { ProviderError::Auth(message) } else { ProviderError::Retryable(message) })
+    Err(if is_auth { ProviderError::auth(message) } else { ProviderError::retryable(message) })
 }
 
 /// Removes the secrets in `input` from `message`.

@@ -4,6 +4,7 @@ use std::sync::{Arc, OnceLock};
 
 use async_trait::async_trait;
 use aws_lc_rs::digest::{SHA256, digest};
+use coffer_http::Options;
 use coffer_types::SecretBytes;
 use data_encoding::HEXLOWER;
 use parking_lot::Mutex;
@@ -12,7 +13,7 @@ use wasmi::{CompilationMode, Config, Engine, Error, Instance, Module, Store};
 
 use super::extism::{Host, linker};
 use super::session::{Core, Reply};
-use crate::client::{HttpClient, Options};
+use crate::client::HttpClient;
 use crate::contract::{ProviderContext, ProviderError, Result, config};
 
 /// The environment variable with the path of `core.wasm`, the WebAssembly module of 1Password's SDKs.
@@ -111,5 +112,5 @@ async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T> + Send + '
 }
 
 fn failed(error: Error) -> ProviderError {
-    ProviderError::Retryable(format!("the 1Password core stopped: {error}"))
+    ProviderError::retryable(format!("the 1Password core stopped: {error}"))
 }

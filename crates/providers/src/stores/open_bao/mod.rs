@@ -1,6 +1,6 @@
 //! `openBao`: read-only access to OpenBao's KV engines.
 //!
-//! It uses the client of [`crate::vault`], with the rules of ESO's `openBao` provider: a missing secret
+//! It uses the client of [`crate::stores::vault`], with the rules of ESO's `openBao` provider: a missing secret
 //! is an error, a property is a top-level key, and a search covers one folder.
 
 mod spec;
@@ -12,12 +12,11 @@ use serde_json::Value as Json;
 pub use spec::Spec;
 
 use super::vault::{self, Api, Leases, Mount, Vault, kv};
-use crate::absence::absent;
 use crate::client::Method;
 use crate::contract::{
-    Capabilities, Clients, Document, Find, NameFilter, PropertyRoot, ProviderContext, ProviderError, Push,
-    PushRef, RemoteKey, RemoteRef, Result, Scope, SecretMap, SecretWriter, SecretsClient, StoreBackend,
-    Validation, config,
+    Capabilities, Clients, Document, FailureKind, Find, NameFilter, PropertyRoot, ProviderContext,
+    ProviderError, Push, PushRef, RemoteKey, RemoteRef, Result, Scope, SecretMap, SecretWriter,
+    SecretsClient, StoreBackend, Validation, config,
 };
 use crate::pattern::NamePattern;
 
@@ -100,7 +99,7 @@ impl SecretsClient for Client {
         let folder = find.path.as_deref().unwrap_or_default();
         let names = match self.engine.list(folder).await {
             // A folder exists only while it holds a secret.
-            Err(ProviderError::NotFound) => Vec::new(),
+            Err(ProviderError { kind: FailureKind::NotFound, .. }) => Vec::new(),
             names => names?,
         };
         let files = Vec::from_iter(names.into_iter().filter(|name| !name.ends_with('/')));
@@ -161,8 +160,8 @@ impl SecretWriter for Client {
 /// Makes a missing secret an ordinary error, so that no deletion policy applies.
 fn required<T>(result: Result<T>, key: &str) -> Result<T> {
     result.map_err(|error| match error {
-        ProviderError::NotFound => {
-            absent(ProviderError::Retryable(format!("404 Not Found: there is no secret {key:?}")))
+        ProviderError { kind: FailureKind::NotFound, .. } => {
+            ProviderError::retryable(format!("404 Not Found: there is no secret {key:?}")).absent()
         }
         other => other,
     })

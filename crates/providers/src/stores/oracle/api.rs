@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use coffer_http::Options;
 use coffer_types::SecretBytes;
 use serde_json::Value as Json;
 
@@ -10,7 +11,7 @@ use super::login::{self, SessionKey};
 use super::region::Region;
 use super::signer::Signer;
 use super::spec::{Principal, Spec};
-use crate::client::{HttpClient, Options, Request, Response};
+use crate::client::{HttpClient, Request, Response};
 use crate::contract::{ProviderContext, ProviderError, Result, config};
 use crate::credentials::TokenCache;
 use crate::credentials::jwt::RsaKey;

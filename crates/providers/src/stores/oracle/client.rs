@@ -8,7 +8,6 @@ use coffer_types::SecretBytes;
 use serde_json::{Value as Json, json};
 
 use super::api::Api;
-use crate::absence::absent;
 use crate::budget::Listing;
 use crate::client::{Method, PAGE_LIMIT, Request};
 use crate::contract::{
@@ -43,10 +42,8 @@ impl SecretsClient for Api {
         if remote.property.is_empty() {
             return Ok(SecretBytes::clone(&document.content));
         }
-        let found = property::get(document.text()?, &remote.property)?;
-        found
-            .map(Into::into)
-            .ok_or_else(|| absent(config(format!("missing Key in secret: {}", remote.remote.key))))
+        let missing = || config(format!("missing Key in secret: {}", remote.remote.key));
+        property::require(document.text()?, &remote.property, missing).map(Into::into)
     }
 
     fn map(&self, document: &Document, remote: &RemoteRef) -> Result<SecretMap> {
@@ -191,14 +188,14 @@ impl Api {
             let Some(page) = response.header("opc-next-page") else { return Ok(summaries) };
             request = first.clone().query("page", page);
         }
-        Err(ProviderError::Retryable(format!("the list of secrets has more than {PAGE_LIMIT} pages")))
+        Err(ProviderError::retryable(format!("the list of secrets has more than {PAGE_LIMIT} pages")))
     }
 }
 
 fn content(bundle: &Json) -> Result<SecretBytes> {
     let content = &bundle["secretBundleContent"];
     if content["contentType"] != "BASE64" {
-        return Err(ProviderError::Retryable("unexpected secret bundle content".to_owned()));
+        return Err(ProviderError::retryable("unexpected secret bundle content"));
     }
     binary(content, "content")
 }

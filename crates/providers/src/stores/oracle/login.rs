@@ -7,6 +7,7 @@ use aws_lc_rs::encoding::AsDer as _;
 use aws_lc_rs::rsa::{KeyPair, KeySize};
 use aws_lc_rs::signature::KeyPair as _;
 use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD, Engine as _};
+use coffer_http::Tls;
 use coffer_types::SecretBytes;
 use serde_json::{Value as Json, json};
 use tokio::sync::OnceCell;
@@ -14,7 +15,7 @@ use tokio::sync::OnceCell;
 use super::LABEL;
 use super::region::Region;
 use super::signer::Signer;
-use crate::client::{HttpClient, Request, Response, Tls};
+use crate::client::{HttpClient, Request, Response};
 use crate::contract::{ProviderContext, ProviderError, Result, config};
 use crate::credentials::jwt::RsaKey;
 use crate::credentials::oauth::{Grant, SUBJECT_TOKEN_SECONDS, lifetime_until, metadata_client, text};
@@ -36,7 +37,7 @@ impl SessionKey {
         static KEY: OnceCell<SessionKey> = OnceCell::const_new();
         let generate = async {
             let key = tokio::task::spawn_blocking(Self::generate).await.ok().flatten();
-            key.ok_or_else(|| ProviderError::Retryable("cannot generate a session key".to_owned()))
+            key.ok_or_else(|| ProviderError::retryable("cannot generate a session key"))
         };
         KEY.get_or_try_init(|| generate).await
     }

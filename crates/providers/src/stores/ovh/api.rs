@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use coffer_http::{Options, Tls};
 use coffer_types::SecretBytes;
 use serde::Deserialize;
 use serde_json::Value as Json;
@@ -9,7 +10,7 @@ use serde_json::value::RawValue;
 
 use super::spec::Spec;
 use crate::budget;
-use crate::client::{HttpClient, Method, Options, PAGE_LIMIT, Request, Response, Tls};
+use crate::client::{HttpClient, Method, PAGE_LIMIT, Request, Response};
 use crate::contract::{Document, ProviderContext, ProviderError, Result, config};
 use crate::https::segment;
 use crate::json::{self, Numbers};
@@ -108,7 +109,7 @@ impl Api {
 
     pub(super) async fn call(&self, call: &'static str, request: Request) -> Result<Response> {
         let response = self.try_call(call, request).await?;
-        response.ok_or_else(|| ProviderError::Retryable(format!("{call}: the path was not found")))
+        response.ok_or_else(|| ProviderError::retryable(format!("{call}: the path was not found")))
     }
 
     /// The data as JSON, and the secret's current version number.
@@ -126,8 +127,7 @@ impl Api {
         let Secret { version, metadata } = response.json()?;
         let data = version.as_ref().and_then(|version| json::canonical(version.data?.get(), numbers, true));
         let data = data.filter(|data| data.starts_with('{') && data != "{}");
-        let data =
-            data.ok_or_else(|| ProviderError::Retryable("secret version data is missing".to_owned()))?;
+        let data = data.ok_or_else(|| ProviderError::retryable("secret version data is missing"))?;
         let id = version.and_then(|version| version.id).map(|id| id.to_string()).unwrap_or_default();
         Ok(Some((Document::new(data.into()).with_version(id), metadata["currentVersion"].as_u64())))
     }

@@ -8,7 +8,6 @@ use serde::de::IgnoredAny;
 use serde_json::{Map, Value as Json};
 
 use super::api::Api;
-use crate::absence::absent;
 use crate::client::{Method, Request, Response};
 use crate::contract::{
     Address, Criteria, Destination, Document, Find, Found, Leftover, PropertyRoot, ProviderError, Push,
@@ -35,7 +34,7 @@ impl SecretsClient for Api {
         let found = self.read(key, number, Numbers::Float).await;
         let found =
             found.map_err(|error| error.context(&format!("failed to retrieve secret at path {key:?}")))?;
-        found.map(|(document, _)| document).ok_or(ProviderError::NotFound)
+        found.map(|(document, _)| document).ok_or_else(ProviderError::not_found)
     }
 
     fn value(&self, document: &Document, remote: &RemoteRef) -> Result<SecretBytes> {
@@ -43,8 +42,8 @@ impl SecretsClient for Api {
         if path.is_empty() {
             return Ok(SecretBytes::clone(&document.content));
         }
-        let found = property::get(document.text()?, path)?;
-        found.map(Into::into).ok_or_else(|| absent(config(format!("secret property {path:?} not found"))))
+        let missing = || config(format!("secret property {path:?} not found"));
+        property::require(document.text()?, path, missing).map(Into::into)
     }
 
     fn map(&self, document: &Document, remote: &RemoteRef) -> Result<SecretMap> {

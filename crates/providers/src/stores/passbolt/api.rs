@@ -82,17 +82,15 @@ impl Api {
         let token = self.key.decrypt(&armored).await?;
         // Without this check, the server could have any of the user's secrets decrypted.
         let token = utf8(&token).ok().filter(|token| is_challenge(token));
-        let token = token
-            .ok_or_else(|| ProviderError::Auth("the login challenge has an invalid format".to_owned()))?;
+        let token = token.ok_or_else(|| ProviderError::auth("the login challenge has an invalid format"))?;
         credentials["gpg_auth"]["user_token_result"] = token.into();
 
         let response = self.send("Login", request.json(&credentials)).await?;
         body(&response, &SecretBytes::default())?;
         let cookie =
             SESSION_COOKIES.iter().find_map(|name| Some(format!("{name}={}", set_cookie(&response, name)?)));
-        let cookie = cookie
-            .ok_or_else(|| ProviderError::Auth("the login returned no session cookie".to_owned()))?
-            .into();
+        let cookie =
+            cookie.ok_or_else(|| ProviderError::auth("the login returned no session cookie"))?.into();
 
         let response = self.send_get("GetUser", "users/me.json", &cookie).await?;
         let user_id = string(&body(&response, &cookie)?, "id")?.to_owned();
@@ -138,7 +136,7 @@ fn body(response: &Response, cookie: &SecretBytes) -> Result<Json> {
 
 fn failure(response: &Response, cookie: &str) -> ProviderError {
     if response.header("location").is_some_and(|location| location.contains("/mfa/verify")) {
-        return ProviderError::Auth("the user requires multi-factor authentication".to_owned());
+        return ProviderError::auth("the user requires multi-factor authentication");
     }
     let envelope: Json = response.json().unwrap_or_default();
     let message = envelope["header"]["message"].as_str().unwrap_or_default();

@@ -130,9 +130,8 @@ impl Api {
             let key = keys.iter().find(|key| key["id"] == id)?;
             key["metadata_private_keys"].as_array()?.iter().find(|copy| copy["user_id"] == user)
         });
-        let copy = copy.ok_or_else(|| {
-            ProviderError::Auth("the resource's metadata key is not shared with the user".to_owned())
-        })?;
+        let copy = copy
+            .ok_or_else(|| ProviderError::auth("the resource's metadata key is not shared with the user"))?;
         let data = object(&self.key.decrypt(string(copy, "data")?).await?, "data")?;
         Key::unlock(
             string(&data, "armored_key")?.to_owned().into(),

@@ -25,7 +25,7 @@ impl Key {
     pub(super) async fn unlock(armored: SecretBytes, passphrase: SecretBytes) -> Result<Self> {
         let unlocked = spawn_blocking(move || unlock(&armored, &passphrase)).await;
         let unlocked = unlocked.unwrap_or(Err("cannot read the private key"));
-        unlocked.map(|key| Self(Arc::new(key))).map_err(|reason| ProviderError::Auth(reason.to_owned()))
+        unlocked.map(|key| Self(Arc::new(key))).map_err(|reason| ProviderError::auth(reason.to_owned()))
     }
 
     pub(super) fn fingerprint(&self) -> String {
@@ -37,7 +37,7 @@ impl Key {
         let key = self.0.clone();
         let armored = armored.to_owned();
         let plain = spawn_blocking(move || decrypt(&key, &armored)).await.ok().flatten();
-        plain.ok_or_else(|| ProviderError::Auth("cannot decrypt the OpenPGP message".to_owned()))
+        plain.ok_or_else(|| ProviderError::auth("cannot decrypt the OpenPGP message"))
     }
 }
 

@@ -6,9 +6,9 @@ mod key;
 mod spec;
 
 use async_trait::async_trait;
+use coffer_http::Tls;
 pub use spec::Spec;
 
-use crate::client::Tls;
 use crate::contract::{
     Capabilities, Clients, Diagnosis, ProviderContext, Rejection, Result, Scope, StoreBackend, config,
 };

@@ -3,13 +3,14 @@
 use std::time::Duration;
 
 use async_trait::async_trait;
+use coffer_http::Options;
 use coffer_types::SecretBytes;
 use serde::Deserialize;
 use serde_json::Value as Json;
 
 use super::{Spec, base, credentials};
-use crate::absence::{absent, absent_if};
-use crate::client::{HttpClient, Options, Request, Response};
+use crate::absence::absent_if;
+use crate::client::{HttpClient, Request, Response};
 use crate::contract::{
     Document, Find, ProviderContext, ProviderError, RemoteKey, RemoteRef, Result, SecretMap, SecretsClient,
     Validation, config,
@@ -49,7 +50,7 @@ impl Client {
         let mut login = Request::get(format!("{base}/login"));
         for (header, key) in [("user", "username"), ("pass", "password")] {
             let value = data.get(key).filter(|value| !value.is_empty());
-            let value = value.ok_or_else(|| ProviderError::Auth(format!("the credentials have no {key}")))?;
+            let value = value.ok_or_else(|| ProviderError::auth(format!("the credentials have no {key}")))?;
             login = login.secret_header(header, value.expose().trim_ascii());
         }
         let client = Self {
@@ -94,7 +95,7 @@ impl Client {
         let missing = || {
             absent_if(
                 collection == "entries",
-                ProviderError::Retryable(format!("{name:?} not found among the {collection}")),
+                ProviderError::retryable(format!("{name:?} not found among the {collection}")),
             )
         };
         match string(item.ok_or_else(missing)?, "fingerprint")? {
@@ -127,7 +128,7 @@ impl SecretsClient for Client {
 
     fn value(&self, document: &Document, remote: &RemoteRef) -> Result<SecretBytes> {
         let value = self.map(document, remote)?.remove(&remote.property);
-        value.ok_or_else(|| absent(config("key not found in secret data")))
+        value.ok_or_else(|| config("key not found in secret data").absent())
     }
 
     fn map(&self, document: &Document, _: &RemoteRef) -> Result<SecretMap> {

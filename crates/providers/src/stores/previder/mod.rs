@@ -4,11 +4,11 @@ mod client;
 mod spec;
 
 use async_trait::async_trait;
+use coffer_http::Options;
 pub use spec::Spec;
 
 use super::cloud::or;
 use super::support::ignore_namespace;
-use crate::client::Options;
 use crate::contract::{Capabilities, Clients, ProviderContext, Result, Scope, StoreBackend, config};
 use crate::references::SecretKeySelector;
 

@@ -1,6 +1,7 @@
 //! Reading the values of an environment and pushing to its definition.
 
 use async_trait::async_trait;
+use coffer_http::Options;
 use coffer_types::SecretBytes;
 use serde::Deserialize;
 use serde_json::value::RawValue;
@@ -8,7 +9,7 @@ use serde_json::{Value as Json, json};
 
 use super::definition;
 use super::spec::{Login, Spec};
-use crate::client::{HttpClient, Method, Options, Request, Response};
+use crate::client::{HttpClient, Method, Request, Response};
 use crate::contract::{
     Address, Destination, Document, Find, Found, ProviderContext, ProviderError, Push, PushRef, RemoteKey,
     RemoteRef, Result, SecretMap, SecretWriter, SecretsClient, Validation, config,
@@ -213,7 +214,7 @@ impl SecretWriter for Client {
 /// to this provider.
 fn unwrap<'a>(wrapped: Wrapped<'a>, key: &str) -> Result<&'a RawValue> {
     let value = wrapped.value.filter(|_| !wrapped.unknown);
-    value.ok_or_else(|| ProviderError::Retryable(format!("unable to get value for key {key}")))
+    value.ok_or_else(|| ProviderError::retryable(format!("unable to get value for key {key}")))
 }
 
 fn bytes(value: &str, key: &str) -> Result<SecretBytes> {

@@ -1,5 +1,6 @@
 //! Requests to the Secret Manager API, version v1beta1.
 
+use coffer_http::Options;
 use coffer_types::SecretBytes;
 use serde::Deserialize;
 use serde_json::Value as Json;
@@ -7,8 +8,8 @@ use serde_json::Value as Json;
 use super::API_URL;
 use super::spec::Spec;
 use crate::budget::Listing;
-use crate::client::{HttpClient, Method, Options, PAGE_LIMIT, Request, Response};
-use crate::contract::{ProviderContext, ProviderError, Result};
+use crate::client::{HttpClient, Method, PAGE_LIMIT, Request, Response};
+use crate::contract::{FailureKind, ProviderContext, ProviderError, Result};
 use crate::https::segment;
 use crate::stores::cloud::{binary, malformed, or};
 
@@ -71,8 +72,10 @@ impl Api {
         }
         Err(match response.error(body["message"].as_str().unwrap_or_default()) {
             // A version that is disabled stays so.
-            ProviderError::Retryable(text) if body["type"] == "precondition_failed" => {
-                ProviderError::Config(text)
+            ProviderError { kind: FailureKind::Retryable, message: text, .. }
+                if body["type"] == "precondition_failed" =>
+            {
+                ProviderError::config(text)
             }
             error => error,
         })
@@ -80,7 +83,7 @@ impl Api {
 
     pub(super) async fn call(&self, call: &'static str, request: Request) -> Result<Response> {
         let response = self.try_call(call, request).await?;
-        response.ok_or_else(|| ProviderError::Retryable(format!("{call}: the resource was not found")))
+        response.ok_or_else(|| ProviderError::retryable(format!("{call}: the resource was not found")))
     }
 
     pub(super) async fn page(&self, filters: &[(&str, &str)], number: usize, size: usize) -> Result<Page> {
@@ -118,7 +121,7 @@ impl Api {
                 break;
             }
         }
-        Err(ProviderError::Retryable("the list of secrets is incomplete".to_owned()))
+        Err(ProviderError::retryable("the list of secrets is incomplete"))
     }
 
     /// The number of a version such as `latest`.

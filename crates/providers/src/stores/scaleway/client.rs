@@ -55,14 +55,14 @@ impl SecretsClient for Api {
     async fn fetch(&self, remote: &RemoteKey) -> Result<Document> {
         let id = match remote.key.strip_prefix("id:") {
             Some(id) => id.to_owned(),
-            None => self.locate(&Name::parse(&remote.key)?).await?.ok_or(ProviderError::NotFound)?.id,
+            None => self.locate(&Name::parse(&remote.key)?).await?.ok_or_else(ProviderError::not_found)?.id,
         };
         let revision = match remote.version.parse::<u32>() {
             Ok(number) => Some(number.to_string()),
             Err(_) => self.revision(&id, or(&remote.version, LATEST_ENABLED)).await?,
         };
-        let revision = revision.ok_or(ProviderError::NotFound)?;
-        let value = self.access(&id, &revision).await?.ok_or(ProviderError::NotFound)?;
+        let revision = revision.ok_or_else(ProviderError::not_found)?;
+        let value = self.access(&id, &revision).await?.ok_or_else(ProviderError::not_found)?;
         Ok(Document::new(value).with_version(revision))
     }
 
@@ -71,7 +71,7 @@ impl SecretsClient for Api {
         if path.is_empty() {
             return Ok(SecretBytes::clone(&document.content));
         }
-        let found = property::get(document.text()?, path)?.ok_or(ProviderError::NotFound)?;
+        let found = property::require(document.text()?, path, ProviderError::not_found)?;
         // A lookup reformats a number, but keeps its source text when it collects it into a list.
         if found.parse::<f64>().is_ok()
             && let Some(list) = property::get(document.text()?, &format!("[{path}]"))?

@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
+use coffer_http::Tls;
 use coffer_types::SecretBytes;
 use serde_json::Value as Json;
 
 use super::NO_AUTH;
 use super::spec::Spec;
-use crate::client::{HttpClient, Method, Request, Response, Tls};
+use crate::client::{HttpClient, Method, Request, Response};
 use crate::contract::{ProviderContext, ProviderError, Result, config};
 use crate::credentials::TokenCache;
 use crate::credentials::oauth::grant;
@@ -99,7 +100,7 @@ impl Api {
         if platform != Ok(true) {
             server.and(platform)?;
             let message = "serverURL is not the address of a healthy Secret Server or Delinea Platform";
-            return Err(ProviderError::Retryable(message.to_owned()));
+            return Err(ProviderError::retryable(message.to_owned()));
         }
         let request = Request::post(format!("{url}/identity/api/oauth2/token/xpmplatform")).form(&[
             ("client_id", user),

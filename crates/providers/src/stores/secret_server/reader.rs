@@ -103,7 +103,7 @@ impl Api {
                 return Ok(ids);
             }
         }
-        Err(ProviderError::Retryable("the search has too many pages".to_owned()))
+        Err(ProviderError::retryable("the search has too many pages"))
     }
 
     /// Downloads the file of an item, if it has one.
@@ -128,7 +128,7 @@ impl SecretsClient for Api {
             return Err(config("specifying a version is not supported"));
         }
         // Not `NotFound`: upstream applies the deletion policy only to a missing property.
-        let missing = || ProviderError::Retryable(format!("secret {key:?} not found"));
+        let missing = || ProviderError::retryable(format!("secret {key:?} not found"));
         let mut secret = self.locate(key, None, Duplicates::TakeFirst).await?.ok_or_else(missing)?;
         let id = secret["ID"].clone();
         let items = secret["Items"].as_array_mut().filter(|items| !items.is_empty());
@@ -150,7 +150,7 @@ impl SecretsClient for Api {
             return Ok(value.into());
         }
         let item = list(&secret, "Items")?.iter().find(|item| is_named(item, property));
-        item.map(content).ok_or(ProviderError::NotFound)
+        item.map(content).ok_or_else(ProviderError::not_found)
     }
 
     fn map(&self, document: &Document, remote: &RemoteRef) -> Result<SecretMap> {

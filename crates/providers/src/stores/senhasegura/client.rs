@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 
 use async_trait::async_trait;
+use coffer_http::Options;
 use coffer_types::SecretBytes;
 use serde_json::{Value as Json, json};
 
 use super::spec::Auth;
-use crate::client::{HttpClient, Options, Request};
+use crate::client::{HttpClient, Request};
 use crate::contract::{
     Document, Find, ProviderContext, ProviderError, RemoteKey, RemoteRef, Result, SecretMap, SecretsClient,
     Validation, config,
@@ -64,7 +65,7 @@ impl Client {
         let (response, _) = send_with_token(&self.token, || self.login(), send).await?;
         let body: Json = response.success()?.json()?;
         if !matches!(body["response"]["error"], Json::Null | Json::Bool(false)) {
-            return Err(ProviderError::Retryable("received application error from senhasegura".to_owned()));
+            return Err(ProviderError::retryable("received application error from senhasegura"));
         }
         list(&body["application"], "secrets").map(<[Json]>::to_vec)
     }
@@ -86,13 +87,13 @@ impl SecretsClient for Client {
     fn value(&self, document: &Document, RemoteRef { property, .. }: &RemoteRef) -> Result<SecretBytes> {
         let mut matches = parse(document)?.into_iter();
         if property.is_empty() {
-            let data = json!(matches.next().ok_or(ProviderError::NotFound)?).to_string();
+            let data = json!(matches.next().ok_or_else(ProviderError::not_found)?).to_string();
             return json::canonical(&data, Numbers::Raw, true)
                 .map(Into::into)
                 .ok_or_else(|| malformed("data"));
         }
         let value = matches.flatten().flatten().find_map(|mut values| values.remove(property));
-        Ok(value.ok_or(ProviderError::NotFound)?.unwrap_or_default().into())
+        Ok(value.ok_or_else(ProviderError::not_found)?.unwrap_or_default().into())
     }
 
     fn map(&self, document: &Document, _: &RemoteRef) -> Result<SecretMap> {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use coffer_http::Tls;
 use coffer_types::SecretBytes;
 use parking_lot::Mutex;
 use serde::Deserialize;
@@ -11,7 +12,7 @@ use serde::de::IgnoredAny;
 use super::auth::{Login, Plan};
 use super::token::{Grant, Leases, Revocable, Source, Token, Tokens};
 use super::{Spec, lease, paths};
-use crate::client::{HttpClient, Method, Request, Response, Tls};
+use crate::client::{HttpClient, Method, Request, Response};
 use crate::contract::{ProviderContext, ProviderError, Result, Validation, config};
 
 const LOOKUP_SELF: &str = "auth/token/lookup-self";
@@ -329,12 +330,12 @@ impl Api {
         let response = self.send("Login", request, None).await?;
         match response.status {
             200 => {}
-            400 => return Err(ProviderError::Auth(error(&response).to_string())),
+            400 => return Err(ProviderError::auth(error(&response).to_string())),
             _ => return Err(error(&response)),
         }
         let Lease { client_token, lease_duration, num_uses } = response.json::<LoginResponse>()?.auth;
         if client_token.is_empty() {
-            return Err(ProviderError::Auth("the login response has no token".to_owned()));
+            return Err(ProviderError::auth("the login response has no token"));
         }
         self.state.lock().logged_in = true;
         // Vault Agent and Vault Proxy mark the responses that they cache.

@@ -246,8 +246,7 @@ fn jwt_body(role: &str, token: &SecretBytes) -> Result<Json> {
 }
 
 fn text(bytes: &SecretBytes) -> Result<&str> {
-    std::str::from_utf8(bytes.expose())
-        .map_err(|_| ProviderError::Auth("a credential is not valid UTF-8".to_owned()))
+    std::str::from_utf8(bytes.expose()).map_err(|_| ProviderError::auth("a credential is not valid UTF-8"))
 }
 
 #[cfg(test)]
@@ -256,7 +255,7 @@ mod tests {
 
     use super::*;
     use crate::contract::Provider as _;
-    use crate::vault::Vault;
+    use crate::stores::vault::Vault;
 
     fn check(auth: Json, cluster: bool) -> Result<(), String> {
         let scope = Scope { cluster, store: "s".to_owned(), namespace: "own".to_owned() };

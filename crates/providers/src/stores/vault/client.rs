@@ -10,8 +10,8 @@ use super::{Api, kv, lease};
 use crate::budget::Listing;
 use crate::client::Method;
 use crate::contract::{
-    Criteria, Document, Find, PropertyRoot, ProviderError, RemoteKey, RemoteRef, Result, SecretMap,
-    SecretsClient, Validation, config, fetched_version,
+    Criteria, Document, FailureKind, Find, PropertyRoot, ProviderError, RemoteKey, RemoteRef, Result,
+    SecretMap, SecretsClient, Validation, config, fetched_version,
 };
 use crate::pattern::NamePattern;
 
@@ -52,7 +52,7 @@ impl SecretsClient for Client {
         }
         let start = self.api.context().clock().now();
         let body = self.read(&self.mount.data(&remote.key)?, &remote.version).await?;
-        let body = body.ok_or(ProviderError::NotFound)?;
+        let body = body.ok_or_else(ProviderError::not_found)?;
         Ok((kv::data_document(&body, false)?, Box::pin(lease::examine(&self.api, &body, start)).await.0))
     }
 
@@ -102,9 +102,9 @@ impl SecretsClient for Client {
         let Some(path) = self.mount.versions(key) else { return fetched_version(self, key).await };
         match self.read(&path, "").await {
             Ok(Some(body)) => kv::current_version(&body, self.api.context().clock().now()),
-            Ok(None) => Err(ProviderError::NotFound),
+            Ok(None) => Err(ProviderError::not_found()),
             // Policies often allow only the data path.
-            Err(ProviderError::Auth(_)) => fetched_version(self, key).await,
+            Err(ProviderError { kind: FailureKind::Auth, .. }) => fetched_version(self, key).await,
             Err(error) => Err(error),
         }
     }
@@ -136,7 +136,7 @@ impl Client {
     pub(crate) async fn list(&self, folder: &str) -> Result<Vec<String>> {
         let request = self.api.request(Method::GET, &self.mount.metadata(folder)?)?.query("list", "true");
         let body = self.api.read("ListSecrets", request).await.map_err(|error| error.context(READ_FAILED))?;
-        kv::list_keys(&body.ok_or(ProviderError::NotFound)?)
+        kv::list_keys(&body.ok_or_else(ProviderError::not_found)?)
     }
 
     pub(super) async fn read(&self, path: &str, version: &str) -> Result<Option<SecretBytes>> {
@@ -149,11 +149,11 @@ impl Client {
     /// the mount is v1, where every v2 path would look deleted.
     async fn absence(&self, path: &str) -> ProviderError {
         if !self.mount.versioned {
-            return ProviderError::NotFound;
+            return ProviderError::not_found();
         }
         match Box::pin(self.api.is_kv_v1(path)).await {
             Ok(true) => config("the mount is KV v1, but the store has version v2"),
-            Ok(false) => ProviderError::NotFound,
+            Ok(false) => ProviderError::not_found(),
             Err(error) => error.context(READ_FAILED),
         }
     }
@@ -172,8 +172,8 @@ impl Client {
         while let Some((folder, depth)) = folders.pop() {
             let entries = match self.list(&folder).await {
                 // The folder's last secret was deleted during the search.
-                Err(ProviderError::NotFound) if depth > 0 => continue,
-                Err(ProviderError::NotFound) => {
+                Err(ProviderError { kind: FailureKind::NotFound, .. }) if depth > 0 => continue,
+                Err(ProviderError { kind: FailureKind::NotFound, .. }) => {
                     return Err(self.absence(&self.mount.metadata(&folder)?).await);
                 }
                 entries => entries?,

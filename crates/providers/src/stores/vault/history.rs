@@ -62,7 +62,7 @@ impl Client {
     /// Only then may a deletion destroy all versions.
     pub(super) async fn owns_history(&self, key: &str, current: &Current, pushed: Pushed) -> Result<bool> {
         if current.metadata["current_version"] != current.version {
-            return Err(ProviderError::Retryable(format!("secret {key} was written while it was read")));
+            return Err(ProviderError::retryable(format!("secret {key} was written while it was read")));
         }
         let checkpoint = current.metadata[METADATA][CHECKPOINT].as_str().unwrap_or_default();
         if current.version == 0 || checkpoint.starts_with(&pushed.prefix(current.version)) {

@@ -6,8 +6,7 @@ use coffer_types::SecretBytes;
 use coffer_types::time::Timestamp;
 use serde_json::Value as Json;
 
-use crate::absence::absent;
-use crate::contract::{Document, ProviderError, RemoteKey, SecretMap, SecretsClient, config};
+use crate::contract::{Document, FailureKind, ProviderError, RemoteKey, SecretMap, SecretsClient, config};
 use crate::json::{self, Numbers};
 use crate::property;
 
@@ -24,7 +23,7 @@ pub(super) struct Entry {
     pub(super) version: Option<u64>,
 }
 
-/// Returns the newest version in a secret's metadata. It is [`ProviderError::NotFound`] if that one was deleted or
+/// Returns the newest version in a secret's metadata. It is [`FailureKind::NotFound`](crate::contract::FailureKind::NotFound) if that one was deleted or
 /// destroyed.
 pub(super) fn current_version(
     response: &SecretBytes,
@@ -39,7 +38,7 @@ pub(super) fn current_version(
         time.parse::<Timestamp>().map_or(true, |time| time <= now)
     });
     if current == 0 || deleted || own["destroyed"] == true {
-        return Err(ProviderError::NotFound);
+        return Err(ProviderError::not_found());
     }
     Ok(Some(current.to_string()))
 }
@@ -48,7 +47,7 @@ pub(super) fn current_version(
 pub(super) fn data_document(body: &SecretBytes, version_two: bool) -> Result<Document, ProviderError> {
     let Entry { object, version } = entry(body, version_two)?;
     let version = version.map(|version| version.to_string()).unwrap_or_default();
-    Ok(Document::new(object.ok_or(ProviderError::NotFound)?).with_version(version))
+    Ok(Document::new(object.ok_or_else(ProviderError::not_found)?).with_version(version))
 }
 
 /// When the version in the response to a read of a data path was written.
@@ -84,7 +83,7 @@ pub(super) fn canonical(text: &str) -> Result<String, ProviderError> {
 }
 
 pub(crate) fn unreadable() -> ProviderError {
-    ProviderError::Retryable("the response does not have Vault's format".to_owned())
+    ProviderError::retryable("the response does not have Vault's format")
 }
 
 /// Parses the response to a read of a metadata path.
@@ -124,7 +123,7 @@ pub(crate) fn exact(text: &str, key: &str) -> Result<Option<SecretBytes>, Provid
 }
 
 pub(crate) fn missing(property: &str) -> ProviderError {
-    absent(config(format!("cannot find secret data for key: {property:?}")))
+    config(format!("cannot find secret data for key: {property:?}")).absent()
 }
 
 /// The members of a JSON object; numbers go through a float, as upstream's do.
@@ -151,7 +150,7 @@ pub(crate) async fn all<C: SecretsClient>(
             Ok(document) => {
                 found.insert(name, value(document.text()?, "")?)?;
             }
-            Err(ProviderError::NotFound) => {}
+            Err(ProviderError { kind: FailureKind::NotFound, .. }) => {}
             Err(error) => return Err(error),
         }
     }
@@ -183,12 +182,12 @@ mod tests {
             (one(r#"{"deletion_time":"","destroyed":false}"#), Ok(Some("3"))),
             (
                 one(r#"{"deletion_time":"2026-01-02T03:04:05.6Z","destroyed":false}"#),
-                Err(ProviderError::NotFound),
+                Err(ProviderError::not_found()),
             ),
             (one(r#"{"deletion_time":"2026-01-02T03:04:07Z","destroyed":false}"#), Ok(Some("3"))),
-            (one(r#"{"deletion_time":"soon","destroyed":false}"#), Err(ProviderError::NotFound)),
-            (one(r#"{"deletion_time":"","destroyed":true}"#), Err(ProviderError::NotFound)),
-            (r#"{"data":{"current_version":0,"versions":{}}}"#.to_owned(), Err(ProviderError::NotFound)),
+            (one(r#"{"deletion_time":"soon","destroyed":false}"#), Err(ProviderError::not_found())),
+            (one(r#"{"deletion_time":"","destroyed":true}"#), Err(ProviderError::not_found())),
+            (r#"{"data":{"current_version":0,"versions":{}}}"#.to_owned(), Err(ProviderError::not_found())),
             (r#"{"data":{"current_version":4}}"#.to_owned(), Ok(Some("4"))),
             (r#"{"data":{}}"#.to_owned(), Ok(None)),
             ("<html>".to_owned(), Err(unreadable())),
@@ -208,7 +207,7 @@ mod tests {
             (
                 true,
                 r#"{"data":{"data":null,"metadata":{"deletion_time":"x"}}}"#,
-                Err(ProviderError::NotFound),
+                Err(ProviderError::not_found()),
             ),
             (true, r#"{"data":null}"#, Err(config("failed to find data field"))),
             (false, "{}", Err(unreadable())),

@@ -12,7 +12,7 @@ use serde_json::{Value as Json, json};
 
 use super::api::{Api, Scope};
 use super::kv;
-use crate::contract::{Lifetime, ProviderError, Result};
+use crate::contract::{FailureKind, Lifetime, ProviderError, Result};
 
 /// The seconds that are requested in a renewal to find out a Vault lease's maximum lifetime. Any maximum is shorter, so
 /// the response shows it.
@@ -198,7 +198,10 @@ impl Login {
             Ok(Lifetime::new(self.extend(api, self.seconds.max(lease_seconds)).await?, limit))
         };
         match renewal.await {
-            Err(ProviderError::Auth(_) | ProviderError::Config(_)) => Ok(last),
+            Err(
+                ProviderError { kind: FailureKind::Auth, .. }
+                | ProviderError { kind: FailureKind::Config, .. },
+            ) => Ok(last),
             result => result,
         }
     }

@@ -10,8 +10,8 @@ use super::history::{CHECKPOINT, DELETED, Pushed};
 use super::{Client, kv};
 use crate::client::Method;
 use crate::contract::{
-    Address, Destination, Found, Leftover, ProviderError, Push, PushRef, Receipt, RemoteKey, Result,
-    SecretWriter, SecretsClient as _, config,
+    Address, Destination, FailureKind, Found, Leftover, ProviderError, Push, PushRef, Receipt, RemoteKey,
+    Result, SecretWriter, SecretsClient as _, config,
 };
 use crate::stores::cloud;
 use crate::stores::location::{backend, confirmed_properties};
@@ -149,7 +149,7 @@ impl SecretWriter for Client {
         let document = self.fetch(&RemoteKey { key: key.clone(), ..RemoteKey::default() }).await;
         match document.and_then(|document| kv::find(document.text()?, property)) {
             Ok(found) => Ok(found.is_some()),
-            Err(ProviderError::NotFound) => Ok(false),
+            Err(ProviderError { kind: FailureKind::NotFound, .. }) => Ok(false),
             Err(error) => Err(error),
         }
     }
@@ -270,7 +270,7 @@ impl Client {
         let exists = current.is_foreign();
         let metadata = match self.read_metadata(&path).await {
             // Creating a secret needs no permission to read metadata.
-            Err(ProviderError::Auth(_)) if !exists => Json::Null,
+            Err(ProviderError { kind: FailureKind::Auth, .. }) if !exists => Json::Null,
             metadata => metadata?,
         };
         current.managed = metadata[METADATA][MARKER] == OWNER;
@@ -279,7 +279,7 @@ impl Client {
         // If a key repeats the mount path, ESO marks another path. One with versions is another secret.
         if let Some(stray) = self.mount.metadata(key).ok().filter(|stray| exists && *stray != path) {
             let metadata = match self.read_metadata(&stray).await {
-                Err(ProviderError::Auth(_)) if current.managed => Json::Null,
+                Err(ProviderError { kind: FailureKind::Auth, .. }) if current.managed => Json::Null,
                 metadata => metadata?,
             };
             if metadata[METADATA][MARKER] == OWNER && metadata["current_version"] == 0 {
@@ -324,7 +324,10 @@ impl Client {
     async fn record(&self, key: &str, current: &Current, entry: (&str, String)) -> Result<()> {
         match self.mark(key, current, Some(entry)).await {
             // The policy may deny it, or the metadata may be full. A missing entry never destroys anything.
-            Err(ProviderError::Auth(_) | ProviderError::Config(_)) => Ok(()),
+            Err(
+                ProviderError { kind: FailureKind::Auth, .. }
+                | ProviderError { kind: FailureKind::Config, .. },
+            ) => Ok(()),
             result => result,
         }
     }
@@ -337,7 +340,7 @@ impl Client {
         // The newest version is not deleted first, because a retry could not read it for its proof.
         for path in [self.history(key)?].into_iter().chain(current.stray_marker.clone()) {
             let removed = self.remove(&path, &format!("could not delete secret metadata {key}")).await;
-            if matches!(removed, Err(ProviderError::Auth(_))) {
+            if matches!(removed, Err(ProviderError { kind: FailureKind::Auth, .. })) {
                 // A policy that protects the history may still allow this.
                 self.remove_newest(key, current).await?;
             }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use async_trait::async_trait;
+use coffer_http::Options;
 use coffer_types::SecretBytes;
 use jiff::Timestamp;
 use serde_json::value::RawValue;
@@ -10,8 +11,7 @@ use serde_json::{Value as Json, json};
 
 use super::key::AccessKey;
 use super::spec::Spec;
-use crate::absence::absent;
-use crate::client::{HttpClient, Options, Request, Response};
+use crate::client::{HttpClient, Request, Response};
 use crate::contract::{
     Document, Find, PropertyRoot, ProviderContext, RemoteKey, RemoteRef, Result, SecretMap, SecretsClient,
     Validation, config,
@@ -125,7 +125,7 @@ impl SecretsClient for Client {
             return Ok(SecretBytes::clone(&document.content));
         }
         let found = json::member(&members(&document.content)?, name).map(json::raw_bytes);
-        found.ok_or_else(|| absent(config(format!("property {name:?} not found in secret"))))
+        found.ok_or_else(|| config(format!("property {name:?} not found in secret")).absent())
     }
 
     /// Splits a JSON object. Strings keep their quotes, as they do upstream.

@@ -8,8 +8,8 @@ use super::endpoint::{Endpoint, Operation};
 use super::select;
 use crate::budget::{self, Budget};
 use crate::contract::{
-    Address, Destination, Document, Find, Found, Leftover, ProviderError, Push, PushRef, RemoteKey,
-    RemoteRef, Result, SecretMap, SecretWriter, SecretsClient, Validation, config,
+    Address, Destination, Document, FailureKind, Find, Found, Leftover, ProviderError, Push, PushRef,
+    RemoteKey, RemoteRef, Result, SecretMap, SecretWriter, SecretsClient, Validation, config,
 };
 use crate::stores::cloud::utf8;
 use crate::stores::location::backend;
@@ -147,7 +147,7 @@ impl SecretWriter for Client {
         let variables = self.inspected(push)?;
         let response = match self.endpoint.respond(Operation::Exists, variables.clone()).await {
             // The templates may describe only a write.
-            Err(ProviderError::Config(_)) => return Ok(Found::Unknown),
+            Err(ProviderError { kind: FailureKind::Config, .. }) => return Ok(Found::Unknown),
             response => response?,
         };
         let body = match response.status {
@@ -194,7 +194,7 @@ fn strings(entries: &[(&str, &str)]) -> SecretMap {
 
 fn found(result: Result<SecretBytes>) -> Result<bool> {
     match result {
-        Err(ProviderError::NotFound) => Ok(false),
+        Err(ProviderError { kind: FailureKind::NotFound, .. }) => Ok(false),
         result => result.map(|_| true),
     }
 }

@@ -5,7 +5,7 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::Arc;
 use std::time::Duration;
 
-use coffer_http::{Answer, redact_url};
+use coffer_http::{Answer, Options, Tls, redact_url};
 use coffer_template::{Data, Engine, Limit, Meter, MissingKey, limits};
 use coffer_types::SecretBytes;
 use coffer_types::go::duration::parse_non_negative;
@@ -14,7 +14,7 @@ use percent_encoding::{AsciiSet, CONTROLS, percent_encode};
 use super::ntlm::Ntlm;
 use super::spec::{RequestSpec, TemplateSecret};
 use crate::budget::{self, Budget};
-use crate::client::{HttpClient, Method, Options, Request, Response, Tls};
+use crate::client::{HttpClient, Method, Request, Response};
 use crate::contract::{ProviderContext, ProviderError, Result, SecretMap, config};
 use crate::references::SecretKeySelector;
 use crate::stores::location::{fingerprint, server};
@@ -159,14 +159,14 @@ impl Endpoint {
         let can_be_absent = !matches!(operation, Operation::Push(_) | Operation::Generate);
         match response.status {
             200..300 => Ok(response.body),
-            404 if can_be_absent && !is_html(&response) => Err(ProviderError::NotFound),
+            404 if can_be_absent && !is_html(&response) => Err(ProviderError::not_found()),
             _ => Err(response.error("").context("endpoint gave error")),
         }
     }
 
     /// Builds a generator's request without sending it, to find mistakes in its templates before anything is issued.
     pub(crate) async fn rehearse(&self, remote: SecretMap) -> Result<()> {
-        self.http.build(&self.request(Operation::Generate, remote).await?).map(drop)
+        self.request(Operation::Generate, remote).await?.build().map(drop)
     }
 
     /// Parses the templates without rendering them, for a request whose values are not known yet.
@@ -197,7 +197,7 @@ impl Endpoint {
 
     /// Sends a request and returns the response, whatever its status.
     pub(crate) async fn respond(&self, operation: Operation<'_>, remote: SecretMap) -> Result<Response> {
-        let response = self.send(operation, self.http.build(&self.request(operation, remote).await?)?).await;
+        let response = self.send(operation, self.request(operation, remote).await?.build()?).await;
         response.map_err(|error| error.context("failed to call endpoint"))
     }
 
@@ -320,7 +320,7 @@ impl Endpoint {
             }
             *request.uri_mut() = target;
         }
-        Err(ProviderError::Retryable(format!("stopped after {REDIRECT_LIMIT} redirects")))
+        Err(ProviderError::retryable(format!("stopped after {REDIRECT_LIMIT} redirects")))
     }
 }
 
@@ -482,7 +482,7 @@ async fn check_label(selector: &SecretKeySelector, context: &ProviderContext) ->
             "secret does not contain needed label 'external-secrets.io/type: webhook'. Update secret label to use it with webhook"
         }
     };
-    Err(ProviderError::Auth(message.to_owned()))
+    Err(ProviderError::auth(message.to_owned()))
 }
 
 /// Go's `url.QueryEscape`, which differs from form encoding in two characters.

@@ -1,6 +1,7 @@
 //! The NTLMv2 handshake over HTTP.
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
+use coffer_http::Options;
 use coffer_types::SecretBytes;
 use ntlmclient::{
     ChallengeMessage, Credentials, Flags, Message, NegotiateMessage, OsVersion, TargetInfoEntry,
@@ -9,7 +10,7 @@ use ntlmclient::{
 
 use super::endpoint::{CALL, PROVIDER};
 use super::spec::NtlmSpec;
-use crate::client::{Options, Request, Response};
+use crate::client::{Request, Response};
 use crate::contract::{ProviderContext, Result, config};
 use crate::stores::cloud::utf8;
 use crate::stores::support::basic_auth;

@@ -50,7 +50,7 @@ pub(crate) fn scalar(body: &SecretBytes, path: &str) -> Result<String> {
 pub(crate) fn validate(path: &str) -> Result<()> {
     match jsonpath::get(path, "{}") {
         Ok(_) | Err(jsonpath::Error::Missing) => Ok(()),
-        Err(error) => Err(ProviderError::Config(error.to_string())),
+        Err(error) => Err(ProviderError::config(error.to_string())),
     }
 }
 
@@ -70,5 +70,5 @@ fn bytes(value: &str) -> Result<SecretBytes> {
 }
 
 fn failure(message: &str) -> ProviderError {
-    ProviderError::Retryable(message.to_owned())
+    ProviderError::retryable(message.to_owned())
 }

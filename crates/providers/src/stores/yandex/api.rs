@@ -54,7 +54,7 @@ impl Api {
         let endpoints = list_endpoints(&grpc, &discovery).await?;
         let address = |id: &str| match endpoints.get(id) {
             Some(address) => Address::parse(address),
-            None => Err(ProviderError::Retryable(format!("the API endpoint lists no service {id:?}"))),
+            None => Err(ProviderError::retryable(format!("the API endpoint lists no service {id:?}"))),
         };
 
         let api = Self {
@@ -126,7 +126,7 @@ async fn list_endpoints(grpc: &GrpcClient, discovery: &Address) -> Result<BTreeM
         }
         request.page_token = page.next_page_token;
     }
-    Err(ProviderError::Retryable("the list of API endpoints is too long".to_owned()))
+    Err(ProviderError::retryable("the list of API endpoints is too long"))
 }
 
 #[derive(Message)]

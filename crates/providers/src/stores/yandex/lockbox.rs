@@ -9,7 +9,6 @@ use prost::Message;
 
 use super::Spec;
 use super::api::{Api, by_id};
-use crate::absence::absent;
 use crate::contract::{
     Capabilities, Clients, Document, Find, ProviderContext, RemoteKey, RemoteRef, Result, Scope, SecretMap,
     SecretsClient, StoreBackend, Validation, config,
@@ -65,7 +64,7 @@ impl SecretsClient for Client {
         }
         self.map(document, remote)?
             .remove(key)
-            .ok_or_else(|| absent(config(format!("payload entry with key '{key}' not found"))))
+            .ok_or_else(|| config(format!("payload entry with key '{key}' not found")).absent())
     }
 
     fn map(&self, document: &Document, _: &RemoteRef) -> Result<SecretMap> {

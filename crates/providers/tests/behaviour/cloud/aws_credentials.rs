@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use coffer_http::HttpsError;
+use coffer_http::TransportError;
 use coffer_sim::mocks::{Request, Response};
 
 use super::*;
@@ -298,7 +298,7 @@ async fn a_misspelled_or_unsupported_profile_never_selects_the_node_role() {
 async fn imds_v1_is_used_if_no_session_starts_unless_it_is_disabled() {
     for (fault, disabled, expected) in [
         (Ok(Response::new(403, "")), "", Some("node")),
-        (Err(HttpsError::TimedOut(5)), "", Some("node")),
+        (Err(TransportError::timed_out(5)), "", Some("node")),
         (Ok(Response::new(400, "")), "", None),
         (Ok(Response::new(403, "")), "true", None),
     ] {

@@ -348,7 +348,7 @@ impl Aws {
         });
         let as_role = json!({"auth": {"secretRef": key}});
         let permitted = read(&self.open("ParameterStore", as_role.clone()).await, "missing", "").await;
-        assert_eq!(permitted, Err(ProviderError::NotFound));
+        assert_eq!(permitted, Err(ProviderError::not_found()));
         assert_fails(read(&self.open("SecretsManager", as_role).await, "missing", "").await, "AccessDenied");
     }
 

@@ -39,7 +39,7 @@ impl Vault {
         self.world.network.reset();
         assert_eq!(
             read(&self.open(changes).await.unwrap(), "missing", "").await,
-            Err(ProviderError::NotFound)
+            Err(ProviderError::not_found())
         );
         self.world.network.reset()[0].uri().to_string()
     }

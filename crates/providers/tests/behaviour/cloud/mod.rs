@@ -101,7 +101,7 @@ async fn push_secret(clients: &Clients, key: &str, data: &[(&str, &str)], spec: 
 }
 
 async fn generate(world: &World, kind: &str, spec: &Json) -> Result<Json> {
-    Ok(shown(&registry::generator(kind).unwrap().generate(spec, &world.context()).await?.data))
+    Ok(shown(&registry::generator(kind).unwrap().issue(spec, &world.context()).await?.data))
 }
 
 fn aws_spec(world: &World, service: &str, id: &str, secret: &str) -> Json {

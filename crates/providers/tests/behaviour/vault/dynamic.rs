@@ -9,8 +9,7 @@ use crate::world::{World, shown};
 
 async fn generate(world: &World, provider: &Json, mut spec: Json) -> Result<Json, String> {
     spec["provider"] = provider.clone();
-    let generated =
-        registry::generator("VaultDynamicSecret").unwrap().generate(&spec, &world.context()).await;
+    let generated = registry::generator("VaultDynamicSecret").unwrap().issue(&spec, &world.context()).await;
     generated.map(|generated| shown(&generated.data)).map_err(|error| error.to_string())
 }
 

@@ -35,7 +35,7 @@ async fn only_a_missing_or_deleted_secret_is_absent() {
     let (world, server) = (World::default(), Server::shared());
     let clients = engine(&world, &server, "absent", &["kept", "deleted"]).await;
     server.call("DELETE", "absent/data/deleted", &json!({})).unwrap();
-    assert_eq!(read(&clients, "deleted", "").await, Err(ProviderError::NotFound));
+    assert_eq!(read(&clients, "deleted", "").await, Err(ProviderError::not_found()));
     for (provider, mount, version, key) in [
         ("vault", "unmounted", 2, "kept"),
         ("vault", "absent", 1, "kept"),
@@ -47,10 +47,10 @@ async fn only_a_missing_or_deleted_secret_is_absent() {
     }
     for (status, body) in [(200, "{}"), (200, r#"{"data":null}"#), (204, ""), (404, r#"{"data":{}}"#)] {
         world.network.inject(0..usize::MAX, Ok(Response::new(status, body)));
-        assert_ne!(read(&clients, "kept", "").await.unwrap_err(), ProviderError::NotFound, "{body}");
+        assert_ne!(read(&clients, "kept", "").await.unwrap_err(), ProviderError::not_found(), "{body}");
         assert_ne!(
             clients.reader.get_all_secrets(&Find::default()).await.unwrap_err(),
-            ProviderError::NotFound
+            ProviderError::not_found()
         );
     }
 }
@@ -155,7 +155,7 @@ async fn a_key_that_repeats_the_mount_marks_and_deletes_its_own_secret() {
     let entry = Entry::new(&clients, "again/old", "at");
     assert_eq!(entry.inspect(b"old").await, Ok(Found::Marked { equal: true }));
     entry.writer.retract(&entry.deliver(b"new").await.unwrap()).await.unwrap();
-    assert_eq!(read(&clients, "old", "").await, Err(ProviderError::NotFound));
+    assert_eq!(read(&clients, "old", "").await, Err(ProviderError::not_found()));
 }
 
 #[tokio::test]
@@ -227,6 +227,6 @@ async fn a_mount_of_the_other_version_has_no_absent_secrets() {
     assert!(error.to_string().contains("the mount is KV v1"), "{error}");
     for (status, is_absent) in [(404, true), (503, false)] {
         world.network.inject(1..usize::MAX, Ok(Response::new(status, "proxy")));
-        assert_eq!(read(&clients, "db", "k").await == Err(ProviderError::NotFound), is_absent, "{status}");
+        assert_eq!(read(&clients, "db", "k").await == Err(ProviderError::not_found()), is_absent, "{status}");
     }
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use coffer_http::HttpsError;
+use coffer_http::TransportError;
 use coffer_providers::contract::Clients;
 use coffer_providers::registry;
 use coffer_sim::mocks::{MockServer, Request, Response};
@@ -65,7 +65,7 @@ async fn a_token_is_revoked_only_if_every_response_ruled_out_a_lease() {
         (Ok(Response::json(200, &json!({"wrap_info": {"token": "t"}, "request_id": ""}))), true),
         (Ok(Response::new(200, r#"{"lease_id":"#)), true),
         (Ok(Response::new(504, "")), true),
-        (Err(HttpsError::TimedOut(30)), true),
+        (Err(TransportError::timed_out(30)), true),
     ] {
         let clients = world.open("vault", &spec).await.unwrap();
         world.network.inject(0..usize::MAX, fault);
@@ -90,7 +90,7 @@ async fn a_failed_generator_revokes_its_token_only_without_a_child() {
     for (path, survives) in [("auth/token/create", true), ("no/such/path", false)] {
         let spec = json!({"provider": provider, "path": path, "method": "POST"});
         let generator = registry::generator("VaultDynamicSecret").unwrap();
-        assert!(generator.generate(&spec, &world.context()).await.is_err());
+        assert!(generator.issue(&spec, &world.context()).await.is_err());
         assert_eq!(is_valid(&server, &last_token(&world)), survives, "{path}");
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use aws_lc_rs::rand::SystemRandom;
 use aws_lc_rs::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair};
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine as _};
-use coffer_providers::contract::{Find, ProviderError, Validation};
+use coffer_providers::contract::{FailureKind, Find, ProviderError, Validation};
 use coffer_sim::mocks::{MockServer, Request, Response};
 use coffer_types::time::Clock as _;
 use rustls::pki_types::PrivatePkcs8KeyDer;
@@ -26,7 +26,7 @@ async fn role_id_wins_over_role_ref() {
     let role_id = auth["appRole"].as_object_mut().unwrap().remove("roleId").unwrap();
     assert!(matches!(
         world.open("vault", &server.login_spec(auth.clone())).await,
-        Err(ProviderError::Auth(_))
+        Err(ProviderError { kind: FailureKind::Auth, .. })
     ));
     world.secret("role", "id", role_id.as_str().unwrap());
     server.assert_login(&world, auth).await;
@@ -122,7 +122,10 @@ async fn forbidden_keys_do_not_multiply_logins() {
         world.open("vault", &server.login_spec(server.app_role(&world, "denied", json!({})))).await.unwrap();
     let logins_after_reads = async || {
         for _ in 0..5 {
-            assert!(matches!(read(&clients, "forbidden", "").await, Err(ProviderError::Auth(_))));
+            assert!(matches!(
+                read(&clients, "forbidden", "").await,
+                Err(ProviderError { kind: FailureKind::Auth, .. })
+            ));
         }
         assert_eq!(clients.reader.validate().await, Ok(Validation::Ready));
         world.cluster.calls.lock().iter().filter(|(call, _)| *call == "Login").count()

@@ -12,7 +12,6 @@ use crate::stores::access::Recording;
 use crate::stores::store::Store;
 
 /// Why Coffer cannot get a writer to remove a deleted PushSecret's values from a store.
-#[non_exhaustive]
 pub struct NoWriter {
     /// Why the login failed.
     pub error: ProviderError,

@@ -90,7 +90,7 @@ fn definitions_are_emptied_before_they_go() {
     let mut going = definition("foos", "Foo");
     going.set(&["status", "conditions"], vec![Value::from([("type", "Established"), ("status", "True")])]);
     going.set_meta_str("deletionTimestamp", NOW);
-    going.set(&["metadata", "finalizers"], vec![Value::from(custom_resources::FINALIZER)]);
+    going.set(&["metadata", "finalizers"], vec![Value::from(coffer_crd::definition::FINALIZER)]);
     let report = |remaining: &[(&str, usize)], errors: &[&str]| Event::Emptied {
         namespace: "foos.g.io".to_owned(),
         report: Report {

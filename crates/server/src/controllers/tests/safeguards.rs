@@ -69,7 +69,7 @@ async fn a_namespace_that_was_created_again_is_not_emptied() {
 
 #[tokio::test]
 async fn a_crd_that_was_created_again_is_not_emptied() {
-    let mut old = dependent("foos.g.io", &[], &[custom_resources::FINALIZER], true);
+    let mut old = dependent("foos.g.io", &[], &[coffer_crd::definition::FINALIZER], true);
     old.set(&["spec", "group"], "g.io");
     old.set(&["spec", "names", "plural"], "foos");
     old.set(&["status", "conditions"], vec![Value::from([("type", "Established"), ("status", "True")])]);

@@ -6,6 +6,7 @@
 mod rules;
 
 use async_trait::async_trait;
+use coffer_auth::ports::{GroupResource, Operation};
 use coffer_store::registry::{Current, Preconditions, ReadAt, Updater};
 use coffer_types::meta::Meta as _;
 use coffer_types::time::rfc3339;
@@ -19,7 +20,6 @@ use super::write::Scope;
 use super::{delete, objects};
 use crate::body::Body;
 use crate::negotiate::{self, Offers};
-use crate::ports::{GroupResource, Operation};
 use crate::resources::Resource;
 use crate::respond;
 use crate::wire::{self, Wire};

@@ -11,15 +11,16 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use coffer_crypto::transformer::{Plain, TransformError, Transformer};
 use coffer_sim::SimClock;
-use coffer_store::Storage;
 use coffer_store::key::Origin;
 use coffer_store::kv::{Kv, Op, RangeRequest, Revision, SharedValue, Txn};
 use coffer_store::registry::{
     Attributes, Current, DeleteCheck, Event, EventStream, EventType, List, ListRequest, ObjectCodec,
     Preconditions, Predicate, ReadAt, Registry, ResourceConfig, Store, Stored, Updater, WatchOptions,
 };
+use coffer_store::{Storage, StorageConfig};
+use coffer_types::codec::json;
 use coffer_types::meta::Meta;
-use coffer_types::{SecretBytes, Status, Value, codec::json};
+use coffer_types::{SecretBytes, Status, Value};
 use futures::StreamExt;
 
 use super::probe::Probe;
@@ -97,12 +98,12 @@ impl World {
 
         let transformer = Arc::new(PrefixTransformer::default());
         let shared = transformer.clone();
-        let storage = Storage::new(
+        let storage = Storage::new(StorageConfig::single(
             probe.clone(),
             Arc::new(clock.clone()),
             "/registry",
             Box::new(move |_, _| shared.clone()),
-        );
+        ));
 
         let config = ResourceConfig { ttl_seconds, ..config("", "pods", Origin::BuiltIn, true) };
         let store = storage.open(config).expect("a store");

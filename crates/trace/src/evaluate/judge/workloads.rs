@@ -6,6 +6,7 @@ use coffer_inventory::consumers::{Consumer, Holder};
 use coffer_inventory::kinds;
 use coffer_inventory::verdict::{Evidence, State, Verdict};
 use coffer_restart::Action;
+use coffer_runtime::api::PODS;
 
 use super::{Findings, Judge};
 use crate::evaluate::cause::{Cause, Replacement, Uses};
@@ -27,12 +28,12 @@ impl<'a> Judge<'a> {
     }
 
     fn failed_lists(&self, facts: &Facts<'_>, found: &mut Findings<'a>) {
-        if let Some(error) = self.inventory.failure(&kinds::PODS) {
+        if let Some(error) = self.inventory.failure(&PODS) {
             found.add(Undetermined, Cause::PodsNotListed { error });
         }
 
         let mut others = self.inventory.searched.clone();
-        others.retain(|search| search.resource != kinds::PODS.plural);
+        others.retain(|search| search.resource != PODS.plural);
         for gap in facts.acknowledged.failures(&others, self.options.mode().waits()) {
             found.add_gap(gap);
         }

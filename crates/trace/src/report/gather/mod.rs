@@ -12,7 +12,7 @@ use coffer_inventory::cluster::Inventory;
 use coffer_inventory::input::{Input, InputKind};
 use coffer_inventory::kinds;
 use coffer_inventory::secret::Subject;
-use coffer_runtime::api::ObjectKey;
+use coffer_runtime::api::{ObjectKey, PODS};
 use coffer_runtime::clock::SystemClock;
 use coffer_types::time::Clock;
 use futures::FutureExt as _;
@@ -27,46 +27,6 @@ use crate::output::{AtRest, Life};
 use crate::search::holders::unchecked::Acknowledged;
 use crate::search::options::Options;
 use crate::search::pass::Case;
-
-/// Whether [`life`] reads external stores.
-#[derive(Debug, Clone)]
-pub enum Ask {
-    /// The stores are read, through these proxies.
-    Source(Box<Proxies>),
-    /// No store is read.
-    Nobody,
-}
-
-/// Traces one Secret from its store to its pods: [`trace`] with the default options and the system clock.
-#[deprecated(note = "use `report` with `Options`")]
-pub async fn life(client: &Client, namespace: &str, name: &str, ask: Ask) -> Result<Life, Error> {
-    let mut options = Options::new(Arc::new(SystemClock::new()));
-    if let Ask::Source(proxies) = ask {
-        options = options.with_source(*proxies);
-    }
-    trace(client, namespace, name, &options).await
-}
-
-/// Traces one Secret, which need not exist.
-///
-/// # Errors
-/// If the request for the Secret fails. All other failures are part of the report.
-pub async fn trace(client: &Client, namespace: &str, name: &str, options: &Options) -> Result<Life, Error> {
-    Ok(report(client, namespace, &[name.to_owned()], options).await?.items.remove(0).life)
-}
-
-/// Traces the named Secrets, which need not exist, and returns the documented part of each report.
-#[deprecated(note = "use `report`, whose result has the overall verdict")]
-pub fn trace_each<'a>(
-    client: &'a Client,
-    namespace: &'a str,
-    names: &'a [String],
-    options: &'a Options,
-) -> BoxFuture<'a, Result<Vec<Life>, Error>> {
-    Box::pin(async move {
-        Ok(report(client, namespace, names, options).await?.items.into_iter().map(|it| it.life).collect())
-    })
-}
 
 /// Traces the named Secrets, which need not exist. They share the lists of other objects.
 ///
@@ -88,16 +48,11 @@ pub fn report<'a>(
     })
 }
 
-/// Whether a pod that has not ended uses the Secret, which need not exist. It is true if the pods cannot be listed.
-pub async fn has_users(client: &Client, key: &ObjectKey, clock: &dyn Clock) -> bool {
-    is_used(client, key, clock).await.unwrap_or(true)
-}
-
 /// Whether a pod that has not ended uses the Secret, or `None` if the pods cannot be listed.
 pub async fn is_used(client: &Client, key: &ObjectKey, clock: &dyn Clock) -> Option<bool> {
-    let inventory = Inventory::read(client, clock, &key.namespace, &[kinds::PODS]).await;
+    let inventory = Inventory::read(client, clock, &key.namespace, &[PODS]).await;
     let is_used = inventory.users_of(InputKind::Secret, key).iter().any(|pod| !pod.finished);
-    inventory.failure(&kinds::PODS).is_none().then_some(is_used)
+    inventory.failure(&PODS).is_none().then_some(is_used)
 }
 
 /// Traces the Secrets and ConfigMaps in `inputs`, which need not exist. The reports on the Secrets come first.

@@ -8,7 +8,7 @@ use std::collections::HashMap;
 use coffer_inventory::object::string;
 use coffer_inventory::pod::Pod;
 use coffer_inventory::{kinds, list};
-use coffer_runtime::api::{Resource, SECRETS};
+use coffer_runtime::api::{PODS, Resource, SECRETS};
 use kube::Client;
 use serde_json::Value as Json;
 
@@ -52,7 +52,7 @@ pub(super) async fn are_comparable(client: &Client, namespace: &str) -> Option<b
     let namespace = if namespace.is_empty() { "default" } else { namespace };
     let path = |resource: Resource| resource.path(namespace, "", "") + "?fieldSelector=metadata.name%3D-";
     let mut revisions = Vec::new();
-    for resource in [SECRETS, kinds::PODS, SECRETS] {
+    for resource in [SECRETS, PODS, SECRETS] {
         let page: Json = list::get(client, &path(resource)).await.ok()?;
         revisions.push(string(&page["metadata"]["resourceVersion"]).parse::<u64>().ok());
     }

@@ -49,7 +49,6 @@ const DISCOVERY: &str = "discovery";
 
 /// The monitor's scope and limits.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct Settings {
     /// The namespace, or "" for all. Nothing outside a namespace is watched.
     pub namespace: String,

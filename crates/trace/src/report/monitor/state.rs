@@ -12,7 +12,7 @@ use coffer_inventory::pod::Pod;
 use coffer_inventory::secret::Outline;
 use coffer_inventory::watch::Phase;
 use coffer_restart::store::RECORD;
-use coffer_runtime::api::{ObjectKey, SECRETS};
+use coffer_runtime::api::{ObjectKey, PODS, SECRETS};
 
 use super::births::Births;
 use super::history::History;
@@ -34,7 +34,7 @@ pub(super) const OBJECTS_PER_SECOND: usize = 1000;
 pub(super) const QUEUE_LIFETIME: i64 = 86_400;
 const AT_ONCE: i64 = i64::MIN;
 /// The resources whose revisions are compared to find out whether a pod was created before a change of its Secret.
-const COMPARED: [&str; 2] = [SECRETS.plural, kinds::PODS.plural];
+const COMPARED: [&str; 2] = [SECRETS.plural, PODS.plural];
 
 #[derive(Default)]
 pub(super) struct State {

@@ -2,9 +2,9 @@
 
 use std::collections::HashMap;
 
-use coffer_inventory::kinds::{CRON_JOBS, DEPLOYMENTS, EXTERNAL_SECRETS, NODES, PODS, REPLICA_SETS};
+use coffer_inventory::kinds::{CRON_JOBS, DEPLOYMENTS, EXTERNAL_SECRETS, NODES, REPLICA_SETS};
 use coffer_inventory::text::time;
-use coffer_runtime::api::{EVENTS, ObjectKey};
+use coffer_runtime::api::{EVENTS, ObjectKey, PODS};
 use coffer_runtime::clock::SystemClock;
 use serde_json::Value as Json;
 

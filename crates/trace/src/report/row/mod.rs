@@ -17,7 +17,7 @@ use coffer_inventory::{kinds, text};
 use coffer_model::annotations::login;
 use coffer_model::annotations::rotation::{Rotation, Stage};
 use coffer_model::{ObjectRef, rotation_status};
-use coffer_runtime::api::ObjectKey;
+use coffer_runtime::api::{ObjectKey, PODS};
 use serde::Serialize;
 
 use super::age::Age;
@@ -41,7 +41,6 @@ const SELF_CONTAINED: [&str; 3] =
 /// Every Secret of a cluster or namespace: an [`Overview`] whose rows have more fields.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Listing {
     /// The worst verdict.
     pub verdict: Verdict,
@@ -65,7 +64,6 @@ pub struct Listing {
 /// One Secret in a [`Listing`].
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct ListedSecret {
     /// The fields that an [`Overview`] has too.
     #[serde(flatten)]
@@ -110,7 +108,6 @@ pub struct ListedSecret {
 /// What a finding of a [`ListedSecret`] is about, so that a page can style it and avoid repeating it.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub enum FindingSubject {
     /// The finding is the title of a rotation or restart that needs a person.
     StuckChange,
@@ -125,7 +122,6 @@ pub enum FindingSubject {
 
 /// The rotation of a [`ListedSecret`].
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
-#[non_exhaustive]
 pub struct ListedRotation {
     /// The first stage that has not ended.
     pub stage: Stage,
@@ -265,7 +261,7 @@ pub(crate) fn row(
         listed.note(Verdict::Stale, "being deleted");
         listed.report(ProblemKind::Deleting, None, None);
     }
-    if inventory.failure(&kinds::PODS).is_some() {
+    if inventory.failure(&PODS).is_some() {
         listed.note(Verdict::Unknown, "pods cannot be listed");
     }
     listed
@@ -286,7 +282,7 @@ impl ListedSecret {
             self.note(verdict, format!("not checked: {phrase}"));
         }
 
-        if inventory.failure(&kinds::PODS).is_none()
+        if inventory.failure(&PODS).is_none()
             && self.row.pods + self.row.references == 0
             && !SELF_CONTAINED.contains(&self.row.secret_type.as_str())
         {

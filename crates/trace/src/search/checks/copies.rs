@@ -10,7 +10,7 @@ use coffer_inventory::input::InputKind;
 use coffer_inventory::secret::{Secret, Subject, Timeline};
 use coffer_inventory::verdict::Verdict;
 use coffer_inventory::{kinds, list};
-use coffer_runtime::api::{ApiError, CONFIG_MAPS, ObjectKey};
+use coffer_runtime::api::{ApiError, CONFIG_MAPS, ObjectKey, PODS};
 use futures::future::BoxFuture;
 use futures::{FutureExt as _, StreamExt as _};
 
@@ -121,7 +121,7 @@ impl CopyInNamespace<'_> {
 
     fn has_no_pods(&self) -> bool {
         let pods = self.local.users_of(self.subject.kind, &self.subject.key);
-        pods.iter().all(|pod| pod.finished) && self.local.failure(&kinds::PODS).is_none()
+        pods.iter().all(|pod| pod.finished) && self.local.failure(&PODS).is_none()
     }
 
     /// Whether the copy was deleted, and no pod, workload or ExternalSecret would miss it or create it again.

@@ -11,7 +11,8 @@ use coffer_inventory::pod::{Pod, Run};
 use coffer_inventory::{kinds, list, text};
 use coffer_model::ObjectRef;
 use coffer_providers::contract::SecretMap;
-use coffer_runtime::api::ApiError;
+use coffer_runtime::api::{ApiError, PODS};
+use coffer_runtime::pages;
 use kube::{Client, Error};
 use parking_lot::Mutex;
 use serde::Deserialize;
@@ -92,7 +93,7 @@ impl ForcedDeletions {
         now: i64,
     ) -> Result<(), ApiError> {
         // `latest` is the revision to reach. `cursors` has the revision that earlier watches of each path have reached.
-        let path = kinds::PODS.path(namespace, "", "");
+        let path = PODS.path(namespace, "", "");
         let list: Object = list::get(client, &format!("{path}?limit=1")).await?;
         let latest: u64 = list.metadata.resource_version.parse().unwrap_or_default();
         let is_first = !self.cursors.lock().contains_key(&path);
@@ -136,11 +137,11 @@ impl ForcedDeletions {
 
         let mut reached = start;
         for line in body.expose().split(|it| *it == b'\n').filter(|it| !it.is_empty()) {
-            let Event { kind, object } = list::decode(line)?;
+            let Event { kind, object } = pages::decode(line)?;
             if kind == "ERROR" {
-                return Err(Error::Api(list::decode(object.get().as_bytes())?));
+                return Err(Error::Api(pages::decode(object.get().as_bytes())?));
             }
-            let object: Object = list::decode(object.get().as_bytes())?;
+            let object: Object = pages::decode(object.get().as_bytes())?;
             reached = object.metadata.resource_version.parse().unwrap_or(reached);
             if kind == "DELETED" {
                 self.pods.lock().extend(lingering(&object, now));

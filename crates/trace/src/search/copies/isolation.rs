@@ -20,7 +20,6 @@ use crate::search::options::Options;
 /// Limits a search for copies on behalf of an isolated namespace. That namespace chooses the searched values, so it
 /// must not learn whether other namespaces have them.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct Isolation {
     pub(crate) namespace: String,
     /// The Secrets that the namespace's records name as copies.

@@ -11,7 +11,7 @@ use coffer_inventory::secret::Secret;
 use coffer_inventory::text::count;
 use coffer_inventory::verdict::Verdict;
 use coffer_model::ObjectRef;
-use coffer_runtime::api::{ObjectKey, SECRETS};
+use coffer_runtime::api::{ObjectKey, PODS, SECRETS};
 use futures::future::BoxFuture;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::Client;
@@ -30,7 +30,6 @@ use crate::search::options::Options;
 /// The result of a search for one value, with every location that has it.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Locations {
     /// Stale if the value was found, unknown if the search was incomplete, and otherwise current.
     pub verdict: Verdict,
@@ -49,7 +48,6 @@ pub struct Locations {
 
 /// An object that contains a value.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-#[non_exhaustive]
 pub struct Location {
     /// The object's namespace.
     pub namespace: String,
@@ -118,10 +116,9 @@ pub fn locate<'a>(
         let mut locations = Vec::new();
         let mut not_checked = BTreeSet::new();
         for group in found.chunk_by(|one, other| one.0 == other.0 && one.1.namespace == other.1.namespace) {
-            let resources: &[_] =
-                if group[0].0 == SECRETS.kind { &[kinds::PODS, kinds::REPLICA_SETS] } else { &[] };
+            let resources: &[_] = if group[0].0 == SECRETS.kind { &[PODS, kinds::REPLICA_SETS] } else { &[] };
             let inventory = Inventory::read(client, &*options.clock, &group[0].1.namespace, resources).await;
-            if inventory.failure(&kinds::PODS).is_some() {
+            if inventory.failure(&PODS).is_some() {
                 not_checked.insert("the users of some Secrets".to_owned());
             }
             locations.extend(group.iter().map(|(kind, key, keys)| location(&inventory, kind, key, keys)));

@@ -57,7 +57,6 @@ pub(crate) struct OtherCopy {
 /// The facts about one copy of a traced value, for callers that would otherwise have to parse the strings of a
 /// [`ValueCopy`].
 #[derive(Debug, Clone, PartialEq)]
-#[non_exhaustive]
 pub struct TracedCopy {
     /// The object that contains the copy, or pushes it.
     pub object: ObjectRef,

@@ -14,7 +14,7 @@ use coffer_inventory::words::Confidence;
 use coffer_model::ObjectRef;
 use coffer_model::annotations::login::IGNORED_SECRETS;
 use coffer_providers::contract::SecretMap;
-use coffer_runtime::api::{CONFIG_MAPS, ObjectKey, SECRETS};
+use coffer_runtime::api::{CONFIG_MAPS, ObjectKey, PODS, SECRETS};
 use coffer_types::SecretBytes;
 use k8s_openapi::api::core::v1::ConfigMap;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
@@ -98,7 +98,7 @@ pub(super) async fn each(
                 // A finished pod or Job is reported itself, because its owner's template may no longer have the
                 // value.
                 ("Pod" | "Job", _) if has_finished => {
-                    if resource == kinds::PODS {
+                    if resource == PODS {
                         (spec, annotations) = (&object.spec, &object.metadata.annotations);
                     }
                     own
@@ -330,7 +330,7 @@ impl Scan {
                 let names = Vec::from_iter(list.split(',').map(|name| name.trim().to_owned()));
                 ignored_secrets.insert(object.reference(kind), names);
             }
-            if kind == kinds::PODS.kind && (reads_containers || mode == Mode::Revoke) {
+            if kind == PODS.kind && (reads_containers || mode == Mode::Revoke) {
                 let mut pod = Pod::new(object, &InputKind::ALL);
                 pod.workload = workload.clone();
                 readers.add_pod(&pod, object);

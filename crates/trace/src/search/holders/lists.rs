@@ -7,7 +7,7 @@ use coffer_inventory::kinds;
 use coffer_inventory::list::{self, Scope, Search};
 use coffer_inventory::object::{Object, items, second, string};
 use coffer_model::ObjectRef;
-use coffer_runtime::api::{ObjectKey, Resource};
+use coffer_runtime::api::{ObjectKey, PODS, Resource};
 use futures::future::BoxFuture;
 use futures::{FutureExt as _, StreamExt as _};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{APIGroup, APIResource, APIResourceList};
@@ -310,7 +310,7 @@ impl Searcher<'_> {
         let mut visit = |object: Object| {
             let Some(spec) = object.live_pod_spec(&resource) else { return };
             let workload = || {
-                let controller = object.controller().filter(|_| resource == kinds::PODS);
+                let controller = object.controller().filter(|_| resource == PODS);
                 controller.unwrap_or_else(|| object.reference(resource.kind))
             };
             if self.revokes {
@@ -325,7 +325,7 @@ impl Searcher<'_> {
         };
 
         let name = intern(&format!("arguments of {}", resource.plural));
-        let filter = if resource == kinds::PODS { OTHER_PODS } else { "" };
+        let filter = if resource == PODS { OTHER_PODS } else { "" };
         list::everywhere(self.client, name, &resource, self.scope, filter, &mut visit).await
     }
 

@@ -33,7 +33,6 @@ pub struct ReferenceTable {
 /// A reference table is not valid.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
-#[non_exhaustive]
 pub struct InvalidTable(String);
 
 #[derive(Debug, Clone, Deserialize)]

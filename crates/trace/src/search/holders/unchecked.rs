@@ -11,6 +11,7 @@ use coffer_inventory::secret::Secret;
 use coffer_inventory::words::Confidence;
 use coffer_model::ObjectRef;
 use coffer_model::annotations::names::values;
+use coffer_runtime::api::PODS;
 use serde::Serialize;
 
 use super::{Holds, Match};
@@ -30,7 +31,6 @@ const NAMED_LISTS: usize = 8;
 
 /// An object that may hold the value, and that trace cannot evaluate.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
-#[non_exhaustive]
 pub struct UncheckedHolder {
     /// The object, as `KIND/NAME`.
     pub object: String,
@@ -73,7 +73,6 @@ pub struct Acknowledgement {
 /// The error of parsing a string that is not an [`Acknowledgement`].
 #[derive(Debug, thiserror::Error)]
 #[error("expected [NAMESPACE:]KIND/NAME")]
-#[non_exhaustive]
 pub struct InvalidAcknowledgement;
 
 impl FromStr for Acknowledgement {
@@ -154,7 +153,7 @@ impl Acknowledged {
     /// acknowledge any of them except that of the pods.
     pub(crate) fn failures(&self, inventory: &[Search], is_waiting: bool) -> Vec<Gap> {
         let gap = |search: &Search| {
-            if is_waiting && search.resource != kinds::PODS.plural {
+            if is_waiting && search.resource != PODS.plural {
                 self.failure(search)
             } else {
                 Some(Gap { cause: ListGap::Failed(search.clone()), waiver: None })

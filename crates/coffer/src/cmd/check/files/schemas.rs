@@ -2,10 +2,10 @@
 
 use std::cell::OnceCell;
 
+use coffer_crd::schema::Schema;
+use coffer_crd::validations::Validations;
+use coffer_crd::{defaults, list_type, validate};
 use coffer_operator::validation::Problem;
-use coffer_server::crd::schema::Schema;
-use coffer_server::crd::validations::Validations;
-use coffer_server::crd::{defaults, list_type, validate};
 use coffer_types::Value;
 use coffer_types::codec::json;
 use coffer_types::names::is_dns1123_subdomain;

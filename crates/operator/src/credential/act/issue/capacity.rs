@@ -55,8 +55,12 @@ impl Run {
         key: &str,
         context: &ProviderContext,
     ) -> Result<(), Error> {
-        let valid =
-            resolved.generator().survey(resolved.spec(), &Json::Null, context).await?.unwrap_or_default();
+        let valid = resolved
+            .generator()
+            .survey(resolved.spec(), &Json::Null, false, context)
+            .await?
+            .map(|it| it.others)
+            .unwrap_or_default();
         // A revocation has freed a slot since the rejection.
         if valid.len() < 2 {
             return Ok(());

@@ -39,7 +39,7 @@ use crate::credential::observe::readers::Place;
 use crate::credential::plan::by_age::Reserved;
 use crate::credential::plan::expiry::{self, Share};
 use crate::credential::plan::{self, Action, Hold, Observed, Occasion, Presence, Seen};
-use crate::generator::{Resolved, with_last_cause};
+use crate::generator::Resolved;
 
 /// What became of the values of a [`Run`] when the caller tried to write them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -439,9 +439,9 @@ impl Run {
 
         let at = self.shared.clock.now();
         let (recording, context) = self.shared.resolver.connections.generator_context(&self.owner.namespace);
-        let (context, cause) = with_last_cause(&resolved.context(&context));
+        let context = resolved.context(&context);
         let mut result = resolved.generator().issue(resolved.spec(), &context).await;
-        if cause.is(Cause::ServerFull) {
+        if result.as_ref().is_err_and(|error| error.is(Cause::ServerFull)) {
             Box::pin(self.free_slot_on_server(resolved, key, &context)).await?;
             result = resolved.generator().issue(resolved.spec(), &context).await;
         }
@@ -454,7 +454,7 @@ impl Run {
                 }
                 Ok(issued)
             }
-            Err(error) if cause.is(Cause::CredentialLost) => {
+            Err(error) if error.is(Cause::CredentialLost) => {
                 self.undelivered.faulty = Some((resolved.resource.clone(), error.clone()));
                 Err(Error::Lost(error))
             }
@@ -474,10 +474,10 @@ impl Run {
         &self,
         resolved: &Resolved,
         key: &str,
-        (issued, at): (contract::Issued, Timestamp),
+        (issued, at): (contract::Generated, Timestamp),
         recording: &Recording,
     ) -> Issued {
-        let contract::Issued { generated, lifetime, has_fixed_expiry, lease, .. } = issued;
+        let contract::Generated { data, state, lifetime, has_fixed_expiry, lease } = issued;
 
         // The note is Coffer's annotation on a GeneratorState. `logins` are the Secrets that the generator used.
         let own_secrets = recording.secrets().into_iter().filter(|it| it.namespace == self.owner.namespace);
@@ -495,7 +495,7 @@ impl Run {
         // behind, and says nothing about the lifetime.
         let lifetime = lifetime.filter(|lifetime| at < lifetime.expires);
         let mut credential = Credential::new(at, lifetime.map(|it| Term::until(it.expires)));
-        let mut state = generated.state.as_ref().map(manifest);
+        let mut state = state.as_ref().map(manifest);
         let name_of = |state: &Json| state["metadata"]["name"].as_str().unwrap_or_default().to_owned();
         let states_are_enabled = self.shared.settings.generator_state;
 
@@ -518,7 +518,7 @@ impl Run {
 
         Issued {
             resolved: resolved.clone(),
-            data: generated.data,
+            data,
             at,
             credential,
             state,

@@ -17,7 +17,7 @@ use super::{Issued, Run};
 use crate::credential::ledger;
 use crate::credential::ledger::record::{self, Destination, Record};
 use crate::credential::ledger::saved::Saved;
-use crate::generator::{Resolved, with_last_cause};
+use crate::generator::Resolved;
 use crate::internal::{self, STATE};
 
 /// The value of the label `coffer.dev/internal` on the Secret with the prepared values.
@@ -70,7 +70,7 @@ impl Run {
 
         // Note that the credential waits for its delivery, and that it replaces the older ones of this entry.
         let state = issued.state.as_ref().map(|it| it["spec"]["state"].clone());
-        let prepared = Generated { data: issued.data.clone(), state };
+        let prepared = Generated { state, ..issued.data.clone().into() };
         let state_name = issued.credential.state.clone();
         self.undelivered.issued.insert(key.to_owned(), issued);
         self.revocable.insert(key.to_owned());
@@ -85,11 +85,10 @@ impl Run {
             return Ok(prepared.data);
         }
 
-        // Make the values valid on the service. `cause` receives the kind of a failure.
-        let (context, cause) = with_last_cause(&context);
+        // Make the values valid on the service.
         let activated = resolved.generator().activate(resolved.spec(), &prepared, &context).await;
         // If the name is taken, these values do not work. Nobody can need them, and the next attempt prepares others.
-        if cause.is(Cause::NameTaken)
+        if activated.as_ref().is_err_and(|error| error.is(Cause::NameTaken))
             && let Some(useless) = self.undelivered.issued.remove(key)
         {
             self.discard(&Issued { exposed: false, ..useless }).await;

@@ -48,7 +48,7 @@ impl<'a> LoginContext<'a> {
         let is_isolated = self.view.is_isolated(namespace);
         match hosts::objection(self.view, namespace, &target.host(), is_isolated).await {
             Some(why) if is_isolated => {
-                return Err(ProviderError::Config(format!("the namespace is isolated, and {why}")));
+                return Err(ProviderError::config(format!("the namespace is isolated, and {why}")));
             }
             Some(why) => self.view.note_reliance(&self.object.reference(), why),
             None => {}
@@ -167,7 +167,7 @@ impl Setting {
             Some(Authority::Secret(name)) => {
                 let data = context.secret_data(None, name).await?;
                 let missing =
-                    || ProviderError::Config(format!("Secret {name:?} has no key {AUTHORITY_KEY:?}"));
+                    || ProviderError::config(format!("Secret {name:?} has no key {AUTHORITY_KEY:?}"));
                 data.get(AUTHORITY_KEY).ok_or_else(missing)?.expose().to_vec()
             }
         };

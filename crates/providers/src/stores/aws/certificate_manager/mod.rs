@@ -62,7 +62,7 @@ impl CertificateManager {
             )));
         }
         let passphrase =
-            uuid(&**self.context.random()).map_err(|error| ProviderError::Retryable(error.to_string()))?;
+            uuid(&**self.context.random()).map_err(|error| ProviderError::retryable(error.to_string()))?;
         let input = json!({"CertificateArn": arn, "Passphrase": STANDARD.encode(&passphrase)});
         let output = self.api.call("ExportCertificate", &input).await?;
         let key =

@@ -69,7 +69,7 @@ impl SecretsClient for ParameterStore {
             return Ok(Document::new(cloud::tags_json(self.tags(&name).await?)));
         }
         let name = if remote.version.is_empty() { name } else { format!("{name}:{}", remote.version) };
-        self.read(name, true).await?.ok_or(ProviderError::NotFound)
+        self.read(name, true).await?.ok_or_else(ProviderError::not_found)
     }
 
     async fn version_date(&self, remote: &RemoteKey) -> Result<Option<Timestamp>> {

@@ -9,7 +9,8 @@ use serde_json::{Value as Json, json};
 
 use super::{ParameterStore, resource};
 use crate::contract::{
-    Address, Destination, Found, Leftover, ProviderError, Push, PushRef, Receipt, Result, SecretWriter,
+    Address, Destination, FailureKind, Found, Leftover, ProviderError, Push, PushRef, Receipt, Result,
+    SecretWriter,
 };
 use crate::go_json;
 use crate::stores::aws::{DEFAULT_DESCRIPTION, NOT_MANAGED, listed, names, tags};
@@ -155,7 +156,7 @@ impl ParameterStore {
         }
         // ESO's documented policy allows the history. One that was written for Coffer may allow only the listing.
         let keys = match self.keys_in_history(name, version).await {
-            Err(ProviderError::Auth(_)) => {
+            Err(ProviderError { kind: FailureKind::Auth, .. }) => {
                 let filter =
                     json!({"ParameterFilters": [{"Key": "Name", "Option": "Equals", "Values": [name]}]});
                 listed(&self.api, "DescribeParameters", filter, "Parameters", "KeyId").await
@@ -167,7 +168,7 @@ impl ParameterStore {
         })?;
         keys.into_iter()
             .next()
-            .ok_or_else(|| ProviderError::Retryable("AWS does not list the parameter's key yet".to_owned()))
+            .ok_or_else(|| ProviderError::retryable("AWS does not list the parameter's key yet"))
     }
 
     async fn keys_in_history(&self, name: &str, version: &Json) -> Result<Vec<String>> {

@@ -12,7 +12,6 @@ use serde_json::{Value as Json, json};
 use super::names::Names;
 use super::spec::Deletion;
 use super::{extract, tags};
-use crate::absence::absent;
 use crate::contract::{
     Document, Find, PropertyRoot, ProviderContext, ProviderError, RemoteKey, RemoteRef, Result, Search,
     SecretMap, SecretsClient, Validation,
@@ -79,12 +78,12 @@ impl SecretsClient for SecretsManager {
     async fn fetch(&self, remote: &RemoteKey) -> Result<Document> {
         let name = self.names.of(&remote.key);
         if !remote.metadata {
-            return self.read(name, &remote.version).await?.ok_or(ProviderError::NotFound);
+            return self.read(name, &remote.version).await?.ok_or_else(ProviderError::not_found);
         }
         // As in ESO, missing metadata does not trigger the deletion policy.
         let secret = self.describe(&name).await?;
         let secret = secret.ok_or_else(|| {
-            absent(ProviderError::Retryable(format!("cannot read the tags of {name}: no such secret")))
+            ProviderError::retryable(format!("cannot read the tags of {name}: no such secret")).absent()
         })?;
         Ok(Document::new(cloud::tags_json(tags::decode(&secret["Tags"]))))
     }

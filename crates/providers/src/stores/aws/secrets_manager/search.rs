@@ -11,7 +11,7 @@ use serde_json::{Value as Json, json};
 
 use super::{SecretsManager, payload, secret_name};
 use crate::budget::{Budget, Found, Listing};
-use crate::contract::{Find, ProviderError, Result, Search, SecretMap};
+use crate::contract::{FailureKind, Find, ProviderError, Result, Search, SecretMap};
 use crate::pattern::NamePattern;
 use crate::stores::aws::tags;
 use crate::stores::cloud::{self, list, string};
@@ -82,7 +82,9 @@ impl SecretsManager {
         // A batch has no tags. The list serves only the warning, so its failure withholds no value.
         let listed = match self.list_secrets(find).await {
             Err(error) if Budget::current().is_exhausted() => return Err(error),
-            Err(ProviderError::Retryable(_)) => return Ok(with_warning(values, &BTreeSet::new())),
+            Err(ProviderError { kind: FailureKind::Retryable, .. }) => {
+                return Ok(with_warning(values, &BTreeSet::new()));
+            }
             result => result.unwrap_or_default(),
         };
         let search = with_warning(values, &listed.inexact);
@@ -115,7 +117,7 @@ impl SecretsManager {
             for failure in list(&page, "Errors").unwrap_or_default() {
                 let (code, id) = (string(failure, "ErrorCode")?, string(failure, "SecretId")?);
                 if !EXCLUDED.contains(&code) && pattern.matches(secret_name(id)).await? {
-                    return Err(ProviderError::Retryable(format!(
+                    return Err(ProviderError::retryable(format!(
                         "BatchGetSecretValue: {code:.64} for {id:.600}"
                     )));
                 }

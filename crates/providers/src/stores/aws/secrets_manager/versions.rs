@@ -30,7 +30,7 @@ impl SecretsManager {
         let was_rolled_back = taken.is_some_and(|it| !is_current(&it["VersionStages"]))
             && self.describe(name).await?.is_some_and(|now| read["VersionId"] == current_version(&now));
         if !was_rolled_back {
-            return Err(ProviderError::Retryable("another writer has just changed the secret".to_owned()));
+            return Err(ProviderError::retryable("another writer has just changed the secret"));
         }
 
         input["ClientRequestToken"] = json!(self.request_token()?);
@@ -39,7 +39,7 @@ impl SecretsManager {
     }
 
     pub(super) fn request_token(&self) -> Result<String> {
-        uuid(&**self.context.random()).map_err(|error| ProviderError::Retryable(error.to_string()))
+        uuid(&**self.context.random()).map_err(|error| ProviderError::retryable(error.to_string()))
     }
 }
 

@@ -10,8 +10,8 @@ use serde_json::{Value as Json, json};
 use super::versions::current_version;
 use super::{SecretsManager, payload, secret_name};
 use crate::contract::{
-    Address, Destination, Found, Leftover, ProviderError, Push, PushRef, Receipt, Result, SecretWriter,
-    config,
+    Address, Destination, FailureKind, Found, Leftover, ProviderError, Push, PushRef, Receipt, Result,
+    SecretWriter, config,
 };
 use crate::sjson::Rest;
 use crate::stores::aws::{DEFAULT_DESCRIPTION, NOT_MANAGED, check_deletion, names, tags};
@@ -302,7 +302,7 @@ impl SecretsManager {
             let tag = Tags::from([(DELETED.to_owned(), current_version(&secret).to_owned())]);
             match tags::add(&self.api, &TAG_ACTIONS, input.clone(), &Tags::new(), &tag).await {
                 // Without the tag, a later push takes the deletion for someone else's.
-                Err(ProviderError::Auth(_)) => {}
+                Err(ProviderError { kind: FailureKind::Auth, .. }) => {}
                 tagged => tagged?,
             }
             input = self.scheduled_deletion(&secret);

@@ -66,7 +66,6 @@ struct Needle(SecretBytes);
 
 /// Why a value cannot be searched for.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum InvalidValue {
     /// The value has fewer than 8 bytes without its quotes.
     #[error("the value is shorter than {MIN_BYTES} bytes, so it would be found by chance")]

@@ -1,4 +1,4 @@
-//! The operator's public configuration.
+//! The operator's configuration.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,6 +26,7 @@ use crate::credential::holders::Rotations;
 use crate::store;
 
 /// What the operator is started with; the fields are named after upstream's flags.
+#[derive(Clone)]
 pub struct OperatorConfig {
     /// The API server, over HTTPS or in the same process.
     pub client: kube::Client,
@@ -60,39 +61,6 @@ pub struct OperatorConfig {
     pub leader_election: Option<ElectionConfig>,
     /// Cancelled, as a signal, once the caches are filled.
     pub synced: CancellationToken,
-}
-
-impl OperatorConfig {
-    /// Creates a configuration with upstream's defaults and every built-in provider.
-    pub fn new(client: kube::Client, clock: Arc<dyn Clock>, random: Arc<dyn Random>) -> Self {
-        Self {
-            client,
-            clock,
-            random,
-            metrics: Arc::default(),
-            providers: coffer_providers::all(),
-            namespace: String::new(),
-            controller_class: "default".to_owned(),
-            concurrent: 1,
-            store_requeue_interval: store::controller::DEFAULT_REQUEUE,
-            enable_flood_gate: true,
-            enable_cluster_store_reconciler: true,
-            enable_secret_store_reconciler: true,
-            refuse_foreign_keys: false,
-            record_source_versions: true,
-            leader_election: None,
-            synced: CancellationToken::new(),
-        }
-    }
-}
-
-/// Starts work that ends when the token is cancelled.
-pub type LeaderTask = Arc<dyn Fn(CancellationToken) -> BoxFuture<'static, ()> + Send + Sync>;
-
-/// Further settings for [`crate::run_with`]. Start from [`Options::default`], which has ESO's defaults.
-#[derive(Clone)]
-#[non_exhaustive]
-pub struct Options {
     /// The network, variables and files that providers may use. `None` gives direct connections and no
     /// ambient credentials.
     pub ambient: Option<Ambient>,
@@ -148,9 +116,26 @@ pub struct Options {
     pub warn_about_trust: bool,
 }
 
-impl Default for Options {
-    fn default() -> Self {
+impl OperatorConfig {
+    /// Creates a configuration with upstream's defaults and every built-in provider and generator.
+    pub fn new(client: kube::Client, clock: Arc<dyn Clock>, random: Arc<dyn Random>) -> Self {
         Self {
+            client,
+            clock,
+            random,
+            metrics: Arc::default(),
+            providers: coffer_providers::all(),
+            namespace: String::new(),
+            controller_class: "default".to_owned(),
+            concurrent: 1,
+            store_requeue_interval: store::controller::DEFAULT_REQUEUE,
+            enable_flood_gate: true,
+            enable_cluster_store_reconciler: true,
+            enable_secret_store_reconciler: true,
+            refuse_foreign_keys: false,
+            record_source_versions: true,
+            leader_election: None,
+            synced: CancellationToken::new(),
             ambient: None,
             generators: registry::generators().into_iter().map(|entry| entry.generator).collect(),
             push_secrets: true,
@@ -180,19 +165,22 @@ impl Default for Options {
     }
 }
 
+/// Starts work that ends when the token is cancelled.
+pub type LeaderTask = Arc<dyn Fn(CancellationToken) -> BoxFuture<'static, ()> + Send + Sync>;
+
 /// Builds the [`View`] for a configuration, with empty caches. `calls` counts the calls to stores.
-pub(crate) fn view(config: &OperatorConfig, options: &Options, api: Api, calls: Arc<dyn Calls>) -> View {
+pub(crate) fn view(config: &OperatorConfig, api: Api, calls: Arc<dyn Calls>) -> View {
     // Configure the resolver, which reads values from stores and renders templates.
     let mut resolver = coffer_resolver::Config::new(api.clone(), config.clock.clone(), config.random.clone());
     resolver.providers.clone_from(&config.providers);
-    resolver.ambient = options.ambient.clone().unwrap_or(resolver.ambient);
+    resolver.ambient = config.ambient.clone().unwrap_or(resolver.ambient);
     resolver.calls = calls;
     resolver.engine =
-        resolver.engine.with_delimiters(&options.template_left_delimiter, &options.template_right_delimiter);
+        resolver.engine.with_delimiters(&config.template_left_delimiter, &config.template_right_delimiter);
     resolver.controller_class = Some(config.controller_class.clone());
     resolver.requires_ready_stores = config.enable_flood_gate;
     resolver.pod_token = true;
-    resolver.trusted_namespaces = options.trusted_namespaces.clone();
+    resolver.trusted_namespaces = config.trusted_namespaces.clone();
     let store_fields = Arc::new(StoreFields::new(api.clone(), config.clock.clone()));
     resolver.write_check = Some(store_fields.clone());
 
@@ -200,31 +188,31 @@ pub(crate) fn view(config: &OperatorConfig, options: &Options, api: Api, calls: 
     // namespaces.
     let settings = Settings {
         concurrent: config.concurrent,
-        concurrent_total: options.concurrent_total,
+        concurrent_total: config.concurrent_total,
         store_requeue_interval: config.store_requeue_interval,
         cluster_stores: config.enable_cluster_store_reconciler && config.namespace.is_empty(),
         namespace_hides_cluster_stores: config.enable_cluster_store_reconciler
             && !config.namespace.is_empty(),
         secret_stores: config.enable_secret_store_reconciler,
-        push_secrets: options.push_secrets,
-        cluster_push_secrets: options.cluster_push_secrets,
-        cluster_external_secrets: options.cluster_external_secrets,
-        generic_targets: options.generic_targets,
+        push_secrets: config.push_secrets,
+        cluster_push_secrets: config.cluster_push_secrets,
+        cluster_external_secrets: config.cluster_external_secrets,
+        generic_targets: config.generic_targets,
         refuse_foreign_keys: config.refuse_foreign_keys,
         record_source_versions: config.record_source_versions,
-        record_key_changes: options.record_key_changes,
-        ambient: options.ambient.clone(),
-        generators: options.generators.clone(),
-        rotations: options.rotations.clone(),
-        login_check_interval: options.login_check_interval,
-        login_check_hosts: options.login_check_hosts.clone(),
+        record_key_changes: config.record_key_changes,
+        ambient: config.ambient.clone(),
+        generators: config.generators.clone(),
+        rotations: config.rotations.clone(),
+        login_check_interval: config.login_check_interval,
+        login_check_hosts: config.login_check_hosts.clone(),
         // An operator for one namespace may not write events in another.
-        own_namespace: if config.namespace.is_empty() { &options.own_namespace } else { &config.namespace }
+        own_namespace: if config.namespace.is_empty() { &config.own_namespace } else { &config.namespace }
             .clone(),
-        internal_secret_labels: options.internal_secret_labels.clone(),
-        optional_copies: options.optional_copies,
-        generator_state: options.generator_state,
-        generator_gc_grace_period: options.generator_gc_grace_period,
+        internal_secret_labels: config.internal_secret_labels.clone(),
+        optional_copies: config.optional_copies,
+        generator_state: config.generator_state,
+        generator_gc_grace_period: config.generator_gc_grace_period,
     };
 
     let caches = Arc::new(Caches::default());

@@ -1,3 +1,0 @@
-//! Makes text from the cluster safe for terminals and shells.
-
-pub use coffer_inventory::text::{count, printable, quote, span};

@@ -7,54 +7,35 @@ use coffer_operator::holders::StaleCopy;
 use coffer_runtime::api::{ObjectKey, SECRETS};
 use coffer_trace::{Finding, Outlook, Part, Severity, Trace, TracedCopy, Waived, Waiver};
 
-/// A finding that keeps a rotation from revoking the earlier values.
-struct Hold<'a> {
-    finding: &'a Finding,
-    outlook: Outlook,
-    /// The acknowledgement with which a person can let the rotation continue despite this finding.
-    waiver: Option<&'a Waiver>,
-    /// The copy that it is about.
-    copy: Option<&'a TracedCopy>,
-}
-
-fn holds(trace: &Trace) -> Vec<Hold<'_>> {
-    let mut holds = Vec::new();
-    for (index, (finding, &outlook)) in trace.life.findings.iter().zip(&trace.outlooks).enumerate() {
-        if finding.holds_revocation() {
-            let waiver = trace.details.get(index).and_then(|it| it.waiver.as_ref());
-            let copy = trace.copies.iter().find(|it| it.finding == Some(index));
-            holds.push(Hold { finding, outlook, waiver, copy });
-        }
-    }
-    holds
+/// The findings that keep a rotation from revoking the earlier values.
+fn holds(trace: &Trace) -> impl DoubleEndedIterator<Item = &Finding> {
+    trace.findings.iter().filter(|it| it.holds_revocation())
 }
 
 /// The message of the finding that blocks a revocation and is least likely to end by itself, with that prospect.
 /// `may_render` says that a deployment tool may still write the new value into other objects, so that findings in those
 /// are expected to end.
 pub(crate) fn obstacle(trace: &Trace, may_render: bool) -> Option<(String, Outlook)> {
-    let mut holds = holds(trace);
-    for hold in holds.iter_mut().filter(|it| may_render && it.finding.part == Part::Elsewhere) {
-        hold.outlook = Outlook::Passing;
-    }
-    let worst = holds.iter().rev().max_by_key(|it| (it.outlook, it.finding.severity == Severity::Problem))?;
+    let outlook =
+        |it: &Finding| if may_render && it.part == Part::Elsewhere { Outlook::Passing } else { it.outlook };
+    let worst = holds(trace).rev().max_by_key(|it| (outlook(it), it.severity == Severity::Problem))?;
 
-    let message = &worst.finding.message;
-    let obstacle = match worst.waiver {
+    let message = &worst.message;
+    let obstacle = match &worst.waiver {
         Some(waiver) => format!("{message}; {}", advice(waiver, trace)),
         None => message.clone(),
     };
-    Some((printable(&obstacle), worst.outlook))
+    Some((printable(&obstacle), outlook(worst)))
 }
 
 /// The advice on how a person can make a rotation stop waiting for a holder or a failed list. A deleted Secret has no
 /// annotation for that, and its holders get no new value.
 fn advice(Waiver { name, subject, .. }: &Waiver, trace: &Trace) -> String {
-    if trace.life.secret.is_some() {
+    if trace.secret.is_some() {
         format!(
             "to go on without it, add {name} to the annotation coffer.dev/acknowledged-holders of Secret {}, or to \
              the operator's --rotation-acknowledged-holders",
-            trace.life.name
+            trace.name
         )
     } else if *subject == Waived::Holder {
         format!("edit or delete {name}")
@@ -64,16 +45,10 @@ fn advice(Waiver { name, subject, .. }: &Waiver, trace: &Trace) -> String {
 }
 
 /// The list requests of `trace` that have failed, so that a rotation could miss a holder and would wait. Each item is
-/// the name under which a person can acknowledge the gap, and the message with the cause.
-pub fn unsearched(trace: &Trace) -> impl Iterator<Item = (&str, &str)> {
-    failed_lists(trace).map(|(waiver, cause)| (waiver.name.as_str(), cause))
-}
-
-/// The list requests of `trace` that have failed, so that a rotation could miss a holder and would wait. Each item is
 /// the acknowledgement that accepts the gap, and the message with the cause.
 pub fn failed_lists(trace: &Trace) -> impl Iterator<Item = (&Waiver, &str)> {
-    trace.details.iter().zip(&trace.life.findings).filter_map(|(detail, finding)| {
-        let waiver = detail.waiver.as_ref().filter(|it| it.subject != Waived::Holder)?;
+    trace.findings.iter().filter_map(|finding| {
+        let waiver = finding.waiver.as_ref().filter(|it| it.subject != Waived::Holder)?;
         Some((waiver, finding.message.as_str()))
     })
 }
@@ -82,12 +57,12 @@ pub fn failed_lists(trace: &Trace) -> impl Iterator<Item = (&Waiver, &str)> {
 /// dated. See [`coffer_operator::holders::Inspection::stale_reads`].
 pub(crate) fn stale_reads(trace: &Trace) -> Option<Vec<RangeInclusive<i64>>> {
     let mut reads = trace.stale_reads.clone()?;
-    for Hold { finding, outlook, copy, .. } in holds(trace) {
+    for finding in holds(trace) {
         // A failed list and an unhealthy pod have another outlook.
-        let is_stale_pod = finding.part == Part::Workload && outlook == Outlook::Passing;
+        let is_stale_pod = finding.part == Part::Workload && finding.outlook == Outlook::Passing;
         if !is_stale_pod {
             // The pods of a copy can have any value that it has ever had.
-            reads.push(i64::MIN..=copy?.last_change?);
+            reads.push(i64::MIN..=finding.copy()?.last_change?);
         }
     }
     Some(reads)
@@ -96,7 +71,7 @@ pub(crate) fn stale_reads(trace: &Trace) -> Option<Vec<RangeInclusive<i64>>> {
 /// The other Secrets that hold the rotation, and that lack or have received its new value. See
 /// [`coffer_operator::holders::Inspection::stale_copies`].
 pub(crate) fn stale_copies(trace: &Trace) -> Vec<StaleCopy> {
-    let own = ObjectKey::new(&trace.life.namespace, &trace.life.name);
+    let own = ObjectKey::new(&trace.namespace, &trace.name);
     let stale = |copy: &TracedCopy| {
         let key = ObjectKey::new(copy.object.namespace.as_deref()?, &copy.object.name);
         // Any other copy only shares a value that has not changed, so its pods are not this rotation's to restart.
@@ -104,7 +79,7 @@ pub(crate) fn stale_copies(trace: &Trace) -> Vec<StaleCopy> {
         (copy.object.kind == SECRETS.kind && key != own && is_concerned)
             .then(|| StaleCopy::new(key, copy.lacks_value))
     };
-    holds(trace).iter().filter_map(|it| stale(it.copy?)).collect()
+    holds(trace).filter_map(|it| stale(it.copy()?)).collect()
 }
 
 #[cfg(test)]
@@ -115,8 +90,7 @@ mod tests {
         let mut trace = Trace::default();
         trace.stale_reads = Some(vec![5..=6]);
         for &(part, outlook) in findings {
-            trace.life.findings.push(Finding { severity: Severity::Problem, part, ..Finding::default() });
-            trace.outlooks.push(outlook);
+            trace.findings.push(Finding { severity: Severity::Problem, part, outlook, ..Finding::default() });
         }
         trace
     }

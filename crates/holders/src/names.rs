@@ -11,10 +11,10 @@ use coffer_trace::Trace;
 /// The sorted names of the workloads and copies in `trace` whose verdict `counts` accepts, and of the
 /// unacknowledged holders that cannot be checked.
 pub fn holders(trace: &Trace, counts: fn(Verdict) -> bool) -> Vec<String> {
-    let life = &trace.life;
-    let name = |object: &str, namespace: &str| qualified(object, namespace, &life.namespace);
-    let workloads = life.workloads.iter().filter(|it| counts(it.verdict)).map(|it| name(&it.name, ""));
-    let copies = life.copies.iter().filter(|it| counts(it.verdict)).map(|it| name(&it.object, &it.namespace));
+    let name = |object: &str, namespace: &str| qualified(object, namespace, &trace.namespace);
+    let workloads = trace.workloads.iter().filter(|it| counts(it.verdict)).map(|it| name(&it.name, ""));
+    let copies =
+        trace.copies.iter().filter(|it| counts(it.verdict)).map(|it| name(&it.object, &it.namespace));
     let unchecked = trace.unchecked_holders.iter().filter(|it| !it.acknowledged);
     let all = workloads.chain(copies).chain(unchecked.map(|it| name(&it.object, &it.namespace)));
     Vec::from_iter(BTreeSet::from_iter(all))

@@ -144,7 +144,7 @@ impl Search {
         let namespace = copy.namespace.as_deref()?;
         match gather::report_on(&self.tracer.client, namespace, &[names::input(copy)?], &options).await {
             Ok(traces) => {
-                traces.items.into_iter().flat_map(|it| it.life.findings).find(is_of_pods).map(|it| it.message)
+                traces.items.into_iter().flat_map(|it| it.findings).find(is_of_pods).map(|it| it.message)
             }
             Err(error) => Some(ApiError::from(error).message),
         }

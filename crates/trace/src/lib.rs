@@ -1,4 +1,4 @@
-//! Traces Secrets from their external source to their consumers, and restarts the stale consumers.
+//! Traces Secrets from their external source to their consumers.
 //!
 //! [`gather::report`] reports on named Secrets and [`listing`] on all. `coffer-inventory` reads the objects and says
 //! which value each pod has. The rest has layers, each of which uses only those before it: `output` has the types of
@@ -8,8 +8,10 @@
 //! ```
 //! use std::sync::Arc;
 //!
+//! use coffer_inventory::target;
+//! use coffer_inventory::verdict::Verdict;
 //! use coffer_runtime::clock::SystemClock;
-//! use coffer_trace::{Options, Verdict, gather, target};
+//! use coffer_trace::{Options, gather};
 //!
 //! /// Whether everything that was traced for `targets` has the current values.
 //! async fn is_current(client: &kube::Client, targets: &[target::Target]) -> Result<bool, kube::Error> {
@@ -35,22 +37,19 @@ mod search;
 pub mod wait;
 
 pub use self::course::Course;
-pub use self::evaluate::facts::{FindingDetail, FindingKind, Trace, Traces};
+pub use self::evaluate::facts::{Trace, Traces};
+pub use self::evaluate::links::Link;
 pub use self::evaluate::problem::{Problem, ProblemKind};
-pub use self::evaluate::totals::summarize;
 pub use self::evaluate::under_way::{ChangeKind, UnderWay};
-pub use self::output::links::Link;
+pub use self::output::finding::{Finding, FindingKind, Part, Severity, TracedCopy};
 pub use self::output::standing::{Outlook, Standing};
 pub use self::output::summary::Summary;
 pub use self::output::waiver::{Waived, Waiver};
-pub use self::output::{
-    AtRest, Finding, Life, Overview, Part, Row, SecretFacts, Severity, ValueCopy, Workload,
-};
+pub use self::output::{AtRest, SecretFacts, ValueCopy, Workload};
 pub use self::report::age::Age;
-pub use self::report::overview::{listing, overview};
-pub use self::report::row::{FindingSubject, ListedRotation, ListedSecret, Listing};
+pub use self::report::overview::listing;
+pub use self::report::row::{ListedRotation, ListedSecret, Listing};
 pub use self::report::{gather, monitor};
-pub use self::search::copies::TracedCopy;
 pub use self::search::copies::isolation::Isolation;
 pub use self::search::copies::locate::{Location, Locations, locate};
 pub use self::search::copies::values::{InvalidValue, Value, ValueSearch, has_same_credentials};

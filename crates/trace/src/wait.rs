@@ -7,7 +7,6 @@ use coffer_inventory::verdict::Verdict;
 use coffer_types::time::Clock;
 
 use crate::evaluate::facts::Traces;
-use crate::output::Overview;
 use crate::report::row::Listing;
 
 /// The longest regular pause between two traces of a wait. The pause grows by a second after each.
@@ -27,16 +26,10 @@ pub struct Progress {
 
 impl From<&Traces> for Progress {
     fn from(traces: &Traces) -> Self {
-        let obstacle = traces.items.iter().find_map(|trace| trace.life.obstacle());
+        let obstacle = traces.items.iter().find_map(|trace| trace.obstacle());
         let mount = traces.csi_mounts.iter().find(|mount| mount.verdict != Verdict::Current);
         let obstacle = obstacle.map(ToString::to_string).or(mount.map(ToString::to_string));
         Self { verdict: traces.verdict, obstacle: obstacle.unwrap_or_default() }
-    }
-}
-
-impl From<&Overview> for Progress {
-    fn from(overview: &Overview) -> Self {
-        Self { verdict: overview.verdict, obstacle: overview.summary.clone() }
     }
 }
 

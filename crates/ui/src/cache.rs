@@ -213,7 +213,7 @@ async fn read(reports: &dyn Reports, subject: &Subject) -> Result<Document, Unav
         Subject::Overview { namespace } => Document::Overview(Table::new(reports.listing(namespace).await?)),
         Subject::Secret { namespace, name } => {
             let trace = reports.trace(namespace, name).await?;
-            Document::Whole(json!({"links": trace.life.links(), "report": trace}))
+            Document::Whole(json!({"links": trace.links(), "report": trace}))
         }
         Subject::Rotations { namespace } => Document::Whole(reports.rotations(namespace).await?),
         Subject::Installation { namespace } => Document::Whole(reports.installation(namespace).await?),

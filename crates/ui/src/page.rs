@@ -15,14 +15,14 @@ const NAMESPACES: usize = 1000;
 
 /// The columns that can be sorted, with each row's value, or `None` for an empty cell.
 const COLUMNS: [(&str, Cell); 7] = [
-    ("name", |it| Some(Value::Name(&it.row.namespace, &it.row.name))),
-    ("findings", |it| text(it.row.findings.first()?).map(Value::Text)),
+    ("name", |it| Some(Value::Name(&it.namespace, &it.name))),
+    ("findings", |it| text(&it.findings.first()?.message).map(Value::Text)),
     ("owner", |it| text(&it.owner).map(Value::Text)),
-    ("sync", |it| text(it.row.sync).map(Value::Text)),
+    ("sync", |it| text(it.sync).map(Value::Text)),
     ("rotation", |it| {
         it.rotation.as_ref().map(|it| Value::Rotation(!it.stuck, it.stage as u8, &it.delivered))
     }),
-    ("pods", |it| (0 < it.row.pods).then_some(Value::Number(it.row.pods))),
+    ("pods", |it| (0 < it.pods).then_some(Value::Number(it.pods))),
     ("age", |it| it.age.as_ref().map(|age| Value::Age(Reverse(age.since.as_str())))),
 ];
 
@@ -78,9 +78,9 @@ impl Order {
 impl Table {
     pub(crate) fn new(mut listing: Listing) -> Self {
         // The sort is stable, so equal rows stay in the order of their names.
-        listing.secrets.sort_by_key(|listed @ ListedSecret { row, .. }| {
+        listing.secrets.sort_by_key(|listed @ row @ ListedSecret { .. }| {
             let has_warning = !row.findings.is_empty() && 0 < row.pods + row.references;
-            Reverse((listed.standing(), row.stale_pods, has_warning))
+            Reverse((listed.standing, row.stale_pods, has_warning))
         });
         Self(listing)
     }
@@ -92,12 +92,12 @@ impl Table {
         let mut rows: Vec<&ListedSecret> = secrets.iter().filter(|it| matches(it, &search)).collect();
 
         // The counts and the changes under way follow the search, but not the filter by verdict.
-        let count = |wanted| rows.iter().filter(|it| it.standing() == wanted).count();
+        let count = |wanted| rows.iter().filter(|it| it.standing == wanted).count();
         let counts = BTreeMap::from_iter(Standing::ALL.iter().map(|it| (it.name(), count(*it))));
         let changing =
             Vec::from_iter(rows.iter().copied().filter(|it| !it.under_way.is_empty()).take(CHANGES));
 
-        rows.retain(|it| selection.verdict.is_none_or(|wanted| it.standing() == wanted));
+        rows.retain(|it| selection.verdict.is_none_or(|wanted| it.standing == wanted));
         if let Some(order) = &selection.order {
             order.sort(&mut rows);
         }
@@ -106,7 +106,7 @@ impl Table {
         let columns = COLUMNS.iter().filter(|(_, cell)| rows.iter().any(|it| cell(it).is_some()));
         let pages = rows.len().div_ceil(ROWS).max(1);
         let page = selection.page.clamp(1, pages);
-        let namespaces: BTreeSet<&str> = secrets.iter().map(|it| it.row.namespace.as_str()).collect();
+        let namespaces: BTreeSet<&str> = secrets.iter().map(|it| it.namespace.as_str()).collect();
 
         json!({
             "verdict": verdict,
@@ -131,7 +131,7 @@ fn text(cell: &str) -> Option<&str> {
     (!cell.is_empty()).then_some(cell)
 }
 
-fn matches(ListedSecret { row, owner, problems, .. }: &ListedSecret, search: &str) -> bool {
+fn matches(row @ ListedSecret { owner, problems, .. }: &ListedSecret, search: &str) -> bool {
     search.is_empty() || {
         let mut text = format!("{}/{} {owner} {}", row.namespace, row.name, row.findings.join(" "));
         text.extend(problems.iter().flat_map(|it| [" ", it.kind.label(), " ", it.object.as_str()]));

@@ -3,29 +3,17 @@
 use async_trait::async_trait;
 use coffer_inventory::verdict::Verdict;
 use coffer_keys::Health;
-use coffer_trace::{Life, Listing, Overview, Trace};
+use coffer_trace::{Listing, Trace};
 use serde::Serialize;
 
 /// Runs the read-only commands whose reports the console displays.
 #[async_trait]
 pub trait Reports: Send + Sync {
     /// The report of `coffer trace --all` for `namespace`, or of `coffer trace -A` if that is empty.
-    async fn overview(&self, namespace: &str) -> Result<Overview, Unavailable>;
+    async fn listing(&self, namespace: &str) -> Result<Listing, Unavailable>;
 
     /// The report of `coffer trace secret/NAME`.
-    async fn secret(&self, namespace: &str, name: &str) -> Result<Life, Unavailable>;
-
-    /// The report of `coffer trace --all` with the ages, owners and pods' health that [`Self::overview`] lacks. The
-    /// console calls only this one.
-    async fn listing(&self, namespace: &str) -> Result<Listing, Unavailable> {
-        Ok(self.overview(namespace).await?.into())
-    }
-
-    /// The report of `coffer trace secret/NAME` with the facts that [`Self::secret`] lacks. The console calls only this
-    /// one.
-    async fn trace(&self, namespace: &str, name: &str) -> Result<Trace, Unavailable> {
-        Ok(self.secret(namespace, name).await?.into())
-    }
+    async fn trace(&self, namespace: &str, name: &str) -> Result<Trace, Unavailable>;
 
     /// The JSON output of `coffer rotate --status -A`, for one namespace unless that is empty.
     async fn rotations(&self, _namespace: &str) -> Result<serde_json::Value, Unavailable> {

@@ -11,7 +11,7 @@ use coffer_inventory::recent::RecentReads;
 use coffer_inventory::text::quote;
 use coffer_runtime::random::SystemRandom;
 use coffer_store::key::DEFAULT_PREFIX;
-use coffer_trace::{Life, Listing, Options, Overview, Trace, gather};
+use coffer_trace::{Listing, Options, Trace, gather};
 use coffer_types::random::Random;
 use coffer_ui::{Assessment, Cause, Console, Reports, Session, Settings, Site, Unavailable};
 use serde_json::json;
@@ -166,14 +166,6 @@ impl Commands {
 
 #[async_trait]
 impl Reports for Commands {
-    async fn overview(&self, namespace: &str) -> Result<Overview, Unavailable> {
-        Ok(self.listing(namespace).await?.into())
-    }
-
-    async fn secret(&self, namespace: &str, name: &str) -> Result<Life, Unavailable> {
-        Ok(self.trace(namespace, name).await?.life)
-    }
-
     async fn listing(&self, namespace: &str) -> Result<Listing, Unavailable> {
         let listing = coffer_trace::listing(&self.server.client, namespace, &self.options).await;
         Ok(listing.map_err(|error| trace::failed(&self.server, &error))?)

@@ -2,6 +2,7 @@
 
 use serde::Serialize;
 
+use crate::pod::uses::UseKind;
 use crate::verdict::{Evidence, State, Verdict};
 
 /// One use of a Secret or ConfigMap by a pod, and whether it has the current value, as reports show it.
@@ -13,7 +14,7 @@ pub struct Consumer {
     /// The pod's node.
     pub node: String,
     /// `file`, `subPath`, `environment`, `pull credential` or `volume credential`.
-    pub kind: String,
+    pub kind: UseKind,
     /// The volume, the container, or both for a subPath.
     pub place: String,
     /// Where the files are.

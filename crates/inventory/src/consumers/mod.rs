@@ -276,7 +276,7 @@ impl<'a, 's> Evaluator<'a, 's> {
         let consumer = Consumer {
             pod: pod.name.clone(),
             node: pod.node.clone(),
-            kind: usage.kind.name().to_owned(),
+            kind: usage.kind,
             place: usage.place(),
             path: reported.map(|it| it.path.clone()).unwrap_or_default(),
             resource_version: reported.map(|it| it.resource_version.clone()).unwrap_or_default(),

@@ -5,6 +5,7 @@ use std::path::Path;
 
 use coffer_model::ObjectRef;
 use coffer_runtime::api::Resource;
+use serde::{Serialize, Serializer};
 use serde_json::Value as Json;
 
 use super::Run;
@@ -26,6 +27,12 @@ pub enum UseKind {
     PullCredential,
     /// A storage driver's credential.
     VolumeCredential,
+}
+
+impl Serialize for UseKind {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(self.name())
+    }
 }
 
 impl UseKind {

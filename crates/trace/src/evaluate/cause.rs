@@ -1,7 +1,4 @@
 //! The causes of findings, and their sentences. No verdict or hold depends on a sentence.
-//!
-//! Only `From<Life> for Trace` and `Life::links` read a few of them, through the constants from which they are
-//! rendered.
 
 use std::fmt;
 
@@ -15,7 +12,8 @@ use coffer_model::ObjectRef;
 use coffer_runtime::api::PODS;
 
 use super::under_way::UnderWay;
-use crate::output::summary::{DEPARTED, OLD_VALUE_NOT_FOUND};
+use crate::output::finding::{Finding, FindingKind};
+use crate::output::summary::OLD_VALUE_NOT_FOUND;
 use crate::search::copies::OtherCopy;
 use crate::search::holders::unchecked::{ListGap, UncheckedHolder};
 use crate::search::losses::Loss;
@@ -34,7 +32,7 @@ pub(super) enum Cause<'a> {
     OriginUnknown(&'a str),
     Object(&'a Subject, ObjectCause),
     /// A credential or a certificate has expired, or is about to. Listings share these sentences.
-    Expiry(String),
+    Expiry(Finding),
     Loss {
         key: &'a str,
         loss: Loss,
@@ -179,6 +177,19 @@ pub(super) enum Replacement<'a> {
     Unknown,
 }
 
+impl Cause<'_> {
+    pub(super) fn kind(&self) -> FindingKind {
+        match self {
+            Self::StuckChange(_) => FindingKind::StuckChange,
+            Self::StaleUse(..) => FindingKind::OldValue,
+            Self::Expiry(finding) => finding.kind.clone(),
+            Self::Object(_, ObjectCause::Departed) => FindingKind::Departed,
+            Self::Copy(copy) => FindingKind::Copy(copy.traced()),
+            _ => FindingKind::Other,
+        }
+    }
+}
+
 impl fmt::Display for Cause<'_> {
     /// Writes the message of the finding, a problem or doubt in the report on a Secret, without the command that fixes
     /// it. Most causes bring their own text.
@@ -193,7 +204,7 @@ impl fmt::Display for Cause<'_> {
                 write!(out, "{description}; use --skip-source to check only this copy")
             }
             Self::Object(subject, cause) => cause.describe(subject, out),
-            Self::Expiry(description) => out.write_str(description),
+            Self::Expiry(finding) => out.write_str(&finding.message),
             // The last change of the key has lost all or part of its value.
             Self::Loss { key, loss } => out.write_str(&loss.describe(key)),
             Self::AtRest(cause) => cause.describe(out),
@@ -325,7 +336,7 @@ impl ObjectCause {
                  coffer audit --etcd-servers URL --config FILE names a key to restore"
             }
             Self::AbsentAndOptional => "does not exist, and every use of it is optional",
-            Self::Departed => DEPARTED,
+            Self::Departed => "is gone, and nothing uses it any more",
             Self::AbsentAndUnused => "does not exist; use -n to select another namespace",
             Self::Absent => "does not exist",
             Self::Deleting => "is being deleted",

@@ -1,6 +1,4 @@
 //! The typed evidence about one Secret, and the one place where it becomes a report. Pure.
-//!
-//! The report types describe objects and kinds as strings. Decisions use the types here instead.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -12,7 +10,7 @@ use coffer_inventory::input::{Input, InputKind};
 use coffer_inventory::list::Search;
 use coffer_inventory::pod::Pod;
 use coffer_inventory::pod::uses::UseKind;
-use coffer_inventory::references::{Referrer, Usage};
+use coffer_inventory::references::{Reference, Referrer, Usage};
 use coffer_inventory::secret::{Owner, Subject, Timeline};
 use coffer_inventory::verdict::Verdict;
 use coffer_model::ObjectRef;
@@ -23,12 +21,13 @@ use serde::Serialize;
 
 use super::under_way::{self, UnderWay};
 use crate::csi::Mount;
+use crate::output::finding::{self, Finding, Severity};
 use crate::output::standing::{Outlook, Standing};
 use crate::output::summary::{OLD_VALUE_NOT_FOUND, Summary};
 use crate::output::waiver::Waiver;
-use crate::output::{AtRest, Finding, Life, SecretFacts, Severity, Workload};
+use crate::output::{AtRest, SecretFacts, ValueCopy, Workload};
+use crate::search::copies::OtherCopy;
 use crate::search::copies::values::ValueSearch;
-use crate::search::copies::{OtherCopy, TracedCopy};
 use crate::search::holders::Match;
 use crate::search::holders::unchecked::{Acknowledged, UncheckedHolder};
 use crate::search::losses::Loss;
@@ -106,74 +105,65 @@ impl Facts<'_> {
 #[derive(Default)]
 pub(crate) struct Conclusion {
     pub(crate) standing: Standing,
-    pub(crate) finding_standings: Vec<Standing>,
     pub(crate) findings: Vec<Finding>,
-    pub(crate) details: Vec<FindingDetail>,
-    pub(crate) outlooks: Vec<Outlook>,
-    pub(crate) copies: Vec<TracedCopy>,
     pub(crate) not_checked: Vec<String>,
     pub(crate) has_unread_source: bool,
     pub(crate) verdict: Verdict,
     pub(crate) result: String,
 }
 
-/// Typed facts about a [`Finding`], so that a caller need not parse its message.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
-pub struct FindingDetail {
-    /// What the finding is about.
-    pub kind: FindingKind,
-    /// What a person can give to `--acknowledge` so that the finding no longer blocks `--wait`, if anything.
-    #[serde(skip)]
-    pub waiver: Option<Waiver>,
-}
-
-/// The kinds of finding that reports display specially.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub enum FindingKind {
-    /// The finding repeats an item of [`Trace::under_way`] that needs a person.
-    StuckChange,
-    /// A pod holds an older value, or may.
-    OldValue,
-    /// Any other finding.
-    #[default]
-    Other,
-}
-
-/// The report on one Secret or ConfigMap: a [`Life`], and the typed facts for which that has no field.
+/// The report on one Secret or ConfigMap, from its source to its consumers. It contains no value, and no digest of one.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "camelCase")]
 pub struct Trace {
     /// The kind of the traced object.
     pub kind: InputKind,
-    /// The part of the report that the JSON output documents.
-    #[serde(flatten)]
-    pub life: Life,
+    /// The Secret's namespace.
+    pub namespace: String,
+    /// The Secret's name.
+    pub name: String,
+    /// The Secret's metadata, or `None` if it does not exist.
+    pub secret: Option<SecretFacts>,
+    /// The ExternalSecret that writes it, if one was found.
+    pub source: Option<Source>,
+    /// Further ExternalSecrets that write it.
+    pub other_sources: Vec<Source>,
+    /// `KIND/NAME` of the object that manages it, or "".
+    pub owner: String,
+    /// Encryption of the stored copy.
+    pub at_rest: AtRest,
+    /// Each use by a pod.
+    pub consumers: Vec<Consumer>,
+    /// Everything that needs attention, from source to consumer.
+    #[serde(flatten, serialize_with = "finding::serialize_for_report")]
+    pub findings: Vec<Finding>,
+    /// The parts that were not checked.
+    pub not_checked: Vec<String>,
+    /// The consuming pods, by controller.
+    pub workloads: Vec<Workload>,
+    /// The objects other than pods that refer to the Secret.
+    pub references: Vec<Reference>,
+    /// Other locations of the Secret's values.
+    pub copies: Vec<ValueCopy>,
+    /// The list requests that the report is based on, each with whether it succeeded.
+    pub searched: Vec<Search>,
+    /// Stale if a finding is a problem, otherwise unknown if one is undetermined.
+    pub verdict: Verdict,
+    /// The result in one line.
+    pub summary: String,
     /// Whether a person has to act.
     pub standing: Standing,
-    /// How urgent each item of `life.findings` is. A mere warning has `Current`.
-    #[serde(rename = "findingStandings")]
-    pub finding_standings: Vec<Standing>,
-    /// For each item of `life.findings`, whether it will end without a person.
-    #[serde(skip)]
-    pub outlooks: Vec<Outlook>,
-    /// The typed facts about each item of `life.findings`.
-    #[serde(rename = "findingDetails")]
-    pub details: Vec<FindingDetail>,
-    /// The start of `life.summary`, without the parts that were not checked.
+    /// The start of `summary`, without the parts that were not checked.
     pub result: String,
     /// The unfinished rotations and restarts that concern the traced object.
-    #[serde(rename = "underWay")]
     pub under_way: Vec<UnderWay>,
     /// When each unfinished pod that uses the Secret started, ordered by the pod's name.
     pub starts: Vec<PodStart>,
-    /// The conditions of `life.owner`, if that is a custom resource other than an ExternalSecret.
-    #[serde(rename = "ownerConditions")]
+    /// The conditions of `owner`, if that is a custom resource other than an ExternalSecret.
     pub owner_conditions: Vec<OwnerCondition>,
     /// The objects that may hold the value, and that trace cannot evaluate.
-    #[serde(rename = "uncheckedHolders")]
     pub unchecked_holders: Vec<UncheckedHolder>,
     /// When the Secret's first credential expires unless it is renewed, in RFC 3339, or "".
-    #[serde(rename = "credentialExpires")]
     pub credential_expires: String,
     /// The latest rotation of each ExternalSecret that keeps a rotation record in a companion Secret.
     pub rotations: Vec<Rotation>,
@@ -189,24 +179,18 @@ pub struct Trace {
     /// of them are stale variables, because a file can have been read at any time.
     #[serde(skip)]
     pub stale_reads: Option<Vec<RangeInclusive<i64>>>,
-    /// For each item of `life.copies`, the facts about that copy in a form that needs no parsing.
-    #[serde(skip)]
-    pub copies: Vec<TracedCopy>,
     /// Whether a deployment tool such as Flux writes the Secret's values into other objects. Only a trace for a
     /// rotation sets it.
     #[serde(skip)]
     pub is_rendered: bool,
-    /// The kind of each item of `life.consumers`.
     #[serde(skip)]
-    kinds: Vec<UseKind>,
-    #[serde(skip)]
-    verify: bool,
+    pub(crate) verify: bool,
     /// Whether the Secret has a source whose value was not compared with it.
     #[serde(skip)]
     pub(crate) has_unread_source: bool,
     /// Whether an old value from `--old-value-file` has been found nowhere, which may mean that the file is wrong.
     #[serde(skip)]
-    pub(super) has_unfound_value: bool,
+    pub(crate) has_unfound_value: bool,
 }
 
 impl Trace {
@@ -217,38 +201,20 @@ impl Trace {
         facts: Facts<'_>,
         conclusion: Conclusion,
     ) -> Self {
-        let Conclusion {
-            findings,
-            finding_standings,
-            outlooks,
-            details,
-            copies,
-            not_checked,
-            has_unread_source,
-            verdict,
-            standing,
-            result,
-        } = conclusion;
+        let Conclusion { findings, not_checked, has_unread_source, verdict, standing, result } = conclusion;
 
         // Derive what has to borrow the facts, before they are moved into the report.
         let summary = Summary::new(&result, &not_checked).to_string();
         let restarts = Vec::from_iter(facts.decisions.iter().map(|it| facts.restart_of(it.workload)));
-        let lines = |severity: Severity| {
-            findings.iter().filter(|it| it.severity == severity).map(ToString::to_string).collect()
-        };
-        // `holders` are the uses by pods, and `kinds` says of each whether it is a variable, a volume and so on.
-        let kinds = facts.holders.iter().map(|holder| holder.kind).collect();
         let starts = starts::of(&facts.holders);
         let stale_reads = starts::stale_reads(&facts.holders);
         // Whether pods have tried the latest value.
         let Adoption { is_in_use, is_untried } = Adoption::of(&facts, timeline.as_ref());
 
         let mut sources = facts.sources.into_iter().map(|(_, source)| source);
-        // `Life` is the part of the report that is documented and printed. `sources` are the ExternalSecrets that write
-        // the Secret, `vacancies` the workloads that lack pods with it, and `searched` the list requests that were
-        // sent.
-        #[expect(deprecated, reason = "released fields stay filled")]
-        let life = Life {
+        let owner_conditions = facts.owner_status.map(|status| status.conditions).unwrap_or_default();
+        let lifetimes = secret.as_ref().map(|secret| &secret.lifetimes);
+        Self {
             namespace: key.namespace.clone(),
             name: key.name.clone(),
             secret: facts.secret,
@@ -257,9 +223,6 @@ impl Trace {
             owner: facts.owner.map(|owner| owner.object.to_string()).unwrap_or_default(),
             at_rest: facts.at_rest,
             consumers: facts.holders.into_iter().map(|holder| holder.consumer).collect(),
-            broken: lines(Severity::Problem),
-            undetermined: lines(Severity::Undetermined),
-            warnings: lines(Severity::Warning),
             findings,
             not_checked,
             workloads: workloads(facts.decisions, restarts, &facts.vacancies),
@@ -273,23 +236,12 @@ impl Trace {
             searched: [facts.searched, facts.searched_widely].concat(),
             verdict,
             summary,
-        };
-
-        // Add the facts for which `Life` has no field. A standing says how urgently a person is needed, an outlook
-        // whether a finding will end by itself, and `under_way` has the unfinished rotations and restarts.
-        let owner_conditions = facts.owner_status.map(|status| status.conditions).unwrap_or_default();
-        let lifetimes = secret.as_ref().map(|secret| &secret.lifetimes);
-        Self {
             kind: *kind,
             standing,
-            finding_standings,
-            outlooks,
-            details,
             result,
             has_unread_source,
             under_way: facts.under_way,
             stale_reads,
-            copies,
             is_rendered: facts.is_rendered,
             is_untried,
             is_in_use,
@@ -298,11 +250,9 @@ impl Trace {
                 .map(coffer_inventory::text::time)
                 .unwrap_or_default(),
             rotations: lifetimes.iter().flat_map(|it| &it.companions).map(|it| it.rotation.clone()).collect(),
-            life,
             starts,
             owner_conditions,
             unchecked_holders: facts.unchecked,
-            kinds,
             verify: facts.verify,
             has_unfound_value: facts.has_unfound_value,
         }
@@ -311,31 +261,29 @@ impl Trace {
     /// Hides the names of keys that contain a searched value, in every field that can quote one.
     pub(crate) fn concealed(mut self, search: Option<&ValueSearch>) -> Self {
         let Some(search) = search else { return self };
-        let life = &mut self.life;
 
-        #[expect(deprecated, reason = "released fields stay filled")]
-        let lists = [&mut life.broken, &mut life.undetermined, &mut life.warnings, &mut life.not_checked];
         let mut texts =
-            Vec::from_iter(lists.into_iter().flatten().chain([&mut life.summary, &mut self.result]));
-        texts.extend(life.findings.iter_mut().flat_map(|it| [&mut it.message, &mut it.fix]));
-        texts.extend(life.references.iter_mut().flat_map(|it| [&mut it.usage, &mut it.missing]));
-        texts.extend(self.details.iter_mut().filter_map(|it| Some(&mut it.waiver.as_mut()?.name)));
+            Vec::from_iter(self.not_checked.iter_mut().chain([&mut self.summary, &mut self.result]));
+        for Finding { message, fix, waiver, .. } in &mut self.findings {
+            texts.extend([message, fix].into_iter().chain(waiver.as_mut().map(|it| &mut it.name)));
+        }
+        texts.extend(self.references.iter_mut().flat_map(|it| [&mut it.usage, &mut it.missing]));
         texts.extend(self.under_way.iter_mut().flat_map(|it| [&mut it.message, &mut it.obstacle]));
         texts.extend(self.unchecked_holders.iter_mut().map(|it| &mut it.usage));
-        for copy in &mut life.copies {
+        for copy in &mut self.copies {
             texts.extend(copy.keys.iter_mut().chain([&mut copy.message, &mut copy.fix]));
         }
-        for Consumer { keys, message, place, path, .. } in &mut life.consumers {
+        for Consumer { keys, message, place, path, .. } in &mut self.consumers {
             texts.extend(keys.iter_mut().chain([message, place, path]));
         }
-        for source in life.source.iter_mut().chain(&mut life.other_sources) {
+        for source in self.source.iter_mut().chain(&mut self.other_sources) {
             texts.extend(&mut source.differing_keys);
             texts.extend([&mut source.message, &mut source.evidence, &mut source.not_asked]);
             texts.extend(source.entries.iter_mut().flat_map(|it| [&mut it.key, &mut it.remote]));
         }
         search.conceal(texts);
 
-        if let Some(SecretFacts { keys, changed, .. }) = &mut life.secret {
+        if let Some(SecretFacts { keys, changed, .. }) = &mut self.secret {
             let mut times = Vec::from_iter(std::mem::take(changed));
             search.conceal(keys.iter_mut().chain(times.iter_mut().map(|(key, _)| key)));
             changed.extend(times);
@@ -343,15 +291,29 @@ impl Trace {
         self
     }
 
+    /// Every ExternalSecret that writes the Secret.
+    pub fn sources(&self) -> impl Iterator<Item = &Source> {
+        self.source.iter().chain(&self.other_sources)
+    }
+
+    /// The findings of one severity, from source to consumer.
+    pub fn findings_of(&self, severity: Severity) -> impl Iterator<Item = &Finding> {
+        self.findings.iter().filter(move |finding| finding.severity == severity)
+    }
+
+    /// The first problem, or else the first undetermined check.
+    pub(crate) fn obstacle(&self) -> Option<&Finding> {
+        self.findings_of(Severity::Problem).chain(self.findings_of(Severity::Undetermined)).next()
+    }
+
     /// Returns the kind and name of the traced object.
     pub fn input(&self) -> Input {
-        Input::new(self.kind, &self.life.name)
+        Input::new(self.kind, &self.name)
     }
 
     /// Returns the consumers whose use of the Secret has this `kind`, such as a variable or a file.
     pub fn consumers_of(&self, kind: UseKind) -> impl Iterator<Item = &Consumer> {
-        let consumers = self.life.consumers.iter().zip(&self.kinds);
-        consumers.filter(move |(_, found)| **found == kind).map(|(consumer, _)| consumer)
+        self.consumers.iter().filter(move |consumer| consumer.kind == kind)
     }
 
     /// Whether `--verify`, which reads the values in containers, could settle a doubt: a consumer is unknown or
@@ -359,7 +321,7 @@ impl Trace {
     pub fn needs_verification(&self) -> bool {
         let is_open = |it: &Consumer| !it.certain && it.verdict != Verdict::Current && !it.is_unhealthy();
         let is_changing = self.under_way.iter().any(UnderWay::is_unfinished);
-        !self.verify && !is_changing && self.life.consumers.iter().any(is_open)
+        !self.verify && !is_changing && self.consumers.iter().any(is_open)
     }
 }
 
@@ -394,33 +356,6 @@ impl Adoption {
             matches!(referrer.usage, Usage::PodTemplate(..)) && is_idle(referrer.object)
         };
         Self { is_in_use, is_untried: !is_in_use && facts.referrers.iter().any(is_idle_template) }
-    }
-}
-
-/// Wraps a report that has only the documented fields. The fields that cannot be derived from those stay empty.
-impl From<Life> for Trace {
-    fn from(life: Life) -> Self {
-        use UseKind::{File, PullCredential, SubPath, VolumeCredential};
-        let kind = |it: &Consumer| {
-            [File, SubPath, PullCredential, VolumeCredential].into_iter().find(|kind| kind.name() == it.kind)
-        };
-        let kinds = life.consumers.iter().map(|it| kind(it).unwrap_or(UseKind::Environment)).collect();
-        let finding_standings = life.findings.iter().map(|it| it.severity.into()).collect();
-
-        // A `Life` has only the sentences.
-        let waivers = life.findings.iter().map(|it| Waiver::from_flag(&it.fix));
-        let details = waivers.map(|waiver| FindingDetail { waiver, ..FindingDetail::default() }).collect();
-        let has_unfound_value = life.findings.iter().any(|it| it.message.starts_with(OLD_VALUE_NOT_FOUND));
-        Self {
-            standing: Standing::of(life.verdict, true),
-            finding_standings,
-            details,
-            result: life.summary.trim_end_matches('.').to_owned(),
-            has_unfound_value,
-            life,
-            kinds,
-            ..Self::default()
-        }
     }
 }
 
@@ -463,7 +398,7 @@ pub struct Traces {
 
 impl Traces {
     pub(crate) fn new(items: Vec<Trace>) -> Self {
-        let verdict = items.iter().map(|it| it.life.verdict).max().unwrap_or(Verdict::Current);
+        let verdict = items.iter().map(|it| it.verdict).max().unwrap_or(Verdict::Current);
         Self { verdict, items, csi_mounts: Vec::new() }
     }
 
@@ -484,7 +419,7 @@ mod tests {
         for verify in [false, true] {
             let conclusion = Conclusion::default();
             let mut trace = Trace::new(&absent_secret(), Facts { verify, ..Facts::default() }, conclusion);
-            trace.life.consumers.push(Consumer {
+            trace.consumers.push(Consumer {
                 verdict: Verdict::Unknown,
                 certain: false,
                 ..Consumer::default()

@@ -2,9 +2,9 @@
 
 use coffer_inventory::{kinds, text};
 use coffer_model::ObjectRef;
+use coffer_runtime::api::ObjectKey;
 use serde::Serialize;
 
-use crate::output::Row;
 use crate::output::standing::Standing;
 use crate::search::options::Options;
 
@@ -106,8 +106,8 @@ impl Problem {
 
     /// Sets `fix` to the command that fixes or examines the problem. A restart is advised only with `may_restart`,
     /// since it could otherwise spread a bad value or disturb another restart.
-    pub(crate) fn advise(&mut self, row: &Row, may_restart: bool, options: &Options) {
-        let secret = format!("secret/{}", row.name);
+    pub(crate) fn advise(&mut self, key: &ObjectKey, may_restart: bool, options: &Options) {
+        let secret = format!("secret/{}", key.name);
         let (kind, name) = self.subject.as_ref().map_or(("", ""), |it| (&*it.kind, &*it.name));
         let is_restartable = kinds::CONTROLLERS.iter().any(|it| kinds::owner_kind(it) == kind);
 
@@ -119,7 +119,7 @@ impl Problem {
             arguments.push("--verify");
         }
 
-        let command = |program, arguments: &[&str]| options.command(program, &row.namespace, arguments);
+        let command = |program, arguments: &[&str]| options.command(program, &key.namespace, arguments);
         self.fix = match self.kind {
             ProblemKind::RotationStuck => command("coffer rotate", &[&format!("es/{name}"), "--status"]),
             ProblemKind::RestartHalted | ProblemKind::RestartBlocked => {

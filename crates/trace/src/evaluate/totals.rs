@@ -5,7 +5,6 @@ use coffer_inventory::text::count;
 
 use super::facts::{Trace, Traces};
 use crate::csi::Mount;
-use crate::output::Life;
 use crate::output::standing::Standing;
 use crate::output::summary::{self, Summary};
 
@@ -28,15 +27,9 @@ impl Traces {
     }
 }
 
-/// The result of several reports in one line.
-pub fn summarize(lives: &[Life]) -> String {
-    let traces = Vec::from_iter(lives.iter().cloned().map(Trace::from));
-    summarize_all(&count(lives.len(), "Secret"), &traces, &[]).to_string()
-}
-
 fn summarize_all(objects: &str, traces: &[Trace], mounts: &[Mount]) -> Summary {
     let mut not_checked = Vec::new();
-    for part in traces.iter().flat_map(|it| &it.life.not_checked) {
+    for part in traces.iter().flat_map(|it| &it.not_checked) {
         if !not_checked.contains(part) {
             not_checked.push(part.clone());
         }

@@ -6,7 +6,7 @@
 use coffer_inventory::verdict::Verdict;
 use serde::Serialize;
 
-use super::Severity;
+use super::finding::Severity;
 
 /// How urgently an object needs a person, from least to most. Unlike a [`Verdict`], it distinguishes proven from
 /// presumed staleness, and shows that a change is still being delivered.
@@ -27,11 +27,12 @@ pub enum Standing {
 }
 
 /// Whether a finding will end without a person, from most to least likely.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Outlook {
     /// A restart, a refresh or the kubelet will end the finding, even if that takes long.
     Passing,
     /// The finding ends soon or not at all, like a failed request.
+    #[default]
     Open,
     /// The finding lasts until a person acts.
     NeedsPerson,

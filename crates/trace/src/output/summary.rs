@@ -10,11 +10,6 @@ use super::standing::Standing;
 /// not affect the verdict.
 pub(crate) const OLD_VALUE_NOT_FOUND: &str = "the given old value was found nowhere";
 pub(crate) const CHECK_FILE: &str = "Check that the file has exactly that value and nothing else";
-/// The start of the finding on an expired certificate, by which a diagram distinguishes it from an expired credential.
-pub(crate) const CERTIFICATE_EXPIRED: &str = "the certificate expired";
-/// The end of the finding on a Secret that was deleted after its last user had moved to another one. By this, a diagram
-/// distinguishes it from an absent Secret whose uses are optional.
-pub(crate) const DEPARTED: &str = "is gone, and nothing uses it any more";
 /// What every search for a value from `--old-value-file` lists as not checked, because no list of references or
 /// encodings is complete.
 pub(crate) const UNRECOGNIZED: &str = "unrecognized references and encodings";

@@ -43,11 +43,4 @@ impl Waiver {
     pub(crate) fn flag(&self) -> String {
         format!("{FLAG} {}", self.name)
     }
-
-    /// Parses the result of [`Self::flag`], for a report that has only its strings.
-    pub(crate) fn from_flag(flag: &str) -> Option<Self> {
-        let name = flag.strip_prefix(FLAG)?.strip_prefix(' ')?;
-        let list = name.trim_matches('\'').strip_prefix(LIST).and_then(|it| it.strip_prefix('/'));
-        Some(list.map_or_else(|| Self { name: name.to_owned(), subject: Waived::Holder }, Self::of_list))
-    }
 }

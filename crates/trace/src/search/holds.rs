@@ -20,7 +20,7 @@ use super::copies::OtherCopy;
 use super::holders::Holds;
 use super::holders::unchecked::Acknowledged;
 use super::mode::Mode;
-use crate::output::{Finding, Part, Severity};
+use crate::output::finding::{Finding, Part, Severity};
 
 impl Finding {
     /// Whether the operator keeps an earlier credential valid because of this finding.

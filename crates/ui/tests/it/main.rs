@@ -11,7 +11,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use coffer_runtime::random::SystemRandom;
 use coffer_sim::clock::SimClock;
-use coffer_trace::{Life, ListedSecret, Listing, Overview};
+use coffer_trace::{ListedSecret, Listing, Trace};
 use coffer_types::time::Timestamp;
 use coffer_ui::{Assessment, Cause, Console, Reports, Session, Settings, Site, Unavailable};
 use parking_lot::Mutex;
@@ -47,18 +47,16 @@ impl Cluster {
 
 #[async_trait]
 impl Reports for Cluster {
-    async fn overview(&self, namespace: &str) -> Result<Overview, Unavailable> {
-        Ok(self.listing(namespace).await?.into())
-    }
-
     async fn listing(&self, _: &str) -> Result<Listing, Unavailable> {
         let mut listing = Listing::default();
         listing.secrets.clone_from(&self.rows);
         self.read(listing).await
     }
 
-    async fn secret(&self, _: &str, name: &str) -> Result<Life, Unavailable> {
-        self.read(Life { name: name.to_owned(), ..Life::default() }).await
+    async fn trace(&self, _: &str, name: &str) -> Result<Trace, Unavailable> {
+        let mut trace = Trace::default();
+        trace.name = name.to_owned();
+        self.read(trace).await
     }
 
     async fn keys(&self, _: Site) -> Result<Assessment, Unavailable> {

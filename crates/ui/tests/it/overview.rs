@@ -3,7 +3,7 @@
 use coffer_inventory::consumers::Consumer;
 use coffer_inventory::pod::uses::UseKind;
 use coffer_inventory::verdict::Verdict;
-use coffer_trace::{Problem, Row};
+use coffer_trace::{Finding, FindingKind, Problem, Standing};
 use serde_json::json;
 
 use super::*;
@@ -19,9 +19,20 @@ fn row(number: usize) -> ListedSecret {
     let name = format!("app-{number:04}");
     let pods = number % 12;
 
-    let mut listed = ListedSecret::default();
-    listed.row =
-        Row { namespace, name, verdict, findings, exists: true, certain: true, pods, ..Row::default() };
+    let findings =
+        findings.into_iter().map(|it| Finding::new(verdict.into(), FindingKind::Other, it)).collect();
+    let standing = Standing::of(verdict, true);
+    let mut listed = ListedSecret {
+        namespace,
+        name,
+        verdict,
+        standing,
+        findings,
+        exists: true,
+        certain: true,
+        pods,
+        ..ListedSecret::default()
+    };
     listed.age.get_or_insert_default().since =
         format!("2026-01-01T{:02}:{:02}:{:02}Z", number / 3600, number / 60 % 60, number % 60);
     if [7_000, 8_000, 9_000].contains(&number) {
@@ -91,33 +102,4 @@ async fn a_column_is_offered_if_a_matching_row_on_any_page_fills_it() {
             "{query}"
         );
     }
-}
-
-#[tokio::test]
-async fn reports_with_only_the_required_methods_provide_listings_and_traces() {
-    struct Plain;
-
-    #[async_trait]
-    impl Reports for Plain {
-        async fn overview(&self, _: &str) -> Result<Overview, Unavailable> {
-            Ok(Overview { secrets: vec![row(5).row], ..Overview::default() })
-        }
-
-        async fn secret(&self, _: &str, _: &str) -> Result<Life, Unavailable> {
-            let consumer = |kind: &str| Consumer { kind: kind.to_owned(), ..Consumer::default() };
-            Ok(Life { consumers: vec![consumer("environment"), consumer("file")], ..Life::default() })
-        }
-
-        async fn keys(&self, _: Site) -> Result<Assessment, Unavailable> {
-            Ok(Assessment::default())
-        }
-
-        async fn audit(&self) -> Result<Assessment, Unavailable> {
-            Ok(Assessment::default())
-        }
-    }
-
-    assert_eq!(Plain.listing("").await.expect("a listing").secrets[0].row, row(5).row);
-    let trace = Plain.trace("ns", "db").await.expect("a trace");
-    assert_eq!(Vec::from_iter(trace.consumers_of(UseKind::File)), [&trace.life.consumers[1]]);
 }

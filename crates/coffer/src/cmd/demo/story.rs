@@ -112,9 +112,9 @@ impl Story<'_> {
         self.create(&PODS, "web", pod()).await?;
 
         let mounted = |trace: &Trace| {
-            let consumer = trace.life.consumers.iter().find(|it| Path::new(&it.path).is_absolute())?;
+            let consumer = trace.consumers.iter().find(|it| Path::new(&it.path).is_absolute())?;
             let file = Path::new(&consumer.path).join("password");
-            Some((std::fs::read_to_string(&file).ok()?, file, trace.life.at_rest.clone()))
+            Some((std::fs::read_to_string(&file).ok()?, file, trace.at_rest.clone()))
         };
         let (content, file, at_rest) = self.trace_until("the node to write the file", mounted).await?;
         let AtRest::Encrypted { provider, key, stale: false, .. } = &at_rest else {
@@ -226,7 +226,7 @@ impl Story<'_> {
             if let Some(found) = find(&trace) {
                 return Ok(found);
             }
-            let problem = trace.life.findings_of(Severity::Problem).next().map(ToString::to_string);
+            let problem = trace.findings_of(Severity::Problem).next().map(ToString::to_string);
             let obstacle = trace.rotations.last().map(|it| it.obstacle.clone());
             self.pause(since, what, &problem.or(obstacle).unwrap_or_default()).await?;
         }

@@ -107,7 +107,7 @@ impl Plan {
             let unsearched =
                 coffer_holders::failed_lists(&trace).filter(|(it, _)| it.subject != Waived::ForbiddenLists);
             self.unsearched.extend(unsearched.map(|(waiver, cause)| (waiver.name.clone(), cause.to_owned())));
-            let incomplete = trace.life.searched.iter().filter(|it| it.is_incomplete());
+            let incomplete = trace.searched.iter().filter(|it| it.is_incomplete());
             self.not_checked.extend(BTreeSet::from_iter(incomplete.map(|it| it.resource.to_owned())));
         }
 

@@ -48,6 +48,6 @@ async fn without_probe(global: &Global, subject: &Subject) -> Option<Vec<String>
     let key = subject.object.target();
     let traces =
         gather::report(&subject.server.client, &key.namespace, &[key.name], &trace::defaults(global)).await;
-    let workloads = traces.ok()?.items.into_iter().flat_map(|it| it.life.workloads);
+    let workloads = traces.ok()?.items.into_iter().flat_map(|it| it.workloads);
     Some(workloads.filter(|it| it.pods.iter().any(|pod| pods.contains(pod))).map(|it| it.name).collect())
 }

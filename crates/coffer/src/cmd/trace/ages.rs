@@ -40,14 +40,14 @@ pub(super) fn report(
     output: Output,
 ) -> Result<Exit, Failure> {
     let is_old = |time: &str| seconds_since(time, now).is_some_and(|age| limit.as_secs().cast_signed() < age);
-    let examined = listing.secrets.iter().filter(|it| it.row.exists && it.row.secret_type != HELM_RELEASE);
+    let examined = listing.secrets.iter().filter(|it| it.exists && it.secret_type != HELM_RELEASE);
 
     // Collect the Secrets that are or may be too old. Of the others, count those without an exact age (`undated`), and
     // those dated only by a version in the store, which may have left some fields unchanged (`versioned`).
     let mut secrets = Vec::new();
     let mut undated = 0;
     let mut versioned = 0;
-    for ListedSecret { row, created, age, .. } in examined.clone() {
+    for row @ ListedSecret { created, age, .. } in examined.clone() {
         // An age can be only a lower bound. The Secret is then possibly older if it was created long enough ago.
         let certain = age.as_ref().is_some_and(|it| is_old(&it.since));
         let is_dated = age.as_ref().is_some_and(|it| it.basis != Basis::AtLeast);

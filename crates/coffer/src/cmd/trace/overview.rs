@@ -41,7 +41,7 @@ impl Request<'_> {
         put(&self.render(&listing)?)?;
 
         // A cluster that syncs nothing needs no operator.
-        if listing.secrets.iter().any(|listed| !listed.row.sync.is_empty()) {
+        if listing.secrets.iter().any(|listed| !listed.sync.is_empty()) {
             notices::warn_about_installation(self.global, &self.server).await;
         }
         Ok(wait::Progress::from(&listing).verdict.into())
@@ -65,7 +65,7 @@ impl Request<'_> {
             Output::Table => overview::render(listing, &layout, &self.options),
             Output::Name => {
                 let affected =
-                    listing.secrets.iter().map(|it| &it.row).filter(|row| row.verdict != Verdict::Current);
+                    listing.secrets.iter().map(|it| &it).filter(|row| row.verdict != Verdict::Current);
                 affected.map(|row| printable(&format!("{}/{}", row.namespace, row.name)) + "\n").collect()
             }
             format => document(listing, format)?,

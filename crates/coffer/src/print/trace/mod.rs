@@ -11,7 +11,7 @@ use coffer_inventory::pod::uses::UseKind;
 use coffer_inventory::text::{count, printable, span};
 use coffer_inventory::verdict::Verdict;
 use coffer_trace::{
-    AtRest, FindingKind, Life, Locations, Part, Severity, Standing, Summary, Trace, Traces, UnderWay,
+    AtRest, FindingKind, Locations, Part, Severity, Standing, Summary, Trace, Traces, UnderWay,
 };
 use jiff::Timestamp;
 
@@ -24,16 +24,15 @@ const SUMMARY_WIDTH: usize = 120;
 
 /// Formats the report on one Secret or ConfigMap. With `verbose`, it lists every copy and every resource searched.
 pub(crate) fn render(trace: &Trace, now: Timestamp, paint: Paint, verbose: bool) -> String {
-    let life = &trace.life;
     let mut printer = Printer::new(paint);
     let is_secret = trace.kind == InputKind::Secret;
     printer.subject(trace);
     printer.findings(trace);
 
-    if is_secret || !life.owner.is_empty() {
+    if is_secret || !trace.owner.is_empty() {
         printer.heading("Source");
-        life.sources().for_each(|source| printer.source(source, now));
-        match (&life.source, life.owner.as_str()) {
+        trace.sources().for_each(|source| printer.source(source, now));
+        match (&trace.source, trace.owner.as_str()) {
             (Some(_), _) => {}
             (None, "") => printer.line("  no ExternalSecret that writes it was found"),
             (None, owner) => printer.line(&format!("  managed by {owner}")),
@@ -42,17 +41,17 @@ pub(crate) fn render(trace: &Trace, now: Timestamp, paint: Paint, verbose: bool)
     }
 
     match is_secret {
-        true => printer.at_rest(&life.at_rest),
-        false => printer.keys(life),
+        true => printer.at_rest(&trace.at_rest),
+        false => printer.keys(trace),
     }
     printer.consumers(trace);
     printer.references_and_copies(trace, verbose);
     if verbose {
-        printer.searched(life);
+        printer.searched(trace);
     }
 
     printer.line("");
-    printer.summary(trace.standing, &Summary::new(&trace.result, &life.not_checked), verbose);
+    printer.summary(trace.standing, &Summary::new(&trace.result, &trace.not_checked), verbose);
     printer.text
 }
 
@@ -181,11 +180,11 @@ impl Printer {
     }
 
     /// Adds the title of the report, and the traced object's type, number of keys and expiry.
-    fn subject(&mut self, Trace { kind, life, credential_expires, .. }: &Trace) {
-        self.marked(&self.paint.bold(&kind.to_string()), &format!("{}/{}", life.namespace, life.name));
-        let Some(secret) = &life.secret else {
-            let absent = life.at_rest == AtRest::default();
-            let is_problem = life.findings_of(Severity::Problem).any(|it| it.part == Part::Secret);
+    fn subject(&mut self, trace @ Trace { kind, credential_expires, .. }: &Trace) {
+        self.marked(&self.paint.bold(&kind.to_string()), &format!("{}/{}", trace.namespace, trace.name));
+        let Some(secret) = &trace.secret else {
+            let absent = trace.at_rest == AtRest::default();
+            let is_problem = trace.findings_of(Severity::Problem).any(|it| it.part == Part::Secret);
             return self.painted(
                 if is_problem { Verdict::Stale } else { Verdict::Unknown },
                 if absent { "  does not exist" } else { "  is stored but cannot be read" },
@@ -204,8 +203,8 @@ impl Printer {
         }
     }
 
-    fn keys(&mut self, life: &Life) {
-        let Some(object) = life.secret.as_ref().filter(|it| !it.keys.is_empty()) else { return };
+    fn keys(&mut self, trace: &Trace) {
+        let Some(object) = trace.secret.as_ref().filter(|it| !it.keys.is_empty()) else { return };
         self.heading("Keys");
         let rows = object
             .keys
@@ -215,16 +214,15 @@ impl Printer {
     }
 
     fn findings(&mut self, trace: &Trace) {
-        if !(trace.life.findings.is_empty() && trace.under_way.is_empty()) {
+        if !(trace.findings.is_empty() && trace.under_way.is_empty()) {
             self.line("");
         }
         trace.under_way.iter().for_each(|change| self.change("", change));
-        let all = trace.life.findings.iter().zip(&trace.finding_standings).zip(&trace.details);
         // A stuck change is also among the findings, but it was already printed above.
         let mut findings =
-            Vec::from_iter(all.filter(|(_, detail)| detail.kind != FindingKind::StuckChange).map(|it| it.0));
-        findings.sort_by_key(|(_, standing)| Reverse(**standing));
-        findings.into_iter().for_each(|(finding, standing)| self.finding(*standing, &finding.to_string()));
+            Vec::from_iter(trace.findings.iter().filter(|it| it.kind != FindingKind::StuckChange));
+        findings.sort_by_key(|it| Reverse(it.standing));
+        findings.into_iter().for_each(|it| self.finding(it.standing, &it.to_string()));
         if trace.needs_verification() {
             self.line("Add --verify to read the values in the containers.");
         }
@@ -265,37 +263,35 @@ impl Printer {
     }
 
     fn consumers(&mut self, trace: &Trace) {
-        let life = &trace.life;
         self.heading("Consumers");
-        let rows = life.consumer_groups().into_iter().map(|group| {
+        let rows = trace.consumer_groups().into_iter().map(|group| {
             let first = group[0];
-            let verdict = life.label_of(first);
+            let verdict = trace.label_of(first);
             let keys =
                 if first.keys.len() <= 3 { first.keys.join(",") } else { count(first.keys.len(), "key") };
-            let usage = format!("{} {}", first.kind, first.place);
+            let usage = format!("{} {}", first.kind.name(), first.place);
             cells(&[&first.workload, &group.len().to_string(), &usage, &keys, verdict, &first.message])
         });
         self.table("  ", &["WORKLOAD", "PODS", "USE", "KEYS", "VERDICT", "EVIDENCE"], rows.collect());
         for consumer in trace.consumers_of(UseKind::File).filter(|consumer| !consumer.path.is_empty()) {
             self.line(&format!("  pod {} has volume {} at {}", consumer.pod, consumer.place, consumer.path));
         }
-        if life.consumers.is_empty() {
+        if trace.consumers.is_empty() {
             self.line("  no pod was found");
         }
     }
 
     fn references_and_copies(&mut self, trace: &Trace, verbose: bool) {
-        let life = &trace.life;
         let located =
-            |object: &str, namespace: &str| match namespace.is_empty() || namespace == life.namespace {
+            |object: &str, namespace: &str| match namespace.is_empty() || namespace == trace.namespace {
                 true => object.to_owned(),
                 false => format!("{object} in {namespace}"),
             };
         let references =
-            life.references.iter().map(|it| cells(&[&located(&it.object, &it.namespace), &it.usage]));
+            trace.references.iter().map(|it| cells(&[&located(&it.object, &it.namespace), &it.usage]));
 
         let (current, other): (Vec<_>, Vec<_>) =
-            life.copies.iter().partition(|it| it.verdict == Verdict::Current);
+            trace.copies.iter().partition(|it| it.verdict == Verdict::Current);
         let hidden = if verbose { 0 } else { current.len().saturating_sub(MAX_CURRENT_COPIES) };
         let copies = other.iter().chain(&current[..current.len() - hidden]);
         let copies = copies
@@ -313,10 +309,10 @@ impl Printer {
         }
     }
 
-    fn searched(&mut self, life: &Life) {
+    fn searched(&mut self, trace: &Trace) {
         self.heading("Searched");
         for (result, label) in [(SearchResult::Searched, ""), (SearchResult::Forbidden, "forbidden: ")] {
-            let names: Vec<String> = life
+            let names: Vec<String> = trace
                 .searched
                 .iter()
                 .filter(|search| search.result == result)
@@ -328,7 +324,7 @@ impl Printer {
             let per_line = if label.is_empty() { 7 } else { 3 };
             names.chunks(per_line).for_each(|names| self.line(&format!("  {label}{}", names.join(", "))));
         }
-        for search in life.searched.iter().filter(|search| search.result == SearchResult::Failed) {
+        for search in trace.searched.iter().filter(|search| search.result == SearchResult::Failed) {
             self.line(&format!("  failed: {}: {}", search.resource, search.message));
         }
     }

@@ -28,13 +28,13 @@ pub(crate) struct Layout {
 pub(crate) fn render(listing: &Listing, layout: &Layout, options: &Options) -> String {
     let mut printer = Printer::new(layout.paint);
     let mut secrets = Vec::from_iter(&listing.secrets);
-    secrets.sort_by_key(|it| Reverse(it.standing()));
+    secrets.sort_by_key(|it| Reverse(it.standing));
     if layout.has_problems {
         printer.problems(&secrets, options);
     }
 
     for listed in &secrets {
-        let subject = format!("{}/{}: ", listed.row.namespace, listed.row.name);
+        let subject = format!("{}/{}: ", listed.namespace, listed.name);
         for change in
             listed.under_way.iter().filter(|it| !layout.has_problems || it.standing != Standing::Stale)
         {
@@ -54,7 +54,7 @@ pub(crate) fn render(listing: &Listing, layout: &Layout, options: &Options) -> S
 
     // A list request that failed worsens the verdict, although no row shows it.
     let least = Standing::of(listing.verdict.min(Verdict::Unknown), true);
-    let worst = secrets.first().map_or(least, |it| it.standing().max(least));
+    let worst = secrets.first().map_or(least, |it| it.standing.max(least));
     printer.summary(worst, &Summary::new(&listing.result, &listing.not_checked), layout.is_verbose);
     printer.text
 }
@@ -72,7 +72,7 @@ impl Printer {
         let now = options.clock.now().as_second();
         let mut lines = Vec::new();
         let mut possible = 0;
-        for ListedSecret { row, problems, .. } in secrets {
+        for row @ ListedSecret { problems, .. } in secrets {
             for alike in problems.chunk_by(|a, b| a.kind == b.kind && a.fix == b.fix) {
                 let Problem { kind, object, since, fix, .. } = &alike[0];
                 if *kind == ProblemKind::PossiblyStale && !options.verify {
@@ -108,7 +108,7 @@ impl Printer {
     /// Adds a line for each distinct cause of a problem. Causes are too long for a table column.
     fn causes(&mut self, secrets: &[&ListedSecret]) {
         let mut by_cause = BTreeMap::<&str, Vec<String>>::new();
-        for ListedSecret { row, problems, .. } in secrets {
+        for row @ ListedSecret { problems, .. } in secrets {
             for problem in problems.iter().filter(|problem| !problem.cause.is_empty()) {
                 by_cause.entry(&problem.cause).or_default().push(format!("{}/{}", row.namespace, row.name));
             }
@@ -124,9 +124,9 @@ impl Printer {
 
     fn rows(&mut self, secrets: &[&ListedSecret]) {
         let rows = secrets.iter().map(|listed| {
-            let row = &listed.row;
-            let is_unneeded = !row.exists && listed.standing() == Standing::Current;
-            let verdict = if is_unneeded { "absent" } else { listed.standing().label() };
+            let row = &listed;
+            let is_unneeded = !row.exists && listed.standing == Standing::Current;
+            let verdict = if is_unneeded { "absent" } else { listed.standing.label() };
             let sync = if row.sync.is_empty() { "-" } else { row.sync };
             let [pods, references] = [row.pods, row.references].map(|number| number.to_string());
             cells(&[&row.namespace, &row.name, verdict, &pods, &references, sync, &row.findings.join("; ")])

@@ -11,7 +11,7 @@ use super::{Findings, Judge};
 use crate::evaluate::cause::Cause;
 use crate::evaluate::facts::Facts;
 use crate::evaluate::remedy::Remedy;
-use crate::output::Severity::{Problem, Undetermined, Warning};
+use crate::output::finding::Severity::{Problem, Undetermined, Warning};
 use crate::output::standing::Outlook;
 use crate::output::waiver::Waiver;
 use crate::search::copies::{CopyKind, OtherCopy};
@@ -76,8 +76,6 @@ impl<'a> Judge<'a> {
             }
         };
 
-        let position = reported.as_ref().map(|_| found.all.len());
-        found.copies.push(copy.traced(position));
         if let Some((severity, remedy)) = reported {
             let finding = found.add(severity, Cause::Copy(copy));
             finding.remedy = remedy;

@@ -12,13 +12,13 @@ use coffer_inventory::list;
 use coffer_inventory::secret::Subject;
 use coffer_inventory::verdict::Verdict;
 
-pub(crate) use self::secret::certificate;
+pub(crate) use self::secret::{certificate, credential};
 use super::cause::Cause;
-use super::facts::{Conclusion, Facts, FindingDetail, FindingKind};
+use super::facts::{Conclusion, Facts};
 use super::remedy::Remedy;
+use crate::output::finding::{self, Finding, FindingKind, Part, Severity};
 use crate::output::standing::{Outlook, Standing};
-use crate::output::{Finding, Part, Severity, summary};
-use crate::search::copies::TracedCopy;
+use crate::output::summary;
 use crate::search::holders::unchecked::Gap;
 use crate::search::options::Options;
 
@@ -47,7 +47,6 @@ struct Findings<'a> {
     /// The position between store and pods that is being evaluated. New findings are assigned to it.
     part: Part,
     all: Vec<TypedFinding<'a>>,
-    copies: Vec<TracedCopy>,
     not_checked: Vec<String>,
     has_unread_source: bool,
 }
@@ -86,28 +85,19 @@ impl<'a> Findings<'a> {
 
 impl<'a> Judge<'a> {
     pub(crate) fn conclude(&self, facts: &'a Facts<'a>) -> Conclusion {
-        let Findings { all, copies, mut not_checked, has_unread_source, .. } = self.find(facts);
+        let Findings { all, mut not_checked, has_unread_source, .. } = self.find(facts);
         not_checked.extend(facts.not_checked.iter().cloned());
         not_checked.extend(list::unsearched(&facts.searched));
 
-        let verdicts = all.iter().map(|finding| match finding.severity {
-            Severity::Problem => Verdict::Stale,
-            Severity::Undetermined => Verdict::Unknown,
-            Severity::Warning => Verdict::Current,
-        });
-        let verdict = verdicts.max().unwrap_or(Verdict::Current);
-
-        let finding_standings = Vec::from_iter(all.iter().map(|it| it.standing));
-        let standing = finding_standings.iter().copied().fold(self.standing_of_changes(facts), Standing::max);
-        let result = summary::of_one(standing, &finding_standings, not_checked.is_empty());
+        let findings = Vec::from_iter(all.iter().map(|it| self.render(it)));
+        let (verdict, standing) = finding::conclusion(&findings);
+        let standing = standing.max(self.standing_of_changes(facts));
+        let standings = Vec::from_iter(findings.iter().map(|it| it.standing));
+        let result = summary::of_one(standing, &standings, not_checked.is_empty());
 
         Conclusion {
-            findings: all.iter().map(|it| self.render(it)).collect(),
-            details: all.iter().map(detail).collect(),
-            outlooks: all.iter().map(|it| it.outlook).collect(),
-            finding_standings,
+            findings,
             standing,
-            copies,
             not_checked,
             has_unread_source,
             verdict,
@@ -170,15 +160,10 @@ impl<'a> Judge<'a> {
             message: finding.cause.to_string(),
             action: remedy.map_or("", Remedy::purpose),
             fix: remedy.map(|it| it.command(&self.subject.key, self.options)).unwrap_or_default(),
+            kind: finding.cause.kind(),
+            standing: finding.standing,
+            outlook: finding.outlook,
+            waiver: remedy.and_then(Remedy::waiver).cloned(),
         }
     }
-}
-
-fn detail(finding: &TypedFinding<'_>) -> FindingDetail {
-    let kind = match &finding.cause {
-        Cause::StuckChange(_) => FindingKind::StuckChange,
-        Cause::StaleUse(..) => FindingKind::OldValue,
-        _ => FindingKind::Other,
-    };
-    FindingDetail { kind, waiver: finding.remedy.as_ref().and_then(Remedy::waiver).cloned() }
 }

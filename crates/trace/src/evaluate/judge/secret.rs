@@ -12,8 +12,8 @@ use crate::evaluate::cause::{AtRestCause, Cause, ObjectCause};
 use crate::evaluate::facts::Facts;
 use crate::evaluate::remedy::Remedy;
 use crate::output::AtRest;
-use crate::output::Severity::{Problem, Undetermined, Warning};
-use crate::output::summary::CERTIFICATE_EXPIRED;
+use crate::output::finding::Severity::{Problem, Undetermined, Warning};
+use crate::output::finding::{Finding, FindingKind};
 use crate::output::waiver::Waiver;
 use crate::search::options::Options;
 
@@ -49,20 +49,16 @@ impl<'a> Judge<'a> {
     fn expiry(&self, found: &mut Findings<'a>) {
         let Some(secret) = &self.subject.secret else { return };
 
-        if let Some(expired) =
-            secret.lifetimes.expires.and_then(|it| lifetimes::finding(it, self.inventory.now))
-        {
-            found.add(Problem, Cause::Expiry(expired));
+        if let Some(expired) = secret.lifetimes.expires.and_then(|it| credential(it, self.inventory)) {
+            found.add(expired.severity, Cause::Expiry(expired));
         }
         for name in &secret.lifetimes.unread {
             found.skipped(&format!("the companion Secret {name}"));
         }
 
         let expiry = secret.certificate_expiry();
-        if let Some((verdict, description)) =
-            expiry.and_then(|it| certificate(it, self.inventory, self.options))
-        {
-            found.add(if verdict == Verdict::Stale { Problem } else { Warning }, Cause::Expiry(description));
+        if let Some(finding) = expiry.and_then(|it| certificate(it, self.inventory, self.options)) {
+            found.add(finding.severity, Cause::Expiry(finding));
         }
     }
 
@@ -121,16 +117,20 @@ impl<'a> Judge<'a> {
     }
 }
 
-/// The finding on a certificate that has expired or expires soon. The console highlights a finding that starts with
-/// "the certificate expires", because the released [`crate::output::Row`] cannot gain a field.
-pub(crate) fn certificate(
-    expiry: i64,
-    inventory: &Inventory,
-    options: &Options,
-) -> Option<(Verdict, String)> {
-    match expiry - inventory.now.as_second() {
-        left @ ..0 => Some((Verdict::Stale, format!("{CERTIFICATE_EXPIRED} {} ago", text::span(-left)))),
-        left => (left.unsigned_abs() < options.expiry_warning.as_secs())
-            .then(|| (Verdict::Current, format!("the certificate expires in {}", text::span(left)))),
+/// The finding on a credential that has expired.
+pub(crate) fn credential(expiry: i64, inventory: &Inventory) -> Option<Finding> {
+    lifetimes::finding(expiry, inventory.now)
+        .map(|message| Finding::new(Problem, FindingKind::Other, message))
+}
+
+/// The finding on a certificate that has expired or expires soon.
+pub(crate) fn certificate(expiry: i64, inventory: &Inventory, options: &Options) -> Option<Finding> {
+    let left = expiry - inventory.now.as_second();
+    if left < 0 {
+        let message = format!("the certificate expired {} ago", text::span(-left));
+        return Some(Finding::new(Problem, FindingKind::ExpiredCertificate, message));
     }
+    let message = format!("the certificate expires in {}", text::span(left));
+    (left.unsigned_abs() < options.expiry_warning.as_secs())
+        .then(|| Finding::new(Warning, FindingKind::ExpiringCertificate, message))
 }

@@ -11,7 +11,7 @@ use super::{Findings, Judge};
 use crate::evaluate::cause::{Cause, OwnerCause, SyncCause};
 use crate::evaluate::facts::Facts;
 use crate::evaluate::remedy::Remedy;
-use crate::output::Severity::{Problem, Undetermined, Warning};
+use crate::output::finding::Severity::{Problem, Undetermined, Warning};
 use crate::output::waiver::Waiver;
 
 impl<'a> Judge<'a> {

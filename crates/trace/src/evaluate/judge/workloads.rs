@@ -10,11 +10,10 @@ use coffer_runtime::api::PODS;
 
 use super::{Findings, Judge};
 use crate::evaluate::cause::{Cause, Replacement, Uses};
-use crate::evaluate::facts::Facts;
+use crate::evaluate::facts::{Facts, Trace};
 use crate::evaluate::remedy::Remedy;
 use crate::evaluate::under_way;
-use crate::output::Life;
-use crate::output::Severity::{Problem, Undetermined};
+use crate::output::finding::Severity::{Problem, Undetermined};
 use crate::output::standing::{Outlook, Standing};
 
 impl<'a> Judge<'a> {
@@ -152,12 +151,15 @@ fn groups<'a, T>(items: &'a [T], consumer: impl Fn(&'a T) -> &'a Consumer) -> Ve
     for item in items {
         let consumer = consumer(item);
         let result = (consumer.state as u8, consumer.verdict, consumer.certain);
-        groups.entry((&consumer.workload, &consumer.kind, &consumer.place, result)).or_default().push(item);
+        groups
+            .entry((&consumer.workload, consumer.kind.name(), &consumer.place, result))
+            .or_default()
+            .push(item);
     }
     groups.into_values().collect()
 }
 
-impl Life {
+impl Trace {
     /// The consumers, grouped where pods of one workload have the same use and result. No group is empty.
     pub fn consumer_groups(&self) -> Vec<Vec<&Consumer>> {
         groups(&self.consumers, |consumer| consumer)

@@ -23,7 +23,7 @@ pub use self::shared::Passes;
 use self::tracer::Tracer;
 use crate::evaluate::facts::{Trace, Traces};
 use crate::evaluate::judge::Judge;
-use crate::output::{AtRest, Life};
+use crate::output::AtRest;
 use crate::search::holders::unchecked::Acknowledged;
 use crate::search::options::Options;
 use crate::search::pass::Case;

@@ -86,8 +86,8 @@ impl Tracer<'_> {
             // The supplier must in turn be in sync with its own store, and its own suppliers are followed next. Its
             // pods do not matter here, so it is traced with an empty inventory.
             let trace = self.trace_of_other(&subject, &Inventory::default(), Acknowledged::default()).await;
-            if let Some(obstacle) = trace.life.obstacle() {
-                return found(trace.life.verdict, &format!("where {obstacle}"));
+            if let Some(obstacle) = trace.obstacle() {
+                return found(trace.verdict, &format!("where {obstacle}"));
             }
             if trace.has_unread_source {
                 return found(Verdict::Unknown, "whose store was not read");

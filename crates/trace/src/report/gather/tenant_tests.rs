@@ -91,7 +91,7 @@ async fn trace(objects: Vec<Stored>, isolation: Option<Isolation>) -> Trace {
 }
 
 fn is_held(trace: &Trace) -> bool {
-    trace.life.copies.iter().any(|it| it.namespace == "far" && it.verdict != Verdict::Current)
+    trace.copies.iter().any(|it| it.namespace == "far" && it.verdict != Verdict::Current)
 }
 
 #[tokio::test]
@@ -138,7 +138,7 @@ async fn an_isolated_search_has_the_same_result_whatever_another_namespace_store
                 [secret("ns", NEW, CHANGE, annotations.clone()), secret("far", value, written, json!({}))];
             [&secrets[..], &others].concat()
         };
-        let result = |it: &Trace| format!("{:?} {:?} {:?}", it.copies, it.life.copies, it.life.findings);
+        let result = |it: &Trace| format!("{:?} {:?}", it.copies, it.findings);
         let miss = trace(objects(OTHER, 1), Some(isolation.clone())).await;
         assert_eq!(is_held(&miss), holds, "{claim}");
         for value in [OLD, NEW] {
@@ -187,9 +187,10 @@ async fn a_hidden_reader_holds_until_it_has_synced_after_the_push() {
         let mut objects =
             vec![secret("ns", NEW, CHANGE, json!({})), secret("far", OTHER, written, json!({}))];
         objects.extend([store("ns", "vault"), store("far", "vault"), ready(pusher(), CHANGE + 20), reader]);
-        let copies = trace(objects, Some(Isolation::new("ns"))).await.copies;
-        let copy = copies.iter().find(|it| it.object.namespace.as_deref() == Some("far")).unwrap();
-        assert_eq!(copy.lacks_value, holds, "{synced} {version}");
+        let findings = trace(objects, Some(Isolation::new("ns"))).await.findings;
+        let mut copies = findings.iter().filter_map(|it| it.copy());
+        let lacks_value = copies.any(|it| it.object.namespace.as_deref() == Some("far") && it.lacks_value);
+        assert_eq!(lacks_value, holds, "{synced} {version}");
     }
 }
 
@@ -215,7 +216,7 @@ async fn a_report_calls_no_absent_secret_stale_and_a_wait_still_holds_for_it() {
         }
 
         let verdict = |trace: Trace| {
-            trace.life.copies.iter().find(|it| it.object == "Secret/neighbour").map(|it| it.verdict)
+            trace.copies.iter().find(|it| it.object == "Secret/neighbour").map(|it| it.verdict)
         };
         let options = Options::new(Arc::new(SystemClock::new()));
         assert_eq!(verdict(trace_with(objects.clone(), &options).await), expected, "{exists} {has_synced}");
@@ -239,7 +240,7 @@ async fn a_report_names_the_absent_optional_entries() {
         let objects = vec![secret("ns", NEW, CHANGE, json!({})), store("ns", "source"), writer];
 
         let trace = trace_with(objects, &Options::new(Arc::new(SystemClock::new()))).await;
-        let source = trace.life.source.unwrap();
+        let source = trace.source.unwrap();
         assert_eq!(source.evidence, format!("the store was not read: not requested{addition}"));
     }
 }

@@ -72,7 +72,7 @@ async fn a_given_value_that_only_a_container_has_was_found() {
             let defaults = Options::new(Arc::new(SystemClock::new()));
             let options = Options { verify: true, follow_copies, value_search, ..defaults };
             let traces = report(&client, "ns", &["beside", "db"].map(str::to_owned), &options).await.unwrap();
-            let consumer = &traces.items[1].life.consumers[0];
+            let consumer = &traces.items[1].consumers[0];
             assert_eq!(consumer.message, "the container differs in key a");
             assert_eq!(traces.summary().contains("found nowhere"), !is_found, "{}", traces.summary());
         }
@@ -111,9 +111,7 @@ async fn waiting_traces_share_a_pass_and_a_later_one_gets_the_next() {
     let passes = Passes::start(Client::new(service, "ns"), clock.clone());
     let copies = |namespace: &str| {
         let options = Options { value_search: Some(Arc::default()), ..Options::new(clock.clone()) };
-        passes
-            .trace(ObjectKey::new(namespace, "db"), options)
-            .map(|it| it.ok().map(|it| it.life.copies.len()))
+        passes.trace(ObjectKey::new(namespace, "db"), options).map(|it| it.ok().map(|it| it.copies.len()))
     };
 
     let late = async {

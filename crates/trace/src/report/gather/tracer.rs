@@ -17,7 +17,7 @@ use super::at_rest;
 use crate::evaluate::facts::{Facts, Trace};
 use crate::evaluate::judge::Judge;
 use crate::evaluate::under_way::{self, UnderWay};
-use crate::output::{Life, SecretFacts};
+use crate::output::SecretFacts;
 use crate::search::checks::{self, Context, EvaluateCopy};
 use crate::search::holders::unchecked::Acknowledged;
 use crate::search::mode::Mode;
@@ -239,9 +239,9 @@ impl EvaluateCopy for Tracer<'_> {
         local: &'a Inventory,
         options: &'a Options,
         acknowledged: &'a Acknowledged,
-    ) -> BoxFuture<'a, Life> {
+    ) -> BoxFuture<'a, Trace> {
         Box::pin(async move {
-            Tracer { options, ..*self }.trace_of_other(copy, local, acknowledged.clone()).await.life
+            Tracer { options, ..*self }.trace_of_other(copy, local, acknowledged.clone()).await
         })
     }
 }

@@ -77,9 +77,8 @@ impl Status {
         secret: Option<&Outline>,
         records: &row::Records,
     ) -> Self {
-        let standing = listed.standing();
+        let standing = listed.standing;
         let ListedSecret {
-            row,
             missing,
             failing_pods: failing,
             unready_pods: unready,
@@ -93,9 +92,9 @@ impl Status {
         let expiry = secret
             .filter(|it| !it.awaits_renewal(inventory.now, options.expiry_warning))
             .and_then(|it| it.certificate_expiry);
-        // Orphaned means that an ExternalSecret once wrote the Secret, and none does now. `row.sync` is empty without a
+        // Orphaned means that an ExternalSecret once wrote the Secret, and none does now. `listed.sync` is empty without a
         // writer, and `edited` is set if the Secret has an operator's hash of its data.
-        let is_orphaned = row.sync.is_empty()
+        let is_orphaned = listed.sync.is_empty()
             && secret.is_some_and(|it| it.was_synced && it.edited.is_some())
             && inventory.failure(&kinds::EXTERNAL_SECRETS).is_none();
         // Check the expiry of the credential, both in the Secret itself and in the `records` of its rotations.
@@ -107,15 +106,15 @@ impl Status {
             metadata_only: secret.is_some_and(|secret| secret.timeline.metadata_only),
             // In the order of `CONSUMER_STATES`. The row's stale and unknown pods include the more specific states.
             consumers: [
-                row.stale_pods - failing - possible - restarting,
+                listed.stale_pods - failing - possible - restarting,
                 possible,
                 restarting + updating,
                 failing,
                 unready,
-                row.unknown_pods - unready - updating,
+                listed.unknown_pods - unready - updating,
             ],
             missing,
-            sync_problem: Some(row.sync)
+            sync_problem: Some(listed.sync)
                 .filter(|sync| !matches!(*sync, "" | "synced"))
                 .or(has_expired.then_some("expired"))
                 .or(is_orphaned.then_some("orphaned")),

@@ -23,25 +23,11 @@ use self::closer_look::Draft;
 use super::row::{ListedSecret, Listing, Records, row};
 use crate::evaluate::judge;
 use crate::evaluate::under_way::{self, UnderWay};
-use crate::output::Overview;
 use crate::output::summary::{self, Summary};
 use crate::search::copies::lag::{Mirroring, Mirrors};
 use crate::search::holders::unchecked::{self, Acknowledged, Gap};
 use crate::search::holders::{self, Matches};
 use crate::search::options::Options;
-
-/// Reports on every Secret in `namespace`, or in all if it is empty: [`listing`] with only the fields of an
-/// [`Overview`].
-///
-/// # Errors
-/// As for [`listing`].
-pub fn overview<'a>(
-    client: &'a Client,
-    namespace: &'a str,
-    options: &'a Options,
-) -> BoxFuture<'a, Result<Overview, Error>> {
-    Box::pin(async move { Ok(listing(client, namespace, options).await?.into()) })
-}
 
 /// Reports on every Secret in `namespace`, or in all namespaces if it is empty.
 ///
@@ -125,9 +111,7 @@ pub fn listing<'a>(
         absent
             .retain(|key| options.selector.is_none() && (namespace.is_empty() || key.namespace == namespace));
         rows.extend(absent.iter().map(|key| row(&inventory, options, key, None, &Records::default())));
-        rows.sort_by(|one, other| {
-            (&one.row.namespace, &one.row.name).cmp(&(&other.row.namespace, &other.row.name))
-        });
+        rows.sort_by(|one, other| (&one.namespace, &one.name).cmp(&(&other.namespace, &other.name)));
 
         // The search for references and the mirrors need all Secrets, so their results are added last.
         let scope = Scope::new([namespace], &options.searched_namespaces);
@@ -137,7 +121,7 @@ pub fn listing<'a>(
             matches.gaps.push(under_way::UNREAD.to_owned());
         }
         for listed in &mut rows {
-            let key = ObjectKey::new(&listed.row.namespace, &listed.row.name);
+            let key = ObjectKey::new(&listed.namespace, &listed.name);
             let Some((implied, acknowledged)) = from_metadata.remove(&key) else { continue };
             // A mirror's source can be called missing only where every Secret was listed, so not with a selector.
             let whole = options.selector.is_none().then_some(namespace);
@@ -147,7 +131,7 @@ pub fn listing<'a>(
 
             // Add the objects that name the Secret and whose value trace cannot check.
             let found = matches.of(&key, implied, inventory.has_consumer(&key));
-            listed.row.references += found.len();
+            listed.references += found.len();
             listed.unchecked_holders =
                 acknowledged.holders(unchecked::among(&inventory.references(&key, None)).chain(found));
             listed.note_holders(&inventory, options);
@@ -224,8 +208,8 @@ fn conclude(
     not_checked.extend(unchecked::phrase(holders.collect::<BTreeSet<_>>()));
     not_checked.extend(list::unsearched(&searched).into_iter().chain(matches.gaps));
 
-    let mut verdict = secrets.iter().map(|it| it.row.verdict).max().unwrap_or(Verdict::Current);
-    let mut result = summary::of_listing(&Vec::from_iter(secrets.iter().map(ListedSecret::standing)));
+    let mut verdict = secrets.iter().map(|it| it.verdict).max().unwrap_or(Verdict::Current);
+    let mut result = summary::of_listing(&Vec::from_iter(secrets.iter().map(|it| it.standing)));
     let acknowledged = Acknowledged::new(options, namespace, None);
     let mut gaps = acknowledged.failures(&searched, options.mode().waits());
     if options.mode().waits() {
@@ -286,7 +270,7 @@ mod tests {
                 acknowledged: Acknowledged::new(&options, "ns", None),
                 ..Facts::default()
             };
-            let life =
+            let trace =
                 judge::Judge { subject: &subject, inventory: &inventory, options: &options }.conclude(&facts);
             let rows = vec![row(
                 &inventory,
@@ -296,8 +280,8 @@ mod tests {
                 &Records::default(),
             )];
             let overview = conclude(rows, inventory, Matches::default(), &options, "");
-            assert_eq!((life.verdict, overview.verdict), (expected, expected), "{resource} {acknowledged}");
-            let summary = Summary::new(&life.result, &life.not_checked).to_string();
+            assert_eq!((trace.verdict, overview.verdict), (expected, expected), "{resource} {acknowledged}");
+            let summary = Summary::new(&trace.result, &trace.not_checked).to_string();
             assert!([summary, overview.summary].iter().all(|line| line.ends_with(&format!("{resource}."))));
         }
     }

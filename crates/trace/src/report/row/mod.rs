@@ -24,8 +24,8 @@ use super::age::Age;
 use crate::evaluate::judge;
 use crate::evaluate::problem::{Problem, ProblemKind};
 use crate::evaluate::under_way::{self, UnderWay};
+use crate::output::finding::{self, Finding, FindingKind, Severity};
 use crate::output::standing::Standing;
-use crate::output::{Overview, Row};
 use crate::search::copies::lag::Lag;
 use crate::search::holders::unchecked::{self, UncheckedHolder};
 use crate::search::options::Options;
@@ -38,7 +38,7 @@ const MAX_CAUSE: usize = 300;
 const SELF_CONTAINED: [&str; 3] =
     ["helm.sh/release.v1", "kubernetes.io/service-account-token", "bootstrap.kubernetes.io/token"];
 
-/// Every Secret of a cluster or namespace: an [`Overview`] whose rows have more fields.
+/// Every Secret of a cluster or namespace.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Listing {
@@ -46,7 +46,7 @@ pub struct Listing {
     pub verdict: Verdict,
     /// The result in one line.
     pub summary: String,
-    /// The start of `summary`, without the parts that were not checked. It is "" if this was an [`Overview`].
+    /// The start of `summary`, without the parts that were not checked.
     #[serde(skip)]
     pub result: String,
     /// The parts that were not checked.
@@ -65,9 +65,33 @@ pub struct Listing {
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ListedSecret {
-    /// The fields that an [`Overview`] has too.
-    #[serde(flatten)]
-    pub row: Row,
+    /// Its namespace.
+    pub namespace: String,
+    /// Its name.
+    pub name: String,
+    /// Its `type`, or "".
+    pub secret_type: String,
+    /// Whether it exists.
+    pub exists: bool,
+    /// The verdict on its consumers, references, sync and certificate.
+    pub verdict: Verdict,
+    /// Whether the verdict is proven. It is false for "possibly stale" and unknown.
+    pub certain: bool,
+    /// The number of pods that use it.
+    pub pods: usize,
+    /// The number of its pods that are stale, possibly stale or failing, or lack a key.
+    pub stale_pods: usize,
+    /// The number of its pods that are undetermined or not ready.
+    pub unknown_pods: usize,
+    /// The number of references to the Secret by objects other than pods.
+    pub references: usize,
+    /// The state of its sync: `synced`, `failed`, `overdue`, `outdated` or `edited`, or "" without an ExternalSecret.
+    pub sync: &'static str,
+    /// The expiry of the certificate in `tls.crt`, or "".
+    pub certificate_expires: String,
+    /// What needs attention, with short messages.
+    #[serde(flatten, serialize_with = "finding::serialize_for_row")]
+    pub findings: Vec<Finding>,
     /// The time of its creation in RFC 3339, or "".
     pub created: String,
     /// The latest time at which a key can have changed, in RFC 3339, or "".
@@ -76,9 +100,9 @@ pub struct ListedSecret {
     pub owner: String,
     /// Whether the Secret or one of its keys is required and does not exist.
     pub missing: bool,
-    /// How many of `row.stale_pods` are failing, whichever value they hold.
+    /// How many of `stale_pods` are failing, whichever value they hold.
     pub failing_pods: usize,
-    /// How many of the pods with an unknown verdict (`row.unknown_pods`) are not ready.
+    /// How many of the pods with an unknown verdict (`unknown_pods`) are not ready.
     pub unready_pods: usize,
     /// The objects that may hold its value, and that trace cannot evaluate.
     pub unchecked_holders: Vec<UncheckedHolder>,
@@ -88,36 +112,19 @@ pub struct ListedSecret {
     pub under_way: Vec<UnderWay>,
     /// The Secret's latest rotation, even if that has finished.
     pub rotation: Option<Box<ListedRotation>>,
-    /// How many of `row.stale_pods` are only older than a write that may have changed nothing.
+    /// How many of `stale_pods` are only older than a write that may have changed nothing.
     pub possibly_stale_pods: usize,
-    /// How many of `row.stale_pods` a restart is about to replace.
+    /// How many of `stale_pods` a restart is about to replace.
     pub restarting_pods: usize,
-    /// How many of the pods with an unknown verdict (`row.unknown_pods`) only wait for the kubelet to update their
+    /// How many of the pods with an unknown verdict (`unknown_pods`) only wait for the kubelet to update their
     /// mounted files, because the Secret has just changed.
     pub updating_pods: usize,
-    /// The subject of each item of `row.findings`.
-    pub finding_subjects: Vec<FindingSubject>,
     /// The problems that a person has to inspect, with causes before their effects.
     pub problems: Vec<Problem>,
     /// The age of the Secret's oldest credential, or `None` if no key has a date.
     pub age: Option<Age>,
-    /// Whether a person has to act. It is `None` for a row that was built outside this crate.
-    standing: Option<Standing>,
-}
-
-/// What a finding of a [`ListedSecret`] is about, so that a page can style it and avoid repeating it.
-#[derive(Debug, Clone, Default, PartialEq, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub enum FindingSubject {
-    /// The finding is the title of a rotation or restart that needs a person.
-    StuckChange,
-    /// The certificate is about to expire.
-    ExpiringCertificate,
-    /// The finding describes the problem of this object, which is given as `KIND/NAME`.
-    Object(String),
-    /// Anything else.
-    #[default]
-    Other,
+    /// Whether a person has to act.
+    pub standing: Standing,
 }
 
 /// The rotation of a [`ListedSecret`].
@@ -172,26 +179,6 @@ impl Records {
     }
 }
 
-impl From<Listing> for Overview {
-    fn from(Listing { verdict, summary, not_checked, searched, secrets, .. }: Listing) -> Self {
-        Self {
-            verdict,
-            summary,
-            not_checked,
-            searched,
-            secrets: secrets.into_iter().map(|it| it.row).collect(),
-        }
-    }
-}
-
-impl From<Overview> for Listing {
-    fn from(Overview { verdict, summary, not_checked, searched, secrets }: Overview) -> Self {
-        let secrets =
-            secrets.into_iter().map(|row| ListedSecret { row, ..ListedSecret::default() }).collect();
-        Self { verdict, summary, not_checked, searched, secrets, ..Self::default() }
-    }
-}
-
 /// Evaluates the Secret `key` into a row of the list of all Secrets. `secret` describes it without its values, and is
 /// `None` if it does not exist. `records` has its rotations and restarts, and `inventory` the objects that use it.
 pub(crate) fn row(
@@ -204,7 +191,7 @@ pub(crate) fn row(
     // Start with a row that is current. The timeline says when each key has changed.
     let timeline = secret.map(|secret| &secret.timeline);
     let references = inventory.references(key, timeline);
-    let row = Row {
+    let mut listed = ListedSecret {
         namespace: key.namespace.clone(),
         name: key.name.clone(),
         secret_type: secret.map(|secret| secret.secret_type.clone()).unwrap_or_default(),
@@ -212,16 +199,12 @@ pub(crate) fn row(
         verdict: Verdict::Current,
         certain: true,
         references: references.len(),
-        ..Row::default()
-    };
-    let mut listed = ListedSecret {
-        row,
         created: timeline.map(|it| text::time(it.created)).unwrap_or_default(),
         changed: timeline.and_then(|it| it.last_change()).map(text::time).unwrap_or_default(),
         owner: secret.map(|secret| secret.owner.clone()).unwrap_or_default(),
         under_way: records.under_way.clone(),
         rotation: records.rotation.clone().map(Box::new),
-        standing: Some(Standing::Current),
+        standing: Standing::Current,
         ..ListedSecret::default()
     };
 
@@ -229,7 +212,7 @@ pub(crate) fn row(
     // under way, the ExternalSecrets that write the Secret, and the PushSecrets that read it.
     listed.check_changes(records, options);
     let sync = listed.check_sync(inventory, key, secret);
-    listed.row.sync = sync.map_or("", SyncState::name);
+    listed.sync = sync.map_or("", SyncState::name);
     if let Some(timeline) = timeline {
         listed.check_pushes(&references, timeline, inventory);
     }
@@ -252,41 +235,36 @@ pub(crate) fn row(
     let credential_expiry =
         secret.and_then(|secret| secret.credential_expiry).into_iter().chain(records.expires).min();
     listed.credential_expires = credential_expiry.map(text::time).unwrap_or_default();
-    if let Some(finding) = credential_expiry.and_then(|it| lifetimes::finding(it, inventory.now)) {
-        listed.note(Verdict::Stale, finding);
+    if let Some(finding) = credential_expiry.and_then(|it| judge::credential(it, inventory)) {
+        listed.add(finding);
         listed.report(ProblemKind::Expired, None, credential_expiry);
     }
 
     if secret.is_some_and(|secret| secret.deleting) {
-        listed.note(Verdict::Stale, "being deleted");
+        listed.note(Severity::Problem, "being deleted");
         listed.report(ProblemKind::Deleting, None, None);
     }
     if inventory.failure(&PODS).is_some() {
-        listed.note(Verdict::Unknown, "pods cannot be listed");
+        listed.note(Severity::Undetermined, "pods cannot be listed");
     }
     listed
 }
 
 impl ListedSecret {
-    /// Returns the Secret's standing, which says whether a person has to act.
-    pub fn standing(&self) -> Standing {
-        self.standing.unwrap_or(Standing::of(self.row.verdict, self.row.certain))
-    }
-
     /// Notes the possible holders that nobody has acknowledged, or that nothing refers to the Secret. Call it for an
     /// existing Secret after the search for references.
     pub(crate) fn note_holders(&mut self, inventory: &Inventory, options: &Options) {
         let unacknowledged = self.unchecked_holders.iter().filter(|it| !it.acknowledged);
-        if let Some(phrase) = unchecked::phrase(unacknowledged.map(|it| it.name(&self.row.namespace))) {
-            let verdict = if options.mode().waits() { Verdict::Unknown } else { Verdict::Current };
-            self.note(verdict, format!("not checked: {phrase}"));
+        if let Some(phrase) = unchecked::phrase(unacknowledged.map(|it| it.name(&self.namespace))) {
+            let severity = if options.mode().waits() { Severity::Undetermined } else { Severity::Warning };
+            self.note(severity, format!("not checked: {phrase}"));
         }
 
         if inventory.failure(&PODS).is_none()
-            && self.row.pods + self.row.references == 0
-            && !SELF_CONTAINED.contains(&self.row.secret_type.as_str())
+            && self.pods + self.references == 0
+            && !SELF_CONTAINED.contains(&self.secret_type.as_str())
         {
-            self.note(Verdict::Current, "no reference found");
+            self.note(Severity::Warning, "no reference found");
         }
     }
 }
@@ -322,24 +300,28 @@ impl SyncState {
 }
 
 impl ListedSecret {
-    fn note(&mut self, verdict: Verdict, finding: impl Into<String>) {
-        self.note_as(verdict, verdict != Verdict::Unknown, Standing::of(verdict, true), finding);
+    /// Adds a finding whose urgency follows from its `severity`.
+    fn note(&mut self, severity: Severity, message: impl Into<String>) {
+        self.add(Finding::new(severity, FindingKind::Other, message));
+    }
+
+    /// Adds a finding that describes the problem of `object`.
+    fn note_about(&mut self, object: &ObjectRef, severity: Severity, message: String) {
+        self.add(Finding::new(severity, FindingKind::Object(object.clone()), message));
+    }
+
+    /// Adds a finding. Only one that is undetermined or possibly stale leaves the row's verdict unproven.
+    fn add(&mut self, finding: Finding) {
+        let certain =
+            finding.severity != Severity::Undetermined && finding.standing != Standing::PossiblyStale;
+        self.add_with_certainty(finding, certain);
     }
 
     /// Adds a finding. The row's verdict and standing can only get worse by it.
-    fn note_as(&mut self, verdict: Verdict, certain: bool, standing: Standing, finding: impl Into<String>) {
-        let row = &mut self.row;
-        (row.verdict, row.certain) = (row.verdict, row.certain).max((verdict, certain));
-        row.findings.push(finding.into());
-        self.finding_subjects.push(FindingSubject::Other);
-        self.standing = self.standing.max(Some(standing));
-    }
-
-    /// Sets the subject of the finding that was added last.
-    fn set_subject(&mut self, subject: FindingSubject) {
-        if let Some(last) = self.finding_subjects.last_mut() {
-            *last = subject;
-        }
+    fn add_with_certainty(&mut self, finding: Finding, certain: bool) {
+        (_, self.certain) = (self.verdict, self.certain).max((finding.severity.into(), certain));
+        self.findings.push(finding);
+        (self.verdict, self.standing) = finding::conclusion(&self.findings);
     }
 
     fn report(&mut self, kind: ProblemKind, subject: Option<&ObjectRef>, since: Option<i64>) {
@@ -348,7 +330,7 @@ impl ListedSecret {
 
     /// Keeps the first problem of each object, and gives each problem its command. Call it after all checks.
     pub(crate) fn advise(&mut self, options: &Options) {
-        let standing = self.standing();
+        let standing = self.standing;
         if Standing::Unknown <= standing && self.problems.is_empty() {
             let kind = match standing {
                 Standing::PossiblyStale => ProblemKind::PossiblyStale,
@@ -363,8 +345,9 @@ impl ListedSecret {
 
         let is_changing = self.under_way.iter().any(UnderWay::is_unfinished);
         let may_restart = !is_changing && self.problems.iter().all(|it| ProblemKind::Stale <= it.kind);
+        let secret = ObjectKey::new(&self.namespace, &self.name);
         for problem in &mut self.problems {
-            problem.advise(&self.row, may_restart, options);
+            problem.advise(&secret, may_restart, options);
         }
     }
 
@@ -375,11 +358,13 @@ impl ListedSecret {
             self.problems.extend(change.problem.clone());
 
             let is_stuck = change.standing == Standing::Stale;
-            let verdict = if is_stuck && !options.mode().waits() { Verdict::Stale } else { Verdict::Current };
-            self.note_as(verdict, true, change.standing, change.title);
-            if is_stuck {
-                self.set_subject(FindingSubject::StuckChange);
-            }
+            let severity =
+                if is_stuck && !options.mode().waits() { Severity::Problem } else { Severity::Warning };
+            let kind = if is_stuck { FindingKind::StuckChange } else { FindingKind::Other };
+            self.add_with_certainty(
+                Finding { standing: change.standing, ..Finding::new(severity, kind, change.title) },
+                true,
+            );
         }
     }
 
@@ -396,52 +381,49 @@ impl ListedSecret {
             } else if push.may_be_behind(timeline) {
                 self.mark_outdated();
                 let finding = format!("{object} has no interval, and may not have pushed the last change");
-                self.note(Verdict::Unknown, finding);
+                self.note(Severity::Undetermined, finding);
             }
         }
     }
 
     fn note_push_problem(&mut self, pusher: &ObjectRef, state: SyncState, problem: &str) {
-        if self.row.sync != SyncState::Failed.name() {
-            self.row.sync = state.name();
+        if self.sync != SyncState::Failed.name() {
+            self.sync = state.name();
         }
-        self.note(Verdict::Stale, format!("{pusher} {problem}"));
-        self.set_subject(FindingSubject::Object(pusher.to_string()));
+        self.note_about(pusher, Severity::Problem, format!("{pusher} {problem}"));
         self.report(state.problem(), Some(pusher), None);
     }
 
     /// Sets the state of the sync to outdated, unless it has another problem already.
     fn mark_outdated(&mut self) {
-        if ["", SyncState::Synced.name()].contains(&self.row.sync) {
-            self.row.sync = SyncState::Outdated.name();
+        if ["", SyncState::Synced.name()].contains(&self.sync) {
+            self.sync = SyncState::Outdated.name();
         }
     }
 
     /// Notes the workloads that lack pods with the Secret. That is no problem while they are being restarted.
     fn check_vacancies(&mut self, vacancies: &[Vacancy<'_>], records: &Records) {
         for vacancy in vacancies {
+            let kind = FindingKind::Object(vacancy.workload.clone());
+            let mut finding = Finding::new(Severity::Undetermined, kind, vacancy.to_string());
             if under_way::restart_of(&records.under_way, vacancy.workload) == Some(Standing::InProgress) {
-                self.note_as(Verdict::Unknown, false, Standing::InProgress, vacancy.to_string());
+                finding.standing = Standing::InProgress;
             } else {
-                self.note(Verdict::Unknown, vacancy.to_string());
                 self.report(ProblemKind::Unverified, Some(vacancy.workload), None);
             }
-            self.set_subject(FindingSubject::Object(vacancy.workload.to_string()));
+            self.add(finding);
         }
     }
 
     /// Notes a certificate that has expired or expires soon. One that still awaits its regular renewal is no problem.
     fn check_certificate(&mut self, secret: &Outline, inventory: &Inventory, options: &Options) {
         let Some(expiry) = secret.certificate_expiry else { return };
-        self.row.certificate_expires = text::time(expiry);
+        self.certificate_expires = text::time(expiry);
 
-        let Some((verdict, finding)) = judge::certificate(expiry, inventory, options) else { return };
-        self.note(verdict, finding);
-        if verdict == Verdict::Current {
-            self.set_subject(FindingSubject::ExpiringCertificate);
-        }
-
-        if verdict == Verdict::Stale {
+        let Some(finding) = judge::certificate(expiry, inventory, options) else { return };
+        let has_expired = finding.kind == FindingKind::ExpiredCertificate;
+        self.add(finding);
+        if has_expired {
             self.report(ProblemKind::Expired, None, Some(expiry));
         } else if !secret.awaits_renewal(inventory.now, options.expiry_warning) {
             self.report(ProblemKind::Expiring, None, None);
@@ -488,18 +470,20 @@ impl ListedSecret {
         if let Some((object, what)) = needed.pop_first() {
             let more =
                 if needed.is_empty() { String::new() } else { format!(" (and {} more)", needed.len()) };
-            self.note(Verdict::Stale, format!("{object} is missing {what}{more}"));
-            self.set_subject(FindingSubject::Object(object.to_string()));
+            self.note_about(object, Severity::Problem, format!("{object} is missing {what}{more}"));
         } else if self.missing {
-            self.note(Verdict::Stale, "the Secret does not exist");
+            self.note(Severity::Problem, "the Secret does not exist");
             if self.problems.is_empty() {
                 self.report(ProblemKind::Missing, None, None);
             }
         } else if let Some((object, what)) = unneeded.first() {
-            self.note(Verdict::Current, format!("{object} is missing {what}, which no pod needs now"));
-            self.set_subject(FindingSubject::Object(object.to_string()));
+            self.note_about(
+                object,
+                Severity::Warning,
+                format!("{object} is missing {what}, which no pod needs now"),
+            );
         } else if timeline.is_none() {
-            self.note(Verdict::Current, "does not exist");
+            self.note(Severity::Warning, "does not exist");
         }
     }
 
@@ -528,7 +512,10 @@ impl ListedSecret {
                 Some(_) if [login::WAITING, login::DELAYED].contains(&source.reason.as_str()) => {
                     sync = Some(SyncState::Outdated);
                     let finding = format!("{} waits to deliver", external.object);
-                    self.note_as(Verdict::Stale, true, Standing::InProgress, finding);
+                    self.add(Finding {
+                        standing: Standing::InProgress,
+                        ..Finding::new(Severity::Problem, FindingKind::Other, finding)
+                    });
                 }
                 Some((_, SyncState::Failed, problem)) => {
                     sync = Some(SyncState::Failed);
@@ -536,8 +523,11 @@ impl ListedSecret {
                 }
                 Some((_, state, problem)) => {
                     sync = Some(state);
-                    self.note(Verdict::Stale, format!("{} {problem}", external.object));
-                    self.set_subject(FindingSubject::Object(external.object.to_string()));
+                    self.note_about(
+                        &external.object,
+                        Severity::Problem,
+                        format!("{} {problem}", external.object),
+                    );
                     let since = match state {
                         SyncState::Edited => secret.and_then(|it| it.written),
                         _ => external.refreshed(),
@@ -552,7 +542,7 @@ impl ListedSecret {
                             "changed since {} merged into it; its values were not checked",
                             external.object
                         );
-                        self.note(Verdict::Current, finding);
+                        self.note(Severity::Warning, finding);
                     }
                 }
             }
@@ -561,7 +551,7 @@ impl ListedSecret {
         // No ExternalSecret was found, but the Secret has an operator's hash of its data, which is when `edited` is
         // set.
         if sync.is_none() && secret.is_some_and(|secret| secret.edited.is_some()) {
-            self.note(Verdict::Unknown, "its ExternalSecret is gone or cannot be listed");
+            self.note(Severity::Undetermined, "its ExternalSecret is gone or cannot be listed");
         }
         sync
     }
@@ -575,8 +565,11 @@ impl ListedSecret {
                 None => message.to_owned(),
             },
         };
-        self.note(Verdict::Stale, format!("{} {problem}: {cause}", external.object));
-        self.set_subject(FindingSubject::Object(external.object.to_string()));
+        self.note_about(
+            &external.object,
+            Severity::Problem,
+            format!("{} {problem}: {cause}", external.object),
+        );
 
         let mut problem =
             Problem::new(ProblemKind::SyncFailed, Some(&external.object), external.failing_since());
@@ -590,10 +583,13 @@ impl ListedSecret {
         match lag {
             Lag::Older(source) => {
                 let finding = format!("it mirrors {source}, which may have changed since");
-                self.note_as(Verdict::Stale, false, Standing::PossiblyStale, finding);
+                self.add(Finding {
+                    standing: Standing::PossiblyStale,
+                    ..Finding::new(Severity::Problem, FindingKind::Other, finding)
+                });
             }
             Lag::Orphaned(source) => {
-                self.note(Verdict::Unknown, format!("it mirrors {source}, which does not exist"))
+                self.note(Severity::Undetermined, format!("it mirrors {source}, which does not exist"))
             }
         }
     }

@@ -13,6 +13,7 @@ use coffer_inventory::verdict::{State, Verdict};
 use super::{ListedSecret, Records};
 use crate::evaluate::problem::ProblemKind;
 use crate::evaluate::under_way;
+use crate::output::finding::{Finding, FindingKind};
 use crate::output::standing::Standing;
 use crate::search::options::Options;
 
@@ -79,9 +80,9 @@ impl ListedSecret {
             behind.remove(worst.pod.as_str());
 
             // Count the pod under its verdict, and under at most one more specific state.
-            self.row.pods += 1;
-            self.row.stale_pods += usize::from(worst.verdict == Verdict::Stale);
-            self.row.unknown_pods += usize::from(worst.verdict == Verdict::Unknown);
+            self.pods += 1;
+            self.stale_pods += usize::from(worst.verdict == Verdict::Stale);
+            self.unknown_pods += usize::from(worst.verdict == Verdict::Unknown);
             match (worst.verdict, standing) {
                 _ if is_failing => self.failing_pods += 1,
                 (Verdict::Unknown, _) if worst.is_unhealthy() => self.unready_pods += 1,
@@ -94,7 +95,7 @@ impl ListedSecret {
             let standing = if is_failing { Standing::Stale } else { standing };
             // Report a pod that is not current and add it to its group, unless `check_missing` has already reported
             // that its Secret or key is missing.
-            let is_noted = worst.state == State::Missing && self.row.verdict == Verdict::Stale;
+            let is_noted = worst.state == State::Missing && self.verdict == Verdict::Stale;
             if worst.verdict != Verdict::Current && !is_noted {
                 if is_failing {
                     self.report(ProblemKind::Failing, Some(workload), pod.readiness_changed);
@@ -107,13 +108,15 @@ impl ListedSecret {
             }
         }
 
-        self.row.pods += behind.len();
-        self.row.unknown_pods += behind.len();
+        self.pods += behind.len();
+        self.unknown_pods += behind.len();
         // Each group becomes one finding, such as "2 pods stale", the most urgent first.
         for ((Reverse(standing), verdict, health), (number, certain)) in groups {
             let certain = certain && verdict == Verdict::Stale;
             let label = health.unwrap_or(standing.label());
-            self.note_as(verdict, certain, standing, format!("{} {label}", count(number, "pod")));
+            let finding =
+                Finding::new(verdict.into(), FindingKind::Other, format!("{} {label}", count(number, "pod")));
+            self.add_with_certainty(Finding { standing, ..finding }, certain);
         }
     }
 

@@ -15,7 +15,7 @@ use futures::future::BoxFuture;
 use futures::{FutureExt as _, StreamExt as _};
 
 use super::{Context, Found};
-use crate::output::Life;
+use crate::evaluate::facts::Trace;
 use crate::search::copies::follow::Followed;
 use crate::search::copies::{CopyKind, OtherCopy};
 use crate::search::holders::unchecked::Acknowledged;
@@ -34,7 +34,7 @@ pub(crate) trait EvaluateCopy: Sync {
         local: &'a Inventory,
         options: &'a Options,
         acknowledged: &'a Acknowledged,
-    ) -> BoxFuture<'a, Life>;
+    ) -> BoxFuture<'a, Trace>;
 }
 
 pub(super) fn with_their_pods<'a>(context: &'a Context<'a>) -> BoxFuture<'a, Found> {
@@ -194,13 +194,17 @@ impl CopyInNamespace<'_> {
         if !(reads_same_remote_key || self.may_revert() || mode.has_given_value()) {
             options.source = None;
         }
-        let life = context.evaluator.evaluate(subject, local, &options, context.acknowledged).await;
+        let trace = context.evaluator.evaluate(subject, local, &options, context.acknowledged).await;
 
-        copy.keys.extend(life.sources().flat_map(|source| source.differing_keys.clone()));
-        let comparison = life.source.as_ref().filter(|_| reads_same_remote_key).map(|it| it.evidence.clone());
-        if let Some(evidence) = life.obstacle().map(ToString::to_string).or(comparison) {
+        copy.keys.extend(trace.sources().flat_map(|source| source.differing_keys.clone()));
+        let comparison =
+            trace.source.as_ref().filter(|_| reads_same_remote_key).map(|it| it.evidence.clone());
+        if let Some(evidence) = trace.obstacle().map(ToString::to_string).or(comparison) {
             let was_compared = options.source.is_some() || mode.waits();
-            copy.add(if was_compared { life.verdict } else { life.verdict.max(Verdict::Unknown) }, &evidence);
+            copy.add(
+                if was_compared { trace.verdict } else { trace.verdict.max(Verdict::Unknown) },
+                &evidence,
+            );
         }
     }
 

@@ -31,6 +31,7 @@ use coffer_model::ObjectRef;
 use coffer_runtime::api::{ObjectKey, SECRETS};
 
 use crate::output::ValueCopy;
+use crate::output::finding::TracedCopy;
 
 /// Another location of the value, or of an earlier value.
 #[derive(Clone)]
@@ -52,24 +53,6 @@ pub(crate) struct OtherCopy {
     has_new_value: bool,
     /// The latest Unix time at which the copy can have received a value, if that is known.
     pub(crate) last_change: Option<i64>,
-}
-
-/// The facts about one copy of a traced value, for callers that would otherwise have to parse the strings of a
-/// [`ValueCopy`].
-#[derive(Debug, Clone, PartialEq)]
-pub struct TracedCopy {
-    /// The object that contains the copy, or pushes it.
-    pub object: ObjectRef,
-    /// Whether the copy and its consumers are current.
-    pub verdict: Verdict,
-    /// Whether the object itself lacks a current value, or has an old one.
-    pub lacks_value: bool,
-    /// Whether the copy is a Secret that has one of the changed values. It is set only in a rotation.
-    pub has_new_value: bool,
-    /// The latest Unix time at which the copy can have received a value, if that is known.
-    pub last_change: Option<i64>,
-    /// The index of the copy's finding in the report, if it has one.
-    pub finding: Option<usize>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -113,14 +96,13 @@ impl OtherCopy {
         }
     }
 
-    pub(crate) fn traced(&self, finding: Option<usize>) -> TracedCopy {
+    pub(crate) fn traced(&self) -> TracedCopy {
         TracedCopy {
             object: self.object.clone(),
             verdict: self.verdict,
             lacks_value: self.has_old_value || !self.keys.is_empty(),
             has_new_value: self.has_new_value,
             last_change: self.last_change,
-            finding,
         }
     }
 

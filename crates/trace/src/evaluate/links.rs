@@ -7,9 +7,10 @@ use coffer_inventory::external::Source;
 use coffer_inventory::verdict::{Evidence, State, Verdict};
 use serde::Serialize;
 
-use super::standing::Standing;
-use super::summary::{CERTIFICATE_EXPIRED, DEPARTED};
-use super::{AtRest, Life, Part, Severity};
+use super::facts::Trace;
+use crate::output::AtRest;
+use crate::output::finding::{FindingKind, Part, Severity};
+use crate::output::standing::Standing;
 
 /// One object on a value's way from the store to the pods, with its state, for a diagram.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -44,7 +45,7 @@ fn link(part: Part, object: &str, parent: &str, (verdict, label): Status) -> Lin
     Link { part, object: object.to_owned(), parent: parent.to_owned(), verdict, label }
 }
 
-impl Life {
+impl Trace {
     /// Returns the links of the chain from the stores to the pods, for a diagram. Each link is one object with its
     /// state: the stores, ExternalSecrets, Secret, its copy in etcd, workloads and pods. Workloads and pods are ordered
     /// worst first.
@@ -128,20 +129,18 @@ impl Life {
         self.findings_of(severity).any(|finding| finding.part == part)
     }
 
-    /// Returns the state of the Secret itself. A finding has no typed cause, so its message has to show that.
+    /// Returns the state of the Secret itself.
     fn secret_status(&self) -> Status {
         let source = self.sources().map(|source| source.verdict).max();
-        let messages = || self.findings.iter().filter(|it| it.part == Part::Secret).map(|it| &it.message);
-        let has_expired_certificate = messages().any(|message| message.starts_with(CERTIFICATE_EXPIRED));
-        let has_departed = messages().any(|message| message.ends_with(DEPARTED));
+        let is_found = |kind| self.findings.iter().any(|it| it.kind == kind);
 
         match (&self.secret, source) {
-            (None, _) if has_departed => (Verdict::Current, "deleted"),
+            (None, _) if is_found(FindingKind::Departed) => (Verdict::Current, "deleted"),
             (None, _) if self.has(Part::Secret, Severity::Warning) => (Verdict::Current, "optional"),
             (None, _) if self.at_rest == AtRest::default() => (Verdict::Stale, "missing"),
             (None, _) => (Verdict::Stale, "unreadable"),
             (Some(secret), _) if secret.deleting => (Verdict::Stale, "being deleted"),
-            _ if has_expired_certificate => (Verdict::Stale, "certificate expired"),
+            _ if is_found(FindingKind::ExpiredCertificate) => (Verdict::Stale, "certificate expired"),
             _ if self.has(Part::Secret, Severity::Problem) => (Verdict::Stale, "expired"),
             (_, Some(verdict)) => (verdict, verdict.label(true)),
             _ if self.has(Part::Sync, Severity::Undetermined) => (Verdict::Unknown, "unknown"),
@@ -203,17 +202,16 @@ fn at_rest(copy: &AtRest) -> Status {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::output::{Finding, SecretFacts, Workload};
+    use crate::output::finding::Finding;
+    use crate::output::{SecretFacts, Workload};
     use coffer_inventory::external::Entry;
 
-    fn labels(life: &Life) -> Vec<String> {
-        life.links().iter().map(|link| format!("{}: {}", link.object, link.label)).collect()
+    fn labels(trace: &Trace) -> Vec<String> {
+        trace.links().iter().map(|link| format!("{}: {}", link.object, link.label)).collect()
     }
 
-    fn with_secret_finding(life: &Life, severity: Severity, message: &str) -> Life {
-        let finding =
-            Finding { severity, part: Part::Secret, message: message.to_owned(), ..Finding::default() };
-        Life { findings: vec![finding], ..life.clone() }
+    fn with_secret_finding(trace: &Trace, severity: Severity, kind: FindingKind) -> Trace {
+        Trace { findings: vec![Finding::new(severity, kind, "")], ..trace.clone() }
     }
 
     #[test]
@@ -241,16 +239,12 @@ mod tests {
             "b-1: unknown",
             "a-1: presumed current",
         ];
-        assert_eq!(labels(&Life { consumers: consumers.to_vec(), ..Life::default() }), expected);
+        assert_eq!(labels(&Trace { consumers: consumers.to_vec(), ..Trace::default() }), expected);
 
         // An absent Secret that nothing needs is not called missing.
-        let label =
-            |message| labels(&with_secret_finding(&Life::default(), Severity::Warning, message)).remove(0);
-        assert_eq!(label("secret ns/db is gone, and nothing uses it any more"), "Secret/: deleted");
-        assert_eq!(
-            label("secret ns/db does not exist, and every use of it is optional"),
-            "Secret/: optional"
-        );
+        let label = |kind| labels(&with_secret_finding(&Trace::default(), Severity::Warning, kind)).remove(0);
+        assert_eq!(label(FindingKind::Departed), "Secret/: deleted");
+        assert_eq!(label(FindingKind::Other), "Secret/: optional");
     }
 
     #[test]
@@ -265,21 +259,16 @@ mod tests {
         });
         let workloads =
             vec![Workload { name: "b".to_owned(), verdict: Verdict::Unknown, ..Workload::default() }];
-        let life = Life { consumers: consumers.to_vec(), workloads, ..Life::default() };
-        assert_eq!(labels(&life)[2..], ["a: failing", "b: no pod runs", "a-1: failing", "a-2: not ready"]);
+        let trace = Trace { consumers: consumers.to_vec(), workloads, ..Trace::default() };
+        assert_eq!(labels(&trace)[2..], ["a: failing", "b: no pod runs", "a-1: failing", "a-2: not ready"]);
     }
 
     #[test]
     fn an_owner_whose_source_is_undetermined_is_not_called_unreadable() {
-        let finding = Finding {
-            severity: Severity::Undetermined,
-            part: Part::Sync,
-            message: String::new(),
-            action: "",
-            fix: String::new(),
-        };
-        let life = Life { owner: "SealedSecret/db".to_owned(), findings: vec![finding], ..Life::default() };
-        assert_eq!(labels(&life)[0], "SealedSecret/db: source not checked");
+        let finding = Finding { severity: Severity::Undetermined, part: Part::Sync, ..Finding::default() };
+        let trace =
+            Trace { owner: "SealedSecret/db".to_owned(), findings: vec![finding], ..Trace::default() };
+        assert_eq!(labels(&trace)[0], "SealedSecret/db: source not checked");
     }
 
     #[test]
@@ -293,12 +282,12 @@ mod tests {
             not_asked: "sealed".to_owned(),
             ..Source::default()
         };
-        let life = Life { secret: Some(SecretFacts::default()), source: Some(source), ..Life::default() };
-        assert_eq!(labels(&life)[..3], ["vault: no value read", "es: not compared", "Secret/: unknown"]);
+        let trace = Trace { secret: Some(SecretFacts::default()), source: Some(source), ..Trace::default() };
+        assert_eq!(labels(&trace)[..3], ["vault: no value read", "es: not compared", "Secret/: unknown"]);
 
         // An expiry is known without the store.
-        let label = |message| labels(&with_secret_finding(&life, Severity::Problem, message)).remove(2);
-        assert_eq!(label("the credential expired 5 s ago"), "Secret/: expired");
-        assert_eq!(label("the certificate expired 5 s ago"), "Secret/: certificate expired");
+        let label = |kind| labels(&with_secret_finding(&trace, Severity::Problem, kind)).remove(2);
+        assert_eq!(label(FindingKind::Other), "Secret/: expired");
+        assert_eq!(label(FindingKind::ExpiredCertificate), "Secret/: certificate expired");
     }
 }

@@ -4,10 +4,10 @@ use std::io::IsTerminal;
 use std::path::Path;
 use std::sync::Arc;
 
-use coffer_inventory::text::printable;
 use coffer_runtime::api::ApiError;
 use coffer_runtime::client::{Config, ConfigError, SERVICE_ACCOUNT_DIR, Sources};
 use coffer_runtime::clock::SystemClock;
+use coffer_types::terminal::printable;
 use kube::Client;
 
 use crate::cli::Global;

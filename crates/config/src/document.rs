@@ -5,6 +5,7 @@ use std::fmt;
 use coffer_types::Value;
 use coffer_types::codec::json::{self, Decoded};
 use coffer_types::codec::yaml;
+use coffer_types::encoding::to_utf8;
 use coffer_types::go::duration;
 use coffer_types::go::quote::go_quote;
 use coffer_types::meta::{Meta as _, split_api_version};
@@ -111,7 +112,7 @@ impl Schema {
 
 /// Parses JSON or the first document of a YAML stream.
 pub(crate) fn parse(bytes: &[u8]) -> Result<Decoded, Rejected> {
-    let source = crate::text::utf8(bytes).map_err(Rejected::Decode)?;
+    let source = to_utf8(bytes).map_err(|error| Rejected::Decode(error.to_string()))?;
     let bytes = source.expose();
     let parsed = if bytes.trim_ascii_start().starts_with(b"{") {
         // YAML's flow style starts with a brace too.

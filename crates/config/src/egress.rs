@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use coffer_types::Value;
+use coffer_types::go::url::Url;
 use coffer_types::validation::field::{FieldError, Path, Shown, go_json};
 
 use crate::document::{Fields, Rejected, Schema, Shape, Stat};
@@ -117,7 +118,8 @@ fn connection(connection: &Value, stat: Stat<'_>) -> Vec<FieldError> {
 
 fn tcp(transport: &Value, stat: Stat<'_>) -> Vec<FieldError> {
     let url = transport.str_at(&["url"]);
-    vec![match (url.split_once("://").unwrap_or_default().0, transport.present("tlsConfig")) {
+    let scheme = Url::parse(url).map(|url| url.scheme).unwrap_or_default();
+    vec![match (scheme.as_str(), transport.present("tlsConfig")) {
         ("http", None) => return Vec::new(),
         ("http", Some(_)) => {
             FieldError::invalid(&path("tlsConfig"), "nil", "config must not be present when using HTTP")

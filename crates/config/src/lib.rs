@@ -37,7 +37,6 @@ pub mod encryption;
 mod error;
 pub mod expression;
 mod strict;
-pub mod text;
 pub mod tracing;
 
 pub use error::{ConfigError, Problem};

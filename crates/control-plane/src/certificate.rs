@@ -4,8 +4,9 @@ use std::path::Path;
 use std::sync::Arc;
 
 use coffer_auth::pki;
+use coffer_runtime::serve::Certificate;
 use coffer_server::encryption::ConfigFile as _;
-use coffer_server::serve::tls::ServerCertificate;
+use coffer_server::serve::tls::certified;
 use coffer_types::SecretBytes;
 use coffer_types::time::Clock;
 use rustls::pki_types::pem::PemObject;
@@ -16,9 +17,12 @@ use crate::error::{Error, ErrorKind};
 use crate::watched_file::{WatchedFile, any_changed};
 
 /// Parses a PEM certificate chain, leaf first, and its private key. `name` identifies them in an error.
-pub fn from_pem(name: &str, chain: &[u8], key: &SecretBytes) -> Result<Arc<ServerCertificate>, Error> {
-    let certificate = parse(chain, key)
-        .and_then(|(chain, key)| ServerCertificate::new(chain, key).map_err(|error| error.to_string()));
+pub fn from_pem(name: &str, chain: &[u8], key: &SecretBytes) -> Result<Arc<Certificate>, Error> {
+    let certificate = parse(chain, key).and_then(|(chain, key)| {
+        certified(chain, key)
+            .map(|pair| Arc::new(Certificate::fixed(pair)))
+            .map_err(|error| error.to_string())
+    });
     certificate.map_err(|why| Error::with_context(ErrorKind::InvalidCertificate, name, why))
 }
 
@@ -38,7 +42,7 @@ fn parse(
 
 /// Reloads `certificate` from its files until the result is dropped. An invalid pair leaves the previous one in use.
 pub fn follow(
-    certificate: &Arc<ServerCertificate>,
+    certificate: &Arc<Certificate>,
     chain: &Path,
     key: &Path,
     clock: &Arc<dyn Clock>,
@@ -66,13 +70,10 @@ pub fn follow(
 }
 
 /// Reads both files into `certificate`, and returns the PEM of the new chain.
-async fn reload(
-    certificate: &ServerCertificate,
-    [chain, key]: &[WatchedFile; 2],
-) -> Result<SecretBytes, String> {
+async fn reload(certificate: &Certificate, [chain, key]: &[WatchedFile; 2]) -> Result<SecretBytes, String> {
     let pem = chain.read().await?;
     let key = key.read().await?;
     let (chain, key) = parse(pem.expose(), &key)?;
-    certificate.replace(chain, key).map_err(|error| error.to_string())?;
+    certified(chain, key).map(|pair| certificate.replace(pair)).map_err(|error| error.to_string())?;
     Ok(pem)
 }

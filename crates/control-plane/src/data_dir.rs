@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use coffer_auth::pki::{self, Client, Files, Wanted};
 use coffer_config::encryption::Reload;
-use coffer_server::serve::tls::ServerCertificate;
+use coffer_runtime::serve::Certificate;
 use coffer_store::embedded::{DATA_FILE, Lock};
 use coffer_store::kv::Kv;
 use coffer_store::platform::{DirBuilderExt, OpenOptionsExt};
@@ -219,7 +219,7 @@ impl DataDir {
     /// with its files.
     pub async fn keep_certificates(
         self,
-        certificate: Arc<ServerCertificate>,
+        certificate: Arc<Certificate>,
         address: SocketAddr,
         clock: Arc<dyn Clock>,
         stop: CancellationToken,
@@ -307,20 +307,7 @@ fn unreadable(path: &Path, error: io::Error) -> Error {
 
 /// Atomically and durably replaces the file at `path` with one of mode 0600.
 fn write_private(path: &Path, content: &[u8]) -> Result<(), Error> {
-    let unfinished = path.with_file_name(format!(
-        ".{}.new",
-        path.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default()
-    ));
-    let write = || {
-        let _ = std::fs::remove_file(&unfinished);
-        let mut file =
-            std::fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(&unfinished)?;
-        file.write_all(content)?;
-        file.sync_all()?;
-        std::fs::rename(&unfinished, path)?;
-        std::fs::File::open(path.parent().unwrap_or(Path::new(".")))?.sync_all()
-    };
-    write().map_err(|error| {
+    coffer_runtime::files::replace(path, content).map_err(|error| {
         Error::with_context(ErrorKind::DataUnwritable, format!("cannot write {}", path.display()), error)
     })
 }

@@ -3,6 +3,7 @@
 use coffer_lang::jsonpath::JsonPath;
 use coffer_types::Value;
 use coffer_types::codec::times;
+use coffer_types::print::human_duration;
 use coffer_types::validation::field::go_json;
 
 /// The printer columns of one version of a CRD.
@@ -103,36 +104,6 @@ fn age(text: &str, now: i64) -> String {
         Ok(time) if time.is_zero() => "<unknown>".to_owned(),
         Ok(time) => human_duration(now - time.seconds),
         Err(_) => "<invalid>".to_owned(),
-    }
-}
-
-/// Formats an age as kubectl does: in at most two units, which become coarser as the age grows.
-fn human_duration(seconds: i64) -> String {
-    // One second in the future is tolerated as clock skew and printed as 0s.
-    if seconds < -1 {
-        return "<invalid>".to_owned();
-    }
-
-    let seconds = u64::try_from(seconds).unwrap_or(0);
-    let minutes = seconds / 60;
-    let hours = minutes / 60;
-    let days = hours / 24;
-    let years = days / 365;
-    let pair = |large: u64, unit: char, small: u64, small_unit: char| match small {
-        0 => format!("{large}{unit}"),
-        small => format!("{large}{unit}{small}{small_unit}"),
-    };
-
-    match seconds {
-        0..120 => format!("{seconds}s"),
-        120..600 => pair(minutes, 'm', seconds % 60, 's'),
-        600..10_800 => format!("{minutes}m"),
-        10_800..28_800 => pair(hours, 'h', minutes % 60, 'm'),
-        28_800..172_800 => format!("{hours}h"),
-        172_800..691_200 => pair(days, 'd', hours % 24, 'h'),
-        691_200..63_072_000 => format!("{days}d"),
-        63_072_000..252_288_000 => pair(years, 'y', days % 365, 'd'),
-        _ => format!("{years}y"),
     }
 }
 

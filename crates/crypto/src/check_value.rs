@@ -4,6 +4,7 @@
 //! key is not, and is not offered.
 
 use aws_lc_rs::hmac;
+use data_encoding::HEXLOWER;
 
 use crate::context::{self, LengthOrder};
 
@@ -40,5 +41,5 @@ pub fn root_check_value(root: &[u8], group: &str) -> Option<String> {
 fn check_value(key: &[u8], fields: &[&[u8]]) -> Option<String> {
     let key = hmac::Key::new(hmac::HMAC_SHA256, key);
     let tag = hmac::sign(&key, &context::encode(fields, LengthOrder::BigEndian).ok()?);
-    Some(tag.as_ref()[..CHECK_VALUE_LEN].iter().map(|byte| format!("{byte:02x}")).collect())
+    Some(HEXLOWER.encode(&tag.as_ref()[..CHECK_VALUE_LEN]))
 }

@@ -2,10 +2,10 @@
 
 use std::ops::RangeInclusive;
 
-use coffer_inventory::text::printable;
 use coffer_operator::holders::StaleCopy;
 use coffer_runtime::api::{ObjectKey, SECRETS};
 use coffer_trace::{Finding, Outlook, Part, Severity, Trace, TracedCopy, Waived, Waiver};
+use coffer_types::terminal::printable;
 
 /// The findings that keep a rotation from revoking the earlier values.
 fn holds(trace: &Trace) -> impl DoubleEndedIterator<Item = &Finding> {

@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 
 use coffer_inventory::input::{Input, InputKind, is_name};
-use coffer_inventory::text::printable;
 use coffer_inventory::verdict::Verdict;
 use coffer_model::ObjectRef;
 use coffer_trace::Trace;
+use coffer_types::terminal::printable;
 
 /// The sorted names of the workloads and copies in `trace` whose verdict `counts` accepts, and of the
 /// unacknowledged holders that cannot be checked.

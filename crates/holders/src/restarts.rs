@@ -3,12 +3,12 @@
 use std::collections::HashMap;
 
 use coffer_inventory::input::{Input, InputKind};
-use coffer_inventory::text::printable;
 use coffer_operator::holders::{Inquiry, Rollout};
 use coffer_restart;
 use coffer_restart::{Action, Reports, Request, Step};
 use coffer_runtime::api::{ApiError, ObjectKey};
 use coffer_trace::{Options, Outlook};
+use coffer_types::terminal::printable;
 use futures::future::join_all;
 use kube::Client;
 

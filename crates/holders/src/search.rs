@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use coffer_inventory::text::printable;
 use coffer_inventory::verdict::Verdict;
 use coffer_model::ObjectRef;
 use coffer_model::annotations::rotation::Rotation;
 use coffer_operator::holders::{Inquiry, Sighting, StaleCopy};
 use coffer_runtime::api::{ApiError, ObjectKey, SECRETS};
 use coffer_trace::{Acknowledgement, Finding, Options, Outlook, Part, Severity, Trace, ValueSearch, gather};
+use coffer_types::terminal::printable;
 use coffer_types::time::{SignedDuration, Timestamp};
 
 use crate::trouble::Trouble;

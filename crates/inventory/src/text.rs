@@ -1,28 +1,7 @@
-//! Makes text from the cluster safe for terminals and shells.
+//! Keys, times and commands in messages.
 
+use coffer_types::terminal::quote;
 use coffer_types::time::{Timestamp, rfc3339};
-
-/// Whether a character can move the cursor, start an escape sequence, or hide or reorder text.
-fn is_unsafe(character: char) -> bool {
-    character.is_control()
-        || matches!(character, '\u{61c}' | '\u{200b}'..='\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
-}
-
-/// Replaces each control character of `text` with a space, so that it is one line and safe for a terminal.
-pub fn printable(text: &str) -> String {
-    text.replace(is_unsafe, " ")
-}
-
-/// Makes `word` printable, and quotes it as one argument for a shell.
-pub fn quote(word: &str) -> String {
-    // Quoting fails only for NUL, which is not printable.
-    shlex::try_quote(&printable(word)).unwrap_or_default().into_owned()
-}
-
-/// A number with its noun, such as `1 pod` or `2 pods`.
-pub fn count(number: usize, noun: &str) -> String {
-    format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
-}
 
 /// A list of key names for a message, such as `key a` or `keys a, b`.
 pub fn keys<T: std::borrow::Borrow<str>>(names: &[T]) -> String {

@@ -17,9 +17,10 @@ use std::time::Duration;
 
 use coffer_inventory::kinds::STATEFUL_SETS;
 use coffer_inventory::pod::{Pod, health};
-use coffer_inventory::text::{count, span};
+use coffer_inventory::text::span;
 use coffer_inventory::verdict::Verdict;
 use coffer_inventory::workload::Method;
+use coffer_types::terminal::count;
 
 use crate::member::Member;
 use crate::record::{Attempt, Restart};

@@ -8,6 +8,7 @@ use coffer_inventory::input::{Input, InputKind};
 use coffer_inventory::secret::Secret;
 use coffer_inventory::{kinds, list, text};
 use coffer_runtime::api::{Api, SECRETS};
+use coffer_types::terminal;
 use futures::future::BoxFuture;
 use kube::{Client, Error};
 use serde::Serialize;
@@ -162,7 +163,7 @@ fn change(snapshot: &Snapshot<'_>, plan: &Plan, input: &Input, options: &Options
         phase: worst.status.phase.min(Phase::Halted),
         message: format!(
             "{done} of {} done; {}: {}",
-            text::count(rows.len(), "workload"),
+            terminal::count(rows.len(), "workload"),
             worst.status.name,
             worst.status.message
         ),

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use coffer_types::time::Clock;
+use coffer_types::time::{Clock, backoff};
 use futures::{Stream, StreamExt};
 use kube::api::{DynamicObject, PartialObjectMeta};
 use kube::runtime::watcher::{self, Event};
@@ -20,7 +20,6 @@ use tokio_util::sync::CancellationToken;
 
 use crate::api::{ApiError, ObjectKey, Resource};
 use crate::list_watch::{ListWatch, Update};
-use crate::queue::core::backoff;
 
 /// An object as it is cached: reduced to the part that the cache's owner needs.
 #[derive(Debug, Clone)]

@@ -21,6 +21,7 @@ pub mod api;
 pub mod client;
 pub mod clock;
 pub mod events;
+pub mod files;
 pub mod health;
 pub mod informer;
 pub mod lease;

@@ -7,18 +7,24 @@ use std::time::Duration;
 pub struct Rate {
     /// The time in which one token is earned.
     interval: Duration,
-    burst: u32,
+    /// The time in which an empty bucket fills.
+    refill: Duration,
 }
 
 impl Rate {
     /// One token in each `interval`, and at most `burst` at once.
     pub fn new(interval: Duration, burst: u32) -> Self {
-        Self { interval, burst }
+        Self { interval, refill: interval.saturating_mul(burst) }
     }
 
     /// `tokens` in each second, but at least one, and at most `burst` at once.
     pub fn per_second(tokens: u32, burst: u32) -> Self {
         Self::new(Duration::from_secs(1) / tokens.max(1), burst)
+    }
+
+    /// One of `parts` equal shares of both the rate and the burst.
+    pub(crate) fn share(self, parts: u32) -> Self {
+        Self { interval: self.interval.saturating_mul(parts), ..self }
     }
 }
 
@@ -39,10 +45,22 @@ impl TokenBucket {
         has_token
     }
 
+    /// Takes a token even if there is none, and returns how long the caller has to wait for it.
+    pub fn reserve(&mut self, rate: Rate, now: Duration) -> Duration {
+        let wait = self.wait(rate, now);
+        self.take(rate, now);
+        wait
+    }
+
+    /// Whether all tokens are back.
+    pub(crate) fn is_full(&self, now: Duration) -> bool {
+        self.full_at <= now
+    }
+
     /// The time until there is a token.
     pub(crate) fn wait(&self, rate: Rate, now: Duration) -> Duration {
         let debt = self.full_at.saturating_sub(now).saturating_add(rate.interval);
-        debt.saturating_sub(rate.interval.saturating_mul(rate.burst))
+        debt.saturating_sub(rate.refill)
     }
 
     /// Takes a token, for which the caller has waited since `now`.

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use coffer_auth::ports::{AdmissionChain, Authenticator, Authorizer, CreateOnly, Objects, Startup, UserInfo};
 use coffer_runtime::metrics::Registry as MetricsRegistry;
+use coffer_runtime::serve::Certificate;
 use coffer_store::Storage;
 use coffer_store::key::{KeyError, Origin};
 use coffer_store::registry::{Registry, ResourceConfig};
@@ -28,7 +29,7 @@ use crate::resources::strategy::{self, Strategy};
 use crate::resources::{Resource, Resources, builtin};
 use crate::serve::options::Options;
 use crate::serve::pipeline::Pipeline;
-use crate::serve::tls::{ServerCertificate, server_config};
+use crate::serve::tls::server_config;
 use crate::serve::{InProcess, listener};
 use crate::service_addresses::Range;
 use crate::standard_checks;
@@ -266,7 +267,7 @@ impl ApiServer {
     pub async fn serve(
         &self,
         listener: TcpListener,
-        certificate: Arc<ServerCertificate>,
+        certificate: Arc<Certificate>,
     ) -> Result<(), rustls::Error> {
         let tls = server_config(certificate, &self.pipeline.options)?;
         let pipeline = Arc::clone(&self.pipeline);

@@ -20,6 +20,7 @@ use coffer_types::codec::{DecodeError, autoscaling, json, proto, yaml};
 use coffer_types::meta::{self, Meta as _};
 use coffer_types::schema::{self, Kind};
 use coffer_types::{Status, Value};
+use data_encoding::HEXLOWER;
 
 pub(crate) use self::custom::{CustomCodec, CustomWire};
 pub(crate) use self::fields::Writer;
@@ -521,7 +522,7 @@ fn body_prefix(body: &[u8]) -> String {
     let text = match body.first() {
         None => return "<empty>".to_owned(),
         Some(b'{') => String::from_utf8_lossy(shown).into_owned(),
-        Some(_) => shown.iter().map(|byte| format!("{byte:02x}")).collect(),
+        Some(_) => HEXLOWER.encode(shown),
     };
     if body.len() > SHOWN { format!("{text} ...") } else { text }
 }

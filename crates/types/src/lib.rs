@@ -19,6 +19,7 @@
 
 pub mod codec;
 pub mod defaults;
+pub mod encoding;
 pub mod fields;
 pub mod go;
 pub mod meta;
@@ -29,7 +30,9 @@ pub mod random;
 pub mod schema;
 mod secret_bytes;
 pub mod status;
+pub mod terminal;
 pub mod time;
+pub mod user_error;
 pub mod validation;
 pub mod value;
 

@@ -39,6 +39,12 @@ pub fn rfc3339_micro(time: Timestamp) -> String {
     format!("{}.{micros:06}Z", time.strftime("%Y-%m-%dT%H:%M:%S"))
 }
 
+/// The wait after `failures` earlier ones: `base`, twice as long each time, at most `max`.
+pub fn backoff(base: Duration, max: Duration, failures: u32) -> Duration {
+    let factor = 1_u32.checked_shl(failures).unwrap_or(u32::MAX);
+    base.checked_mul(factor).unwrap_or(max).min(max)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -11,6 +11,7 @@ use arc_swap::ArcSwap;
 use aws_lc_rs::digest::{Context, SHA256, digest};
 use coffer_http::tls::{Bundle, Usage};
 use coffer_types::time::Clock;
+use data_encoding::HEXLOWER;
 use parking_lot::Mutex;
 use rustls_pki_types::pem::PemObject as _;
 use rustls_pki_types::{CertificateDer, UnixTime};
@@ -215,11 +216,7 @@ fn user(certificate: &X509Certificate<'_>, der: &[u8]) -> Result<Option<UserInfo
     }
 
     // The certificate's SHA-256 fingerprint identifies the credential, among the user's extra attributes.
-    let mut id = "X509SHA256=".to_owned();
-    for byte in digest(&SHA256, der).as_ref() {
-        // Writing to a string cannot fail.
-        let _ = write!(id, "{byte:02x}");
-    }
+    let id = format!("X509SHA256={}", HEXLOWER.encode(digest(&SHA256, der).as_ref()));
     user.extra.insert(CREDENTIAL_ID.to_owned(), vec![id]);
     Ok(Some(user))
 }

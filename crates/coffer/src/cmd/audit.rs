@@ -11,6 +11,7 @@ use coffer_keys::escrow::{Collection, Escrows, Summary};
 use coffer_runtime::random::SystemRandom;
 use coffer_store::kv::Kv;
 use coffer_types::random::Random;
+use coffer_types::terminal::{Paint, escaped};
 use futures::{AsyncBufReadExt as _, StreamExt as _};
 
 use super::keys::key_files;
@@ -19,7 +20,7 @@ use crate::cli::{Audit, Global, Output};
 use crate::client::{self, Server};
 use crate::exit::{Exit, Failure};
 use crate::print::progress::Progress;
-use crate::print::{self, Paint, audit, escaped};
+use crate::print::{self, audit};
 use crate::{put, say};
 
 /// Prints the report. Exits with 1 if the audit finds a problem, and with 4 if its result is undetermined.
@@ -42,7 +43,7 @@ pub(crate) async fn run(global: &Global, flags: &Audit) -> Result<Exit, Failure>
 
     let text = match global.output {
         Output::Table => {
-            audit::render(report, outcome.configuration(), &flags.store, Paint::new(global.color))
+            audit::render(report, outcome.configuration(), &flags.store, print::paint(global.color))
         }
         Output::Json | Output::Yaml => print::document(&outcome.document(), global.output)?,
         Output::Name => report.findings.iter().map(|found| escaped(&found.etcd_key) + "\n").collect(),

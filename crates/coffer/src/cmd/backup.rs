@@ -11,6 +11,7 @@ use coffer_keys::audit::Auditor;
 use coffer_keys::audit::snapshot::HashCheck;
 use coffer_keys::escrow::{Escrows, Summary};
 use coffer_runtime::clock::SystemClock;
+use coffer_runtime::files;
 use coffer_store::embedded::{
     DATA_FILE, Defragmented, Embedded, EmbeddedOptions, OpenError, SnapshotFile, StoreFile,
 };
@@ -199,11 +200,7 @@ impl<'a> Destination<'a> {
             Self::Stdout => {
                 io::copy(&mut file.reopen()?, &mut io::stdout()).and_then(|_| io::stdout().flush())
             }
-            Self::File { path, directory } => {
-                file.as_file().sync_all()?;
-                file.persist(path)?;
-                File::open(directory)?.sync_all()
-            }
+            Self::File { path, .. } => files::put_in_place(file, &path),
         }
     }
 }

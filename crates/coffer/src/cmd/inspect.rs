@@ -16,11 +16,12 @@ use coffer_store::key::{KeyError, clean_prefix};
 use coffer_store::kv::{RangeRequest, Revision};
 use coffer_types::SecretBytes;
 use coffer_types::random::Random;
+use coffer_types::terminal::{Paint, escaped};
 
 use super::stored::{self, Location};
 use crate::cli::{Global, Inspect, Output, StoreFlags};
 use crate::exit::{Exit, Failure};
-use crate::print::{self, Paint, escaped, inspect};
+use crate::print::{self, inspect};
 use crate::{put, put_secret, say};
 
 /// The size limit of an input file. It is above etcd's limit on requests, so a larger file is the wrong one.
@@ -187,7 +188,7 @@ fn show(global: &Global, flags: &Inspect, (explained, plain): &Found) -> Result<
     }
 
     put(&match global.output {
-        Output::Table => inspect::render(explained, Paint::new(global.color)),
+        Output::Table => inspect::render(explained, print::paint(global.color)),
         Output::Json | Output::Yaml => print::document(explained, global.output)?,
         Output::Name => escaped(&explained.etcd_key) + "\n",
     })?;

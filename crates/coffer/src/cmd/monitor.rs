@@ -1,7 +1,7 @@
 //! `coffer monitor`.
 
-use coffer_inventory::text::printable;
 use coffer_trace::monitor::{Monitor, Settings};
+use coffer_types::terminal::printable;
 
 use super::operator::process::Process;
 use super::operator::start;

@@ -1,11 +1,12 @@
 //! `coffer providers`.
 
 use coffer_providers::catalog::{self, Entry, Status};
+use coffer_types::terminal::columns;
 use serde::Serialize;
 
 use crate::cli::{Global, Output};
 use crate::exit::{Exit, Failure};
-use crate::print::{columns, document};
+use crate::print::document;
 use crate::put;
 
 #[derive(Serialize)]

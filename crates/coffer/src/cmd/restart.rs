@@ -2,19 +2,18 @@
 
 use coffer_inventory::input::InputKind;
 use coffer_inventory::target::{self, Target};
-use coffer_inventory::text::printable;
 use coffer_inventory::verdict::Verdict;
 use coffer_restart;
 use coffer_restart::{Change, Request};
 use coffer_runtime::api::Api;
 use coffer_runtime::site::Site;
 use coffer_trace::Course;
+use coffer_types::terminal::{Paint, printable};
 
 use super::trace;
 use crate::cli::{Global, Output, Restart};
 use crate::exit::{Exit, Failure};
-use crate::print::{self, Paint};
-use crate::{client, put, say};
+use crate::{client, print, put, say};
 
 /// Restarts the workloads that hold an old value, or with `--status` lists the restarts that are under way.
 pub(crate) async fn run(global: &Global, flags: &Restart) -> Result<Exit, Failure> {
@@ -75,7 +74,7 @@ pub(crate) async fn run(global: &Global, flags: &Restart) -> Result<Exit, Failur
     let kind = if kind == InputKind::ConfigMap { "ConfigMap" } else { "Secret" };
     put(&match (global.output, reports.items.as_slice()) {
         (Output::Table, all) => {
-            print::restart::table(all, flags.all_namespaces, kind, Paint::new(global.color))
+            print::restart::table(all, flags.all_namespaces, kind, print::paint(global.color))
         }
         (Output::Name, all) => print::restart::names(all, flags.all_namespaces),
         (format, [report]) if !flags.all_namespaces => print::document(report, format)?,
@@ -86,7 +85,7 @@ pub(crate) async fn run(global: &Global, flags: &Restart) -> Result<Exit, Failur
 
 fn print_status(global: &Global, changes: &[Change], with_namespace: bool) -> Result<Exit, Failure> {
     put(&match global.output {
-        Output::Table => print::restart::changes(changes, with_namespace, Paint::new(global.color)),
+        Output::Table => print::restart::changes(changes, with_namespace, print::paint(global.color)),
         Output::Name => changes.iter().map(|it| print::restart::name(it, with_namespace) + "\n").collect(),
         format => print::document(&serde_json::json!({"items": changes}), format)?,
     })?;

@@ -11,6 +11,7 @@ use coffer_runtime::api::{Api, ApiError, ObjectKey, Resource};
 use coffer_runtime::clock::SystemClock;
 use coffer_runtime::pages::Pages;
 use coffer_runtime::random::SystemRandom;
+use coffer_types::terminal::{Paint, columns, escaped};
 use coffer_types::time::Clock;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use serde_json::{Value as Json, json};
@@ -20,7 +21,7 @@ use crate::cli::store::StoreCommand;
 use crate::cli::{Global, Output};
 use crate::client::{self, CHECK_CREDENTIALS, CHECK_SERVER, Server};
 use crate::exit::{Exit, Failure};
-use crate::print::{Paint, columns, document, escaped};
+use crate::print::{self, document};
 use crate::{environment, put};
 
 /// The time limit for reading the store from the API server.
@@ -52,7 +53,7 @@ pub(crate) async fn run(global: &Global, command: &StoreCommand) -> Result<Exit,
 
     let report = check(&server, &object, flags.ambient_credentials).await?;
     put(&match global.output {
-        Output::Table => table(&report, Paint::new(global.color)),
+        Output::Table => table(&report, print::paint(global.color)),
         Output::Name => reference(&report) + "\n",
         format => document(&report, format)?,
     })?;

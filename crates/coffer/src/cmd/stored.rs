@@ -12,13 +12,13 @@ use coffer_runtime::clock::SystemClock;
 use coffer_store::embedded::{OpenError, StoreFile};
 use coffer_store::kv::Kv;
 use coffer_store::stored_resource::OPENSHIFT_ROOTS;
+use coffer_types::terminal::escaped;
 use coffer_types::time::Clock;
 use serde::de::DeserializeOwned;
 
 use crate::cli::{EtcdFlags, Global, StoreFlags};
 use crate::client::{self, Server};
 use crate::exit::Failure;
-use crate::print::escaped;
 use crate::say;
 
 /// How long a server gets to reload an encryption file that has just changed.

@@ -10,6 +10,7 @@ use base64::engine::general_purpose::STANDARD;
 use coffer_providers::contract::SecretMap;
 use coffer_template::yaml;
 use coffer_types::SecretBytes;
+use coffer_types::encoding::to_utf8;
 use serde_json::Value as Json;
 
 use crate::exit::Failure;
@@ -40,9 +41,8 @@ impl Input {
             return Err(Failure::problem(format!("{name} is larger than {} MiB", limit >> 20)));
         }
 
-        let content = without_byte_order_mark(bytes)
-            .ok_or_else(|| Failure::problem(format!("{name}: invalid UTF-16")))?;
-        Ok(Self { name, content: content.into() })
+        let content = to_utf8(SecretBytes::new(bytes).expose());
+        Ok(Self { content: content.map_err(|error| Failure::problem(format!("{name}: {error}")))?, name })
     }
 
     pub(crate) fn invalid(&self, reason: impl Display) -> Failure {
@@ -136,20 +136,4 @@ fn names_rendered_kind(line: &str) -> bool {
     let mut words = line.split(|c: char| !c.is_alphanumeric()).filter(|word| !word.is_empty());
     (line.starts_with("kind") || line.trim_start().starts_with("\"kind\""))
         && matches!(words.nth(1), Some("ExternalSecret" | "PushSecret"))
-}
-
-/// Strips a byte order mark and converts UTF-16 to UTF-8, as Windows editors and PowerShell often write both.
-/// Returns `None` for invalid UTF-16.
-fn without_byte_order_mark(bytes: Vec<u8>) -> Option<Vec<u8>> {
-    let unit = match bytes[..] {
-        [0xef, 0xbb, 0xbf, ..] => return Some(bytes[3..].to_vec()),
-        [0xff, 0xfe, ..] => u16::from_le_bytes,
-        [0xfe, 0xff, ..] => u16::from_be_bytes,
-        _ => return Some(bytes),
-    };
-    let (pairs, []) = bytes[2..].as_chunks::<2>() else { return None };
-    char::decode_utf16(pairs.iter().copied().map(unit))
-        .collect::<Result<String, _>>()
-        .ok()
-        .map(String::into_bytes)
 }

@@ -5,8 +5,8 @@ use std::fmt::Write as _;
 
 use coffer_keys::Health;
 use coffer_keys::audit::{Copies, Problem, Report};
+use coffer_types::terminal::{Paint, columns, escaped};
 
-use super::{Paint, columns, escaped};
 use crate::cli::StoreFlags;
 
 /// How many findings are shown; `-o json` has them all.

@@ -1,15 +1,16 @@
 //! The output of `coffer keys doctor`.
 
 use coffer_keys::rotation::doctor::{Check, Diagnosis, Outcome, Subject};
+use coffer_types::terminal::{Paint, escaped};
 
 use super::keys::by_output;
-use super::{Paint, escaped};
 use crate::cli::Global;
 use crate::exit::Failure;
+use crate::print;
 
 /// Prints one line for each check, and its fix below it. `-o name` lists the checks that did not pass.
 pub(crate) fn diagnosis(global: &Global, diagnosis: &Diagnosis) -> Result<(), Failure> {
-    let paint = Paint::new(global.color);
+    let paint = print::paint(global.color);
     let paired = diagnosis.checks.iter().any(|check| check.site.is_some());
 
     let mut sections = Vec::new();

@@ -1,8 +1,7 @@
 //! What `coffer snapshot save` and `coffer audit` say about the escrow of a snapshot.
 
 use coffer_keys::escrow::Summary;
-
-use super::escaped;
+use coffer_types::terminal::escaped;
 
 /// The notice for a snapshot that was saved without an escrow, the encrypted copy of its keys.
 pub(crate) const ABSENT: &str = "the snapshot has no escrow, so restoring it needs the encryption keys";

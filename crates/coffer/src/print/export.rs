@@ -1,10 +1,10 @@
 //! The output of `coffer keys export`.
 
 use coffer_keys::rotation::export::{Listed, Missing};
+use coffer_types::terminal::{columns, count, escaped};
 use serde::Serialize;
 
 use super::keys::by_output;
-use super::{columns, escaped};
 use crate::cli::Global;
 use crate::exit::Failure;
 use crate::say;
@@ -85,8 +85,4 @@ fn missing(key: &Missing) -> String {
             format!("the export lacks {name}, which may be in the history of {nodes} or of a former node")
         }
     })
-}
-
-fn count(number: usize, noun: &str) -> String {
-    format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
 }

@@ -3,8 +3,7 @@
 use std::fmt::Write as _;
 
 use coffer_keys::inspect::{Envelope, Explained, Object, Opened};
-
-use super::{Paint, columns, escaped};
+use coffer_types::terminal::{Paint, columns, escaped};
 
 /// Describes a stored value from the outside in: its etcd key, its encryption, and the object that it contains.
 pub(crate) fn render(explained: &Explained, paint: Paint) -> String {

@@ -6,13 +6,14 @@ use coffer_keys::rotation::HistoryEntry;
 use coffer_keys::rotation::recover::Recovered;
 use coffer_keys::rotation::report::{Key, KeyUse, Kms, KmsKey, Node, Preview, Report};
 use coffer_keys::rotation::role::Role;
+use coffer_types::terminal::{Paint, columns};
 use coffer_types::time::{Timestamp, rfc3339};
 use serde::Serialize;
 
-use super::{Paint, columns, document};
+use super::document;
 use crate::cli::{Global, Output};
 use crate::exit::Failure;
-use crate::put;
+use crate::{print, put};
 
 pub(crate) const NO_MANAGER: &str =
     "No manager has reported in the last 5 minutes. Start one with: coffer keys run";
@@ -41,7 +42,7 @@ pub(crate) fn phase(report: &Report) -> String {
 
 /// Prints the output of `coffer keys status`: settings, keys, nodes, and the conditions that do not hold.
 pub(crate) fn status(global: &Global, report: &Report, now: Timestamp) -> Result<(), Failure> {
-    let paint = Paint::new(global.color);
+    let paint = print::paint(global.color);
     let keys = table(["KEY", "CHECK VALUE", "USE", "OBJECTS"], report.keys.iter().map(key_row).collect());
     let mut text = [overview(report), keys, nodes(&report.nodes)].join("\n");
     if let Some(kms) = &report.kms {

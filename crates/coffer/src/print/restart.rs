@@ -2,10 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use coffer_inventory::text::printable;
 use coffer_restart::{Action, Change, Phase, Report, Step};
-
-use crate::print::{Paint, columns};
+use coffer_types::terminal::{Paint, columns, printable};
 
 fn steps(reports: &[Report]) -> impl Iterator<Item = (&str, &Step)> {
     reports.iter().flat_map(|report| report.workloads.iter().map(|step| (report.namespace.as_str(), step)))

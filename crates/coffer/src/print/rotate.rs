@@ -1,15 +1,15 @@
 //! The plan, the progress and the report of `rotate` as text.
 
-use coffer_inventory::text::{count, printable, span};
+use coffer_inventory::text::span;
 use coffer_model::annotations::login::CHECK;
 use coffer_model::annotations::rotation::{
     Fate, Generation, RETIRE, RETIRE_AFTER, Rotation, Stage, WHEN_UNUSED,
 };
 use coffer_operator::rotation_requests::request::{Position, Progress, Remainder};
+use coffer_types::terminal::{columns, count, printable};
 use coffer_types::time::{Timestamp, rfc3339};
 
 use crate::cmd::rotate::{Plan, Untested};
-use crate::print::columns;
 
 /// Formats the output of a dry run: the steps that the rotation would take, and its consumers.
 pub(crate) fn plan(plan: &Plan) -> String {

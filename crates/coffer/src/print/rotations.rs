@@ -1,12 +1,12 @@
 //! The list of rotations, and the history of one.
 
-use coffer_inventory::text::{printable, span};
+use coffer_inventory::text::span;
 use coffer_model::annotations::rotation::Rotation;
 use coffer_model::eso::Condition;
+use coffer_types::terminal::{columns, printable};
 use coffer_types::time::{Timestamp, rfc3339};
 
 use crate::cmd::rotate::list::Item;
-use crate::print::columns;
 
 /// Formats a table with a row for each rotation, followed by notes on those that need attention.
 pub(crate) fn list(items: &[Item], now: Timestamp) -> String {

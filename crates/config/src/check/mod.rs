@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use coffer_types::Value;
 use coffer_types::codec::json::Decoded;
+use coffer_types::encoding::to_utf8;
 use coffer_types::meta::Meta as _;
 use coffer_types::random::Random;
 
@@ -220,7 +221,7 @@ fn kind<'t>(bytes: &[u8], tree: &'t Value) -> Result<&'t str, Rejected> {
         _ if tree.get("resources").is_some() => Ok(ENCRYPTION),
         "" if tree.as_object().is_none() => {
             // The file did not parse as an object, so its kind is guessed from the words in it.
-            let source = crate::text::utf8(bytes).unwrap_or_default();
+            let source = to_utf8(bytes).unwrap_or_default();
             let source = String::from_utf8_lossy(source.expose());
             let has_word = |word: &&str| source.split(|c: char| !c.is_alphanumeric()).any(|it| it == *word);
             let named = KINDS.into_iter().chain(CONFIGURABLE.map(|(_, kind)| kind)).find(has_word);

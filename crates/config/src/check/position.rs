@@ -50,7 +50,7 @@ impl Index {
         let mut open = Vec::new();
         let mut first_document_ended = false;
 
-        for next in Parser::new_from_str(source.trim_start_matches('\u{feff}')) {
+        for next in Parser::new_from_str(source) {
             let (event, at) = match next {
                 Ok((event, span)) => (event, Position::of(&span.start)),
                 Err(error) => {

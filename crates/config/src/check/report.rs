@@ -4,6 +4,7 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 
 use coffer_types::Value;
+use coffer_types::encoding::to_utf8;
 
 use super::position::{Index, Position, join};
 use super::warnings::Warning;
@@ -39,7 +40,7 @@ pub(super) struct Report<'a> {
 impl<'a> Report<'a> {
     /// Starts a report and parses the file. The tree is `null` after a syntax error.
     pub(super) fn open(file: &'a Path, bytes: &[u8]) -> (Self, Value) {
-        let source = crate::text::utf8(bytes).unwrap_or_default();
+        let source = to_utf8(bytes).unwrap_or_default();
         let index = Index::new(&String::from_utf8_lossy(source.expose()));
         let mut report = Self { file, index, findings: Vec::new() };
         if let Some(at) = report.index.second_document {

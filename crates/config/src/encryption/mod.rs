@@ -13,13 +13,13 @@ mod resource;
 mod validate;
 
 pub use build::Transformers;
+use coffer_types::SecretBytes;
+use coffer_types::codec::{json, yaml};
+use coffer_types::encoding::to_utf8;
 pub use generate::generate;
 pub use in_use::{ShownKey, ShownProvider, ShownRule};
 pub use kms::{KMS_V1_DEPRECATED, KmsPlugins, Unconnected};
 pub use resource::GroupResource;
-
-use coffer_types::SecretBytes;
-use coffer_types::codec::{json, yaml};
 
 use crate::{ConfigError, Problem};
 
@@ -103,7 +103,7 @@ pub fn parse(file: &str, bytes: &[u8], reload: Reload) -> Result<EncryptionConfi
         return Err(error_in_file(Problem::Empty));
     }
 
-    let text = crate::text::utf8(bytes).map_err(|text| error_in_file(Problem::Decode(text)))?;
+    let text = to_utf8(bytes).map_err(|text| error_in_file(Problem::Decode(text)))?;
     let bytes = text.expose();
     let decoded = if bytes.trim_ascii_start().starts_with(b"{") {
         json::decode_untyped(bytes)

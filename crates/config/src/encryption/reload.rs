@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use aws_lc_rs::digest::{SHA256, digest};
+use data_encoding::HEXLOWER;
 
 use super::Reload;
 
@@ -20,7 +21,7 @@ pub const FIRST_RETRY: Duration = Duration::from_millis(5);
 
 /// Returns the hash that identifies a file's content: `sha256:` and hexadecimal digits.
 pub fn content_hash(bytes: &[u8]) -> String {
-    let digits: String = digest(&SHA256, bytes).as_ref().iter().map(|byte| format!("{byte:02x}")).collect();
+    let digits: String = HEXLOWER.encode(digest(&SHA256, bytes).as_ref());
     format!("sha256:{digits}")
 }
 

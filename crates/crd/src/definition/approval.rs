@@ -1,6 +1,7 @@
 //! Checks the approval annotation of a CRD in one of Kubernetes' own API groups.
 
 use coffer_types::Value;
+use coffer_types::go::url::Url;
 use coffer_types::validation::field::{FieldError, FieldErrors, Path};
 
 /// The annotation that a CRD in one of Kubernetes' own API groups must have.
@@ -18,12 +19,10 @@ fn approval(definition: &Value) -> Approval<'_> {
     match definition.str_at(&["metadata", "annotations", APPROVED]) {
         "" => Approval::Missing,
         text if text.starts_with("unapproved") => Approval::Given,
-        text => match text.split_once("://") {
-            Some((scheme, rest)) if !scheme.is_empty() && !rest.is_empty() && !rest.starts_with('/') => {
-                Approval::Given
-            }
-            _ => Approval::Invalid(text),
-        },
+        text if Url::parse(text).is_ok_and(|url| !url.scheme.is_empty() && !url.host.is_empty()) => {
+            Approval::Given
+        }
+        text => Approval::Invalid(text),
     }
 }
 

@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use aws_lc_rs::digest::{SHA256, digest};
 use coffer_types::SecretBytes;
-
+use data_encoding::HEXLOWER;
 pub use invalid::{InvalidObject, validate_key_id};
 pub use object::{EncryptedObject, Source, SourceType};
 pub use v1::{KmsV1, split_v1};
@@ -135,6 +135,6 @@ pub fn key_id_hash(key_id: &str) -> String {
         return String::new();
     }
     let hash = digest(&SHA256, key_id.as_bytes());
-    let digits: String = hash.as_ref().iter().map(|byte| format!("{byte:02x}")).collect();
+    let digits: String = HEXLOWER.encode(hash.as_ref());
     format!("sha256:{digits}")
 }

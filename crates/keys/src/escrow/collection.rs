@@ -77,7 +77,7 @@ impl Collection {
     /// Writes the collected keys to a new file of mode 0600. It appears complete or not at all, and replaces no file.
     pub fn write(&self, path: &Path, protection: &Protection, now: Timestamp) -> Result<Written, Error> {
         self.deliver(protection, now, |content| {
-            write_atomically(path, content, |file| file.persist_noclobber(path))
+            coffer_runtime::files::create(path, content.expose())
                 .map_err(|error| format!("cannot create {}: {error}", path.display()))
         })
     }
@@ -125,19 +125,4 @@ impl Collection {
         }
         Ok(content)
     }
-}
-
-/// Writes a private temporary file next to `path`, and syncs it. `rename` then moves the complete file to `path`.
-pub(super) fn write_atomically(
-    path: &Path,
-    content: &SecretBytes,
-    rename: impl FnOnce(tempfile::NamedTempFile) -> Result<std::fs::File, tempfile::PersistError>,
-) -> io::Result<()> {
-    let directory = path.with_file_name(".");
-    let mut file = tempfile::Builder::new().prefix(".coffer-export-").tempfile_in(&directory)?;
-    file.write_all(content.expose())?;
-    file.as_file().sync_all()?;
-
-    rename(file)?;
-    std::fs::File::open(directory)?.sync_all()
 }

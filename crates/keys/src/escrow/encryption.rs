@@ -7,8 +7,9 @@ use std::sync::Arc;
 
 use age::{DecryptError, Decryptor, EncryptError, Encryptor, IdentityFile};
 use coffer_types::SecretBytes;
+use coffer_types::encoding::to_utf8;
 
-use super::files::{read, utf8};
+use super::files::read;
 use crate::error::Error;
 use crate::key_file::disk::read_stream;
 

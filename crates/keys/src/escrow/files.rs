@@ -4,6 +4,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use coffer_types::SecretBytes;
+use coffer_types::encoding::to_utf8;
 use serde_json::Value as Json;
 
 use super::collection::Collection;
@@ -62,7 +63,11 @@ impl Collection {
     /// Adds the keys of a file that `coffer keys export` has written, encrypted or plain.
     pub fn add_export(&mut self, path: &Path, identities: &Identities) -> Result<(), Error> {
         let plain = identities.decrypt(read(path)?).map_err(str::to_owned);
-        plain.and_then(|plain| self.decode(utf8(plain).expose())).map_err(|cause| unreadable(path, &cause))
+        plain
+            .and_then(|plain| {
+                self.decode(to_utf8(plain.expose()).map_err(|error| error.to_string())?.expose())
+            })
+            .map_err(|cause| unreadable(path, &cause))
     }
 
     fn add_backup(&mut self, path: &Path) {
@@ -80,7 +85,7 @@ impl Collection {
 
     /// Adds the keys of a history file, and returns their number. Damaged entries are recorded in `damage`.
     fn add_entries(&mut self, path: &Path) -> Result<usize, Error> {
-        let text = utf8(read(path)?);
+        let text = read_text(path)?;
         let mut found = 0;
         for (index, entry) in entries(text.expose()).into_iter().enumerate() {
             let mut entry = entry.unwrap_or_default();
@@ -128,23 +133,16 @@ fn entries(text: &[u8]) -> Vec<Option<Json>> {
 }
 
 fn parse(path: &Path) -> Result<KeyFile, Error> {
-    KeyFile::parse(&path.display().to_string(), utf8(read(path)?).expose())
+    KeyFile::parse(&path.display().to_string(), read_text(path)?.expose())
 }
 
 pub(super) fn read(path: &Path) -> Result<SecretBytes, Error> {
     read_bounded(path).map_err(|error| unreadable(path, &error))
 }
 
-/// Removes a byte order mark, and converts the UTF-16 that PowerShell's redirection writes.
-pub(super) fn utf8(content: SecretBytes) -> SecretBytes {
-    let (decode_unit, rest): (fn([u8; 2]) -> u16, _) = match content.expose() {
-        [0xef, 0xbb, 0xbf, rest @ ..] => return rest.to_vec().into(),
-        [0xff, 0xfe, rest @ ..] => (u16::from_le_bytes, rest),
-        [0xfe, 0xff, rest @ ..] => (u16::from_be_bytes, rest),
-        _ => return content,
-    };
-    let characters = char::decode_utf16(rest.as_chunks().0.iter().copied().map(decode_unit));
-    characters.map(|character| character.unwrap_or(char::REPLACEMENT_CHARACTER)).collect::<String>().into()
+/// Reads a file with keys or recipients as text.
+pub(super) fn read_text(path: &Path) -> Result<SecretBytes, Error> {
+    to_utf8(read(path)?.expose()).map_err(|error| unreadable(path, &error))
 }
 
 /// Builds the error for an unreadable file. A private key that was given as the path is not quoted.

@@ -9,9 +9,9 @@ use base64::engine::general_purpose::STANDARD;
 use coffer_types::SecretBytes;
 use coffer_types::time::Timestamp;
 
-use super::collection::{Collection, write_atomically};
+use super::collection::Collection;
 use super::encryption::Protection;
-use super::files::{read, utf8};
+use super::files::{read, read_text};
 use crate::error::Error;
 use crate::key_file::KeyFile;
 use crate::key_file::disk::sibling;
@@ -48,9 +48,9 @@ impl Recipients {
 
         if !self.0.is_empty() {
             let content = SecretBytes::from(self.0.join("\n") + "\n");
-            write_atomically(&path, &content, |file| file.persist(&path)).map_err(|error| failed(&error))?;
+            coffer_runtime::files::replace(&path, content.expose()).map_err(|error| failed(&error))?;
         } else if path.try_exists().unwrap_or(true) {
-            let content = utf8(read(&path)?);
+            let content = read_text(&path)?;
             let text = String::from_utf8_lossy(content.expose());
             let lines = text
                 .split(['\r', '\n'])

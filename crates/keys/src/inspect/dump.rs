@@ -3,6 +3,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use coffer_types::encoding::to_utf8;
 use coffer_types::{SecretBytes, Value};
 
 use super::{Opened, Stored, decode_object, explain, identify};
@@ -38,8 +39,8 @@ pub enum DumpError {
 /// # Errors
 /// The input is recognised, but does not contain exactly one matching value.
 pub fn parse(input: &Stored<'_>) -> Result<Dumped, DumpError> {
-    let text = coffer_config::text::utf8(input.value).unwrap_or_default();
-    let text = text.expose().strip_prefix(b"\xef\xbb\xbf").unwrap_or(text.expose());
+    let text = to_utf8(input.value).unwrap_or_default();
+    let text = text.expose();
     let mut entries = match json(text).or_else(|| hex(text)).or_else(|| base64(text)) {
         Some(entries) => entries,
         None => vec![plain(input)?],

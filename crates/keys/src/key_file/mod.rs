@@ -12,6 +12,7 @@ use coffer_config::encryption::{
 };
 use coffer_crypto::{Provider, Transformer};
 use coffer_types::SecretBytes;
+use coffer_types::encoding::to_utf8;
 use coffer_types::go::duration;
 use coffer_types::random::Random;
 use coffer_types::time::{Timestamp, rfc3339};
@@ -60,8 +61,8 @@ impl KeyFile {
 
     /// Adds the keys of a node's key history file and returns them. A line that a crash cut short is skipped.
     pub fn add_history(&mut self, content: &[u8]) -> Vec<KeyId> {
-        let content = content.strip_prefix("\u{feff}".as_bytes()).unwrap_or(content);
-        let lines = content.split(|byte| b"\r\n".contains(byte));
+        let content = to_utf8(content).unwrap_or_default();
+        let lines = content.expose().split(|byte| b"\r\n".contains(byte));
         let entries = lines.filter_map(|line| entry_provider(&serde_json::from_slice(line).ok()?));
         entries.map(|provider| self.insert(provider)).collect()
     }

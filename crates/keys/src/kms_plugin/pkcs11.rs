@@ -17,6 +17,7 @@ use cryptoki::mechanism::aead::GcmParams;
 use cryptoki::object::{Attribute, AttributeType, KeyType, ObjectClass, ObjectHandle};
 use cryptoki::session::{Session, UserType};
 use cryptoki::types::AuthPin;
+use data_encoding::HEXLOWER;
 use parking_lot::Mutex;
 
 use super::{Backend, BackendError};
@@ -166,7 +167,7 @@ impl Inner {
     }
 
     fn key_id(&self, version: &Version) -> String {
-        let id: String = version.id.iter().map(|byte| format!("{byte:02x}")).collect();
+        let id: String = HEXLOWER.encode(&version.id);
         format!("pkcs11/{}/{}/{id}", self.config.token, self.config.key)
     }
 

@@ -14,6 +14,7 @@ use coffer_crypto::kms::wire::v2::{
 use coffer_runtime::clock::SystemClock;
 use coffer_runtime::health::Health;
 use coffer_runtime::metrics::{Family, Registry};
+use coffer_runtime::serve::accept_all;
 use coffer_types::SecretBytes;
 use coffer_types::time::Clock;
 use futures::future::BoxFuture;
@@ -43,8 +44,6 @@ const HEALTHY: &str = "ok";
 const MAX_REQUEST_BYTES: usize = 1 << 20;
 /// The limit on open connections. A plugin normally serves only the API server on its own machine.
 const MAX_CONNECTIONS: usize = 64;
-/// The pause after a connection could not be accepted.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// The least time between two warnings about rejections of one kind. Servers retry every few seconds.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -110,22 +109,7 @@ impl Plugin {
         let monitor = self.monitor.clone();
         let _checks = AbortOnDropHandle::new(tokio::spawn(async move { monitor.run().await }));
 
-        let mut connections = JoinSet::new();
-        loop {
-            let stream = tokio::select! {
-                () = stop.cancelled() => break,
-                Some(_) = connections.join_next() => continue,
-                accepted = listener.accept() => match accepted {
-                    Ok((stream, _)) => stream,
-                    Err(error) => {
-                        // The likely cause is a lack of file descriptors, which an immediate retry does not cure.
-                        tracing::warn!(%error, "a connection could not be accepted");
-                        self.clock.sleep(ACCEPT_PAUSE).await;
-                        continue;
-                    }
-                },
-            };
-
+        let start = |(stream, _), connections: &mut JoinSet<()>| {
             if let Some(Err(message)) = only_uid.map(|uid| check_caller(&stream, uid)) {
                 self.note_rejection("uid", &message);
             } else if MAX_CONNECTIONS <= connections.len() {
@@ -136,7 +120,9 @@ impl Plugin {
             } else {
                 connections.spawn(self.clone().serve_connection(stream, stop.clone()));
             }
-        }
+        };
+        // A connection beyond the limit is rejected, and does not wait.
+        let mut connections = accept_all(|| listener.accept(), usize::MAX, &*self.clock, &stop, start).await;
         while connections.join_next().await.is_some() {}
     }
 

@@ -6,8 +6,9 @@ use std::num::NonZeroU32;
 use std::sync::Arc;
 use std::time::Duration;
 
+use coffer_runtime::token_bucket::{Rate, TokenBucket};
 use coffer_store::continue_token::{ContinueToken, LATEST};
-use coffer_types::time::Clock;
+use coffer_types::time::{Clock, backoff};
 use futures::StreamExt;
 
 use super::progress::{Failed, Progress, ResourceProgress};
@@ -75,14 +76,14 @@ pub async fn run(
     options: &Options,
     keep: &mut (dyn FnMut(&Progress) -> io::Result<()> + Send),
 ) -> Result<(), Stopped> {
-    let mut limiter = RateLimiter::new(options);
+    let mut limiter = TokenBucket::default();
     for index in 0..progress.resources.len() {
         let mut limit = PAGE;
         while !progress.resources[index].finished {
             let dry_run = progress.dry_run;
             let current = &mut progress.resources[index];
             let page = next_page(objects, current, &mut limit, &*options.clock).await?;
-            rewrite_page(objects, &page, current, dry_run, &mut limiter).await?;
+            rewrite_page(objects, &page, current, dry_run, options, &mut limiter).await?;
 
             current.finished = page.token.is_empty();
             current.token = page.token;
@@ -134,13 +135,17 @@ async fn rewrite_page(
     page: &Page,
     progress: &mut ResourceProgress,
     dry_run: bool,
-    limiter: &mut RateLimiter,
+    options: &Options,
+    limiter: &mut TokenBucket,
 ) -> Result<(), Stopped> {
     let resource = &progress.resource.clone();
-    let clock = &Arc::clone(&limiter.clock);
+    let clock = &options.clock;
+    // A burst of one spaces the starts of the rewrites evenly.
+    let rate = Rate::per_second(options.rate.get(), 1);
     // The iterator is lazy, so a start time is reserved only when the stream has room for another call.
     let calls = page.objects.iter().map(|object| {
-        let start = limiter.reserve();
+        let now = clock.monotonic();
+        let start = now + limiter.reserve(rate, now);
         async move {
             clock.sleep(start.saturating_sub(clock.monotonic())).await;
             (object, with_retries(&**clock, || objects.rewrite(resource, object, dry_run)).await)
@@ -183,37 +188,19 @@ async fn with_retries<T, F: Future<Output = Result<T, CallError>>>(
     clock: &dyn Clock,
     mut call: impl FnMut() -> F,
 ) -> Result<T, CallError> {
-    let mut pause = FIRST_PAUSE;
-    for _ in 1..ATTEMPTS {
+    for failures in 0..ATTEMPTS - 1 {
         match call().await {
             Err(error) if meaning(&error.error) == Meaning::Retry => {
-                clock.sleep(pause.max(error.retry_after).min(LONGEST_PAUSE)).await;
-                pause *= 2;
+                clock
+                    .sleep(
+                        backoff(FIRST_PAUSE, LONGEST_PAUSE, failures)
+                            .max(error.retry_after)
+                            .min(LONGEST_PAUSE),
+                    )
+                    .await;
             }
             done => return done,
         }
     }
     call().await
-}
-
-/// Spaces the starts of rewrites evenly.
-struct RateLimiter {
-    clock: Arc<dyn Clock>,
-    gap: Duration,
-    /// The earliest monotonic time that has not been reserved.
-    next: Duration,
-}
-
-impl RateLimiter {
-    fn new(options: &Options) -> Self {
-        let clock = Arc::clone(&options.clock);
-        Self { gap: Duration::from_secs(1) / options.rate.get(), next: clock.monotonic(), clock }
-    }
-
-    /// Returns the monotonic time at which the next rewrite may start. Unused time allows no burst later.
-    fn reserve(&mut self) -> Duration {
-        let start = self.next.max(self.clock.monotonic());
-        self.next = start + self.gap;
-        start
-    }
 }

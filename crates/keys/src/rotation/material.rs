@@ -7,6 +7,7 @@ use coffer_crypto::derive::{self, Algorithm, DeriveError, Profile, SECRET_LEN, t
 use coffer_runtime::api::{Api, ApiError, ObjectKey, Resource, SECRETS};
 use coffer_types::SecretBytes;
 use coffer_types::random::Random;
+use data_encoding::HEXLOWER;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 
@@ -74,7 +75,7 @@ impl Seed {
             group: settings.group.clone(),
             dimension: settings.dimension.clone(),
             derivation_algorithm: settings.derivation_algorithm.clone(),
-            seed: generate(random)?.expose().iter().map(|byte| format!("{byte:02x}")).collect(),
+            seed: HEXLOWER.encode(generate(random)?.expose()),
         })
     }
 

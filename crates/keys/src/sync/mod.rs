@@ -41,7 +41,6 @@ mod report;
 mod restored;
 mod rule_maps;
 mod rules;
-mod shell;
 mod stall;
 mod surplus;
 mod survey;
@@ -160,5 +159,5 @@ impl Link {
 
 /// Formats an etcd key as one line, with control characters escaped.
 fn printable(key: &[u8]) -> String {
-    String::from_utf8_lossy(key).escape_debug().to_string()
+    coffer_types::terminal::escaped(&String::from_utf8_lossy(key))
 }

@@ -10,7 +10,7 @@
 
 use std::time::Duration;
 
-use coffer_runtime::queue::core::backoff;
+use coffer_types::time::backoff;
 use k8s_openapi::api::core::v1::{Container, PodSpec};
 
 use super::observed::{ContainerRun, Observed};

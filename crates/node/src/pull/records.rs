@@ -206,16 +206,8 @@ impl Records {
 /// Replaces a file in one step, and syncs both the file and its directory.
 fn write(path: &Path, content: &Json) -> io::Result<()> {
     let directory = path.parent().unwrap_or(path);
-    let next = path.with_extension("tmp");
     std::fs::DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
-
-    let mut file =
-        std::fs::File::options().write(true).create(true).truncate(true).mode(0o600).open(&next)?;
-    file.write_all(content.to_string().as_bytes())?;
-    file.sync_all()?;
-
-    std::fs::rename(next, path)?;
-    std::fs::File::open(directory)?.sync_all()
+    coffer_runtime::files::replace(path, content.to_string().as_bytes())
 }
 
 #[cfg(test)]

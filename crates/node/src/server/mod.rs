@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use coffer_http::tls::key_pair;
-use coffer_runtime::serve::Certificate;
+use coffer_runtime::serve::{Certificate, accept_all};
 use futures::FutureExt;
 use http::{Request, Response, StatusCode};
 use http_body_util::combinators::UnsyncBoxBody;
@@ -20,14 +20,15 @@ use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use serde_json::Value as Json;
+pub use tls::KeyPair;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 use tokio_rustls::TlsAcceptor;
+use tokio_util::sync::CancellationToken;
 
 use crate::agent::Agent;
 use crate::agent::handle::PodHandle;
 use crate::settings::KubeletConfiguration;
-pub use tls::KeyPair;
 
 /// How many connections are served at once. Further clients wait until one closes.
 const CONNECTIONS: usize = 1024;
@@ -134,18 +135,11 @@ impl Server {
 
     /// Serves until the future is dropped.
     pub(crate) async fn serve(&self, agent: &Arc<Agent>) {
-        let mut connections = JoinSet::new();
-        loop {
-            tokio::select! {
-                Some(_) = connections.join_next() => {}
-                accepted = self.listener.accept(), if connections.len() < CONNECTIONS => match accepted {
-                    Ok((stream, _)) => {
-                        connections.spawn(serve_connection(agent.clone(), self.tls.clone(), stream));
-                    }
-                    Err(_) => agent.config.clock.sleep(Duration::from_millis(100)).await,
-                },
-            }
-        }
+        let start = |(stream, _), open: &mut JoinSet<()>| {
+            open.spawn(serve_connection(agent.clone(), self.tls.clone(), stream));
+        };
+        let never = CancellationToken::new();
+        accept_all(|| self.listener.accept(), CONNECTIONS, &*agent.config.clock, &never, start).await;
     }
 }
 

@@ -12,15 +12,14 @@ use coffer_runtime::api::{Api, ApiError, ObjectKey, Resource, SECRETS, percent_e
 use coffer_runtime::informer::{Informer, Kept};
 use coffer_runtime::metrics::Registry;
 use coffer_runtime::outage::{Cause, Outages};
-use coffer_runtime::queue::core::backoff;
-use coffer_types::time::Clock;
+use coffer_types::time::{Clock, backoff};
 use futures::StreamExt as _;
+pub use material::{Error, check_directory, self_signed};
 use serde_json::Value as Json;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
 use crate::api::wire::{self, Detail};
-pub use material::{Error, check_directory, self_signed};
 
 const CRDS: Resource =
     Resource::cluster("apiextensions.k8s.io", "v1", "customresourcedefinitions", "CustomResourceDefinition");

@@ -1,6 +1,7 @@
 //! Parses the body of a notification into the remote keys that changed. Pure. No error quotes the body.
 
 use coffer_providers::contract::EventSource;
+use coffer_types::encoding::to_utf8;
 use serde_json::Value as Json;
 
 /// The most keys or events in one request.
@@ -106,8 +107,8 @@ pub(super) fn parse(body: &[u8]) -> Result<Message> {
 }
 
 fn decode(body: &[u8]) -> Result<Json> {
-    let body = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body);
-    serde_json::from_slice(body).map_err(|_| Invalid::Json)
+    let body = to_utf8(body).map_err(|_| Invalid::Json)?;
+    serde_json::from_slice(body.expose()).map_err(|_| Invalid::Json)
 }
 
 fn sns_confirmation(body: &Json) -> Result<Message> {

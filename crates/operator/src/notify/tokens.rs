@@ -6,6 +6,7 @@ use std::time::Duration;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use coffer_providers::contract::Environment;
 use coffer_types::SecretBytes;
+use coffer_types::encoding::to_utf8;
 use http::Request;
 
 /// The shortest token. Failed attempts are not throttled, so a token must be too long to guess.
@@ -70,8 +71,8 @@ async fn read(environment: &dyn Environment, path: &str) -> Result<Vec<SecretByt
 }
 
 fn parse(content: &[u8]) -> Result<Vec<SecretBytes>, ContentError> {
-    let content = content.strip_prefix("\u{feff}".as_bytes()).unwrap_or(content);
-    let lines = (1_usize..).zip(content.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii));
+    let content = to_utf8(content).unwrap_or_default();
+    let lines = (1_usize..).zip(content.expose().split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii));
     let mut tokens = Vec::new();
     for (number, line) in lines.filter(|(_, line)| !line.is_empty()) {
         // These characters need no escaping in a URL's query or password.

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use coffer_http::{Answer, ErrorKind};
+use coffer_types::time::backoff;
 use jiff::Timestamp;
 
 use crate::contract::Services;
@@ -43,9 +44,10 @@ pub(super) fn delay(
     if attempt >= retries.min(MAX_RETRIES) || requested > longest {
         return None;
     }
-    let delay = context.retry.and_then(|retry| retry.interval).unwrap_or_else(|| {
-        jitter(context, FIRST_DELAY.saturating_mul(2_u32.saturating_pow(attempt)).min(MAX_DELAY))
-    });
+    let delay = context
+        .retry
+        .and_then(|retry| retry.interval)
+        .unwrap_or_else(|| jitter(context, backoff(FIRST_DELAY, MAX_DELAY, attempt)));
     Some(delay.max(requested))
 }
 

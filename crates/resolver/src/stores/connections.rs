@@ -19,9 +19,8 @@ use coffer_providers::contract::{
     Push, PushRef, Receipt, RetrySettings, Scope, SecretWriter, SecretsClient, Services,
 };
 use coffer_runtime::api::ObjectKey;
-use coffer_runtime::queue::core::backoff;
 use coffer_types::random::Random;
-use coffer_types::time::Clock;
+use coffer_types::time::{Clock, backoff};
 use futures::StreamExt as _;
 use parking_lot::Mutex;
 use tokio::sync::{RwLock, RwLockReadGuard};

@@ -14,8 +14,7 @@ use std::time::Duration;
 
 use coffer_providers::budget::{self, Budget};
 use coffer_providers::contract::{Document, Find, ProviderError, RemoteKey, Search};
-use coffer_runtime::queue::core::backoff;
-use coffer_types::time::{Clock, Timestamp};
+use coffer_types::time::{Clock, Timestamp, backoff};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use coffer_types::time::Clock;
+use coffer_types::time::{Clock, backoff};
 use futures::stream::{BoxStream, StreamExt as _};
 use kube::core::{ObjectMeta, WatchEvent};
 use kube::runtime::watcher::Event;
@@ -13,7 +13,6 @@ use super::position::Position;
 use super::{ListWatch, MAX_PAUSE, Update, WATCH_SECONDS, Watchable};
 use crate::api::ApiError;
 use crate::pages::Pages;
-use crate::queue::core::backoff;
 
 /// How long a streamed list may be silent, in real time. A server or proxy that ignores `sendInitialEvents` never
 /// ends the list.

@@ -19,8 +19,11 @@ use std::fmt::Debug;
 use std::hash::Hash;
 use std::time::Duration;
 
+use coffer_types::time::backoff;
+
 use super::lane::{Head, Lane};
 use super::slots::{Claim, Pool, Slot, Slots};
+use crate::token_bucket::{Rate, TokenBucket};
 
 /// A run that takes this long marks its lane (the keys of one store) as slow, so that the lane gets no reserved slot. A
 /// healthy store responds much sooner, and a dead one takes at least the 10 seconds of a connection timeout.
@@ -55,11 +58,8 @@ pub struct QueueConfig {
     pub backoff_base: Duration,
     /// The longest wait after a failure.
     pub backoff_max: Duration,
-    /// The retries per second that the keys of one lane, such as one store, share. A tenant, such as a namespace, that
-    /// stays within its equal share does not wait for others.
-    pub retry_rate: f64,
-    /// How many retries of one lane, such as one store, may come at once before `retry_rate` delays them.
-    pub retry_burst: f64,
+    /// The rate beyond which the retries of one lane, such as one store, are delayed.
+    pub retry_rate: Rate,
 }
 
 impl Default for QueueConfig {
@@ -72,8 +72,7 @@ impl Default for QueueConfig {
             ageing: Duration::from_secs(30),
             backoff_base: Duration::from_secs(1),
             backoff_max: Duration::from_secs(420),
-            retry_rate: 10.0,
-            retry_burst: 100.0,
+            retry_rate: Rate::per_second(10, 100),
         }
     }
 }
@@ -125,10 +124,10 @@ pub struct Queue<K, L> {
 /// are slow.
 #[derive(Debug)]
 struct History {
-    retries: Bucket,
+    retries: TokenBucket,
     /// The part of the retry rate that each tenant, such as a namespace, gets. It has the tenants that have retried
     /// since `retries` was last full.
-    shares: HashMap<u64, Bucket>,
+    shares: HashMap<u64, TokenBucket>,
     slow: bool,
     updated: Duration,
 }
@@ -137,18 +136,13 @@ impl History {
     /// Counts a retry against the rate limit, and returns how long it must wait. A tenant, such as a namespace, that
     /// stays within an equal share of the rate is not delayed by the others' retries.
     fn reserve(&mut self, tenant: u64, config: &QueueConfig, now: Duration) -> Duration {
-        let wait = self.retries.reserve(config, now);
-        if config.retry_burst - 1.0 <= self.retries.tokens {
+        if self.retries.is_full(now) {
             self.shares.clear();
         }
-        let tenants = (self.shares.len() + usize::from(!self.shares.contains_key(&tenant))) as f64;
-        let share = QueueConfig {
-            retry_rate: config.retry_rate / tenants,
-            retry_burst: config.retry_burst / tenants,
-            ..*config
-        };
-        let own = self.shares.entry(tenant).or_insert(Bucket { tokens: share.retry_burst, at: now });
-        wait.min(own.reserve(&share, now))
+        let wait = self.retries.reserve(config.retry_rate, now);
+        let tenants = self.shares.len() + usize::from(!self.shares.contains_key(&tenant));
+        let share = config.retry_rate.share(tenants.try_into().unwrap_or(u32::MAX));
+        wait.min(self.shares.entry(tenant).or_default().reserve(share, now)).min(config.backoff_max)
     }
 }
 
@@ -506,9 +500,8 @@ where
             self.swept = now;
         }
 
-        let retries = Bucket { tokens: self.config.retry_burst, at: now };
         let history = self.histories.entry(lane.clone()).or_insert(History {
-            retries,
+            retries: TokenBucket::default(),
             shares: HashMap::new(),
             slow: false,
             updated: now,
@@ -568,31 +561,6 @@ where
     fn tick(&mut self) -> u64 {
         self.sequence += 1;
         self.sequence
-    }
-}
-
-/// The wait after `failures` earlier ones: `base`, twice as long each time, at most `max`.
-pub fn backoff(base: Duration, max: Duration, failures: u32) -> Duration {
-    let factor = 1_u32.checked_shl(failures).unwrap_or(u32::MAX);
-    base.checked_mul(factor).unwrap_or(max).min(max)
-}
-
-/// A token bucket that can go negative. The caller then waits until the missing tokens are earned.
-#[derive(Debug)]
-struct Bucket {
-    tokens: f64,
-    at: Duration,
-}
-
-impl Bucket {
-    fn reserve(&mut self, config: &QueueConfig, now: Duration) -> Duration {
-        let passed = now.saturating_sub(self.at).as_secs_f64();
-        self.at = now;
-        self.tokens = (self.tokens + passed * config.retry_rate).min(config.retry_burst) - 1.0;
-        if 0.0 <= self.tokens || config.retry_rate <= 0.0 {
-            return Duration::ZERO;
-        }
-        Duration::from_secs_f64((-self.tokens / config.retry_rate).min(config.backoff_max.as_secs_f64()))
     }
 }
 

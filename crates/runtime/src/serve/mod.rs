@@ -4,15 +4,19 @@ mod metrics;
 mod tls;
 
 use std::convert::Infallible;
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use coffer_types::time::Clock;
 use http::{Request, Response, StatusCode};
 use http_body_util::{BodyExt, Full, LengthLimitError, Limited};
 use hyper::body::Incoming;
 use hyper_util::rt::{TokioIo, TokioTimer};
+pub use metrics::Metrics;
+pub use tls::{Certificate, TlsPolicy};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
@@ -20,8 +24,7 @@ use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 
-pub use metrics::Metrics;
-pub use tls::{Certificate, TlsPolicy};
+use crate::clock::SystemClock;
 
 /// The limit on open connections. Further clients wait to be accepted.
 const CONNECTIONS: usize = 256;
@@ -30,6 +33,9 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// The idle timeout of a TLS connection. It is longer than that of Go clients, so that a connection never closes
 /// during a webhook call.
 const TLS_IDLE: Duration = Duration::from_secs(120);
+
+/// The pause after a failed accept. Its usual cause is a lack of file descriptors, which an immediate retry does not cure.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// A complete response.
 pub type Reply = Response<Full<Bytes>>;
@@ -67,21 +73,39 @@ pub async fn serve(
     stop: CancellationToken,
 ) {
     let tls = tls.map(|config| TlsAcceptor::from(Arc::new(config)));
-    let mut connections = JoinSet::new();
-    loop {
-        tokio::select! {
-            () = stop.cancelled() => break,
-            Some(_) = connections.join_next() => {}
-            accepted = listener.accept(), if connections.len() < CONNECTIONS => match accepted {
-                Ok((stream, _)) => drop(connections.spawn(connection(stream, tls.clone(), handler.clone(), stop.clone()))),
-                // Usually a lack of file descriptors, which an immediate retry does not cure.
-                Err(_) => tokio::time::sleep(Duration::from_millis(100)).await,
-            },
-        }
-    }
+    let start = |(stream, _), open: &mut JoinSet<()>| {
+        open.spawn(connection(stream, tls.clone(), handler.clone(), stop.clone()));
+    };
+    let mut connections =
+        accept_all(|| listener.accept(), CONNECTIONS, &SystemClock::new(), &stop, start).await;
 
     drop(listener);
     let _ = timeout(TIMEOUT, async { while connections.join_next().await.is_some() {} }).await;
+}
+
+/// Passes each connection from `accept` to `start`, with the tasks of the open ones, until `stop`. It then returns
+/// those tasks. While there are `limit` of them, further clients wait to be accepted.
+pub async fn accept_all<C, F: Future<Output = io::Result<C>>>(
+    accept: impl Fn() -> F,
+    limit: usize,
+    clock: &dyn Clock,
+    stop: &CancellationToken,
+    start: impl Fn(C, &mut JoinSet<()>),
+) -> JoinSet<()> {
+    let mut open = JoinSet::new();
+    loop {
+        tokio::select! {
+            () = stop.cancelled() => return open,
+            Some(_) = open.join_next() => {}
+            accepted = accept(), if open.len() < limit => match accepted {
+                Ok(connection) => start(connection, &mut open),
+                Err(error) => {
+                    tracing::warn!(%error, "a connection could not be accepted");
+                    clock.sleep(ACCEPT_PAUSE).await;
+                }
+            },
+        }
+    }
 }
 
 trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}

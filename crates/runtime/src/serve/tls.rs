@@ -2,8 +2,12 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
+use coffer_http::tls::{Bundle, Usage};
+use coffer_types::time::Timestamp;
 use parking_lot::Mutex;
+use rustls::pki_types::UnixTime;
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use rustls::version::{TLS12, TLS13};
@@ -26,6 +30,20 @@ impl Certificate {
     /// Creates a certificate that always serves this chain and key.
     pub fn fixed(pair: CertifiedKey) -> Self {
         Self { files: None, current: Mutex::new(Some((Vec::new(), Arc::new(pair)))) }
+    }
+
+    /// Serves this chain and key from the next handshake on. Open connections keep theirs.
+    pub fn replace(&self, pair: CertifiedKey) {
+        *self.current.lock() = Some((Vec::new(), Arc::new(pair)));
+    }
+
+    /// Whether a client that trusts the PEM bundle `roots` accepts the present chain. Host names are not checked.
+    pub fn is_verified_by(&self, roots: &str, now: Timestamp) -> bool {
+        let Some(current) = self.current.lock().as_ref().map(|(_, pair)| pair.clone()) else { return false };
+        let Some((leaf, intermediates)) = current.cert.split_first() else { return false };
+        let now = UnixTime::since_unix_epoch(Duration::from_secs(now.as_second().try_into().unwrap_or(0)));
+        Bundle::from_pem(roots.as_bytes())
+            .is_ok_and(|roots| roots.verify(leaf, intermediates, Usage::Server, now).is_ok())
     }
 
     /// Loads the files if the certificate has changed.

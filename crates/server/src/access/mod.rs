@@ -17,15 +17,15 @@ use coffer_auth::ports::Objects;
 use coffer_auth::tokens::cleanup::LegacyTokenCleaner;
 use coffer_config::authentication::{Anonymous, AuthenticationConfiguration, OidcFlags};
 use coffer_config::authorization::AuthorizationConfiguration;
+use coffer_runtime::serve::Certificate;
 use coffer_types::Status;
-use coffer_types::time::Clock;
+use coffer_types::time::{Clock, backoff};
 use futures::future::join_all;
 
 use self::files::{AuthenticationFile, AuthorizationFile, CaFile, OidcCaFile, StaticTokens};
 pub use self::reload::LoadedFile;
 use self::reload::{AUTHENTICATION_METRICS, AUTHORIZATION_METRICS, Reloader};
 use crate::controllers::root_ca::Verifies;
-use crate::serve::tls::ServerCertificate;
 use crate::service_addresses::Range;
 
 const PUBLISH_INTERVAL: Duration = Duration::from_secs(60);
@@ -227,7 +227,7 @@ impl SecurityConfig {
 
     /// Keeps the CA that the cluster already publishes in `kube-root-ca.crt` if it verifies `certificate`, so that this
     /// server and kube-controller-manager do not overwrite each other's bundle.
-    pub fn keep_root_ca(&mut self, certificate: Arc<ServerCertificate>, clock: Arc<dyn Clock>) {
+    pub fn keep_root_ca(&mut self, certificate: Arc<Certificate>, clock: Arc<dyn Clock>) {
         self.verifies_server = Some(Arc::new(move |pem: &str| certificate.is_verified_by(pem, clock.now())));
     }
 
@@ -289,13 +289,14 @@ async fn repeat<F: Future<Output = Result<(), Status>>>(
     task: impl Fn() -> F,
 ) {
     loop {
-        let mut delay = FIRST_RETRY;
+        let mut failures = 0;
         while let Err(error) = task().await {
+            let delay = backoff(FIRST_RETRY, interval, failures);
             if QUIET_RETRIES < delay {
                 tracing::warn!(%error, "cannot {action}");
             }
             clock.sleep(delay).await;
-            delay = interval.min(delay * 2);
+            failures += 1;
         }
         clock.sleep(interval).await;
     }

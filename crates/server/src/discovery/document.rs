@@ -9,14 +9,8 @@ use crate::respond;
 
 /// Returns the tag of a document as upstream computes it: its SHA-512 in upper-case hex, without quotes.
 pub(crate) fn etag(bytes: &[u8]) -> String {
-    use std::fmt::Write as _;
-
     let digest = aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA512, bytes);
-    digest.as_ref().iter().fold(String::with_capacity(128), |mut text, byte| {
-        // Writing to a string does not fail.
-        let _infallible = write!(text, "{byte:02X}");
-        text
-    })
+    data_encoding::HEXUPPER.encode(digest.as_ref())
 }
 
 /// Responds with the document and the `ETag` `hash`, or with 304 if `If-None-Match` names that tag.

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use coffer_http::tls::{Bundle, Usage};
+use coffer_runtime::serve::Certificate;
 use coffer_types::time::Timestamp;
 use rustls::client::danger::HandshakeSignatureValid;
 use rustls::crypto::CryptoProvider;
@@ -17,46 +18,8 @@ use rustls::{DigitallySignedStruct, DistinguishedName, ServerConfig, SignatureSc
 
 use super::options::Options;
 
-/// The server's certificate; a new one is used from the next handshake on.
-#[derive(Debug)]
-pub struct ServerCertificate(ArcSwap<CertifiedKey>);
-
-impl ServerCertificate {
-    /// Creates the certificate from a chain, leaf first, and its private key.
-    pub fn new(
-        chain: Vec<CertificateDer<'static>>,
-        key: PrivateKeyDer<'static>,
-    ) -> Result<Arc<Self>, rustls::Error> {
-        Ok(Arc::new(Self(ArcSwap::from_pointee(certified(chain, key)?))))
-    }
-
-    /// Swaps the certificate. Connections that are open keep theirs.
-    pub fn replace(
-        &self,
-        chain: Vec<CertificateDer<'static>>,
-        key: PrivateKeyDer<'static>,
-    ) -> Result<(), rustls::Error> {
-        self.0.store(Arc::new(certified(chain, key)?));
-        Ok(())
-    }
-
-    /// Whether a client that trusts the PEM bundle `roots` accepts this chain. Host names are not checked.
-    pub fn is_verified_by(&self, roots: &str, now: Timestamp) -> bool {
-        let current = self.0.load();
-        let Some((leaf, intermediates)) = current.cert.split_first() else { return false };
-        let now = UnixTime::since_unix_epoch(Duration::from_secs(now.as_second().try_into().unwrap_or(0)));
-        Bundle::from_pem(roots.as_bytes())
-            .is_ok_and(|roots| roots.verify(leaf, intermediates, Usage::Server, now).is_ok())
-    }
-}
-
-impl ResolvesServerCert for ServerCertificate {
-    fn resolve(&self, _hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        Some(self.0.load_full())
-    }
-}
-
-fn certified(
+/// Pairs a chain, leaf first, with its private key.
+pub fn certified(
     chain: Vec<CertificateDer<'static>>,
     key: PrivateKeyDer<'static>,
 ) -> Result<CertifiedKey, rustls::Error> {
@@ -67,7 +30,7 @@ fn certified(
 /// Builds the listener's TLS configuration, with the cipher suites, groups and HTTP versions of `options`. It requests
 /// client certificates, but leaves their verification to authentication.
 pub(crate) fn server_config(
-    certificate: Arc<ServerCertificate>,
+    certificate: Arc<Certificate>,
     options: &Options,
 ) -> Result<Arc<ServerConfig>, rustls::Error> {
     let provider = Arc::new(options.tls.clone());

@@ -4,8 +4,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use coffer_auth::pki::{self, Files, Wanted};
+use coffer_runtime::serve::Certificate;
 use coffer_server::api::ApiServer;
-use coffer_server::serve::tls::ServerCertificate;
+use coffer_server::serve::tls::certified;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -17,7 +18,7 @@ pub(crate) struct Listening {
     pub(crate) address: SocketAddr,
     ca: Vec<u8>,
     pub(crate) api: ApiServer,
-    pub(crate) certificate: Arc<ServerCertificate>,
+    pub(crate) certificate: Arc<Certificate>,
 }
 
 /// Parses the server's certificate chain and private key from `files`.
@@ -39,7 +40,7 @@ pub(crate) fn files() -> Files {
 pub(crate) async fn listening(api: ApiServer) -> Listening {
     let files = files();
     let (chain, key) = certificate(&files);
-    let certificate = ServerCertificate::new(chain, key).expect("a certificate");
+    let certificate = Arc::new(Certificate::fixed(certified(chain, key).expect("a certificate")));
 
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let address = listener.local_addr().expect("an address");

@@ -7,9 +7,9 @@ use coffer_inventory::external::Entry;
 use coffer_inventory::kinds;
 use coffer_inventory::references::Usage;
 use coffer_inventory::secret::Subject;
-use coffer_inventory::text::count;
 use coffer_model::ObjectRef;
 use coffer_runtime::api::PODS;
+use coffer_types::terminal::count;
 
 use super::under_way::UnderWay;
 use crate::output::finding::{Finding, FindingKind};

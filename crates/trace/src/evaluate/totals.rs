@@ -1,7 +1,7 @@
 //! The result of several reports in one line.
 
 use coffer_inventory::input::InputKind;
-use coffer_inventory::text::count;
+use coffer_types::terminal::count;
 
 use super::facts::{Trace, Traces};
 use crate::csi::Mount;

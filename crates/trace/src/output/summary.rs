@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use coffer_inventory::text::count;
+use coffer_types::terminal::count;
 
 use super::standing::Standing;
 

@@ -2,6 +2,7 @@
 
 use coffer_inventory::text;
 use coffer_model::ObjectRef;
+use coffer_types::terminal;
 
 /// The kind in `--acknowledge List/RESOURCE`, by which a person accepts that a resource could not be listed.
 pub(crate) const LIST: &str = "List";
@@ -31,12 +32,12 @@ pub enum Waived {
 
 impl Waiver {
     pub(crate) fn of_holder(name: &str) -> Self {
-        Self { name: text::quote(name), subject: Waived::Holder }
+        Self { name: terminal::quote(name), subject: Waived::Holder }
     }
 
     pub(crate) fn of_list(resource: &str) -> Self {
         let subject = if resource == FORBIDDEN { Waived::ForbiddenLists } else { Waived::List };
-        Self { name: text::quote(&ObjectRef::new(LIST, "", resource).to_string()), subject }
+        Self { name: terminal::quote(&ObjectRef::new(LIST, "", resource).to_string()), subject }
     }
 
     /// Returns the flag of `coffer trace` that gives this acknowledgement.

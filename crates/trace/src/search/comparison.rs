@@ -16,6 +16,7 @@ use coffer_resolver::fetch::VersionDates;
 use coffer_resolver::spec::ExternalSecret;
 use coffer_runtime::api::Api;
 use coffer_runtime::random::SystemRandom;
+use coffer_types::terminal;
 use kube::Client;
 
 use super::options::Options;
@@ -159,7 +160,10 @@ fn apply(source: &mut Source, comparison: &Comparison) {
         }
         (Verdict::Stale, evidence)
     } else if 0 < comparison.added {
-        (Verdict::Stale, format!("the Secret lacks {} of the store", text::count(comparison.added, "key")))
+        (
+            Verdict::Stale,
+            format!("the Secret lacks {} of the store", terminal::count(comparison.added, "key")),
+        )
     } else if !incomparable.is_empty() {
         (
             Verdict::Unknown,

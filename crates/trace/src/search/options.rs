@@ -11,6 +11,7 @@ use coffer_inventory::text;
 use coffer_providers::contract::{Ambient, StaticEnvironment};
 use coffer_restart::RestartListener;
 use coffer_runtime::api::ObjectKey;
+use coffer_types::terminal;
 use coffer_types::time::{Clock, Timestamp};
 
 use super::copies::isolation::Isolation;
@@ -142,7 +143,7 @@ impl Options {
 
     /// Returns `connection_flags` quoted for a shell, each after a space.
     pub fn quoted_connection_flags(&self) -> String {
-        self.connection_flags.iter().fold(String::new(), |line, word| line + " " + &text::quote(word))
+        self.connection_flags.iter().fold(String::new(), |line, word| line + " " + &terminal::quote(word))
     }
 
     /// A command line in which everything but `program` is quoted for a shell.

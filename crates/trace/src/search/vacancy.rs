@@ -13,9 +13,9 @@ use coffer_inventory::pod::Pod;
 use coffer_inventory::pod::uses::Use;
 use coffer_inventory::references::{Referrer, Stated, Usage};
 use coffer_inventory::secret::Timeline;
-use coffer_inventory::text::count;
 use coffer_model::ObjectRef;
 use coffer_runtime::api::PODS;
+use coffer_types::terminal::count;
 
 /// A workload that lacks pods with the Secret.
 pub(crate) struct Vacancy<'a> {

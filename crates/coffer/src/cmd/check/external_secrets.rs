@@ -5,12 +5,12 @@
 
 use std::collections::BTreeMap;
 
-use coffer_inventory::text::count;
 use coffer_model::annotations::login::{DELAYED, WAITING};
 use coffer_model::eso::Condition;
 use coffer_model::eso::store::StoreKey;
 use coffer_resolver::compare;
 use coffer_resolver::spec::ExternalSecret;
+use coffer_types::terminal::count;
 
 use super::observe::Observed;
 use super::report::{Affected, Finding, Part, Severity};

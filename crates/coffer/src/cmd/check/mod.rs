@@ -16,6 +16,7 @@ mod tests;
 mod webhook;
 
 use coffer_runtime::clock::SystemClock;
+use coffer_types::terminal::Paint;
 
 use self::observe::Observed;
 use self::report::{Finding, Report};
@@ -23,7 +24,7 @@ use crate::cli::check::Check;
 use crate::cli::{Global, Output};
 use crate::client::{self, Server};
 use crate::exit::{Exit, Failure};
-use crate::print::{Paint, document};
+use crate::print::{self, document};
 use crate::put;
 
 pub(crate) async fn run(global: &Global, flags: &Check) -> Result<Exit, Failure> {
@@ -39,7 +40,7 @@ pub(crate) async fn run(global: &Global, flags: &Check) -> Result<Exit, Failure>
 
     let report = evaluate(&observed);
     put(&match global.output {
-        Output::Table => report.table(Paint::new(global.color)),
+        Output::Table => report.table(print::paint(global.color)),
         Output::Name => report.names(),
         format => document(&report, format)?,
     })?;

@@ -1,10 +1,10 @@
 //! Lets other commands say that the installation is the problem. Their exit codes do not depend on it.
 
-use coffer_inventory::text::printable;
 use coffer_model::eso::API_VERSION;
 use coffer_resolver::EXTERNAL_SECRETS;
 use coffer_runtime::api::Api;
 use coffer_runtime::clock::SystemClock;
+use coffer_types::terminal::printable;
 
 use super::crds;
 use super::operator::{self, Operators};

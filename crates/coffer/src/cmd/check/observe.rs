@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use coffer_inventory::text::printable;
 use coffer_model::eso::store::StoreKey;
 use coffer_model::{Labels, Object};
 use coffer_resolver::spec::ExternalSecret;
@@ -10,6 +9,7 @@ use coffer_resolver::stores::Store;
 use coffer_resolver::{CLUSTER_SECRET_STORES, EXTERNAL_SECRETS, SECRET_STORES};
 use coffer_runtime::api::{Api, ApiError, NAMESPACES, ObjectKey, Resource};
 use coffer_runtime::pages::Pages;
+use coffer_types::terminal::printable;
 use coffer_types::time::{Clock, Timestamp};
 use kube::Client;
 use serde::de::DeserializeOwned;

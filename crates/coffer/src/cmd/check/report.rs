@@ -1,13 +1,12 @@
 //! The findings of a check, and their forms for people and for programs.
 
-use coffer_inventory::text::{count, printable, quote};
 use coffer_runtime::api::ApiError;
+use coffer_types::terminal::{Paint, count, printable, quote};
 use serde::Serialize;
 
 use super::stores::StoreRow;
 use crate::client::{CHECK_PERMISSIONS, CHECK_SERVER};
 use crate::exit::Exit;
-use crate::print::Paint;
 
 /// How many objects of one finding the table lists. JSON has all of them.
 const MAX_LISTED: usize = 5;

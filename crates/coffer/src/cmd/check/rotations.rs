@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use coffer_inventory::text::count;
 use coffer_model::annotations::rotation::RETIRE;
+use coffer_types::terminal::count;
 
 use super::observe::Observed;
 use super::report::{Affected, Finding, Part, Severity};

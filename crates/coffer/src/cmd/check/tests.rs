@@ -11,6 +11,7 @@ use super::webhook::Webhook;
 use super::*;
 use crate::cli::Color;
 use crate::cmd::operator::presence::OperatorLease;
+use crate::print;
 
 const NOW: &str = "2027-01-01T12:00:00Z";
 const EARLIER: &str = "2027-01-01T11:30:00Z";
@@ -124,7 +125,7 @@ impl Cluster {
 }
 
 fn table(observed: &Observed) -> String {
-    evaluate(observed).table(Paint::new(Color::Never))
+    evaluate(observed).table(print::paint(Color::Never))
 }
 
 /// Applies `damage` to a working cluster, and asserts that the first finding that is not `ok` is an error that

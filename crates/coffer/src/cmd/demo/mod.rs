@@ -6,9 +6,9 @@ mod story;
 
 use std::path::{Path, PathBuf};
 
-use coffer_inventory::text::quote;
 use coffer_runtime::clock::SystemClock;
 use coffer_types::SecretBytes;
+use coffer_types::terminal::{Paint, quote};
 use coffer_types::time::Clock;
 
 use self::service::Service;
@@ -17,10 +17,9 @@ use super::ui;
 use super::up::{LocalCluster, LocalClusterOptions};
 use crate::cli::{Demo, EtcdFlags, Global};
 use crate::exit::{Exit, Failure};
-use crate::print::Paint;
-use crate::put;
 use crate::signals::{self, Signals};
 use crate::vault::Vault;
+use crate::{print, put};
 
 const NAMESPACE: &str = "default";
 const NODE: &str = "coffer";
@@ -36,7 +35,7 @@ pub(crate) async fn run(global: &Global, flags: &Demo) -> Result<Exit, Failure> 
     };
     let clock = SystemClock::new();
     let started = clock.monotonic();
-    let mut narrator = Narrator { paint: Paint::new(global.color), step: 0 };
+    let mut narrator = Narrator { paint: print::paint(global.color), step: 0 };
 
     // `--dr` runs the other demo instead: disaster recovery with two sites.
     if flags.dr {

@@ -7,9 +7,9 @@ use std::path::Path;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use coffer_inventory::text::{count, printable};
 use coffer_model::secret::{Secret, SecretMap};
 use coffer_runtime::api::{Api, ApiError, ObjectKey, SECRETS};
+use coffer_types::terminal::{count, printable};
 use http::header::CONTENT_TYPE;
 use http::{Method, Request};
 use serde::de::IgnoredAny;

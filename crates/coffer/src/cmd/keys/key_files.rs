@@ -6,10 +6,10 @@ use std::path::{Path, PathBuf};
 use coffer_keys::backup::Backup;
 use coffer_keys::escrow::{Collection, Escrows, Identities};
 use coffer_keys::rotation::Error;
+use coffer_types::terminal::escaped;
 
 use super::root;
 use crate::exit::Failure;
-use crate::print::escaped;
 
 /// The paths of the files to read keys from, by their format.
 pub(super) struct KeyFiles<'a> {

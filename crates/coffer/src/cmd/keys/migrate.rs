@@ -8,14 +8,15 @@ use coffer_keys::migrate::{Client, Options, Progress, Stopped, run as migrate};
 use coffer_keys::rotation::report;
 use coffer_runtime::api::Api;
 use coffer_runtime::clock::SystemClock;
+use coffer_runtime::files;
+use coffer_types::terminal::{columns, escaped};
 
 use crate::cli::{Global, Migrate, Output};
 use crate::cmd::stored;
 use crate::exit::{Exit, Failure};
 use crate::print::progress::Progress as Bar;
-use crate::print::{self, columns, escaped};
 use crate::signals::Signals;
-use crate::{client, put, say};
+use crate::{client, print, put, say};
 
 const PERMISSIONS: &str =
     "migration needs list and patch on each resource in all namespaces; select another user with --context";
@@ -164,20 +165,9 @@ fn load_checkpoint(file: &Path, new: Progress) -> Result<Progress, Failure> {
     }
 }
 
-/// Writes the checkpoint to a temporary file and renames that, so a crash leaves either the old or the new one.
+/// Writes the checkpoint, so that a crash leaves either the old or the new one.
 fn save(file: &Path, progress: &Progress) -> io::Result<()> {
-    let directory = match file.parent() {
-        Some(parent) if !parent.as_os_str().is_empty() => parent,
-        _ => Path::new("."),
-    };
-    let mut temporary = file.as_os_str().to_owned();
-    temporary.push(".new");
-
-    let mut new = std::fs::File::create(&temporary)?;
-    new.write_all(&serde_json::to_vec_pretty(progress)?)?;
-    new.sync_all()?;
-    std::fs::rename(&temporary, file)?;
-    std::fs::File::open(directory)?.sync_all()
+    files::replace(file, &serde_json::to_vec_pretty(progress)?)
 }
 
 fn remove(file: &Path) -> Result<(), Failure> {

@@ -7,13 +7,13 @@ use coffer_keys::escrow::{Collection, Identities};
 use coffer_keys::rotation::agent::create_private;
 use coffer_keys::rotation::recover::{Recovered, recover};
 use coffer_runtime::random::SystemRandom;
+use coffer_types::terminal::escaped;
 
 use super::key_files::{KeyFiles, identities, is_stdout, no_escrow, other_prefix, require_new};
 use crate::cli::Global;
 use crate::cli::rotation::Recover;
 use crate::cmd::stored;
 use crate::exit::{Exit, Failure};
-use crate::print::escaped;
 use crate::print::progress::Progress;
 use crate::{print, put_secret, say};
 

@@ -5,7 +5,6 @@ pub(crate) mod settings;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use coffer_inventory::text::quote;
 use coffer_node::files::RealFiles;
 use coffer_node::volume::mounter::RealMounter;
 use coffer_node::volume::tmpfs::{self, InUse};
@@ -13,6 +12,7 @@ use coffer_node::{NodeConfig, NodeError};
 use coffer_runtime::clock::SystemClock;
 use coffer_runtime::metrics::Registry;
 use coffer_runtime::random::SystemRandom;
+use coffer_types::terminal::quote;
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 

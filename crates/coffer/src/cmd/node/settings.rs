@@ -8,6 +8,7 @@ use coffer_node::server::Server;
 use coffer_node::settings::KubeletConfiguration;
 use coffer_node::{NodeConfig, Runtime};
 use coffer_server::kubelet::Kubelets;
+use coffer_types::encoding::to_utf8;
 
 use crate::cli::{Node, RuntimeFlags};
 use crate::exit::Failure;
@@ -23,7 +24,8 @@ const KUBELET_DIRECTORY: &str = "plugins_registry";
 pub(super) fn read(path: &Path) -> Result<KubeletConfiguration, Failure> {
     let unreadable = |error| Failure::unreachable(format!("cannot read {}: {error}", path.display()));
     let directory = std::path::absolute(path).map_err(unreadable)?.with_file_name("");
-    let file = coffer_config::text::utf8(&std::fs::read(path).map_err(unreadable)?)
+    let file = to_utf8(&std::fs::read(path).map_err(unreadable)?)
+        .map_err(|error| error.to_string())
         .and_then(|text| KubeletConfiguration::parse(text.expose(), &directory))
         .map_err(|error| Failure::problem(format!("{}: {error}", path.display())))?;
     if !file.ignored().is_empty() {

@@ -1,11 +1,12 @@
 //! `coffer operator hand-back`: the last step before ESO takes over again.
 
 use coffer_operator::hand_back::{self, Entry, Outcome, Report};
+use coffer_types::terminal::columns;
 
 use crate::cli::operator::Operator;
 use crate::cli::{Global, Output};
 use crate::exit::{Exit, Failure};
-use crate::print::{columns, document};
+use crate::print::document;
 use crate::{client, put, say};
 
 pub(super) async fn run(global: &Global, flags: &Operator, dry_run: bool) -> Result<Exit, Failure> {

@@ -6,16 +6,16 @@ use std::io::{self, IsTerminal as _};
 use coffer_operator::crd;
 use coffer_operator::plan::{self, Borrower, Entry, Report, Verdict};
 use coffer_runtime::api::{Api, ApiError, NAMESPACES, ObjectKey};
+use coffer_types::terminal::columns;
 use kube::api::{ApiResource, DynamicObject, GroupVersionKind, ListParams};
 use serde::Serialize;
 use serde::de::IgnoredAny;
 
 use crate::cli::operator::{AmbientStores, Operator};
 use crate::cli::{Global, Output};
-use crate::client;
 use crate::exit::{Exit, Failure};
-use crate::print::{columns, document};
-use crate::{put, say};
+use crate::print::document;
+use crate::{client, put, say};
 
 /// The output of `coffer operator plan`: the operator's report, and the kinds in use that Coffer does not support.
 #[derive(Serialize)]
@@ -123,7 +123,7 @@ async fn lends_identity(ambient: Option<AmbientStores>, borrowers: Vec<Borrower>
         _ => return true,
     }
 
-    let line = |it: &Borrower| format!("  {}: {}\n", it.store, crate::print::escaped(&it.address));
+    let line = |it: &Borrower| format!("  {}: {}\n", it.store, coffer_types::terminal::escaped(&it.address));
     say(&format!(
         "Warning: these SecretStores would send a proof of your identity to an address of their own:\n{}\
          --ambient-credentials=cluster-stores prevents that, and =all allows it.",
@@ -187,7 +187,9 @@ async fn unsupported_kinds(client: &kube::Client, namespace: &str) -> Result<Vec
 }
 
 fn own_secrets(report: &Report) -> String {
-    let line = |it: &plan::OwnSecrets| format!("  {}: {}\n", it.namespace, crate::print::escaped(&it.detail));
+    let line = |it: &plan::OwnSecrets| {
+        format!("  {}: {}\n", it.namespace, coffer_types::terminal::escaped(&it.detail))
+    };
     let lines = String::from_iter(report.own_secrets.iter().chain(&report.own_secrets_not_checked).map(line));
     if lines.is_empty() { lines } else { format!("\nThe operator's own Secrets:\n{lines}") }
 }

@@ -8,9 +8,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coffer_http::{Network as _, SystemNetwork, Transport};
-use coffer_inventory::text::printable;
 use coffer_restart::automatic::{Listener, Notice};
 use coffer_runtime::metrics::{Family, Registry};
+use coffer_types::terminal::printable;
 use coffer_types::time::Clock;
 use http::{Request, Uri};
 use serde_json::{Value, json};

@@ -5,7 +5,6 @@ mod alerts;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use coffer_inventory::text::printable;
 use coffer_operator::LeaderTask;
 use coffer_resolver::TrustedNamespaces;
 use coffer_restart::Options;
@@ -14,6 +13,7 @@ use coffer_runtime::api::Api;
 use coffer_runtime::clock::SystemClock;
 use coffer_runtime::lease::Election;
 use coffer_runtime::metrics::Registry;
+use coffer_types::terminal::printable;
 use coffer_types::time::Clock;
 use futures::FutureExt as _;
 use kube::Client;

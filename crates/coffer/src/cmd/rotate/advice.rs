@@ -1,10 +1,10 @@
 //! The message, the next step and the exit code for each refusal and outcome of a request.
 
-use coffer_inventory::text::{printable, quote};
 use coffer_model::annotations::rotation::{RETIRE, REVOKE, WHEN_UNUSED};
 use coffer_model::rotation_status::Shortfall;
 use coffer_operator::rotation_requests::NotRestorable;
 use coffer_operator::rotation_requests::request::{Completion, Outcome, Progress, Refusal};
+use coffer_types::terminal::{printable, quote};
 use coffer_types::time::Clock as _;
 
 use super::subject::Subject;

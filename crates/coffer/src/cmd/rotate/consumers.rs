@@ -1,10 +1,10 @@
 //! What a dry run says about the workloads that a rotation would break or interrupt.
 
-use coffer_inventory::text::printable;
 use coffer_model::annotations::login::REJECTED;
 use coffer_model::annotations::rotation::ConsumerWarning;
 use coffer_model::secret::Secret;
 use coffer_resolver::login_keys::{self, Consumer, LoginKeys, PasswordOnly};
+use coffer_types::terminal::printable;
 use serde::Serialize;
 
 use super::subject::Subject;

@@ -1,10 +1,10 @@
 //! The credentials that a server has enabled without a record in this cluster, as the operator has listed them.
 
-use coffer_inventory::text::{printable, quote};
 use coffer_model::Object;
 use coffer_model::annotations::credentials::{FailedRevocation, Leftover};
 use coffer_operator::rotation_requests::SurveyedLeftover;
 use coffer_runtime::api::ObjectKey;
+use coffer_types::terminal::{printable, quote};
 use coffer_types::time::Clock as _;
 use serde::de::IgnoredAny;
 

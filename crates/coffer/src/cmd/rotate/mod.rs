@@ -11,7 +11,6 @@ mod subject;
 mod untested;
 mod watch;
 
-use coffer_inventory::text::printable;
 use coffer_model::annotations::login::CONSUMER_WOULD_FAIL;
 use coffer_model::annotations::rotation::{RETIRE, ROTATE, Rotation};
 use coffer_model::eso::Condition;
@@ -20,6 +19,7 @@ use coffer_operator::rotation_requests::request::{
     Companion, Follower, Outcome, Position, Progress, Remainder,
 };
 use coffer_operator::rotation_status;
+use coffer_types::terminal::printable;
 use coffer_types::time::Clock as _;
 use serde::Serialize;
 use serde_json::{Value as Json, json};

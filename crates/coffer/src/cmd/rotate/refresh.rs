@@ -1,9 +1,9 @@
 //! `coffer refresh`.
 
-use coffer_inventory::text::printable;
 use coffer_model::annotations::rotation::FORCE_SYNC;
 use coffer_model::eso::Condition;
 use coffer_operator::rotation_requests::request::Pending;
+use coffer_types::terminal::printable;
 use coffer_types::time::Clock as _;
 
 use super::subject::{POLL_INTERVAL, Subject};

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use coffer_inventory::target;
-use coffer_inventory::text::{printable, quote};
 use coffer_model::annotations::credentials::Credentials;
 use coffer_model::annotations::rotation::{self, FORCE_SYNC, REVOKE, ROTATE};
 use coffer_model::eso::generator::{ClusterSpec, GROUP, OWN_GROUP, VERSION};
@@ -16,6 +15,7 @@ use coffer_resolver::spec::{ExternalSecret, Spec};
 use coffer_runtime::api::{Api, ApiError, ObjectKey, Resource, SECRETS};
 use coffer_runtime::clock::SystemClock;
 use coffer_runtime::site::Site;
+use coffer_types::terminal::{printable, quote};
 use coffer_types::time::{Clock as _, rfc3339_micro};
 use serde::de::IgnoredAny;
 use serde_json::{Value as Json, json};

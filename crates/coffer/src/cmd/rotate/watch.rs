@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use coffer_holders::SearchRules;
-use coffer_inventory::text::printable;
 use coffer_operator::rotation_requests::request::{Follower, Outcome, Progress};
+use coffer_types::terminal::printable;
 use coffer_types::time::Clock as _;
 
 use super::leftovers;

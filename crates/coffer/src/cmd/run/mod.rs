@@ -10,12 +10,12 @@ use std::sync::Arc;
 
 use child::Child;
 use coffer_inventory::input::{Input, InputKind};
-use coffer_inventory::text::printable;
 use coffer_node::manager::table::{Key, Kind};
 use coffer_node::process::{Directory, Request, Subscription, Values};
 use coffer_node::volume::mounter::RealMounter;
 use coffer_runtime::clock::SystemClock;
 use coffer_runtime::random::SystemRandom;
+use coffer_types::terminal::printable;
 use coffer_types::time::{Clock, Sleep};
 use futures::StreamExt;
 use futures::stream::BoxStream;

@@ -1,8 +1,8 @@
 //! The text for standard error: what the manifests do, and what a person has to do first. Pure.
 
-use coffer_inventory::text::{printable, quote};
 use coffer_model::annotations::login::IGNORED_SECRETS;
 use coffer_resolver::managed::LAST_APPLIED;
+use coffer_types::terminal::{printable, quote};
 use serde_json::json;
 
 use super::application::Application;

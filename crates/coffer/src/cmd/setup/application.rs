@@ -199,5 +199,5 @@ fn name_of(object: &Json) -> Option<String> {
 }
 
 fn failed(server: &Server, error: &ApiError) -> Failure {
-    Failure::unreachable(crate::print::escaped(&format!("{}: {}", server.url, error.message)))
+    Failure::unreachable(coffer_types::terminal::escaped(&format!("{}: {}", server.url, error.message)))
 }

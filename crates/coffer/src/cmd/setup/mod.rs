@@ -17,12 +17,12 @@ mod tests;
 use std::sync::Arc;
 
 use coffer_inventory::target::{self, Target};
-use coffer_inventory::text::quote;
 use coffer_model::secret::Secret;
 use coffer_runtime::api::{Api, ApiError, ObjectKey, SECRETS};
 use coffer_runtime::clock::SystemClock;
 use coffer_runtime::random::SystemRandom;
 use coffer_trace::gather;
+use coffer_types::terminal::{self, quote};
 
 use self::advice::{Advice, Surroundings};
 pub(super) use self::advice::{ending_statement, ignoring_arguments};
@@ -96,7 +96,11 @@ fn check_flags(application: &Application, flags: &Setup) -> Result<(), Failure> 
 
 /// Escapes a failure for the terminal, because it can quote names of variables and parameters from the cluster.
 fn escaped(failure: Failure) -> Failure {
-    Failure { message: print::escaped(&failure.message), next: print::escaped(&failure.next), ..failure }
+    Failure {
+        message: terminal::escaped(&failure.message),
+        next: terminal::escaped(&failure.next),
+        ..failure
+    }
 }
 
 pub(super) fn template_engine() -> coffer_template::Engine {

@@ -13,6 +13,7 @@ use coffer_runtime::metrics::Registry;
 use coffer_runtime::random::SystemRandom;
 use coffer_runtime::serve::serve;
 use coffer_types::random::uuid;
+use coffer_types::terminal::columns;
 use coffer_types::time::Clock;
 use serde_json::json;
 use tokio_util::sync::CancellationToken;
@@ -22,7 +23,7 @@ use super::operator::process::bind;
 use crate::cli::sync::{Check, CopyFlags, Explain, Plan, Run, SyncCommand};
 use crate::cli::{Global, Output};
 use crate::exit::{Exit, Failure};
-use crate::print::{columns, document};
+use crate::print::document;
 use crate::signals::{self, Signals};
 use crate::{client, put, say};
 

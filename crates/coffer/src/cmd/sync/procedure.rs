@@ -3,15 +3,16 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use coffer_keys::sync::procedure::{Entry, Failover, PairSettings, Pairing, Run, Site, Stopped, quote};
+use coffer_keys::sync::procedure::{Entry, Failover, PairSettings, Pairing, Run, Site, Stopped};
 use coffer_runtime::api::Api;
 use coffer_runtime::clock::SystemClock;
 use coffer_runtime::random::SystemRandom;
+use coffer_types::terminal::quote;
 use serde_json::json;
 
 use super::setup;
-use crate::cli::sync::{self as cli, LinkFlags, ProcedureFlags};
-use crate::cli::{Global, Output};
+use crate::cli::sync::{LinkFlags, ProcedureFlags};
+use crate::cli::{Global, Output, sync as cli};
 use crate::cmd::keys::root::read_file;
 use crate::exit::{Exit, Failure};
 use crate::print::keys::by_output;

@@ -12,6 +12,7 @@ use coffer_store::etcd::{ConnectError, EtcdConfig, EtcdKv};
 use coffer_store::key::clean_prefix;
 use coffer_store::kv::Kv;
 use coffer_types::SecretBytes;
+use coffer_types::encoding::to_utf8;
 
 use crate::cli::Global;
 use crate::cli::sync::{LinkFlags, RuleFlags};
@@ -168,7 +169,7 @@ fn local_rules(flags: &RuleFlags, recorded: Preset) -> Result<Rules, Failure> {
     // A mounted ConfigMap has hidden entries.
     for name in names.iter().map(|name| name.to_string_lossy()).filter(|name| !name.starts_with('.')) {
         let path = directory.join(&*name);
-        let text = coffer_config::text::utf8(&read_for("--rules-dir", &path)?)
+        let text = to_utf8(&read_for("--rules-dir", &path)?)
             .map_err(|error| Failure::usage(format!("{}: {error}", path.display())))?;
         rules = rules.with(&directory.to_string_lossy(), &name, &String::from_utf8_lossy(text.expose()))?;
     }

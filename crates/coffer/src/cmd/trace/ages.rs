@@ -3,14 +3,15 @@
 use std::time::Duration;
 
 use coffer_inventory::secret::lifetimes::Basis;
-use coffer_inventory::text::{count, printable, span};
+use coffer_inventory::text::span;
 use coffer_trace::{Age, ListedSecret, Listing};
+use coffer_types::terminal::{columns, count, printable};
 use coffer_types::time::Timestamp;
 use serde::Serialize;
 
 use crate::cli::Output;
 use crate::exit::{Exit, Failure};
-use crate::print::{columns, document};
+use crate::print::document;
 use crate::put;
 
 /// The type of the Secrets in which Helm records its releases. Nobody rotates those, so they are left out.

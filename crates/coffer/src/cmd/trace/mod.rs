@@ -10,19 +10,19 @@ use std::sync::Arc;
 
 use coffer_inventory::input::{Input, InputKind};
 use coffer_inventory::target;
-use coffer_inventory::text::printable;
 use coffer_keys::inspect::{Explained, Opened};
 use coffer_providers::contract::Ambient;
 use coffer_runtime::clock::SystemClock;
 use coffer_trace::wait::{self, Progress};
 use coffer_trace::{AtRest, Course, Options, Value, ValueSearch, csi, gather};
 use coffer_types::SecretBytes;
+use coffer_types::terminal::{Paint, printable};
 
 use super::check::notices;
 use crate::cli::{ConsumerFlags, Global, InferenceFlags, Output, SourceFlags, StoreFlags, Trace};
 use crate::client::{self, Server};
 use crate::exit::{Exit, Failure};
-use crate::print::{Paint, document, trace as print};
+use crate::print::{self, document, trace as print};
 use crate::{config_files, environment, put, say};
 
 /// Runs the mode of `coffer trace` that the flags select: a search for a value, a report on ages, a wait, an
@@ -178,7 +178,7 @@ async fn locate(global: &Global, value: &[Value], options: &Options) -> Result<E
     let client = client::connect(global).await?.client;
     let found = coffer_trace::locate(&client, client.default_namespace(), value, options).await;
     put(&match global.output {
-        Output::Table => print::locations(&found, Paint::new(global.color), 0 < global.verbose),
+        Output::Table => print::locations(&found, print::paint(global.color), 0 < global.verbose),
         Output::Name => found
             .locations
             .iter()
@@ -304,7 +304,7 @@ impl Request<'_> {
             Output::Table => print::render_each(
                 &traces,
                 options.clock.now(),
-                Paint::new(self.global.color),
+                print::paint(self.global.color),
                 0 < self.global.verbose,
             ),
             Output::Name => traces.items.iter().map(|it| printable(&it.input().to_string()) + "\n").collect(),

@@ -3,9 +3,9 @@
 use std::io::IsTerminal as _;
 use std::sync::Arc;
 
-use coffer_inventory::text::printable;
 use coffer_inventory::verdict::Verdict;
 use coffer_trace::{Listing, wait};
+use coffer_types::terminal::{Paint, printable};
 use parking_lot::Mutex;
 
 use super::{Request, failed};
@@ -14,7 +14,7 @@ use crate::cmd::check::notices;
 use crate::exit::{Exit, Failure};
 use crate::print::progress::Progress;
 use crate::print::trace::overview::{self, Layout};
-use crate::print::{Paint, document};
+use crate::print::{self, document};
 use crate::put;
 
 impl Request<'_> {
@@ -59,7 +59,7 @@ impl Request<'_> {
             has_problems: is_terminal,
             has_rows: self.flags.show_all || !is_terminal,
             is_verbose: 0 < self.global.verbose,
-            paint: Paint::new(self.global.color),
+            paint: print::paint(self.global.color),
         };
         Ok(match self.global.output {
             Output::Table => overview::render(listing, &layout, &self.options),

@@ -8,14 +8,13 @@ use coffer_inventory::external::{Entry, Source};
 use coffer_inventory::input::InputKind;
 use coffer_inventory::list::SearchResult;
 use coffer_inventory::pod::uses::UseKind;
-use coffer_inventory::text::{count, printable, span};
+use coffer_inventory::text::span;
 use coffer_inventory::verdict::Verdict;
 use coffer_trace::{
     AtRest, FindingKind, Locations, Part, Severity, Standing, Summary, Trace, Traces, UnderWay,
 };
+use coffer_types::terminal::{Paint, columns, count, printable};
 use jiff::Timestamp;
-
-use crate::print::{Paint, columns};
 
 /// How many up-to-date copies a report lists, unless it is verbose.
 const MAX_CURRENT_COPIES: usize = 5;

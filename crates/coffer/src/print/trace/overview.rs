@@ -3,13 +3,13 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use coffer_inventory::text::{count, span};
+use coffer_inventory::text::span;
 use coffer_inventory::verdict::Verdict;
 use coffer_trace::{ListedSecret, Listing, Options, Problem, ProblemKind, Standing, Summary};
+use coffer_types::terminal::{Paint, count};
 use jiff::Timestamp;
 
 use super::{Printer, cells};
-use crate::print::Paint;
 
 /// How many possibly stale Secrets get a row without `--verify`. Most have only had a harmless write.
 const MAX_POSSIBLE: usize = 10;

@@ -5,9 +5,11 @@ use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
 use coffer_config::encryption::reload::content_hash;
+use coffer_runtime::files;
 use coffer_store::platform::{DirBuilderExt as _, OpenOptionsExt as _};
 use coffer_types::SecretBytes;
 use coffer_types::time::Timestamp;
+use tempfile::{NamedTempFile, TempPath};
 
 use super::access;
 use super::decide::Layout;
@@ -112,7 +114,7 @@ impl NodeFile {
             file.write_all(self.keys.history_line(&key, now).unwrap_or_default().expose())?;
         }
         file.sync_all()?;
-        sync_parent(path)
+        files::sync_directory(path)
     }
 
     fn back_up(&self, directory: &Path, generation: u64, now: Timestamp) -> io::Result<()> {
@@ -138,9 +140,7 @@ impl NodeFile {
         let file = create_private(&temporary, content)?;
         let replaced = (path == self.path).then_some(path);
         access::copy(&self.metadata, replaced, &file)?;
-        file.sync_all()?;
-        std::fs::rename(&temporary, path)?;
-        sync_parent(path)
+        files::put_in_place(NamedTempFile::from_parts(file, TempPath::try_from_path(temporary)?), path)
     }
 }
 
@@ -149,11 +149,7 @@ pub fn create_private(path: &Path, content: &SecretBytes) -> io::Result<File> {
     let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
     file.write_all(content.expose())?;
     file.sync_all()?;
-    sync_parent(path).map(|()| file)
-}
-
-fn sync_parent(path: &Path) -> io::Result<()> {
-    File::open(path.with_file_name("."))?.sync_all()
+    files::sync_directory(path).map(|()| file)
 }
 
 /// Returns a function that turns an I/O error into `cannot VERB PATH: …`.

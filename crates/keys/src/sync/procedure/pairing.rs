@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use coffer_runtime::api::CONFIG_MAPS;
 use coffer_types::SecretBytes;
 use coffer_types::random::Random;
+use coffer_types::terminal::quote;
 use serde_json::{Value as Json, json};
 
 use super::coverage::Coverage;
@@ -12,7 +13,7 @@ use super::decide::{self, PairState};
 use super::secrets::SecretComparison;
 use super::site::{HANDOVER, MANAGER, PAIRING, RESTART_MANAGER, Site, marker, standby_report};
 use super::step::Step;
-use super::{Entry, Procedure, Run, Stopped, fence, kms, pause, quote, stores};
+use super::{Entry, Procedure, Run, Stopped, fence, kms, pause, stores};
 use crate::rotation::agent::create_private;
 use crate::rotation::doctor::{self, Outcome, Subject};
 use crate::rotation::role::Role;

@@ -1,11 +1,11 @@
 use std::time::Duration;
 
 use coffer_runtime::clock::SystemClock;
+use coffer_types::terminal::quote;
 
 use super::coverage::require_namespaces;
 use super::decide::{ActiveSite, Facts, Fence, Marker, PairState, Past, Response, Rotation, failover, pair};
 use super::pairing::plan_flags;
-use super::quote;
 use super::step::Step;
 use super::{Entry, Procedure, Run, Stopped};
 use crate::rotation::role::Role;

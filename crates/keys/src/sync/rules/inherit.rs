@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use coffer_types::terminal::quote;
 use serde::{Deserialize, Serialize};
 
 use super::{Rule, RuleKind, Rules, Scope, only_adds};
-use crate::sync::shell::quote;
 
 /// The [`Rule::origin`] of a replication rule that was taken over from another site after a failover.
 pub(super) const INHERITED: &str = "inherited";

@@ -4,6 +4,7 @@
 //! superscripts and `∞`. The precision of `%e` acts as its width.
 
 use coffer_types::validation::field::go_quote;
+use data_encoding::HEXLOWER;
 
 use crate::cel::error::Error;
 use crate::cel::functions::{Context, Literal};
@@ -193,11 +194,11 @@ fn write(
         (Clause::Hex { upper }, Value::Uint(number)) => cased(format!("{number:x}"), upper),
         (Clause::Hex { upper }, Value::String(text)) => {
             context.charge(text.len())?;
-            cased(hex(text.as_bytes()), upper)
+            cased(HEXLOWER.encode(text.as_bytes()), upper)
         }
         (Clause::Hex { upper }, Value::Bytes(bytes)) => {
             context.charge(bytes.len())?;
-            cased(hex(bytes), upper)
+            cased(HEXLOWER.encode(bytes), upper)
         }
         (Clause::Decimal | Clause::Binary | Clause::Octal | Clause::Hex { .. }, _) => {
             return Err(failed(wrong_type_message(clause, &argument.type_of())));
@@ -215,10 +216,6 @@ fn signed(number: i64, digits: String) -> String {
 
 fn cased(text: String, upper: bool) -> String {
     if upper { text.to_ascii_uppercase() } else { text }
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 /// Returns the argument of `%f` or `%e`, which is a double or the name of a non-finite number.

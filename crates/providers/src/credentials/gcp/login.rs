@@ -2,6 +2,7 @@
 
 use coffer_http::Options;
 use coffer_types::SecretBytes;
+use coffer_types::encoding::to_utf8;
 use jiff::Timestamp;
 use reqsign_core::ProvideCredential;
 use reqsign_google::{Credential, ServiceAccountTokenCredentialProvider, StaticCredentialProvider};
@@ -277,8 +278,8 @@ pub(super) fn exchange_fields<'a>(
 }
 
 pub(super) fn credential_file(content: &[u8]) -> Result<Json> {
-    let content = content.strip_prefix("\u{feff}".as_bytes()).unwrap_or(content);
-    serde_json::from_slice(content).map_err(|error| {
+    let content = to_utf8(content).map_err(|error| config(format!("{INVALID_FILE}: {error}")))?;
+    serde_json::from_slice(content.expose()).map_err(|error| {
         config(format!(
             "{INVALID_FILE}: invalid UTF-8 JSON at line {}, column {}",
             error.line(),

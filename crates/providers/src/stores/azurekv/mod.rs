@@ -81,8 +81,8 @@ impl StoreBackend for AzureKeyVault {
 
     fn changed_names<'a>(spec: &Spec, source: &EventSource, id: &'a str) -> Vec<&'a str> {
         let EventSource::KeyVault { vault, .. } = source else { return Vec::new() };
-        let host = spec.vault_url.split_once("://").unwrap_or_default().1;
-        let own = host.split(['.', ':', '/']).next().unwrap_or_default();
+        let url = coffer_http::request_url(&spec.vault_url).ok();
+        let own = url.as_ref().and_then(|url| url.host_str()?.split('.').next()).unwrap_or_default();
         Vec::from_iter((vault.is_empty() || vault.eq_ignore_ascii_case(own)).then_some(id))
     }
 

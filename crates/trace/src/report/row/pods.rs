@@ -7,8 +7,8 @@ use coffer_inventory::cluster::Inventory;
 use coffer_inventory::consumers::{Consumer, Evaluator, Holder};
 use coffer_inventory::pod::Pod;
 use coffer_inventory::pod::uses::{Use, UseKind};
-use coffer_inventory::text::count;
 use coffer_inventory::verdict::{State, Verdict};
+use coffer_types::terminal::count;
 
 use super::{ListedSecret, Records};
 use crate::evaluate::problem::ProblemKind;

@@ -4,6 +4,7 @@ use coffer_inventory::list::Search;
 use coffer_inventory::pod::uses::UseKind;
 use coffer_inventory::references::Usage;
 use coffer_inventory::text;
+use coffer_types::terminal;
 
 use super::{Context, Found};
 use crate::output::summary::UNRECOGNIZED;
@@ -82,7 +83,7 @@ pub(super) fn limits_of_search_by_value(context: &Context<'_>) -> Found {
     match ignored.len() {
         0 => {}
         1..=3 => gaps.push(format!("copies of short or public values ({})", ignored.join(" "))),
-        number => gaps.push(format!("copies of short or public values ({})", text::count(number, "key"))),
+        number => gaps.push(format!("copies of short or public values ({})", terminal::count(number, "key"))),
     }
     Found { gaps, ..Found::default() }
 }

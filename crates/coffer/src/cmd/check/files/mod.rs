@@ -19,6 +19,7 @@ use coffer_operator::validation::{Problem, Severity, check_names, check_spec};
 use coffer_runtime::clock::SystemClock;
 use coffer_runtime::random::SystemRandom;
 use coffer_template::Engine;
+use coffer_types::terminal::Paint;
 
 use self::documents::{Manifest, Parsed};
 use self::index::Index;
@@ -29,7 +30,7 @@ use crate::cli::check::Check;
 use crate::cli::{Global, Output};
 use crate::exit::{Exit, Failure};
 use crate::manifests::fields::unquoted_metadata;
-use crate::print::{Paint, document};
+use crate::print::{self, document};
 use crate::put;
 
 /// Runs `coffer check -f`: validates the manifests in the files without a cluster, and prints the problems.
@@ -74,7 +75,7 @@ pub(super) fn run(global: &Global, flags: &Check) -> Result<Exit, Failure> {
     let report =
         Report::new(findings, report::Counts { checked, other, charts: sources.charts }, flags.strict);
     put(&match global.output {
-        Output::Table => report.table(Paint::new(global.color)),
+        Output::Table => report.table(print::paint(global.color)),
         Output::Name => report.names(),
         format => document(&report, format)?,
     })?;

@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 
 use coffer_operator::validation::{Problem, Severity};
+use coffer_types::terminal::{Paint, count, escaped};
 use serde::Serialize;
 
 use super::documents::Manifest;
 use super::sources::File;
 use crate::cmd::check::report::Outcome;
 use crate::exit::Exit;
-use crate::print::{Paint, escaped};
 
 /// The most problems that are reported for one manifest.
 const MAX_PROBLEMS: usize = 20;
@@ -125,14 +125,14 @@ impl Report {
             Outcome::Unknown => "The input has no manifest.\n".to_owned(),
             _ => format!(
                 "Checked {} and {}: {}, {}.\n",
-                counted(self.counts.checked, "manifest"),
-                counted(self.counts.other, "other document"),
-                counted(errors, "error"),
-                counted(self.findings.len() - errors, "warning"),
+                count(self.counts.checked, "manifest"),
+                count(self.counts.other, "other document"),
+                count(errors, "error"),
+                count(self.findings.len() - errors, "warning"),
             ),
         };
         if 0 < self.counts.charts {
-            let charts = counted(self.counts.charts, "Helm chart");
+            let charts = count(self.counts.charts, "Helm chart");
             text +=
                 &format!("Skipped the templates of {charts}; run: helm template CHART | coffer check -f -\n");
         }
@@ -144,10 +144,6 @@ impl Report {
         let files = BTreeSet::from_iter(self.findings.iter().map(|finding| &finding.file));
         files.into_iter().map(|file| escaped(file) + "\n").collect()
     }
-}
-
-fn counted(count: usize, noun: &str) -> String {
-    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
 fn bounded(text: &str) -> String {

@@ -20,6 +20,7 @@ use coffer_inventory::words::names_credential;
 use coffer_providers::contract::SecretMap;
 use coffer_runtime::api::ObjectKey;
 use coffer_types::SecretBytes;
+use coffer_types::encoding::to_utf8;
 use memchr::memmem;
 use parking_lot::Mutex;
 
@@ -117,17 +118,8 @@ impl Needle {
     /// Parses a file with a value to search for. Returns the forms that its whole text can stand for, and its lines if
     /// it is a list of values.
     fn from_file(file: &[u8]) -> Result<(Vec<Self>, Vec<Self>), InvalidValue> {
-        // Strip a byte order mark, and decode UTF-16.
-        let text = match file {
-            [0xef, 0xbb, 0xbf, rest @ ..] => Self::new(rest)?,
-            [0xff, 0xfe, rest @ ..] => {
-                Self::from_utf16(rest, u16::from_le_bytes).map_or_else(|| Self::new(file), Ok)?
-            }
-            [0xfe, 0xff, rest @ ..] => {
-                Self::from_utf16(rest, u16::from_be_bytes).map_or_else(|| Self::new(file), Ok)?
-            }
-            _ => Self::new(file)?,
-        };
+        // A binary value can start like UTF-16.
+        let text = Self::new(to_utf8(file).as_ref().map_or(file, SecretBytes::expose))?;
 
         if is_manifest(file) || is_manifest(text.0.expose()) {
             return Err(InvalidValue::Manifest);
@@ -290,13 +282,6 @@ impl Needle {
     fn omits_lines(&self) -> bool {
         let lines = self.separate_lines();
         self.lines().len() < lines.len() && (lines.into_iter().any(is_bare) || self.inner().next().is_none())
-    }
-
-    /// Decodes UTF-16, which PowerShell's redirection writes. `unit` sets the byte order.
-    fn from_utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Option<Self> {
-        let text: Result<String, _> =
-            char::decode_utf16(bytes.as_chunks().0.iter().copied().map(unit)).collect();
-        Self::new(SecretBytes::from(text.ok()?).expose()).ok()
     }
 
     fn new(bytes: &[u8]) -> Result<Self, InvalidValue> {

@@ -250,6 +250,17 @@ pub struct Equivalent {
     pub kind: GroupVersionKind,
 }
 
+/// Why a patched object cannot be decoded. `Display` is upstream's message.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum DecodeError {
+    /// The patch has turned it into an object of another known kind.
+    #[error("{0}")]
+    OtherKind(String),
+    /// Anything else.
+    #[error("{0}")]
+    Invalid(String),
+}
+
 /// Converts, encodes and decodes the object of a request in each of its versions. Errors never contain field
 /// values.
 #[async_trait]
@@ -268,7 +279,7 @@ pub trait Forms: Send + Sync {
 
     /// Decodes the result of patching an object of `kind`, without applying defaults. Also returns the
     /// messages about the unknown fields that were dropped.
-    fn decode(&self, patched: &Value, kind: &GroupVersionKind) -> Result<(Value, Vec<String>), String>;
+    fn decode(&self, patched: &Value, kind: &GroupVersionKind) -> Result<(Value, Vec<String>), DecodeError>;
 
     /// Returns the schema that determines how objects of `kind` are merged.
     fn schema(&self, kind: &GroupVersionKind) -> Schema<'_>;

@@ -3,6 +3,7 @@
 
 #![allow(missing_docs, reason = "test support, not part of the public API")]
 
+use crate::ports::DecodeError;
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::sync::Arc;
@@ -134,7 +135,7 @@ impl Forms for OneForm {
         Ok(out)
     }
 
-    fn decode(&self, patched: &Value, _: &GroupVersionKind) -> Result<(Value, Vec<String>), String> {
+    fn decode(&self, patched: &Value, _: &GroupVersionKind) -> Result<(Value, Vec<String>), DecodeError> {
         Ok((patched.clone(), Vec::new()))
     }
 

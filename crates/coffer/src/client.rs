@@ -76,12 +76,8 @@ pub(crate) fn with_flags(mut config: Config, global: &Global) -> Result<Config, 
 
 /// Reports that no cluster could be selected.
 pub(crate) fn unusable(error: &ConfigError) -> Failure {
-    const NO_CONTEXT: [&str; 2] = ["it has no context", "it has no current context"];
     let failure = Failure::unreachable(error);
-    let lacks_context = matches!(error, ConfigError::Invalid { reason, .. }
-        if NO_CONTEXT.iter().any(|it| reason.starts_with(it)));
-
-    if lacks_context {
+    if matches!(error, ConfigError::NoContext { .. }) {
         failure.next("select one with --context; to list them, run: kubectl config get-contexts")
     } else if Path::new(LOCAL_KUBECONFIG).exists() {
         failure.next(format!("to use the server of coffer up, add: --kubeconfig {LOCAL_KUBECONFIG}"))

@@ -84,8 +84,19 @@ impl Schema {
     }
 
     /// Checks the kind, field names and types of a parsed document.
-    pub(crate) fn check(&self, mut document: Decoded) -> Result<Value, Rejected> {
-        let (api_version, kind) = type_meta(&document.object)?;
+    pub(crate) fn check(&self, document: Decoded) -> Result<Value, Rejected> {
+        self.check_types(&document.object)?.finish(document.strict_errors).map_err(Rejected::Decode)?;
+        Ok(document.object)
+    }
+
+    /// Checks the kind and the types of a parsed document, and accepts unknown and duplicate fields.
+    pub(crate) fn check_leniently(&self, document: Decoded) -> Result<Value, Rejected> {
+        self.check_types(&document.object)?.finish_leniently().map_err(Rejected::Decode)?;
+        Ok(document.object)
+    }
+
+    fn check_types(&self, object: &Value) -> Result<Strict, Rejected> {
+        let (api_version, kind) = type_meta(object)?;
         if kind != self.kind || !self.api_versions.contains(&api_version) {
             return Err(Rejected::Decode(format!(
                 "no kind {} is registered for version {}; expected {} of {}",
@@ -98,15 +109,12 @@ impl Schema {
 
         let mut checker =
             TypeChecker { strict: Strict::default(), package: split_api_version(api_version).1 };
-        for (name, value) in document.object.as_object().into_iter().flatten() {
+        for (name, value) in object.as_object().into_iter().flatten() {
             if name != "apiVersion" && name != "kind" {
                 checker.field(self.kind, self.fields, name, value, &At::root());
             }
         }
-
-        let duplicates = std::mem::take(&mut document.strict_errors);
-        checker.strict.finish(duplicates).map_err(Rejected::Decode)?;
-        Ok(document.object)
+        Ok(checker.strict)
     }
 }
 

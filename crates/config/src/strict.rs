@@ -57,6 +57,11 @@ impl Strict {
         if strict.is_empty() { Ok(()) } else { Err(format!("strict decoding error: {}", strict.join(", "))) }
     }
 
+    /// Fails only for an invalid value.
+    pub(crate) fn finish_leniently(self) -> Result<(), String> {
+        self.wrong_type.map_or(Ok(()), Err)
+    }
+
     /// Records that the struct at `at` has no field `name`.
     pub(crate) fn unknown(&mut self, at: &At, name: &str) {
         self.unknown.push(format!("unknown field \"{}\"", joined(&at.path, name)));

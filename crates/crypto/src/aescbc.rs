@@ -57,7 +57,7 @@ impl Layer for AesCbc {
         }
         if ciphertext.is_empty() {
             // Upstream panics here, because it reads the last byte of an empty slice.
-            return Err(Failure::new(NO_PADDING));
+            return Err(Failure::wrong_key(NO_PADDING));
         }
 
         let mut plain = Zeroizing::new(ciphertext.to_vec());
@@ -102,10 +102,10 @@ const NO_PADDING: &str = "invalid PKCS7 data (empty or not padded)";
 ///
 /// The running time does not depend on which byte of the padding is wrong.
 fn unpadded_len(padded: &[u8]) -> Result<usize, Failure> {
-    let Some(&last) = padded.last() else { return Err(Failure::new(NO_PADDING)) };
+    let Some(&last) = padded.last() else { return Err(Failure::wrong_key(NO_PADDING)) };
     let padding = usize::from(last);
     if padding == 0 || padding > padded.len() {
-        return Err(Failure::new(NO_PADDING));
+        return Err(Failure::wrong_key(NO_PADDING));
     }
 
     let mut difference = 0;
@@ -119,7 +119,7 @@ fn unpadded_len(padded: &[u8]) -> Result<usize, Failure> {
     }
 
     if !bool::from(difference.ct_eq(&0)) {
-        return Err(Failure::new("invalid padding on input"));
+        return Err(Failure::wrong_key("invalid padding on input"));
     }
     Ok(padded.len() - padding)
 }

@@ -44,7 +44,7 @@ impl Layer for AesGcm {
         let Some((nonce, sealed)) = stored.split_first_chunk::<NONCE>() else {
             return Err(Failure::new("the stored data was shorter than the required size"));
         };
-        let unauthentic = || Failure::new("cipher: message authentication failed");
+        let unauthentic = || Failure::wrong_key("cipher: message authentication failed");
         let (ciphertext, tag) = sealed.split_last_chunk::<TAG>().ok_or_else(unauthentic)?;
 
         let mut plain = vec![0; ciphertext.len()];

@@ -8,42 +8,52 @@ use crate::TransformError;
 ///
 /// The messages are stored separately, so that the failures of nested lists print as one flat list.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Failure(Vec<Cow<'static, str>>);
+pub struct Failure {
+    texts: Vec<Cow<'static, str>>,
+    is_wrong_key: bool,
+}
 
 impl Failure {
     /// Creates a failure with a single message.
     pub fn new(text: impl Into<Cow<'static, str>>) -> Self {
-        Self(vec![text.into()])
+        Self { texts: vec![text.into()], is_wrong_key: false }
+    }
+
+    /// Creates the failure of a cipher whose key does not decrypt the value.
+    pub(crate) fn wrong_key(text: &'static str) -> Self {
+        Self { is_wrong_key: true, ..Self::new(text) }
     }
 
     /// Returns the status label for metrics: the code of the first gRPC error that a message contains,
     /// or `unknown-non-grpc`. As upstream, a wrapped gRPC error counts too.
     pub fn code(&self) -> &str {
         const MARK: &str = "rpc error: code = ";
-        let coded = self.0.iter().find_map(|text| Some(&text[text.find(MARK)? + MARK.len()..]));
+        let coded = self.texts.iter().find_map(|text| Some(&text[text.find(MARK)? + MARK.len()..]));
         coded.and_then(|rest| rest.split(' ').next()).unwrap_or("unknown-non-grpc")
     }
 
     /// Combines the messages of several failures in order. Returns `None` for an empty list.
     pub fn join(failures: Vec<Self>) -> Option<Self> {
-        let texts: Vec<_> = failures.into_iter().flat_map(|failure| failure.0).collect();
-        (!texts.is_empty()).then_some(Self(texts))
+        let is_wrong_key = failures.iter().any(|failure| failure.is_wrong_key);
+        let texts: Vec<_> = failures.into_iter().flat_map(|failure| failure.texts).collect();
+        (!texts.is_empty()).then_some(Self { texts, is_wrong_key })
     }
 }
 
 impl From<Failure> for TransformError {
     /// Drops repeated messages, and formats several remaining ones as `[a, b]`.
     fn from(failure: Failure) -> Self {
-        let mut distinct: Vec<Cow<'static, str>> = Vec::with_capacity(failure.0.len());
-        for text in failure.0 {
+        let mut distinct: Vec<Cow<'static, str>> = Vec::with_capacity(failure.texts.len());
+        for text in failure.texts {
             if !distinct.contains(&text) {
                 distinct.push(text);
             }
         }
-        match distinct.as_slice() {
-            [single] => Self(single.clone().into_owned()),
-            several => Self(format!("[{}]", several.join(", "))),
-        }
+        let message = match distinct.as_slice() {
+            [single] => single.clone().into_owned(),
+            several => format!("[{}]", several.join(", ")),
+        };
+        Self { message, is_wrong_key: failure.is_wrong_key }
     }
 }
 
@@ -54,7 +64,7 @@ mod tests {
     fn check(texts: &[&'static str], expected: &str) {
         let failures = texts.iter().map(|text| Failure::new(*text)).collect();
         let joined = Failure::join(failures).expect("at least one failure");
-        assert_eq!(TransformError::from(joined).0, expected);
+        assert_eq!(TransformError::from(joined).message, expected);
     }
 
     #[test]
@@ -78,6 +88,6 @@ mod tests {
     fn a_list_in_a_list_prints_flat() {
         let inner = Failure::join(vec![Failure::new("a"), Failure::new("b")]).expect("two failures");
         let outer = Failure::join(vec![inner, Failure::new("c")]).expect("two failures");
-        assert_eq!(TransformError::from(outer).0, "[a, b, c]");
+        assert_eq!(TransformError::from(outer).message, "[a, b, c]");
     }
 }

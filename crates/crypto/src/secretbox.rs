@@ -41,7 +41,7 @@ impl Layer for Secretbox {
         let mut plain = Zeroizing::new(vec![0; length]);
         // The message is misleading, but it is upstream's for a wrong key or a modified value.
         crypto_secretbox_open_easy(&mut plain, sealed, nonce, &self.key)
-            .map_err(|_| Failure::new("output array was not large enough for encryption"))?;
+            .map_err(|_| Failure::wrong_key("output array was not large enough for encryption"))?;
         Ok(Plain { bytes: SecretBytes::new(std::mem::take(&mut *plain)), stale: false })
     }
 

@@ -26,5 +26,18 @@ pub struct Plain {
 
 /// Why a value was not transformed. The message is upstream's, and contains no bytes of a value or key.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{0}")]
-pub struct TransformError(pub String);
+#[error("{message}")]
+pub struct TransformError {
+    /// Upstream's message.
+    pub message: String,
+    /// Whether a cipher has tried the key that the value names, and failed: the key differs, or the value is damaged
+    /// or belongs to another etcd key.
+    pub is_wrong_key: bool,
+}
+
+impl TransformError {
+    /// Creates an error that no cipher has caused.
+    pub fn new(message: impl Into<String>) -> Self {
+        Self { message: message.into(), is_wrong_key: false }
+    }
+}

@@ -190,7 +190,7 @@ fn decrypt(
     let (group, plural) = resource.map_or(("", "secrets"), |resource| (resource.group, resource.resource));
     let result =
         transformers.transformer_for(group, plural).from_storage(stored.value, stored.etcd_key.as_bytes());
-    Some(result.map(|plain| (plain.bytes, plain.stale)).map_err(|error| error.0))
+    Some(result.map(|plain| (plain.bytes, plain.stale)).map_err(|error| error.message))
 }
 
 /// Renders a plaintext as YAML, in which a Secret's `data` stays in base64. Returns `None` if it is not an object.

@@ -13,6 +13,7 @@ mod storage;
 
 use std::sync::Arc;
 
+use coffer_auth::ports::DecodeError;
 use coffer_lang::field_selector::{FieldSelector, FieldSelectorError};
 use coffer_store::registry::Stored;
 use coffer_types::codec::transcode::{Part, Source};
@@ -150,22 +151,25 @@ impl Wire {
     ///
     /// The unknown fields of a built-in kind are dropped and returned as messages. Those of a custom resource are
     /// kept, and are pruned when it is read.
-    pub(crate) fn reshape(&self, tree: &Value) -> Result<(Value, Vec<String>), String> {
+    pub(crate) fn reshape(&self, tree: &Value) -> Result<(Value, Vec<String>), DecodeError> {
         match self {
             Self::BuiltIn(wire) => {
                 let (api_version, kind) = wire.named(tree);
                 match wire.type_mismatch(&api_version, &kind) {
                     None => {}
-                    Some(TypeMismatch::Kind(why)) => return Err(why),
-                    Some(TypeMismatch::Version) => return Err(not_registered(&api_version, &kind)),
+                    Some(TypeMismatch::Kind(error)) => return Err(error),
+                    Some(TypeMismatch::Version) => {
+                        return Err(DecodeError::Invalid(not_registered(&api_version, &kind)));
+                    }
                 }
 
-                let decoded = json::retype(wire.kind.message, tree).map_err(|error| error.0)?;
+                let decoded =
+                    json::retype(wire.kind.message, tree).map_err(|error| DecodeError::Invalid(error.0))?;
                 let mut object = decoded.object;
                 object.set_type(&wire.kind.api_version(), wire.kind.kind);
                 Ok((object, decoded.strict_errors))
             }
-            Self::Custom(_) => Ok((CustomWire::reshape(tree)?, Vec::new())),
+            Self::Custom(_) => Ok((CustomWire::reshape(tree).map_err(DecodeError::Invalid)?, Vec::new())),
         }
     }
 
@@ -413,14 +417,14 @@ impl BuiltInWire {
         }
         let (group, version) = meta::split_api_version(api_version);
         Some(if schema::lookup(group, version, named).is_none() {
-            TypeMismatch::Kind(not_registered(api_version, named))
+            TypeMismatch::Kind(DecodeError::Invalid(not_registered(api_version, named)))
         } else if named == kind.kind {
             TypeMismatch::Version
         } else {
-            TypeMismatch::Kind(format!(
+            TypeMismatch::Kind(DecodeError::OtherKind(format!(
                 "converting ({version}.{named}) to ({}): unknown conversion",
                 internal_name(kind)
-            ))
+            )))
         })
     }
 
@@ -470,7 +474,7 @@ enum TypeMismatch {
     /// The right kind in another version.
     Version,
     /// Another kind or an unknown one, with the error message.
-    Kind(String),
+    Kind(DecodeError),
 }
 
 fn not_registered(api_version: &str, kind: &str) -> String {

@@ -14,8 +14,6 @@ pub(crate) const VARIABLES: &str = "kubernetes.variables";
 /// The depth below which the type of a policy's variable is simplified to `dyn`. Each variable could otherwise double a
 /// type's size.
 const MAX_TYPE_DEPTH: u8 = 6;
-/// The start of the error for an expression that passes type checking but cannot be turned into a program.
-const INSTANTIATION_FAILED: &str = "program instantiation failed";
 
 /// What an expression is for, which decides the variables and types that it can use.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -103,34 +101,42 @@ fn simplify(cel_type: &Type, depth: u8) -> Type {
     }
 }
 
+/// Why [`compile`] has failed. `Display` is upstream's message.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum CompileError {
+    #[error("{0}")]
+    Invalid(String),
+    #[error("program instantiation failed: {0}")]
+    Instantiation(String),
+}
+
 /// Turns an error of [`compile`] into a field error. As upstream, a failed instantiation is an internal error.
-pub(crate) fn field_error(path: &Path, expression: &str, error: String) -> FieldError {
-    if error.starts_with(INSTANTIATION_FAILED) {
-        FieldError::internal(path, error)
-    } else {
-        FieldError::invalid(path, expression, error)
+pub(crate) fn field_error(path: &Path, expression: &str, error: CompileError) -> FieldError {
+    match error {
+        CompileError::Invalid(message) => FieldError::invalid(path, expression, message),
+        CompileError::Instantiation(_) => FieldError::internal(path, error.to_string()),
     }
 }
 
 /// Compiles an expression whose result must have one of the `accepted` types. An empty list accepts any type.
-///
-/// The error is upstream's message.
 pub(crate) fn compile(
     environment: &Environment,
     expression: &str,
     accepted: &[Type],
-) -> Result<Program, String> {
-    let checked = environment.check(expression).map_err(|issues| format!("compilation failed: {issues}"))?;
+) -> Result<Program, CompileError> {
+    let checked = environment
+        .check(expression)
+        .map_err(|issues| CompileError::Invalid(format!("compilation failed: {issues}")))?;
 
     let found = checked.result_type();
     if !accepted.is_empty() && !accepted.contains(found) {
         let found = found.evaluated();
         let names: Vec<String> = accepted.iter().map(Type::evaluated).collect();
-        return Err(match &*names {
+        return Err(CompileError::Invalid(match &*names {
             [only] => format!("must evaluate to {only} but got {found}"),
             several => format!("must evaluate to one of [{}] but got {found}", several.join(" ")),
-        });
+        }));
     }
 
-    checked.program().map_err(|error| format!("{INSTANTIATION_FAILED}: {}", error.message()))
+    checked.program().map_err(|error| CompileError::Instantiation(error.message().to_string()))
 }

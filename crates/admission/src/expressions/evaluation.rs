@@ -50,7 +50,8 @@ impl Scope {
 
         for definition in definitions {
             let name = definition.str_at(&["name"]);
-            let program = compile(&with_variables(base, &declared), definition.str_at(&["expression"]), &[]);
+            let program = compile(&with_variables(base, &declared), definition.str_at(&["expression"]), &[])
+                .map_err(|error| error.to_string());
             let cel_type = program.as_ref().map_or(Type::Dyn, |program| variable_type(program.result_type()));
 
             let index = declare_variable(&mut declared, name, cel_type);
@@ -75,7 +76,10 @@ impl Scope {
         let environment = with_variables(environment(self.has_params, purpose), &self.declared);
         let expressions = sources.into_iter().map(|source| {
             let source = source?;
-            Some(Expression { source: source.to_owned(), program: compile(&environment, source, accepted) })
+            Some(Expression {
+                source: source.to_owned(),
+                program: compile(&environment, source, accepted).map_err(|error| error.to_string()),
+            })
         });
         ExpressionSet { declares_authorizer: purpose != Purpose::Message, expressions: expressions.collect() }
     }

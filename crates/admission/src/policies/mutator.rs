@@ -154,7 +154,8 @@ fn apply_configuration(
     let merged = fields::overlay(forms.schema(kind), original, &partial)
         .map_err(|error| format!("error applying patch: {}", redact(input, error.to_string())))?;
 
-    let (object, _unknown_fields) = forms.decode(&merged, kind).map_err(|error| redact(input, error))?;
+    let (object, _unknown_fields) =
+        forms.decode(&merged, kind).map_err(|error| redact(input, error.to_string()))?;
     Ok(object)
 }
 
@@ -173,8 +174,9 @@ fn apply_json_patch(
         Err(error) => return Err(format!("JSON Patch: {}", redact(input, error.to_string())).into()),
     }
 
-    let (object, unknown_fields) =
-        forms.decode(&patched, kind).map_err(|error| Failure::Undecodable(redact(input, error)))?;
+    let (object, unknown_fields) = forms
+        .decode(&patched, kind)
+        .map_err(|error| Failure::Undecodable(redact(input, error.to_string())))?;
     if !unknown_fields.is_empty() {
         let fields = redact(input, unknown_fields.join(", "));
         return Err(Failure::Undecodable(format!("strict decoding error: {fields}")));

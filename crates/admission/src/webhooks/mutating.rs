@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use coffer_auth::ports::{Admission, Forms};
+use coffer_auth::ports::{Admission, DecodeError, Forms};
 use coffer_types::codec::json;
 use coffer_types::go::quote::go_quote as quote;
 use coffer_types::meta::{GroupVersionKind, Meta as _};
@@ -188,8 +188,10 @@ impl<'a> WorkingCopy<'a> {
         patch::json::apply(&mut document, &operations).map_err(Failure::internal)?;
         let (mut patched, _unknown_fields) = self.forms.decode(&document, &self.kind).map_err(|error| {
             // Upstream notices a changed kind only in a later conversion, whose error has no prefix.
-            let changed_kind = error.starts_with("converting ");
-            if changed_kind { Failure::Fatal(Status::plain(error)) } else { Failure::internal(error) }
+            match error {
+                DecodeError::OtherKind(message) => Failure::Fatal(Status::plain(message)),
+                DecodeError::Invalid(message) => Failure::internal(message),
+            }
         })?;
 
         let changed = patched != *object;

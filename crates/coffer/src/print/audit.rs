@@ -136,14 +136,6 @@ fn counted<'a>(names: impl Iterator<Item = &'a str>) -> Vec<(&'a str, usize)> {
     counts
 }
 
-/// Upstream's messages when aescbc, aesgcm and secretbox fail with the key that the prefix names.
-const CIPHER_ERRORS: [&str; 4] = [
-    "invalid padding",
-    "invalid PKCS7 data",
-    "message authentication failed",
-    "output array was not large enough",
-];
-
 fn tally(problem_count: u64, stale_count: u64, live: u64) -> String {
     let problems = if problem_count == 1 { "has a problem" } else { "have problems" };
     let stale = if stale_count == 1 { "is not under the write key" } else { "are not under the write key" };
@@ -203,12 +195,7 @@ fn verdict(report: &Report, configuration: Option<Health>, advice: Option<String
     };
 
     // Explain the errors that come from the cipher itself.
-    let is_cipher_error = |reason: &str| CIPHER_ERRORS.iter().any(|error| reason.contains(error));
-    let has_wrong_key = report
-        .findings
-        .iter()
-        .any(|found| found.problem == Problem::Undecryptable && is_cipher_error(&found.reason));
-    if has_wrong_key {
+    if report.findings.iter().any(|found| found.wrong_key) {
         let _ = writeln!(
             out,
             "A key has the right name but does not decrypt: its value differs, or the data was damaged or moved."

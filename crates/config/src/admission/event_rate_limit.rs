@@ -55,11 +55,8 @@ impl Scope {
 }
 
 pub(super) fn read(document: Decoded) -> Result<Vec<Limit>, Rejected> {
-    let tree = match SCHEMA.check(document.clone()) {
-        // Upstream ignores unknown fields in this kind.
-        Err(Rejected::Decode(message)) if message.starts_with(STRICT_PREFIX) => document.object,
-        checked => checked?,
-    };
+    // Upstream ignores unknown fields in this kind.
+    let tree = SCHEMA.check_leniently(document)?;
 
     let path = Path::new("limits");
     let items = tree.items_at(&["limits"]);

@@ -103,7 +103,7 @@ pub fn parse(file: &str, bytes: &[u8], reload: Reload) -> Result<EncryptionConfi
         return Err(error_in_file(Problem::Empty));
     }
 
-    let text = to_utf8(bytes).map_err(|text| error_in_file(Problem::Decode(text)))?;
+    let text = to_utf8(bytes).map_err(|error| error_in_file(Problem::Decode(error.to_string())))?;
     let bytes = text.expose();
     let decoded = if bytes.trim_ascii_start().starts_with(b"{") {
         json::decode_untyped(bytes)

@@ -108,7 +108,7 @@ impl Transformer for KeyGuard {
 
     fn to_storage(&self, plain: &[u8], context: &[u8]) -> Result<Vec<u8>, TransformError> {
         match self.conflict() {
-            Some(conflict) => Err(TransformError(conflict)),
+            Some(conflict) => Err(TransformError::new(conflict)),
             None => self.inner.to_storage(plain, context),
         }
     }

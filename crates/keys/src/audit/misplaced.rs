@@ -21,9 +21,6 @@ const MAX_TRIES: u64 = 5_000_000;
 /// slower than a local key.
 const MAX_PLUGIN_TRIES: u64 = 10_000;
 
-/// A part of the error for a value that was encrypted with another key, or under another etcd key.
-const NOT_AUTHENTIC: &str = "message authentication failed";
-
 /// The undecryptable values that may have been moved, and the effort spent on them so far.
 #[derive(Default)]
 pub(super) struct Suspects {
@@ -49,7 +46,7 @@ impl Suspects {
         let provider = info.under.as_ref().map(|under| under.provider);
         let is_bound_to_key = matches!(provider, Some(Provider::AesGcm | Provider::KmsV1 | Provider::KmsV2));
         // Any other error is the same under every etcd key, and a plugin that does not respond is not called again.
-        let may_decrypt = matches!(verdict, Verdict::Undecryptable(reason) if reason.contains(NOT_AUTHENTIC));
+        let may_decrypt = matches!(verdict, Verdict::Undecryptable(error) if error.is_wrong_key);
         let has_room = self.copies.len() < MAX_SUSPECTS && self.bytes + stored.len() <= MAX_SUSPECT_BYTES;
         if is_bound_to_key && has_room && may_decrypt {
             self.bytes += stored.len();

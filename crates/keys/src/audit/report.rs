@@ -89,6 +89,9 @@ pub struct Finding {
     /// The key ID of a KMS v2 plugin; empty for other providers.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub key_id: String,
+    /// Whether the configuration has a key with that name, which does not decrypt the value.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub wrong_key: bool,
     /// The details of the problem; may be empty.
     pub reason: String,
 }
@@ -208,6 +211,7 @@ impl Tally {
         copies.live += 1;
         copies.bytes += bytes as u64;
 
+        let wrong_key = matches!(&verdict, Verdict::Undecryptable(error) if error.is_wrong_key);
         let (problem, reason) = match verdict {
             Verdict::Good => return,
             Verdict::OldKey => {
@@ -217,7 +221,7 @@ impl Tally {
                 return;
             }
             Verdict::Plaintext => (Problem::Plaintext, String::new()),
-            Verdict::Undecryptable(reason) => (Problem::Undecryptable, reason),
+            Verdict::Undecryptable(error) => (Problem::Undecryptable, error.message),
             Verdict::Undecodable => {
                 (Problem::Undecodable, "it is not an object in any known encoding".to_owned())
             }
@@ -227,6 +231,7 @@ impl Tally {
         self.findings.push(Finding {
             etcd_key: etcd_key.to_owned(),
             problem,
+            wrong_key,
             resource: copies.resource.clone(),
             name: name.to_owned(),
             provider: copies.provider.clone(),

@@ -1,7 +1,7 @@
 //! Classifies one stored value: is it encrypted with the write key, readable, and under its own etcd key?
 
 use coffer_config::encryption::Transformers;
-use coffer_crypto::{Provider, StoredUnder};
+use coffer_crypto::{Provider, StoredUnder, TransformError};
 use coffer_store::key::{KeyError, clean_prefix};
 use coffer_store::stored_resource::{StoredResource, stored_resource};
 
@@ -18,7 +18,7 @@ pub enum Verdict {
     /// The value is not encrypted, although it should be.
     Plaintext,
     /// No key of the configuration decrypts the value. The string gives the reason.
-    Undecryptable(String),
+    Undecryptable(TransformError),
     /// The value is not an object in any known encoding.
     Undecodable,
     /// The value belongs under another etcd key. The string is the object's own `NAMESPACE/NAME`, preceded by its
@@ -117,14 +117,14 @@ impl Auditor {
             Ok(plain) => plain,
             Err(_) if !transformers.has_rule_for(resource.group, resource.resource) => {
                 let reason = "it is encrypted, but the configuration has no rule for its resource";
-                return Verdict::Undecryptable(reason.into());
+                return Verdict::Undecryptable(TransformError::new(reason));
             }
             Err(_) if is_plaintext && identify(stored).is_some() => {
                 let reason =
                     "it is plaintext, and its rule has no identity provider: add one last, then migrate";
-                return Verdict::Undecryptable(reason.into());
+                return Verdict::Undecryptable(TransformError::new(reason));
             }
-            Err(error) => return Verdict::Undecryptable(error.0),
+            Err(error) => return Verdict::Undecryptable(error),
         };
 
         // Judge the plaintext. `plain.stale` means that a write would now store the value differently. aescbc

@@ -84,8 +84,8 @@ impl Identities {
     }
 
     fn add(&mut self, name: &str, content: SecretBytes) -> Result<(), Error> {
+        let text = to_utf8(content.expose()).map_err(|error| Error::Rejected(format!("{name}: {error}")))?;
         // An identity that was pasted from a password manager may have gained spaces.
-        let text = utf8(content);
         let lines = text.expose().split(|byte| b"\r\n".contains(byte)).map(<[u8]>::trim_ascii);
         let text = SecretBytes::from(lines.collect::<Vec<_>>().join(&b'\n'));
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use coffer_http::Proxies;
 use reqwest::Url;
 
-use super::kubeconfig::{Cluster, Entry, Kubeconfig, User};
+use super::kubeconfig::{Cluster, Context, Entry, Kubeconfig, User};
 use super::{Config, ConfigError, Sources};
 
 /// The size limit of a kubeconfig or credential file, which is enough for thousands of clusters.
@@ -41,9 +41,15 @@ impl Sources {
         let is_empty =
             merged.as_ref().is_none_or(|file| file.clusters.is_empty() && file.current_context.is_empty());
         let may_use_pod = is_empty && context.is_none() && self.explicit().is_none();
-        match (self.pod().filter(|_| may_use_pod), merged) {
+        match (self.pod().filter(|_| may_use_pod), &merged) {
             (Some((cluster, user)), _) => self.config(cluster, user, ""),
-            (None, Some(file)) => self.select(&file, context.unwrap_or(&file.current_context)),
+            (None, Some(file)) => {
+                let name = context.unwrap_or(&file.current_context);
+                let Some(entry) = find(&file.contexts, name) else {
+                    return Err(ConfigError::NoContext { path, name: name.to_owned() });
+                };
+                self.select(file, name, &entry.context)
+            }
             (None, None) => return Err(ConfigError::Absent(path)),
         }
         .map_err(|reason| ConfigError::Invalid { path, reason })
@@ -72,12 +78,7 @@ impl Sources {
         }
     }
 
-    fn select(&self, file: &Kubeconfig, name: &str) -> Result<Config, String> {
-        let context = match find(&file.contexts, name) {
-            Some(entry) => &entry.context,
-            None if name.is_empty() => return Err("it has no current context".to_owned()),
-            None => return Err(format!("it has no context {name:?}")),
-        };
+    fn select(&self, file: &Kubeconfig, name: &str, context: &Context) -> Result<Config, String> {
         let cluster = find(&file.clusters, &context.cluster)
             .ok_or_else(|| format!("it has no cluster {:?}", context.cluster))?;
         let user = find(&file.users, &context.user).map(|entry| entry.user.clone()).unwrap_or_default();

@@ -51,6 +51,14 @@ pub enum ConfigError {
     /// No kubeconfig exists at these paths, and the process is not in a pod.
     #[error("no kubeconfig was found at {0}")]
     Absent(String),
+    /// The kubeconfig lacks the selected context, or has no current one.
+    #[error("cannot use the kubeconfig {path}: it has no {}", context(name))]
+    NoContext {
+        /// The path of the kubeconfig, or the list of the files that were merged.
+        path: String,
+        /// The name of the context, or "" for the current one.
+        name: String,
+    },
     /// A kubeconfig is unreadable or invalid.
     #[error("cannot use the kubeconfig {path}: {reason}")]
     Invalid {
@@ -59,6 +67,10 @@ pub enum ConfigError {
         /// What is wrong with the kubeconfig.
         reason: String,
     },
+}
+
+fn context(name: &str) -> String {
+    if name.is_empty() { "current context".to_owned() } else { format!("context {name:?}") }
 }
 
 /// A cluster and the credentials for it.

@@ -495,7 +495,7 @@ where
         if lifetime <= now.saturating_sub(self.swept) {
             self.histories.retain(|_, history| now.saturating_sub(history.updated) < lifetime);
             for history in self.histories.values_mut() {
-                history.shares.retain(|_, share| now.saturating_sub(share.at) < lifetime);
+                history.shares.retain(|_, share| !share.is_full(now.saturating_sub(lifetime)));
             }
             self.swept = now;
         }

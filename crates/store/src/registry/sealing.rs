@@ -108,11 +108,11 @@ mod tests {
 
     impl Transformer for Named {
         fn from_storage(&self, _: &[u8], _: &[u8]) -> Result<Plain, TransformError> {
-            Err(TransformError(String::new()))
+            Err(TransformError::new(String::new()))
         }
 
         fn to_storage(&self, _: &[u8], _: &[u8]) -> Result<Vec<u8>, TransformError> {
-            Err(TransformError(String::new()))
+            Err(TransformError::new(String::new()))
         }
 
         fn writes_under(&self) -> String {

@@ -479,13 +479,13 @@ impl Transformer for PrefixTransformer {
     fn from_storage(&self, stored: &[u8], _: &[u8]) -> Result<Plain, TransformError> {
         let plain = stored
             .strip_prefix(self.prefix())
-            .ok_or_else(|| TransformError("value does not have the expected prefix".to_owned()))?;
+            .ok_or_else(|| TransformError::new("value does not have the expected prefix".to_owned()))?;
         Ok(Plain { bytes: SecretBytes::new(plain.to_vec()), stale: self.stale.load(Ordering::SeqCst) })
     }
 
     fn to_storage(&self, plain: &[u8], _: &[u8]) -> Result<Vec<u8>, TransformError> {
         if self.broken.load(Ordering::SeqCst) {
-            return Err(TransformError("no key".to_owned()));
+            return Err(TransformError::new("no key".to_owned()));
         }
         Ok([self.prefix(), plain].concat())
     }

@@ -119,8 +119,8 @@ SDKS = {
     "python-dotenv": ["python-dotenv==1.2.5"],
     "volcengine-sdk": ["volcenginesdk-kms==5.0.54"],
 }
-# Earlier versions of Coffer, built from the repository's history: name -> commit.
-RELEASES = {f"coffer-{commit}": commit for commit in ("df2d590", "9a918bd9", "db8ef8e2", "12a8b946", "9e0fa4e8")}
+# The last release of Coffer, built from the repository's history: name -> commit.
+RELEASES = {f"coffer-{commit}": commit for commit in ("23e8d210",)}
 # Programs from crates.io: name -> version.
 CRATES = {"mdbook": "0.5.2", "mdbook-mermaid": "0.17.0"}
 MAVEN_DEPENDENCY_PLUGIN = "org.apache.maven.plugins:maven-dependency-plugin:3.8.1"

@@ -63,7 +63,7 @@ pub(crate) fn dr(choice: &Choice<DrPart>) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// This version takes over the recorded credentials, and finishes the key rotations and the pair that each release began.
+/// This version takes over the recorded credentials, and finishes the key rotations and the pair that the last release began.
 pub(crate) fn upgrade() -> anyhow::Result<()> {
     install(&[])?;
     Suite::new("coffer/peers", &["release::"])?.run()?;
@@ -72,9 +72,8 @@ pub(crate) fn upgrade() -> anyhow::Result<()> {
     if let Some(named) = std::env::var_os("COFFER_RELEASED") {
         return from(std::fs::canonicalize(named).context("COFFER_RELEASED must be the path of a program")?);
     }
-    let names = RELEASED.map(|commit| format!("coffer-{commit}"));
-    install(&names.each_ref().map(String::as_str))?;
-    names.iter().try_for_each(|name| from(program(name)?))
+    install(&[RELEASED])?;
+    from(program(RELEASED)?)
 }
 
 /// Installs the programs in one version, and makes the tests start those.

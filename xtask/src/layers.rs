@@ -7,7 +7,7 @@ use crate::cycles::named_modules;
 
 /// From the lowest. A module may import those of its own layer and of the lower ones. Any other module is above them.
 const LAYERS: &[&[&str]] = &[
-    &["api", "context", "crd", "internal"],
+    &["api", "context", "crd", "internal", "upgrade"],
     &["generator"],
     &["generated"],
     &["push_record"],
@@ -36,11 +36,7 @@ const OWNED_WORDS: &[(&[&str], &[&str], &str)] = &[
         &["credential/plan/", "credential/ledger/"],
         "only the plan and the ledger tell the policies apart by name",
     ),
-    (
-        &[".cleanup(", ".cleanup_urgently("],
-        &["credential/act/revoke.rs"],
-        "a revocation needs the plan's proof",
-    ),
+    (&[".cleanup("], &["credential/act/revoke.rs"], "a revocation needs the plan's proof"),
     (
         &["(&GENERATOR_STATES,", "LEFTOVERS", "STATE_FINALIZER", "credentials::NOTE", "rotation::RECORD"],
         &["credential/ledger/"],

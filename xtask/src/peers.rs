@@ -5,8 +5,8 @@ use std::process::{Command, Stdio};
 
 use anyhow::Context;
 
-/// The released commits that the suites `api` and `upgrade` build.
-pub(crate) const RELEASED: [&str; 5] = ["df2d590", "9a918bd9", "db8ef8e2", "12a8b946", "9e0fa4e8"];
+/// The peer that is the last release, which the suite `upgrade` builds.
+pub(crate) const RELEASED: &str = "coffer-23e8d210";
 
 /// The checkout's root.
 pub(crate) fn root() -> PathBuf {

@@ -131,7 +131,7 @@ pub(crate) enum Conformance {
     /// Simulate the replicator, and run the disaster-recovery runbooks on each server; kube-apiserver (1.34) runs
     /// with its controllers and needs micromamba
     Dr(keys::Choice<keys::DrPart>),
-    /// Finish rotations and a pair that a release began; builds each one unless COFFER_RELEASED names a binary
+    /// Finish rotations and a pair that the last release began; builds it unless COFFER_RELEASED names a binary
     Upgrade,
     /// Run the provider suite on HashiCorp Vault, with LDAP and AWS logins; needs micromamba
     Vault,

@@ -30,8 +30,10 @@ pub mod kms_plugin;
 pub mod migrate;
 mod objects;
 mod pages;
+pub mod pair;
 mod place;
 pub mod rotation;
 pub mod sync;
+mod upgrade;
 
 pub use health::Health;

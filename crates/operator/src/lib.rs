@@ -32,6 +32,7 @@ mod push_record;
 pub mod push_secret;
 mod store;
 mod sweeper;
+mod upgrade;
 pub mod validation;
 pub mod webhook;
 mod wiring;

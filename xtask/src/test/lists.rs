@@ -69,7 +69,7 @@ pub(super) const LONG: Selection = &[
     ("coffer/peers", "guides::tokens::a_client_works_"),
     // CI has a few scenarios of each kind, and the simulation of restarts checks the rules.
     ("coffer/peers", "restart::the_remaining_scenarios_"),
-    // CI reads the data of every release, and compares flags and JSON with the latest.
+    // CI reads the data of every release, and rotates the keys of the first and the latest.
     ("coffer/peers", "release::earlier_releases_"),
     // CI takes over each issuer and each state of the latest release once.
     ("coffer/peers", "release::credentials::every_"),

@@ -1,4 +1,4 @@
-//! Compatibility with each release: its data is readable, and its commands, flags and JSON fields still exist.
+//! The data of each release is readable, and the last release's commands, flags and JSON fields still exist.
 //!
 //! `peers/release/record.py` wrote each archive with that release's binary. `COFFER_UPDATE` never rewrites one.
 
@@ -24,7 +24,7 @@ use crate::upstream::block_on;
 /// A release's commit, and the `coffer keys` subcommands to run in turn on its data, each with the keys that it leaves.
 type Archive = (&'static str, &'static [(&'static str, &'static str)]);
 
-const RELEASES: [Archive; 6] = [
+const RELEASES: [Archive; 7] = [
     (
         "16dbd9f",
         &[
@@ -50,11 +50,11 @@ const RELEASES: [Archive; 6] = [
         "9e0fa4e8",
         &[("rotate", "key_3 key_2 key_1 aesgcm/key1"), ("rollback", "key_2 key_3 key_1 aesgcm/key1")],
     ),
+    (
+        "23e8d210",
+        &[("rotate", "key_3 key_2 key_1 aesgcm/key1"), ("rollback", "key_2 key_3 key_1 aesgcm/key1")],
+    ),
 ];
-
-/// The commands whose recorded exit code 0 was wrong, with the right one. Their Deployment wants a pod and has none.
-const CORRECTED: [(&str, i32); 2] =
-    [("trace secret/db secret/generated --skip-source", 4), ("trace secret/generated", 4)];
 
 /// The age in seconds up to which a recording's CA is used. It expires after ten years, so an older one is removed and
 /// the server creates its own.
@@ -105,13 +105,11 @@ fn one_command_rotates_the_keys_of_the_released_data_directory() {
     keys_are_rotated(&[first, latest]);
 }
 
-/// Each release has passed these checks against its predecessors, so CI compares only with the latest.
+/// CI rotates the keys of the first and the latest release.
 #[test]
-fn earlier_releases_keep_their_keys_flags_and_json_fields_too() {
-    let [earlier @ .., _] = RELEASES;
-    keys_are_rotated(&earlier[1..]);
-    flags_exist(&earlier);
-    json_fields_exist(&earlier);
+fn earlier_releases_keep_their_keys_too() {
+    let [_, earlier @ .., _] = RELEASES;
+    keys_are_rotated(&earlier);
 }
 
 fn keys_are_rotated(releases: &[Archive]) {
@@ -198,12 +196,7 @@ fn contains(new: &Value, old: &Value) -> bool {
 #[test]
 fn released_commands_and_flags_still_exist() {
     let [.., latest] = RELEASES;
-    flags_exist(&[latest]);
-}
-
-fn flags_exist(releases: &[Archive]) {
-    let completed = AtomicUsize::new(0);
-    each_release(releases, |release, recorded| {
+    each_release(&[latest], |release, recorded| {
         let mut count = 0;
         for (command, help) in &recorded.help {
             let output = release.run(&format!("{command} -h"));
@@ -223,10 +216,8 @@ fn flags_exist(releases: &[Archive]) {
         let completion = release.run("completion fish").stdout;
         let released = completed_flags(&recorded.completion);
         assert_kept("completion", &released, &completed_flags(&completion));
-        completed.fetch_add(released.len(), Ordering::Relaxed);
+        assert!(500 < released.len(), "only {} flags in the recorded completion", released.len());
     });
-    let completed = completed.into_inner();
-    assert!(500 < completed, "only {completed} flags in the recorded completions");
 }
 
 /// The properties of each flag and argument in a help page, as strings such as `--out default a`. They cover the short
@@ -284,11 +275,7 @@ fn completed_flags(script: &str) -> BTreeSet<String> {
 #[test]
 fn released_json_fields_and_exit_codes_still_exist() {
     let [.., latest] = RELEASES;
-    json_fields_exist(&[latest]);
-}
-
-fn json_fields_exist(releases: &[Archive]) {
-    each_release(releases, |release, recorded| {
+    each_release(&[latest], |release, recorded| {
         let etcds = Vec::from_iter(recorded.etcds.iter().map(|(word, contents)| {
             let etcd = Etcd::start();
             contents.iter().for_each(|(key, value)| etcd.put(key, value.as_bytes()));
@@ -299,8 +286,7 @@ fn json_fields_exist(releases: &[Archive]) {
             let line =
                 etcds.iter().fold(command.to_owned(), |line, (word, etcd)| line.replace(*word, etcd.url()));
             let output = release.run(&format!("{line} -o json"));
-            let corrected = CORRECTED.iter().find(|(name, _)| *name == command).map(|(_, code)| code);
-            assert_eq!(output.code, *corrected.unwrap_or(code), "{command}: {}", output.stderr);
+            assert_eq!(output.code, *code, "{command}: {}", output.stderr);
             assert_kept(
                 command,
                 &fields("", old),

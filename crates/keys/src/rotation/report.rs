@@ -288,7 +288,7 @@ impl Report {
             last_request: state.request.clone(),
             rejection: state.rejection.clone(),
             rollback: state.rollback(),
-            servers: status.servers().map(<[i64]>::to_vec),
+            servers: status.server_starts.clone(),
         }
     }
 

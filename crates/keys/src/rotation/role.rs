@@ -12,7 +12,7 @@ use coffer_runtime::api::{Api, ApiError, CONFIG_MAPS, NAMESPACES, ObjectKey};
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 
-use crate::sync::pair::{MARKER, NAMESPACE};
+use crate::pair::{MARKER, NAMESPACE};
 
 /// A site's role. A cluster without a pair is Active.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

@@ -12,7 +12,7 @@ use super::layout::{KeyId, Rule};
 use super::machine::{Problem, State};
 use super::report::{Key, Phase};
 use crate::migrate::Progress;
-use crate::sync::pair::Keyring;
+use crate::pair::Keyring;
 
 /// An unchanged status is written again after this long, to show that its writer is alive.
 pub(super) const HEARTBEAT: Duration = Duration::from_secs(60);
@@ -35,10 +35,7 @@ pub(super) struct Status {
     pub(super) observed_generation: u64,
     pub(super) observed_at: Option<Timestamp>,
     /// The start times of the server processes that the agents had reported, in Unix microseconds.
-    pub(super) server_starts: Vec<i64>,
-    /// The `observed_at` that was written together with `server_starts`. A manager of Coffer's first release renews
-    /// only `observed_at`, so a difference shows that the starts are outdated.
-    pub(super) server_starts_at: Option<Timestamp>,
+    pub(super) server_starts: Option<Vec<i64>>,
     pub(super) rotation: State,
     /// The token that agents repeat after they have checked their servers again.
     pub(super) challenge: String,
@@ -62,11 +59,6 @@ impl Status {
     /// The problem of a migration that is being retried. An earlier release leaves the field behind on success.
     pub(super) fn migration_failure(&self) -> Option<&MigrationFailure> {
         self.migration.as_ref().filter(|migration| migration.state == "Failed")?.failure.as_ref()
-    }
-
-    /// The starts of the server processes that this status describes, if its manager records them.
-    pub(super) fn servers(&self) -> Option<&[i64]> {
-        self.server_starts_at.filter(|at| Some(*at) == self.observed_at).map(|_| &self.server_starts[..])
     }
 }
 

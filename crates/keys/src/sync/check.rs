@@ -10,16 +10,16 @@ use std::time::Duration;
 
 use coffer_crypto::ENCRYPTED_PREFIX;
 use coffer_store::kv::{KeyValue, Revision};
+pub(super) use left_out::{jobs_left_out, left_out};
 use serde::Serialize;
 
 use super::checkpoint::{Checkpoint, require_active, require_data};
 use super::diff::{Diff, Entry};
 use super::gate::Gate;
-use super::pair::Problem;
 use super::readability::Readability;
 use super::rules::BUNDLES;
 use super::{Error, KeyProof, Link, Rules, Side, printable, volumes};
-pub(super) use left_out::{jobs_left_out, left_out};
+use crate::pair::Problem;
 
 /// How many keys a [`Finding`] lists.
 const MAX_LISTED: usize = 1000;

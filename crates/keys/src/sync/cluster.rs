@@ -12,10 +12,11 @@ use serde_json::{Value as Json, json};
 use tokio_util::sync::CancellationToken;
 
 use super::checkpoint::{cluster_id, is_target_full};
-use super::pair::{self, KmsReport, MarkerStatus, Problem, Reason, StandbyReport};
 use super::promotion::Promotion;
 use super::{Error, KeyProof, Link, Replicator, Rules, Side, kms_probe, load_rules, surplus};
-use crate::rotation::report::{self as rotation, Report};
+use crate::pair::{self, KmsReport, MarkerStatus, Problem, Reason, StandbyReport};
+use crate::rotation::report as rotation;
+use crate::rotation::report::Report;
 
 const MANAGER: &str = "coffer-sync";
 /// An unchanged report is renewed this often, so that the Active can tell that it is current.

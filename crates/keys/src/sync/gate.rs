@@ -12,9 +12,9 @@ use serde_json::Value as Json;
 
 use super::batch::Change;
 use super::owners::Lineage;
-use super::pair::{self, Keyring, Problem, Reason, key_label};
 use super::rules::{BUNDLES, CONFIG};
 use super::{Error, Link, Side};
+use crate::pair::{self, Keyring, Problem, Reason, key_label};
 
 /// The evidence that the Standby can decrypt a value.
 #[derive(Clone)]

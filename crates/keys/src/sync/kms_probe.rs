@@ -13,9 +13,9 @@ use parking_lot::Mutex;
 use serde::de::IgnoredAny;
 
 use super::diff::Cursor;
-use super::pair::{KMS_PROBE, KmsReport};
 use super::readability::kms_key_id;
 use super::{Error, Link, Replicator, Side};
+use crate::pair::{KMS_PROBE, KmsReport};
 use crate::rotation::report::{Writers, kms_writers};
 
 /// The pause, in poll intervals, between reads of the test Secret that shows whether the Standby has a new KMS key.

@@ -10,8 +10,8 @@ use parking_lot::Mutex;
 
 use super::Differences;
 use super::batch::Change;
-use super::pair::Problem;
 use super::stall::Lag;
+use crate::pair::Problem;
 
 /// How many samples of the source's revision are kept. If the target is further behind, its lag is overestimated.
 const MAX_SAMPLES: usize = 4096;

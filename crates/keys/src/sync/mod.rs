@@ -31,7 +31,6 @@ mod monitor;
 mod namesakes;
 mod object;
 mod owners;
-pub mod pair;
 mod plan;
 pub mod procedure;
 mod promotion;

@@ -10,9 +10,9 @@ use serde::Serialize;
 
 use super::checkpoint::{require_active, require_data};
 use super::evidence::PairEvidence;
-use super::pair::{Problem, Reason};
 use super::survey::{Approved, Survey};
 use super::{Error, Link, Options, Rules, printable};
+use crate::pair::{Problem, Reason};
 
 /// How many keys of each kind the printed plan lists. Its JSON form lists all.
 const MAX_PRINTED: usize = 1000;

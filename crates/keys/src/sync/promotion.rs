@@ -5,7 +5,7 @@
 use coffer_runtime::api::{Api, ApiError, CONFIG_MAPS, ObjectKey};
 use serde_json::{Value as Json, json};
 
-use super::pair;
+use crate::pair;
 
 /// The record that `coffer sync failover` is promoting, or has promoted, this site. It stops the site's replicators,
 /// and lets an interrupted failover continue.

@@ -21,9 +21,9 @@ use serde::Serialize;
 use serde::de::IgnoredAny;
 
 use super::diff::Cursor;
-use super::pair::key_label;
 use super::{Error, Link, Rules, Side, printable};
 use crate::objects::get_request;
+use crate::pair::key_label;
 
 /// How often the objects for a test read on the Standby are chosen, if one changes before its API server has read it.
 const ATTEMPTS: usize = 3;

@@ -16,7 +16,6 @@ use super::evidence::PairEvidence;
 use super::gate::Gate;
 use super::history::History;
 use super::metrics::Metrics;
-use super::pair::{Problem, Reason};
 use super::report::refusal;
 use super::stall::Stall;
 use super::surplus::Surplus;
@@ -24,6 +23,7 @@ use super::survey::{Approved, Permit, Survey};
 use super::withheld::Withheld;
 use super::writer::Writer;
 use super::{Differences, Error, Link, PlanId, Rules, Side, check, copy, follow};
+use crate::pair::{Problem, Reason};
 
 /// The longest pause after repeated failures, in poll intervals.
 const MAX_BACKOFF: u32 = 8;

@@ -6,10 +6,10 @@ use coffer_runtime::api::Api;
 
 use super::check::{self, Differences};
 use super::evidence::PairEvidence;
-use super::pair::{Problem, Reason};
 use super::survey::{Approved, Survey};
 use super::withheld::{oversized_problem, volume_problem};
 use super::{Error, Link, Options, Rules, readability, volumes};
+use crate::pair::{Problem, Reason};
 
 /// The interval between comparisons while waiting for consistency.
 const RETRY: Duration = Duration::from_millis(500);

@@ -10,14 +10,14 @@ mod scope;
 use bytes::Bytes;
 use coffer_store::kv::prefix_end;
 use coffer_store::stored_resource::stored_resource;
-use serde::{Deserialize, Serialize};
-
-use super::Error;
-use super::pair::KMS_PROBE;
 use inherit::{INHERITED, InheritedSettings};
 use kinds::{KINDS, Kind, Treatment};
 pub use preset::Preset;
 pub(super) use scope::Scope;
+use serde::{Deserialize, Serialize};
+
+use super::Error;
+use crate::pair::KMS_PROBE;
 
 /// The namespaces that are not replicated by default under [`Preset::Legacy`].
 pub const LOCAL_NAMESPACES: &str = "cert-manager,cpaas-solution,cpaas-system,cpaas-system-global-credentials,\

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use coffer_types::time::{Timestamp, rfc3339};
 
-use super::pair::{Problem, Reason};
 use super::{Error, Options};
+use crate::pair::{Problem, Reason};
 
 /// Failing requests are reported as a stall once the Standby is this many poll intervals behind.
 const TOLERATED_POLLS: u32 = 10;

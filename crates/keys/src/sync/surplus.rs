@@ -10,9 +10,9 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use super::diff::Entry;
-use super::pair::{Problem, Reason};
 use super::rules::BUNDLES;
 use super::{Error, Link, Rules, Side, printable};
+use crate::pair::{Problem, Reason};
 
 /// The JSON field in the Standby's marker ConfigMap that lists the keys which only the Standby has. They need a field
 /// of their own, because a more urgent problem can hide [`Reason::SurplusKeys`].

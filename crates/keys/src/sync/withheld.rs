@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 
 use super::batch::Change;
-use super::pair::{Problem, Reason};
 use super::printable;
+use crate::pair::{Problem, Reason};
 
 /// How many keys with values too large for the Standby the checkpoint records. A full copy treats further ones as
 /// edits, which need approval.

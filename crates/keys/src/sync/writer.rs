@@ -14,10 +14,10 @@ use super::checkpoint::{Checkpoint, lost_claim, owner_key, scope_key};
 use super::diff::{Diff, Entry};
 use super::gate::Gate;
 use super::namesakes::Namesakes;
-use super::pair::Problem;
 use super::rules::BUNDLES;
 use super::volumes::VolumeGuard;
 use super::{Error, Link, Replicator, Rules, Side, printable};
+use crate::pair::Problem;
 
 /// How many comparisons a transaction has besides those of its keys. etcd limits them as it does operations.
 const GUARDS: usize = 3;

@@ -432,15 +432,11 @@ async fn confirmed(fake: &FakeApi) -> report::Report {
 
 #[tokio::test]
 async fn a_status_from_before_the_start_of_the_server_is_unknown() {
-    // In the last case, a manager of the first release has written the status since.
-    for (known, written, phase) in
-        [(100, NOW, Phase::Idle), (50, NOW, Phase::Pending), (50, EARLIER, Phase::Idle)]
-    {
+    for (known, phase) in [(100, Phase::Idle), (50, Phase::Pending)] {
         let changes = [
             ("/metrics", "", json!("process_start_time_seconds 100.5\n")),
             (CONFIG, "status/phase", json!("Idle")),
             (CONFIG, "status/serverStarts", json!([1, known * 1_000_000])),
-            (CONFIG, "status/serverStartsAt", json!(written)),
         ];
         let server = changed(active(), &changes);
         assert_eq!(confirmed(&server).await.phase, phase);
@@ -465,7 +461,6 @@ async fn a_status_is_unknown_if_the_start_of_the_server_cannot_be_read() {
             ("/metrics", "", json!(code)),
             (CONFIG, "status/phase", json!("Idle")),
             (CONFIG, "status/serverStarts", json!([1])),
-            (CONFIG, "status/serverStartsAt", json!(NOW)),
         ];
         let report = confirmed(&changed(active(), &changes)).await;
         assert_eq!(report.phase, phase, "{code}");

@@ -15,51 +15,6 @@ pub(crate) fn is_request(name: &str) -> bool {
     !is_bookkeeping(name) && names::requests_value(name)
 }
 
-/// Whether release 0.1.1 took a new value of the annotation `name` as a request for new values. The digests that it has
-/// stored include those annotations, so this list never changes.
-pub(crate) fn was_request_in_0_1_1(name: &str) -> bool {
-    const SETTINGS_THEN: [&str; 12] = [
-        "acknowledged-holders",
-        "adopt",
-        "check-interval",
-        "check-login",
-        "files-reread",
-        "keep-for",
-        "notified-at",
-        "paused",
-        "refresh-at",
-        "retire",
-        "retire-after",
-        "revoke",
-    ];
-    let was_setting = name.strip_prefix("coffer.dev/").is_some_and(|name| SETTINGS_THEN.contains(&name));
-    !is_bookkeeping(name) && !was_setting
-}
-
-/// Whether the annotation `name` belongs to a deployment tool that release 0.1.0 did not know. That release took it for
-/// a request for new values, so its stored digests include it.
-pub(crate) fn is_of_tool_unknown_in_0_1_0(name: &str) -> bool {
-    // That release knew no subdomains. In the two domains of kubectl, it ignored the same three names as now.
-    const IGNORED_THEN: [&str; 15] = [
-        "argocd.argoproj.io",
-        "config.k8s.io",
-        "config.kubernetes.io",
-        "configmanagement.gke.io",
-        "configsync.gke.io",
-        "helm.sh",
-        "internal.config.kubernetes.io",
-        "kapp.k14s.io",
-        "kubectl.kubernetes.io",
-        "kubernetes.io",
-        "kustomize.toolkit.fluxcd.io",
-        "meta.helm.sh",
-        "objectset.rio.cattle.io",
-        "pulumi.com",
-        "velero.io",
-    ];
-    is_bookkeeping(name) && name.split_once('/').is_some_and(|(domain, _)| !IGNORED_THEN.contains(&domain))
-}
-
 /// Summarizes `annotations`, so that [`is_served`] can later tell whether an edit has requested new values. The result
 /// is the `digest` of all but the `force-sync` annotations, followed by a hash of each of those, with spaces between
 /// them.

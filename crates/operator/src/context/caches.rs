@@ -90,13 +90,6 @@ pub(crate) struct SecretMeta {
     pub(crate) has_credentials: bool,
 }
 
-/// Whether `reference` is the second owner that earlier releases gave to a Secret with generated values.
-pub(crate) fn is_anchor(reference: &OwnerReference) -> bool {
-    let OwnerReference { api_version, kind, name, controller, block_owner_deletion, .. } = reference;
-    (api_version.as_str(), controller, block_owner_deletion) == ("v1", &Some(false), &Some(false))
-        && (kind == NAMESPACES.kind || kind == SERVICE_ACCOUNTS.kind && name == "default")
-}
-
 impl Lookup for Caches {
     fn store(&self, key: &StoreKey) -> Option<Arc<Store>> {
         let stores = if key.cluster { &self.cluster_stores } else { &self.secret_stores };

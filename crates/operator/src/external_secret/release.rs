@@ -19,10 +19,10 @@ use super::observe::Target;
 use super::target;
 use crate::api::cascade::Propagation;
 use crate::api::object::controller_reference;
-use crate::context::caches::is_anchor;
 use crate::context::schedule;
 use crate::context::shared::FIELD_MANAGER;
 use crate::generated::{Stored, writer};
+use crate::upgrade::is_anchor;
 
 /// How long a new ExternalSecret waits for the Secret of a deleted one before it reports a conflict.
 const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(60);

@@ -15,8 +15,8 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference}
 
 use super::refusal::Refusal;
 use crate::api::object::controller_reference;
-use crate::context::caches::is_anchor;
 use crate::generated::provenance::{self, Provenance};
+use crate::upgrade::is_anchor;
 
 /// What an ExternalSecret has written into a Secret that others may write too.
 #[derive(Debug, Clone, PartialEq, Eq)]

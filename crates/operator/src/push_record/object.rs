@@ -3,11 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use coffer_model::duration;
 use coffer_model::eso::push_secret::{DeletionPolicy, Spec, Status, StoreRef, UpdatePolicy, store_id};
 use coffer_model::eso::store::StoreKey;
 use coffer_model::eso::template::Template;
-use coffer_model::hash;
+use coffer_model::{duration, hash};
 use coffer_resolver::bookkeeping::is_bookkeeping;
 use coffer_resolver::spec::calls_random_function;
 use coffer_resolver::stores::Store;
@@ -20,9 +19,10 @@ use super::error::{Error, OtherPushSecret};
 use super::generation::{GenerationStamp, milliseconds};
 use super::ledger::{Ledger, Ownership};
 use crate::api::object::{ADOPT, Meta, is_from_backup};
-use crate::api::requests::{is_of_tool_unknown_in_0_1_0, is_request};
+use crate::api::requests::is_request;
 use crate::context::schedule::{self, RARE_INTERVAL};
 use crate::generated::{self, Class};
+use crate::upgrade::is_of_tool_unknown_in_0_1_0;
 
 pub(crate) const PUSH_SECRETS: Resource =
     Resource::namespaced("external-secrets.io", "v1alpha1", "pushsecrets", "PushSecret");

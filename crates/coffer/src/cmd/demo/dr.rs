@@ -4,11 +4,12 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use coffer_keys::pair;
 use coffer_keys::rotation::control::{self, Request};
 use coffer_keys::rotation::report::{self, Phase, Report};
 use coffer_keys::rotation::role::Role;
 use coffer_keys::rotation::{self, ROOT_SECRET};
-use coffer_keys::sync::{self, KeyProof, Link, Options, Replicator, Rules, Standby, pair};
+use coffer_keys::sync::{self, KeyProof, Link, Options, Replicator, Rules, Standby};
 use coffer_runtime::api::{Api, CONFIG_MAPS, NAMESPACES, ObjectKey, Preconditions, Resource, SECRETS};
 use coffer_runtime::clock::SystemClock;
 use coffer_runtime::metrics::Registry;

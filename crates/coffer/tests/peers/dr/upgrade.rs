@@ -1,4 +1,4 @@
-//! This version finishes what a release began, under that release's CRDs and RBAC rules.
+//! This version finishes what the last release began, under that release's CRDs and RBAC rules.
 //!
 //! Each process is replaced by one with the same command line, and `keys init` does not run again.
 
@@ -62,10 +62,7 @@ fn finish_rotation(phase: Phase, reversed: bool) {
     let file = book.active.etcd.directory().join("second.conf");
     let second = Server::start(&book.active.etcd, &file, b'a');
     let recipient = recipient(book);
-    let with_escrow = |line: String| match &recipient {
-        Some(recipient) => line.replace(" &", &format!(" --escrow-recipient {recipient} &")),
-        None => line,
-    };
+    let with_escrow = |line: String| line.replace(" &", &format!(" --escrow-recipient {recipient} &"));
     let first_agent = with_escrow(agent("$ACTIVE", "cp1", "$ACTIVE_FILE"));
     let second_agent =
         with_escrow(agent(&second.kubeconfig().to_string_lossy(), "cp2", &file.to_string_lossy()));
@@ -98,9 +95,7 @@ fn finish_rotation(phase: Phase, reversed: bool) {
     let key = book.active.secret("etcd-encryption-key-2", "key");
 
     book.use_current_version();
-    if recipient.is_some() {
-        assert_backup_is_recovered(book, "before");
-    }
+    assert_backup_is_recovered(book, "before");
 
     if reversed {
         services.swap(0, 1);
@@ -137,20 +132,14 @@ fn finish_rotation(phase: Phase, reversed: bool) {
         assert!(content.contains("key_2") && !content.contains("key_1"), "the old key was not pruned");
     }
     assert!(readers.map(Client::finish).iter().all(|lists| 0 < *lists));
-    if recipient.is_some() {
-        assert_backup_is_recovered(book, "after");
-    }
+    assert_backup_is_recovered(book, "after");
 }
 
-/// Creates the file `identity` and returns its public key, unless the release is from before escrow.
-fn recipient(book: &mut Runbook) -> Option<String> {
-    if !book.ok("coffer help keys agent").contains("--escrow-recipient") {
-        return None;
-    }
-
+/// Creates the file `identity` and returns its public key.
+fn recipient(book: &mut Runbook) -> String {
     let keygen = program("age").canonicalize().expect("age").with_file_name("age-keygen");
     book.ok(&format!("'{}' -o identity", keygen.display()));
-    Some(book.ok(&format!("'{}' -y identity", keygen.display())).trim().to_owned())
+    book.ok(&format!("'{}' -y identity", keygen.display())).trim().to_owned()
 }
 
 fn assert_backup_is_recovered(book: &mut Runbook, name: &str) {
@@ -231,21 +220,10 @@ fn continue_pair(reversed: bool) {
 fn released() -> Runbook {
     let mut book = Runbook::start();
     let named = std::env::var_os("COFFER_RELEASED").map(PathBuf::from);
-    book.use_version(&named.unwrap_or_else(|| program("coffer-9e0fa4e8")));
-    let has_escrow_leases = book.ok("coffer help keys agent").contains("--escrow-only");
-    let key_rules = if has_escrow_leases { "keys-12a8b946" } else { "keys" };
-
+    book.use_version(&named.unwrap_or_else(|| program("coffer-23e8d210")));
     for site in [&book.active, &book.standby] {
-        if !has_escrow_leases {
-            // These rules let no agent keep an escrow in a Lease, so the one in its report has to do.
-            site.roles.expect_denied(|denial| {
-                denial.user.ends_with(":coffer-keys-agent") && denial.path.contains("/kube-system/leases")
-            });
-        }
         site.manifest("delete", "deploy/sync/rbac.yaml");
-        for name in [key_rules, "sync"] {
-            site.manifest("create", &format!("crates/coffer/tests/peers/dr/released/{name}-rbac.yaml"));
-        }
+        site.manifest("create", "crates/coffer/tests/peers/dr/released/rbac.yaml");
     }
     fill(&mut book);
     book

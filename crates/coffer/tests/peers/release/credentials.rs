@@ -14,6 +14,11 @@ use super::unpack;
 /// The sample has each issuer and each state at least once.
 #[test]
 fn a_sample_of_credentials_stays_and_its_rotations_finish() {
+    take_over("23e8d210-credentials-sample");
+}
+
+#[test]
+fn every_sampled_credential_of_0_1_1_stays_too() {
     take_over("9e0fa4e8-credentials-sample");
 }
 

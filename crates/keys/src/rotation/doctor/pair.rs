@@ -8,10 +8,10 @@ use serde_json::Value as Json;
 use super::rotation::{config, follows_kms};
 use super::site::FENCE;
 use super::{Concern, Finding, Site, Subject, failed, known, unknown, warning};
+use crate::pair::{DATA_KEY, MarkerStatus, StandbyReport};
 use crate::rotation::kinds::text;
 use crate::rotation::role::Role;
 use crate::rotation::status::{STALE_AFTER, is_recent};
-use crate::sync::pair::{DATA_KEY, MarkerStatus, StandbyReport};
 
 pub(super) fn checks(active: &Site, standby: &Site) -> [(Subject, Finding); 8] {
     [

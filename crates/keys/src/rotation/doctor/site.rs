@@ -12,6 +12,7 @@ use serde_json::Value as Json;
 
 use super::{Fact, unknown};
 use crate::escrow::lease::NodeEscrow;
+use crate::pair;
 use crate::rotation::confirm::{orphaned_file, verify_conditions};
 use crate::rotation::kinds::{
     BUNDLES, CONFIGS, Config, DEFINITIONS, NAMESPACE, ROOT_SECRET, STATES, get_request, is_allowed, list,
@@ -21,7 +22,6 @@ use crate::rotation::machine::Problem;
 use crate::rotation::material::read_root;
 use crate::rotation::role::{self, Role};
 use crate::rotation::{Error, identity};
-use crate::sync::pair;
 
 /// The time that the server has for each fact.
 const TIMEOUT: Duration = Duration::from_secs(15);
@@ -214,7 +214,7 @@ async fn read_text(api: &Api, path: &str) -> Result<String, ApiError> {
 async fn config(api: &Api, clock: &dyn Clock) -> Result<Option<Config>, ApiError> {
     match Config::get(api).await {
         Ok(mut config) => {
-            let servers = config.status.servers().map(<[i64]>::to_vec);
+            let servers = config.status.server_starts.clone();
             verify_conditions(api, &mut config.status.conditions, servers.as_deref(), clock.now()).await;
             Ok(Some(config))
         }

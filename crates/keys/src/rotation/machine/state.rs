@@ -5,9 +5,9 @@ use serde::{Deserialize, Serialize};
 
 use super::active::FAILOVER_HOLD;
 use super::{Approval, Node, Policy, Request, Strategy};
+use crate::pair::PublishedKey;
 use crate::rotation::layout::{KeyId, Plan, distinct, managed};
 use crate::rotation::role::Role;
-use crate::sync::pair::PublishedKey;
 
 /// The state of key rotation that survives a restart of the manager. It is stored in the EtcdEncryptionConfig's status.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

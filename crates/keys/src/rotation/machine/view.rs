@@ -6,9 +6,9 @@ use std::time::Duration;
 use coffer_types::time::Timestamp;
 
 use super::{Approval, Event, Problem, State, Step};
+use crate::pair::Keyring;
 use crate::rotation::layout::{KeyId, Rule, covers, distinct, managed};
 use crate::rotation::role::Role;
-use crate::sync::pair::Keyring;
 
 /// The number of stored values of the managed resources, by [`KeyId::prefix`].
 pub type Counts = BTreeMap<String, u64>;

@@ -4,6 +4,7 @@ use coffer_crypto::derive::Algorithm;
 use coffer_types::time::Timestamp;
 
 use super::observe::Observed;
+use crate::pair;
 use crate::rotation::kms::{Action, Follower, IF_GONE, Probe, Standby};
 use crate::rotation::layout::{KeyId, manages, names};
 use crate::rotation::machine::{Approval, Concern, Guard, Problem, RESTORED, Step, Strategy, View, Wait};
@@ -11,7 +12,6 @@ use crate::rotation::report::Phase;
 use crate::rotation::role::Role;
 use crate::rotation::spec::format_millis;
 use crate::rotation::status::{Condition, STALE_AFTER, Status, is_recent};
-use crate::sync::pair;
 
 /// The content of a condition, without its type and time. A check that finds nothing wrong returns none.
 struct Finding {

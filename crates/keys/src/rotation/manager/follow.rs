@@ -10,6 +10,7 @@ use super::migration::Pass;
 use super::observe::Observed;
 use super::reconcile::Leader;
 use super::{Manager, census, conditions, summary};
+use crate::pair::KMS_PROBE;
 use crate::rotation::Error;
 use crate::rotation::deadline::{REQUEST_TIMEOUT, within};
 use crate::rotation::kinds::{FIELD_MANAGER, NAMESPACE, create};
@@ -18,7 +19,6 @@ use crate::rotation::machine::Problem;
 use crate::rotation::report::Phase;
 use crate::rotation::spec::LOCAL_KEYS_MANAGED;
 use crate::rotation::status::{HistoryEntry, Status};
-use crate::sync::pair::KMS_PROBE;
 
 impl Leader<'_> {
     /// Performs one action, and writes the status. Returns the longest pause before the next action.

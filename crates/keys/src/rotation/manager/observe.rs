@@ -8,6 +8,7 @@ use coffer_types::time::{Clock, Timestamp};
 use serde_json::Value as Json;
 
 use super::nodes;
+use crate::pair::{self, Keyring, KmsReport, MarkerStatus, StandbyReport};
 use crate::rotation::deadline::{KEY_LIST_TIMEOUT, within};
 use crate::rotation::kinds::{BUNDLES, Config, NAMESPACE, STATES, list, text};
 use crate::rotation::kms::{Probe, Standby};
@@ -17,7 +18,6 @@ use crate::rotation::material::{KeySecret, Seed, derive_bundle, read_root};
 use crate::rotation::role::Role;
 use crate::rotation::spec::Deterministic;
 use crate::rotation::status::{STALE_AFTER, is_recent};
-use crate::sync::pair::{self, Keyring, KmsReport, MarkerStatus, StandbyReport};
 
 /// The namespaces that count as not replicated to a Standby, if the replicator has published no list.
 const ALWAYS_LOCAL: [&str; 2] = ["kube-system", "kube-public"];

@@ -338,7 +338,6 @@ impl<'a> Leader<'a> {
         let is_heartbeat_due = !is_recent(before.observed_at, now, HEARTBEAT);
         if status != *before || !departed.is_empty() || is_heartbeat_due {
             status.observed_at = Some(now);
-            status.server_starts_at = Some(now);
             let patch = status_patch(config, &status, departed);
             self.confirm_role().await?;
             within(&*self.manager.clock, REQUEST_TIMEOUT, config.patch_status(&self.manager.api, patch))

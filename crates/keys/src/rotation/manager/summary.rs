@@ -5,12 +5,12 @@ use coffer_runtime::metrics::{Counted, Registry};
 
 use super::conditions;
 use super::observe::Observed;
+use crate::pair::Keyring;
 use crate::rotation::kinds::Config;
 use crate::rotation::layout::{KeyId, distinct, names};
 use crate::rotation::machine::{Approval, Cleared, Counts, Event, Guard, Step, Strategy, View, Wait};
 use crate::rotation::report::{Key, Phase, unsaved};
 use crate::rotation::status::{HistoryEntry, Migration, NodeKey, Status};
-use crate::sync::pair::Keyring;
 
 /// The most entries that the history keeps, which is enough for about fifteen rotations.
 const HISTORY_LENGTH: usize = 100;
@@ -70,7 +70,7 @@ pub(super) fn describe_site(
     status.keys = keys(observed, view, counts);
 
     let processes = observed.members.reports.iter().filter_map(|(_, report)| report.process());
-    status.server_starts = processes.map(|(_, started)| started).collect();
+    status.server_starts = Some(processes.map(|(_, started)| started).collect());
     status.missing_nodes.clone_from(&observed.members.missing);
 }
 

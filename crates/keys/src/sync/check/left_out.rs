@@ -4,9 +4,9 @@ use coffer_store::kv::KeyValue;
 
 use super::super::diff::{Diff, Entry};
 use super::super::owners::Lineage;
-use super::super::pair::{Problem, Reason};
 use super::super::{Error, Link, Rules, printable};
 use crate::pages::Pages;
+use crate::pair::{Problem, Reason};
 
 const JOBS: &[&str] = &["cronjobs/", "jobs/"];
 /// The kinds besides Jobs and volumes that people create, and that only Coffer's first release replicated by default.

@@ -11,9 +11,10 @@ use serde_json::{Value as Json, json};
 
 use super::decide::{Facts, Marker, Rotation};
 use super::{Stopped, fence};
+use crate::pair;
 use crate::rotation::report::{self, Phase, Report};
 use crate::sync::promotion::Promotion;
-use crate::sync::{Rules, pair, surplus};
+use crate::sync::{Rules, surplus};
 
 pub(super) const MANAGER: &str = "coffer-sync";
 /// The annotation on the Standby's marker ConfigMap while a pairing is unfinished. Its value is the Active's UID.

@@ -4,8 +4,8 @@ use coffer_runtime::api::{Api, ApiError, CONFIG_MAPS};
 use serde::de::IgnoredAny;
 use serde_json::json;
 
-use super::super::pair;
 use super::{Defaults, Rule, RuleKind, Rules};
+use crate::pair;
 
 /// The name of a ConfigMap that the Standby's admission policy against Jobs also denies, so that a dry run can detect
 /// the policy.

@@ -5,9 +5,9 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 
 use super::super::checkpoint::{Checkpoint, scope_key};
-use super::super::pair::{self, MarkerStatus};
 use super::super::{Error, Link, Side};
 use super::{LOCAL_NAMESPACES, Rules, SYSTEM_NAMESPACES};
+use crate::pair::{self, MarkerStatus};
 
 /// The namespaces of network and storage plugins, which the standard preset does not replicate.
 const PLUGIN_NAMESPACES: &[&str] = &[

@@ -2,9 +2,9 @@
 
 use std::collections::VecDeque;
 
+use coffer_keys::pair::{Keyring, Reason, admit};
 use coffer_keys::rotation::machine::{Approval, Request, Strategy, Wait};
 use coffer_keys::rotation::role::Role;
-use coffer_keys::sync::pair::{Keyring, Reason, admit};
 
 use super::site::{Mistake, REPLICATED, Site, Value};
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use coffer_keys::pair::Keyring;
 use coffer_keys::rotation::agent::NodeStatus;
 use coffer_keys::rotation::layout::KeyId;
 use coffer_keys::rotation::machine::{
@@ -10,7 +11,6 @@ use coffer_keys::rotation::machine::{
     Usage, View, Wait,
 };
 use coffer_keys::rotation::role::Role;
-use coffer_keys::sync::pair::Keyring;
 use coffer_types::time::Timestamp;
 
 use super::server::{File, Server};

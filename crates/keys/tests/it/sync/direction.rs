@@ -1,6 +1,6 @@
 //! The replicator proves its direction and the source's history before it overwrites or deletes.
 
-use coffer_keys::sync::pair::{MarkerStatus, Problem, Reason};
+use coffer_keys::pair::{MarkerStatus, Problem, Reason};
 use coffer_keys::sync::{Harm, PlanId, Rules};
 use coffer_store::kv::{Op, SharedValue};
 use serde_json::json;

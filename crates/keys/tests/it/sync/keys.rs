@@ -1,7 +1,7 @@
 //! No value reaches a Standby that cannot read it.
 
 use coffer_config::encryption::{Reload, Transformers, generate, parse};
-use coffer_keys::sync::pair::{Keyring, Reason, admit};
+use coffer_keys::pair::{Keyring, Reason, admit};
 use coffer_sim::SeededRandom;
 use parking_lot::Mutex;
 use serde_json::{Value as Json, json};

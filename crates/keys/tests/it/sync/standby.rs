@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use coffer_crypto::kms::wire::EncryptedObject;
-use coffer_keys::sync::pair::{KmsReport, Reason, StandbyReport};
+use coffer_keys::pair::{KmsReport, Reason, StandbyReport};
 use coffer_keys::sync::procedure::{Entry, Failover, Run, Stopped};
 use coffer_keys::sync::{Standby, check_with_standby};
 use coffer_types::time::{Clock as _, rfc3339};

@@ -21,7 +21,7 @@ use crate::api::denial::{is_denial, without_rendered_text};
 use crate::api::object::controller_reference;
 use crate::api::requests;
 use crate::context::shared::{FIELD_MANAGER, Shared};
-use crate::internal;
+use crate::{internal, upgrade};
 
 /// The API server's limit for the data of a Secret.
 const MAX_BYTES: usize = 1 << 20;
@@ -47,8 +47,8 @@ fn request_digest(owner: &ExternalSecret) -> String {
 /// recorded the undo, so the digest is compared by the rules of each release.
 pub(crate) fn stays_undone(owner: &ExternalSecret, undone: &Undone) -> bool {
     let rules_of_releases: [fn(&str) -> bool; 3] =
-        [requests::is_request, requests::was_request_in_0_1_1, |name| {
-            requests::was_request_in_0_1_1(name) || requests::is_of_tool_unknown_in_0_1_0(name)
+        [requests::is_request, upgrade::was_request_in_0_1_1, |name| {
+            upgrade::was_request_in_0_1_1(name) || upgrade::is_of_tool_unknown_in_0_1_0(name)
         }];
     rules_of_releases
         .into_iter()

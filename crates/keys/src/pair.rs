@@ -102,46 +102,12 @@ pub enum Reason {
 /// A condition that keeps the replicator from copying some values, or endangers a failover, with its details.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error("{reason:?}: {message}")]
-#[serde(from = "PublishedProblem")]
+#[serde(from = "crate::upgrade::StoredProblem")]
 pub struct Problem {
     /// The kind of the problem, for programs and metrics.
     pub reason: Reason,
     /// The details, and what to do.
     pub message: String,
-}
-
-/// A [`Problem`] as it is stored. Coffer's first release discards a whole status whose reason it does not know, so a
-/// reason that was added later is stored in `cause`, with `KeyUnknown` in its place.
-#[derive(Serialize, Deserialize)]
-struct PublishedProblem {
-    reason: Reason,
-    message: String,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    cause: Option<serde_json::Value>,
-}
-
-impl From<PublishedProblem> for Problem {
-    fn from(PublishedProblem { reason, message, cause }: PublishedProblem) -> Self {
-        Self { reason: cause.and_then(|cause| Reason::deserialize(cause).ok()).unwrap_or(reason), message }
-    }
-}
-
-impl From<Problem> for PublishedProblem {
-    fn from(Problem { reason, message }: Problem) -> Self {
-        match reason {
-            Reason::KeyCheckMismatch
-            | Reason::GroupMismatch
-            | Reason::BundleMissing
-            | Reason::KeyNotLoaded
-            | Reason::KeyUnknown => Self { reason, message, cause: None },
-            _ => Self { reason: Reason::KeyUnknown, message, cause: Some(serde_json::json!(reason)) },
-        }
-    }
-}
-
-/// Serializes a problem for readers of any release.
-fn publish<S: serde::Serializer>(problem: &Option<Problem>, out: S) -> Result<S::Ok, S::Error> {
-    problem.clone().map(PublishedProblem::from).serialize(out)
 }
 
 /// The status that the replicator publishes in the Standby's marker ConfigMap.
@@ -153,7 +119,6 @@ pub struct MarkerStatus {
     /// The namespaces that are not replicated.
     pub local_namespaces: Vec<String>,
     /// Why the replicator does not, or soon will not, copy some values.
-    #[serde(serialize_with = "publish")]
     pub problem: Option<Problem>,
 }
 
@@ -166,7 +131,6 @@ pub struct StandbyReport {
     /// The time of the report on the Standby's clock, in RFC 3339.
     pub observed_at: String,
     /// Why the replicator does not, or soon will not, copy some values.
-    #[serde(serialize_with = "publish")]
     pub problem: Option<Problem>,
 }
 
@@ -188,7 +152,7 @@ pub struct KmsReport {
 }
 
 impl KmsReport {
-    pub(super) const FIELD: &str = "kms";
+    pub(crate) const FIELD: &str = "kms";
 
     /// Extracts the KMS part from the JSON of a report. Returns `None` if the Active's test Secret has not arrived, or
     /// if the replicator is of an earlier release.
@@ -279,7 +243,7 @@ fn missing_key_problem(key: &PublishedKey, standby: &Keyring) -> Problem {
 }
 
 /// Names the key of a stored value, for messages.
-pub(super) fn key_label(value: &[u8]) -> String {
+pub(crate) fn key_label(value: &[u8]) -> String {
     match describe(value, &[]) {
         Some(under) if under.key_name.is_empty() => "the identity provider".to_owned(),
         Some(under) => format!("{} key {:?}", under.provider, under.key_name),

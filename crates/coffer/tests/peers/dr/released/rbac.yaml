@@ -22,6 +22,8 @@ kind: Role
 metadata: {name: coffer-sync, namespace: kube-system}
 rules:
   - {apiGroups: [""], resources: [configmaps], verbs: [get, list]}
+  # An empty Secret, which shows whether the Standby has a new key of the KMS.
+  - {apiGroups: [""], resources: [secrets], resourceNames: [coffer-kms-probe], verbs: [get]}
   - {apiGroups: [coordination.k8s.io], resources: [leases], verbs: [create]}
   - {apiGroups: [coordination.k8s.io], resources: [leases], resourceNames: [etcd-sync-mirror], verbs: [get, update, patch]}
 ---

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use coffer_model::ObjectRef;
+use coffer_model::json::{filled, items, members, string};
 use coffer_runtime::api::{PODS, Resource};
 use coffer_types::time::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
@@ -125,26 +126,6 @@ impl<'a> Condition<'a> {
     pub(crate) fn holds(&self) -> bool {
         self.status == "True"
     }
-}
-
-/// The value of a JSON string, or "" for any other type.
-pub fn string(json: &Json) -> &str {
-    json.as_str().unwrap_or_default()
-}
-
-/// The value of a JSON string that is not empty, or `None` for anything else.
-pub fn filled(json: &Json) -> Option<&str> {
-    json.as_str().filter(|text| !text.is_empty())
-}
-
-/// The items of a JSON array. Any other type has none.
-pub fn items(json: &Json) -> &[Json] {
-    json.as_array().map(Vec::as_slice).unwrap_or_default()
-}
-
-/// The members of a JSON object. Any other type has none.
-pub fn members(json: &Json) -> impl Iterator<Item = (&String, &Json)> {
-    json.as_object().into_iter().flatten()
 }
 
 /// The members of a JSON object whose names contain `part`. A value that is no string becomes "".

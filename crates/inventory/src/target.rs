@@ -4,13 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use coffer_model::ObjectRef;
+use coffer_model::json::string;
 use coffer_runtime::api::{CONFIG_MAPS, PODS, Resource, SECRETS};
 use kube::core::Status;
 use kube::{Client, Error};
 use serde_json::Value as Json;
 
 use crate::input::{Input, InputKind, is_name};
-use crate::object::{Object, string};
+use crate::object::Object;
 use crate::pod::uses;
 use crate::{external, kinds, list};
 

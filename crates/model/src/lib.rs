@@ -16,6 +16,7 @@ pub mod annotations;
 pub mod duration;
 pub mod eso;
 pub mod hash;
+pub mod json;
 mod object;
 mod object_ref;
 pub mod rotation_status;

@@ -30,6 +30,7 @@ pub mod login_keys;
 mod lookup;
 pub mod managed;
 pub mod mixed;
+pub mod pod_spec;
 pub mod render;
 mod resolver;
 pub mod spec;

@@ -2,7 +2,8 @@
 
 use coffer_inventory::kinds::{DAEMON_SETS, NODES};
 use coffer_inventory::list;
-use coffer_inventory::object::{Object, filled, items, members, string};
+use coffer_inventory::object::Object;
+use coffer_model::json::{filled, items, members, string};
 use coffer_runtime::api::{Api, ApiError};
 use coffer_types::terminal::count;
 use serde_json::{Value as Json, json};

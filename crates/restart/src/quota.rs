@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use coffer_inventory::object::{Object, items, members, string};
+use coffer_inventory::object::Object;
 use coffer_inventory::workload::replicas::Replicas;
+use coffer_model::json::{items, members, string};
 use coffer_types::codec::quantity::Fixed as Quantity;
 use serde_json::{Value as Json, json};
 

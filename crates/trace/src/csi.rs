@@ -5,11 +5,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use coffer_inventory::object::{Object, filled, items, string};
+use coffer_inventory::object::Object;
 use coffer_inventory::pod::uses;
 use coffer_inventory::target::Target;
 use coffer_inventory::verdict::Verdict;
 use coffer_inventory::{kinds, list};
+use coffer_model::json::{filled, items, string};
 use coffer_runtime::api::{ApiError, PODS};
 use coffer_types::terminal::count;
 use kube::{Client, Error};

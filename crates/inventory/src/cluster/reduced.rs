@@ -4,13 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use coffer_model::ObjectRef;
 use coffer_model::annotations::login::IGNORED_SECRETS;
+use coffer_model::json::{filled, string};
 use coffer_runtime::api::{ObjectKey, PODS, Resource};
 use coffer_types::time::Timestamp;
 
 use crate::external::External;
 use crate::input::{Input, InputKind};
 use crate::kinds;
-use crate::object::{Object, filled, second, string};
+use crate::object::{Object, second};
 use crate::pod::Pod;
 use crate::references::{self, Mention};
 use crate::workload::unverified;

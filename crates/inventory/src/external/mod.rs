@@ -10,6 +10,7 @@ use coffer_model::annotations::SOURCE_VERSIONS;
 use coffer_model::annotations::optional::OPTIONAL;
 use coffer_model::eso::external_secret::{Find, IMMUTABLE_KEPT, RemoteRef, SourceRef, Spec};
 use coffer_model::eso::{self, Condition, DecodeError, store};
+use coffer_model::json::{filled, members, string};
 use coffer_model::{ObjectRef, tree};
 use coffer_providers::registry;
 use coffer_resolver::fetch::EntryPath;
@@ -21,7 +22,7 @@ use serde_json::Value as Json;
 
 pub use self::source::{Entry, STORE_NOT_FOUND, Source};
 use crate::kinds;
-use crate::object::{Object, filled, members, string};
+use crate::object::Object;
 use crate::secret::Outline;
 
 /// An ExternalSecret that writes a Secret, reduced to what reports and comparisons with its store need.

@@ -5,9 +5,9 @@ mod search;
 
 use std::collections::BTreeSet;
 
+use coffer_model::json::{items, string};
 use coffer_runtime::api::Resource;
-use coffer_runtime::pages::Pages;
-use coffer_runtime::pages::decode;
+use coffer_runtime::pages::{Pages, decode};
 use coffer_types::SecretBytes;
 use coffer_types::time::Timestamp;
 use jiff::fmt::rfc2822::DateTimeParser;
@@ -17,7 +17,6 @@ use serde_json::Value as Json;
 
 pub use self::scope::Scope;
 pub use self::search::{Search, SearchResult, failed, unsearched};
-use crate::object::{items, string};
 
 /// The query parameter that limits a page to kubectl's default size.
 pub const PAGED: &str = "limit=500";

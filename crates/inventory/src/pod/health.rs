@@ -6,7 +6,8 @@
 use std::fmt;
 use std::time::Duration;
 
-use super::spec::PodSpec;
+use coffer_resolver::pod_spec::PodSpec;
+
 use super::status::{ContainerStatus, PodStatus, State, Termination};
 use super::uses::UseKind;
 use crate::verdict::Verdict;

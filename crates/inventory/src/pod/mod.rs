@@ -1,21 +1,21 @@
 //! The facts about a pod that decide which values it holds. Times are Unix seconds.
 
 pub mod health;
-pub(crate) mod spec;
 mod status;
 pub mod uses;
 
 use coffer_model::ObjectRef;
 use coffer_model::annotations::report::{self, ConsumerKind, Report};
+use coffer_model::json::filled;
+use coffer_resolver::pod_spec::PodSpec;
 use coffer_runtime::api::PODS;
 
 use self::health::Health;
-use self::spec::PodSpec;
 use self::status::{ContainerStatus, PodStatus, State};
 use self::uses::{Use, UseKind};
 use crate::input::InputKind;
 use crate::kinds::{CRON_JOBS, DEPLOYMENTS, JOBS, REPLICA_SETS};
-use crate::object::{Condition, Object, filled, second};
+use crate::object::{Condition, Object, second};
 
 /// A pod, reduced to its uses of Secrets and ConfigMaps, the times of its containers, and its health.
 #[derive(Clone)]

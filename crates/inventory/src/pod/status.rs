@@ -2,9 +2,10 @@
 //!
 //! Reading cannot fail: a field that is absent or has another type counts as unset.
 
+use coffer_model::json::{items, string};
 use serde_json::Value as Json;
 
-use crate::object::{Condition, Object, items, second, string};
+use crate::object::{Condition, Object, second};
 
 pub(super) struct PodStatus<'a> {
     pub(super) phase: &'a str,

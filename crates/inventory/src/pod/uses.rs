@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use coffer_model::ObjectRef;
+pub use coffer_resolver::pod_spec::csi_class;
+use coffer_resolver::pod_spec::{Container, PodSpec, Source, Volume, VolumeMount};
 use coffer_runtime::api::Resource;
 use serde::{Serialize, Serializer};
 use serde_json::Value as Json;
 
 use super::Run;
-pub use super::spec::csi_class;
-use super::spec::{Container, PodSpec, Source, Volume, VolumeMount};
 use crate::input::{Input, InputKind};
 
 /// How a pod uses a Secret.

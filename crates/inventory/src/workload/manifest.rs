@@ -2,9 +2,10 @@
 //!
 //! Reading cannot fail: a field that is absent or has another type counts as unset, so one odd object fails no list.
 
+use coffer_model::json::{filled, members, string};
 use serde_json::Value as Json;
 
-use crate::object::{Condition, Object, filled, members, second, string};
+use crate::object::{Condition, Object, second};
 
 /// The fields of a workload's spec that control a rollout. A field that its kind lacks is unset.
 pub(super) struct WorkloadSpec<'a> {

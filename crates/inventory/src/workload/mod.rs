@@ -11,6 +11,8 @@ pub mod unverified;
 use std::collections::{BTreeMap, BTreeSet};
 
 use coffer_model::ObjectRef;
+use coffer_model::json::{items, string};
+use coffer_resolver::pod_spec::{PodSpec, Volume};
 use coffer_runtime::api::{ObjectKey, Resource};
 use coffer_runtime::events;
 use serde::{Deserialize, Serialize};
@@ -23,9 +25,8 @@ use self::replicas::Replicas;
 use self::schedule::Schedule;
 use crate::input::{Input, InputKind};
 use crate::kinds::{self, DAEMON_SETS, ROLLOUTS, STATEFUL_SETS};
-use crate::object::{Object, items, second, string, strings_with};
+use crate::object::{Object, second, strings_with};
 use crate::pod::RESTARTED_AT;
-use crate::pod::spec::{PodSpec, Volume};
 use crate::pod::uses::{self, Use};
 
 /// The annotation in which restarts note their progress on a workload.

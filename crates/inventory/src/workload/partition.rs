@@ -1,7 +1,9 @@
 //! The partition of a StatefulSet. Pure.
 
+use coffer_model::json::filled;
+
 use super::manifest::{WorkloadSpec, WorkloadStatus};
-use crate::object::{Object, filled};
+use crate::object::Object;
 
 /// The partition of a StatefulSet's rolling update, which keeps the pods with lower ordinals from a release.
 pub struct Partition {

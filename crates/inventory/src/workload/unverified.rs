@@ -2,8 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use coffer_model::json::string;
+
 use crate::input::Input;
-use crate::object::{Object, string};
+use crate::object::Object;
 
 /// The workload annotation that lists the unverified inputs, separated by commas.
 pub const ANNOTATION: &str = "coffer.dev/unverified";

@@ -2,17 +2,22 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::path::Path;
+use std::sync::Arc;
 
 use coffer_model::annotations::login::{IGNORED_SECRETS, ignores_secret};
+use coffer_runtime::api::{CONFIG_MAPS, SECRETS};
 use serde::Deserialize;
 use serde_json::Value as Json;
+
+use crate::pod_spec::{self, PodSpec, Source, Volume};
 
 /// A pod, or an object with a template for pods. It is displayed as `KIND/NAME`.
 pub struct Consumer {
     kind: String,
     name: String,
     annotations: Option<BTreeMap<String, String>>,
-    pod: PodSpec,
+    pod: Json,
     has_finished: bool,
     stops_before_restart: bool,
 }
@@ -32,7 +37,7 @@ impl Consumer {
             kind: kind.to_owned(),
             name: metadata["name"].as_str().or(metadata["generateName"].as_str())?.to_owned(),
             annotations: Deserialize::deserialize(&metadata["annotations"]).unwrap_or_default(),
-            pod: PodSpec::deserialize(pod).ok()?,
+            pod: pod["containers"].is_array().then(|| pod.clone())?,
             has_finished: has_finished(kind, &manifest["status"]),
             stops_before_restart: stops_before_restart(kind, &manifest["spec"]),
         })
@@ -50,9 +55,12 @@ impl Consumer {
 
     /// Returns the containers of the pod, followed by its init containers.
     pub fn containers(&self) -> impl Iterator<Item = Container<'_>> {
-        let volumes = self.pod.volumes.as_deref().unwrap_or_default();
-        let specs = self.pod.containers.iter().chain(self.pod.init_containers.iter().flatten());
-        specs.map(move |spec| Container { spec, volumes })
+        let PodSpec { containers, init_containers, volumes, .. } = PodSpec::of(&self.pod);
+        let volumes = Arc::<[Volume<'_>]>::from(volumes);
+        containers
+            .into_iter()
+            .chain(init_containers)
+            .map(move |spec| Container { spec, volumes: volumes.clone() })
     }
 
     /// Whether the consumer's [`IGNORED_SECRETS`] annotation says that it does not need the values of `secret`.
@@ -109,48 +117,51 @@ pub enum Variable<'a> {
 }
 
 /// One container of a [`Consumer`].
-#[derive(Clone, Copy)]
 pub struct Container<'a> {
-    spec: &'a ContainerSpec,
-    volumes: &'a [Volume],
+    spec: pod_spec::Container<'a>,
+    volumes: Arc<[Volume<'a>]>,
 }
 
 impl<'a> Container<'a> {
     /// Returns the container's name, which is unique within its pod.
-    pub fn name(self) -> &'a str {
-        &self.spec.name
+    pub fn name(&self) -> &'a str {
+        self.spec.name
     }
 
     /// Returns the container's image, or "" if the manifest names none.
-    pub fn image(self) -> &'a str {
-        self.spec.image.as_deref().unwrap_or_default()
+    pub fn image(&self) -> &'a str {
+        self.spec.image
     }
 
     /// Whether the container declares `port` in its `ports`.
-    pub fn has_port(self, port: u16) -> bool {
-        self.spec.ports.iter().flatten().any(|it| it.container_port == Some(port))
+    pub fn has_port(&self, port: u16) -> bool {
+        self.spec.ports.iter().any(|it| it["containerPort"] == port)
     }
 
     /// Returns the variables in the container's `env` by name. Of two with the same name, the later one counts.
-    pub fn variables(self) -> BTreeMap<&'a str, Variable<'a>> {
-        let source = |variable: &'a EnvVar| match &variable.value_from {
-            Some(ValueFrom { secret_key_ref: Some(it), .. }) => Variable::Secret(&it.name, &it.key),
-            Some(ValueFrom { config_map_key_ref: Some(it), .. }) => Variable::ConfigMap(&it.name, &it.key),
-            Some(_) => Variable::Pod,
-            None => Variable::Literal(variable.value.as_str().unwrap_or_default()),
+    pub fn variables(&self) -> BTreeMap<&'a str, Variable<'a>> {
+        let source = |it: &pod_spec::Variable<'a>| match it.source.name {
+            _ if it.is_literal => Variable::Literal(it.value),
+            Some(name) if *it.source.resource == SECRETS => Variable::Secret(name, it.key),
+            Some(name) => Variable::ConfigMap(name, it.key),
+            None => Variable::Pod,
         };
-        self.spec.env.iter().flatten().map(|it| (it.name.as_str(), source(it))).collect()
+        self.spec.env.iter().map(|it| (it.name, source(it))).collect()
     }
 
     /// Returns the name of each ConfigMap in the container's `envFrom`, with the prefix of its variables.
-    pub fn imported_config_maps(self) -> impl Iterator<Item = (&'a str, &'a str)> {
-        let imports = self.spec.env_from.iter().flatten();
-        imports.filter_map(|it| Some((it.config_map_ref.as_ref()?.name.as_str(), it.prefix())))
+    pub fn imported_config_maps(&self) -> Vec<(&'a str, &'a str)> {
+        self.spec
+            .env_from
+            .iter()
+            .filter_map(|it| Some((it.source.name_in(&CONFIG_MAPS)?, it.prefix)))
+            .collect()
     }
 
     /// Returns the keys of `secret` that the container reads through variables or files. Where it imports or mounts
     /// the whole Secret, that is assumed to have `keys`.
-    pub fn keys_read(self, secret: &str, keys: &[&str]) -> BTreeSet<String> {
+    pub fn keys_read(&self, secret: &str, keys: &[&str]) -> BTreeSet<String> {
+        let is_secret = |source: Source<'_>| source.name_in(&SECRETS) == Some(secret);
         let variables = self.variables();
         let mut read = BTreeSet::new();
 
@@ -158,161 +169,38 @@ impl<'a> Container<'a> {
             if let Variable::Secret(name, key) = variable
                 && *name == secret
             {
-                read.insert((*key).to_owned());
+                read.insert(*key);
             }
         }
 
-        let imports = self.spec.env_from.iter().flatten();
-        for import in imports.filter(|it| it.secret_ref.as_ref().is_some_and(|it| it.name == secret)) {
+        for import in self.spec.env_from.iter().filter(|it| is_secret(it.source)) {
             let is_overridden =
-                |key: &str| variables.contains_key(format!("{}{key}", import.prefix()).as_str());
-            read.extend(keys.iter().filter(|key| !is_overridden(key)).map(|key| (*key).to_owned()));
+                |key: &str| variables.contains_key(format!("{}{key}", import.prefix).as_str());
+            read.extend(keys.iter().filter(|key| !is_overridden(key)));
         }
 
-        for mount in self.spec.volume_mounts.iter().flatten() {
+        for mount in &self.spec.volume_mounts {
             let volumes = self.volumes.iter().filter(|it| it.name == mount.name);
-            for source in volumes.flat_map(Volume::secrets).filter(|it| it.name == secret) {
-                read.extend(self.files_read(mount, source, keys));
+            let is_mounted = |path: &str| Path::new(path).starts_with(mount.sub_path);
+            for files in volumes.flat_map(|it| &it.projections).filter(|it| is_secret(it.source)) {
+                match files.key {
+                    // Whoever lists a key in `items` wants that file.
+                    Some(key) => read.extend(is_mounted(files.path).then_some(key)),
+                    None if mount.sub_path.is_empty() => read.extend(self.files_read(mount.mount_path, keys)),
+                    None => read.extend(keys.iter().filter(|key| is_mounted(key))),
+                }
             }
         }
-        read
+        read.into_iter().map(str::to_owned).collect()
     }
 
-    /// Returns the keys of `source` whose files the container reads in `mount`.
+    /// Returns the files that the container reads of a whole Secret with these `keys`, which is mounted at `directory`.
     ///
     /// Many charts mount a whole Secret, and set a variable such as `DB_PASSWORD_FILE` for each file that the program
     /// reads. If a variable names the file of one of the `keys`, only the files that are named count.
-    fn files_read(self, mount: &VolumeMount, source: &SecretSource, keys: &[&str]) -> Vec<String> {
-        let files = match source.items.as_deref().unwrap_or_default() {
-            [] => Vec::from_iter(keys.iter().map(|key| (*key, *key))),
-            items => Vec::from_iter(items.iter().map(|it| (it.key.as_str(), it.path.as_str()))),
-        };
-        let keys_with_path = |is_read: &dyn Fn(&str) -> bool| {
-            Vec::from_iter(files.iter().filter(|(_, path)| is_read(path)).map(|(key, _)| (*key).to_owned()))
-        };
-
-        if let Some(sub_path) = mount.sub_path.as_deref().filter(|it| !it.is_empty()) {
-            return keys_with_path(&|path| std::path::Path::new(path).starts_with(sub_path));
-        }
-        // Whoever lists a key in `items` wants that file.
-        if source.items.as_ref().is_some_and(|items| !items.is_empty()) {
-            return keys_with_path(&|_| true);
-        }
-
-        let directory = format!("{}/", mount.mount_path.trim_end_matches('/'));
-        let literals = self.spec.env.iter().flatten().filter_map(|it| it.value.as_str());
-        let named = Vec::from_iter(literals.filter_map(|value| value.strip_prefix(&directory)));
-        if named.iter().any(|path| keys.contains(path)) {
-            return named.into_iter().map(str::to_owned).collect();
-        }
-        keys_with_path(&|_| true)
+    fn files_read(&self, directory: &str, keys: &[&'a str]) -> Vec<&'a str> {
+        let directory = format!("{}/", directory.trim_end_matches('/'));
+        let named = Vec::from_iter(self.spec.env.iter().filter_map(|it| it.value.strip_prefix(&directory)));
+        if named.iter().any(|path| keys.contains(path)) { named } else { keys.to_vec() }
     }
-}
-
-// Helm renders an empty list as null, so each list is optional.
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct PodSpec {
-    containers: Vec<ContainerSpec>,
-    init_containers: Option<Vec<ContainerSpec>>,
-    volumes: Option<Vec<Volume>>,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct ContainerSpec {
-    name: String,
-    image: Option<String>,
-    ports: Option<Vec<Port>>,
-    env: Option<Vec<EnvVar>>,
-    env_from: Option<Vec<EnvFrom>>,
-    volume_mounts: Option<Vec<VolumeMount>>,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct Port {
-    container_port: Option<u16>,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct EnvVar {
-    name: String,
-    #[serde(default)]
-    value: Json,
-    value_from: Option<ValueFrom>,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct ValueFrom {
-    secret_key_ref: Option<KeyReference>,
-    config_map_key_ref: Option<KeyReference>,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct KeyReference {
-    name: String,
-    key: String,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct EnvFrom {
-    prefix: Option<String>,
-    secret_ref: Option<KeyReference>,
-    config_map_ref: Option<KeyReference>,
-}
-
-impl EnvFrom {
-    fn prefix(&self) -> &str {
-        self.prefix.as_deref().unwrap_or_default()
-    }
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct VolumeMount {
-    name: String,
-    mount_path: String,
-    sub_path: Option<String>,
-}
-
-#[derive(Deserialize)]
-struct Volume {
-    name: String,
-    secret: Option<SecretSource>,
-    projected: Option<Projected>,
-}
-
-impl Volume {
-    fn secrets(&self) -> impl Iterator<Item = &SecretSource> {
-        let projections = self.projected.iter().flat_map(|it| it.sources.iter().flatten());
-        self.secret.iter().chain(projections.filter_map(|it| it.secret.as_ref()))
-    }
-}
-
-#[derive(Deserialize)]
-struct Projected {
-    sources: Option<Vec<Projection>>,
-}
-
-#[derive(Deserialize)]
-struct Projection {
-    secret: Option<SecretSource>,
-}
-
-#[derive(Deserialize)]
-struct SecretSource {
-    #[serde(default, alias = "secretName")]
-    name: String,
-    items: Option<Vec<Item>>,
-}
-
-#[derive(Deserialize)]
-struct Item {
-    key: String,
-    path: String,
 }

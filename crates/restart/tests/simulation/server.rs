@@ -6,10 +6,10 @@ use std::task::{Poll, Waker};
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use coffer_inventory::consumers::timing::START_MARGIN;
-use coffer_inventory::object::{items, members, string};
 use coffer_inventory::pod::RESTARTED_AT;
 use coffer_inventory::text::time;
 use coffer_inventory::workload::RESTART_ANNOTATION;
+use coffer_model::json::{items, members, string};
 use coffer_restart::record::Record;
 use coffer_restart::store::RECORD;
 use kube::Client;

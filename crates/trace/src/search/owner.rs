@@ -4,8 +4,9 @@
 use std::fmt;
 
 use coffer_inventory::list;
-use coffer_inventory::object::{Object, filled, items, string};
+use coffer_inventory::object::Object;
 use coffer_inventory::secret::Owner;
+use coffer_model::json::{filled, items, string};
 use coffer_runtime::api::percent_encode;
 use kube::Client;
 use serde::Serialize;

@@ -5,9 +5,9 @@
 
 use std::collections::HashMap;
 
-use coffer_inventory::object::string;
 use coffer_inventory::pod::Pod;
 use coffer_inventory::{kinds, list};
+use coffer_model::json::string;
 use coffer_runtime::api::{PODS, Resource, SECRETS};
 use kube::Client;
 use serde_json::Value as Json;

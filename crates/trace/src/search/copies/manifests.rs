@@ -3,10 +3,10 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use coffer_inventory::list::{self, Search};
-use coffer_inventory::object::{filled, items, members, string};
 use coffer_inventory::secret::Secret;
 use coffer_inventory::text;
 use coffer_inventory::verdict::Verdict;
+use coffer_model::json::{filled, items, members, string};
 use coffer_providers::contract::SecretMap;
 use coffer_runtime::api::{ObjectKey, SECRETS};
 use coffer_types::SecretBytes;

@@ -5,12 +5,13 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use coffer_inventory::cluster::Inventory;
 use coffer_inventory::kinds;
 use coffer_inventory::list::{self, Scope, Search};
-use coffer_inventory::object::{Object, items};
+use coffer_inventory::object::Object;
 use coffer_inventory::pod::{Pod, uses};
 use coffer_inventory::references::{Destination, Usage};
 use coffer_inventory::secret::{Subject, Timeline};
 use coffer_inventory::words::{self, Confidence};
 use coffer_model::ObjectRef;
+use coffer_model::json::items;
 use coffer_runtime::api::ObjectKey;
 use kube::Client;
 

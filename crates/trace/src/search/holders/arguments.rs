@@ -1,7 +1,7 @@
 //! The Secrets that a container's arguments and literal variables name. Pure.
 
-use coffer_inventory::object::{items, string};
 use coffer_inventory::words::{self, Confidence};
+use coffer_model::json::{items, string};
 use serde_json::Value as Json;
 
 use super::Wanted;

@@ -6,9 +6,9 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use coffer_inventory::object::{filled, items, members, string};
 use coffer_inventory::words::{self, Confidence};
 use coffer_model::ObjectRef;
+use coffer_model::json::{filled, items, members, string};
 use coffer_runtime::api::{ObjectKey, Resource};
 use serde_json::Value as Json;
 

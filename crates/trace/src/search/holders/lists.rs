@@ -5,8 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use coffer_inventory::kinds;
 use coffer_inventory::list::{self, Scope, Search};
-use coffer_inventory::object::{Object, items, second, string};
+use coffer_inventory::object::{Object, second};
 use coffer_model::ObjectRef;
+use coffer_model::json::{items, string};
 use coffer_runtime::api::{ObjectKey, PODS, Resource};
 use futures::future::BoxFuture;
 use futures::{FutureExt as _, StreamExt as _};

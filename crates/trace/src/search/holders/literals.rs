@@ -2,9 +2,9 @@
 
 use coffer_inventory::external::External;
 use coffer_inventory::kinds;
-use coffer_inventory::object::{filled, items, members, string};
 use coffer_inventory::words::Confidence;
 use coffer_model::ObjectRef;
+use coffer_model::json::{filled, items, members, string};
 use coffer_providers::contract::SecretMap;
 use coffer_runtime::api::{ObjectKey, Resource};
 use coffer_types::SecretBytes;

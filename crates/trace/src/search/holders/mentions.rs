@@ -4,8 +4,8 @@
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 
-use coffer_inventory::object::{filled, items, members, string};
 use coffer_inventory::words;
+use coffer_model::json::{filled, items, members, string};
 use coffer_runtime::api::ObjectKey;
 use serde_json::Value as Json;
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use coffer_inventory::list::Scope;
-use coffer_inventory::object::{items, string};
+use coffer_model::json::{items, string};
 use coffer_runtime::clock::SystemClock;
 use kube::Client;
 use serde_json::{Value as Json, json};

@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use coffer_inventory::object::{filled, items, string};
 use coffer_inventory::words::Confidence;
 use coffer_model::ObjectRef;
+use coffer_model::json::{filled, items, string};
 use serde_json::Value as Json;
 
 use super::{Holds, Match, Matches, Wanted};

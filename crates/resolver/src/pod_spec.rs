@@ -2,24 +2,25 @@
 //!
 //! Reading cannot fail: a field that is absent or has another type counts as unset, so one odd object fails no list.
 
+#![expect(missing_docs, reason = "the types and fields are those of a pod spec, under the same names")]
+
+use coffer_model::json::{filled, items, members, string};
 use coffer_runtime::api::{CONFIG_MAPS, Resource, SECRETS};
 use serde_json::Value as Json;
 
-use crate::object::{filled, items, members, string};
-
 /// The spec of a pod, or of the pods of a workload.
-pub(crate) struct PodSpec<'a> {
-    pub(crate) node_name: &'a str,
-    pub(crate) restart_policy: Option<&'a str>,
-    pub(crate) containers: Vec<Container<'a>>,
-    pub(crate) init_containers: Vec<Container<'a>>,
-    pub(crate) ephemeral_containers: Vec<Container<'a>>,
-    pub(crate) volumes: Vec<Volume<'a>>,
-    pub(crate) image_pull_secrets: Vec<Source<'a>>,
+pub struct PodSpec<'a> {
+    pub node_name: &'a str,
+    pub restart_policy: Option<&'a str>,
+    pub containers: Vec<Container<'a>>,
+    pub init_containers: Vec<Container<'a>>,
+    pub ephemeral_containers: Vec<Container<'a>>,
+    pub volumes: Vec<Volume<'a>>,
+    pub image_pull_secrets: Vec<Source<'a>>,
 }
 
 impl<'a> PodSpec<'a> {
-    pub(crate) fn of(spec: &'a Json) -> Self {
+    pub fn of(spec: &'a Json) -> Self {
         let containers = |list: &str| items(&spec[list]).iter().map(Container::of).collect();
         Self {
             node_name: string(&spec["nodeName"]),
@@ -33,19 +34,23 @@ impl<'a> PodSpec<'a> {
     }
 }
 
-pub(crate) struct Container<'a> {
-    pub(crate) name: &'a str,
-    pub(crate) restart_policy: Option<&'a str>,
-    pub(crate) has_readiness_probe: bool,
-    pub(crate) env_from: Vec<Import<'a>>,
-    pub(crate) env: Vec<Variable<'a>>,
-    pub(crate) volume_mounts: Vec<VolumeMount<'a>>,
+pub struct Container<'a> {
+    pub name: &'a str,
+    pub image: &'a str,
+    pub ports: &'a [Json],
+    pub restart_policy: Option<&'a str>,
+    pub has_readiness_probe: bool,
+    pub env_from: Vec<Import<'a>>,
+    pub env: Vec<Variable<'a>>,
+    pub volume_mounts: Vec<VolumeMount<'a>>,
 }
 
 impl<'a> Container<'a> {
     fn of(container: &'a Json) -> Self {
         Self {
             name: string(&container["name"]),
+            image: string(&container["image"]),
+            ports: items(&container["ports"]),
             restart_policy: filled(&container["restartPolicy"]),
             has_readiness_probe: container["readinessProbe"].is_object(),
             env_from: items(&container["envFrom"]).iter().map(Import::of).collect(),
@@ -57,11 +62,11 @@ impl<'a> Container<'a> {
 
 /// The Secret or ConfigMap from which variables or files come.
 #[derive(Clone, Copy)]
-pub(crate) struct Source<'a> {
-    pub(crate) resource: &'static Resource,
+pub struct Source<'a> {
+    pub resource: &'static Resource,
     /// The object's name, or `None` for a value that comes from neither kind, such as a literal or a token.
-    pub(crate) name: Option<&'a str>,
-    pub(crate) is_optional: bool,
+    pub name: Option<&'a str>,
+    pub is_optional: bool,
 }
 
 impl<'a> Source<'a> {
@@ -70,15 +75,20 @@ impl<'a> Source<'a> {
         Self { resource, name, is_optional: reference["optional"] == true }
     }
 
+    /// The name of the object, if it is of this `resource`.
+    pub fn name_in(self, resource: &Resource) -> Option<&'a str> {
+        self.name.filter(|_| self.resource == resource)
+    }
+
     fn secret(reference: &'a Json) -> Self {
         Self::of(&SECRETS, reference)
     }
 }
 
 /// An item of `envFrom`.
-pub(crate) struct Import<'a> {
-    pub(crate) source: Source<'a>,
-    pub(crate) prefix: &'a str,
+pub struct Import<'a> {
+    pub source: Source<'a>,
+    pub prefix: &'a str,
 }
 
 impl<'a> Import<'a> {
@@ -92,13 +102,15 @@ impl<'a> Import<'a> {
 }
 
 /// An item of `env`.
-pub(crate) struct Variable<'a> {
-    pub(crate) name: &'a str,
+pub struct Variable<'a> {
+    pub name: &'a str,
+    /// Whether the value is written in the manifest.
+    pub is_literal: bool,
     /// The literal value, or "".
-    pub(crate) value: &'a str,
-    pub(crate) source: Source<'a>,
+    pub value: &'a str,
+    pub source: Source<'a>,
     /// The key in `source`, or "".
-    pub(crate) key: &'a str,
+    pub key: &'a str,
 }
 
 impl<'a> Variable<'a> {
@@ -110,6 +122,7 @@ impl<'a> Variable<'a> {
         };
         Self {
             name: string(&variable["name"]),
+            is_literal: from.is_null(),
             value: string(&variable["value"]),
             source: Source::of(resource, reference),
             key: string(&reference["key"]),
@@ -117,11 +130,11 @@ impl<'a> Variable<'a> {
     }
 }
 
-pub(crate) struct VolumeMount<'a> {
-    pub(crate) name: &'a str,
-    pub(crate) mount_path: &'a str,
-    pub(crate) sub_path: &'a str,
-    pub(crate) sub_path_expression: Option<&'a str>,
+pub struct VolumeMount<'a> {
+    pub name: &'a str,
+    pub mount_path: &'a str,
+    pub sub_path: &'a str,
+    pub sub_path_expression: Option<&'a str>,
 }
 
 impl<'a> VolumeMount<'a> {
@@ -135,16 +148,16 @@ impl<'a> VolumeMount<'a> {
     }
 }
 
-pub(crate) struct Volume<'a> {
-    pub(crate) name: &'a str,
+pub struct Volume<'a> {
+    pub name: &'a str,
     /// The PersistentVolumeClaim that it mounts.
-    pub(crate) claim: Option<&'a str>,
+    pub claim: Option<&'a str>,
     /// The SecretProviderClass that it mounts. See [`csi_class`].
-    pub(crate) csi_class: Option<&'a str>,
+    pub csi_class: Option<&'a str>,
     /// The Secrets with which its storage driver logs in.
-    pub(crate) credentials: Vec<Source<'a>>,
+    pub credentials: Vec<Source<'a>>,
     /// The sources of its files. A later one overrides an earlier one with the same path.
-    pub(crate) projections: Vec<Projection<'a>>,
+    pub projections: Vec<Projection<'a>>,
 }
 
 impl<'a> Volume<'a> {
@@ -171,11 +184,11 @@ impl<'a> Volume<'a> {
 }
 
 /// One file of a volume, or one for each key of an object.
-pub(crate) struct Projection<'a> {
-    pub(crate) source: Source<'a>,
+pub struct Projection<'a> {
+    pub source: Source<'a>,
     /// The key that becomes the file, or `None` if every key becomes one.
-    pub(crate) key: Option<&'a str>,
-    pub(crate) path: &'a str,
+    pub key: Option<&'a str>,
+    pub path: &'a str,
 }
 
 impl<'a> Projection<'a> {

@@ -252,7 +252,7 @@ pub struct Equivalent {
 
 /// Why a patched object cannot be decoded. `Display` is upstream's message.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum DecodeError {
+pub enum UndecodablePatch {
     /// The patch has turned it into an object of another known kind.
     #[error("{0}")]
     OtherKind(String),
@@ -279,7 +279,11 @@ pub trait Forms: Send + Sync {
 
     /// Decodes the result of patching an object of `kind`, without applying defaults. Also returns the
     /// messages about the unknown fields that were dropped.
-    fn decode(&self, patched: &Value, kind: &GroupVersionKind) -> Result<(Value, Vec<String>), DecodeError>;
+    fn decode(
+        &self,
+        patched: &Value,
+        kind: &GroupVersionKind,
+    ) -> Result<(Value, Vec<String>), UndecodablePatch>;
 
     /// Returns the schema that determines how objects of `kind` are merged.
     fn schema(&self, kind: &GroupVersionKind) -> Schema<'_>;

@@ -3,7 +3,7 @@
 
 #![allow(missing_docs, reason = "test support, not part of the public API")]
 
-use crate::ports::DecodeError;
+use crate::ports::UndecodablePatch;
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::sync::Arc;
@@ -135,7 +135,11 @@ impl Forms for OneForm {
         Ok(out)
     }
 
-    fn decode(&self, patched: &Value, _: &GroupVersionKind) -> Result<(Value, Vec<String>), DecodeError> {
+    fn decode(
+        &self,
+        patched: &Value,
+        _: &GroupVersionKind,
+    ) -> Result<(Value, Vec<String>), UndecodablePatch> {
         Ok((patched.clone(), Vec::new()))
     }
 

@@ -29,7 +29,7 @@ use coffer_trace::{Acknowledgement, Isolation, Options, ReferenceTable, ValueSea
 use coffer_types::time::Clock;
 use kube::Client;
 
-pub use self::findings::{failed_lists, unsearched};
+pub use self::findings::failed_lists;
 pub use self::names::holders;
 use self::restarts::Restarts;
 use self::search::Search;
@@ -100,7 +100,7 @@ impl Tracer {
 /// revocation. `rereads_files` says that programs pick up changes of mounted files without a restart.
 pub fn searching(mut options: Options, secret: &str, rereads_files: bool) -> Options {
     options.follow_copies = true;
-    options.probation = wait::PROBATION;
+    options.probation = coffer_inventory::pod::health::PROBATION;
     options.value_search = Some(Arc::new(ValueSearch::new(Vec::new())));
     options.awaited = vec![secret.to_owned()];
     options.files_read_once = !rereads_files;

@@ -23,7 +23,7 @@ pub fn holders(trace: &Trace, counts: fn(Verdict) -> bool) -> Vec<String> {
 /// The Secrets and ConfigMaps that `trace` has found to be copies, and whose verdict `counts` accepts.
 pub(crate) fn copies(trace: &Trace, counts: fn(Verdict) -> bool) -> impl Iterator<Item = &ObjectRef> {
     let chosen = trace.copies.iter().filter(move |it| counts(it.verdict));
-    chosen.map(|it| &it.object).filter(|it| input(it).is_some())
+    chosen.map(|it| &it.traced.object).filter(|it| input(it).is_some())
 }
 
 /// `object` as an input of pods, or `None` if it is neither a Secret nor a ConfigMap.

@@ -81,7 +81,7 @@ impl Search {
             }
         };
         // The trace evaluates the copies that it lists, and knows their acknowledgements.
-        self.known.retain(|known| trace.copies.iter().all(|it| it.object != *known));
+        self.known.retain(|known| trace.copies.iter().all(|it| it.traced.object != *known));
         self.stale_copies = findings::stale_copies(&trace);
 
         // The deployment tool's time counts from the start of the rotation, so a further generation does not extend

@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 use std::fmt;
 
 /// Identifies one object. It is displayed as `KIND/NAME`, and ordered by that form and then by namespace.
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub struct ObjectRef {
     /// `KIND`, or kubectl's `KIND.GROUP` where the kind alone is ambiguous.
     pub kind: String,

@@ -42,7 +42,7 @@ use coffer_model::eso::GROUP;
 use coffer_runtime::api::Resource;
 
 pub use self::error::{Error, ErrorKind};
-pub use self::lookup::Lookup;
+pub use self::lookup::{Lookup, Snapshot};
 pub use self::resolver::{Config, Resolver};
 pub use self::trust::TrustedNamespaces;
 

@@ -31,7 +31,7 @@ pub trait Lookup: Send + Sync {
 
 /// The objects that one ExternalSecret needs, each read once.
 #[derive(Default)]
-pub(crate) struct Snapshot {
+pub struct Snapshot {
     stores: HashMap<StoreKey, Arc<Store>>,
     namespaces: HashMap<String, Arc<Labels>>,
 }

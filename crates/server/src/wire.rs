@@ -13,7 +13,7 @@ mod storage;
 
 use std::sync::Arc;
 
-use coffer_auth::ports::DecodeError;
+use coffer_auth::ports::UndecodablePatch;
 use coffer_lang::field_selector::{FieldSelector, FieldSelectorError};
 use coffer_store::registry::Stored;
 use coffer_types::codec::transcode::{Part, Source};
@@ -127,7 +127,7 @@ impl Wire {
                 let (api_version, kind) = wire.named(tree);
                 match wire.type_mismatch(&api_version, &kind) {
                     None => {}
-                    Some(TypeMismatch::Kind(why)) => return Err(why),
+                    Some(TypeMismatch::Kind(why)) => return Err(why.to_string()),
                     Some(TypeMismatch::Version) => {
                         return Err(format!(
                             "the API version in the data ({}) does not match the expected API version ({})",
@@ -151,7 +151,7 @@ impl Wire {
     ///
     /// The unknown fields of a built-in kind are dropped and returned as messages. Those of a custom resource are
     /// kept, and are pruned when it is read.
-    pub(crate) fn reshape(&self, tree: &Value) -> Result<(Value, Vec<String>), DecodeError> {
+    pub(crate) fn reshape(&self, tree: &Value) -> Result<(Value, Vec<String>), UndecodablePatch> {
         match self {
             Self::BuiltIn(wire) => {
                 let (api_version, kind) = wire.named(tree);
@@ -159,17 +159,19 @@ impl Wire {
                     None => {}
                     Some(TypeMismatch::Kind(error)) => return Err(error),
                     Some(TypeMismatch::Version) => {
-                        return Err(DecodeError::Invalid(not_registered(&api_version, &kind)));
+                        return Err(UndecodablePatch::Invalid(not_registered(&api_version, &kind)));
                     }
                 }
 
-                let decoded =
-                    json::retype(wire.kind.message, tree).map_err(|error| DecodeError::Invalid(error.0))?;
+                let decoded = json::retype(wire.kind.message, tree)
+                    .map_err(|error| UndecodablePatch::Invalid(error.0))?;
                 let mut object = decoded.object;
                 object.set_type(&wire.kind.api_version(), wire.kind.kind);
                 Ok((object, decoded.strict_errors))
             }
-            Self::Custom(_) => Ok((CustomWire::reshape(tree).map_err(DecodeError::Invalid)?, Vec::new())),
+            Self::Custom(_) => {
+                Ok((CustomWire::reshape(tree).map_err(UndecodablePatch::Invalid)?, Vec::new()))
+            }
         }
     }
 
@@ -417,11 +419,11 @@ impl BuiltInWire {
         }
         let (group, version) = meta::split_api_version(api_version);
         Some(if schema::lookup(group, version, named).is_none() {
-            TypeMismatch::Kind(DecodeError::Invalid(not_registered(api_version, named)))
+            TypeMismatch::Kind(UndecodablePatch::Invalid(not_registered(api_version, named)))
         } else if named == kind.kind {
             TypeMismatch::Version
         } else {
-            TypeMismatch::Kind(DecodeError::OtherKind(format!(
+            TypeMismatch::Kind(UndecodablePatch::OtherKind(format!(
                 "converting ({version}.{named}) to ({}): unknown conversion",
                 internal_name(kind)
             )))
@@ -474,7 +476,7 @@ enum TypeMismatch {
     /// The right kind in another version.
     Version,
     /// Another kind or an unknown one, with the error message.
-    Kind(DecodeError),
+    Kind(UndecodablePatch),
 }
 
 fn not_registered(api_version: &str, kind: &str) -> String {

@@ -133,7 +133,8 @@ fn text(cell: &str) -> Option<&str> {
 
 fn matches(row @ ListedSecret { owner, problems, .. }: &ListedSecret, search: &str) -> bool {
     search.is_empty() || {
-        let mut text = format!("{}/{} {owner} {}", row.namespace, row.name, row.findings.join(" "));
+        let mut text = format!("{}/{} {owner}", row.namespace, row.name);
+        text.extend(row.findings.iter().map(|it| format!(" {}", it.message)));
         text.extend(problems.iter().flat_map(|it| [" ", it.kind.label(), " ", it.object.as_str()]));
         let text = text.to_lowercase();
         search.split_whitespace().all(|word| text.contains(word))

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use coffer_auth::ports::{Admission, DecodeError, Forms};
+use coffer_auth::ports::{Admission, Forms, UndecodablePatch};
 use coffer_types::codec::json;
 use coffer_types::go::quote::go_quote as quote;
 use coffer_types::meta::{GroupVersionKind, Meta as _};
@@ -189,8 +189,8 @@ impl<'a> WorkingCopy<'a> {
         let (mut patched, _unknown_fields) = self.forms.decode(&document, &self.kind).map_err(|error| {
             // Upstream notices a changed kind only in a later conversion, whose error has no prefix.
             match error {
-                DecodeError::OtherKind(message) => Failure::Fatal(Status::plain(message)),
-                DecodeError::Invalid(message) => Failure::internal(message),
+                UndecodablePatch::OtherKind(message) => Failure::Fatal(Status::plain(message)),
+                UndecodablePatch::Invalid(message) => Failure::internal(message),
             }
         })?;
 

@@ -14,6 +14,7 @@ use futures::StreamExt as _;
 use futures::stream::BoxStream;
 use k8s_openapi::ByteString;
 use kube::api::DynamicObject;
+use kube::runtime::WatchStreamExt as _;
 use kube::runtime::watcher::{self, Event};
 use serde::de::IgnoredAny;
 use serde_json::{Value as Json, json};
@@ -102,9 +103,14 @@ impl Cluster {
         self.api.create::<IgnoredAny>(resource, key, "", &object, "").await.expect("created");
     }
 
+    fn events(&self) -> BoxStream<'static, watcher::Result<Event<DynamicObject>>> {
+        let objects = informer::dynamic(self.api.client().clone(), &EXTERNAL_SECRETS, "");
+        watcher::watcher(objects, watcher::Config::default()).default_backoff().boxed()
+    }
+
     /// Waits until every ExternalSecret is ready. Returns false if progress stalls.
     pub(crate) async fn wait_until_ready(&self) -> bool {
-        let mut events = informer::objects(self.api.client().clone(), &EXTERNAL_SECRETS, "").events.boxed();
+        let mut events = self.events();
         let mut ready = HashSet::new();
         while ready.len() < self.size as usize {
             let Ok(Some(event)) = tokio::time::timeout(STALL, events.next()).await else { return false };
@@ -132,7 +138,7 @@ impl Cluster {
     /// One item for each later change of a `status.refreshTime`.
     pub(crate) fn refreshes(&self) -> BoxStream<'static, ()> {
         let mut times = HashMap::new();
-        let events = informer::objects(self.api.client().clone(), &EXTERNAL_SECRETS, "").events;
+        let events = self.events();
         let mut refresh = move |event: watcher::Result<Event<DynamicObject>>| {
             let Ok(Event::Apply(object) | Event::InitApply(object)) = event else { return None };
             let time = &object.data["status"]["refreshTime"];

@@ -211,10 +211,6 @@ fn startup_failure(flags: &Apiserver, error: Error) -> Failure {
                 verifying.join(", ")
             ))
         }
-        SecurityError::TokenFile(_) => failure.next(format!(
-            "the lines of --token-auth-file {} must be: token,user,uid,\"group,group\"",
-            shown(flags.token_auth_file.as_ref())
-        )),
         SecurityError::NoIssuer => failure.next("specify one with --service-account-issuer"),
         _ => failure,
     }

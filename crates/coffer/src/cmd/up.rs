@@ -181,8 +181,8 @@ impl LocalCluster {
         // interrupts no work.
         let node_client = client(node_user(&options.node_name));
         let metrics = control_plane.metrics.clone();
-        let node = node::config(node_client, options.node_name.clone(), data.node(), metrics);
-        let settings = node::settings::embedded(&options.runtime, node_server, &node).await?;
+        let mut node = node::config(node_client, options.node_name.clone(), data.node(), metrics);
+        node::settings::embedded(&options.runtime, node_server, &mut node).await?;
 
         // Install the CRDs, and start the operator. It has its own token and task set, so that it can be stopped apart.
         operator::install(&client(admin()), "its own API server", &*clock, operator::V1beta1::Stored).await?;
@@ -211,7 +211,7 @@ impl LocalCluster {
         };
         start_keys(keys, &components, &stop, &mut tasks).await;
 
-        tasks.spawn(run_node(node, settings, address, components.node.clone(), stop.clone()));
+        tasks.spawn(run_node(node, address, components.node.clone(), stop.clone()));
 
         Ok(Self {
             address,

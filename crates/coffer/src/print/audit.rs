@@ -73,12 +73,12 @@ fn problems_table(report: &Report, paint: Paint) -> String {
 
 /// Returns the STATE column of the audit's table without colours, with one entry for each of `report.copies`.
 pub(crate) fn states(report: &Report) -> Vec<String> {
-    report.copies.iter().map(|copies| state(copies, report, Paint(false))).collect()
+    report.copies.iter().map(|copies| state(copies, report, Paint::new(false))).collect()
 }
 
 /// Returns the verdict lines that end the audit's report, without colours and without the [`migration`] command.
 pub(crate) fn conclusion(report: &Report, configuration: Option<Health>) -> Vec<String> {
-    verdict(report, configuration, None, Paint(false)).lines().map(str::to_owned).collect()
+    verdict(report, configuration, None, Paint::new(false)).lines().map(str::to_owned).collect()
 }
 
 /// Returns the command that rewrites the copies that are plaintext or under an old key, if there are any.

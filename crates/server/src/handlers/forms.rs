@@ -1,7 +1,7 @@
 //! Converts and encodes the object of a write in other versions, for admission webhooks and policies.
 
 use async_trait::async_trait;
-use coffer_auth::ports::{Attributes, DecodeError, Equivalent, Forms};
+use coffer_auth::ports::{Attributes, Equivalent, Forms, UndecodablePatch};
 use coffer_types::codec::autoscaling;
 use coffer_types::fields::Schema;
 use coffer_types::meta::{GroupVersionKind, Meta as _};
@@ -137,8 +137,12 @@ impl Forms for ResourceForms<'_> {
         Ok(bytes)
     }
 
-    fn decode(&self, patched: &Value, kind: &GroupVersionKind) -> Result<(Value, Vec<String>), DecodeError> {
-        self.wire(kind).map_err(DecodeError::Invalid)?.reshape(patched)
+    fn decode(
+        &self,
+        patched: &Value,
+        kind: &GroupVersionKind,
+    ) -> Result<(Value, Vec<String>), UndecodablePatch> {
+        self.wire(kind).map_err(UndecodablePatch::Invalid)?.reshape(patched)
     }
 
     fn schema(&self, kind: &GroupVersionKind) -> Schema<'_> {

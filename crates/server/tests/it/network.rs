@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use coffer_server::serve::tls::certified;
 use tokio::io::AsyncReadExt as _;
 use tokio::net::TcpStream;
 
@@ -24,7 +25,7 @@ async fn both_protocols_are_offered_and_certificates_are_swapped() {
     let before = listening.connect(b"h2").await.get_ref().1.peer_certificates().expect("one")[0].to_vec();
     let (chain, key) = certificate(&files());
     let leaf = chain[0].to_vec();
-    listening.certificate.replace(chain, key).expect("replaced");
+    listening.certificate.replace(certified(chain, key).expect("a pair"));
     assert_ne!(leaf, before);
 
     listening.api.shutdown();

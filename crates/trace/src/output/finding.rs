@@ -72,7 +72,7 @@ pub enum FindingKind {
 }
 
 /// The facts about one copy of a traced value.
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone, Default, PartialEq)]
 pub struct TracedCopy {
     /// The object that contains the copy, or pushes it.
     pub object: ObjectRef,

@@ -138,6 +138,9 @@ pub struct ValueCopy {
     pub message: String,
     /// The command that removes or examines it, or "".
     pub fix: String,
+    /// The facts by which a rotation decides.
+    #[serde(skip)]
+    pub traced: finding::TracedCopy,
 }
 
 #[cfg(test)]

@@ -121,7 +121,7 @@ impl Application {
 
     /// Returns all names under which the value of `key` appears: the key itself, and the variables that get it.
     pub(super) fn names_of(&self, key: &str) -> BTreeSet<String> {
-        let variables = self.containers().flat_map(Container::variables);
+        let variables = self.containers().flat_map(|it| it.variables());
         let gets_key = |it: &Variable<'_>| matches!(*it, Variable::Secret(name, own) if name == self.name() && own == key);
 
         let names = variables.filter(|(_, variable)| gets_key(variable)).map(|(name, _)| name);
@@ -145,7 +145,7 @@ impl Application {
     fn config_map_names(&self) -> BTreeSet<String> {
         let mut names = BTreeSet::new();
         for container in self.containers() {
-            names.extend(container.imported_config_maps().map(|(name, _)| name));
+            names.extend(container.imported_config_maps().into_iter().map(|(name, _)| name));
             for variable in container.variables().into_values() {
                 if let Variable::ConfigMap(name, _) = variable {
                     names.insert(name);

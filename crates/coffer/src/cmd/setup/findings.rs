@@ -49,7 +49,7 @@ impl Findings {
         // The keys with the user name and the password, or `None` if the user name never changes.
         let login_keys = login_keys(application, proposal, engine);
         // The keys that get a template are those that a rotation changes.
-        let reads_login = |container: Container<'_>| {
+        let reads_login = |container: &Container<'_>| {
             container.keys_read(secret, &keys).iter().any(|key| proposal.templates.by_key.contains_key(key))
         };
 
@@ -57,8 +57,8 @@ impl Findings {
         let affected = |it: &&Consumer| !it.ignores(secret) && it.containers().any(reads_login);
         for consumer in application.consumers.iter().filter(affected) {
             // A workload that runs the database itself is listed apart, because each rotation would restart it.
-            let readers = consumer.containers().filter(|it| reads_login(*it));
-            let (servers, clients): (Vec<_>, Vec<_>) = readers.partition(|it| is_server(*it, proposal));
+            let readers = consumer.containers().filter(|it| reads_login(it));
+            let (servers, clients): (Vec<_>, Vec<_>) = readers.partition(|it| is_server(it, proposal));
             if !servers.is_empty() {
                 findings.servers.push(DatabaseServer {
                     workload: consumer.to_string(),
@@ -112,7 +112,7 @@ fn login_keys(
 
 /// Whether `container` runs the database itself. Both its image and its port must say so, because clients use such
 /// images too, and poolers listen on that port.
-fn is_server(container: Container<'_>, proposal: &Proposal) -> bool {
+fn is_server(container: &Container<'_>, proposal: &Proposal) -> bool {
     let image = container.image().rsplit('/').next().unwrap_or_default();
     container.has_port(proposal.login.engine.default_port())
         && SERVER_IMAGES.iter().any(|it| image.contains(it))

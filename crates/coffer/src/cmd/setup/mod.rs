@@ -84,7 +84,7 @@ fn check_flags(application: &Application, flags: &Setup) -> Result<(), Failure> 
         return Err(Failure::usage(message).next(application.list_keys()));
     }
     match &flags.admin_secret {
-        Some(name) if !target::is_name(name) => {
+        Some(name) if !coffer_inventory::input::is_name(name) => {
             Err(Failure::usage(format!("--admin-secret: {name:?} is no name")))
         }
         Some(name) if name == application.name() => Err(Failure::usage(

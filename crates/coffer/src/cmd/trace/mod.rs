@@ -22,7 +22,7 @@ use super::check::notices;
 use crate::cli::{ConsumerFlags, Global, InferenceFlags, Output, SourceFlags, StoreFlags, Trace};
 use crate::client::{self, Server};
 use crate::exit::{Exit, Failure};
-use crate::print::{self, document, trace as print};
+use crate::print::{self, document};
 use crate::{config_files, environment, put, say};
 
 /// Runs the mode of `coffer trace` that the flags select: a search for a value, a report on ages, a wait, an
@@ -56,7 +56,7 @@ pub(crate) async fn run(global: &Global, flags: &Trace) -> Result<Exit, Failure>
     // A wait precedes a revocation, so the pods of copies count too, and the named Secrets (`awaited`) have to exist.
     if flags.wait {
         options.follow_copies = true;
-        options.probation = wait::PROBATION;
+        options.probation = coffer_inventory::pod::health::PROBATION;
         let named = Vec::from_iter(targets.iter().filter(|target| target.is_one_secret()).cloned());
         options.awaited =
             target::secrets(client, namespace, &named).await.map_err(|error| failed(&server, &error))?;
@@ -178,7 +178,7 @@ async fn locate(global: &Global, value: &[Value], options: &Options) -> Result<E
     let client = client::connect(global).await?.client;
     let found = coffer_trace::locate(&client, client.default_namespace(), value, options).await;
     put(&match global.output {
-        Output::Table => print::locations(&found, print::paint(global.color), 0 < global.verbose),
+        Output::Table => print::trace::locations(&found, print::paint(global.color), 0 < global.verbose),
         Output::Name => found
             .locations
             .iter()
@@ -301,7 +301,7 @@ impl Request<'_> {
                 "No Secret is used. Not checked: values in ConfigMaps and pod specs, which --value-file finds.\n"
                     .to_owned()
             }
-            Output::Table => print::render_each(
+            Output::Table => print::trace::render_each(
                 &traces,
                 options.clock.now(),
                 print::paint(self.global.color),

@@ -64,8 +64,7 @@ impl Request<'_> {
         Ok(match self.global.output {
             Output::Table => overview::render(listing, &layout, &self.options),
             Output::Name => {
-                let affected =
-                    listing.secrets.iter().map(|it| &it).filter(|row| row.verdict != Verdict::Current);
+                let affected = listing.secrets.iter().filter(|row| row.verdict != Verdict::Current);
                 affected.map(|row| printable(&format!("{}/{}", row.namespace, row.name)) + "\n").collect()
             }
             format => document(listing, format)?,

@@ -129,7 +129,8 @@ impl Printer {
             let verdict = if is_unneeded { "absent" } else { listed.standing.label() };
             let sync = if row.sync.is_empty() { "-" } else { row.sync };
             let [pods, references] = [row.pods, row.references].map(|number| number.to_string());
-            cells(&[&row.namespace, &row.name, verdict, &pods, &references, sync, &row.findings.join("; ")])
+            let findings = Vec::from_iter(row.findings.iter().map(|it| it.message.as_str())).join("; ");
+            cells(&[&row.namespace, &row.name, verdict, &pods, &references, sync, &findings])
         });
         self.table(
             "",

@@ -223,7 +223,9 @@ fn released() -> Runbook {
     book.use_version(&named.unwrap_or_else(|| program("coffer-23e8d210")));
     for site in [&book.active, &book.standby] {
         site.manifest("delete", "deploy/sync/rbac.yaml");
-        site.manifest("create", "crates/coffer/tests/peers/dr/released/rbac.yaml");
+        for name in ["keys", "sync"] {
+            site.manifest("create", &format!("crates/coffer/tests/peers/dr/released/{name}-rbac.yaml"));
+        }
     }
     fill(&mut book);
     book

@@ -7,7 +7,7 @@ use async_trait::async_trait;
 use coffer_providers::contract::{
     Address, Capabilities, Clients, Destination, Document, Find, Found, Generated, Generator, OpenSessions,
     Provider, ProviderContext, ProviderError, Push, PushRef, RemoteKey, RemoteRef, Scope, SecretMap,
-    SecretWriter, SecretsClient, Services, Validation,
+    SecretWriter, SecretsClient, Validation,
 };
 use coffer_types::SecretBytes;
 use parking_lot::Mutex;

@@ -187,10 +187,9 @@ async fn a_hidden_reader_holds_until_it_has_synced_after_the_push() {
         let mut objects =
             vec![secret("ns", NEW, CHANGE, json!({})), secret("far", OTHER, written, json!({}))];
         objects.extend([store("ns", "vault"), store("far", "vault"), ready(pusher(), CHANGE + 20), reader]);
-        let findings = trace(objects, Some(Isolation::new("ns"))).await.findings;
-        let mut copies = findings.iter().filter_map(|it| it.copy());
-        let lacks_value = copies.any(|it| it.object.namespace.as_deref() == Some("far") && it.lacks_value);
-        assert_eq!(lacks_value, holds, "{synced} {version}");
+        let copies = trace(objects, Some(Isolation::new("ns"))).await.copies;
+        let copy = copies.iter().find(|it| it.namespace == "far").unwrap();
+        assert_eq!(copy.traced.lacks_value, holds, "{synced} {version}");
     }
 }
 

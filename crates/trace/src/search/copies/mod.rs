@@ -142,6 +142,7 @@ impl OtherCopy {
 impl From<OtherCopy> for ValueCopy {
     fn from(copy: OtherCopy) -> Self {
         Self {
+            traced: copy.traced(),
             object: copy.object.to_string(),
             namespace: copy.namespace().to_owned(),
             kind: match copy.kind {

@@ -25,8 +25,6 @@ pub mod escrow;
 mod health;
 pub mod inspect;
 mod key_file;
-#[cfg(unix)]
-pub mod kms_plugin;
 pub mod migrate;
 mod objects;
 mod pages;

@@ -3,8 +3,8 @@
 use std::io::ErrorKind;
 use std::sync::Arc;
 
-use coffer_keys::kms_plugin::transit::{AppRole, Transit, TransitConfig, TransitError};
-use coffer_keys::kms_plugin::{Backend, BackendError, KeyFileError, LocalKeys, Plugin, Socket, SocketError};
+use coffer_kms_plugin::transit::{AppRole, Transit, TransitConfig, TransitError};
+use coffer_kms_plugin::{Backend, BackendError, KeyFileError, LocalKeys, Plugin, Socket, SocketError};
 use coffer_runtime::clock::SystemClock;
 use coffer_runtime::health;
 use coffer_runtime::metrics::Registry;
@@ -183,7 +183,7 @@ fn token(
     flags: &crate::cli::Pkcs11Flags,
     random: &Arc<dyn Random>,
 ) -> Result<Option<Arc<dyn Backend>>, Failure> {
-    use coffer_keys::kms_plugin::pkcs11::{Pkcs11Config, Token};
+    use coffer_kms_plugin::pkcs11::{Pkcs11Config, Token};
 
     let (Some(module), Some(token), Some(key), Some(pin_file)) =
         (&flags.pkcs11_module, &flags.pkcs11_token, &flags.pkcs11_key, &flags.pkcs11_pin_file)

@@ -7,7 +7,7 @@ use std::os::unix::net::{SocketAddr, UnixListener, UnixStream};
 use std::path::Path;
 use std::sync::Arc;
 
-use coffer_keys::kms_plugin::{LocalKeys, Plugin};
+use coffer_kms_plugin::{LocalKeys, Plugin};
 use coffer_sim::peers::{Process, free_port, request, run, until};
 use coffer_sim::{SeededRandom, SimClock};
 use tokio::io::AsyncReadExt as _;

@@ -10,7 +10,7 @@ use async_trait::async_trait;
 use coffer_config::encryption::{Reload, Transformers, parse};
 use coffer_crypto::kms::wire::v1::{VersionRequest, VersionResponse};
 use coffer_crypto::kms::{Annotations, EncryptedObject, KmsEncrypted, key_id_hash};
-use coffer_keys::kms_plugin::{Backend, BackendError, Socket, serve};
+use coffer_kms_plugin::{Backend, BackendError, Socket, serve};
 use coffer_runtime::clock::SystemClock;
 use coffer_runtime::metrics::Registry;
 use coffer_runtime::random::SystemRandom;

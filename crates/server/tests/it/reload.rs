@@ -10,7 +10,7 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use coffer_config::encryption::reload::content_hash;
 use coffer_config::encryption::{Reload, Transformers};
-use coffer_keys::kms_plugin::BackendError;
+use coffer_kms_plugin::BackendError;
 use coffer_runtime::clock::SystemClock;
 use coffer_runtime::metrics::Registry;
 use coffer_runtime::random::SystemRandom;

@@ -2,6 +2,8 @@
 //!
 //! A [`Backend`] holds the keys: a local file, a transit engine or a PKCS#11 token.
 
+#![cfg(unix)]
+
 mod health;
 mod local;
 #[cfg(feature = "pkcs11")]

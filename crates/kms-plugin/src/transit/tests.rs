@@ -15,7 +15,7 @@ use http::Request;
 use parking_lot::Mutex;
 
 use super::*;
-use crate::kms_plugin::health::Monitor;
+use crate::health::Monitor;
 
 const HOUR: u64 = 3600;
 /// The error of a fault that a proxy reports, in a format of its own.

@@ -63,7 +63,7 @@ mod tests;
 use std::sync::Arc;
 
 use coffer_auth::authz::Rbac;
-use coffer_auth::ports::{Admission, AdmissionChain, Authorizer, Objects, Operation};
+use coffer_auth::ports::{Admission, Authorizer, Objects, Operation};
 use coffer_types::meta::Meta as _;
 use coffer_types::random::Random;
 use coffer_types::time::Clock;

@@ -4,14 +4,15 @@ use std::io::IsTerminal;
 use std::path::Path;
 use std::sync::Arc;
 
+use coffer_check::{CHECK_PERMISSIONS, CHECK_SERVER};
 use coffer_runtime::api::ApiError;
 use coffer_runtime::client::{Config, ConfigError, SERVICE_ACCOUNT_DIR, Sources};
 use coffer_runtime::clock::SystemClock;
 use coffer_types::terminal::printable;
 use kube::Client;
 
-use crate::cli::Global;
 use crate::exit::Failure;
+use crate::flags::Global;
 
 /// The kubeconfig that `coffer up` writes by default.
 pub(crate) const LOCAL_KUBECONFIG: &str = "coffer-data/kubeconfig";
@@ -86,15 +87,9 @@ pub(crate) fn unusable(error: &ConfigError) -> Failure {
     }
 }
 
-/// The hint for a server that does not respond.
-pub(crate) const CHECK_SERVER: &str =
-    "check that the API server is running, or select another with --kubeconfig or --context";
 /// The hint for a 401.
 pub(crate) const CHECK_CREDENTIALS: &str =
     "renew the credentials, or select others with --kubeconfig or --context";
-/// The hint for a 403.
-pub(crate) const CHECK_PERMISSIONS: &str =
-    "ask an administrator for this permission, or select another user with --context";
 
 /// Reports that the server at `url` is unreachable or rejected a request. No body is shown.
 pub(crate) fn unreachable(url: &str, error: &kube::Error) -> Failure {

@@ -2,8 +2,10 @@
 
 use std::fmt;
 
+use coffer_check::Outcome;
 use coffer_inventory::verdict::Verdict;
 use coffer_keys::Health;
+use coffer_types::user_error::{UserError, UserErrorKind};
 
 /// The exit codes that `coffer --help` documents.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -39,6 +41,16 @@ impl From<Health> for Exit {
             Health::Healthy => Self::Done,
             Health::Failed => Self::Problem,
             _ => Self::Undetermined,
+        }
+    }
+}
+
+impl From<Outcome> for Exit {
+    fn from(outcome: Outcome) -> Self {
+        match outcome {
+            Outcome::Passed => Self::Done,
+            Outcome::Failed => Self::Problem,
+            Outcome::Unknown => Self::Undetermined,
         }
     }
 }
@@ -102,6 +114,17 @@ impl Failure {
     pub(crate) fn next(mut self, next: impl fmt::Display) -> Self {
         self.next = next.to_string();
         self
+    }
+}
+
+impl From<UserError> for Failure {
+    fn from(UserError { kind, message, next }: UserError) -> Self {
+        let exit = match kind {
+            UserErrorKind::Usage => Exit::Usage,
+            UserErrorKind::Unreachable => Exit::Unreachable,
+            UserErrorKind::Problem => Exit::Problem,
+        };
+        Self { exit, message, next, status: 0 }
     }
 }
 

@@ -8,17 +8,18 @@ mod cmd;
 mod config_files;
 mod environment;
 mod exit;
+mod flags;
 mod listen;
 mod logging;
-mod manifests;
+mod notices;
 #[cfg(target_os = "linux")]
 mod open_files;
 mod print;
-mod server_settings;
+mod process;
 mod signals;
+mod stored;
 mod vault;
 
-use std::io::Write;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -61,7 +62,7 @@ fn run() -> ExitCode {
     };
 
     let timeout = blocking_timeout(&cli.command);
-    let result = runtime.block_on(cmd::run(cli));
+    let result = runtime.block_on(cli::dispatch::run(cli));
     runtime.block_on(coffer_control_plane::store::close_embedded());
     let code = match result {
         Ok(exit) => exit.into(),
@@ -89,31 +90,6 @@ fn shut_down(runtime: tokio::runtime::Runtime, timeout: Option<Duration>) {
 fn report(failure: &Failure) -> ExitCode {
     logging::message(tracing::Level::ERROR, &format!("coffer: {failure}"));
     failure.exit.into()
-}
-
-/// Writes the command's output to standard output. A closed pipe is not an error.
-pub(crate) fn put(text: &str) -> Result<(), Failure> {
-    put_bytes(text.as_bytes())
-}
-
-/// Writes a secret to standard output. This is only for a command whose user has requested the value.
-pub(crate) fn put_secret(secret: &coffer_types::SecretBytes) -> Result<(), Failure> {
-    put_bytes(secret.expose())
-}
-
-fn put_bytes(bytes: &[u8]) -> Result<(), Failure> {
-    let mut out = std::io::stdout().lock();
-    match out.write_all(bytes).and_then(|()| out.flush()) {
-        Err(error) if error.kind() != std::io::ErrorKind::BrokenPipe => {
-            Err(Failure::problem(format!("cannot write the output: {error}")))
-        }
-        _ => Ok(()),
-    }
-}
-
-/// Writes a line for the user to standard error, at any log level.
-pub(crate) fn say(text: &str) {
-    logging::message(tracing::Level::INFO, text);
 }
 
 #[cfg(test)]

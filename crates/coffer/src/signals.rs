@@ -6,7 +6,7 @@ use tokio::signal::unix::{Signal as Interrupt, Signal as Terminate, SignalKind, 
 use tokio::signal::windows::{CtrlBreak as Terminate, CtrlC as Interrupt, ctrl_break, ctrl_c};
 
 use crate::exit::{Exit, Failure};
-use crate::say;
+use crate::print::say;
 
 /// A listener for Ctrl-C and SIGTERM. Once it has been created, those signals no longer end the process.
 pub(crate) struct Signals {

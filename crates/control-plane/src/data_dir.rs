@@ -3,7 +3,7 @@
 //! Each secret file has mode 0600 in a directory of mode 0700. It is written under a temporary name, synced and
 //! renamed, so a crash leaves either the old file or the new one.
 
-use std::io::{self, Write};
+use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use coffer_config::encryption::Reload;
 use coffer_runtime::serve::Certificate;
 use coffer_store::embedded::{DATA_FILE, Lock};
 use coffer_store::kv::Kv;
-use coffer_store::platform::{DirBuilderExt, OpenOptionsExt};
+use coffer_store::platform::DirBuilderExt;
 use coffer_types::SecretBytes;
 use coffer_types::random::Random;
 use coffer_types::time::{Clock, Timestamp};

@@ -25,7 +25,7 @@ use coffer_resolver::TrustedNamespaces;
 use coffer_restart::Request;
 use coffer_runtime::api::{ApiError, ObjectKey};
 use coffer_trace::gather::{self, Passes};
-use coffer_trace::{Acknowledgement, Isolation, Options, ReferenceTable, ValueSearch, wait};
+use coffer_trace::{Acknowledgement, Isolation, Options, ReferenceTable, ValueSearch};
 use coffer_types::time::Clock;
 use kube::Client;
 

@@ -14,9 +14,7 @@ use crate::local::has_local_host;
 use crate::pool::Pool;
 use crate::resolve::{NameResolver, ReqwestResolver, SystemResolver};
 use crate::tls::{Trust, client_config};
-use crate::{
-    Answer, BodyGate, ErrorKind, Network, Options, Proxies, Tls, Transport, TransportError, request_url,
-};
+use crate::{Answer, BodyGate, Network, Options, Proxies, Tls, Transport, TransportError, request_url};
 
 /// The time limit of opening a connection, including the proxy and TLS handshakes.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use coffer_model::ObjectRef;
-use coffer_model::json::{filled, items, members, string};
+use coffer_model::json::{items, members, string};
 use coffer_runtime::api::{PODS, Resource};
 use coffer_types::time::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;

@@ -12,7 +12,6 @@ use serde::Deserialize;
 use serde::de::{DeserializeOwned, Error as _};
 use serde_json::Value as Json;
 
-use crate::Runtime;
 use crate::manager::Strategy;
 use crate::pull::Verification;
 

@@ -28,6 +28,7 @@ pub mod hand_back;
 mod internal;
 pub mod notify;
 pub mod plan;
+pub mod presence;
 mod push_record;
 pub mod push_secret;
 mod store;

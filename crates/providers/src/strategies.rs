@@ -5,7 +5,7 @@ use base64::alphabet;
 use base64::engine::general_purpose::{GeneralPurpose, GeneralPurposeConfig};
 use coffer_types::SecretBytes;
 
-use crate::contract::{ProviderError, SecretMap};
+use crate::contract::SecretMap;
 
 /// The longest key of a Secret.
 pub const MAX_KEY: usize = 253;

@@ -27,11 +27,13 @@
 //! `Policy`, and in when they stop. [`status()`] stops after the decision. `advice` is what a trace suggests.
 
 mod admission;
+#[expect(missing_docs, reason = "the names of its plain fields and variants say what they are")]
 pub mod advice;
 mod annotation;
 pub mod automatic;
 mod claims;
 mod command;
+#[expect(missing_docs, reason = "the names of its plain fields and variants say what they are")]
 pub mod content;
 mod decide;
 mod decision;
@@ -47,10 +49,12 @@ mod pod_security;
 mod progress;
 mod quota;
 mod reads;
+#[expect(missing_docs, reason = "the names of its plain fields and variants say what they are")]
 pub mod record;
 mod report;
 mod requirements;
 mod status;
+#[expect(missing_docs, reason = "the names of its plain fields and variants say what they are")]
 pub mod store;
 mod symptoms;
 #[cfg(test)]

@@ -5,21 +5,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
-use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
-use coffer_types::time::{Clock, backoff};
-use futures::{Stream, StreamExt};
-use kube::api::{DynamicObject, PartialObjectMeta};
-use kube::runtime::watcher::{self, Event};
+use kube::runtime::watcher::Event;
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
-use tokio_util::sync::CancellationToken;
 
-use crate::api::{ApiError, ObjectKey, Resource};
-use crate::list_watch::{ListWatch, Update};
+use crate::api::{ObjectKey, Resource};
+use crate::list_watch::Update;
 
 /// An object as it is cached: reduced to the part that the cache's owner needs.
 #[derive(Debug, Clone)]
@@ -248,6 +242,7 @@ where
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::api::ApiError;
 
     /// `NAME@VERSION=VALUE`; "-" is not of interest.
     fn keep(text: &'static str) -> Option<Kept<&'static str>> {

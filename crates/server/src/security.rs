@@ -9,9 +9,9 @@ use std::sync::atomic::AtomicBool;
 
 use coffer_admission as admission;
 use coffer_auth::authn::{
-    Authn, BootstrapTokens, CertificateError, TokenAuthenticator, TokenCache, TokenFile, TokenUnion, X509,
+    Authn, BootstrapTokens, CertificateError, TokenAuthenticator, TokenCache, TokenUnion, X509,
 };
-use coffer_auth::authz::{Chain, Mode, NodeAuthorizer, Rbac};
+use coffer_auth::authz::{Chain, NodeAuthorizer, Rbac};
 use coffer_auth::ports::{AdmissionChain, CreateOnly, Objects};
 use coffer_auth::tokens::discovery::{self, Documents};
 use coffer_auth::tokens::jws::{KeyError, PublicKey, SigningKey};
@@ -26,7 +26,6 @@ use coffer_types::time::Clock;
 
 use crate::access::SecurityConfig;
 use crate::controllers::{self, Controller};
-use crate::service_addresses::Range;
 
 /// Why [`Security`] cannot be built, usually because of a file or flag. No message holds bytes of a key or token.
 #[derive(Debug, thiserror::Error)]

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use coffer_inventory::pod::health::PROBATION;
 use coffer_inventory::verdict::Verdict;
 use coffer_types::time::Clock;
 

@@ -216,7 +216,7 @@ async fn read(reports: &dyn Reports, subject: &Subject) -> Result<Document, Unav
             Document::Whole(json!({"links": trace.links(), "report": trace}))
         }
         Subject::Rotations { namespace } => Document::Whole(reports.rotations(namespace).await?),
-        Subject::Installation { namespace } => Document::Whole(reports.installation(namespace).await?),
+        Subject::Installation { namespace } => Document::Whole(json!(reports.installation(namespace).await?)),
         Subject::Operator => Document::Whole(json!({"problem": reports.operator_problem().await})),
         Subject::Keys(site) => Document::Whole(json!(reports.keys(*site).await?)),
         Subject::Audit => Document::Whole(json!(reports.audit().await?)),

@@ -21,8 +21,8 @@ pub trait Reports: Send + Sync {
         Err(Unavailable { cause: Cause::Absent, message, hint: String::new() })
     }
 
-    /// The JSON output of `coffer check`, for one namespace unless that is empty. It has no test of the webhook.
-    async fn installation(&self, _namespace: &str) -> Result<serde_json::Value, Unavailable> {
+    /// The report of `coffer check`, for one namespace unless that is empty. It has no test of the webhook.
+    async fn installation(&self, _namespace: &str) -> Result<coffer_check::Report, Unavailable> {
         let message = "this console has no report on the installation".to_owned();
         Err(Unavailable { cause: Cause::Absent, message, hint: String::new() })
     }

@@ -119,7 +119,7 @@ const EXAMPLES: &[(&[&str], &[Example])] = &[
 ];
 
 /// Ends the help of the command at `path` with its examples, if it has any.
-pub(super) fn append(path: &[&str], command: Command) -> Command {
+pub(crate) fn append(path: &[&str], command: Command) -> Command {
     let Some((_, examples)) = EXAMPLES.iter().find(|(name, _)| *name == path) else {
         return command;
     };

@@ -56,7 +56,7 @@ const SUBJECTS: &[(&str, &str, &str)] = &[
 const CONTROLLERS: &str = "operator restarter monitor webhook certcontroller";
 
 /// Lists the commands by job. clap itself has only one heading for them.
-pub(super) fn by_job(root: Command) -> Command {
+pub(crate) fn by_job(root: Command) -> Command {
     let header = *root.get_styles().get_header();
     let literal = *root.get_styles().get_literal();
     let width = root.get_subcommands().map(|it| it.get_name().len()).max().unwrap_or_default();
@@ -73,7 +73,7 @@ pub(super) fn by_job(root: Command) -> Command {
 }
 
 /// Puts one of the command's own flags under its heading.
-pub(super) fn by_subject(command: &str, flag: Arg) -> Arg {
+pub(crate) fn by_subject(command: &str, flag: Arg) -> Arg {
     let name = flag.get_long().unwrap_or_default();
     let matches =
         |pattern: &str| pattern.strip_suffix('*').map_or(name == pattern, |it| name.starts_with(it));
@@ -84,8 +84,8 @@ pub(super) fn by_subject(command: &str, flag: Arg) -> Arg {
     }
 }
 
-/// Puts a flag of [`super::Global`] under its heading.
-pub(super) fn shared(command: &str, flag: Arg) -> Arg {
+/// Puts a flag of [`crate::flags::Global`] under its heading.
+pub(crate) fn shared(command: &str, flag: Arg) -> Arg {
     let heading = match flag.get_id().as_str() {
         "verbose" if has(CONTROLLERS, command) => "Logging",
         "output" | "color" | "verbose" => "Output",

@@ -9,7 +9,7 @@ use clap::{Arg, ArgAction, ArgMatches, Command, CommandFactory, FromArgMatches};
 
 use super::{Cli, examples, help, tips};
 
-/// The flags of [`super::Global`] that apply to each command. A command without a row has none.
+/// The flags of [`crate::flags::Global`] that apply to each command. A command without a row has none.
 const APPLICABLE: &[(&[&str], &[&str])] = &[
     (&["demo"], &["color", "verbose"]),
     (&["sync", "run"], &["kubeconfig", "context", "verbose"]),
@@ -92,8 +92,8 @@ const MEANINGS: &[(&[&str], &str, &str)] = &[
 /// Parses the command line of this process. It ends the process after `--help` and on invalid usage.
 pub(crate) fn parse() -> Cli {
     let mut command = parser();
-    let arguments = super::go_flags::translate(std::env::args_os().collect());
-    let arguments = without_strategy(super::kube_flags::translate(arguments));
+    let arguments = crate::flags::go::translate(std::env::args_os().collect());
+    let arguments = without_strategy(crate::cmd::apiserver::flags::kube_flags::translate(arguments));
     let matches = command.try_get_matches_from_mut(&arguments);
     let matches = matches.unwrap_or_else(|error| tips::add(error, &command, &arguments).exit());
     reject_inapplicable(&command, &matches)

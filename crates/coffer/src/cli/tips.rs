@@ -14,7 +14,7 @@ const REFRESH: &str =
     "'coffer sync' replicates etcd; to sync an ExternalSecret now, run 'coffer refresh es/NAME'";
 
 /// Replaces the suggestions of `error`, which go by spelling, if the intention behind `arguments` is known.
-pub(super) fn add(mut error: Error, root: &Command, arguments: &[OsString]) -> Error {
+pub(crate) fn add(mut error: Error, root: &Command, arguments: &[OsString]) -> Error {
     let command = arguments.iter().skip(1).find_map(|argument| root.find_subcommand(argument));
     let tips = tips(&error, command.map(Command::get_name));
     if !tips.is_empty() {

@@ -4,10 +4,9 @@ use coffer_providers::catalog::{self, Entry, Status};
 use coffer_types::terminal::columns;
 use serde::Serialize;
 
-use crate::cli::{Global, Output};
 use crate::exit::{Exit, Failure};
-use crate::print::document;
-use crate::put;
+use crate::flags::{Global, Output};
+use crate::print::{document, put};
 
 #[derive(Serialize)]
 struct Catalog {

@@ -1,25 +1,16 @@
-//! Output for people: columns and colours.
+//! Writes to standard output and standard error.
 
-pub(crate) mod audit;
-pub(crate) mod doctor;
-pub(crate) mod escrow;
-pub(crate) mod export;
-pub(crate) mod inspect;
-pub(crate) mod keys;
 pub(crate) mod progress;
-pub(crate) mod restart;
-pub(crate) mod rotate;
-pub(crate) mod rotations;
-pub(crate) mod trace;
 
-use std::io::IsTerminal;
+use std::io::{IsTerminal, Write as _};
 
 use coffer_types::codec::{json, yaml};
 use coffer_types::terminal::{Paint, escaped_lines};
 use serde::Serialize;
 
-use crate::cli::{Color, Output};
 use crate::exit::Failure;
+use crate::flags::{Color, Output};
+use crate::logging;
 
 /// Follows `--color`. With `auto`, colours are on if standard output is a terminal and `NO_COLOR` is unset or empty.
 pub(crate) fn paint(color: Color) -> Paint {
@@ -46,4 +37,29 @@ pub(crate) fn document(shown: &impl Serialize, output: Output) -> Result<String,
     // The YAML encoder leaves direction characters as they are. JSON escapes them, and is valid YAML.
     let is_safe = escaped_lines(&text) == text;
     if is_safe { Ok(text) } else { document(shown, Output::Json) }
+}
+
+/// Writes the command's output to standard output. A closed pipe is not an error.
+pub(crate) fn put(text: &str) -> Result<(), Failure> {
+    put_bytes(text.as_bytes())
+}
+
+/// Writes a secret to standard output. This is only for a command whose user has requested the value.
+pub(crate) fn put_secret(secret: &coffer_types::SecretBytes) -> Result<(), Failure> {
+    put_bytes(secret.expose())
+}
+
+fn put_bytes(bytes: &[u8]) -> Result<(), Failure> {
+    let mut out = std::io::stdout().lock();
+    match out.write_all(bytes).and_then(|()| out.flush()) {
+        Err(error) if error.kind() != std::io::ErrorKind::BrokenPipe => {
+            Err(Failure::problem(format!("cannot write the output: {error}")))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Writes a line for the user to standard error, at any log level.
+pub(crate) fn say(text: &str) {
+    logging::message(tracing::Level::INFO, text);
 }

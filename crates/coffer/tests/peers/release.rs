@@ -8,7 +8,6 @@ mod unfinished;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::Command;
-use std::sync::atomic::{AtomicUsize, Ordering};
 
 use coffer_sim::peers::{Etcd, Output, Process, run, until};
 use regex::Regex;

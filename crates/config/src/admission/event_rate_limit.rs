@@ -6,7 +6,7 @@ use coffer_types::Value;
 use coffer_types::codec::json::Decoded;
 use coffer_types::validation::field::{FieldError, FieldErrors, Path};
 
-use crate::document::{Fields, Rejected, STRICT_PREFIX, Schema, Shape};
+use crate::document::{Fields, Rejected, Schema, Shape};
 
 const DEFAULT_CACHE_SIZE: NonZeroUsize = NonZeroUsize::new(4096).expect("not zero");
 

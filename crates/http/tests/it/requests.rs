@@ -1,8 +1,6 @@
 //! Limits, redirects and errors.
 
-use coffer_http::{
-    Answer, BODY_LIMIT, BodyGate, DEADLINE, ErrorKind, Transport, TransportError, redact_url, request_url,
-};
+use coffer_http::{Answer, BODY_LIMIT, BodyGate, DEADLINE, ErrorKind, Transport, redact_url, request_url};
 use coffer_sim::mocks::MockServer;
 
 use super::*;

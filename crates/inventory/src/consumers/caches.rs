@@ -9,7 +9,6 @@ use parking_lot::Mutex;
 
 use crate::cluster::Inventory;
 use crate::input::InputKind;
-use crate::kinds;
 use crate::pod::{Pod, Run};
 use crate::secret::Subject;
 

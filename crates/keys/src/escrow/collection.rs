@@ -1,6 +1,6 @@
 //! Keys from any number of sources, and the export that stores them.
 
-use std::io::{self, Write as _};
+use std::io;
 use std::path::Path;
 
 use coffer_types::SecretBytes;

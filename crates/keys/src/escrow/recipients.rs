@@ -11,7 +11,7 @@ use coffer_types::time::Timestamp;
 
 use super::collection::Collection;
 use super::encryption::Protection;
-use super::files::{read, read_text};
+use super::files::read_text;
 use crate::error::Error;
 use crate::key_file::KeyFile;
 use crate::key_file::disk::sibling;

@@ -3,8 +3,8 @@
 //! An intent is written before each pull and removed after its record, so an image that was pulled just before
 //! a crash is not mistaken for a preloaded one. An unreadable record grants nothing.
 
-use std::io::{self, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::io;
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use coffer_types::time::{Timestamp, rfc3339};

@@ -10,10 +10,9 @@ use coffer_model::{Labels, Object};
 use coffer_resolver::Lookup;
 use coffer_resolver::spec::ExternalSecret;
 use coffer_resolver::stores::Store;
-use coffer_runtime::api::{NAMESPACES, ObjectKey, SERVICE_ACCOUNTS};
+use coffer_runtime::api::ObjectKey;
 use coffer_runtime::informer::{Change, Informer, Kept};
 use coffer_template::Engine;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use parking_lot::Mutex;
 
 use crate::api::wire;

@@ -109,7 +109,6 @@ impl Controller {
                     self.pause(object, MAX_OUTAGE_PAUSE, None);
                     return Err(undelivered(format!("the new values could not be tried: {why}")));
                 }
-                Some(_) => return Err(undelivered("the new values have not logged in".to_owned())),
             }
         }
 

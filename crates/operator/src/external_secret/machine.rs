@@ -110,8 +110,6 @@ pub(crate) fn observe(snapshot: &Snapshot<'_>) -> Option<Why> {
                 Some(_) => None,
             },
         },
-        // A needless refresh could replace a generated value.
-        _ => never.then_some(Why::NeverSynced),
     }
 }
 
@@ -181,7 +179,6 @@ pub(crate) fn fetched(empty: bool, deletion: DeletionPolicy, creation: CreationP
             Step::Write { create: true, sweep: false }
         }
         (_, _, CreationPolicy::Owner) => Step::Write { create: true, sweep: true },
-        _ => Step::Leave(Ending::SpecRefused),
     }
 }
 

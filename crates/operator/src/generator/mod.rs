@@ -9,7 +9,7 @@ use std::sync::{Arc, LazyLock};
 
 use coffer_model::eso::generator::{GROUP, GeneratorRef, VERSION, group_of};
 use coffer_model::{Labels, Object, eso};
-use coffer_providers::contract::{Author, Cause, Generator, ProviderContext, Relation, SecretMap};
+use coffer_providers::contract::{Author, Generator, ProviderContext, Relation, SecretMap};
 use coffer_providers::login::Outcome;
 use coffer_runtime::api::{ApiError, ObjectKey, Resource};
 use parking_lot::Mutex;

@@ -56,7 +56,6 @@ fn is_changed(read: Read<'_>, store: &Store, namespace: &str, changes: &[Change]
         Read::Find(find) => {
             provider.as_ref().map(|it| it.name_filter(find)).unwrap_or_default().admits_any(&keys)
         }
-        _ => !keys.is_empty(),
     };
     is_named || (!events.is_empty() && provider.is_some_and(|it| it.is_changed(spec, read, &events)))
 }

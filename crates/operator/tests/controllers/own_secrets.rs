@@ -32,7 +32,7 @@ fn with_password() -> World {
 }
 
 /// Returns what a plan says would keep the operator from writing its own Secrets.
-async fn obstacles(world: &World, config: OperatorConfig) -> String {
+async fn obstacles(config: OperatorConfig) -> String {
     let report = plan::run(config).await.unwrap();
     report.own_secrets.into_iter().map(|it| it.detail).collect()
 }
@@ -40,9 +40,9 @@ async fn obstacles(world: &World, config: OperatorConfig) -> String {
 #[tokio::test]
 async fn the_plan_names_the_setting_with_which_a_record_gets_a_required_label() {
     let mut world = with_password();
-    assert!(obstacles(&world, under_policy(&world)).await.contains("--internal-secret-labels"));
+    assert!(obstacles(under_policy(&world)).await.contains("--internal-secret-labels"));
     world.options.internal_secret_labels = vec!["team".to_owned()];
-    assert_eq!(obstacles(&world, under_policy(&world)).await, "");
+    assert_eq!(obstacles(under_policy(&world)).await, "");
     assert_eq!(world.api.count(SECRETS, "ns"), 0);
 
     let _operator = world.start("operator", |config| *config = under_policy(&world)).await;
@@ -62,7 +62,7 @@ async fn the_plan_counts_a_target_a_record_and_a_copy_against_the_quota() {
     ] {
         let quota = json!({"spec": {"hard": {"secrets": "1k"}}, "status": {"used": {"secrets": used}}});
         world.api.put("resourcequotas", "ns", "q", quota);
-        let found = obstacles(&world, world.config("plan")).await;
+        let found = obstacles(world.config("plan")).await;
         assert!(ending.map_or(found.is_empty(), |it| found.ends_with(it)), "{used}: {found}");
     }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use coffer_providers::contract::{
     Capabilities, Clients, Document, Find, Provider, ProviderContext, ProviderError, RemoteKey, RemoteRef,
-    Scope, SecretMap, SecretsClient, Services, Validation,
+    Scope, SecretMap, SecretsClient, Validation,
 };
 use coffer_types::SecretBytes;
 use coffer_types::time::Clock;

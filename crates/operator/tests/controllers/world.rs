@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use coffer_operator::OperatorConfig;
-use coffer_providers::contract::Provider;
 use coffer_runtime::lease::Ended;
 use coffer_runtime::random::SystemRandom;
 use coffer_sim::clock::SimClock;

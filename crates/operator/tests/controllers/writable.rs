@@ -10,7 +10,7 @@ use async_trait::async_trait;
 use coffer_providers::contract::{
     Address, Capabilities, Clients, Destination, Document, Find, Found, Leftover, Provider, ProviderContext,
     ProviderError, Push, PushRef, Receipt, RemoteKey, RemoteRef, Scope, SecretMap, SecretWriter,
-    SecretsClient, Services, Validation,
+    SecretsClient, Validation,
 };
 use coffer_types::SecretBytes;
 use coffer_types::time::Clock;

@@ -30,7 +30,7 @@ pub use response::Response;
 pub(crate) use retry::MAX_TIMEOUT;
 
 use crate::budget::Budget;
-use crate::contract::{Ambient, Author, Cause, Environment, ProviderError, Result, Services, config};
+use crate::contract::{Ambient, Author, Environment, ProviderError, Result, Services, config};
 
 /// The most pages that one listing may have. It stops a server whose page tokens never end.
 pub const PAGE_LIMIT: usize = 10_000;

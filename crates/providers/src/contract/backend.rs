@@ -1,7 +1,5 @@
 //! The typed interface that a store implements.
 
-use std::sync::Arc;
-
 use async_trait::async_trait;
 use coffer_types::SecretBytes;
 use schemars::JsonSchema;
@@ -10,9 +8,9 @@ use serde_json::Value as Json;
 
 use super::context::namespace_required;
 use super::{
-    Address, Ambient, Capabilities, Clients, Destination, Diagnosis, Document, EventSource, Find,
-    Maintenance, NameFilter, Provider, ProviderContext, Read, Rejection, RemoteKey, RemoteRef, Result, Scope,
-    SecretMap, SecretsClient, Services, Validation, parse,
+    Address, Capabilities, Clients, Destination, Diagnosis, Document, EventSource, Find, Maintenance,
+    NameFilter, Provider, ProviderContext, Read, Rejection, RemoteKey, RemoteRef, Result, Scope, SecretMap,
+    SecretsClient, Validation, parse,
 };
 
 /// A kind of external store. Every backend is also a [`Provider`].

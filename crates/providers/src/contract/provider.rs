@@ -7,7 +7,7 @@ use serde_json::Value as Json;
 
 use super::{
     Address, Destination, Diagnosis, EventSource, Find, NameFilter, ProviderContext, ProviderError, Read,
-    Rejection, Scope, SecretWriter, SecretsClient, Services,
+    Rejection, Scope, SecretWriter, SecretsClient,
 };
 
 /// One kind of external store.

@@ -4,7 +4,7 @@ use base64::Engine as _;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use crate::contract::{FailureKind, ProviderContext, ProviderError, Result, config};
+use crate::contract::{ProviderContext, ProviderError, Result, config};
 use crate::references::{KEY_PATTERN, NAME_PATTERN, NAMESPACE_PATTERN, SecretKeySelector};
 
 /// A Secret or ConfigMap that holds a PEM CA bundle.
@@ -103,6 +103,7 @@ fn decode_bundle(bundle: &[u8]) -> Result<Vec<u8>, ProviderError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::contract::FailureKind;
 
     #[test]
     fn bundles_are_decoded_twice_at_most() {

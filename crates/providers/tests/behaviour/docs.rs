@@ -52,7 +52,6 @@ fn the_guide_to_optional_entries_has_the_evidence_of_each_store() {
             Evidence::OwnError => "Yes, by an error of its own".to_owned(),
             Evidence::Listing => "Yes, by its list of secrets".to_owned(),
             Evidence::Inconclusive(reason) => format!("No, because {reason}"),
-            other => panic!("{other:?}"),
         };
         groups.entry(evidence).or_default().push(format!("`{}`", store.name));
     }

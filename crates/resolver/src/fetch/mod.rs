@@ -13,8 +13,6 @@ mod skipped;
 mod unmatched;
 mod versions;
 
-use std::pin::pin;
-
 use async_trait::async_trait;
 use coffer_model::secret::SecretMap;
 use coffer_types::time::Timestamp;

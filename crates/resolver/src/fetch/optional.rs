@@ -1,7 +1,5 @@
 //! Reads the entries that `coffer.dev/optional` names, and decides whether a failure shows that one is absent.
 
-use std::pin::Pin;
-
 use coffer_model::annotations::optional::{OPTIONAL, OptionalEntries};
 use coffer_providers::absence::{self, Evidence};
 use coffer_providers::contract::ProviderError;

@@ -9,7 +9,7 @@ use coffer_providers::contract::{
     Document, FailureKind, Find, PropertyRoot, ProviderError, RemoteRef, SecretMap, SecretsClient,
 };
 use coffer_providers::property::Outline;
-use coffer_providers::{absence, strategies};
+use coffer_providers::strategies;
 use coffer_template::{Engine, Meter};
 use coffer_types::SecretBytes;
 use coffer_types::time::Timestamp;

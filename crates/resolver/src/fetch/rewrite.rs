@@ -47,7 +47,6 @@ fn apply_one(engine: &Engine, rewrite: &Rewrite, map: SecretMap) -> Result<Secre
         Rewrite::Regexp(rule) => ("regexp", regexp(meter, &rule.source, &rule.target, map)),
         Rewrite::Transform(rule) => ("transform", transform(engine, rule.template.as_bytes(), map)),
         Rewrite::Merge(merge) => ("merge", merge_values(meter, merge, map)),
-        _ => return Err(invalid("the operation is not supported".to_owned())),
     };
     result.map_err(|error| error.context(&format!("{name} failed with ")))
 }

@@ -103,7 +103,6 @@ impl Inputs<'_> {
             Some(Section::Data) => Some(DATA),
             Some(Section::Labels) => Some(LABELS),
             Some(Section::Annotations) => Some(ANNOTATIONS),
-            Some(_) => return Err(template::UNSUPPORTED_TARGET.to_owned()),
             None => (!part.is_document && part.target.eq_ignore_ascii_case("spec")).then_some(SPEC),
         };
         if let Some(map) = map {

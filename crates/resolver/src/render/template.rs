@@ -14,8 +14,6 @@ use super::sources::TemplateSources;
 use crate::Error;
 use crate::spec::Spec;
 
-pub(super) const UNSUPPORTED_TARGET: &str = "the templateFrom target is not supported";
-
 /// Where the text of a [`Part`] comes from.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Origin {
@@ -126,7 +124,6 @@ impl Rendered {
             }
             Section::Labels => &mut self.labels,
             Section::Annotations => &mut self.annotations,
-            _ => return Err(UNSUPPORTED_TARGET.to_owned()),
         };
         map.extend(entries.into_iter().map(|(key, value)| (key, text(&value))));
         Ok(())

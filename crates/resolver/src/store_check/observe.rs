@@ -7,7 +7,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use coffer_http::{Answer, Network, Options, Transport, TransportError};
 use coffer_providers::contract::{
-    Access, AccessError, Ambient, Cause, SecretMap, ServiceAccount, StaticEnvironment,
+    Access, AccessError, Ambient, SecretMap, ServiceAccount, StaticEnvironment,
 };
 use coffer_types::SecretBytes;
 use parking_lot::Mutex;

@@ -11,7 +11,6 @@ use coffer_providers::registry;
 use coffer_runtime::clock::SystemClock;
 use coffer_runtime::random::SystemRandom;
 use coffer_types::SecretBytes;
-use parking_lot::Mutex;
 use serde_json::json;
 
 use super::*;

@@ -10,11 +10,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use coffer_inventory::input::Input;
 use coffer_inventory::workload::{Controller, RESTART_ANNOTATION};
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value as Json};
 
 use self::upgrade::Failure;
 use crate::member::Member;
-use crate::record::{Attempt, Record, Restart, State, Values, time};
+use crate::record::{Record, Restart, State, Values, time};
 
 pub(crate) const ANNOTATION: &str = RESTART_ANNOTATION;
 /// The most changed keys of one Secret or ConfigMap after which no more are added to a workload's restart annotation.

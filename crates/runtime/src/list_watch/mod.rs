@@ -20,7 +20,6 @@ use coffer_types::time::Clock;
 use futures::stream::{self, BoxStream, StreamExt as _};
 use http::header::ACCEPT;
 use kube::core::{ApiResource, DynamicResourceScope, WatchEvent};
-use kube::runtime::watcher;
 pub use kube::runtime::watcher::{Config, Event};
 use serde::de::DeserializeOwned;
 

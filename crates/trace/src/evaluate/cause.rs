@@ -4,7 +4,6 @@ use std::fmt;
 
 use coffer_inventory::consumers::Holder;
 use coffer_inventory::external::Entry;
-use coffer_inventory::kinds;
 use coffer_inventory::references::Usage;
 use coffer_inventory::secret::Subject;
 use coffer_model::ObjectRef;

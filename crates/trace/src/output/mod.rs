@@ -7,10 +7,6 @@ pub(crate) mod waiver;
 
 use std::collections::BTreeMap;
 
-use coffer_inventory::consumers::Consumer;
-use coffer_inventory::external::Source;
-use coffer_inventory::list::Search;
-use coffer_inventory::references::Reference;
 use coffer_inventory::secret::{Secret, Timeline};
 use coffer_inventory::text;
 use coffer_inventory::verdict::Verdict;

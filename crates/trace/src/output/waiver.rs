@@ -1,6 +1,5 @@
 //! The acknowledgement that a finding suggests.
 
-use coffer_inventory::text;
 use coffer_model::ObjectRef;
 use coffer_types::terminal;
 

@@ -8,7 +8,6 @@ use std::fmt;
 
 use coffer_inventory::cluster::Inventory;
 use coffer_inventory::input::InputKind;
-use coffer_inventory::kinds;
 use coffer_inventory::pod::Pod;
 use coffer_inventory::pod::uses::Use;
 use coffer_inventory::references::{Referrer, Stated, Usage};

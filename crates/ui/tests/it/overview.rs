@@ -1,7 +1,5 @@
 //! The overview of a large cluster.
 
-use coffer_inventory::consumers::Consumer;
-use coffer_inventory::pod::uses::UseKind;
 use coffer_inventory::verdict::Verdict;
 use coffer_trace::{Finding, FindingKind, Problem, Standing};
 use serde_json::json;

@@ -20,10 +20,11 @@ use serde_json::{Value as Json, json};
 use tokio_util::sync::CancellationToken;
 
 use super::{Narrator, cluster_options, interrupted};
-use crate::cli::{Global, RotationFlags};
+use crate::cmd::keys::flags::rotation::RotationFlags;
 use crate::cmd::ui;
 use crate::cmd::up::LocalCluster;
 use crate::exit::Failure;
+use crate::flags::Global;
 use crate::signals::Signals;
 
 const PREFIX: &str = "/registry/";
@@ -34,7 +35,7 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Runs the demo on two sites: replication and a rotation, then the loss of site A and the failover to site B.
 /// Unless `once` is set, site B keeps running until Ctrl-C.
-pub(super) async fn run(
+pub(crate) async fn run(
     global: &Global,
     narrator: &mut Narrator,
     directory: &Path,

@@ -1,6 +1,7 @@
 //! `coffer demo`: delivers and rotates a credential step by step, in a temporary cluster.
 
 mod dr;
+pub(crate) mod flags;
 mod service;
 mod story;
 
@@ -11,15 +12,17 @@ use coffer_types::SecretBytes;
 use coffer_types::terminal::{Paint, quote};
 use coffer_types::time::Clock;
 
+use self::flags::Demo;
 use self::service::Service;
 use self::story::Story;
-use super::ui;
-use super::up::{LocalCluster, LocalClusterOptions};
-use crate::cli::{Demo, EtcdFlags, Global};
+use crate::cmd::ui;
+use crate::cmd::up::{LocalCluster, LocalClusterOptions};
 use crate::exit::{Exit, Failure};
+use crate::flags::Global;
+use crate::flags::storage::EtcdFlags;
+use crate::print::{self, put};
 use crate::signals::{self, Signals};
 use crate::vault::Vault;
-use crate::{print, put};
 
 const NAMESPACE: &str = "default";
 const NODE: &str = "coffer";

@@ -20,7 +20,6 @@ use serde_json::{Value, json};
 use super::service::{Logins, Service, credential};
 use super::{NAMESPACE, Narrator};
 use crate::exit::Failure;
-use crate::print;
 use crate::vault::Vault;
 
 /// How long a step may take before the demo gives up.
@@ -163,7 +162,7 @@ impl Story<'_> {
         pods.delete("web", &DeleteParams::default().grace_period(0)).await.map_err(Failure::problem)?;
         self.create(&PODS, "web", pod()).await?;
         let finished = self.rotation("the rotation to finish", |it| it.stage == Stage::Finished).await?;
-        let report = print::rotate::generations(&finished, self.clock.now());
+        let report = crate::cmd::rotate::output::generations(&finished, self.clock.now());
         report.lines().try_for_each(|line| self.narrator.line(line))
     }
 

@@ -1,5 +1,6 @@
 //! `coffer import`: a Secret from a `.env` file.
 
+pub(crate) mod flags;
 mod plan;
 
 use std::collections::BTreeMap;
@@ -7,6 +8,7 @@ use std::path::Path;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use coffer_check::manifests::input::Input;
 use coffer_model::secret::{Secret, SecretMap};
 use coffer_runtime::api::{Api, ApiError, ObjectKey, SECRETS};
 use coffer_types::terminal::{count, printable};
@@ -15,13 +17,12 @@ use http::{Method, Request};
 use serde::de::IgnoredAny;
 use serde_json::{Value as Json, json};
 
+use self::flags::Import;
 use self::plan::{Action, FIELD_MANAGER, Plan};
-use crate::cli::Global;
-use crate::cli::import::Import;
 use crate::client::{self, Server};
 use crate::exit::{Exit, Failure};
-use crate::manifests::input::Input;
-use crate::{put, say};
+use crate::flags::Global;
+use crate::print::{put, say};
 
 /// The largest file, in bytes. A Secret holds 1 MiB, which is twice as much in UTF-16.
 const MAX_FILE: u64 = 2 << 20;
@@ -160,7 +161,7 @@ fn update(key: &ObjectKey, secret: &Secret, values: &SecretMap, plan: &Plan) -> 
 fn failure(url: &str, error: &ApiError) -> Failure {
     let rejected = || Failure::problem(printable(&format!("{url} rejected the Secret: {error}")));
     match error.code {
-        403 => client::failed(url, error).next(client::CHECK_PERMISSIONS),
+        403 => client::failed(url, error).next(coffer_check::CHECK_PERMISSIONS),
         404 => rejected().next("create the namespace, or select another with -n"),
         409 => Failure::problem("somebody else changed the Secret at the same time; nothing was written")
             .next("run the command again"),

@@ -8,12 +8,12 @@ use coffer_types::time::Clock;
 use serde_json::json;
 
 use super::cluster::{Cluster, paused};
+use super::flags::rotation::{Approve, Change, Pause, Rollback, Rotate, Wait};
+use super::output as print;
 use super::serve::is_embedded;
-use crate::cli::Output;
-use crate::cli::rotation::{Approve, Change, Pause, Rollback, Rotate, Wait};
 use crate::exit::{Exit, Failure};
-use crate::print::keys as print;
-use crate::{put, say};
+use crate::flags::Output;
+use crate::print::{put, say};
 
 /// Previews the next rotation, or the effects of `coffer keys init` if rotation is not set up.
 pub(super) async fn plan(cluster: &Cluster<'_>) -> Result<Exit, Failure> {

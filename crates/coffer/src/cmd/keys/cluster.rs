@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use coffer_check::CHECK_SERVER;
 use coffer_keys::rotation::Error;
 use coffer_keys::rotation::control::Request;
 use coffer_keys::rotation::report::{self, Phase, Report};
@@ -9,13 +10,13 @@ use coffer_runtime::api::Api;
 use coffer_runtime::clock::SystemClock;
 use coffer_types::time::Clock;
 
-use crate::cli::Global;
-use crate::cli::rotation::Wait;
-use crate::client::{self, CHECK_CREDENTIALS, CHECK_SERVER, Server};
+use super::flags::rotation::Wait;
+use super::output as print;
+use crate::client::{self, CHECK_CREDENTIALS, Server};
 use crate::exit::{Exit, Failure};
-use crate::print::keys as print;
+use crate::flags::Global;
 use crate::print::progress::Progress;
-use crate::say;
+use crate::print::say;
 
 /// How long `--wait` tolerates a problem of the key manager before it fails. A lost Lease clears sooner.
 const PROBLEM_TIMEOUT: Duration = Duration::from_secs(20);

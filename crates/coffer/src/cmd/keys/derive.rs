@@ -4,9 +4,10 @@ use coffer_crypto::check_value::{KeyIdentity, key_check_value, root_check_value}
 use coffer_crypto::derive::{Algorithm, Bundle, DeriveError, Profile, derive, to_base64};
 use serde::Serialize;
 
-use crate::cli::{Derive, Global, Output};
+use super::flags::Derive;
 use crate::exit::{Exit, Failure};
-use crate::{print, put};
+use crate::flags::{Global, Output};
+use crate::print::{self, put};
 
 /// The output of `coffer keys derive -o json`.
 #[derive(Serialize)]
@@ -26,7 +27,7 @@ struct Derived<'a> {
 
 /// Derives an encryption key from the root secret that both sites share and a public seed, and prints it. With
 /// `--check-only`, it prints only the key's check value, a fingerprint that is safe to compare.
-pub(super) fn run(global: &Global, flags: &Derive) -> Result<Exit, Failure> {
+pub(crate) fn run(global: &Global, flags: &Derive) -> Result<Exit, Failure> {
     let wrong_flag = |flag: &str, error: &DeriveError| Failure::usage(format!("{flag}: {error}"));
     let algorithm: Algorithm = flags.algorithm.parse().map_err(|error| {
         let names = Algorithm::ALL.map(Algorithm::name).join(" or ");

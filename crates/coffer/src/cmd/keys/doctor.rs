@@ -3,13 +3,12 @@
 use coffer_keys::rotation::doctor::{Outcome, Site, evaluate, evaluate_pair};
 
 use super::cluster::Cluster;
-use crate::cli::Global;
-use crate::cli::rotation::Doctor;
+use super::flags::rotation::Doctor;
 use crate::exit::{Exit, Failure};
-use crate::print;
+use crate::flags::Global;
 
 /// Diagnoses the key rotation of one site, or of the pair if the flags select a Standby.
-pub(super) async fn run(cluster: &Cluster<'_>, flags: &Doctor) -> Result<Exit, Failure> {
+pub(crate) async fn run(cluster: &Cluster<'_>, flags: &Doctor) -> Result<Exit, Failure> {
     let site = Site::read(&cluster.api, &cluster.clock);
     let diagnosis = if flags.standby_kubeconfig.is_some() || flags.standby_context.is_some() {
         let global = Global {
@@ -23,7 +22,7 @@ pub(super) async fn run(cluster: &Cluster<'_>, flags: &Doctor) -> Result<Exit, F
     } else {
         evaluate(&site.await)
     };
-    print::doctor::diagnosis(cluster.global, &diagnosis)?;
+    super::output::doctor::diagnosis(cluster.global, &diagnosis)?;
     Ok(match diagnosis.outcome {
         Outcome::Passed | Outcome::Warning => Exit::Done,
         Outcome::Failed => Exit::Problem,

@@ -8,12 +8,13 @@ use coffer_runtime::api::Api;
 use coffer_runtime::clock::SystemClock;
 use coffer_types::time::Clock as _;
 
+use super::flags::rotation::Export;
 use super::key_files::{KeyFiles, identities, is_stdout, require_new};
-use crate::cli::Global;
-use crate::cli::rotation::Export;
+use super::output::export as print;
+use super::output::export::Exported;
 use crate::client;
 use crate::exit::{Exit, Failure};
-use crate::print::export::{self as print, Exported};
+use crate::flags::Global;
 
 const DEFAULT_CONFIG: &str = "/etc/kubernetes/encryption-provider.conf";
 /// The time limit for the requests to the cluster. A server without its etcd accepts requests and never responds.
@@ -22,7 +23,7 @@ const NO_RESPONSE: &str = "the API server did not respond in 30 seconds";
 
 /// Runs `coffer keys export`, which saves the encryption keys that a restore would need. It writes the file even if
 /// keys are missing, and reports that with the exit code.
-pub(super) async fn run(global: &Global, flags: &Export) -> Result<Exit, Failure> {
+pub(crate) async fn run(global: &Global, flags: &Export) -> Result<Exit, Failure> {
     let out = flags.out.as_deref().filter(|_| !flags.dry_run);
     out.map_or(Ok(()), require_new)?;
     // `protection` says whether the file is encrypted, and to whom.

@@ -6,12 +6,12 @@ use coffer_keys::rotation::{CRDS, Error, control, doctor};
 use serde_json::{Value as Json, json};
 
 use super::cluster::Cluster;
-use crate::cli::Output;
-use crate::cli::rotation::Init;
+use super::flags::rotation::Init;
 use crate::exit::{Exit, Failure};
-use crate::{print, put, say};
+use crate::flags::Output;
+use crate::print::{self, put, say};
 
-pub(super) async fn run(cluster: &Cluster<'_>, flags: &Init) -> Result<Exit, Failure> {
+pub(crate) async fn run(cluster: &Cluster<'_>, flags: &Init) -> Result<Exit, Failure> {
     if let Some(resources) = &flags.resources {
         check_resources(cluster, resources).await?;
     }
@@ -28,7 +28,8 @@ pub(super) async fn run(cluster: &Cluster<'_>, flags: &Init) -> Result<Exit, Fai
         other => cluster.check(other)?,
     };
     let rules = file.as_ref().map(|file| &file.keys.rules[..]);
-    let effects = print::keys::effects(&cluster.check(control::effects(&cluster.api, &config, rules).await)?);
+    let effects =
+        super::output::effects(&cluster.check(control::effects(&cluster.api, &config, rules).await)?);
 
     if flags.dry_run && matches!(cluster.global.output, Output::Table | Output::Yaml) {
         put(&format!("{CRDS}---\n{}", print::document(&config, Output::Yaml)?))?;
@@ -40,7 +41,7 @@ pub(super) async fn run(cluster: &Cluster<'_>, flags: &Init) -> Result<Exit, Fai
         cluster.check(control::configure(&cluster.api, &cluster.clock, &changes(flags)).await)?;
     }
     let text = "Configured key rotation. Follow it with: coffer keys status --wait\n";
-    print::keys::by_output(cluster.global, &config, text, "etcdencryptionconfig/default\n")?;
+    super::output::by_output(cluster.global, &config, text, "etcdencryptionconfig/default\n")?;
     Ok(Exit::Done)
 }
 

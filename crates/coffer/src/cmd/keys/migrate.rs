@@ -1,6 +1,6 @@
 //! `coffer keys migrate`.
 
-use std::io::{self, ErrorKind, Write};
+use std::io::{self, ErrorKind};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -11,19 +11,20 @@ use coffer_runtime::clock::SystemClock;
 use coffer_runtime::files;
 use coffer_types::terminal::{columns, escaped};
 
-use crate::cli::{Global, Migrate, Output};
-use crate::cmd::stored;
+use super::flags::Migrate;
 use crate::exit::{Exit, Failure};
+use crate::flags::{Global, Output};
 use crate::print::progress::Progress as Bar;
+use crate::print::{self, put, say};
 use crate::signals::Signals;
-use crate::{client, print, put, say};
+use crate::{client, stored};
 
 const PERMISSIONS: &str =
     "migration needs list and patch on each resource in all namespaces; select another user with --context";
 
 /// Rewrites the stored objects under the write key, the key with which the API server now encrypts, and prints the
 /// counts. Exits with 1 if one could not be rewritten.
-pub(super) async fn run(global: &Global, flags: &Migrate) -> Result<Exit, Failure> {
+pub(crate) async fn run(global: &Global, flags: &Migrate) -> Result<Exit, Failure> {
     let server = client::connect(global).await?;
     // `drift` compares the keys that the server has loaded with those in its configuration file. kube-apiserver usually
     // denies this request, so a failure only means that the keys are unknown.

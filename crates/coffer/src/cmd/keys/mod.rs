@@ -1,21 +1,25 @@
 //! `coffer keys …`.
 
 mod change;
-pub(super) mod cluster;
+pub(crate) mod cluster;
 mod derive;
 mod doctor;
 mod export;
+pub(crate) mod flags;
 mod init;
-pub(super) mod key_files;
+pub(crate) mod key_files;
 mod migrate;
+pub(crate) mod output;
 mod recover;
-pub(super) mod root;
-pub(super) mod serve;
+pub(crate) mod root;
+pub(crate) mod serve;
 
-use crate::cli::rotation::Root;
-use crate::cli::{Global, KeysSubcommand};
-use crate::exit::{Exit, Failure};
 use cluster::Cluster;
+
+use self::flags::KeysSubcommand;
+use self::flags::rotation::Root;
+use crate::exit::{Exit, Failure};
+use crate::flags::Global;
 
 /// Runs one of the commands about keys.
 pub(crate) async fn run(global: &Global, command: &KeysSubcommand) -> Result<Exit, Failure> {

@@ -9,20 +9,20 @@ use coffer_keys::rotation::recover::{Recovered, recover};
 use coffer_runtime::random::SystemRandom;
 use coffer_types::terminal::escaped;
 
+use super::flags::rotation::Recover;
 use super::key_files::{KeyFiles, identities, is_stdout, no_escrow, other_prefix, require_new};
-use crate::cli::Global;
-use crate::cli::rotation::Recover;
-use crate::cmd::stored;
 use crate::exit::{Exit, Failure};
+use crate::flags::Global;
 use crate::print::progress::Progress;
-use crate::{print, put_secret, say};
+use crate::print::{put_secret, say};
+use crate::stored;
 
 const OTHER_SOURCES: &str =
     "name a later backup with --escrow-from, or use --config, --export, --history or --root-file";
 
 /// Rebuilds an EncryptionConfiguration that decrypts a backup. Exits with 1 if a key is missing, and with 4 if values
 /// need a KMS plugin.
-pub(super) fn run(global: &Global, flags: &Recover) -> Result<Exit, Failure> {
+pub(crate) fn run(global: &Global, flags: &Recover) -> Result<Exit, Failure> {
     let out = flags.out.as_deref().filter(|_| !flags.dry_run);
     out.map_or(Ok(()), require_new)?;
 
@@ -73,7 +73,7 @@ pub(super) fn run(global: &Global, flags: &Recover) -> Result<Exit, Failure> {
 
     // Print the result, unless standard output is needed for the configuration, and then what remains to be done.
     if !out.is_some_and(is_stdout) {
-        print::keys::recovered(global, &recovered)?;
+        super::output::recovered(global, &recovered)?;
     }
     explain(&recovered);
 

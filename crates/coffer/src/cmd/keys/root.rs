@@ -14,11 +14,11 @@ use coffer_types::SecretBytes;
 use serde_json::json;
 
 use super::cluster::Cluster;
-use crate::cli::Global;
-use crate::cli::rotation::{RootCheck, RootCreate};
+use super::flags::rotation::{RootCheck, RootCreate};
+use super::output::by_output;
 use crate::exit::{Exit, Failure};
-use crate::print::keys::by_output;
-use crate::say;
+use crate::flags::Global;
+use crate::print::say;
 
 /// The permission bits of the group and of other users.
 const OTHERS: u32 = 0o077;

@@ -21,13 +21,14 @@ use coffer_types::time::Clock as _;
 use tokio_util::sync::CancellationToken;
 
 use super::cluster::Cluster;
-use crate::cli::go_flags::ListenAddress;
-use crate::cli::rotation::{self as flags, RotationFlags};
+use super::flags::rotation as flags;
+use super::flags::rotation::RotationFlags;
 use crate::client::{self, Server};
-use crate::cmd::operator::process::bind;
 use crate::environment::host_name;
 use crate::exit::{Exit, Failure};
-use crate::say;
+use crate::flags::go::ListenAddress;
+use crate::print::say;
+use crate::process::bind;
 use crate::signals::{self, Signals};
 
 /// The metric by which `coffer up` announces that it runs its own key manager and key agent.

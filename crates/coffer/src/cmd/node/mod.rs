@@ -1,5 +1,6 @@
 //! `coffer node`: the node alone, on any Kubernetes API server.
 
+pub(crate) mod flags;
 pub(crate) mod settings;
 
 use std::path::{Path, PathBuf};
@@ -16,12 +17,13 @@ use coffer_types::terminal::quote;
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
-use crate::cli::{Global, Node};
+use self::flags::Node;
 use crate::client::{self, Server};
 use crate::environment::host_name;
 use crate::exit::{Exit, Failure};
+use crate::flags::Global;
 use crate::listen::bind;
-use crate::say;
+use crate::print::say;
 use crate::signals::{self, Signals};
 
 /// Runs the node agent until a signal arrives.

@@ -10,9 +10,9 @@ use coffer_node::{NodeConfig, Runtime};
 use coffer_server::kubelet::Kubelets;
 use coffer_types::encoding::to_utf8;
 
-use crate::cli::{Node, RuntimeFlags};
+use super::flags::{Node, RuntimeFlags};
 use crate::exit::Failure;
-use crate::say;
+use crate::print::say;
 
 const LOOPBACK: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 const KUBELET_PORT: u16 = 10250;

@@ -7,11 +7,12 @@ use coffer_runtime::api::{Api, ObjectKey};
 use coffer_runtime::clock::SystemClock;
 use coffer_runtime::lease::Election;
 
-use super::process::{Process, done, election};
-use crate::cli::Global;
-use crate::cli::operator::Certcontroller;
+use super::flags::Certcontroller;
+use crate::client;
 use crate::exit::{Exit, Failure};
-use crate::{client, say};
+use crate::flags::Global;
+use crate::print::say;
+use crate::process::{Process, done, election};
 
 /// Runs until a signal arrives or the leadership is lost.
 pub(crate) async fn run(global: &Global, flags: &Certcontroller) -> Result<Exit, Failure> {
@@ -20,7 +21,7 @@ pub(crate) async fn run(global: &Global, flags: &Certcontroller) -> Result<Exit,
     let configuration = client::configuration(global)?.with_metrics(&process.metrics);
     let election = election(&flags.election, &configuration.namespace)?;
     let clock = Arc::new(SystemClock::new());
-    let api = Api::new(super::start::connect(&configuration, &*clock).await?.client);
+    let api = Api::new(crate::process::start::connect(&configuration, &*clock).await?.client);
 
     let secret = ObjectKey::new(&flags.secret_namespace, &flags.secret_name);
     let settings = Settings {

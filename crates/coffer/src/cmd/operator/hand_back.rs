@@ -3,13 +3,13 @@
 use coffer_operator::hand_back::{self, Entry, Outcome, Report};
 use coffer_types::terminal::columns;
 
-use crate::cli::operator::Operator;
-use crate::cli::{Global, Output};
+use super::flags::Operator;
+use crate::client;
 use crate::exit::{Exit, Failure};
-use crate::print::document;
-use crate::{client, put, say};
+use crate::flags::{Global, Output};
+use crate::print::{document, put, say};
 
-pub(super) async fn run(global: &Global, flags: &Operator, dry_run: bool) -> Result<Exit, Failure> {
+pub(crate) async fn run(global: &Global, flags: &Operator, dry_run: bool) -> Result<Exit, Failure> {
     let server = client::connect(global).await?;
     let config = super::settings(global, flags, server.client);
     let namespace = config.namespace.clone();

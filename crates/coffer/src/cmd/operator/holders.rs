@@ -9,8 +9,8 @@ use coffer_resolver::TrustedNamespaces;
 use coffer_types::time::Clock;
 use kube::Client;
 
-use crate::cli::RestartFlags;
-use crate::cli::rotate::RetireFlags;
+use crate::cmd::restarter::flags::RestartFlags;
+use crate::cmd::rotate::flags::RetireFlags;
 
 /// Builds the settings of rotations, or returns `None` if the flags enable them in no namespace.
 pub(super) fn rotations(

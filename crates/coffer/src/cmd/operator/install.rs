@@ -37,7 +37,7 @@ pub(crate) async fn install(
     let failed = |name: &str, error| match error {
         Error::Api(status) => {
             let failure = Failure::problem(format!("cannot install the CRD {name}: {}", status.message));
-            if status.code == 403 { failure.next(client::CHECK_PERMISSIONS) } else { failure }
+            if status.code == 403 { failure.next(coffer_check::CHECK_PERMISSIONS) } else { failure }
         }
         other => client::unreachable(url, &other),
     };
@@ -51,7 +51,10 @@ pub(crate) async fn install(
             // Only warn if a CRD that Coffer adds to ESO's is forbidden. An RBAC role may name only ESO's CRDs, and the
             // operator works with those alone.
             Err(Error::Api(status)) if status.code == 403 && is_own(&crd) => {
-                crate::say(&format!("Warning: cannot install the CRD {}: {}", names.crd, status.message));
+                crate::print::say(&format!(
+                    "Warning: cannot install the CRD {}: {}",
+                    names.crd, status.message
+                ));
             }
             Err(error) => return Err(failed(&names.crd, error)),
         }

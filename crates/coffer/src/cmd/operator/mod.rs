@@ -1,21 +1,18 @@
 //! `coffer operator`: the operator alone, on any Kubernetes API server.
 
-pub(super) mod certcontroller;
+pub(crate) mod certcontroller;
+pub(crate) mod flags;
 mod hand_back;
 mod holders;
 mod install;
 mod notify;
 mod plan;
-pub(super) mod presence;
-pub(super) mod process;
-pub(super) mod start;
-mod usage;
-pub(super) mod webhook;
+pub(crate) mod webhook;
 
 use std::sync::Arc;
 
 use clap::{Args as _, FromArgMatches as _};
-use coffer_operator::OperatorConfig;
+use coffer_operator::{OperatorConfig, presence};
 use coffer_providers::contract::Ambient;
 use coffer_runtime::clock::SystemClock;
 use coffer_runtime::random::SystemRandom;
@@ -24,15 +21,16 @@ use coffer_types::time::Clock;
 use kube::Client;
 use tokio_util::sync::CancellationToken;
 
+use self::flags::{Operator, OperatorCommand};
 pub(crate) use self::install::{V1beta1, install};
-use self::process::{Process, done, election};
-use super::restarter::Restarts;
-use crate::cli::operator::{Operator, OperatorCommand};
-use crate::cli::rotate::RetireFlags;
-use crate::cli::{Global, RestartFlags};
 use crate::client::Server;
+use crate::cmd::restarter::Restarts;
+use crate::cmd::restarter::flags::RestartFlags;
+use crate::cmd::rotate::flags::RetireFlags;
 use crate::environment;
 use crate::exit::{Exit, Failure};
+use crate::flags::Global;
+use crate::process::{self, Process, done, election, start};
 
 /// How many ExternalSecrets of one store the operator of `coffer up` reconciles at once.
 const CONCURRENT: usize = 16;
@@ -83,6 +81,7 @@ pub(crate) async fn run(global: &Global, flags: &Operator) -> Result<Exit, Failu
         &mut config,
         client.clone(),
         &configuration.namespace,
+        &environment::host_name(),
         Some(flags.trusted_namespaces.clone()),
     );
 
@@ -190,7 +189,7 @@ pub(crate) async fn start(parts: Parts, stop: CancellationToken) -> Result<(), F
         }
         None => Some(holders::of_demo(parts.admin.clone(), config.clock.clone())),
     };
-    presence::announce(&mut config, parts.admin, "kube-system", None);
+    presence::announce(&mut config, parts.admin, "kube-system", &environment::host_name(), None);
     done(coffer_operator::run(config, stop).await)
 }
 

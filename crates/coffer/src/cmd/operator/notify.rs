@@ -9,10 +9,10 @@ use coffer_providers::contract::ProcessEnvironment;
 use coffer_runtime::serve::{Certificate, TlsPolicy, serve};
 use tokio_util::sync::CancellationToken;
 
-use super::process::bind;
-use crate::cli::operator::NotificationFlags;
+use super::flags::NotificationFlags;
 use crate::exit::Failure;
-use crate::say;
+use crate::print::say;
+use crate::process::bind;
 
 /// Starts the endpoint if it is enabled. Returns it, for the operator's options, and its URL.
 pub(super) async fn listen(

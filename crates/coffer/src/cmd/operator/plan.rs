@@ -11,11 +11,11 @@ use kube::api::{ApiResource, DynamicObject, GroupVersionKind, ListParams};
 use serde::Serialize;
 use serde::de::IgnoredAny;
 
-use crate::cli::operator::{AmbientStores, Operator};
-use crate::cli::{Global, Output};
+use super::flags::{AmbientStores, Operator};
+use crate::client;
 use crate::exit::{Exit, Failure};
-use crate::print::document;
-use crate::{client, put, say};
+use crate::flags::{Global, Output};
+use crate::print::{document, put, say};
 
 /// The output of `coffer operator plan`: the operator's report, and the kinds in use that Coffer does not support.
 #[derive(Serialize)]
@@ -42,7 +42,7 @@ fn is_operator_limited() -> bool {
 
 /// Prints what this operator would change if it took over from ESO. Exits with 1 unless the switch is known to change
 /// nothing. `ambient` says which stores may log in with the caller's own cloud identity.
-pub(super) async fn run(
+pub(crate) async fn run(
     global: &Global,
     flags: &Operator,
     ambient: Option<AmbientStores>,

@@ -8,11 +8,11 @@ use coffer_runtime::clock::SystemClock;
 use coffer_runtime::serve::{Certificate, TlsPolicy, serve};
 use coffer_types::time::Clock;
 
-use super::process::{Process, bind};
-use crate::cli::Global;
-use crate::cli::operator::Webhook;
+use super::flags::Webhook;
 use crate::exit::{Exit, Failure};
-use crate::say;
+use crate::flags::Global;
+use crate::print::say;
+use crate::process::{Process, bind};
 
 /// How long the webhook waits for its first certificate. The kubelet needs a minute or more to mount it.
 const CERTIFICATE_TIMEOUT: Duration = Duration::from_secs(120);

@@ -16,7 +16,7 @@ use http::{Request, Uri};
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
 
-use crate::cli::AlertFormat;
+use super::flags::AlertFormat;
 use crate::exit::Failure;
 use crate::{config_files, environment};
 

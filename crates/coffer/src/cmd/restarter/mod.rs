@@ -1,6 +1,7 @@
 //! `coffer restarter`, and the wiring of automatic restarts, which the operator shares.
 
 mod alerts;
+pub(crate) mod flags;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -19,12 +20,12 @@ use futures::FutureExt as _;
 use kube::Client;
 
 use self::alerts::Webhook;
-use super::operator::process::{self, Process};
-use super::operator::start;
-use crate::cli::{Global, RestartFlags, Restarter};
+use self::flags::{RestartFlags, Restarter};
 use crate::client::Server;
 use crate::exit::{Exit, Failure};
-use crate::say;
+use crate::flags::Global;
+use crate::print::say;
+use crate::process::{self, Process, start};
 
 /// Runs the controller that restarts workloads with an old value, until a signal arrives or the leadership is lost.
 pub(crate) async fn run(global: &Global, flags: &Restarter) -> Result<Exit, Failure> {

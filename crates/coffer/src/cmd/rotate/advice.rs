@@ -4,14 +4,13 @@ use coffer_model::annotations::rotation::{RETIRE, REVOKE, WHEN_UNUSED};
 use coffer_model::rotation_status::Shortfall;
 use coffer_operator::rotation_requests::NotRestorable;
 use coffer_operator::rotation_requests::request::{Completion, Outcome, Progress, Refusal};
+use coffer_setup::Engine;
 use coffer_types::terminal::{printable, quote};
 use coffer_types::time::Clock as _;
 
 use super::subject::Subject;
-use crate::cli::setup::Engine;
-use crate::cmd::setup;
 use crate::exit::{Exit, Failure};
-use crate::say;
+use crate::print::say;
 
 /// Converts the reason why a rotation, an undo or a refresh must not be requested to a failure with advice.
 pub(super) fn refusal(subject: &Subject, refusal: &Refusal) -> Failure {
@@ -64,7 +63,7 @@ pub(super) async fn ending_of_password(subject: &Subject) -> Option<(String, Str
 
     let role = spec["role"].as_str()?;
     let engine = if spec["engine"] == "postgresql" { Engine::Postgresql } else { Engine::Mysql };
-    Some((role.to_owned(), setup::ending_statement(engine, role)))
+    Some((role.to_owned(), coffer_setup::ending_statement(engine, role)))
 }
 
 /// Returns the message and the advice for the `outcome` of a requested rotation or undo, or `None` if the report

@@ -92,7 +92,7 @@ fn only_pod(subject: &Subject, target: &Secret, consumer: &Consumer) -> Option<C
     }
 
     let workload = consumer.to_string();
-    let ignore = setup::ignoring_arguments(&workload, consumer.ignored_secrets().as_deref(), &secret);
+    let ignore = coffer_setup::ignoring_arguments(&workload, consumer.ignored_secrets().as_deref(), &secret);
     let message = format!(
         "{workload} has one pod, which its restart takes down. To choose the time, set coffer.dev/restart-window on it. \
          If it is a database that needs the Secret only at its first start, run: {}",

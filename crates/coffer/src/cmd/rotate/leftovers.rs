@@ -10,7 +10,7 @@ use serde::de::IgnoredAny;
 
 use super::subject::{MANAGER, POLL_INTERVAL, STATES, Subject};
 use crate::exit::{Exit, Failure};
-use crate::{put, say};
+use crate::print::{put, say};
 
 /// Prints each leftover credential with the command that revokes it. A caller who may not list GeneratorStates
 /// sees none.

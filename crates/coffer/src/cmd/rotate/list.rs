@@ -14,14 +14,13 @@ use coffer_types::time::{Clock as _, Timestamp};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::cli::rotate::Rotate;
-use crate::cli::{Global, Output};
+use super::flags::Rotate;
 use crate::client::{self, Server};
-use crate::cmd::check::notices;
 use crate::cmd::trace::failed;
 use crate::exit::{Exit, Failure};
-use crate::print::{self, document};
-use crate::put;
+use crate::flags::{Global, Output};
+use crate::notices;
+use crate::print::{document, put};
 
 /// How many seconds a due rotation may take to begin before it counts as overdue.
 const GRACE_SECONDS: i64 = 300;
@@ -67,7 +66,7 @@ impl Item {
     }
 }
 
-pub(super) async fn run(global: &Global, flags: &Rotate) -> Result<Exit, Failure> {
+pub(crate) async fn run(global: &Global, flags: &Rotate) -> Result<Exit, Failure> {
     if flags.wait || flags.after_generation.is_some() || !flags.status {
         return Err(Failure::usage("only --status works without an ExternalSecret")
             .next("name one as es/NAME, or wait with: kubectl wait --for=condition=Ready rotations --all"));
@@ -78,7 +77,7 @@ pub(super) async fn run(global: &Global, flags: &Rotate) -> Result<Exit, Failure
         read(&server, if flags.all_namespaces { "" } else { server.client.default_namespace() }).await?;
     let now = SystemClock::new().now();
     put(&match global.output {
-        Output::Table => print::rotations::list(&list.items, now),
+        Output::Table => super::output::rotations::list(&list.items, now),
         format => document(&list, format)?,
     })?;
     notices::warn_about_installation(global, &server).await;

@@ -2,11 +2,13 @@
 
 mod advice;
 mod consumers;
+pub(crate) mod flags;
 mod leftovers;
 pub(crate) mod list;
+pub(crate) mod output;
 mod plan;
 mod reference;
-pub(super) mod refresh;
+pub(crate) mod refresh;
 mod subject;
 mod untested;
 mod watch;
@@ -24,15 +26,15 @@ use coffer_types::time::Clock as _;
 use serde::Serialize;
 use serde_json::{Value as Json, json};
 
+use self::flags::Rotate;
+use self::output as print;
 pub(crate) use self::plan::Plan;
 use self::subject::Subject;
 pub(crate) use self::untested::Untested;
 use self::watch::Watch;
-use crate::cli::rotate::Rotate;
-use crate::cli::{Global, Output};
 use crate::exit::{Exit, Failure};
-use crate::print::{document, rotate as print};
-use crate::{put, say};
+use crate::flags::{Global, Output};
+use crate::print::{document, put, say};
 
 /// The report in JSON and YAML.
 #[derive(Serialize)]
@@ -68,7 +70,7 @@ fn state(record: &Rotation, position: &Position) -> Json {
 }
 
 /// Requests a rotation, an undo or a status, follows it until it has an outcome or times out, and prints the report.
-pub(super) async fn run(global: &Global, flags: &Rotate) -> Result<Exit, Failure> {
+pub(crate) async fn run(global: &Global, flags: &Rotate) -> Result<Exit, Failure> {
     if global.output == Output::Name {
         return Err(Failure::usage("rotate prints a table, JSON or YAML"));
     }
@@ -249,7 +251,7 @@ async fn report(
 
     let now = subject.clock.now();
     if flags.status && global.output == Output::Table {
-        put(&crate::print::rotations::history(rotation, now))?;
+        put(&output::rotations::history(rotation, now))?;
     }
     // If nothing has changed and there is no earlier generation, the table shows only the generations. The operator
     // also takes a first generation through the stages, but that is no rotation. `position` has the present stage.

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use coffer_inventory::verdict::Verdict;
 use coffer_model::annotations::rotation::{self, Rotation};
+use coffer_operator::presence;
 use coffer_operator::rotation_requests::request::{self, Coverage};
 use coffer_trace::{Waived, gather};
 use coffer_types::time::Clock as _;
@@ -13,10 +14,9 @@ use super::advice;
 use super::consumers::Consumers;
 use super::subject::Subject;
 use super::untested::{self, Untested};
-use crate::cli::Global;
-use crate::cmd::operator::presence;
 use crate::cmd::trace;
 use crate::exit::Failure;
+use crate::flags::Global;
 
 /// What a rotation or an undo would do, and who holds the values that it replaces. A dry run prints it.
 #[derive(Default, Serialize)]
@@ -91,8 +91,7 @@ impl Plan {
         }
 
         let rereads_files = rotation::rereads_files(&subject.object.annotations);
-        let options =
-            coffer_holders::searching(trace::defaults(global), &self.coverage.target, rereads_files);
+        let options = coffer_holders::searching(global.trace_options(), &self.coverage.target, rereads_files);
         let names = std::slice::from_ref(&self.coverage.target);
         let traces =
             gather::report(&subject.server.client, &subject.object.key.namespace, names, &options).await;
@@ -136,7 +135,7 @@ impl Plan {
         }
 
         let mut options =
-            coffer_holders::searching(trace::defaults(global), &self.coverage.target, rereads_files);
+            coffer_holders::searching(global.trace_options(), &self.coverage.target, rereads_files);
         options.isolation = Some(coffer_trace::Isolation::new(namespace));
         let names = std::slice::from_ref(&self.coverage.target);
         let traces = gather::report(&subject.server.client, namespace, names, &options).await;

@@ -8,10 +8,10 @@ use coffer_runtime::api::ObjectKey;
 use coffer_runtime::pages::Pages;
 
 use crate::client::Server;
-use crate::cmd::check::notices;
 use crate::cmd::trace;
 use crate::exit::Failure;
-use crate::say;
+use crate::notices;
+use crate::print::say;
 
 /// How a command line names an ExternalSecret.
 #[derive(Debug)]

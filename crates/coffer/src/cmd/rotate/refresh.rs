@@ -6,11 +6,11 @@ use coffer_operator::rotation_requests::request::Pending;
 use coffer_types::terminal::printable;
 use coffer_types::time::Clock as _;
 
+use super::flags::Refresh;
 use super::subject::{POLL_INTERVAL, Subject};
-use crate::cli::Global;
-use crate::cli::rotate::Refresh;
 use crate::exit::{Exit, Failure};
-use crate::{put, say};
+use crate::flags::Global;
+use crate::print::{put, say};
 
 /// Requests a refresh of an ExternalSecret, and waits until the operator has synced it.
 pub(crate) async fn run(global: &Global, flags: &Refresh) -> Result<Exit, Failure> {

@@ -9,6 +9,7 @@ use coffer_model::eso::generator::{ClusterSpec, GROUP, OWN_GROUP, VERSION};
 use coffer_model::rotation_status::Emergency;
 use coffer_model::secret::Secret;
 use coffer_model::{Object, eso};
+use coffer_operator::presence;
 use coffer_operator::rotation_requests::request::{self, Companion};
 use coffer_resolver::EXTERNAL_SECRETS;
 use coffer_resolver::spec::{ExternalSecret, Spec};
@@ -22,13 +23,12 @@ use serde_json::{Value as Json, json};
 
 use super::advice;
 use super::reference::Reference;
-use crate::cli::Global;
 use crate::client::{self, Server};
-use crate::cmd::check::notices;
-use crate::cmd::operator::presence;
-use crate::cmd::{restart, trace};
+use crate::cmd::restart;
 use crate::exit::Failure;
-use crate::say;
+use crate::flags::Global;
+use crate::notices;
+use crate::print::say;
 
 /// The time between two polls of the cluster.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -78,7 +78,7 @@ impl Subject {
         let api = Api::new(server.client.clone());
         let key = reference.resolve(&server).await?;
         let scope =
-            format!("{} -n {}", trace::defaults(global).quoted_connection_flags(), quote(&key.namespace));
+            format!("{} -n {}", global.trace_options().quoted_connection_flags(), quote(&key.namespace));
         Ok(Self {
             object: read(&server, &api, &key).await?,
             server,

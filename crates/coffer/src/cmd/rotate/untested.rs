@@ -12,8 +12,7 @@ use coffer_trace::gather;
 use serde::Serialize;
 
 use super::subject::Subject;
-use crate::cli::Global;
-use crate::cmd::trace;
+use crate::flags::Global;
 
 /// The warning that no login check tests a new credential.
 #[derive(Clone, Default, Serialize)]
@@ -47,7 +46,7 @@ async fn without_probe(global: &Global, subject: &Subject) -> Option<Vec<String>
 
     let key = subject.object.target();
     let traces =
-        gather::report(&subject.server.client, &key.namespace, &[key.name], &trace::defaults(global)).await;
+        gather::report(&subject.server.client, &key.namespace, &[key.name], &global.trace_options()).await;
     let workloads = traces.ok()?.items.into_iter().flat_map(|it| it.workloads);
     Some(workloads.filter(|it| it.pods.iter().any(|pod| pods.contains(pod))).map(|it| it.name).collect())
 }

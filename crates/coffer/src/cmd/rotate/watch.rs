@@ -9,10 +9,10 @@ use coffer_types::terminal::printable;
 use coffer_types::time::Clock as _;
 
 use super::leftovers;
+use super::output::Display;
 use super::subject::{POLL_INTERVAL, Subject};
 use crate::exit::{Exit, Failure};
-use crate::print::rotate::Display;
-use crate::say;
+use crate::print::say;
 
 /// How long a running operator may need to react, and the time between two checks that there is one.
 const REACTION_TIME: Duration = Duration::from_secs(3);
@@ -59,7 +59,7 @@ impl<'a> Watch<'a> {
     }
 
     /// Polls until the request has an outcome. While it prints the steps, it retries an API server that is unreachable.
-    pub(super) async fn run(&mut self) -> Result<Outcome, Failure> {
+    pub(crate) async fn run(&mut self) -> Result<Outcome, Failure> {
         loop {
             match self.read().await {
                 Ok(progress) => {

@@ -15,10 +15,10 @@ use coffer_runtime::client::{Config, ConfigError, Sources};
 use rustix::fs::{MemfdFlags, memfd_create};
 use serde_json::Value as Json;
 
-use crate::cli::Global;
 use crate::client::{self, LOCAL_KUBECONFIG};
 use crate::exit::Failure;
-use crate::say;
+use crate::flags::Global;
+use crate::print::say;
 
 /// The fields of a user that are credentials themselves.
 const EMBEDDED_CREDENTIALS: [&str; 3] = ["client-certificate-data", "client-key-data", "token"];

@@ -1,6 +1,7 @@
 //! `coffer run`: Secrets for a plain process.
 
 mod child;
+pub(crate) mod flags;
 mod local_server;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,11 +23,11 @@ use futures::stream::BoxStream;
 use rustix::io::Errno;
 use rustix::process::Signal;
 
-use crate::cli::Global;
-use crate::cli::run::{Run, Variable};
+use self::flags::{Run, Variable};
 use crate::client::{self, Server};
 use crate::exit::{Exit, Failure};
-use crate::say;
+use crate::flags::Global;
+use crate::print::say;
 
 /// The environment variable through which the command gets the directory of the mounted files.
 const DIRECTORY_VARIABLE: &str = "COFFER_SECRETS_DIR";
@@ -78,7 +79,7 @@ impl<'a> Runner<'a> {
                     403 => {
                         "ask an administrator for the permission get, or select another user with --context"
                     }
-                    _ => client::CHECK_SERVER,
+                    _ => coffer_check::CHECK_SERVER,
                 };
                 Failure::unreachable(format!("cannot read from {url}: {error}")).next(next)
             })?;
@@ -245,7 +246,7 @@ fn hint(program: &Path, error: &std::io::Error, sets_path: bool) -> &'static str
 fn create_directory() -> Result<Directory, Failure> {
     // systemd sets it for a unit with RuntimeDirectory=.
     let unit = std::env::var_os("RUNTIME_DIRECTORY").and_then(|paths| std::env::split_paths(&paths).next());
-    let candidates: Vec<PathBuf> = unit.into_iter().chain(super::node::memory_candidates()).collect();
+    let candidates: Vec<PathBuf> = unit.into_iter().chain(crate::cmd::node::memory_candidates()).collect();
     Directory::create(&candidates, &RealMounter, &SystemRandom::new())
         .map_err(|error| Failure::problem(error).next("set XDG_RUNTIME_DIR to such a directory"))
 }

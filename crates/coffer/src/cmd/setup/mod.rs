@@ -1,49 +1,39 @@
 //! `coffer setup`: prints the manifests that give an existing Secret a rotating database login. It changes nothing.
-//!
-//! `application` reads the cluster. From that, `login` works out the present login, `templates` and `proposal` build
-//! the manifests, `findings` checks the workloads against them, and `advice` says what a person has to do.
 
-mod advice;
-mod application;
-mod connection;
-mod findings;
-mod login;
-mod names;
-mod proposal;
-mod templates;
-#[cfg(test)]
-mod tests;
+pub(crate) mod flags;
 
 use std::sync::Arc;
 
 use coffer_inventory::target::{self, Target};
 use coffer_model::secret::Secret;
+use coffer_operator::presence;
 use coffer_runtime::api::{Api, ApiError, ObjectKey, SECRETS};
 use coffer_runtime::clock::SystemClock;
 use coffer_runtime::random::SystemRandom;
+use coffer_setup::{Advice, Application, Findings, Proposal, ReadError, Surroundings};
 use coffer_trace::gather;
 use coffer_types::terminal::{self, quote};
 
-use self::advice::{Advice, Surroundings};
-pub(super) use self::advice::{ending_statement, ignoring_arguments};
-use self::application::Application;
-use self::findings::Findings;
-use self::proposal::Proposal;
-use crate::cli::setup::Setup;
-use crate::cli::{Global, Output};
+use self::flags::Setup;
 use crate::client::{self, Server};
-use crate::cmd::operator::presence;
-use crate::cmd::trace;
 use crate::exit::{Exit, Failure};
-use crate::{print, put, say};
+use crate::flags::{Global, Output};
+use crate::print::{self, put, say};
 
 pub(crate) async fn run(global: &Global, flags: &Setup) -> Result<Exit, Failure> {
     let target = parse_target(&flags.target)?;
     let server = client::connect(global).await?;
-    let application = Application::read(&server, &target).await?;
-    check_flags(&application, flags)?;
+    let application = Application::read(&server.client, &target).await.map_err(|error| match error {
+        ReadError::ExternalSecrets(error) => client::unreachable(&server.url, &error),
+        ReadError::Secret(error) => {
+            Failure::unreachable(terminal::escaped(&format!("{}: {}", server.url, error.message)))
+        }
+        ReadError::Target(error) => error.into(),
+    })?;
+    let choices = flags.choices();
+    choices.check(&application)?;
 
-    let proposal = Proposal::new(&application, flags).map_err(escaped)?;
+    let proposal = Proposal::new(&application, &choices).map_err(|error| escaped(error.into()))?;
     let findings = Findings::of(&application, &proposal, &template_engine());
     let surroundings = read_surroundings(global, &server, &application, &proposal).await;
 
@@ -77,23 +67,6 @@ fn parse_target(arguments: &[String]) -> Result<Target, Failure> {
     }
 }
 
-/// Fails for a flag that names something that cannot exist, so that a typing mistake does not reach the manifests.
-fn check_flags(application: &Application, flags: &Setup) -> Result<(), Failure> {
-    if let Some(key) = flags.keep_key.iter().find(|it| !application.secret.data.contains_key(*it)) {
-        let message = format!("--keep-key: Secret {} has no key {key:?}", application.name());
-        return Err(Failure::usage(message).next(application.list_keys()));
-    }
-    match &flags.admin_secret {
-        Some(name) if !coffer_inventory::input::is_name(name) => {
-            Err(Failure::usage(format!("--admin-secret: {name:?} is no name")))
-        }
-        Some(name) if name == application.name() => Err(Failure::usage(
-            "--admin-secret must name another Secret, because a rotation replaces the login in this one",
-        )),
-        _ => Ok(()),
-    }
-}
-
 /// Escapes a failure for the terminal, because it can quote names of variables and parameters from the cluster.
 fn escaped(failure: Failure) -> Failure {
     Failure {
@@ -116,7 +89,7 @@ async fn read_surroundings(
 ) -> Surroundings {
     let api = Api::new(server.client.clone());
     let namespace = application.namespace();
-    let scope = format!("{} -n {}", trace::defaults(global).quoted_connection_flags(), quote(namespace));
+    let scope = format!("{} -n {}", global.trace_options().quoted_connection_flags(), quote(namespace));
     let mut found = Surroundings { scope, ..Surroundings::default() };
     found.not_checked.extend(application.unlisted.iter().map(|why| format!("the workloads: {why}")));
 
@@ -145,7 +118,7 @@ async fn other_holders(
     server: &Server,
     application: &Application,
 ) -> Result<Vec<String>, ApiError> {
-    let options = coffer_holders::searching(trace::defaults(global), application.name(), false);
+    let options = coffer_holders::searching(global.trace_options(), application.name(), false);
     let names = [application.name().to_owned()];
     let traces = gather::report(&server.client, application.namespace(), &names, &options).await?;
 

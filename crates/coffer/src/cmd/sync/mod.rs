@@ -1,5 +1,6 @@
 //! `coffer sync`: replicates etcd to a Standby, compares the sites and explains rules.
 
+pub(crate) mod flags;
 mod procedure;
 mod setup;
 
@@ -18,20 +19,20 @@ use coffer_types::time::Clock;
 use serde_json::json;
 use tokio_util::sync::CancellationToken;
 
+use self::flags::{Check, CopyFlags, Explain, Plan, Run, SyncCommand};
 use self::setup::Sites;
-use super::operator::process::bind;
-use crate::cli::sync::{Check, CopyFlags, Explain, Plan, Run, SyncCommand};
-use crate::cli::{Global, Output};
+use crate::client;
 use crate::exit::{Exit, Failure};
-use crate::print::document;
+use crate::flags::{Global, Output};
+use crate::print::{document, put, say};
+use crate::process::bind;
 use crate::signals::{self, Signals};
-use crate::{client, put, say};
 
 /// The pause before `sync check --wait` tries an unreachable site again.
 const RETRY: Duration = Duration::from_secs(1);
 
 pub(crate) async fn run(global: &Global, command: &SyncCommand) -> Result<Exit, Failure> {
-    super::keys::forbid_core_dumps()?;
+    crate::cmd::keys::forbid_core_dumps()?;
     match command {
         SyncCommand::Run(flags) => run_until_signal(global, flags).await,
         SyncCommand::Plan(flags) => plan(global, flags).await,

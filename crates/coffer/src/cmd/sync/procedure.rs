@@ -10,13 +10,14 @@ use coffer_runtime::random::SystemRandom;
 use coffer_types::terminal::quote;
 use serde_json::json;
 
-use super::setup;
-use crate::cli::sync::{LinkFlags, ProcedureFlags};
-use crate::cli::{Global, Output, sync as cli};
+use super::flags::{LinkFlags, ProcedureFlags};
+use super::{flags as cli, setup};
+use crate::client;
+use crate::cmd::keys::output::by_output;
 use crate::cmd::keys::root::read_file;
 use crate::exit::{Exit, Failure};
-use crate::print::keys::by_output;
-use crate::{client, say};
+use crate::flags::{Global, Output};
+use crate::print::say;
 
 const IF_LOST: &str = "if the Active is lost, add --active-lost";
 

@@ -14,11 +14,11 @@ use coffer_store::kv::Kv;
 use coffer_types::SecretBytes;
 use coffer_types::encoding::to_utf8;
 
-use crate::cli::Global;
-use crate::cli::sync::{LinkFlags, RuleFlags};
+use super::flags::{LinkFlags, RuleFlags};
 use crate::client;
 use crate::config_files::read_for;
 use crate::exit::Failure;
+use crate::flags::Global;
 
 impl From<Error> for Failure {
     fn from(error: Error) -> Self {

@@ -2,14 +2,14 @@
 //!
 //! Required fields and validation rules are not checked, so that a manifest with only a template still renders.
 
+use coffer_check::manifests::fields::{self, Mistake};
+use coffer_check::manifests::input::Input;
 use coffer_operator::validation::{Problem, Severity, check_names};
 use coffer_template::yaml;
 use serde_json::Value as Json;
 
 use crate::exit::Failure;
-use crate::manifests::fields::{self, Mistake};
-use crate::manifests::input::Input;
-use crate::say;
+use crate::print::say;
 
 const GROUP: &str = "external-secrets.io";
 
@@ -25,7 +25,7 @@ pub(super) fn check_manifests(input: &Input) -> Result<(), Failure> {
             let message =
                 format!("{}: {problem}", position.unwrap_or_else(|| format!("document {}", index + 1)));
             if problem.severity == Severity::Error {
-                return Err(input.invalid(message));
+                return Err(input.invalid(message).into());
             }
             say(&format!("coffer: warning: {}: {message}", input.name));
         }

@@ -1,11 +1,14 @@
 //! `coffer template`: renders with the operator's code, without a cluster or a provider.
 
 mod check;
+pub(crate) mod flags;
 
 use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use coffer_check::manifests::fields;
+use coffer_check::manifests::input::Input;
 use coffer_model::eso;
 use coffer_operator::push_secret;
 use coffer_providers::contract::SecretMap;
@@ -16,12 +19,10 @@ use coffer_template::{Data, Engine};
 use serde_json::{Value as Json, json};
 
 use self::check::check_manifests;
-use crate::cli::template::Template;
-use crate::cli::{Global, Output};
+use self::flags::Template;
 use crate::exit::{Exit, Failure};
-use crate::manifests::fields;
-use crate::manifests::input::Input;
-use crate::{print, put_secret};
+use crate::flags::{Global, Output};
+use crate::print::{self, put_secret};
 
 const GIVE_VALUES: &str = "give the fetched values with --data or --source-secret";
 
@@ -48,7 +49,10 @@ pub(crate) fn run(global: &Global, flags: &Template) -> Result<Exit, Failure> {
         let objects = manifests(&input, flags, &data, &engine, global.output == Output::Table)?;
         encode(&objects, global.output)?.into()
     } else if input.content.expose().trim_ascii().is_empty() && !flags.raw {
-        return Err(input.invalid("the file is empty").next("use --raw to render it as a bare template"));
+        return Err(input
+            .invalid("the file is empty")
+            .next("use --raw to render it as a bare template")
+            .into());
     } else if global.output != Output::Table || !flags.template_from.is_empty() {
         return Err(Failure::usage(format!(
             "{} is a bare template; -o and --template-from apply only to manifests",
@@ -123,7 +127,8 @@ fn manifests(
     if objects.is_empty() {
         return Err(input
             .invalid("found no ExternalSecret or PushSecret")
-            .next("use --raw to render the file as a bare template"));
+            .next("use --raw to render the file as a bare template")
+            .into());
     }
     Ok(objects)
 }
@@ -141,7 +146,7 @@ fn add_sources(sources: &mut TemplateSources, input: &Input) -> Result<(), Failu
     let documents = input.documents()?;
     let mut usable =
         documents.iter().filter(|document| document["kind"] == "ConfigMap" || document["kind"] == "Secret");
-    usable.try_for_each(|document| sources.add(document)).map_err(|error| input.invalid(error))
+    usable.try_for_each(|document| sources.add(document)).map_err(|error| input.invalid(error).into())
 }
 
 /// Rejects a rendered Secret with an invalid key. The error does not name it, as it may have been rendered from

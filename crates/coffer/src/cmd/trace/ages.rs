@@ -9,10 +9,9 @@ use coffer_types::terminal::{columns, count, printable};
 use coffer_types::time::Timestamp;
 use serde::Serialize;
 
-use crate::cli::Output;
 use crate::exit::{Exit, Failure};
-use crate::print::document;
-use crate::put;
+use crate::flags::Output;
+use crate::print::{document, put};
 
 /// The type of the Secrets in which Helm records its releases. Nobody rotates those, so they are left out.
 const HELM_RELEASE: &str = "helm.sh/release.v1";

@@ -1,6 +1,8 @@
 //! `coffer trace`.
 
 mod ages;
+pub(crate) mod flags;
+pub(crate) mod output;
 mod overview;
 
 use std::collections::BTreeSet;
@@ -12,18 +14,18 @@ use coffer_inventory::input::{Input, InputKind};
 use coffer_inventory::target;
 use coffer_keys::inspect::{Explained, Opened};
 use coffer_providers::contract::Ambient;
-use coffer_runtime::clock::SystemClock;
 use coffer_trace::wait::{self, Progress};
 use coffer_trace::{AtRest, Course, Options, Value, ValueSearch, csi, gather};
 use coffer_types::SecretBytes;
-use coffer_types::terminal::{Paint, printable};
+use coffer_types::terminal::printable;
 
-use super::check::notices;
-use crate::cli::{ConsumerFlags, Global, InferenceFlags, Output, SourceFlags, StoreFlags, Trace};
+use self::flags::{ConsumerFlags, InferenceFlags, SourceFlags, Trace};
 use crate::client::{self, Server};
 use crate::exit::{Exit, Failure};
-use crate::print::{self, document};
-use crate::{config_files, environment, put, say};
+use crate::flags::storage::StoreFlags;
+use crate::flags::{Global, Output};
+use crate::print::{self, document, put, say};
+use crate::{config_files, environment, notices};
 
 /// Runs the mode of `coffer trace` that the flags select: a search for a value, a report on ages, a wait, an
 /// overview, or the reports on the targets.
@@ -178,7 +180,7 @@ async fn locate(global: &Global, value: &[Value], options: &Options) -> Result<E
     let client = client::connect(global).await?.client;
     let found = coffer_trace::locate(&client, client.default_namespace(), value, options).await;
     put(&match global.output {
-        Output::Table => print::trace::locations(&found, print::paint(global.color), 0 < global.verbose),
+        Output::Table => output::locations(&found, print::paint(global.color), 0 < global.verbose),
         Output::Name => found
             .locations
             .iter()
@@ -207,25 +209,9 @@ pub(super) fn with_source(mut options: Options, flags: &SourceFlags) -> Options 
 
 /// The options of a trace that reads no container and no external store.
 pub(super) fn inferring(global: &Global, flags: &InferenceFlags) -> Options {
-    let mut options = defaults(global);
+    let mut options = global.trace_options();
     options.files_read_once = flags.files_read_once;
     options.kubelet_sync_period = flags.kubelet_sync_period;
-    options
-}
-
-/// The default options, with the connection flags for suggested commands.
-pub(super) fn defaults(global: &Global) -> Options {
-    let mut options = Options::new(Arc::new(SystemClock::new()));
-    let kubeconfig = global.kubeconfig.as_ref().map(|path| path.display().to_string());
-    let single = [
-        ("--kubeconfig", kubeconfig),
-        ("--context", global.context.clone()),
-        ("--as", global.as_user.clone()),
-    ];
-    let groups = global.as_group.iter().map(|group| ("--as-group", Some(group.clone())));
-    for (flag, value) in single.into_iter().chain(groups) {
-        options.connection_flags.extend(value.into_iter().flat_map(|value| [flag.to_owned(), value]));
-    }
     options
 }
 
@@ -301,7 +287,7 @@ impl Request<'_> {
                 "No Secret is used. Not checked: values in ConfigMaps and pod specs, which --value-file finds.\n"
                     .to_owned()
             }
-            Output::Table => print::trace::render_each(
+            Output::Table => output::render_each(
                 &traces,
                 options.clock.now(),
                 print::paint(self.global.color),
@@ -338,8 +324,8 @@ pub(super) async fn stored_copy(
     namespace: &str,
     name: &str,
 ) -> Result<Option<(i64, AtRest)>, Failure> {
-    let found = super::inspect::secret(global, store, config, namespace, name).await;
-    let found = found.map_err(super::stored::sanitized)?;
+    let found = crate::cmd::inspect::secret(global, store, config, namespace, name).await;
+    let found = found.map_err(crate::stored::sanitized)?;
     Ok(found.map(|(explained, it)| (it.revision, at_rest(explained, it.only_in_memory))))
 }
 

@@ -5,17 +5,16 @@ use std::sync::Arc;
 
 use coffer_inventory::verdict::Verdict;
 use coffer_trace::{Listing, wait};
-use coffer_types::terminal::{Paint, printable};
+use coffer_types::terminal::printable;
 use parking_lot::Mutex;
 
+use super::output::overview::{self, Layout};
 use super::{Request, failed};
-use crate::cli::Output;
-use crate::cmd::check::notices;
 use crate::exit::{Exit, Failure};
+use crate::flags::Output;
+use crate::notices;
 use crate::print::progress::Progress;
-use crate::print::trace::overview::{self, Layout};
-use crate::print::{self, document};
-use crate::put;
+use crate::print::{self, document, put};
 
 impl Request<'_> {
     pub(super) async fn listing(&self) -> Result<Listing, Failure> {

@@ -29,7 +29,6 @@ use step::Step;
 
 use super::Error;
 use crate::rotation;
-use coffer_types::terminal::quote;
 
 const POLL: Duration = Duration::from_millis(500);
 /// The shortest time between two reports of why a step waits, if that reason keeps changing, as during a first copy.

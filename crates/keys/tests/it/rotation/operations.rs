@@ -65,7 +65,6 @@ impl Site {
         let concerns = [self.guard.servers(&view, &members), self.guard.values(&view, &members)];
         let reason = |concern| match concern {
             Concern::Failed(problem) | Concern::Unknown(problem) => problem.reason,
-            other => panic!("{other:?}"),
         };
         concerns.into_iter().flatten().map(reason).collect()
     }

@@ -168,7 +168,6 @@ async fn confirm(
         Outcome::Accepted => return Ok(Evidence::Accepted),
         Outcome::Rejected(_) => {}
         Outcome::Unreachable(why) => return Ok(inconclusive(&why)),
-        _ => return Ok(inconclusive("its check has no result")),
     }
 
     let check_works = match successor(stored, resolved).await? {

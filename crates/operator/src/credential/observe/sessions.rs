@@ -69,7 +69,6 @@ impl Owner<'_> {
                     Sessions::Unknown(why) => {
                         Some(format!("the sessions of generation {number} are unknown: {why}"))
                     }
-                    _ => Some("its sessions are unknown".to_owned()),
                 });
             if found.is_some() {
                 return Ok(found);

@@ -16,6 +16,7 @@ pub(crate) mod history;
 mod hold;
 mod keep;
 pub(crate) mod predecessor;
+#[expect(missing_docs, reason = "the names of its plain fields and variants say what they are")]
 pub mod request;
 pub(crate) mod revocation;
 pub(crate) mod scope;

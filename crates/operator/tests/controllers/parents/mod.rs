@@ -8,9 +8,7 @@ mod succession;
 
 use std::sync::Arc;
 
-use coffer_operator::OperatorConfig;
 use coffer_runtime::lease::Ended;
-use coffer_runtime::random::SystemRandom;
 use http::Method;
 use serde_json::{Value as Json, json};
 use tokio::task::JoinHandle;

@@ -19,7 +19,7 @@ use self::user::Account;
 use super::issuing;
 use crate::contract::{
     Cause, Claim, FailureKind, Generated, GeneratorBackend, OpenSessions, Prepared, ProviderContext,
-    ProviderError, Relation, Result, SecretMap, Survey, ValidCredential, config, parse,
+    ProviderError, Relation, Result, SecretMap, Survey, config, parse,
 };
 use crate::login::sql::{Connection, Database, Role};
 use crate::login::{Credential, Outcome, SessionWatch, Sessions};

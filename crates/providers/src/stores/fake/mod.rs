@@ -11,9 +11,9 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 
 use crate::contract::{
-    Address, Calls, Capabilities, Clients, Criteria, Destination, Document, FailureKind, Find, Found,
-    Maintenance, NameFilter, PropertyRoot, ProviderContext, ProviderError, Push, PushRef, RemoteKey,
-    RemoteRef, Scope, SecretMap, SecretWriter, SecretsClient, StoreBackend, Validation, config,
+    Address, Calls, Capabilities, Clients, Criteria, Destination, Document, Find, Found, Maintenance,
+    NameFilter, PropertyRoot, ProviderContext, ProviderError, Push, PushRef, RemoteKey, RemoteRef, Scope,
+    SecretMap, SecretWriter, SecretsClient, StoreBackend, Validation, config,
 };
 use crate::pattern::NamePattern;
 use crate::stores::location::backend;
@@ -244,6 +244,7 @@ mod tests {
     use std::sync::atomic::{AtomicUsize, Ordering};
 
     use super::*;
+    use crate::contract::FailureKind;
 
     #[derive(Default)]
     struct Count(AtomicUsize);

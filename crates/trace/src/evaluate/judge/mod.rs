@@ -10,13 +10,12 @@ mod workloads;
 use coffer_inventory::cluster::Inventory;
 use coffer_inventory::list;
 use coffer_inventory::secret::Subject;
-use coffer_inventory::verdict::Verdict;
 
 pub(crate) use self::secret::{certificate, credential};
 use super::cause::Cause;
 use super::facts::{Conclusion, Facts};
 use super::remedy::Remedy;
-use crate::output::finding::{self, Finding, FindingKind, Part, Severity};
+use crate::output::finding::{self, Finding, Part, Severity};
 use crate::output::standing::{Outlook, Standing};
 use crate::output::summary;
 use crate::search::holders::unchecked::Gap;

@@ -4,7 +4,6 @@ use coffer_inventory::cluster::Inventory;
 use coffer_inventory::input::InputKind;
 use coffer_inventory::secret::{Subject, lifetimes};
 use coffer_inventory::text;
-use coffer_inventory::verdict::Verdict;
 use coffer_model::ObjectRef;
 
 use super::{AT_REST, Findings, Judge};

@@ -5,15 +5,11 @@ mod origin;
 mod shared;
 mod tracer;
 
-use std::sync::Arc;
-
-use coffer_http::Proxies;
 use coffer_inventory::cluster::Inventory;
 use coffer_inventory::input::{Input, InputKind};
 use coffer_inventory::kinds;
 use coffer_inventory::secret::Subject;
 use coffer_runtime::api::{ObjectKey, PODS};
-use coffer_runtime::clock::SystemClock;
 use coffer_types::time::Clock;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;

@@ -1,8 +1,11 @@
 //! What the objects of the namespace `far` mean for a rotation of `ns/db`, and what a report on it says.
 
+use std::sync::Arc;
+
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use coffer_inventory::text;
 use coffer_inventory::verdict::Verdict;
+use coffer_runtime::clock::SystemClock;
 use serde_json::{Value as Json, json};
 
 use super::*;

@@ -1,9 +1,12 @@
 //! Reports with `--verify`, from a server on loopback that has two Secrets and a pod that uses `db`.
 
+use std::sync::Arc;
+
 use aws_lc_rs::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use coffer_inventory::text;
+use coffer_runtime::clock::SystemClock;
 use serde_json::{Value as Json, json};
 use tokio::io::{self, AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::{TcpListener, TcpStream};

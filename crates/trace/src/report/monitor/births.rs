@@ -5,8 +5,8 @@
 
 use std::collections::HashMap;
 
+use coffer_inventory::list;
 use coffer_inventory::pod::Pod;
-use coffer_inventory::{kinds, list};
 use coffer_model::json::string;
 use coffer_runtime::api::{PODS, Resource, SECRETS};
 use kube::Client;

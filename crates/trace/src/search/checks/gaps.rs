@@ -3,7 +3,6 @@
 use coffer_inventory::list::Search;
 use coffer_inventory::pod::uses::UseKind;
 use coffer_inventory::references::Usage;
-use coffer_inventory::text;
 use coffer_types::terminal;
 
 use super::{Context, Found};

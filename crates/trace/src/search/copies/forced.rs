@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use coffer_inventory::input::InputKind;
 use coffer_inventory::object::{Object, second};
 use coffer_inventory::pod::{Pod, Run};
-use coffer_inventory::{kinds, list, text};
+use coffer_inventory::{list, text};
 use coffer_model::ObjectRef;
 use coffer_providers::contract::SecretMap;
 use coffer_runtime::api::{ApiError, PODS};

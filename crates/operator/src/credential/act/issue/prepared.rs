@@ -223,7 +223,6 @@ impl Run {
         let released = match resolved.generator().prepare(resolved.spec(), &claim, context).await? {
             Prepared::Ready(prepared) => return Ok(prepared),
             Prepared::Full(valid) => self.free_slot(key, &valid).await?,
-            _ => return Err(Error::Foreign),
         };
         match resolved.generator().prepare(resolved.spec(), &claim, context).await? {
             Prepared::Ready(prepared) => Ok(prepared),

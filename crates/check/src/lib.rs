@@ -1,0 +1,97 @@
+//! Checks an installation of the operator, and with [`files`] manifests without a cluster.
+//!
+//! `observe` reads the cluster once. The other modules are pure, and each evaluates one part of what was read.
+
+mod crds;
+mod external_secrets;
+pub mod files;
+#[expect(missing_docs, reason = "the names of its plain fields and variants say what they are")]
+pub mod manifests;
+mod observe;
+mod operator;
+mod report;
+mod rotations;
+mod stores;
+#[cfg(test)]
+mod tests;
+mod webhook;
+
+use coffer_model::eso::API_VERSION;
+use coffer_operator::presence;
+use coffer_resolver::EXTERNAL_SECRETS;
+use coffer_runtime::api::{Api, ApiError};
+use coffer_types::time::Clock;
+use kube::Client;
+
+pub use self::crds::INSTALL;
+use self::observe::Observed;
+use self::operator::Operators;
+pub use self::report::{CHECK_PERMISSIONS, CHECK_SERVER, Outcome, Report};
+use self::report::{Commands, Finding};
+
+/// What to check.
+pub struct Request<'a> {
+    /// The namespace of the stores and ExternalSecrets, or "" for all.
+    pub namespace: &'a str,
+    /// The flags that suggested commands need to reach the cluster, quoted for a shell, each after a space.
+    pub connection_flags: String,
+    /// Whether to test the webhook, with the dry run of a write.
+    pub tests_webhook: bool,
+}
+
+/// Why there is no report.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// The API server cannot be reached, or rejects the credentials.
+    #[error(transparent)]
+    Api(#[from] ApiError),
+    /// The namespace with this name does not exist.
+    #[error("there is no namespace {0:?}")]
+    NoNamespace(String),
+}
+
+/// Checks the installation in the cluster of `client`.
+pub async fn installation(client: &Client, request: Request<'_>, clock: &dyn Clock) -> Result<Report, Error> {
+    let mut observed = Observed::read(client, request.namespace, request.connection_flags, clock).await?;
+    if request.tests_webhook && observed.crds.has_required() {
+        observed.webhook = Some(webhook::observe(client).await);
+    }
+    Ok(evaluate(&observed))
+}
+
+/// Whether the cluster is known to lack the operator's CRDs.
+pub async fn lacks_crds(client: &Client) -> bool {
+    crds::served(client, API_VERSION).await.is_ok_and(|served| !served.contains(EXTERNAL_SECRETS.plural))
+}
+
+/// Whether no operator is running, as far as the user may find out.
+pub async fn is_operator_stopped(client: &Client, clock: &dyn Clock) -> bool {
+    let Ok(leases) = presence::leases(&Api::new(client.clone()), clock).await else {
+        return false;
+    };
+    // A held Lease is proof enough, and saves listing the Deployments of a large cluster.
+    if leases.iter().any(|lease| lease.is_held) {
+        return false;
+    }
+    let operators = Operators { leases: Ok(leases), deployments: operator::deployments(client).await };
+    operator::evaluate(&operators, &Commands { connection_flags: String::new() }).is_stopped
+}
+
+/// Builds the report. Each part depends only on those before it, so the first error is a cause and not an effect.
+fn evaluate(observed: &Observed) -> Report {
+    let mut findings: Vec<Finding> = vec![observed.crds.finding()];
+    let operators = operator::evaluate(&observed.operators, &observed.commands);
+    let is_operator_stopped = operators.is_stopped;
+    findings.extend(operators.findings);
+    if !observed.crds.has_required() {
+        return Report::new(findings, Vec::new());
+    }
+
+    findings.extend(observed.webhook.as_ref().map(|webhook| webhook.finding(&observed.commands)));
+    if !is_operator_stopped {
+        findings.extend(rotations::evaluate(observed));
+    }
+    findings.extend(stores::evaluate(observed));
+    findings.extend(external_secrets::evaluate(observed));
+    Report::new(findings, stores::rows(observed))
+}

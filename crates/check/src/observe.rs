@@ -1,0 +1,146 @@
+//! Reads what a check evaluates. A request that fails is an observation too.
+
+use std::collections::BTreeMap;
+
+use coffer_model::eso::store::StoreKey;
+use coffer_model::{Labels, Object};
+use coffer_resolver::spec::ExternalSecret;
+use coffer_resolver::stores::Store;
+use coffer_resolver::{CLUSTER_SECRET_STORES, EXTERNAL_SECRETS, SECRET_STORES};
+use coffer_runtime::api::{Api, ApiError, NAMESPACES, ObjectKey, Resource};
+use coffer_runtime::pages::Pages;
+use coffer_types::time::{Clock, Timestamp};
+use kube::Client;
+use serde::de::DeserializeOwned;
+
+use crate::Error;
+use crate::crds::Crds;
+use crate::operator::Operators;
+use crate::report::Commands;
+use crate::webhook::Webhook;
+
+/// The seconds within which a running operator gives a new object its first status.
+const FIRST_STATUS_SECONDS: i64 = 60;
+
+/// The state of an installation at one time.
+pub(super) struct Observed {
+    pub(super) now: Timestamp,
+    /// Whether only one namespace was read.
+    pub(super) is_one_namespace: bool,
+    pub(super) commands: Commands,
+    pub(super) crds: Crds,
+    pub(super) operators: Operators,
+    /// The result of testing the webhook, or `None` if it was not tested.
+    pub(super) webhook: Option<Webhook>,
+    /// The labels of each namespace.
+    pub(super) namespaces: Result<BTreeMap<String, Labels>, ApiError>,
+    pub(super) secret_stores: Result<Stores, ApiError>,
+    pub(super) cluster_stores: Result<Stores, ApiError>,
+    /// The ExternalSecrets, except those that are being deleted.
+    pub(super) external_secrets: Result<Vec<ExternalSecret>, ApiError>,
+}
+
+pub(super) type Stores = BTreeMap<StoreKey, ObservedStore>;
+
+pub(super) struct ObservedStore {
+    pub(super) store: Store,
+    pub(super) created: Option<Timestamp>,
+}
+
+impl Observed {
+    /// Reads `namespace`, or all namespaces if that is empty.
+    ///
+    /// # Errors
+    /// If the API server cannot be reached, rejects the credentials, or does not have the namespace.
+    pub(super) async fn read(
+        client: &Client,
+        namespace: &str,
+        connection_flags: String,
+        clock: &dyn Clock,
+    ) -> Result<Self, Error> {
+        let crds = Crds::read(client).await?;
+        let (operators, namespaces, secret_stores, cluster_stores, external_secrets) = tokio::join!(
+            Operators::read(client, clock),
+            namespaces(client, namespace),
+            list(client, &SECRET_STORES, namespace, |object| store(&object, false)),
+            list(client, &CLUSTER_SECRET_STORES, "", |object| store(&object, true)),
+            list(client, &EXTERNAL_SECRETS, namespace, external_secret),
+        );
+        // A mistyped namespace has no failing objects, so the check would pass if this were not an error.
+        if !namespace.is_empty() && namespaces.as_ref().is_ok_and(BTreeMap::is_empty) {
+            return Err(Error::NoNamespace(namespace.to_owned()));
+        }
+
+        Ok(Self {
+            now: clock.now(),
+            is_one_namespace: !namespace.is_empty(),
+            commands: Commands { connection_flags },
+            crds,
+            operators,
+            webhook: None,
+            namespaces,
+            secret_stores: secret_stores.map(Stores::from_iter),
+            cluster_stores: cluster_stores.map(Stores::from_iter),
+            external_secrets,
+        })
+    }
+
+    /// The store of `key`, or `Ok(None)` if it does not exist.
+    pub(super) fn store(&self, key: &StoreKey) -> Result<Option<&ObservedStore>, &ApiError> {
+        let stores = if key.cluster { &self.cluster_stores } else { &self.secret_stores };
+        Ok(stores.as_ref()?.get(key))
+    }
+
+    /// All stores that could be read.
+    pub(super) fn stores(&self) -> impl Iterator<Item = &ObservedStore> {
+        self.cluster_stores.iter().chain(&self.secret_stores).flat_map(Stores::values)
+    }
+
+    pub(super) fn namespace_labels(&self, namespace: &str) -> Option<&Labels> {
+        self.namespaces.as_ref().ok()?.get(namespace)
+    }
+
+    /// Whether an object is so new that it may lack a status although the operator runs.
+    pub(super) fn is_new(&self, created: Option<Timestamp>) -> bool {
+        created.is_some_and(|created| self.now.as_second() - created.as_second() < FIRST_STATUS_SECONDS)
+    }
+}
+
+pub(super) fn store(object: &Object, cluster: bool) -> Option<(StoreKey, ObservedStore)> {
+    let store = Store::of(object, cluster)?;
+    let created = object.metadata.creation_timestamp.as_ref().map(|time| time.0);
+    Some((store.key.clone(), ObservedStore { store, created }))
+}
+
+pub(super) fn external_secret(object: Object) -> Option<ExternalSecret> {
+    ExternalSecret::new(object, None, None).filter(|it| !it.deleting)
+}
+
+async fn namespaces(client: &Client, namespace: &str) -> Result<BTreeMap<String, Labels>, ApiError> {
+    let labelled = |object: Object| Some((object.metadata.name?, object.metadata.labels.unwrap_or_default()));
+    if namespace.is_empty() {
+        return list(client, &NAMESPACES, "", labelled).await.map(BTreeMap::from_iter);
+    }
+    let found = Api::new(client.clone()).get(&NAMESPACES, &ObjectKey::new("", namespace)).await?;
+    Ok(BTreeMap::from_iter(found.and_then(labelled)))
+}
+
+/// Lists `resource` page by page, and keeps only what `reduce` returns for each object. A kind that the server does not
+/// have gives an empty list.
+pub(super) async fn list<Whole: DeserializeOwned, Reduced>(
+    client: &Client,
+    resource: &Resource,
+    namespace: &str,
+    reduce: impl Fn(Whole) -> Option<Reduced>,
+) -> Result<Vec<Reduced>, ApiError> {
+    let mut pages = Pages::new(client, resource.path(namespace, "", "") + "?limit=500");
+    let mut found = Vec::new();
+    loop {
+        match pages.next().await.map_err(ApiError::from) {
+            Ok(Some(object)) => found.extend(reduce(object)),
+            Ok(None) => return Ok(found),
+            Err(error) if error.is_not_found() && found.is_empty() => return Ok(found),
+            Err(error) => return Err(error),
+        }
+    }
+}

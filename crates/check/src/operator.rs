@@ -1,0 +1,190 @@
+//! Whether an operator runs.
+//!
+//! A Lease is the direct evidence. ESO, and an operator that may not write Leases, are found by their Deployment.
+
+use coffer_operator::presence::{self, OperatorLease, Scope};
+use coffer_runtime::api::{Api, ApiError, ObjectKey, Resource};
+use coffer_types::time::Clock;
+use k8s_openapi::api::apps::v1::Deployment;
+use k8s_openapi::api::core::v1::Container;
+use kube::Client;
+
+use crate::observe::list;
+use crate::report::{Commands, Finding, Part, Severity};
+
+const DEPLOYMENTS: Resource = Resource::namespaced("apps", "v1", "deployments", "Deployment");
+const OWN_VERSION: &str = env!("CARGO_PKG_VERSION");
+
+/// The Leases and Deployments that show whether an operator runs in a cluster.
+pub(super) struct Operators {
+    pub(super) leases: Result<Vec<OperatorLease>, ApiError>,
+    pub(super) deployments: Result<Vec<OperatorDeployment>, ApiError>,
+}
+
+/// A Deployment that runs Coffer's operator or ESO's controller.
+pub(super) struct OperatorDeployment {
+    key: ObjectKey,
+    image: String,
+    /// The Lease that its pods compete for, if its flags name one.
+    election: Option<ObjectKey>,
+    wanted_pods: i32,
+    ready_pods: i32,
+}
+
+/// The findings about the operators of a cluster.
+pub(super) struct Evaluation {
+    pub(super) findings: Vec<Finding>,
+    /// Whether the Leases and Deployments show that no operator runs. It is false if that is unknown.
+    pub(super) is_stopped: bool,
+}
+
+impl Operators {
+    pub(super) async fn read(client: &Client, clock: &dyn Clock) -> Self {
+        let leases = presence::leases(&Api::new(client.clone()), clock).await;
+        Self { leases, deployments: deployments(client).await }
+    }
+
+    /// Returns what each running operator has announced in its Lease, such as the namespaces in which it rotates.
+    pub(super) fn scopes(&self) -> impl Iterator<Item = &Scope> {
+        self.leases.iter().flatten().filter_map(|lease| lease.scope.as_ref())
+    }
+}
+
+pub(super) async fn deployments(client: &Client) -> Result<Vec<OperatorDeployment>, ApiError> {
+    list(client, &DEPLOYMENTS, "", OperatorDeployment::of).await
+}
+
+impl OperatorDeployment {
+    pub(super) fn of(deployment: Deployment) -> Option<Self> {
+        let key = ObjectKey::new(deployment.metadata.namespace?, deployment.metadata.name?);
+        let spec = deployment.spec;
+        let container = spec.template.spec?.containers.into_iter().find(is_operator)?;
+        let mut arguments = container.args.iter().flatten();
+        let election = arguments.find_map(|argument| argument.strip_prefix("--leader-election-id="));
+
+        Some(Self {
+            election: election.map(|name| ObjectKey::new(&key.namespace, name)),
+            key,
+            image: container.image.unwrap_or_default(),
+            wanted_pods: spec.replicas.unwrap_or(1),
+            ready_pods: deployment.status.and_then(|status| status.ready_replicas).unwrap_or(0),
+        })
+    }
+
+    /// Reports whether this Deployment runs. Returns `None` if it has a ready pod and its Lease is held, because that
+    /// Lease has its own finding.
+    fn finding(&self, leases: &[OperatorLease], commands: &Commands) -> Option<Finding> {
+        let Self { key, image, .. } = self;
+        let command = |program| commands.line(program, &key.namespace, &format!("deployment/{}", key.name));
+        let error = |problem: String| Finding::new(Part::Operator, Severity::Error, problem);
+
+        if self.wanted_pods == 0 {
+            let remedy = format!("start it with: {}", command("kubectl scale --replicas=1"));
+            return Some(error(format!("Deployment {key} is scaled to zero")).remedy(remedy));
+        }
+        if self.ready_pods == 0 {
+            let remedy = format!(
+                "see whether its pod starts with: kubectl describe{} -n {} pods",
+                commands.connection_flags, key.namespace
+            );
+            return Some(error(format!("Deployment {key} has no ready pod")).remedy(remedy));
+        }
+
+        let is_own = |lease: &&OperatorLease| match &self.election {
+            Some(election) => lease.key == *election,
+            None => lease.is_held && lease.key.namespace == key.namespace,
+        };
+        match leases.iter().find(is_own) {
+            Some(lease) if lease.is_held => None,
+            Some(lease) => {
+                let problem =
+                    format!("Deployment {key} has a ready pod, but nobody holds its Lease {}", lease.key);
+                Some(error(problem).remedy(format!("read its log: {}", command("kubectl logs"))))
+            }
+            None => {
+                let message = format!("Deployment {key} has a ready pod with the image {image}");
+                Some(Finding::new(Part::Operator, Severity::Ok, message))
+            }
+        }
+    }
+}
+
+/// Whether `container` runs Coffer's operator or ESO's controller. Both charts give it the same name, and other
+/// manifests are recognized by the image and its command.
+fn is_operator(container: &Container) -> bool {
+    let image = container.image.as_deref().unwrap_or_default();
+    let repository = image.rsplit('/').next().and_then(|name| name.split([':', '@']).next());
+    let mut words = container.command.iter().chain(&container.args).flatten();
+
+    if container.name == "external-secrets" || repository == Some("external-secrets") {
+        return !words.any(|word| word == "webhook" || word == "certcontroller");
+    }
+    repository == Some("coffer") && words.any(|word| word == "operator")
+}
+
+pub(super) fn evaluate(operators: &Operators, commands: &Commands) -> Evaluation {
+    let leases = operators.leases.as_deref().unwrap_or_default();
+    let mut findings = Vec::from_iter(leases.iter().filter(|lease| lease.is_held).map(running));
+    findings.extend(of_deployments(operators, commands));
+    if findings.is_empty() {
+        return none_found(operators);
+    }
+
+    let is_stopped = findings.iter().all(|finding| finding.severity != Severity::Ok);
+    Evaluation { findings, is_stopped }
+}
+
+/// Returns the findings about the operators' Deployments. One without replicas is reported only if no operator runs,
+/// because after a switch between ESO and Coffer the former operator stays at zero for a rollback.
+fn of_deployments(operators: &Operators, commands: &Commands) -> Vec<Finding> {
+    let leases = operators.leases.as_deref().unwrap_or_default();
+    let deployments = operators.deployments.iter().flatten();
+    let (wanted, scaled_down): (Vec<_>, Vec<_>) = deployments.partition(|it| 0 < it.wanted_pods);
+    let finding = |deployment: &OperatorDeployment| deployment.finding(leases, commands);
+
+    let mut findings = Vec::from_iter(wanted.into_iter().filter_map(finding));
+    let is_running =
+        leases.iter().any(|lease| lease.is_held) || findings.iter().any(|it| it.severity == Severity::Ok);
+    if !is_running {
+        findings.extend(scaled_down.into_iter().filter_map(finding));
+    }
+    findings
+}
+
+/// Evaluates a cluster in which neither a held Lease nor a Deployment was found. That proves a stopped operator only if
+/// both kinds could be listed.
+fn none_found(operators: &Operators) -> Evaluation {
+    let (finding, is_stopped) = match (&operators.leases, &operators.deployments) {
+        (Err(error), _) => (Finding::unreadable(Part::Operator, "the operator's Lease", error), false),
+        (_, Err(error)) => (Finding::unreadable(Part::Operator, "the operator's Deployment", error), false),
+        (Ok(leases), Ok(_)) => (absent(leases), true),
+    };
+    Evaluation { findings: vec![finding], is_stopped }
+}
+
+fn running(lease: &OperatorLease) -> Finding {
+    let scope = lease.scope.as_ref();
+    let version = scope.and_then(|scope| scope.version.as_deref());
+    let mut message = match version {
+        Some(version) => format!("Coffer {version} is running"),
+        None => "an operator that does not announce its version is running".to_owned(),
+    };
+    if let Some(namespace) = scope.and_then(|scope| scope.only_namespace.as_deref()) {
+        message += &format!(" for namespace {namespace} only");
+    }
+    message += &format!(" (Lease {})", lease.key);
+    if version.is_some_and(|version| version != OWN_VERSION) {
+        message += &format!("; this command is {OWN_VERSION}");
+    }
+    Finding::new(Part::Operator, Severity::Ok, message)
+}
+
+/// Builds the finding for a cluster in which no operator has a Deployment, and none of `leases` is held.
+fn absent(leases: &[OperatorLease]) -> Finding {
+    let message = match leases.first() {
+        Some(lease) => format!("the operator has stopped: nobody holds its Lease {}", lease.key),
+        None => "found no running operator".to_owned(),
+    };
+    Finding::new(Part::Operator, Severity::Error, message)
+        .remedy("install the chart, or start one with: coffer operator")
+}

@@ -1,0 +1,116 @@
+//! What a proposal would do to the workloads that read the Secret. Pure.
+
+use coffer_resolver::login_keys::{Consumer, Container, LoginKeys, Outputs, PasswordOnly};
+use coffer_resolver::spec::ExternalSecret;
+
+use crate::application::Application;
+use crate::proposal::Proposal;
+
+const SERVER_IMAGES: [&str; 5] = ["postgres", "postgis", "mysql", "mariadb", "percona"];
+/// Words in the image of a pooler, proxy or client, which can also have the server's name, as `percona-pgbouncer` does.
+const CLIENT_IMAGES: [&str; 9] =
+    ["bouncer", "pool", "pgcat", "odyssey", "proxy", "router", "maxscale", "exporter", "client"];
+
+/// A workload that runs the database itself and reads the application's login, so that each rotation would restart it.
+pub(super) struct DatabaseServer {
+    /// The workload, as `KIND/NAME`.
+    pub(super) workload: String,
+    /// The workload's other containers that read the login. They may log in, so it must not ignore the Secret.
+    pub(super) clients: Vec<String>,
+    /// The Secrets in the workload's annotation `coffer.dev/ignored-secrets`, if it has one.
+    pub(super) ignored_secrets: Option<Vec<String>>,
+}
+
+/// The consumers of the Secret, grouped by what a rotation would do to them.
+#[derive(Default)]
+pub struct Findings {
+    /// The consumers that would fail to log in.
+    pub(super) failing: Vec<PasswordOnly>,
+    /// The Jobs that would fail if they ran again.
+    pub(super) failing_later: Vec<PasswordOnly>,
+    /// The database servers that each rotation would restart.
+    pub(super) servers: Vec<DatabaseServer>,
+    /// The other consumers that get the new login.
+    pub(super) following: Vec<String>,
+    /// The workloads among `following` whose restart stops their only pod.
+    pub(super) interrupted: Vec<String>,
+}
+
+impl Findings {
+    /// Sorts the workloads that read the database login from the Secret of `application` by what the rotations of
+    /// `proposal` would do to them.
+    pub fn of(application: &Application, proposal: &Proposal, engine: &coffer_template::Engine) -> Self {
+        let secret = application.name();
+        let keys = application.keys();
+        // The keys with the user name and the password, or `None` if the user name never changes.
+        let login_keys = login_keys(application, proposal, engine);
+        // The keys that get a template are those that a rotation changes.
+        let reads_login = |container: &Container<'_>| {
+            container.keys_read(secret, &keys).iter().any(|key| proposal.templates.by_key.contains_key(key))
+        };
+
+        let mut findings = Self::default();
+        let affected = |it: &&Consumer| !it.ignores(secret) && it.containers().any(|it| reads_login(&it));
+        for consumer in application.consumers.iter().filter(affected) {
+            // A workload that runs the database itself is listed apart, because each rotation would restart it.
+            let readers = consumer.containers().filter(|it| reads_login(it));
+            let (servers, clients): (Vec<_>, Vec<_>) = readers.partition(|it| is_server(it, proposal));
+            if !servers.is_empty() {
+                findings.servers.push(DatabaseServer {
+                    workload: consumer.to_string(),
+                    clients: clients.iter().map(|it| it.name().to_owned()).collect(),
+                    ignored_secrets: consumer.ignored_secrets(),
+                });
+                continue;
+            }
+
+            // A consumer that reads the password but not the changing user name could not log in: now, or at its next
+            // run if it is a finished Job. The others follow the rotation, with an interruption if their only pod
+            // stops.
+            match login_keys.as_ref().and_then(|it| it.password_only(consumer)) {
+                Some(finding) if consumer.has_finished() => findings.failing_later.push(finding),
+                Some(finding) => findings.failing.push(finding),
+                None if consumer.has_finished() => {}
+                None => {
+                    findings.following.push(consumer.to_string());
+                    if consumer.stops_before_restart() {
+                        findings.interrupted.push(consumer.to_string());
+                    }
+                }
+            }
+        }
+        findings
+    }
+
+    /// Whether a workload has to change before the manifests are applied.
+    pub fn has_problem(&self) -> bool {
+        !self.failing.is_empty() || !self.servers.is_empty()
+    }
+}
+
+/// Returns the keys that would hold the user name and the password, or `None` if the user name never changes.
+fn login_keys(
+    application: &Application,
+    proposal: &Proposal,
+    engine: &coffer_template::Engine,
+) -> Option<LoginKeys> {
+    let mut manifest = proposal.external_secret.clone();
+    // The consumers still read the present Secret, even if the proposal has a new one.
+    manifest["spec"]["target"]["name"] = application.name().into();
+    // The login's keys are in `data`, which takes precedence.
+    manifest["spec"]["target"]["template"].as_object_mut()?.remove("templateFrom");
+
+    let index = manifest["spec"]["dataFrom"].as_array()?.len() - 1;
+    let outputs = Outputs::of_generator("DatabaseLogin", &proposal.generator["spec"])?;
+    let keys = LoginKeys::of(&ExternalSecret::parse(&manifest)?, index, outputs, engine)?;
+    Some(keys.in_existing_secret(|key| application.secret.data.contains_key(key)))
+}
+
+/// Whether `container` runs the database itself. Both its image and its port must say so, because clients use such
+/// images too, and poolers listen on that port.
+fn is_server(container: &Container<'_>, proposal: &Proposal) -> bool {
+    let image = container.image().rsplit('/').next().unwrap_or_default();
+    container.has_port(proposal.login.engine.default_port())
+        && SERVER_IMAGES.iter().any(|it| image.contains(it))
+        && !CLIENT_IMAGES.iter().any(|it| image.contains(it))
+}

@@ -1,0 +1,114 @@
+//! What the name of a key, a variable or a parameter says about its value. Pure.
+
+use crate::choices::Engine;
+
+/// A part of a database login.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Part {
+    Host,
+    Port,
+    Database,
+    User,
+    Password,
+    TlsMode,
+}
+
+/// For each part of a database login, the words with which the name of its key or variable ends.
+const ENDINGS: [(Part, &[&str]); 6] = [
+    (Part::Host, &["host", "hostname", "server", "addr"]),
+    (Part::Port, &["port", "portnumber"]),
+    (Part::Database, &["database", "databasename", "dbname", "db"]),
+    (Part::User, &["user", "username", "userid", "uid"]),
+    (Part::Password, &["password", "passwd", "pass", "pwd"]),
+    (Part::TlsMode, &["sslmode"]),
+];
+const DATABASE_WORDS: [&str; 6] = ["db", "database", "sql", "postgres", "datasource", "jdbc"];
+/// The words in the name of a key or variable that show that its value belongs to another account or service than the
+/// application's database login.
+const OTHER_WORDS: [&str; 14] = [
+    "admin",
+    "root",
+    "superuser",
+    "replication",
+    "amqp",
+    "broker",
+    "cache",
+    "elastic",
+    "ldap",
+    "mongo",
+    "proxy",
+    "rabbit",
+    "redis",
+    "smtp",
+];
+/// In Bitnami's charts, this key has the superuser's password, and `password` the application's.
+const SUPERUSER_KEY: &str = "postgres-password";
+const SECRET_WORDS: [&str; 7] = ["pass", "pwd", "secret", "token", "key", "credential", "signature"];
+/// The longer and shorter spellings of [`SECRET_WORDS`] with which a word can end.
+const SECRET_FORMS: [&str; 5] = ["password", "passwd", "passphrase", "pw", "credentials"];
+
+/// Returns the part of a login whose word `name` ends with, such as `User` for `DB_USER`.
+pub(super) fn part(name: &str) -> Option<Part> {
+    let name = normalized(name);
+    ENDINGS.iter().find(|(_, words)| words.iter().any(|word| name.ends_with(word))).map(|(part, _)| *part)
+}
+
+/// Returns the part of a login that `name` means without any prefix, such as `User` for `user`.
+pub(super) fn exact_part(name: &str) -> Option<Part> {
+    let name = normalized(name);
+    ENDINGS.iter().find(|(_, words)| words.contains(&name.as_str())).map(|(part, _)| *part)
+}
+
+/// What precedes the word for `part` in `name`: `db` for both `DB_USER` and `db-password`.
+pub(super) fn stem(name: &str, part: Part) -> Option<String> {
+    let name = normalized(name);
+    let (_, words) = ENDINGS.iter().find(|(it, _)| *it == part)?;
+    words.iter().find_map(|word| name.strip_suffix(word)).map(str::to_owned)
+}
+
+pub(super) fn mentions_database(name: &str) -> bool {
+    let name = normalized(name);
+    name.starts_with("pg") || DATABASE_WORDS.iter().any(|word| name.contains(word))
+}
+
+/// The kind of server that `name` mentions, as `PGHOST` and `MARIADB_HOST` do.
+pub(super) fn engine(name: &str) -> Option<Engine> {
+    let name = normalized(name);
+    if name.starts_with("pg") || name.contains("postgres") {
+        Some(Engine::Postgresql)
+    } else {
+        (name.contains("mysql") || name.contains("mariadb")).then_some(Engine::Mysql)
+    }
+}
+
+/// Whether `name` mentions an account or a service other than the application's database login.
+pub(super) fn mentions_other_login(name: &str) -> bool {
+    let letters = normalized(name);
+    name == SUPERUSER_KEY || OTHER_WORDS.iter().any(|word| letters.contains(word))
+}
+
+pub(super) fn mentions_secret(name: &str) -> bool {
+    let name = normalized(name);
+    SECRET_WORDS.iter().any(|word| name.contains(word))
+}
+
+/// Whether a word of `name` stands for a secret, as in `PASSWORD_DB` and `apiKeyDb`. Unlike [`mentions_secret`], this
+/// is false for a product's name such as `KEYCLOAK_DATABASE_USER`.
+pub(super) fn has_secret_word(name: &str) -> bool {
+    let name = name.as_bytes();
+    let ends_word = |end: usize| match name.get(end) {
+        Some(next) if next.is_ascii_uppercase() => name[end - 1].is_ascii_lowercase(),
+        Some(next) => !next.is_ascii_lowercase(),
+        None => true,
+    };
+
+    (1..=name.len()).filter(|end| ends_word(*end)).any(|end| {
+        let start = name[..end].to_ascii_lowercase();
+        SECRET_WORDS.iter().chain(&SECRET_FORMS).any(|word| start.ends_with(word.as_bytes()))
+    })
+}
+
+/// Reduces `name` to its letters and digits in lower case, so that `DB_USER`, `db-user` and `dbUser` are equal.
+pub(super) fn normalized(name: &str) -> String {
+    name.chars().filter(char::is_ascii_alphanumeric).map(|it| it.to_ascii_lowercase()).collect()
+}

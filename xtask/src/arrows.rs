@@ -29,9 +29,13 @@ const ARROWS: &[(&str, &[&str])] = &[
     ),
     ("model", &["types", "lang"]),
     ("node", &["types", "http", "runtime", "model"]),
-    ("keys", &["types", "crypto", "http", "config", "store", "runtime"]),
-    ("providers", &["types", "lang", "template", "http"]),
-    ("control-plane", &["types", "crypto", "config", "store", "runtime", "server", "keys"]),
+    ("keys", &["types", "crypto", "config", "store", "runtime"]),
+    ("kms-plugin", &["types", "crypto", "http", "runtime"]),
+    ("providers", &["types", "template", "http"]),
+    (
+        "control-plane",
+        &["types", "crypto", "config", "store", "runtime", "auth", "admission", "server", "keys"],
+    ),
     ("resolver", &["types", "lang", "template", "http", "runtime", "model", "providers"]),
     ("operator", &["types", "lang", "template", "http", "runtime", "model", "providers", "resolver"]),
     ("inventory", &["types", "lang", "http", "runtime", "model", "providers", "resolver"]),
@@ -40,8 +44,10 @@ const ARROWS: &[(&str, &[&str])] = &[
         "trace",
         &["types", "lang", "http", "runtime", "model", "providers", "resolver", "inventory", "restart"],
     ),
-    ("holders", &["types", "runtime", "model", "operator", "trace"]),
-    ("ui", &["types", "runtime", "keys", "trace"]),
+    ("holders", &["types", "runtime", "model", "resolver", "operator", "inventory", "restart", "trace"]),
+    ("check", &["types", "template", "runtime", "crd", "model", "providers", "resolver", "operator"]),
+    ("setup", &["types", "template", "runtime", "model", "resolver", "inventory", "holders"]),
+    ("ui", &["types", "runtime", "keys", "inventory", "trace", "check"]),
     ("coffer", LIBRARIES),
     ("sim", LIBRARIES),
 ];
@@ -63,6 +69,7 @@ const LIBRARIES: &[&str] = &[
     "server",
     "node",
     "keys",
+    "kms-plugin",
     "providers",
     "control-plane",
     "model",
@@ -72,6 +79,8 @@ const LIBRARIES: &[&str] = &[
     "restart",
     "trace",
     "holders",
+    "check",
+    "setup",
     "ui",
 ];
 
@@ -132,12 +141,9 @@ pub(crate) fn check() -> anyhow::Result<()> {
     for folder in ["credential", "external_secret", "generated", "push_record", "push_secret"] {
         wrong.extend(cycles::within(&root().join("crates/operator/src"), folder)?);
     }
-    for name in ["inventory", "restart", "trace"] {
+    wrong.extend(cycles::within(&root().join("crates/coffer/src"), "cmd")?);
+    for name in ["check", "coffer", "inventory", "keys", "kms-plugin", "restart", "setup", "trace"] {
         wrong.extend(cycles::anywhere(&root().join("crates").join(name).join("src"))?);
-    }
-    // Rotation imports both modules, so an import in the other direction would close a cycle.
-    for module in ["escrow", "key_file"] {
-        wrong.extend(cycles::around(&root().join("crates/keys/src"), module)?);
     }
     for line in &wrong {
         eprintln!("check-arrows: {line}");

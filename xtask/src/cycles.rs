@@ -7,15 +7,6 @@ use crate::arrows::{code, rust_files};
 
 type Imports = BTreeMap<String, BTreeSet<String>>;
 
-/// Describes the shortest cycle through `module` in the crate whose sources are in `source`, if there is one.
-pub(crate) fn around(source: &Path, module: &str) -> anyhow::Result<Option<String>> {
-    let imports = top_level_imports(source)?;
-    anyhow::ensure!(imports.contains_key(module), "{} has no module {module}", source.display());
-
-    let cycle = shortest_cycle(&imports, module);
-    Ok(cycle.map(|cycle| format!("{} has the import cycle {}", source.display(), cycle.join(" -> "))))
-}
-
 /// Describes the shortest cycle among all top-level modules of the crate in `source`, if there is one.
 pub(crate) fn anywhere(source: &Path) -> anyhow::Result<Option<String>> {
     let imports = top_level_imports(source)?;
@@ -121,7 +112,7 @@ mod tests {
             ("use crate::wire;\n// crate::store is only mentioned", None),
             ("use crate::store::Key;", Some("shared -> view -> store -> shared")),
             ("use crate::{wire,\n    store};", Some("shared -> view -> store -> shared")),
-            ("struct View(crate::Options);", Some("shared -> view -> lib -> shared")),
+            ("struct View(crate::Options);", Some("lib -> view -> lib")),
         ] {
             let source = tempfile::tempdir().unwrap();
             std::fs::create_dir(source.path().join("store")).unwrap();
@@ -132,9 +123,8 @@ mod tests {
             ] {
                 std::fs::write(source.path().join(file), text).unwrap();
             }
-            let found = around(source.path(), "shared").unwrap();
+            let found = anywhere(source.path()).unwrap();
             assert_eq!(found.as_deref().and_then(|text| text.split("cycle ").nth(1)), expected, "{view}");
-            assert_eq!(anywhere(source.path()).unwrap().is_some(), expected.is_some(), "{view}");
         }
     }
 }

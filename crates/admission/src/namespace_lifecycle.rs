@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use super::forbid;
 
 /// The namespaces that may not be deleted.
-pub const IMMORTAL: [&str; 3] = ["default", "kube-system", "kube-public"];
+pub(crate) const IMMORTAL: [&str; 3] = ["default", "kube-system", "kube-public"];
 /// How long to wait for a namespace that is missing from the cache, which may have been created a moment ago.
 const CACHE_DELAY: Duration = Duration::from_millis(50);
 /// How long after a namespace's deletion its phase is read from storage, because the cache may still show it as active.

@@ -47,7 +47,7 @@ impl NodeRestriction {
     }
 
     /// Also limits token audiences to those that the pod uses or that `authorizer` grants.
-    pub fn with_authorizer(self, authorizer: Arc<dyn Authorizer>) -> Self {
+    pub(crate) fn with_authorizer(self, authorizer: Arc<dyn Authorizer>) -> Self {
         Self { authorizer: Some(authorizer), ..self }
     }
 }

@@ -49,10 +49,10 @@ pub const MISSING_DEFAULT: &[&str] = &[
 ];
 
 /// Optional plugins that are not implemented and reject no request.
-pub const MISSING_HARMLESS: &[&str] = &["ExtendedResourceToleration", "NamespaceAutoProvision"];
+pub(crate) const MISSING_HARMLESS: &[&str] = &["ExtendedResourceToleration", "NamespaceAutoProvision"];
 
 /// Optional plugins that are not implemented and would reject requests. Enabling one is an error.
-pub const MISSING_RESTRICTIVE: &[&str] = &[
+pub(crate) const MISSING_RESTRICTIVE: &[&str] = &[
     "AlwaysDeny",
     "ImagePolicyWebhook",
     "LimitPodHardAntiAffinityTopology",

@@ -23,11 +23,11 @@ use x509_parser::extensions::GeneralName;
 use x509_parser::prelude::FromDer as _;
 
 /// The lifetime of a generated CA certificate.
-pub const CA_LIFETIME: Duration = Duration::from_secs(10 * 365 * DAY);
+pub(crate) const CA_LIFETIME: Duration = Duration::from_secs(10 * 365 * DAY);
 /// The lifetime of a generated server or client certificate.
 pub const LIFETIME: Duration = Duration::from_secs(365 * DAY);
 /// A certificate is renewed when its remaining lifetime is less than this.
-pub const RENEW_BEFORE: Duration = Duration::from_secs(30 * DAY);
+pub(crate) const RENEW_BEFORE: Duration = Duration::from_secs(30 * DAY);
 /// How long before its creation a certificate becomes valid, for clients whose clocks are behind.
 const BACKDATE: Duration = Duration::from_secs(5 * 60);
 const DAY: u64 = 24 * 60 * 60;

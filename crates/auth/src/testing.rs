@@ -35,15 +35,18 @@ pub fn block_on<F: Future>(future: F) -> F::Output {
 }
 
 /// Returns everything that is logged, at any level, while `run` runs.
-pub fn logs_of(run: impl FnOnce()) -> String {
+#[cfg(test)]
+pub(crate) fn logs_of(run: impl FnOnce()) -> String {
     let text = Arc::new(Mutex::new(String::new()));
     tracing::subscriber::with_default(Capture(text.clone()), run);
     let text = text.lock();
     text.clone()
 }
 
+#[cfg(test)]
 struct Capture(Arc<Mutex<String>>);
 
+#[cfg(test)]
 impl tracing::Subscriber for Capture {
     fn enabled(&self, _metadata: &tracing::Metadata<'_>) -> bool {
         true

@@ -14,9 +14,8 @@ use coffer_types::terminal::count;
 
 use crate::observe::Observed;
 use crate::report::{Affected, Finding, Part, Severity};
-use crate::stores::{all_ready, title, unlistable};
+use crate::stores::{CHECK_OPERATOR, all_ready, title, unlistable};
 
-pub(super) const CHECK_OPERATOR: &str = "check that the operator runs, and that its --namespace (scopedNamespace in the chart) does not exclude this one";
 /// How many existing stores a remedy suggests in place of one that does not exist.
 const MAX_SUGGESTED: usize = 3;
 /// The reasons with which a Ready condition is true although the target does not exist.

@@ -19,11 +19,12 @@ mod webhook;
 use coffer_model::eso::API_VERSION;
 use coffer_operator::presence;
 use coffer_resolver::EXTERNAL_SECRETS;
-use coffer_runtime::api::{Api, ApiError};
+use coffer_runtime::api::Api;
 use coffer_types::time::Clock;
 use kube::Client;
 
 pub use self::crds::INSTALL;
+pub use self::observe::Error;
 use self::observe::Observed;
 use self::operator::Operators;
 pub use self::report::{CHECK_PERMISSIONS, CHECK_SERVER, Outcome, Report};
@@ -37,17 +38,6 @@ pub struct Request<'a> {
     pub connection_flags: String,
     /// Whether to test the webhook, with the dry run of a write.
     pub tests_webhook: bool,
-}
-
-/// Why there is no report.
-#[derive(Debug, thiserror::Error)]
-pub enum Error {
-    /// The API server cannot be reached, or rejects the credentials.
-    #[error(transparent)]
-    Api(#[from] ApiError),
-    /// The namespace with this name does not exist.
-    #[error("there is no namespace {0:?}")]
-    NoNamespace(String),
 }
 
 /// Checks the installation in the cluster of `client`.

@@ -13,11 +13,21 @@ use coffer_types::time::{Clock, Timestamp};
 use kube::Client;
 use serde::de::DeserializeOwned;
 
-use crate::Error;
 use crate::crds::Crds;
 use crate::operator::Operators;
 use crate::report::Commands;
 use crate::webhook::Webhook;
+
+/// Why there is no report.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// The API server cannot be reached, or rejects the credentials.
+    #[error(transparent)]
+    Api(#[from] ApiError),
+    /// The namespace with this name does not exist.
+    #[error("there is no namespace {0:?}")]
+    NoNamespace(String),
+}
 
 /// The seconds within which a running operator gives a new object its first status.
 const FIRST_STATUS_SECONDS: i64 = 60;

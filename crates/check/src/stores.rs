@@ -10,6 +10,8 @@ use serde::Serialize;
 use crate::observe::{Observed, ObservedStore};
 use crate::report::{Finding, Part, Severity};
 
+pub(crate) const CHECK_OPERATOR: &str = "check that the operator runs, and that its --namespace (scopedNamespace in the chart) does not exclude this one";
+
 /// The state of one store, in the JSON output and the console.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -107,9 +109,7 @@ fn problem(observed: &Observed, found: &ObservedStore, users: &BTreeMap<StoreKey
         None if observed.is_new(found.created) => Some(
             finding(Severity::Unknown, "is new, and has no status yet").remedy("check again in a minute"),
         ),
-        None if store.class.is_empty() => {
-            Some(finding(severity, "has no status").remedy(crate::external_secrets::CHECK_OPERATOR))
-        }
+        None if store.class.is_empty() => Some(finding(severity, "has no status").remedy(CHECK_OPERATOR)),
         None => {
             let class = &store.class;
             let remedy =

@@ -35,7 +35,7 @@ pub enum Rejected {
 
 impl Rejected {
     /// Fails with `errors`, if there are any.
-    pub fn unless_empty(errors: FieldErrors) -> Result<(), Self> {
+    pub(crate) fn unless_empty(errors: FieldErrors) -> Result<(), Self> {
         if errors.is_empty() { Ok(()) } else { Err(Self::Invalid(errors)) }
     }
 }

@@ -253,16 +253,11 @@ mod tests {
 
     use super::*;
 
-    async fn wait_for_change(file: &WatchedFile) {
-        // The timeout only keeps the test from hanging if no notification arrives.
-        tokio::time::timeout(Duration::from_secs(60), file.changed()).await.expect("the change is reported");
-    }
-
     async fn wait_for_content(file: &WatchedFile, expected: &[u8]) {
-        wait_for_change(file).await;
+        file.changed().await;
         // A change that takes several steps causes several notifications.
         while file.read().await.map(|bytes| bytes.expose().to_vec()).as_deref() != Ok(expected) {
-            wait_for_change(file).await;
+            file.changed().await;
         }
     }
 
@@ -373,7 +368,7 @@ mod tests {
             std::fs::write(directory.path().join("other"), "x").expect("written");
         }
         std::fs::write(&path, "two").expect("written");
-        wait_for_change(&file).await;
+        file.changed().await;
 
         // Only a write to the file itself counts as a change. The name in an event tells the files apart.
         let event = |kind, name: &str| {

@@ -23,7 +23,7 @@ pub(crate) use self::layout::envelope;
 use crate::place::misplaced_object;
 
 /// [`Explained::provider`] of bytes that are neither encrypted nor an object.
-pub const UNRECOGNISED: &str = "unrecognised";
+pub(crate) const UNRECOGNISED: &str = "unrecognised";
 
 /// The description of one stored value. It contains names and lengths, but none of the object's data.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -32,6 +32,5 @@ pub mod pair;
 mod place;
 pub mod rotation;
 pub mod sync;
-mod upgrade;
 
 pub use health::Health;

@@ -11,7 +11,7 @@ use coffer_types::SecretBytes;
 use coffer_types::time::Clock;
 use parking_lot::Mutex;
 
-use super::{Backend, BackendError};
+use crate::backend::{Backend, BackendError};
 
 /// The pause between the KMS plugin's own health checks of its backend.
 const INTERVAL: Duration = Duration::from_secs(15);

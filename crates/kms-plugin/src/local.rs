@@ -18,7 +18,7 @@ use coffer_types::SecretBytes;
 use coffer_types::random::Random;
 use parking_lot::RwLock;
 
-use super::{Backend, BackendError};
+use crate::backend::{Backend, BackendError};
 
 const KEY_BYTES: usize = 32;
 /// The size limit of a key file, which is enough for a thousand keys.

@@ -20,7 +20,7 @@ use cryptoki::types::AuthPin;
 use data_encoding::HEXLOWER;
 use parking_lot::Mutex;
 
-use super::{Backend, BackendError};
+use crate::backend::{Backend, BackendError};
 
 const NONCE: usize = 12;
 const TAG_BITS: u64 = 128;

@@ -36,7 +36,7 @@ use tower::service_fn;
 
 use super::health::Monitor;
 use super::resets::Resets;
-use super::{Backend, BackendError};
+use crate::backend::{Backend, BackendError};
 
 const VERSION: &str = "v2";
 const HEALTHY: &str = "ok";

@@ -26,7 +26,7 @@ use login::Source;
 use serde_json::{Value, json};
 use session::Session;
 
-use super::{Backend, BackendError};
+use crate::backend::{Backend, BackendError};
 
 /// The settings that select a key in a transit engine.
 pub struct TransitConfig {

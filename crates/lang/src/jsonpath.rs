@@ -71,17 +71,6 @@ impl JsonPath {
         }
     }
 
-    /// Returns the field names of a path such as `.spec.color`, or `None` if it has any other kind of step.
-    pub fn plain_fields(&self) -> Option<Vec<&str>> {
-        self.steps
-            .iter()
-            .map(|step| match step {
-                Step::Field(name) => Some(name.as_str()),
-                _ => None,
-            })
-            .collect()
-    }
-
     /// Returns every value in `root` that the path matches.
     pub fn find<'a>(&self, root: &'a Value) -> Result<Vec<&'a Value>, Exhausted> {
         evaluate(&self.steps, root, &mut Budget::new(JSONPATH_STEPS))
@@ -540,15 +529,5 @@ mod tests {
         assert_eq!(count("[*]"), Ok(JSONPATH_STEPS - 1));
         assert_eq!(count("[*]..x"), Err(Exhausted));
         assert_eq!(count("..[*]..[*]"), Err(Exhausted));
-    }
-
-    #[test]
-    fn only_paths_of_field_names_are_plain() {
-        let fields = |path: &str| {
-            let parsed = JsonPath::parse(path).expect("well-formed");
-            parsed.plain_fields().map(|fields| fields.join("/"))
-        };
-        assert_eq!(fields(".spec.color").as_deref(), Some("spec/color"));
-        assert_eq!(fields(".spec.colors[0]"), None);
     }
 }

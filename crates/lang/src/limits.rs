@@ -1,11 +1,11 @@
 //! The limits on parsing and evaluating a JSONPath expression.
 
 /// The maximum number of values that one JSONPath evaluation visits.
-pub const JSONPATH_STEPS: usize = 100_000;
+pub(crate) const JSONPATH_STEPS: usize = 100_000;
 /// The maximum length of a JSONPath expression, in bytes.
-pub const JSONPATH_LENGTH: usize = 10_000;
+pub(crate) const JSONPATH_LENGTH: usize = 10_000;
 /// The maximum nesting of filters in a JSONPath expression.
-pub const JSONPATH_DEPTH: usize = 16;
+pub(crate) const JSONPATH_DEPTH: usize = 16;
 
 /// How many more values one JSONPath evaluation may visit.
 #[derive(Debug)]

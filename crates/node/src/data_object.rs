@@ -38,7 +38,7 @@ impl DataObject {
     }
 
     /// Converts a ConfigMap that was received at `seen`.
-    pub fn from_config_map(map: ConfigMap, seen: Duration) -> Self {
+    pub(crate) fn from_config_map(map: ConfigMap, seen: Duration) -> Self {
         let data = map.data.unwrap_or_default();
         let data = data.into_iter().map(|(key, value)| (key, SecretBytes::from(value))).collect();
         let binary = map.binary_data.unwrap_or_default();

@@ -143,7 +143,7 @@ pub(crate) fn replace_json(files: &dyn Files, path: &Path, value: &impl serde::S
 
 /// Removes a directory after overwriting every file in it with zeros, which on a tmpfs clears the memory itself.
 /// Use it only for files that nobody needs any more, because a reader that has one open loses its content.
-pub fn wipe_and_remove(path: &Path) -> io::Result<()> {
+pub(crate) fn wipe_and_remove(path: &Path) -> io::Result<()> {
     match wipe(path).and_then(|()| std::fs::remove_dir_all(path)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         done => done,

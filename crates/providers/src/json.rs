@@ -121,7 +121,7 @@ fn write_canonical(text: &str, numbers: Numbers, html: bool, depth: usize, out: 
 }
 
 /// Appends `text` as a JSON string as Go writes it.
-pub fn write_string(text: &str, html: bool, out: &mut String) {
+pub(crate) fn write_string(text: &str, html: bool, out: &mut String) {
     use std::fmt::Write as _;
     out.push('"');
     for character in text.chars() {
@@ -167,7 +167,7 @@ pub fn bytes(text: &str, numbers: Numbers) -> Option<SecretBytes> {
 
 /// Converts a JSON value to the bytes of a secret, as upstream's `JSONToSecretDataMap` does. A string loses its quotes,
 /// `null` is empty, and anything else keeps its original text.
-pub fn raw_bytes(value: &RawValue) -> SecretBytes {
+pub(crate) fn raw_bytes(value: &RawValue) -> SecretBytes {
     let text = value.get();
     SecretBytes::from(if text == "null" {
         String::new()

@@ -10,11 +10,11 @@ const CROSS_NAMESPACE: &str =
     "namespace should either be empty or match the namespace of the SecretStore for a namespaced SecretStore";
 
 /// The schema pattern of an object's name.
-pub const NAME_PATTERN: &str = r"^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$";
+pub(crate) const NAME_PATTERN: &str = r"^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$";
 /// The schema pattern of a namespace.
-pub const NAMESPACE_PATTERN: &str = "^[a-z0-9]([-a-z0-9]*[a-z0-9])?$";
+pub(crate) const NAMESPACE_PATTERN: &str = "^[a-z0-9]([-a-z0-9]*[a-z0-9])?$";
 /// The schema pattern of a key in a Secret or ConfigMap.
-pub const KEY_PATTERN: &str = "^[-._a-zA-Z0-9]+$";
+pub(crate) const KEY_PATTERN: &str = "^[-._a-zA-Z0-9]+$";
 
 /// A key of a Secret.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize, JsonSchema, Default)]

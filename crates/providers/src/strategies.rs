@@ -8,7 +8,7 @@ use coffer_types::SecretBytes;
 use crate::contract::SecretMap;
 
 /// The longest key of a Secret.
-pub const MAX_KEY: usize = 253;
+pub(crate) const MAX_KEY: usize = 253;
 
 /// The rules of Go's base64 decoder, which requires padding and ignores bits after the last byte.
 const GO: GeneralPurposeConfig = GeneralPurposeConfig::new().with_decode_allow_trailing_bits(true);

@@ -10,7 +10,7 @@ use crate::spec::{ExternalSecret, FromEntry, Spec};
 
 /// For a Secret with both generated and stored values, the keys that a comparison with the stores alone would misjudge.
 #[derive(Default)]
-pub struct MixedKeys {
+pub(crate) struct MixedKeys {
     /// The keys whose value from a store is overridden by a generator.
     overridden: BTreeSet<String>,
     /// The keys that are not generated, and that the stores no longer have.
@@ -25,7 +25,7 @@ impl MixedKeys {
     /// it, and `uncertain` if nothing shows whether it is generated.
     ///
     /// `stored` is what the stores return now, and `is_partial` means that they lack an entry.
-    pub fn of(
+    pub(crate) fn of(
         owner: &ExternalSecret,
         spec: &Spec,
         secret: &Secret,
@@ -77,7 +77,7 @@ impl MixedKeys {
     }
 
     /// Whether `key` is known to get the value that the stores have for it.
-    pub fn is_stored(&self, key: &str) -> bool {
+    pub(crate) fn is_stored(&self, key: &str) -> bool {
         !self.overridden.contains(key) && !self.uncertain.contains(key)
     }
 }

@@ -76,7 +76,7 @@ impl<'a> Source<'a> {
     }
 
     /// The name of the object, if it is of this `resource`.
-    pub fn name_in(self, resource: &Resource) -> Option<&'a str> {
+    pub(crate) fn name_in(self, resource: &Resource) -> Option<&'a str> {
         self.name.filter(|_| self.resource == resource)
     }
 

@@ -105,7 +105,7 @@ impl Resource {
     }
 
     /// Converts this resource to the form that `kube`'s dynamic API needs.
-    pub fn api_resource(&self) -> kube::core::ApiResource {
+    pub(crate) fn api_resource(&self) -> kube::core::ApiResource {
         kube::core::ApiResource {
             group: self.group.to_owned(),
             version: self.version.to_owned(),

@@ -189,12 +189,6 @@ impl KeySpace {
         &self.root
     }
 
-    /// The resource's prefix without its trailing slash, such as `/registry/secrets`, which is the key that upstream
-    /// reads to learn the current revision.
-    pub fn root_without_slash(&self) -> Bytes {
-        Bytes::copy_from_slice(self.root.trim_end_matches('/').as_bytes())
-    }
-
     /// The key of one object.
     pub fn object(&self, namespace: &str, name: &str) -> Result<ObjectKey, KeyError> {
         let namespace = self.namespace(namespace)?;

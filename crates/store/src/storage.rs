@@ -106,13 +106,6 @@ impl Storage {
         drop(store);
     }
 
-    /// Closes all stores.
-    pub fn close_all(&self) {
-        for (_, store) in self.stores.lock().drain() {
-            store.close();
-        }
-    }
-
     /// Replaces the encryption configuration of all resources atomically. An object that was unreadable is tried again
     /// at its next read.
     pub fn set_transformers(&self, transformers: Transformers) {

@@ -99,7 +99,7 @@ impl Meter {
     }
 
     /// Checks the memory and deducts the steps for decoding a JSON document, before it is decoded.
-    pub fn decode_json(&self, document: &[u8]) -> Result<(), Limit> {
+    pub(crate) fn decode_json(&self, document: &[u8]) -> Result<(), Limit> {
         self.decode(document.len().saturating_mul(TREE_GROWTH))
     }
 

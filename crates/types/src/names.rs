@@ -9,15 +9,15 @@ use std::fmt;
 pub(crate) const BAD_ADDRESS: &str = "must be a valid IP address, (e.g. 10.9.8.7 or 2001:db8::ffff)";
 
 /// Longest DNS label, in bytes.
-pub const DNS_LABEL_LIMIT: usize = 63;
+pub(crate) const DNS_LABEL_LIMIT: usize = 63;
 /// Longest DNS subdomain, and longest key of a Secret or ConfigMap, in bytes.
-pub const DNS_SUBDOMAIN_LIMIT: usize = 253;
+pub(crate) const DNS_SUBDOMAIN_LIMIT: usize = 253;
 /// Longest name part of a label key, and longest label value, in bytes.
-pub const LABEL_LIMIT: usize = 63;
+pub(crate) const LABEL_LIMIT: usize = 63;
 
 /// A function that returns the violations of an object's name. The flag marks a `generateName` prefix, to which a
 /// suffix will be appended.
-pub type NameRule = fn(&str, bool) -> Vec<String>;
+pub(crate) type NameRule = fn(&str, bool) -> Vec<String>;
 
 /// A name that is safe as one element of a path: not empty, not `.` or `..`, no `/`, `%` or NUL.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -70,7 +70,7 @@ pub fn path_segment(name: &str, _prefix: bool) -> Vec<String> {
 
 /// Returns the violations of the name rule that applies to every kind: a name must be a valid segment of a URL path,
 /// and a `generateName` prefix the beginning of one.
-pub fn path_segment_or_prefix(name: &str, prefix: bool) -> Vec<String> {
+pub(crate) fn path_segment_or_prefix(name: &str, prefix: bool) -> Vec<String> {
     if prefix { path_segment_characters(name) } else { is_path_segment(name) }
 }
 
@@ -214,7 +214,7 @@ pub fn is_config_map_key(value: &str) -> Vec<String> {
 }
 
 /// Returns the reasons that `value` is not a valid name of an environment variable: printable ASCII without `=`.
-pub fn is_environment_name(value: &str) -> Vec<String> {
+pub(crate) fn is_environment_name(value: &str) -> Vec<String> {
     let mut violations = Vec::new();
     if value.is_empty() {
         violations.push("environment variable name must be non-empty".to_owned());
@@ -229,7 +229,7 @@ pub fn is_environment_name(value: &str) -> Vec<String> {
 }
 
 /// Returns the reasons that `value` is not a valid name of a port, such as `http`.
-pub fn is_port_name(value: &str) -> Vec<String> {
+pub(crate) fn is_port_name(value: &str) -> Vec<String> {
     const PORT_NAME_LIMIT: usize = 15;
     let mut violations = Vec::new();
     if value.len() > PORT_NAME_LIMIT {
@@ -268,12 +268,12 @@ fn path_segment_characters(name: &str) -> Vec<String> {
 }
 
 /// Returns upstream's message for a number outside the range from `low` to `high`.
-pub fn range_error(low: i64, high: i64) -> String {
+pub(crate) fn range_error(low: i64, high: i64) -> String {
     format!("must be between {low} and {high}, inclusive")
 }
 
 /// Returns a violation if `port` is not between 1 and 65535.
-pub fn is_port_number(port: i64) -> Vec<String> {
+pub(crate) fn is_port_number(port: i64) -> Vec<String> {
     if (1..=65_535).contains(&port) { Vec::new() } else { vec![range_error(1, 65_535)] }
 }
 
@@ -286,7 +286,7 @@ fn max_bytes(limit: usize) -> String {
 }
 
 /// Builds upstream's message for a value that does not match `pattern`.
-pub fn regex_error(text: &str, pattern: &str, examples: &[&str]) -> String {
+pub(crate) fn regex_error(text: &str, pattern: &str, examples: &[&str]) -> String {
     if examples.is_empty() {
         return format!("{text} (regex used for validation is '{pattern}')");
     }

@@ -37,15 +37,15 @@ use crate::ports::{Authenticated, AuthenticationSource, Authenticator, Credentia
 /// The user name of a request without credentials.
 pub const ANONYMOUS: &str = "system:anonymous";
 /// The group of every authenticated user.
-pub const ALL_AUTHENTICATED: &str = "system:authenticated";
+pub(crate) const ALL_AUTHENTICATED: &str = "system:authenticated";
 /// The group of anonymous users.
-pub const ALL_UNAUTHENTICATED: &str = "system:unauthenticated";
+pub(crate) const ALL_UNAUTHENTICATED: &str = "system:unauthenticated";
 /// Group of every node.
-pub const NODES_GROUP: &str = "system:nodes";
+pub(crate) const NODES_GROUP: &str = "system:nodes";
 /// The prefix of a node's user name.
-pub const NODE_PREFIX: &str = "system:node:";
+pub(crate) const NODE_PREFIX: &str = "system:node:";
 /// The key of the extra attribute that identifies a user's credential without revealing it.
-pub const CREDENTIAL_ID: &str = "authentication.kubernetes.io/credential-id";
+pub(crate) const CREDENTIAL_ID: &str = "authentication.kubernetes.io/credential-id";
 
 const SERVICE_ACCOUNT_PREFIX: &str = "system:serviceaccount:";
 const SERVICE_ACCOUNTS_GROUP: &str = "system:serviceaccounts";
@@ -59,7 +59,7 @@ pub fn service_account_username(namespace: &str, name: &str) -> String {
 }
 
 /// Splits a service account's user name into namespace and name. Returns `None` for any other user.
-pub fn split_service_account_username(username: &str) -> Option<(&str, &str)> {
+pub(crate) fn split_service_account_username(username: &str) -> Option<(&str, &str)> {
     let (namespace, name) = username.strip_prefix(SERVICE_ACCOUNT_PREFIX)?.split_once(':')?;
     (!namespace.is_empty() && !name.is_empty() && !name.contains(':')).then_some((namespace, name))
 }
@@ -90,7 +90,7 @@ impl TokenUser {
 }
 
 /// A token's user, and the name of the authenticator that accepted the token.
-pub type Identified = (TokenUser, &'static str);
+pub(crate) type Identified = (TokenUser, &'static str);
 
 /// Identifies the user that a bearer token belongs to.
 #[async_trait]

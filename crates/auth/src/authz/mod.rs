@@ -26,7 +26,7 @@ pub use self::selectors::Selectors;
 use crate::ports::{Attributes, UserInfo};
 
 /// The group that may do anything.
-pub const SUPERUSER_GROUP: &str = "system:masters";
+pub(crate) const SUPERUSER_GROUP: &str = "system:masters";
 
 /// Lists the rules that apply to a user, for SelfSubjectRulesReview.
 pub trait RuleResolver: Send + Sync + 'static {

@@ -124,7 +124,7 @@ impl Rbac {
 
     /// Returns every rule that applies to `user` in `namespace`, and an error message for each binding whose
     /// role cannot be found.
-    pub fn rules_for(&self, user: &UserInfo, namespace: &str) -> (Vec<Rule>, Vec<String>) {
+    pub(crate) fn rules_for(&self, user: &UserInfo, namespace: &str) -> (Vec<Rule>, Vec<String>) {
         let policy = self.policy.read();
         let mut rules = Vec::new();
         let mut errors = Vec::new();
@@ -142,7 +142,7 @@ impl Rbac {
     ///
     /// # Errors
     /// The 404 of a missing role.
-    pub fn role_rules(&self, kind: &str, name: &str, namespace: &str) -> Result<Arc<[Rule]>, Status> {
+    pub(crate) fn role_rules(&self, kind: &str, name: &str, namespace: &str) -> Result<Arc<[Rule]>, Status> {
         let policy = self.policy.read();
         let (resource, rules) = match kind {
             "Role" => ("role", policy.roles.get(&(namespace.to_owned(), name.to_owned()))),

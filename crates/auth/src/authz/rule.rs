@@ -50,7 +50,7 @@ impl Rule {
     }
 
     /// The rules of a decoded Role or ClusterRole.
-    pub fn list_from(role: &Value) -> Vec<Self> {
+    pub(crate) fn list_from(role: &Value) -> Vec<Self> {
         let rules = role.get("rules").and_then(Value::as_array).unwrap_or_default();
         rules.iter().map(Self::from_value).collect()
     }
@@ -85,7 +85,7 @@ impl Rule {
     }
 
     /// Splits into rules of one verb, one group, one resource and at most one name, or one verb and one path.
-    pub fn breakdown(&self) -> Vec<Self> {
+    pub(crate) fn breakdown(&self) -> Vec<Self> {
         let one = |text: &String| vec![text.clone()];
         let mut parts = Vec::new();
         for group in &self.api_groups {
@@ -152,7 +152,7 @@ impl Rule {
     }
 
     /// Formats the rule as upstream's errors about privilege escalation do.
-    pub fn compact_string(&self) -> String {
+    pub(crate) fn compact_string(&self) -> String {
         let parts: Vec<String> = [
             ("APIGroups", &self.api_groups),
             ("Resources", &self.resources),

@@ -7,9 +7,9 @@ use serde_json::{Map, Value as Json, json};
 /// to a year, for clients that never reload it.
 pub const WARN_ONLY_SECONDS: i64 = 60 * 60 + 7;
 /// The lifetime to which a pod's default projected token is extended, for clients that never reload it: a year.
-pub const EXTENDED_SECONDS: i64 = 24 * 365 * 60 * 60;
+pub(crate) const EXTENDED_SECONDS: i64 = 24 * 365 * 60 * 60;
 /// The tolerated clock skew between the issuer and the verifier.
-pub const LEEWAY_SECONDS: i64 = 60;
+pub(crate) const LEEWAY_SECONDS: i64 = 60;
 
 /// Name and UID of an object that a token is bound to. `uid` is "" when unknown.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -150,7 +150,7 @@ pub fn private(claims: &Map<String, Json>) -> Option<Private> {
 ///
 /// # Errors
 /// Upstream's message, if the token is not valid yet, has expired or was issued in the future.
-pub fn check_time(public: &Public, now: Timestamp) -> Result<(), &'static str> {
+pub(crate) fn check_time(public: &Public, now: Timestamp) -> Result<(), &'static str> {
     let now = now.as_second();
     if public.not_before.is_some_and(|not_before| now.saturating_add(LEEWAY_SECONDS) < not_before) {
         return Err("service account token is not valid yet");

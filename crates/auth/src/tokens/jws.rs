@@ -193,7 +193,7 @@ impl PublicKey {
     }
 
     /// The key as a JSON Web Key, members in the order that Kubernetes prints them.
-    pub fn to_jwk(&self) -> Result<Vec<(&'static str, String)>, KeyError> {
+    pub(crate) fn to_jwk(&self) -> Result<Vec<(&'static str, String)>, KeyError> {
         let (_, info) =
             SubjectPublicKeyInfo::from_der(&self.der).map_err(|_| KeyError::Rejected("not a public key"))?;
 

@@ -102,7 +102,7 @@ pub fn check(manifest: &Json, schema: &Json) -> Vec<Mistake> {
 
 /// Finds the labels and annotations whose value is not a string, as in `coffer.dev/paused: true`.
 /// Only the names that `is_checked` accepts are reported.
-pub fn unquoted_metadata(manifest: &Json, is_checked: impl Fn(&str) -> bool) -> Vec<Mistake> {
+pub(crate) fn unquoted_metadata(manifest: &Json, is_checked: impl Fn(&str) -> bool) -> Vec<Mistake> {
     let mut mistakes = Vec::new();
     for field in ["labels", "annotations"] {
         for (name, value) in manifest["metadata"][field].as_object().into_iter().flatten() {

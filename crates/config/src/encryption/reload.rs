@@ -15,7 +15,7 @@ pub const POLL: Duration = Duration::from_secs(60);
 /// How often the KMS plugins of a new configuration are probed until they are healthy.
 pub const HEALTH_POLL: Duration = Duration::from_millis(100);
 /// The minimum time that the KMS plugins of a new configuration get to become healthy.
-pub const HEALTH_LIMIT: Duration = Duration::from_secs(10);
+pub(crate) const HEALTH_LIMIT: Duration = Duration::from_secs(10);
 /// The delay after the first failed reload. It doubles with each further failure, up to [`POLL`].
 pub const FIRST_RETRY: Duration = Duration::from_millis(5);
 

@@ -191,9 +191,6 @@ mod tests {
     use super::*;
     use crate::slow_store::SlowStore;
 
-    /// A limit that only keeps a failing test from hanging.
-    const TIMEOUT: Duration = Duration::from_secs(20);
-
     struct World {
         store: Arc<SlowStore>,
         clock: SimClock,
@@ -216,7 +213,7 @@ mod tests {
     }
 
     async fn line(lines: &mut BoxStream<'static, Bytes>) -> Option<Line> {
-        let text = tokio::time::timeout(TIMEOUT, lines.next()).await.expect("in time")?;
+        let text = lines.next().await?;
         assert!(text.ends_with(b"\n"));
         Some(serde_json::from_slice(&text).expect("a line"))
     }
@@ -288,11 +285,8 @@ mod tests {
 
     /// Waits until another audit can start.
     async fn wait_until_free(world: &World) {
-        let free = async {
-            while world.request().await.is_err() {
-                tokio::time::sleep(Duration::from_millis(2)).await;
-            }
-        };
-        tokio::time::timeout(TIMEOUT, free).await.expect("another audit can start");
+        while world.request().await.is_err() {
+            tokio::time::sleep(Duration::from_millis(2)).await;
+        }
     }
 }

@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 /// The polling interval for a healthy plugin.
-pub const HEALTHY_INTERVAL: Duration = Duration::from_secs(60);
+pub(crate) const HEALTHY_INTERVAL: Duration = Duration::from_secs(60);
 /// The polling interval for an unhealthy plugin.
-pub const UNHEALTHY_INTERVAL: Duration = Duration::from_secs(10);
+pub(crate) const UNHEALTHY_INTERVAL: Duration = Duration::from_secs(10);
 /// How long health checks reuse a healthy result instead of calling the plugin.
-pub const HEALTHY_ANSWER: Duration = Duration::from_secs(20);
+pub(crate) const HEALTHY_ANSWER: Duration = Duration::from_secs(20);
 /// How long health checks reuse an unhealthy result.
-pub const UNHEALTHY_ANSWER: Duration = Duration::from_secs(3);
+pub(crate) const UNHEALTHY_ANSWER: Duration = Duration::from_secs(3);
 
 /// Returns the delay until the next poll, given whether the plugin is healthy.
 pub const fn next(well: bool) -> Duration {

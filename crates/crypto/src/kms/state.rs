@@ -14,7 +14,7 @@
 use std::time::Duration;
 
 /// How long a write key stays valid after the last healthy status that reported its key ID.
-pub const WRITE_WINDOW: Duration = Duration::from_secs(3 * 60);
+pub(crate) const WRITE_WINDOW: Duration = Duration::from_secs(3 * 60);
 
 /// Whether the plugin reports that it is healthy, in a supported API version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]

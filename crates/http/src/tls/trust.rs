@@ -44,7 +44,7 @@ impl Trust {
     }
 
     /// Also trusts the system's roots.
-    pub fn with_system_roots(self) -> Self {
+    pub(crate) fn with_system_roots(self) -> Self {
         Self { system_roots: true, ..self }
     }
 

@@ -61,7 +61,7 @@ impl Exit {
 
 /// One sign that a pod does not work, or may not.
 #[derive(Clone)]
-pub enum Symptom {
+pub(crate) enum Symptom {
     /// No node has reported a container.
     NotStarted,
     NotReady,

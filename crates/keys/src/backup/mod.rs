@@ -22,7 +22,7 @@ use crate::audit::{Auditor, Report};
 
 /// The most that is read from a pipe, or unpacked at each level of an archive: twice etcd's largest
 /// recommended database. Plain files have no limit.
-pub const MAX_UNPACKED_BYTES: u64 = 16 << 30;
+pub(crate) const MAX_UNPACKED_BYTES: u64 = 16 << 30;
 
 /// Why a backup cannot be read. No message quotes stored data.
 #[derive(Debug, thiserror::Error)]

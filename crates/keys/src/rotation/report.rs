@@ -17,7 +17,7 @@ use super::spec::format_millis;
 use super::status::{
     Condition, DeployState, HistoryEntry, NodeKey, NodeStatus, STALE_AFTER, Status, is_recent,
 };
-use crate::Health;
+use crate::health::Health;
 
 /// The annotation with the check values of the keys that `coffer keys export` has saved, as a JSON array.
 pub(super) const EXPORTED: &str = "coffer.dev/exported-keys";

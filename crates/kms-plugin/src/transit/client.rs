@@ -9,7 +9,7 @@ use http::header::LOCATION;
 use http::{Method, Request};
 use serde_json::Value;
 
-use crate::BackendError;
+use crate::backend::BackendError;
 
 /// Phrases in the server's errors, and what they mean. An error itself is never shown: it may quote the request.
 const CAUSES: [(&str, &str); 6] = [

@@ -8,7 +8,7 @@ use coffer_types::SecretBytes;
 use serde_json::json;
 
 use super::client::Client;
-use crate::BackendError;
+use crate::backend::BackendError;
 
 /// The pauses in seconds before rejected credentials are tried again; the last one repeats. By default, five
 /// failures lock a role out, and the count starts again after 15 minutes without one.

@@ -12,7 +12,7 @@ use tokio::sync::Notify;
 
 use super::client::Client;
 use super::login::{Rejection, Source};
-use crate::BackendError;
+use crate::backend::BackendError;
 
 /// The shortest pause between renewals of the token.
 const MIN_RENEWAL: Duration = Duration::from_secs(1);

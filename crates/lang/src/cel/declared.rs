@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::types::Type;
 
 /// The value of [`DeclaredType::maximum`] for a type without a declared maximum.
-pub const NO_MAXIMUM: u64 = i64::MAX as u64;
+pub(crate) const NO_MAXIMUM: u64 = i64::MAX as u64;
 
 /// A type that a schema declares: its CEL type, how its JSON values are converted, and how large they can be.
 #[derive(Debug, Clone)]
@@ -116,7 +116,7 @@ impl Fields {
     }
 
     /// Looks up a field by its name in JSON.
-    pub fn by_property(&self, property: &str) -> Option<&Field> {
+    pub(crate) fn by_property(&self, property: &str) -> Option<&Field> {
         // The two names are equal unless the name was escaped, so the index is tried first.
         self.get(property)
             .filter(|field| *field.property == *property)
@@ -140,7 +140,7 @@ impl DeclaredType {
     };
 
     /// Returns [`DeclaredType::DYN`] as a static reference, which a view of a JSON value can hold.
-    pub fn dyn_type() -> &'static DeclaredType {
+    pub(crate) fn dyn_type() -> &'static DeclaredType {
         static DYN: DeclaredType = DeclaredType::DYN;
         &DYN
     }

@@ -33,7 +33,7 @@ pub struct Variable {
 
 /// A declared object type.
 #[derive(Clone, Debug)]
-pub struct ObjectType {
+pub(crate) struct ObjectType {
     /// The type's fields and limits.
     pub declared: Arc<DeclaredType>,
     /// Whether expressions can construct a value of the type, as in `Object{spec: …}`.
@@ -105,7 +105,7 @@ impl Environment {
     }
 
     /// Declares the object types inside `declared`.
-    pub fn declare_objects(&mut self, declared: &Arc<DeclaredType>) {
+    pub(crate) fn declare_objects(&mut self, declared: &Arc<DeclaredType>) {
         match &declared.shape {
             Shape::Object(fields) => {
                 if let Type::Object(name) = &declared.cel {
@@ -128,13 +128,8 @@ impl Environment {
         &self.validators
     }
 
-    /// Looks up a type that a library declares.
-    pub fn named_type(&self, name: &str) -> Option<&Type> {
-        self.types.get(name)
-    }
-
     /// Looks up a type that a library declares or that is built into CEL.
-    pub fn type_named(&self, name: &str) -> Option<Type> {
+    pub(crate) fn type_named(&self, name: &str) -> Option<Type> {
         if let Some(declared) = self.types.get(name) {
             return Some(declared.clone());
         }

@@ -35,22 +35,17 @@ impl Error {
     }
 
     /// Creates the error for a function or operator that does not accept the types of its arguments.
-    pub fn no_such_overload() -> Self {
+    pub(crate) fn no_such_overload() -> Self {
         Self::new("no such overload")
     }
 
     /// Creates the error for reading a `key` that a map or an object lacks.
-    pub fn no_such_key(key: &Value<'_>) -> Self {
+    pub(crate) fn no_such_key(key: &Value<'_>) -> Self {
         Self::new(format!("no such key: {}", key.in_messages()))
     }
 
-    /// Creates the error for reading a field `name` that a map or an object lacks.
-    pub fn no_such_member(name: &str) -> Self {
-        Self::new(format!("no such key: {name}"))
-    }
-
     /// The result of an integer operation is out of range.
-    pub fn integer_overflow() -> Self {
+    pub(crate) fn integer_overflow() -> Self {
         Self::new("integer overflow")
     }
 
@@ -75,16 +70,6 @@ impl Error {
     /// Returns the message, which matches upstream's.
     pub fn message(&self) -> &str {
         &self.message
-    }
-
-    /// Whether the cost limit was exceeded.
-    pub fn is_cost_limit(&self) -> bool {
-        self.kind == Kind::Cost
-    }
-
-    /// Whether the caller's interruption ended the evaluation.
-    pub fn is_interrupted(&self) -> bool {
-        self.kind == Kind::Interrupted
     }
 
     /// Whether no operator may ignore the error, because a limit was exceeded or the caller interrupted.

@@ -4,15 +4,15 @@ use super::types::Type;
 use super::value::Value;
 
 /// The CEL cost of reading one character of a string.
-pub const STRING_TRAVERSAL: f64 = 0.1;
+pub(crate) const STRING_TRAVERSAL: f64 = 0.1;
 /// The CEL cost factor for each character of a regular expression that is matched.
-pub const REGEX_LENGTH: f64 = 0.25;
+pub(crate) const REGEX_LENGTH: f64 = 0.25;
 /// The cost of creating a list.
-pub const LIST_CREATE: u64 = 10;
+pub(crate) const LIST_CREATE: u64 = 10;
 /// The cost of creating a map.
-pub const MAP_CREATE: u64 = 30;
+pub(crate) const MAP_CREATE: u64 = 30;
 /// The cost of creating an object.
-pub const STRUCT_CREATE: u64 = 40;
+pub(crate) const STRUCT_CREATE: u64 = 40;
 
 /// The inclusive bounds of an estimated size or cost.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -51,7 +51,7 @@ impl Range {
 
     /// Multiplies both bounds by `factor`, rounding up.
     #[must_use]
-    pub fn times_factor(self, factor: f64) -> Range {
+    pub(crate) fn times_factor(self, factor: f64) -> Range {
         Range { min: multiply_by(self.min, factor), max: multiply_by(self.max, factor) }
     }
 
@@ -63,7 +63,7 @@ impl Range {
 }
 
 /// Multiplies `number` by `factor`, rounding up and saturating on overflow.
-pub fn multiply_by(number: u64, factor: f64) -> u64 {
+pub(crate) fn multiply_by(number: u64, factor: f64) -> u64 {
     let product = (number as f64 * factor).ceil();
     if product >= 18_446_744_073_709_551_616.0 { u64::MAX } else { product as u64 }
 }

@@ -103,13 +103,13 @@ pub struct Overload {
 pub type Evaluate = for<'v> fn(&mut Context<'_>, &[Value<'v>]) -> Result<Value<'v>, Error>;
 /// Estimates the cost of a call at compile time. `None` leaves it to the more general rules, ending with those of CEL's
 /// standard library.
-pub type Estimate = fn(&CallSite<'_>) -> Option<CallEstimate>;
+pub(crate) type Estimate = fn(&CallSite<'_>) -> Option<CallEstimate>;
 /// Computes a call's cost from its arguments and result. `None` leaves it to the table of costs by function name, and
 /// then to the standard rules.
-pub type ActualCost = for<'v> fn(&[Value<'v>], &Value<'v>) -> Option<u64>;
+pub(crate) type ActualCost = for<'v> fn(&[Value<'v>], &Value<'v>) -> Option<u64>;
 /// Computes the actual cost for any overload of one function. The first argument is the overload's ID,
 /// which is known only if the checker narrowed the call to one overload.
-pub type NamedCost = for<'v> fn(Option<&str>, &[Value<'v>], &Value<'v>) -> Option<u64>;
+pub(crate) type NamedCost = for<'v> fn(Option<&str>, &[Value<'v>], &Value<'v>) -> Option<u64>;
 
 /// A table of call costs by function name, such as the one that Kubernetes defines.
 #[derive(Clone, Copy)]
@@ -140,7 +140,7 @@ pub struct CallValidator {
 
 /// Checks the literal arguments of a call at compile time. If one is invalid, it returns its position and an error
 /// message, as [`CallValidator::check`] describes.
-pub type CheckCall = fn(&[Literal<'_>]) -> Option<(Vec<usize>, String)>;
+pub(crate) type CheckCall = fn(&[Literal<'_>]) -> Option<(Vec<usize>, String)>;
 
 /// An argument of a call, as far as it is known at compile time to a [`CallValidator`].
 #[derive(Clone)]

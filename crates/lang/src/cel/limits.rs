@@ -8,18 +8,18 @@ use super::error::Error;
 
 /// The maximum cost of evaluating one CEL expression. Cost is Kubernetes' measure of work, in which a simple operation
 /// counts 1.
-pub const PER_CALL: u64 = 1_000_000;
+pub(crate) const PER_CALL: u64 = 1_000_000;
 /// The maximum total CEL cost of all expressions that are evaluated for one object.
 pub const PER_OBJECT: u64 = 10_000_000;
 /// The maximum cost of all match conditions of one webhook or policy.
 pub const MATCH_CONDITIONS: u64 = 2_500_000;
 /// How many iterations of comprehensions pass between two checks for an interruption.
-pub const INTERRUPT_EVERY: u64 = 100;
+pub(crate) const INTERRUPT_EVERY: u64 = 100;
 /// The maximum bytes of the values that one evaluation creates. This exceeds the ASCII text that the cost
 /// limit lets an evaluation build.
 pub const MEMORY: usize = 12 << 20;
 /// The maximum number of elements that one evaluation compares, reads or nests in other values.
-pub const VISITS: u64 = 2 * PER_CALL;
+pub(crate) const VISITS: u64 = 2 * PER_CALL;
 /// The maximum nesting of a type, and of a value that an expression creates.
 pub const NESTING: usize = 512;
 /// The maximum nesting of an expression's source.

@@ -99,7 +99,7 @@ impl<'v> List<'v> {
     ///
     /// # Errors
     /// When an element of an object does not fit its schema, or a copy does not fit `memory`.
-    pub fn concatenate(self, other: List<'v>, memory: &mut Memory) -> Result<List<'v>, Error> {
+    pub(crate) fn concatenate(self, other: List<'v>, memory: &mut Memory) -> Result<List<'v>, Error> {
         if other.is_empty() {
             return Ok(self);
         }

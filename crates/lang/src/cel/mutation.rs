@@ -14,7 +14,7 @@ use super::patches::{JSON_PATCH, OBJECT};
 use super::value::{MadeObject, Object, Value};
 
 /// The maximum memory of the JSON tree of one mutation in bytes, which equals the largest request.
-pub const TREE_MEMORY: usize = 3 << 20;
+pub(crate) const TREE_MEMORY: usize = 3 << 20;
 /// The estimated memory of an object without its members, which is one B-tree node.
 const OBJECT_SIZE: usize = 640;
 

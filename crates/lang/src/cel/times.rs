@@ -18,9 +18,9 @@ pub struct Instant {
 }
 
 /// The earliest valid timestamp in Unix seconds, which is the start of year 1.
-pub const FIRST_SECOND: i64 = -62_135_596_800;
+pub(crate) const FIRST_SECOND: i64 = -62_135_596_800;
 /// The latest valid timestamp in Unix seconds, which is the end of year 9999.
-pub const LAST_SECOND: i64 = 253_402_300_799;
+pub(crate) const LAST_SECOND: i64 = 253_402_300_799;
 
 /// The calendar date and time of day of an instant.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -50,7 +50,7 @@ impl Instant {
     }
 
     /// Orders two instants in time, ignoring their offsets.
-    pub fn cmp_instant(&self, other: &Instant) -> Ordering {
+    pub(crate) fn cmp_instant(&self, other: &Instant) -> Ordering {
         (self.seconds, self.nanoseconds).cmp(&(other.seconds, other.nanoseconds))
     }
 

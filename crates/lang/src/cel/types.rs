@@ -91,7 +91,7 @@ impl Type {
     }
 
     /// What an optional type holds, if this is one.
-    pub fn optional_inner(&self) -> Option<&Type> {
+    pub(crate) fn optional_inner(&self) -> Option<&Type> {
         match self {
             Self::Opaque(name, parameters) if **name == *OPTIONAL => parameters.first(),
             _ => None,
@@ -143,12 +143,12 @@ impl Type {
     }
 
     /// Whether this is `dyn`, which is compatible with every type.
-    pub fn is_dyn(&self) -> bool {
+    pub(crate) fn is_dyn(&self) -> bool {
         matches!(self, Self::Dyn)
     }
 
     /// Whether this is `dyn` or the error type, neither of which causes a type mismatch.
-    pub fn is_dyn_or_error(&self) -> bool {
+    pub(crate) fn is_dyn_or_error(&self) -> bool {
         matches!(self, Self::Dyn | Self::Error)
     }
 }

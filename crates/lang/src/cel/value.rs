@@ -155,7 +155,7 @@ impl<'v> Value<'v> {
     ///
     /// # Errors
     /// `no such overload`, when the value has another type.
-    pub fn as_list(&self) -> Result<&List<'v>, Error> {
+    pub(crate) fn as_list(&self) -> Result<&List<'v>, Error> {
         match self {
             Self::List(list) => Ok(list),
             _ => Err(Error::no_such_overload()),
@@ -241,7 +241,7 @@ impl<'v> Value<'v> {
     }
 
     /// Orders two numbers of any numeric types. Returns `None` if either is NaN or not a number.
-    pub fn numeric_cmp(&self, other: &Value<'_>) -> Option<Ordering> {
+    pub(crate) fn numeric_cmp(&self, other: &Value<'_>) -> Option<Ordering> {
         match (self, other) {
             (Self::Int(one), Value::Int(other)) => Some(one.cmp(other)),
             (Self::Uint(one), Value::Uint(other)) => Some(one.cmp(other)),

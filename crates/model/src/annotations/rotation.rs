@@ -33,7 +33,7 @@ pub const PAUSED: &str = "coffer.dev/paused";
 pub const REFRESH_AT: &str = "coffer.dev/refresh-at";
 /// On an ExternalSecret, with the value "true": declares that all consumers reload mounted files, so that pods which
 /// only mount the Secret need no restart.
-pub const FILES_REREAD: &str = "coffer.dev/files-reread";
+pub(crate) const FILES_REREAD: &str = "coffer.dev/files-reread";
 /// On an ExternalSecret: the GeneratorStates, separated by commas, to revoke as soon as they are replaced.
 /// An item that begins with `?` names a holder or a credential that the request could not cover. The operator ignores it.
 /// An item `generation/NUMBER` names leaked values that Coffer cannot revoke.
@@ -98,7 +98,7 @@ impl<'a> HolderName<'a> {
     }
 
     /// Whether the holder is a pod, or an object that runs pods.
-    pub fn is_workload(self) -> bool {
+    pub(crate) fn is_workload(self) -> bool {
         matches!(
             self.kind,
             "Pod" | "Deployment" | "StatefulSet" | "DaemonSet" | "ReplicaSet" | "Job" | "CronJob" | "Rollout"

@@ -91,7 +91,7 @@ impl Window {
 
 /// Returns the first occurrence of a cron schedule, in UTC, after the Unix second `after`. Returns `None` if the
 /// schedule is invalid or never occurs.
-pub fn next_start(schedule: &str, after: i64) -> Option<i64> {
+pub(crate) fn next_start(schedule: &str, after: i64) -> Option<i64> {
     if let Some(period) = schedule.strip_prefix("@every ") {
         return Some(after + seconds(period)?.max(1));
     }

@@ -135,12 +135,8 @@ async fn serve(mut config: NodeConfig, stop: CancellationToken) -> Result<(), No
     let started = config.started.take();
     let strategy = config.file.config_map_and_secret_change_detection_strategy;
     // The manager caches the pods' Secrets and ConfigMaps, and sends the key of each change to `changed`.
-    let (manager, changed) = ObjectManager::with_strategy(
-        config.client.clone(),
-        config.clock.clone(),
-        strategy,
-        Immutable::StopWatching,
-    );
+    let (manager, changed) =
+        ObjectManager::new(config.client.clone(), config.clock.clone(), strategy, Immutable::StopWatching);
     manager.outages().export(&config.metrics);
     let metrics = Metrics::new(&config.metrics);
     let api = coffer_runtime::api::Api::new(config.client.clone());

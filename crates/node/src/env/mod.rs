@@ -41,7 +41,7 @@ impl Environment {
     }
 
     /// Returns the names that a shell cannot use, because they are not C identifiers.
-    pub fn odd_names(&self) -> Vec<&str> {
+    pub(crate) fn odd_names(&self) -> Vec<&str> {
         let is_identifier = |name: &str| {
             let mut bytes = name.bytes();
             bytes.next().is_some_and(|first| first == b'_' || first.is_ascii_alphabetic())

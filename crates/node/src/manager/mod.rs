@@ -34,7 +34,7 @@ const CONCURRENT_CHECKS: usize = 8;
 
 /// Why the manager cannot provide an object. The messages begin like the kubelet's.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum GetError {
+pub(crate) enum GetError {
     /// No registered pod refers to the object.
     #[error("object \"{namespace}\"/\"{name}\" not registered")]
     NotRegistered {
@@ -80,7 +80,7 @@ impl fmt::Display for Waiting {
 
 /// The cache of the Secrets and ConfigMaps that the node's pods refer to. Clones share it.
 #[derive(Clone)]
-pub struct ObjectManager(Arc<Inner>);
+pub(crate) struct ObjectManager(Arc<Inner>);
 
 /// What happens to the watch of an immutable object.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -135,12 +135,8 @@ struct Entry {
 }
 
 impl ObjectManager {
-    /// Creates a manager that watches its objects, and a channel that receives the key of each one that changes.
-    pub fn new(client: kube::Client, clock: Arc<dyn Clock>) -> (Self, mpsc::UnboundedReceiver<Key>) {
-        Self::with_strategy(client, clock, Strategy::Watch, Immutable::StopWatching)
-    }
-
-    pub(crate) fn with_strategy(
+    /// Creates a manager, and a channel that receives the key of each object that changes.
+    pub(crate) fn new(
         client: kube::Client,
         clock: Arc<dyn Clock>,
         strategy: Strategy,
@@ -153,7 +149,7 @@ impl ObjectManager {
     }
 
     /// Sets the objects that a pod refers to, and starts or stops their watches. It does not wait for the server.
-    pub fn register(&self, pod_uid: &str, references: BTreeSet<Key>) {
+    pub(crate) fn register(&self, pod_uid: &str, references: BTreeSet<Key>) {
         let mut state = self.0.state.lock();
         let before = state.pods.insert(pod_uid.to_owned(), references.clone()).unwrap_or_default();
         for key in references.difference(&before) {
@@ -165,7 +161,7 @@ impl ObjectManager {
     }
 
     /// Drops all references of a pod. It does nothing for an unknown pod.
-    pub fn unregister(&self, pod_uid: &str) {
+    pub(crate) fn unregister(&self, pod_uid: &str) {
         let mut state = self.0.state.lock();
         for key in state.pods.remove(pod_uid).unwrap_or_default() {
             self.apply(&mut state, &key, Event::ReferenceDropped);
@@ -173,7 +169,7 @@ impl ObjectManager {
     }
 
     /// The UIDs of the pods that refer to an object.
-    pub fn pods_of(&self, key: &Key) -> Vec<String> {
+    pub(crate) fn pods_of(&self, key: &Key) -> Vec<String> {
         let state = self.0.state.lock();
         let mut pods: Vec<String> =
             state.pods.iter().filter(|(_, keys)| keys.contains(key)).map(|(uid, _)| uid.clone()).collect();
@@ -182,7 +178,7 @@ impl ObjectManager {
     }
 
     /// Returns the cached object, without a request to the server.
-    pub fn get(&self, key: &Key) -> Result<Arc<DataObject>, GetError> {
+    pub(crate) fn get(&self, key: &Key) -> Result<Arc<DataObject>, GetError> {
         let state = self.0.state.lock();
         let Some(entry) = state.objects.get(key) else {
             return Err(GetError::NotRegistered { namespace: key.namespace.clone(), name: key.name.clone() });
@@ -195,20 +191,6 @@ impl ObjectManager {
                 since: entry.since,
                 failure: entry.failure.clone(),
             })),
-        }
-    }
-
-    /// Looks for lost watch events: compares the version of each object of a pod with the server's, and restarts the
-    /// watch of one that differs.
-    ///
-    /// It requests only metadata, and does not wait for the responses. It skips objects that still await their first
-    /// response.
-    pub fn check(&self, pod_uid: &str) {
-        let keys = self.0.state.lock().pods.get(pod_uid).cloned().unwrap_or_default();
-        for key in keys {
-            if let Some(stop) = self.begin_check(&key) {
-                tokio::spawn(self.clone().compare(key, stop));
-            }
         }
     }
 
@@ -274,7 +256,7 @@ impl ObjectManager {
     }
 
     /// Ends all watches.
-    pub fn close(&self) {
+    pub(crate) fn close(&self) {
         for (_, entry) in self.0.state.lock().objects.drain() {
             if let Some(stop) = entry.stop {
                 stop.cancel();

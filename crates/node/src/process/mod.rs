@@ -74,8 +74,7 @@ impl Subscription {
         request: Request,
     ) -> Result<Self, ApiError> {
         let strategy = if request.watch { Strategy::Watch } else { Strategy::Get };
-        let (manager, changed) =
-            ObjectManager::with_strategy(client, clock.clone(), strategy, Immutable::KeepWatching);
+        let (manager, changed) = ObjectManager::new(client, clock.clone(), strategy, Immutable::KeepWatching);
 
         let of_variables = request.env.values().map(|(object, _)| object);
         let keys: BTreeSet<Key> =

@@ -21,7 +21,7 @@ use crate::files::{Files, tolerate_missing};
 /// replacing it updates all files at once.
 pub const DATA: &str = "..data";
 /// The temporary link that is renamed to [`DATA`] to switch versions.
-pub const NEW_DATA: &str = "..data_tmp";
+pub(crate) const NEW_DATA: &str = "..data_tmp";
 /// The longest path of a file in a volume, in bytes.
 const MAX_PATH: usize = 4096;
 /// The longest element of a path, in bytes.
@@ -30,7 +30,7 @@ const MAX_NAME: usize = 255;
 /// Why a write has failed.
 /// Readers still see one complete version, which is the old one unless `..data` was already switched.
 #[derive(Debug, thiserror::Error)]
-pub enum WriteError {
+pub(crate) enum WriteError {
     /// A path in the payload is not allowed. The message is the kubelet's.
     #[error("invalid path: {0}")]
     InvalidPath(String),
@@ -60,7 +60,7 @@ pub enum Written {
 
 /// Updates all files of one volume at once, as the kubelet does: it writes a new directory, and switches the `..data`
 /// link to it. The caller must not run two writers on a volume at once.
-pub struct AtomicWriter<'a> {
+pub(crate) struct AtomicWriter<'a> {
     /// The file system.
     pub files: &'a dyn Files,
     /// The volume's directory, which must exist.
@@ -73,7 +73,12 @@ pub struct AtomicWriter<'a> {
 
 impl AtomicWriter<'_> {
     /// Updates the volume to hold exactly `payload`. `now` and `suffix` form the name of a new version's directory.
-    pub fn write(&self, payload: &Payload, now: Timestamp, suffix: u32) -> Result<Written, WriteError> {
+    pub(crate) fn write(
+        &self,
+        payload: &Payload,
+        now: Timestamp,
+        suffix: u32,
+    ) -> Result<Written, WriteError> {
         self.write_around(&BTreeSet::new(), payload, now, suffix)
     }
 
@@ -114,7 +119,7 @@ impl AtomicWriter<'_> {
     }
 
     /// Removes the directory of an old version. If a link has replaced it, only the link is removed.
-    pub fn remove_retired(&self, name: &str) -> Result<(), WriteError> {
+    pub(crate) fn remove_retired(&self, name: &str) -> Result<(), WriteError> {
         let path = self.directory.join(name);
         tolerate_missing(self.files.remove_tree(&path)).map_err(step_failed("remove", &path))
     }

@@ -19,7 +19,7 @@ pub struct Holder {
 /// A process counts if its working directory, its root, its program, or an open or mapped file is in the mount.
 /// It also counts if it is in another mount namespace and has `device` (major and minor number) mounted there.
 /// Processes that this user may not inspect are skipped.
-pub fn holders_in(proc: &Path, mount: &Path, device: Option<(u32, u32)>) -> Vec<Holder> {
+pub(crate) fn holders_in(proc: &Path, mount: &Path, device: Option<(u32, u32)>) -> Vec<Holder> {
     let entries = std::fs::read_dir(proc).into_iter().flatten().flatten();
     let mut pids: Vec<u32> = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect();
     pids.sort_unstable();

@@ -19,7 +19,7 @@ use crate::env::{self, EnvError};
 use crate::references::containers;
 
 /// Provides the objects and tokens of a projected volume. An object that does not exist is `Ok(None)`.
-pub trait ProjectedSources {
+pub(crate) trait ProjectedSources {
     /// A Secret of the pod's namespace.
     fn secret(&self, name: &str) -> Result<Option<Arc<DataObject>>, String>;
     /// A ConfigMap of the pod's namespace.
@@ -54,7 +54,7 @@ pub fn token_file(default_mode: i32, common_user: Option<u32>, has_fs_group: boo
 }
 
 /// Returns the user ID that all containers of a pod run as, including ephemeral ones, if they all set the same one.
-pub fn common_user(pod: &Pod) -> Option<u32> {
+pub(crate) fn common_user(pod: &Pod) -> Option<u32> {
     let spec = pod.spec.as_ref()?;
     let of_pod = spec.security_context.as_ref().and_then(|context| context.run_as_user);
     let users = containers(pod)
@@ -68,7 +68,7 @@ pub fn common_user(pod: &Pod) -> Option<u32> {
 }
 
 /// Computes the files of a projected volume. The error combines the distinct errors of all sources, as in the kubelet.
-pub fn projected_payload(
+pub(crate) fn projected_payload(
     source: &ProjectedVolumeSource,
     pod: &Pod,
     sources: &dyn ProjectedSources,

@@ -82,7 +82,7 @@ pub fn check_unused(mounter: &dyn Mounter, root: &Path) -> Result<(), InUse> {
 }
 
 /// The size limit in bytes of the tmpfs that all pods share on a node without a runtime.
-pub const TMPFS_SIZE: u64 = 512 * 1024 * 1024;
+pub(crate) const TMPFS_SIZE: u64 = 512 * 1024 * 1024;
 
 /// The limit on the current files of one pod's volumes, in bytes.
 const POD_FILES_LIMIT: u64 = 32 * 1024 * 1024;

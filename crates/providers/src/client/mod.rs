@@ -33,7 +33,7 @@ use crate::budget::Budget;
 use crate::contract::{Ambient, Author, Environment, ProviderError, Result, Services, config};
 
 /// The most pages that one listing may have. It stops a server whose page tokens never end.
-pub const PAGE_LIMIT: usize = 10_000;
+pub(crate) const PAGE_LIMIT: usize = 10_000;
 /// How much larger than its request the response to a write is expected to be at most, for reserving its memory in
 /// advance. Many servers return what was written.
 const ECHO_MARGIN: usize = 16 << 10;
@@ -90,7 +90,7 @@ impl HttpClient {
 
     /// Also retries the responses that `is_transient` accepts, in addition to 429 and 5xx.
     #[must_use]
-    pub fn retry_when(self, is_transient: fn(&Answer) -> bool) -> Self {
+    pub(crate) fn retry_when(self, is_transient: fn(&Answer) -> bool) -> Self {
         Self { is_transient, ..self }
     }
 

@@ -76,7 +76,7 @@ impl Request {
     }
 
     /// Sets a header that holds a credential.
-    pub fn secret_header(self, name: &str, value: impl AsRef<[u8]>) -> Self {
+    pub(crate) fn secret_header(self, name: &str, value: impl AsRef<[u8]>) -> Self {
         self.set_header(name, value.as_ref(), true)
     }
 

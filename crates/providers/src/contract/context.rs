@@ -170,7 +170,7 @@ impl ProviderContext {
     }
 
     /// Whether the store is a ClusterSecretStore.
-    pub fn is_cluster_store(&self) -> bool {
+    pub(crate) fn is_cluster_store(&self) -> bool {
         self.0.scope.cluster
     }
 
@@ -257,7 +257,7 @@ impl ProviderContext {
     }
 
     /// Reads a file that the operator's administrator named and that holds no credential, such as a CA bundle.
-    pub async fn read_settings_file(&self, path: &str) -> Result<SecretBytes> {
+    pub(crate) async fn read_settings_file(&self, path: &str) -> Result<SecretBytes> {
         let content = self.0.ambient.environment.read_file(path).await;
         content.map_err(|error| ProviderError::auth(format!("cannot read {path}: {error}")))
     }
@@ -287,13 +287,17 @@ impl ProviderContext {
     }
 
     /// The value that `selector` refers to, at `default_key` if it names no key.
-    pub async fn secret_or(&self, selector: &SecretKeySelector, default_key: &str) -> Result<SecretBytes> {
+    pub(crate) async fn secret_or(
+        &self,
+        selector: &SecretKeySelector,
+        default_key: &str,
+    ) -> Result<SecretBytes> {
         self.namespace(selector.namespace.as_deref())?;
         selector.read(&self.0.scope, &*self.0.base.access, default_key).await
     }
 
     /// The value that `selector` refers to, as UTF-8 without surrounding white space.
-    pub async fn secret_text(&self, selector: &SecretKeySelector) -> Result<SecretBytes> {
+    pub(crate) async fn secret_text(&self, selector: &SecretKeySelector) -> Result<SecretBytes> {
         self.namespace(selector.namespace.as_deref())?;
         selector.read_text(&self.0.scope, &*self.0.base.access, "").await
     }

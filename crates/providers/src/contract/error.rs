@@ -76,7 +76,7 @@ impl ProviderError {
 
     /// Classifies a failed HTTP response. No status alone means [`FailureKind::NotFound`]:
     /// proxies and misrouted requests produce 404 too.
-    pub fn from_status(status: u16, message: impl Into<String>) -> Self {
+    pub(crate) fn from_status(status: u16, message: impl Into<String>) -> Self {
         match status {
             401 | 403 => Self::auth(message),
             400 | 405 | 413 | 414 | 422 => Self::config(message),

@@ -243,7 +243,7 @@ impl Push<'_> {
     }
 
     /// The `spec` of the entry's PushSecretMetadata, or the default if there is none.
-    pub fn metadata_spec<T: DeserializeOwned + Default>(&self) -> Result<T> {
+    pub(crate) fn metadata_spec<T: DeserializeOwned + Default>(&self) -> Result<T> {
         self.destination().metadata_spec()
     }
 }

@@ -25,7 +25,7 @@ const USERNAME: &str = "00000000-0000-0000-0000-000000000000";
 const REGISTRY_DOMAINS: [&str; 3] = [".azurecr.io", ".azurecr.us", ".azurecr.cn"];
 
 /// The `ACRAccessToken` generator.
-pub struct AcrAccessToken;
+pub(crate) struct AcrAccessToken;
 
 /// Requests a login for Azure Container Registry.
 #[derive(Deserialize, JsonSchema)]

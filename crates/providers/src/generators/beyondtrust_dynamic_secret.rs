@@ -13,7 +13,7 @@ use crate::stores::cloud::malformed;
 
 /// The `BeyondtrustWorkloadCredentialsDynamicSecret` generator.
 #[derive(Debug)]
-pub struct BeyondTrustDynamicSecret;
+pub(crate) struct BeyondTrustDynamicSecret;
 
 /// Generates temporary AWS credentials.
 #[derive(Deserialize, JsonSchema)]

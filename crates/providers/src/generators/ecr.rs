@@ -10,7 +10,7 @@ use crate::credentials::aws::{Api, Auth, Identity, Service, Session};
 use crate::stores::cloud::{binary, list, malformed, string};
 
 /// The `ECRAuthorizationToken` generator.
-pub struct EcrAuthorizationToken;
+pub(crate) struct EcrAuthorizationToken;
 
 /// Requests a login for Amazon Elastic Container Registry.
 #[derive(Deserialize, JsonSchema)]

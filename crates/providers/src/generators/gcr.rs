@@ -9,7 +9,7 @@ use crate::credentials::gcp::{self, Federation, Login, SecretRef};
 use crate::references::ServiceAccountSelector;
 
 /// The `GCRAccessToken` generator.
-pub struct GcrAccessToken;
+pub(crate) struct GcrAccessToken;
 
 /// Requests a login for Google's container registries.
 #[derive(Deserialize, JsonSchema)]

@@ -13,7 +13,7 @@ use crate::references::SecretKeySelector;
 const LENGTH_LIMIT: u8 = 18;
 
 /// The MFA generator.
-pub struct Mfa;
+pub(crate) struct Mfa;
 
 /// Computes a one-time password under `token`, and the seconds for which it stays valid under `timeLeft`.
 #[derive(Deserialize, JsonSchema)]

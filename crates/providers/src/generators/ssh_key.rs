@@ -19,7 +19,7 @@ use crate::contract::{Generated, GeneratorBackend, ProviderContext, Result, Secr
 const LARGEST_STEPS: usize = 2_000_000;
 
 /// The SSHKey generator.
-pub struct SshKey;
+pub(crate) struct SshKey;
 
 /// Generates an unencrypted OpenSSH key under `privateKey`, and its `authorized_keys` line under `publicKey`.
 #[derive(Default, Deserialize, JsonSchema)]

@@ -11,7 +11,7 @@ use crate::credentials::aws::{AccessKey, Auth, Identity, JwtAuth, Session};
 const ROLE_SESSION_SECONDS: i32 = 3600;
 
 /// The `STSSessionToken` generator.
-pub struct StsSessionToken;
+pub(crate) struct StsSessionToken;
 
 /// Requests temporary credentials for an IAM user or role.
 #[derive(Deserialize, JsonSchema)]

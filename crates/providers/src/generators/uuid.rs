@@ -8,7 +8,7 @@ use serde::Deserialize;
 use crate::contract::{Generated, GeneratorBackend, ProviderContext, ProviderError, Result, SecretMap};
 
 /// The UUID generator.
-pub struct Uuid;
+pub(crate) struct Uuid;
 
 /// Generates a version 4 UUID under the key `uuid`.
 #[derive(Deserialize, JsonSchema)]

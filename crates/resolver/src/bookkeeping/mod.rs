@@ -23,7 +23,7 @@ pub fn is_bookkeeping(name: &str) -> bool {
 }
 
 /// Whether a deployment or backup tool finds the objects that it manages by the label `name`.
-pub fn is_claiming_label(name: &str) -> bool {
+pub(crate) fn is_claiming_label(name: &str) -> bool {
     TOOLS.iter().any(|tool| tool.labels.contains(&name))
 }
 

@@ -68,7 +68,7 @@ impl ReadStores {
     }
 
     /// The `dataFrom` entries that gave no value.
-    pub fn empty_entries(&self) -> &[EntryPath] {
+    pub(crate) fn empty_entries(&self) -> &[EntryPath] {
         &self.empty_entries
     }
 

@@ -358,7 +358,7 @@ impl ExternalSecret {
     }
 
     /// The labels that a target without a template receives.
-    pub fn inherited_labels(&self) -> BTreeMap<String, String> {
+    pub(crate) fn inherited_labels(&self) -> BTreeMap<String, String> {
         let mut labels = self.labels.clone();
         labels.remove(crate::managed::APPLY_SET);
         if self.creation() != Some(CreationPolicy::Owner) {

@@ -1,13 +1,9 @@
 //! The labels and annotations of a target that need no values, so that their edit needs no refresh. Pure.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use coffer_model::eso::template::{Section, Template};
-use coffer_model::secret::Secret;
 use serde_json::Value as Json;
 
-use super::{ExternalSecret, Spec};
-use crate::managed::Owned;
+use super::ExternalSecret;
 
 /// Whether the target's labels and annotations can be updated without a refresh. They cannot if it is immutable, or
 /// if `templateFrom` writes to more than its data: a label from there would look like one that was removed.
@@ -55,34 +51,4 @@ pub(super) fn strip(target: &mut Json) {
     }
 }
 
-impl ExternalSecret {
-    /// Updates the labels and annotations of `secret` that depend on no value, and removes those that `spec` no longer
-    /// has. That applies an edit of them without a refresh, which could regenerate a password.
-    pub fn relabel(&self, spec: &Spec, secret: &mut Secret) {
-        let template = spec.target.template.as_deref();
-        if !applies(template, spec.target.immutable) {
-            return;
-        }
-
-        let is_shared = spec.target.creation.keeps_foreign_keys();
-        let owned = if is_shared { Owned::exclusively(self, secret) } else { Owned::of(self, secret) };
-        let (labels, annotations) = match template {
-            Some(template) => (template.metadata.labels.clone(), template.metadata.annotations.clone()),
-            None => (self.inherited_labels(), self.inherited_annotations()),
-        };
-
-        let may_set = |name: &str, text: &str| match template {
-            Some(_) => is_plain(name, text),
-            // The ExternalSecret's own metadata is no request to replace that of others.
-            None => !is_shared && !is_reserved(name),
-        };
-        let update = |present: &mut BTreeMap<String, String>,
-                      owned: BTreeSet<String>,
-                      wanted: BTreeMap<String, String>| {
-            present.retain(|name, _| is_reserved(name) || !owned.contains(name) || wanted.contains_key(name));
-            present.extend(wanted.into_iter().filter(|(name, text)| may_set(name, text)));
-        };
-        update(secret.metadata.labels.get_or_insert_default(), owned.labels, labels);
-        update(secret.metadata.annotations.get_or_insert_default(), owned.annotations, annotations);
-    }
-}
+impl ExternalSecret {}

@@ -33,7 +33,11 @@ pub fn calls_random_function(template: &Template, engine: Option<&Engine>) -> bo
 impl Resolver {
     /// Whether a text that `template` reads from a ConfigMap or Secret generates a credential. `None` if that depends
     /// on a missing text.
-    pub async fn has_random_text(&self, template: &Template, sources: &TemplateSources) -> Option<bool> {
+    pub(crate) async fn has_random_text(
+        &self,
+        template: &Template,
+        sources: &TemplateSources,
+    ) -> Option<bool> {
         let texts: Vec<Option<&[u8]>> = sources.texts(template).collect();
         if texts.iter().flatten().any(|text| mentions_random_function(text)) {
             let template = template.clone();

@@ -129,7 +129,7 @@ impl Store {
     }
 
     /// Whether this is a ClusterSecretStore whose conditions restrict the namespaces that may use it.
-    pub fn restricts_namespaces(&self) -> bool {
+    pub(crate) fn restricts_namespaces(&self) -> bool {
         self.key.cluster && !self.admits.is_empty()
     }
 

@@ -295,10 +295,6 @@ mod tests {
         Arc::new(WorkQueue::new(config, Arc::new(SystemClock::new())))
     }
 
-    async fn within(what: &str, future: impl Future<Output = ()>) {
-        assert!(tokio::time::timeout(Duration::from_secs(10), future).await.is_ok(), "{what} took too long");
-    }
-
     #[tokio::test]
     async fn a_panic_is_a_failure_that_is_tried_again() {
         let queue = queue(1);
@@ -306,18 +302,16 @@ mod tests {
         let runs = Arc::new(AtomicUsize::new(0));
         queue.add(1, "s", Urgency::Fresh);
         let (counter, end) = (runs.clone(), stop.clone());
-        within(
-            "the second try",
-            queue.run(stop, move |_| {
+        queue
+            .run(stop, move |_| {
                 let (counter, end) = (counter.clone(), end.clone());
                 async move {
                     assert!(0 < counter.fetch_add(1, Ordering::SeqCst), "the first try panics");
                     end.cancel();
                     Outcome::Done
                 }
-            }),
-        )
-        .await;
+            })
+            .await;
         assert_eq!(runs.load(Ordering::SeqCst), 2);
     }
 
@@ -327,9 +321,8 @@ mod tests {
         let stop = CancellationToken::new();
         queue.add(1, "s", Urgency::Fresh);
         let (feeder, end) = (queue.clone(), stop.clone());
-        within(
-            "the deletion",
-            queue.run(stop, move |work| {
+        queue
+            .run(stop, move |work| {
                 let (feeder, end) = (feeder.clone(), end.clone());
                 async move {
                     if work.urgency == Urgency::Deletion {
@@ -340,9 +333,8 @@ mod tests {
                     }
                     Outcome::Done
                 }
-            }),
-        )
-        .await;
+            })
+            .await;
     }
 
     #[tokio::test]
@@ -355,9 +347,8 @@ mod tests {
             queue.add(100 + key, "alive", Urgency::Fresh);
         }
         let (counter, end) = (fast.clone(), stop.clone());
-        within(
-            "the other lane",
-            queue.run(stop, move |work| {
+        queue
+            .run(stop, move |work| {
                 let (counter, end) = (counter.clone(), end.clone());
                 async move {
                     if work.key < 100 {
@@ -367,9 +358,8 @@ mod tests {
                     }
                     Outcome::Done
                 }
-            }),
-        )
-        .await;
+            })
+            .await;
         assert_eq!(fast.load(Ordering::SeqCst), 100);
     }
 
@@ -433,14 +423,12 @@ mod tests {
         let start = std::time::Instant::now();
         queue.add_after(1, "s", Duration::from_millis(30));
         let end = stop.clone();
-        within(
-            "the delayed key",
-            queue.run(stop, move |_| {
+        queue
+            .run(stop, move |_| {
                 end.cancel();
                 async { Outcome::Done }
-            }),
-        )
-        .await;
+            })
+            .await;
         assert!(Duration::from_millis(30) <= start.elapsed());
     }
 }

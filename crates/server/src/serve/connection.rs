@@ -29,10 +29,10 @@ use crate::body::{Body, BoxError};
 
 /// Time for a request's headers to arrive, upstream's `ReadHeaderTimeout`. A connection that has
 /// brought no request by then is cut off.
-pub const HEADER_DEADLINE: Duration = Duration::from_secs(32);
+pub(crate) const HEADER_DEADLINE: Duration = Duration::from_secs(32);
 
 /// How long a connection without an open request is kept, upstream's `IdleTimeout`.
-pub const IDLE_DEADLINE: Duration = Duration::from_secs(90);
+pub(crate) const IDLE_DEADLINE: Duration = Duration::from_secs(90);
 
 /// How long a client has to close an idle connection after a graceful shutdown, and to read the last bytes.
 const CLOSE_DEADLINE: Duration = Duration::from_secs(10);

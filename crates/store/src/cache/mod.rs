@@ -44,7 +44,7 @@ use crate::registry::objects::{Objects, Unreadable};
 use crate::shared::Shared;
 
 /// How long a read waits for the cache to reach a revision.
-pub const FRESHNESS_WAIT: Duration = Duration::from_secs(3);
+pub(crate) const FRESHNESS_WAIT: Duration = Duration::from_secs(3);
 /// The `retryAfterSeconds` of a read whose revision the cache did not reach in time.
 const TOO_LARGE_RETRY_AFTER: i32 = 1;
 

@@ -96,7 +96,7 @@ impl EtcdConfig {
 }
 
 /// Reads the configuration again. Its certificates are used for the next connection.
-pub type ReloadCertificates = Arc<dyn Fn() -> Result<EtcdConfig, String> + Send + Sync>;
+pub(crate) type ReloadCertificates = Arc<dyn Fn() -> Result<EtcdConfig, String> + Send + Sync>;
 
 /// The reason that a client could not connect to etcd.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

@@ -5,11 +5,11 @@
 pub const MAX_DEPTH: usize = 512;
 
 /// The maximum nesting of protobuf messages. Each message can become two levels of JSON.
-pub const MAX_MESSAGE_DEPTH: usize = 256;
+pub(crate) const MAX_MESSAGE_DEPTH: usize = 256;
 
 /// The maximum number of messages in one protobuf body. An empty message takes two bytes on the wire and hundreds
 /// in memory, so the body's size alone does not bound what is allocated.
-pub const MAX_MESSAGES: usize = 500_000;
+pub(crate) const MAX_MESSAGES: usize = 500_000;
 
 /// The maximum number of unknown and duplicate fields that are reported for one body, as upstream.
 pub const MAX_STRICT_ERRORS: usize = 100;

@@ -4,7 +4,7 @@
 //! libraries, and those must survive a round trip.
 
 /// Go's zero time, 0001-01-01T00:00:00Z.
-pub const ZERO_SECONDS: i64 = -62_135_596_800;
+pub(crate) const ZERO_SECONDS: i64 = -62_135_596_800;
 
 /// Seconds and nanoseconds since 1970, UTC.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -23,13 +23,13 @@ impl Instant {
 }
 
 /// Appends RFC 3339 in UTC with whole seconds.
-pub fn put_seconds(out: &mut Vec<u8>, seconds: i64) {
+pub(crate) fn put_seconds(out: &mut Vec<u8>, seconds: i64) {
     put_date_time(out, seconds);
     out.push(b'Z');
 }
 
 /// Appends RFC 3339 in UTC with six digits of fraction.
-pub fn put_micros(out: &mut Vec<u8>, time: Instant) {
+pub(crate) fn put_micros(out: &mut Vec<u8>, time: Instant) {
     put_date_time(out, time.seconds);
     out.push(b'.');
     put_padded(out, i64::from(time.nanos / 1_000), 6);

@@ -98,12 +98,12 @@ impl Set {
     }
 
     /// Removes the paths of `other`. A path that is only below a path of `other` is kept.
-    pub fn remove_all(&mut self, other: &Self) {
+    pub(crate) fn remove_all(&mut self, other: &Self) {
         self.take_out(other, false);
     }
 
     /// Returns the paths that are neither in `other` nor below one of its paths.
-    pub fn recursive_difference(&self, other: &Self) -> Self {
+    pub(crate) fn recursive_difference(&self, other: &Self) -> Self {
         let mut rest = self.clone();
         rest.remove_recursively(other);
         rest

@@ -6,16 +6,16 @@ use crate::go::quote::go_quote;
 use crate::{Map, Value};
 
 /// The maximum number of operations in one patch.
-pub const OPERATIONS_LIMIT: usize = 10_000;
+pub(crate) const OPERATIONS_LIMIT: usize = 10_000;
 /// The maximum size, in bytes of JSON, of what all `copy` operations of one patch copy.
-pub const COPY_LIMIT: usize = 3 * 1024 * 1024;
+pub(crate) const COPY_LIMIT: usize = 3 * 1024 * 1024;
 /// The maximum number of values (scalars, lists and objects) that all `copy` operations of one patch copy. Upstream
 /// has no such limit, but a repeatedly doubled list of empty lists takes far more memory than its JSON.
-pub const COPIED_VALUES_LIMIT: usize = 100_000;
+pub(crate) const COPIED_VALUES_LIMIT: usize = 100_000;
 
 /// The maximum number of list items that all insertions and removals of one patch shift. Upstream has no such
 /// limit, but ten thousand insertions at the front of a list cost more than all the rest of a request.
-pub const MOVED_ITEMS_LIMIT: usize = 10_000_000;
+pub(crate) const MOVED_ITEMS_LIMIT: usize = 10_000_000;
 
 /// The reason that a JSON patch was not applied. No message quotes a value of the document.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

@@ -367,7 +367,7 @@ fn push_json(text: &mut String, value: &Value) {
 }
 
 /// Formats the members `fields` of `object` as JSON, in that order, like a Go struct. Other members are omitted.
-pub fn go_struct_json(object: &Map, fields: &[&str]) -> String {
+pub(crate) fn go_struct_json(object: &Map, fields: &[&str]) -> String {
     let mut text = String::new();
     push_members(&mut text, fields.iter().filter_map(|field| Some((*field, object.get(*field)?))));
     text
@@ -416,7 +416,7 @@ impl Shown {
     }
 
     /// Formats an object with only the members `fields`, in that order.
-    pub fn one_struct(item: &Value, fields: &[&str]) -> Self {
+    pub(crate) fn one_struct(item: &Value, fields: &[&str]) -> Self {
         Self(item.as_object().map(|item| go_struct_json(item, fields)))
     }
 }

@@ -8,11 +8,11 @@ use crate::validation::field::{FieldError, FieldErrors, Path, Shown, go_quote, i
 use crate::{Map, Value};
 
 /// The maximum size of all annotation keys and values together, in bytes.
-pub const ANNOTATIONS_LIMIT: usize = 256 * 1024;
+pub(crate) const ANNOTATIONS_LIMIT: usize = 256 * 1024;
 /// Longest `manager` of a managed-fields entry, and longest `fieldManager` of a request, in bytes.
-pub const FIELD_MANAGER_LIMIT: usize = 128;
+pub(crate) const FIELD_MANAGER_LIMIT: usize = 128;
 /// Longest `subresource` of a managed-fields entry, in bytes.
-pub const SUBRESOURCE_LIMIT: usize = 256;
+pub(crate) const SUBRESOURCE_LIMIT: usize = 256;
 
 /// Finalizers that need no domain.
 const STANDARD_FINALIZERS: [&str; 3] = ["kubernetes", "orphan", "foregroundDeletion"];
@@ -193,7 +193,7 @@ pub fn labels(labels: &Map, path: &Path) -> FieldErrors {
 }
 
 /// Validates the key of a label.
-pub fn label_name(key: &str, path: &Path) -> FieldErrors {
+pub(crate) fn label_name(key: &str, path: &Path) -> FieldErrors {
     invalid_each(names::is_qualified_name(key), path, key)
 }
 
@@ -266,7 +266,7 @@ pub fn label_selector(selector: &Value, path: &Path) -> FieldErrors {
 }
 
 /// Validates a finalizer, which must be a qualified name, and either a standard one or have a domain.
-pub fn finalizer_name(finalizer: &str, path: &Path) -> FieldErrors {
+pub(crate) fn finalizer_name(finalizer: &str, path: &Path) -> FieldErrors {
     let mut errors = invalid_each(names::is_qualified_name(finalizer), path, finalizer);
     errors.extend(standard_finalizer(finalizer, path));
     errors

@@ -10,9 +10,9 @@ use crate::validation::secret::{DATA_LIMIT, immutable_data, map};
 use crate::{SecretBytes, Value};
 
 /// Longest `reportingInstance`, `action` and `reason` of an Event, in bytes.
-pub const EVENT_WORD_LIMIT: usize = 128;
+pub(crate) const EVENT_WORD_LIMIT: usize = 128;
 /// Longest `message` of an Event, in bytes.
-pub const EVENT_MESSAGE_LIMIT: usize = 1024;
+pub(crate) const EVENT_MESSAGE_LIMIT: usize = 1024;
 
 /// Applies a ConfigMap's defaults: a null in `binaryData` becomes an empty value.
 pub fn default_config_map(object: &mut Value) {

@@ -162,7 +162,7 @@ pub fn warnings(secret: &Value, pair: &dyn PairCheck) -> Vec<String> {
 }
 
 /// Returns the error of Go's `tls.X509KeyPair` for a certificate and a key in PEM, if it would fail.
-pub fn tls_warning(certificate: &[u8], key: &[u8], pair: &dyn PairCheck) -> Option<String> {
+pub(crate) fn tls_warning(certificate: &[u8], key: &[u8], pair: &dyn PairCheck) -> Option<String> {
     let mut chain = Vec::new();
     let mut skipped = Vec::new();
     for block in pem::blocks(certificate) {

@@ -42,7 +42,7 @@ impl Machine {
 
     /// Returns the number for the next key's name (its revision): one above every revision in the files, Secrets,
     /// bundles and stored values.
-    pub fn next_revision(&self, view: &View<'_>) -> u64 {
+    pub(crate) fn next_revision(&self, view: &View<'_>) -> u64 {
         let held = view.nodes.iter().flat_map(|node| &node.rules).flat_map(|rule| &rule.keys);
         let stored = self.counts.iter().flat_map(|counts| counts.keys());
         let named = held

@@ -125,7 +125,7 @@ pub struct View<'a> {
 
 impl View<'_> {
     /// Whether every API server has loaded the encryption file that the manager currently wants.
-    pub fn converged(&self) -> bool {
+    pub(crate) fn converged(&self) -> bool {
         !self.nodes.is_empty()
             && self.nodes.iter().all(|node| node.loaded == Some(self.state.plan.generation))
     }

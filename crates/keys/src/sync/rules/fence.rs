@@ -28,7 +28,7 @@ impl Rules {
     ///
     /// # Errors
     /// The API server gave no verdict.
-    pub async fn is_fenced(api: &Api) -> Result<bool, ApiError> {
+    pub(crate) async fn is_fenced(api: &Api) -> Result<bool, ApiError> {
         let path = CONFIG_MAPS.path(pair::NAMESPACE, "", "") + "?dryRun=All";
         let probe = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": PROBE}});
         for _ in 0..ATTEMPTS {

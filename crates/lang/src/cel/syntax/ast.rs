@@ -113,7 +113,7 @@ pub struct Comprehension {
 /// The function names under which the syntax tree represents operators as calls.
 pub mod operators {
     /// `a ? b : c`.
-    pub const CONDITIONAL: &str = "_?_:_";
+    pub(crate) const CONDITIONAL: &str = "_?_:_";
     /// `a && b`.
     pub const AND: &str = "_&&_";
     /// `a || b`.
@@ -121,41 +121,41 @@ pub mod operators {
     /// `!a`.
     pub const NOT: &str = "!_";
     /// `-a`.
-    pub const NEGATE: &str = "-_";
+    pub(crate) const NEGATE: &str = "-_";
     /// `a == b`.
-    pub const EQUALS: &str = "_==_";
+    pub(crate) const EQUALS: &str = "_==_";
     /// `a != b`.
-    pub const NOT_EQUALS: &str = "_!=_";
+    pub(crate) const NOT_EQUALS: &str = "_!=_";
     /// `a < b`.
-    pub const LESS: &str = "_<_";
+    pub(crate) const LESS: &str = "_<_";
     /// `a <= b`.
-    pub const LESS_EQUALS: &str = "_<=_";
+    pub(crate) const LESS_EQUALS: &str = "_<=_";
     /// `a > b`.
-    pub const GREATER: &str = "_>_";
+    pub(crate) const GREATER: &str = "_>_";
     /// `a >= b`.
-    pub const GREATER_EQUALS: &str = "_>=_";
+    pub(crate) const GREATER_EQUALS: &str = "_>=_";
     /// `a + b`.
-    pub const ADD: &str = "_+_";
+    pub(crate) const ADD: &str = "_+_";
     /// `a - b`.
-    pub const SUBTRACT: &str = "_-_";
+    pub(crate) const SUBTRACT: &str = "_-_";
     /// `a * b`.
-    pub const MULTIPLY: &str = "_*_";
+    pub(crate) const MULTIPLY: &str = "_*_";
     /// `a / b`.
-    pub const DIVIDE: &str = "_/_";
+    pub(crate) const DIVIDE: &str = "_/_";
     /// `a % b`.
-    pub const MODULO: &str = "_%_";
+    pub(crate) const MODULO: &str = "_%_";
     /// `a in b`.
     pub const IN: &str = "@in";
     /// `a[b]`.
     pub const INDEX: &str = "_[_]";
     /// `a[?b]`.
-    pub const OPTIONAL_INDEX: &str = "_[?_]";
+    pub(crate) const OPTIONAL_INDEX: &str = "_[?_]";
     /// `a.?b`.
-    pub const OPTIONAL_SELECT: &str = "_?._";
+    pub(crate) const OPTIONAL_SELECT: &str = "_?._";
     /// True unless its argument is `false`, so that `all` and `exists` continue after an error.
-    pub const NOT_STRICTLY_FALSE: &str = "@not_strictly_false";
+    pub(crate) const NOT_STRICTLY_FALSE: &str = "@not_strictly_false";
     /// Inserts entries into the map that a macro builds.
-    pub const MAP_INSERT: &str = "cel.@mapInsert";
+    pub(crate) const MAP_INSERT: &str = "cel.@mapInsert";
     /// The name of the accumulator variable of macros.
-    pub const ACCUMULATOR: &str = "@result";
+    pub(crate) const ACCUMULATOR: &str = "@result";
 }

@@ -60,7 +60,7 @@ impl MacroContext<'_> {
     }
 
     /// Creates a reference to the accumulator variable.
-    pub fn accumulator(&mut self) -> Expr {
+    pub(crate) fn accumulator(&mut self) -> Expr {
         self.ident(operators::ACCUMULATOR)
     }
 
@@ -75,12 +75,12 @@ impl MacroContext<'_> {
     }
 
     /// Creates a call of a method on `target`.
-    pub fn member_call(&mut self, function: &str, target: Expr, arguments: Vec<Expr>) -> Expr {
+    pub(crate) fn member_call(&mut self, function: &str, target: Expr, arguments: Vec<Expr>) -> Expr {
         self.expr(Kind::Call { function: function.into(), target: Some(Box::new(target)), arguments })
     }
 
     /// Creates a loop.
-    pub fn comprehension(&mut self, comprehension: Comprehension) -> Expr {
+    pub(crate) fn comprehension(&mut self, comprehension: Comprehension) -> Expr {
         self.expr(Kind::Comprehension(Box::new(comprehension)))
     }
 

@@ -18,7 +18,7 @@ use crate::contract::{
 };
 
 /// The `azurekv` provider.
-pub struct AzureKeyVault;
+pub(crate) struct AzureKeyVault;
 
 #[async_trait]
 impl StoreBackend for AzureKeyVault {

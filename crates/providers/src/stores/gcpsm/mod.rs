@@ -15,7 +15,7 @@ use crate::contract::{
 };
 
 /// The `gcpsm` provider.
-pub struct GcpSecretManager;
+pub(crate) struct GcpSecretManager;
 
 #[async_trait]
 impl StoreBackend for GcpSecretManager {

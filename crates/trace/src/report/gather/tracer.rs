@@ -18,7 +18,7 @@ use crate::evaluate::facts::{Facts, Trace};
 use crate::evaluate::judge::Judge;
 use crate::evaluate::under_way::{self, UnderWay};
 use crate::output::SecretFacts;
-use crate::search::checks::{self, Context, EvaluateCopy};
+use crate::search::checks::{self, Context, EvaluateCopy, TracedCopy};
 use crate::search::holders::unchecked::Acknowledged;
 use crate::search::mode::Mode;
 use crate::search::options::Options;
@@ -239,9 +239,15 @@ impl EvaluateCopy for Tracer<'_> {
         local: &'a Inventory,
         options: &'a Options,
         acknowledged: &'a Acknowledged,
-    ) -> BoxFuture<'a, Trace> {
+    ) -> BoxFuture<'a, TracedCopy> {
         Box::pin(async move {
-            Tracer { options, ..*self }.trace_of_other(copy, local, acknowledged.clone()).await
+            let trace = Tracer { options, ..*self }.trace_of_other(copy, local, acknowledged.clone()).await;
+            TracedCopy {
+                verdict: trace.verdict,
+                differing_keys: trace.sources().flat_map(|source| source.differing_keys.clone()).collect(),
+                obstacle: trace.obstacle().map(ToString::to_string),
+                comparison: trace.source.map(|source| source.evidence),
+            }
         })
     }
 }

@@ -15,7 +15,6 @@ use futures::future::BoxFuture;
 use futures::{FutureExt as _, StreamExt as _};
 
 use super::{Context, Found};
-use crate::evaluate::facts::Trace;
 use crate::search::copies::follow::Followed;
 use crate::search::copies::{CopyKind, OtherCopy};
 use crate::search::holders::unchecked::Acknowledged;
@@ -34,7 +33,18 @@ pub(crate) trait EvaluateCopy: Sync {
         local: &'a Inventory,
         options: &'a Options,
         acknowledged: &'a Acknowledged,
-    ) -> BoxFuture<'a, Trace>;
+    ) -> BoxFuture<'a, TracedCopy>;
+}
+
+/// What the search needs from the trace of a copy.
+pub(crate) struct TracedCopy {
+    pub(crate) verdict: Verdict,
+    /// The keys that differ from one of the copy's sources.
+    pub(crate) differing_keys: Vec<String>,
+    /// The finding that decides the verdict, unless all is well.
+    pub(crate) obstacle: Option<String>,
+    /// The result of the comparison with the copy's first source.
+    pub(crate) comparison: Option<String>,
 }
 
 pub(super) fn with_their_pods<'a>(context: &'a Context<'a>) -> BoxFuture<'a, Found> {
@@ -196,10 +206,8 @@ impl CopyInNamespace<'_> {
         }
         let trace = context.evaluator.evaluate(subject, local, &options, context.acknowledged).await;
 
-        copy.keys.extend(trace.sources().flat_map(|source| source.differing_keys.clone()));
-        let comparison =
-            trace.source.as_ref().filter(|_| reads_same_remote_key).map(|it| it.evidence.clone());
-        if let Some(evidence) = trace.obstacle().map(ToString::to_string).or(comparison) {
+        copy.keys.extend(trace.differing_keys);
+        if let Some(evidence) = trace.obstacle.or(trace.comparison.filter(|_| reads_same_remote_key)) {
             let was_compared = options.source.is_some() || mode.waits();
             copy.add(
                 if was_compared { trace.verdict } else { trace.verdict.max(Verdict::Unknown) },

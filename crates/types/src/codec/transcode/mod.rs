@@ -28,15 +28,12 @@ use crate::schema::{self, Kind, Message};
 pub enum Part {
     /// The whole object.
     Whole,
-    /// `PartialObjectMetadata` of this `apiVersion`: [`METADATA_V1`] or [`METADATA_V1BETA1`].
+    /// `PartialObjectMetadata` of this `apiVersion`: [`METADATA_V1`] or `meta.k8s.io/v1beta1`.
     Metadata(&'static str),
 }
 
 /// Group and version of `PartialObjectMetadata`.
 pub const METADATA_V1: &str = "meta.k8s.io/v1";
-
-/// The older API version of `PartialObjectMetadata`.
-pub const METADATA_V1BETA1: &str = "meta.k8s.io/v1beta1";
 
 const METADATA_KIND: &str = "PartialObjectMetadata";
 

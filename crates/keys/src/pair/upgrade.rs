@@ -2,11 +2,11 @@
 
 use serde::Deserialize;
 
-use crate::pair::{Problem, Reason};
+use super::{Problem, Reason};
 
 /// A [`Problem`] in a published status. Up to 0.1.2, most reasons are stored in `cause`, with `KeyUnknown` in `reason`.
 #[derive(Deserialize)]
-pub(crate) struct StoredProblem {
+pub(super) struct StoredProblem {
     reason: Reason,
     message: String,
     cause: Option<serde_json::Value>,

@@ -2,6 +2,8 @@
 //!
 //! Everything here is pure, and contains check values but no key.
 
+mod upgrade;
+
 use std::collections::BTreeSet;
 
 use coffer_crypto::{ENCRYPTED_PREFIX, describe};
@@ -23,7 +25,7 @@ pub const DATA_KEY: &str = "status.json";
 pub const LEASE: &str = "etcd-sync-mirror";
 /// The Secret in `kube-system` that the Active writes under a new KMS key, for the Standby to read.
 /// It holds only the time of that write.
-pub const KMS_PROBE: &str = "coffer-kms-probe";
+pub(crate) const KMS_PROBE: &str = "coffer-kms-probe";
 
 /// The keys of one site: `status.keyring` of its EtcdEncryptionConfig.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -102,7 +104,7 @@ pub enum Reason {
 /// A condition that keeps the replicator from copying some values, or endangers a failover, with its details.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error("{reason:?}: {message}")]
-#[serde(from = "crate::upgrade::StoredProblem")]
+#[serde(from = "upgrade::StoredProblem")]
 pub struct Problem {
     /// The kind of the problem, for programs and metrics.
     pub reason: Reason,

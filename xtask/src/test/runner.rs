@@ -9,7 +9,8 @@ use rustix::process::{Pid, WaitId, WaitIdOptions, waitid};
 
 use super::timing::Timing;
 
-/// A binary that runs this long is stuck. Killing it reveals its output, which names the test.
+/// A binary that runs this long is stuck. Killing it reveals its output, which names the test. The tests without peers
+/// have no deadline of their own, because a busy machine would miss it.
 const TIMEOUT: Duration = Duration::from_secs(60 * 60);
 
 /// The busy jobs at a time for each core, and as many waiting ones. A test of `coffer/peers` is one job, so this

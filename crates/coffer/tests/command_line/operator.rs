@@ -1,16 +1,13 @@
 //! `coffer operator` with wrong credentials, missing CRDs and ignored environment variables.
 
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use coffer_sim::peers::{Pki, Process, free_port, run};
 use kube::{Client, Config, config::Kubeconfig};
 use serde_json::{Value, json};
 
 use super::fixture::coffer;
-
-/// The limit on each wait of a test.
-const TIMEOUT: Duration = Duration::from_secs(180);
 
 /// A `coffer apiserver` with the embedded store and no CRDs.
 struct Server {
@@ -177,10 +174,8 @@ async fn absent_crds_are_waited_for_and_v1beta1_objects_are_read() {
     let group = "/apis/external-secrets.io";
     for (plural, object) in [("externalsecrets", &old), ("secretstores", &store)] {
         let path = format!("{group}/v1beta1/namespaces/default/{plural}");
-        let started = Instant::now();
         // The server needs a moment before it serves a new CRD.
-        while let Err(error) = call(&client, "POST", &path, object.clone()).await {
-            assert!(started.elapsed() < TIMEOUT, "{plural}: {error}");
+        while call(&client, "POST", &path, object.clone()).await.is_err() {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     }
@@ -206,13 +201,11 @@ async fn absent_crds_are_waited_for_and_v1beta1_objects_are_read() {
     assert_eq!(status(live, "/readyz"), "HTTP/1.1 200 OK");
     assert_eq!(status(metrics, "/metrics"), "HTTP/1.1 200 OK");
 
-    let started = Instant::now();
     loop {
         let secret = call(&client, "GET", "/api/v1/namespaces/default/secrets/old", Value::Null).await;
         if secret.is_ok_and(|secret| secret["data"]["k"] == "ZnJvbSB2MWJldGEx") {
             break;
         }
-        assert!(started.elapsed() < TIMEOUT, "the object of before is not synced");
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
 
@@ -223,9 +216,7 @@ async fn absent_crds_are_waited_for_and_v1beta1_objects_are_read() {
     let mut installed = call(&client, "GET", &definition, Value::Null).await.expect("a definition");
     installed["spec"]["versions"][1]["served"] = false.into();
     call(&client, "PUT", &definition, installed).await.expect("replaced");
-    let started = Instant::now();
     while call(&client, "GET", &path, Value::Null).await.is_ok() {
-        assert!(started.elapsed() < TIMEOUT, "v1beta1 is still served");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 
@@ -242,11 +233,9 @@ async fn absent_crds_are_waited_for_and_v1beta1_objects_are_read() {
         ],
     );
     serving.wait_until(|| log(&server, "serving").contains(" serves "));
-    let started = Instant::now();
     let object = loop {
-        match call(&client, "GET", &path, Value::Null).await {
-            Ok(object) => break object,
-            Err(error) => assert!(started.elapsed() < TIMEOUT, "v1beta1: {error}"),
+        if let Ok(object) = call(&client, "GET", &path, Value::Null).await {
+            break object;
         }
         tokio::time::sleep(Duration::from_millis(20)).await;
     };

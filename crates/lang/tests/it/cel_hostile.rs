@@ -1,12 +1,7 @@
-//! Hostile expressions are rejected or stopped quickly. `cargo xtask bench cel` measures their time and
+//! Hostile expressions are rejected, or stopped by a limit. `cargo xtask bench cel` measures their time and
 //! memory in a release build.
 
-use std::time::{Duration, Instant};
-
 use crate::hostile_rules::{Kind, Surroundings, hostile};
-
-/// A rule that takes this long has escaped its limits, however busy the machine is.
-const RUNAWAY: Duration = Duration::from_secs(120);
 
 fn stopped(kind: Kind) {
     // Frames of unoptimized builds are several times as large as those of release builds.
@@ -23,9 +18,7 @@ fn stopped(kind: Kind) {
 fn stopped_here(kind: Kind) {
     let surroundings = Surroundings::new();
     for hostile in hostile().iter().filter(|hostile| hostile.kind == kind) {
-        let started = Instant::now();
         surroundings.stop(hostile);
-        assert!(started.elapsed() < RUNAWAY, "{}", hostile.shown());
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use coffer_model::annotations::report::{ANNOTATION, CONDITION, Consumer, Report};
 use coffer_node::files::RealFiles;
@@ -194,11 +194,13 @@ impl World {
 
     /// Waits until `condition` holds, without advancing the simulated clock. `what` names it in the failure.
     pub(crate) async fn until(&self, what: &str, mut condition: impl FnMut() -> bool) {
-        let started = Instant::now();
-        while !condition() {
-            assert!(started.elapsed() < Duration::from_secs(60), "never: {what}");
+        for _ in 0..100_000 {
+            if condition() {
+                return;
+            }
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
+        panic!("never: {what}");
     }
 
     /// Lets the node finish everything that it can do without the clock advancing, including its requests.

@@ -19,9 +19,7 @@ fn expensive() -> String {
 /// Waits for the message of an object's Ready condition. It polls, because [`World::settle`] does not wait for
 /// other threads.
 async fn message(world: &World, plural: &str, name: &str) -> String {
-    let started = std::time::Instant::now();
     loop {
-        assert!(started.elapsed() < seconds(180), "{name} has no condition");
         world.settle().await;
         let object = world.api.get(plural, "ns", name).unwrap();
         if let Some(message) = object["status"]["conditions"][0]["message"].as_str() {

@@ -15,7 +15,7 @@ use super::pipeline::Pipeline;
 use super::{connection, cut_off};
 
 /// A client that has not finished the TLS handshake by then is cut off.
-pub const HANDSHAKE_DEADLINE: Duration = Duration::from_secs(10);
+const HANDSHAKE_DEADLINE: Duration = Duration::from_secs(10);
 
 /// The limit on connections that are in their TLS handshake. Beyond it, the oldest is cut off.
 pub const MAX_HALF_OPEN: usize = 1024;

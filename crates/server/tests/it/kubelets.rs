@@ -170,8 +170,8 @@ async fn streams_lead_to_the_kubelet_for_who_may_create_them() {
         let mut send_and_await = async |text: &str, until: &str| {
             stream.write_all(text.as_bytes()).await.expect("sent");
             while !received.contains(until) {
-                let byte = tokio::time::timeout(std::time::Duration::from_secs(30), stream.read_u8()).await;
-                received.push(byte.expect(&received).expect(&received).into());
+                let byte = stream.read_u8().await.expect(&received);
+                received.push(byte.into());
             }
         };
         let head = "Host: a\r\nCookie: a\r\nConnection: Upgrade\r\nUpgrade: SPDY/3.1";

@@ -27,9 +27,6 @@ use crate::wire_client::{listening, read_until_closed};
 const LIVEZ: &str = "GET /livez HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n";
 const SECRETS: &str = "/api/v1/namespaces/default/secrets";
 
-/// Longer than any deadline on the fast clock. Only a connection that is never cut off waits for it.
-const NEVER: Duration = Duration::from_secs(60);
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn ten_thousand_silent_connections_keep_nobody_out() {
     const SILENT: usize = 10_000;
@@ -86,8 +83,7 @@ async fn slow_headers_are_cut_off() {
         stream.write_all(bytes).await.expect("sends");
         stream.flush().await.expect("sends");
         clock.use_fast_time();
-        let ended = tokio::time::timeout(NEVER, read_until_closed(&mut stream)).await;
-        assert!(ended.is_ok(), "{}", String::from_utf8_lossy(bytes));
+        read_until_closed(&mut stream).await;
     }
 
     // Sending a header one byte at a time does not extend the deadline.
@@ -103,8 +99,8 @@ async fn slow_headers_are_cut_off() {
             let _flushed = write.flush().await;
         }
     });
-    let ended = tokio::time::timeout(NEVER, read.read_to_end(&mut Vec::new())).await;
-    assert!(ended.is_ok(), "dripping headers");
+    // The server closes the connection, or resets it.
+    let _ = read.read_to_end(&mut Vec::new()).await;
     drip.await.expect("the other side is closed");
 }
 
@@ -134,8 +130,8 @@ async fn slow_bodies_are_cut_off() {
         });
 
         let mut answer = Vec::new();
-        let ended = tokio::time::timeout(NEVER, read.read_to_end(&mut answer)).await;
-        assert!(ended.is_ok(), "{code}");
+        // The server closes the connection, or resets it.
+        let _ = read.read_to_end(&mut answer).await;
         let answer = String::from_utf8_lossy(&answer);
         assert!(answer.starts_with(&format!("HTTP/1.1 {code}")), "{answer}");
         drip.await.expect("the other side is closed");

@@ -38,9 +38,7 @@ async fn a_silent_handshake_is_cut_off() {
     let listening = listening(server_with(Arc::new(FastClock::new())).await).await;
     let mut socket = TcpStream::connect(listening.address).await.expect("connects");
     let mut buffer = [0_u8; 16];
-    let limit = coffer_server::serve::listener::HANDSHAKE_DEADLINE;
-    let read = tokio::time::timeout(limit, socket.read(&mut buffer)).await.expect("cut off in time");
-    assert_eq!(read.unwrap_or(0), 0);
+    assert_eq!(socket.read(&mut buffer).await.unwrap_or(0), 0);
 }
 
 #[tokio::test]

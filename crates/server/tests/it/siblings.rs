@@ -1,7 +1,5 @@
 //! A request for one resource never reaches another whose name starts alike, whatever its namespace (CVE-2022-3162).
 
-use std::time::Duration;
-
 use serde_json::{Value, json};
 
 use crate::support::{Answer, Client, Events, eventually, server};
@@ -113,8 +111,7 @@ async fn no_namespace_reaches_a_sibling_resource() {
                 assert_eq!(names(&answer), expected, "{url}: {}", answer.text);
                 let url = format!("{GROUP}/watch/namespaces/{namespace}/{plural}?timeoutSeconds=1");
                 if query.is_empty() {
-                    let answer = tokio::time::timeout(Duration::from_secs(30), client.get(&url)).await;
-                    let answer = answer.expect("an end");
+                    let answer = client.get(&url).await;
                     assert_eq!(names(&answer), expected, "{url}: {}", answer.text);
                 }
             }

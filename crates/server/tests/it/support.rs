@@ -455,9 +455,7 @@ impl Events {
                 let line: Vec<u8> = self.buffer.drain(..=end).collect();
                 return Some(serde_json::from_slice(&line).expect("an event"));
             }
-            let frame = tokio::time::timeout(Duration::from_secs(120), self.body.frame())
-                .await
-                .expect("an event in time")?;
+            let frame = self.body.frame().await?;
             if let Ok(data) = frame.expect("a frame").into_data() {
                 self.buffer.extend_from_slice(&data);
             }

@@ -36,8 +36,7 @@ async fn a_request_waits_three_seconds_for_a_cache_that_is_not_filled() {
     world.clock.advance(Duration::from_millis(2999));
     assert!(tokio::time::timeout(QUIET, &mut waiting).await.is_err(), "not before three seconds");
     world.clock.advance(Duration::from_millis(1));
-    let error =
-        tokio::time::timeout(Duration::from_secs(30), waiting).await.expect("then").expect_err("refused");
+    let error = waiting.await.expect_err("refused");
     assert_eq!((error.code, &*error.reason), (429, "TooManyRequests"));
 
     // The next request is still waiting when the engine recovers, and succeeds.

@@ -38,14 +38,12 @@ fn put(world: &World, namespace: &str, objects: &[Json]) {
 /// Waits for the message of an object's first condition. It polls in real time, because [`World::settle`] does
 /// not wait for sockets or other threads.
 async fn message(world: &World, namespace: &str, object: &Json) -> String {
-    let started = std::time::Instant::now();
     loop {
         world.settle().await;
         let stored = world.api.get(&plural(object), namespace, name(object)).unwrap();
         if let Some(message) = stored["status"]["conditions"][0]["message"].as_str() {
             return message.to_owned();
         }
-        assert!(started.elapsed() < seconds(120), "{} has no condition", name(object));
         tokio::time::sleep(std::time::Duration::from_millis(20)).await;
     }
 }

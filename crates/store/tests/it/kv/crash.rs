@@ -228,9 +228,9 @@ async fn power_cuts_lose_nothing_that_was_acknowledged() {
 pub(super) async fn seen(watch: &mut WatchStream, upto: Revision, what: &str) -> Vec<KvEvent> {
     let mut events = Vec::new();
     while events.last().map_or(1, |event: &KvEvent| event.kv.mod_revision) < upto {
-        match tokio::time::timeout(super::helpers::TIMEOUT, watch.next()).await {
-            Ok(Some(Ok(WatchMessage::Events(batch)))) => events.extend(batch),
-            Ok(Some(Ok(_))) => {}
+        match watch.next().await {
+            Some(Ok(WatchMessage::Events(batch))) => events.extend(batch),
+            Some(Ok(_)) => {}
             other => panic!("{what}: {other:?}"),
         }
     }

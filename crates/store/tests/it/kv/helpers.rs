@@ -10,9 +10,6 @@ use coffer_store::kv::{
 };
 use futures::StreamExt;
 
-/// How long anything may take before a test gives up.
-pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
-
 /// An engine under test and what keeps it alive.
 pub(crate) struct Fixture {
     pub(crate) kv: Box<dyn Kv>,
@@ -141,7 +138,7 @@ pub(crate) async fn watch_with(kv: &dyn Kv, request: WatchRequest) -> WatchStrea
 
 /// The next message, whatever it is.
 pub(crate) async fn next(watch: &mut WatchStream) -> Result<WatchMessage, KvError> {
-    tokio::time::timeout(TIMEOUT, watch.next()).await.expect("a message in time").expect("the watch goes on")
+    watch.next().await.expect("the watch goes on")
 }
 
 /// Returns the next batch of events, skipping progress reports.

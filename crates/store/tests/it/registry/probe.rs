@@ -14,8 +14,6 @@ use futures::StreamExt;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
 
-use super::world::TIMEOUT;
-
 pub(crate) struct Probe {
     inner: Arc<dyn Kv>,
     ranges: Mutex<Vec<RangeRequest>>,
@@ -89,17 +87,14 @@ impl Probe {
     /// Waits until a watch is open, breaks all open ones, and waits until they have ended. No break is missed,
     /// and no later change arrives through a broken watch.
     pub(crate) async fn break_watches(&self, error: KvError) {
-        let breaking = async {
-            let mut breakers = self.breakers.subscribe();
-            let open = breakers.wait_for(|all| all.iter().any(|breaker| !breaker.is_closed()));
-            let all = open.await.expect("the probe has the sender").to_vec();
-            for breaker in all {
-                if breaker.send(error.clone()).is_ok() {
-                    breaker.closed().await;
-                }
+        let mut breakers = self.breakers.subscribe();
+        let open = breakers.wait_for(|all| all.iter().any(|breaker| !breaker.is_closed()));
+        let all = open.await.expect("the probe has the sender").to_vec();
+        for breaker in all {
+            if breaker.send(error.clone()).is_ok() {
+                breaker.closed().await;
             }
-        };
-        tokio::time::timeout(TIMEOUT, breaking).await.expect("a watch is broken in time");
+        }
     }
 
     async fn admitted(&self) -> Result<(), KvError> {

@@ -158,9 +158,7 @@ pub(crate) async fn a_slow_watcher_is_ended_and_slows_nobody(world: World) {
 
     // The slow watcher gets its queued events without a gap, and then the stream ends without an error.
     let mut last = first.revision + 1;
-    let wait = || tokio::time::sleep(TIMEOUT);
-    while let Some(event) = tokio::select! { event = slow.0.next() => event, () = wait() => panic!("no end") }
-    {
+    while let Some(event) = slow.0.next().await {
         let event = event.expect("no error");
         assert_eq!(event.revision, last + 1);
         last = event.revision;

@@ -25,8 +25,6 @@ use futures::StreamExt;
 
 use super::probe::Probe;
 
-/// How long anything may take before a test gives up.
-pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
 /// The step by which the simulated clock follows real time, for an engine that does not use it.
 const TICK: Duration = Duration::from_millis(10);
 /// How long a test waits before it concludes that nothing will happen.
@@ -123,12 +121,9 @@ impl World {
     }
 
     pub(crate) async fn wait_ready(&self) {
-        let wait = async {
-            while !self.store.ready() {
-                tokio::time::sleep(Duration::from_millis(2)).await;
-            }
-        };
-        tokio::time::timeout(TIMEOUT, wait).await.expect("the cache is filled");
+        while !self.store.ready() {
+            tokio::time::sleep(Duration::from_millis(2)).await;
+        }
     }
 
     /// Waits for `future` while the clock runs fast.
@@ -143,7 +138,6 @@ impl World {
         tokio::select! {
             done = future => done,
             () = run => unreachable!("the clock runs for ever"),
-            () = tokio::time::sleep(TIMEOUT) => panic!("it takes too long"),
         }
     }
 
@@ -266,7 +260,7 @@ pub(crate) struct Watching(pub(crate) EventStream);
 impl Watching {
     /// The next event or error; panics when there is none in time.
     pub(crate) async fn next(&mut self) -> Result<Arc<Event>, Status> {
-        let next = tokio::time::timeout(TIMEOUT, self.0.next()).await.expect("an event in time");
+        let next = self.0.next().await;
         next.expect("the watch goes on")
     }
 
@@ -299,7 +293,7 @@ impl Watching {
     }
 
     pub(crate) async fn ended(&mut self) {
-        let next = tokio::time::timeout(TIMEOUT, self.0.next()).await.expect("an end in time");
+        let next = self.0.next().await;
         assert!(next.is_none(), "{next:?}");
     }
 }

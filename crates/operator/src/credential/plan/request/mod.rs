@@ -8,8 +8,7 @@
 //! | What does that mean for the caller? | `follower`, with the table in `outcome` |
 //! | What has it left unchanged? | `remainder` |
 //!
-//! An earlier operator stores no receipt, so the follower then keeps one with the same function. This module is for
-//! that command alone, and can change with any release.
+//! Until the operator has stored a receipt, the follower keeps one with the same function.
 
 mod coverage;
 mod follower;

@@ -5,5 +5,6 @@ mod cel_admission;
 mod cel_functions;
 mod cel_hostile;
 mod cel_rules;
+mod cel_scopes;
 mod cel_vectors;
 mod hostile_rules;

@@ -278,10 +278,12 @@ impl Planner<'_> {
     }
 
     /// Declares a loop variable, and returns the index at which the evaluator stores its value.
+    ///
+    /// No index is used twice. A bound value is evaluated at its first use, so its loops can run inside any later one.
     fn local(&mut self, name: &Arc<str>) -> usize {
-        let slot = self.scopes.len();
+        let slot = self.locals;
+        self.locals += 1;
         self.scopes.push((name.clone(), slot));
-        self.locals = self.locals.max(self.scopes.len());
         slot
     }
 

@@ -1,6 +1,6 @@
 //! The Akeyless provider against a mock API.
 
-use coffer_providers::contract::{Clients, FailureKind, Find, Leftover, ProviderError, RemoteRef};
+use coffer_providers::contract::{Clients, FailureKind, Find, Leftover, ProviderError, Push, RemoteRef};
 use coffer_sim::mocks::akeyless::Akeyless;
 use coffer_sim::mocks::infisical::AWS_KEY;
 use coffer_sim::mocks::{MockServer, Request, Response, SigningKey, verify_rs256};
@@ -8,7 +8,7 @@ use serde_json::{Value as Json, json};
 
 use crate::subject::{Feature, Subject};
 use crate::suite;
-use crate::world::{Entry, World, push, push_ref, read, remote_ref, shown, strings, text};
+use crate::world::{Entry, World, push, push_ref, read, remote_ref, shown, source, strings, text};
 
 struct Api {
     world: World,
@@ -213,6 +213,21 @@ async fn pushes_merge_and_only_created_items_are_deleted() {
     assert_eq!(foreign.writer.delete_at(&foreign.destination).await, Ok(Some(Leftover::Untagged)));
     assert_eq!(read(&clients, "foreign", "").await.unwrap(), r#"{"a":"v","id":12345678901234567890}"#);
     assert_eq!(read(&clients, "own", "").await.unwrap(), r#"{"value":"v"}"#);
+}
+
+#[tokio::test]
+async fn a_push_of_one_key_sends_no_other() {
+    let mut secret = source(b"certificate");
+    secret.data.insert("tls.key".to_owned(), b"private".to_vec().into());
+    for (secret_key, expected) in
+        [("value", r#"{"value":"certificate"}"#), ("", r#"{"tls.key":"private","value":"certificate"}"#)]
+    {
+        let api = Api::new("api_key", Akeyless::ACCESS_KEY);
+        let clients = api.open().await;
+        let push = Push { secret: &secret, secret_key, remote: &push_ref("item", ""), metadata: None };
+        clients.writer.as_ref().unwrap().push(&push).await.unwrap();
+        assert_eq!(read(&clients, "item", "").await.unwrap(), expected);
+    }
 }
 
 #[tokio::test]

@@ -9,7 +9,7 @@ use serde_json::json;
 use super::api::{Api, Item, origin};
 use super::reader::STATIC_SECRET;
 use crate::contract::{Address, Destination, Found, Leftover, Push, PushRef, Result, SecretWriter, config};
-use crate::stores::cloud::utf8;
+use crate::stores::cloud::{or, utf8};
 use crate::stores::location::{backend, fingerprint};
 use crate::{go_json, json};
 
@@ -121,9 +121,9 @@ fn is_managed(item: &Item) -> bool {
 
 /// The members that a push merges into its item.
 fn pushed_members(push: &Push<'_>) -> Result<Members> {
-    let values = match push.remote.property.as_str() {
+    let values = match or(&push.remote.property, push.secret_key) {
         "" => push.text_data()?.clone(),
-        property => [(property.to_owned(), push.text()?)].into(),
+        name => [(name.to_owned(), push.text()?)].into(),
     };
     values
         .into_iter()

@@ -1,6 +1,6 @@
 //! The character encoding of the files that people save.
 
-use encoding_rs::{DecoderResult, Encoding, UTF_8};
+use encoding_rs::{Encoding, UTF_8};
 use zeroize::Zeroizing;
 
 use crate::SecretBytes;
@@ -13,19 +13,27 @@ pub struct InvalidUtf16;
 /// Removes a file's byte order mark, and converts the UTF-16 that Windows PowerShell writes to UTF-8. A file without a
 /// mark stays as it is.
 pub fn to_utf8(file: &[u8]) -> Result<SecretBytes, InvalidUtf16> {
+    let (text, is_damaged) = decode(file);
+    if is_damaged { Err(InvalidUtf16) } else { Ok(text) }
+}
+
+/// Converts like [`to_utf8`], with U+FFFD in place of invalid UTF-16, for a reader that saves what it can.
+pub fn to_utf8_lossy(file: &[u8]) -> SecretBytes {
+    decode(file).0
+}
+
+/// Also returns whether anything was replaced. The buffer has room for all text, so that no copy stays unwiped.
+fn decode(file: &[u8]) -> (SecretBytes, bool) {
     let (encoding, mark) = Encoding::for_bom(file).unwrap_or((UTF_8, 0));
     let content = &file[mark..];
     if encoding == UTF_8 {
-        return Ok(content.to_vec().into());
+        return (content.to_vec().into(), false);
     }
 
     let mut decoder = encoding.new_decoder_without_bom_handling();
-    let size = decoder.max_utf8_buffer_length_without_replacement(content.len()).ok_or(InvalidUtf16)?;
-    let mut text = Zeroizing::new(vec![0; size]);
-    match decoder.decode_to_utf8_without_replacement(content, &mut text, true) {
-        (DecoderResult::InputEmpty, _, written) => Ok(text[..written].to_vec().into()),
-        _ => Err(InvalidUtf16),
-    }
+    let mut text = Zeroizing::new(vec![0; decoder.max_utf8_buffer_length(content.len()).unwrap_or_default()]);
+    let (_, read, written, has_replaced) = decoder.decode_to_utf8(content, &mut text, true);
+    (text[..written].to_vec().into(), has_replaced || read < content.len())
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use coffer_types::SecretBytes;
-use coffer_types::encoding::to_utf8;
+use coffer_types::encoding::{to_utf8, to_utf8_lossy};
 use serde_json::Value as Json;
 
 use super::collection::Collection;
@@ -140,9 +140,9 @@ pub(super) fn read(path: &Path) -> Result<SecretBytes, Error> {
     read_bounded(path).map_err(|error| unreadable(path, &error))
 }
 
-/// Reads a file with keys or recipients as text.
+/// Reads a file with keys or recipients as text. Damage in one place leaves the other entries readable.
 pub(super) fn read_text(path: &Path) -> Result<SecretBytes, Error> {
-    to_utf8(read(path)?.expose()).map_err(|error| unreadable(path, &error))
+    Ok(to_utf8_lossy(read(path)?.expose()))
 }
 
 /// Builds the error for an unreadable file. A private key that was given as the path is not quoted.

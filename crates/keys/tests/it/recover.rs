@@ -42,7 +42,7 @@ pub(crate) fn config(rules: &str) -> String {
 /// The transformers of an API server that has loaded this file.
 fn server(content: &[u8]) -> Transformers {
     let parsed = encryption::parse("file", content, Reload::Never).expect("valid");
-    Transformers::build("file", &parsed, Arc::new(SeededRandom::new(1))).expect("built")
+    Transformers::build_unconnected("file", &parsed, Arc::new(SeededRandom::new(1))).expect("built")
 }
 
 struct Record {
@@ -258,6 +258,20 @@ fn a_history_entry_with_a_wrong_check_value_is_still_tried() {
     let result =
         recovered_with(&written(FIRST_FILE, "secrets", 1), collection.into_sources("/registry".to_owned()));
     assert_eq!(result.decrypted["aescbc/key1"], 1);
+}
+
+#[test]
+fn a_damaged_history_in_utf_16_keeps_its_whole_entries() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let path = directory.path().join("history");
+    let entry = json!({"type": "aescbc", "keyName": "key1", "secretBase64": STANDARD.encode([1; 32])});
+    let text = format!("\u{feff}{entry}\r\n{entry}");
+    let bytes = Vec::from_iter(text.encode_utf16().flat_map(u16::to_le_bytes));
+    std::fs::write(&path, &bytes[..bytes.len() - 9]).expect("written");
+
+    let mut collection = Collection::default();
+    collection.add_history(&path).expect("a history");
+    assert_eq!((collection.keys().len(), collection.damage().len()), (1, 1));
 }
 
 #[test]

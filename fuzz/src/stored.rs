@@ -199,7 +199,7 @@ pub(crate) fn encryption_configuration(data: &[u8]) {
     for reload in [Reload::Never, Reload::Automatic] {
         if let Ok(config) = encryption::parse("config.yaml", data, reload) {
             let mut plugins = Unconnected { allow_v1: true };
-            drop(Transformers::build_with("config.yaml", &config, Arc::new(Fixed), &mut plugins));
+            drop(Transformers::build("config.yaml", &config, Arc::new(Fixed), &mut plugins));
         }
     }
 }

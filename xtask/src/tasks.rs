@@ -23,9 +23,6 @@ pub(crate) enum Task {
         /// Also install the peers, and run their tests and all linters. Needs Python 3, apt and root
         #[arg(long)]
         peers: bool,
-        /// Deprecated: this is the default.
-        #[arg(long, hide = true, conflicts_with_all = ["peers", "only"])]
-        quick: bool,
         /// Run only tests: all, or those whose CRATE/TARGET::NAME contains a filter
         #[arg(long, value_name = "FILTER", num_args = 0..)]
         only: Option<Vec<String>>,
@@ -484,7 +481,6 @@ mod tests {
     #[test]
     fn wrong_arguments_are_rejected() {
         for (line, expected) in [
-            ("test --quick --only a", ErrorKind::ArgumentConflict),
             ("cluster --coffer-node --", ErrorKind::MissingRequiredArgument),
             ("fuzz --input file", ErrorKind::MissingRequiredArgument),
             ("dist --out a --image-root b", ErrorKind::ArgumentConflict),

@@ -408,8 +408,10 @@ fn plugins_that_cannot_work_as_requested_are_errors() {
         (vec![], "\"EventRateLimit\": limits: Invalid value: null: must not be empty"),
         (vec!["ValidatingAdmissionPolicy"], "staticManifestsDir is not supported"),
     ] {
-        let mut config = coffer_config::admission::AdmissionConfiguration::default();
-        config.static_manifests = manifests;
+        let config = coffer_config::admission::AdmissionConfiguration {
+            static_manifests: manifests,
+            ..coffer_config::admission::AdmissionConfiguration::default()
+        };
         let selection = selection::Selection::parse(&names, &[]).expect("a selection");
         let error = Plugins::new(selection, config, &Default::default()).err().expect("an error");
         assert!(error.contains(expected), "{error}");

@@ -5,6 +5,7 @@
 mod crds;
 mod external_secrets;
 pub mod files;
+mod list;
 #[expect(missing_docs, reason = "the names of its plain fields and variants say what they are")]
 pub mod manifests;
 mod observe;

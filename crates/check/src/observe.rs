@@ -7,13 +7,12 @@ use coffer_model::{Labels, Object};
 use coffer_resolver::spec::ExternalSecret;
 use coffer_resolver::stores::Store;
 use coffer_resolver::{CLUSTER_SECRET_STORES, EXTERNAL_SECRETS, SECRET_STORES};
-use coffer_runtime::api::{Api, ApiError, NAMESPACES, ObjectKey, Resource};
-use coffer_runtime::pages::Pages;
+use coffer_runtime::api::{Api, ApiError, NAMESPACES, ObjectKey};
 use coffer_types::time::{Clock, Timestamp};
 use kube::Client;
-use serde::de::DeserializeOwned;
 
 use crate::crds::Crds;
+use crate::list::list;
 use crate::operator::Operators;
 use crate::report::Commands;
 use crate::webhook::Webhook;
@@ -133,24 +132,4 @@ async fn namespaces(client: &Client, namespace: &str) -> Result<BTreeMap<String,
     }
     let found = Api::new(client.clone()).get(&NAMESPACES, &ObjectKey::new("", namespace)).await?;
     Ok(BTreeMap::from_iter(found.and_then(labelled)))
-}
-
-/// Lists `resource` page by page, and keeps only what `reduce` returns for each object. A kind that the server does not
-/// have gives an empty list.
-pub(super) async fn list<Whole: DeserializeOwned, Reduced>(
-    client: &Client,
-    resource: &Resource,
-    namespace: &str,
-    reduce: impl Fn(Whole) -> Option<Reduced>,
-) -> Result<Vec<Reduced>, ApiError> {
-    let mut pages = Pages::new(client, resource.path(namespace, "", "") + "?limit=500");
-    let mut found = Vec::new();
-    loop {
-        match pages.next().await.map_err(ApiError::from) {
-            Ok(Some(object)) => found.extend(reduce(object)),
-            Ok(None) => return Ok(found),
-            Err(error) if error.is_not_found() && found.is_empty() => return Ok(found),
-            Err(error) => return Err(error),
-        }
-    }
 }

@@ -4,8 +4,6 @@ use coffer_runtime::api::ApiError;
 use coffer_types::terminal::{Paint, count, printable, quote};
 use serde::Serialize;
 
-use crate::stores::StoreRow;
-
 /// How many objects of one finding the table lists. JSON has all of them.
 const MAX_LISTED: usize = 5;
 
@@ -146,6 +144,21 @@ impl Affected {
             format!("{namespace}/{name}: {message}")
         }
     }
+}
+
+/// The state of one store, in the JSON output and the console.
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct StoreRow {
+    pub(super) kind: &'static str,
+    pub(super) namespace: String,
+    pub(super) name: String,
+    pub(super) provider: String,
+    pub(super) severity: Severity,
+    /// The message of its Ready condition, or "".
+    pub(super) message: String,
+    /// How many of the checked ExternalSecrets refer to the store.
+    pub(super) external_secrets: usize,
 }
 
 impl Report {

@@ -5,27 +5,11 @@ use std::collections::BTreeMap;
 use coffer_model::eso::Condition;
 use coffer_model::eso::store::StoreKey;
 use coffer_runtime::api::ApiError;
-use serde::Serialize;
 
 use crate::observe::{Observed, ObservedStore};
-use crate::report::{Finding, Part, Severity};
+use crate::report::{Finding, Part, Severity, StoreRow};
 
 pub(crate) const CHECK_OPERATOR: &str = "check that the operator runs, and that its --namespace (scopedNamespace in the chart) does not exclude this one";
-
-/// The state of one store, in the JSON output and the console.
-#[derive(Serialize)]
-#[serde(rename_all = "camelCase")]
-pub(super) struct StoreRow {
-    kind: &'static str,
-    namespace: String,
-    name: String,
-    provider: String,
-    severity: Severity,
-    /// The message of its Ready condition, or "".
-    message: String,
-    /// How many of the checked ExternalSecrets refer to the store.
-    external_secrets: usize,
-}
 
 pub(super) fn evaluate(observed: &Observed) -> Vec<Finding> {
     let users = users(observed);

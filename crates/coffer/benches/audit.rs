@@ -80,7 +80,7 @@ async fn fill(etcd: &Etcd) {
         .await
         .expect("connected");
     let parsed = parse("bench", ENCRYPTION.as_bytes(), Reload::Never).expect("a configuration");
-    let transformer = Transformers::build("bench", &parsed, Arc::new(SystemRandom::new()))
+    let transformer = Transformers::build_unconnected("bench", &parsed, Arc::new(SystemRandom::new()))
         .expect("transformers")
         .transformer_for("", "secrets");
 

@@ -20,7 +20,7 @@
 //!   providers: [aesgcm: {keys: [{name: key1, secret: MDEyMzQ1Njc4OWFiY2RlZg==}]}]
 //! ";
 //! let config = parse("encryption.yaml", file, Reload::Never)?;
-//! let transformers = Transformers::build("encryption.yaml", &config, random)?;
+//! let transformers = Transformers::build_unconnected("encryption.yaml", &config, random)?;
 //!
 //! assert_eq!(transformers.transformer_for("", "secrets").writes_under(), "k8s:enc:aesgcm:v1:key1:");
 //! # Ok::<(), Box<dyn std::error::Error>>(())

@@ -117,7 +117,7 @@ pub struct ControlPlane {
 impl ControlPlane {
     /// Builds an API server on its stores, and starts its controllers and background tasks. It does not listen yet.
     pub fn start(options: ServerOptions) -> Result<Self, Error> {
-        let ServerOptions { clusters, prefix, security: mut access, clock, random, .. } = options;
+        let ServerOptions { clusters, prefix, security: mut config, clock, random, .. } = options;
         let settings = options.storage;
         let selection = options.controllers;
 
@@ -140,15 +140,15 @@ impl ControlPlane {
             clock: clock.clone(),
             random: random.clone(),
             metrics: metrics.clone(),
-            service_range: access.service_range,
+            service_range: config.service_range,
             writing: settings.writing,
         })
         .map_err(invalid_prefix)?;
         let objects = foundation.objects();
 
         // Set up authentication and authorization.
-        adjust_access(&mut access, &clusters, &selection);
-        let security = Security::new(&access, objects.clone(), clock.clone(), random.clone())
+        adjust_access(&mut config, &clusters, &selection);
+        let security = Security::new(&config, objects.clone(), clock.clone(), random.clone())
             .map_err(|error| Error::from_source(ErrorKind::Security, error))?;
 
         // `policy` is what the server applies to each request. Add admission, the audit log and Coffer's own routes.
@@ -193,7 +193,7 @@ impl ControlPlane {
             tasks.spawn(watched.reloader(encryption, storage.clone(), guard.clone()).run());
             tasks.spawn(guard.clone().run());
         }
-        tasks.spawn(access.run(objects.clone(), clock.clone()));
+        tasks.spawn(config.run(objects.clone(), clock.clone()));
         tasks.spawn(controllers::feed_policy(security.rbac, objects.clone(), policy_fed));
         tasks.spawn(controllers::feed_node_graph(security.node, objects.clone()));
         let selected = security.controllers.into_iter().filter(|controller| selection.runs(&**controller));
@@ -269,16 +269,16 @@ impl ControlPlane {
 
 /// Adapts the server's settings: deleted namespaces wait for other servers if the store is etcd, Coffer's own roles are
 /// omitted if no optional controller runs, and old tokens are cleaned up only if that controller runs.
-fn adjust_access(access: &mut SecurityConfig, clusters: &Clusters, selection: &Selection) {
+fn adjust_access(config: &mut SecurityConfig, clusters: &Clusters, selection: &Selection) {
     if clusters.all().iter().any(|kv| kv.embedded().is_none()) {
-        access.share_store();
+        config.share_store();
     }
     if selection.is_empty() {
-        access.omit_own_roles();
+        config.omit_own_roles();
     }
     if !selection.contains(OptionalController::LegacyTokenCleaner) {
         // A period of zero still tracks the use of tokens, which is kube-apiserver's part.
-        access.legacy_token_period = access.legacy_token_period.and(Some(Duration::ZERO));
+        config.legacy_token_period = config.legacy_token_period.and(Some(Duration::ZERO));
     }
 }
 

@@ -4,7 +4,6 @@ use std::collections::HashMap;
 
 use coffer_inventory::input::{Input, InputKind};
 use coffer_operator::holders::{Inquiry, Rollout};
-use coffer_restart;
 use coffer_restart::{Action, Reports, Request, Step};
 use coffer_runtime::api::{ApiError, ObjectKey};
 use coffer_trace::{Options, Outlook};

@@ -155,7 +155,8 @@ mod tests {
              - resources: [secrets]\n  providers: [{providers}]\n"
         );
         let config = parse("test", text.as_bytes(), Reload::Never).expect("a configuration");
-        Transformers::build("test", &config, Arc::new(SeededRandom::new(1))).expect("transformers")
+        Transformers::build_unconnected("test", &config, Arc::new(SeededRandom::new(1)))
+            .expect("transformers")
     }
 
     /// An aesgcm provider in YAML, with one key that repeats `byte`.

@@ -66,8 +66,7 @@ const STORES: &[(&str, Evidence)] = &[
 
 /// Returns how the store with this key in `spec.provider` proves that a secret does not exist.
 ///
-/// `None` for a store that cannot be read, and for that of another crate, which has to keep the contract of
-/// [`FailureKind::NotFound`](crate::contract::FailureKind::NotFound) itself.
+/// `None` for a store that cannot be read.
 pub fn evidence(provider: &str) -> Option<Evidence> {
     STORES.iter().find(|(key, _)| *key == provider).map(|(_, evidence)| *evidence)
 }

@@ -15,7 +15,7 @@ use coffer_auth::authz::{Chain, NodeAuthorizer, Rbac};
 use coffer_auth::ports::{AdmissionChain, CreateOnly, Objects};
 use coffer_auth::tokens::discovery::{self, Documents};
 use coffer_auth::tokens::jws::{KeyError, PublicKey, SigningKey};
-use coffer_auth::tokens::request::{LimitedTokenRequests, TokenRequests};
+use coffer_auth::tokens::request::TokenRequests;
 use coffer_auth::tokens::{LegacyVerifier, Verifier};
 use coffer_auth::virtual_resources::{
     LocalSubjectAccessReviews, SelfSubjectAccessReviews, SelfSubjectReviews, SelfSubjectRulesReviews,
@@ -88,10 +88,9 @@ impl Security {
         let api_audiences = config.audiences().to_vec();
         let signing_key = SigningKey::from_pem(&config.signing_key)?;
         let keys = verification_keys(&signing_key, &config.verification_keys)?;
-        let discovery = match &config.jwks_uri {
-            Some(uri) => discovery::documents_with_uri(&issuer, uri, &keys),
-            None => discovery::documents(&issuer, &config.external_address, &keys),
-        };
+        let jwks_uri =
+            config.jwks_uri.clone().unwrap_or_else(|| discovery::jwks_uri(&config.external_address));
+        let discovery = discovery::documents(&issuer, &jwks_uri, &keys);
 
         let verifier = Verifier {
             issuers: config.issuers.clone(),
@@ -121,13 +120,14 @@ impl Security {
             key: signing_key.clone(),
             api_audiences,
             extend_expiration: config.extend_expiration,
+            max_seconds: config
+                .max_token_expiration
+                .and_then(|max| max.as_secs().try_into().ok())
+                .unwrap_or(i64::MAX),
             objects,
             clock: clock.clone(),
             random,
         };
-        let max_seconds = config.max_token_expiration.and_then(|max| max.as_secs().try_into().ok());
-        let token_requests =
-            LimitedTokenRequests { inner: token_requests, max_seconds: max_seconds.unwrap_or(i64::MAX) };
 
         // The controllers. One of them sets `policy_ready` once the default RBAC roles are stored.
         let policy_ready = Arc::new(AtomicBool::new(false));
@@ -217,7 +217,7 @@ fn token_authenticators(
 fn create_only(
     authn: &Arc<Authn>,
     authorizer: &Arc<Chain>,
-    token_requests: LimitedTokenRequests,
+    token_requests: TokenRequests,
     clock: Arc<dyn Clock>,
 ) -> BTreeMap<String, Arc<dyn CreateOnly>> {
     let all: [(&str, Arc<dyn CreateOnly>); 7] = [

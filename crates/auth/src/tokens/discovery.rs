@@ -22,19 +22,18 @@ pub struct Documents {
     pub jwks: String,
 }
 
+/// The URL of the key set of the server that clients reach at `external_address`, a host and port.
+pub fn jwks_uri(external_address: &str) -> String {
+    format!("https://{external_address}{JWKS_PATH}")
+}
+
 /// Builds the OpenID provider document and the key set, with which other services verify service account tokens.
-/// `external_address` is the host and port at which clients reach the server.
+/// `jwks_uri` is announced as the URL of the key set.
 ///
 /// # Errors
 /// Upstream's message, if `issuer` is not an HTTPS URL without query and fragment. The documents are then not
 /// served.
-pub fn documents(issuer: &str, external_address: &str, keys: &[PublicKey]) -> Result<Documents, String> {
-    documents_with_uri(issuer, &format!("https://{external_address}{JWKS_PATH}"), keys)
-}
-
-/// Builds the OpenID provider document and the key set as [`documents`] does, but announces `jwks_uri` as the key set's
-/// URL.
-pub fn documents_with_uri(issuer: &str, jwks_uri: &str, keys: &[PublicKey]) -> Result<Documents, String> {
+pub fn documents(issuer: &str, jwks_uri: &str, keys: &[PublicKey]) -> Result<Documents, String> {
     if issuer.is_empty() {
         return Err("empty issuer URL".to_owned());
     }

@@ -35,6 +35,8 @@ pub struct TokenRequests {
     /// Whether a pod's default projected token is valid for a year, for clients that do not reload it. The
     /// response still reports the requested lifetime.
     pub extend_expiration: bool,
+    /// Requests for a longer lifetime are shortened to this, which is `--service-account-max-token-expiration`.
+    pub max_seconds: i64,
     /// Reads the service accounts and the objects that tokens are bound to.
     pub objects: Arc<dyn Objects>,
     /// The clock that dates the tokens.
@@ -47,7 +49,16 @@ pub struct TokenRequests {
 impl CreateOnly for TokenRequests {
     /// Issues a token for the ServiceAccount in the request's path, and returns the TokenRequest with the token in its
     /// status.
-    async fn create(&self, attributes: &Attributes, object: Value, _dry_run: bool) -> Result<Value, Status> {
+    async fn create(
+        &self,
+        attributes: &Attributes,
+        mut object: Value,
+        _dry_run: bool,
+    ) -> Result<Value, Status> {
+        if self.warning(&object).is_some() {
+            object.set(&["spec", "expirationSeconds"], self.max_seconds);
+        }
+
         let Attributes { namespace, name, .. } = attributes;
         check_names(&object, namespace, name)?;
         let account = self.get("serviceaccounts", namespace, name).await?;
@@ -98,29 +109,6 @@ impl CreateOnly for TokenRequests {
         response.set(&["status", "token"], token.as_str());
         response.set(&["status", "expirationTimestamp"], rfc3339(expires));
         Ok(response)
-    }
-}
-
-/// Issues tokens within `--service-account-max-token-expiration`.
-pub struct LimitedTokenRequests {
-    /// Issues the tokens.
-    pub inner: TokenRequests,
-    /// Requests for a longer lifetime are shortened to this.
-    pub max_seconds: i64,
-}
-
-#[async_trait]
-impl CreateOnly for LimitedTokenRequests {
-    async fn create(
-        &self,
-        attributes: &Attributes,
-        mut object: Value,
-        dry_run: bool,
-    ) -> Result<Value, Status> {
-        if self.warning(&object).is_some() {
-            object.set(&["spec", "expirationSeconds"], self.max_seconds);
-        }
-        self.inner.create(attributes, object, dry_run).await
     }
 
     fn warning(&self, object: &Value) -> Option<String> {

@@ -56,7 +56,7 @@ fn tokens_signed_by_openssl_verify() {
         assert_eq!(&jws.key_id, kid);
         assert_eq!(keys[0].verify(&jws), Ok(()), "{name}");
 
-        let document = discovery::documents(ISSUER, "h:1", &keys).expect("documents");
+        let document = discovery::documents(ISSUER, &discovery::jwks_uri("h:1"), &keys).expect("documents");
         assert_eq!(document.jwks, format!(r#"{{"keys":[{jwk}]}}"#));
 
         for [other, _, _, token, _] in &vectors {
@@ -140,14 +140,15 @@ fn the_debug_output_of_a_key_shows_no_secret() {
 fn discovery_documents() {
     let key = |name: &str| SigningKey::from_pem(private_pem(name)).expect("a key").public().clone();
     let keys = [key("rs256"), key("es256"), key("es256")];
-    let documents = discovery::documents(ISSUER, "127.0.0.1:6443", &keys).expect("documents");
+    let documents =
+        discovery::documents(ISSUER, &discovery::jwks_uri("127.0.0.1:6443"), &keys).expect("documents");
     assert_eq!(
         documents.configuration,
         r#"{"issuer":"https://kubernetes.default.svc","jwks_uri":"https://127.0.0.1:6443/openid/v1/jwks","response_types_supported":["id_token"],"subject_types_supported":["public"],"id_token_signing_alg_values_supported":["ES256","RS256"]}"#
     );
 
     let real = PublicKey::all_from_pem(testdata!("kube_apiserver.pub.pem")).expect("a key");
-    let documents = discovery::documents(ISSUER, "h", &real).expect("documents");
+    let documents = discovery::documents(ISSUER, &discovery::jwks_uri("h"), &real).expect("documents");
     assert_eq!(documents.jwks.as_bytes(), testdata!("kube_apiserver.jwks.json"));
 
     for (issuer, expected) in [
@@ -156,7 +157,7 @@ fn discovery_documents() {
         ("https://x?q", "issuer URL may not include a query, got: https://x?q"),
         ("https://x#f", "issuer URL may not include a fragment, got: https://x#f"),
     ] {
-        assert_eq!(discovery::documents(issuer, "h", &[]), Err(expected.to_owned()));
+        assert_eq!(discovery::documents(issuer, &discovery::jwks_uri("h"), &[]), Err(expected.to_owned()));
     }
 }
 
@@ -458,6 +459,7 @@ fn request(body: Json) -> Value {
 
 fn issue(name: &str, body: Json) -> Result<Value, Status> {
     let requests = TokenRequests {
+        max_seconds: i64::MAX,
         issuer: ISSUER.to_owned(),
         key: SigningKey::from_pem(private_pem("es256")).expect("a key"),
         api_audiences: vec![ISSUER.to_owned()],

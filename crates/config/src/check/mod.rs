@@ -94,7 +94,7 @@ impl Checker<'_> {
         let result = encryption::parse(&file, bytes, Reload::Never).and_then(|config| {
             warnings = warnings::encryption(&config);
             let mut plugins = Unconnected { allow_v1: self.kms_v1 };
-            Transformers::build_with(&file, &config, self.random.clone(), &mut plugins)
+            Transformers::build(&file, &config, self.random.clone(), &mut plugins)
         });
 
         // ConfigError removes keys from the message.

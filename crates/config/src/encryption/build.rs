@@ -44,17 +44,17 @@ impl Transformers {
     /// Builds the transformers of a validated configuration. Errors name `file`.
     ///
     /// No KMS plugin is connected, so values that a plugin encrypted cannot be read.
-    pub fn build(
+    pub fn build_unconnected(
         file: &str,
         config: &EncryptionConfiguration,
         random: Arc<dyn Random>,
     ) -> Result<Self, ConfigError> {
-        Self::build_with(file, config, random, &mut Unconnected::default())
+        Self::build(file, config, random, &mut Unconnected::default())
     }
 
     /// Builds the transformers that encrypt and decrypt each resource, from a validated configuration. KMS providers
     /// are connected through `plugins`, and errors name `file`.
-    pub fn build_with(
+    pub fn build(
         file: &str,
         config: &EncryptionConfiguration,
         random: Arc<dyn Random>,

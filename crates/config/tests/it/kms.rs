@@ -109,7 +109,7 @@ fn load(resources: &str) -> (Transformers, Vec<String>) {
     let config = parse(FILE, text.as_bytes(), Reload::Never).expect("keeps the rules");
     let mut mirrors = Mirrors::default();
     let transformers =
-        Transformers::build_with(FILE, &config, Arc::new(Counting(0)), &mut mirrors).expect("can be built");
+        Transformers::build(FILE, &config, Arc::new(Counting(0)), &mut mirrors).expect("can be built");
     (transformers, mirrors.0)
 }
 

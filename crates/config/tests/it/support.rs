@@ -25,5 +25,5 @@ pub(crate) fn load(text: &str) -> Result<EncryptionConfiguration, ConfigError> {
 }
 
 pub(crate) fn build(text: &str) -> Result<Transformers, ConfigError> {
-    Transformers::build(FILE, &load(text)?, Arc::new(Counting(0)))
+    Transformers::build_unconnected(FILE, &load(text)?, Arc::new(Counting(0)))
 }

@@ -18,8 +18,7 @@ async fn a_busy_connection_is_replaced_every_30_seconds_except_in_an_ntlm_handsh
     for (single_connection, expected) in [(false, &[0, 30, 60][..]), (true, &[0])] {
         let server = MockServer::http(always(Response::new(200, "")));
         let clock = SimClock::new(Timestamp::UNIX_EPOCH);
-        let mut options = Options::default();
-        options.single_connection = single_connection;
+        let options = Options { single_connection, ..Options::default() };
         let client = SystemNetwork::new(Proxies::default(), Arc::new(clock.clone())).client(options).unwrap();
 
         let mut opened = Vec::new();

@@ -100,8 +100,7 @@ async fn connection_failures_have_a_kind() {
         (alert(70), ErrorKind::Tls(TlsFailure::Alert), true),
         (tls(&tls_1_0_hello), ErrorKind::Tls(TlsFailure::Incompatible), true),
     ] {
-        let mut options = Options::default();
-        options.body_limit = 1;
+        let options = Options { body_limit: 1, ..Options::default() };
         let error = failure(Proxies::default(), options, &url).await;
         assert_eq!((error.kind(), error.is_unsent()), (kind, is_unsent), "{error:?}");
     }

@@ -75,8 +75,7 @@ fn a_redirect_cannot_leave_https() {
 #[tokio::test]
 async fn consecutive_requests_share_a_connection_but_no_headers() {
     let server = MockServer::http(always(Response::new(401, "challenge").header("set-cookie", "a=b")));
-    let mut options = Options::default();
-    options.single_connection = true;
+    let options = Options { single_connection: true, ..Options::default() };
     let client = client(Proxies::default(), options);
     client.send(get(&server.url().replace("://", "://ann:pw@"))).await.unwrap();
     client.send(get(server.url())).await.unwrap();

@@ -155,7 +155,8 @@ impl KeyFile {
     pub(crate) fn transformer(&self, id: &KeyId, random: Arc<dyn Random>) -> Option<Arc<dyn Transformer>> {
         let providers = vec![self.providers.get(id)?.clone()];
         let resources = vec![ResourceRule { resources: vec!["secrets".to_owned()], providers }];
-        let built = Transformers::build("", &EncryptionConfiguration { resources }, random).ok()?;
+        let built =
+            Transformers::build_unconnected("", &EncryptionConfiguration { resources }, random).ok()?;
         Some(built.transformer_for("", "secrets"))
     }
 
@@ -247,8 +248,7 @@ pub(crate) fn offline_transformers(
     random: Arc<dyn Random>,
 ) -> Result<Transformers, Error> {
     let parsed = encryption::parse(name, content.expose(), Reload::Never).map_err(Error::rejected)?;
-    Transformers::build_with(name, &parsed, random, &mut Unconnected { allow_v1: true })
-        .map_err(Error::rejected)
+    Transformers::build(name, &parsed, random, &mut Unconnected { allow_v1: true }).map_err(Error::rejected)
 }
 
 /// Computes the prefix and the check value of a provider that has at most one key.

@@ -60,7 +60,7 @@ pub use gate::KeyProof;
 pub use monitor::Monitor;
 pub use plan::{Harm, Plan, PlanId, plan};
 pub use replicator::{Options, Replicator};
-pub use report::{check, check_with_standby};
+pub use report::check;
 pub use rule_maps::load_rules;
 pub use rules::{Decision, LOCAL_NAMESPACES, Preset, Rule, RuleKind, Rules};
 
@@ -156,7 +156,15 @@ impl Link {
     }
 }
 
-/// Formats an etcd key as one line, with control characters escaped.
+/// Formats an etcd key as one line, with control characters escaped. Checkpoints store this form, so it must not change.
 fn printable(key: &[u8]) -> String {
-    coffer_types::terminal::escaped(&String::from_utf8_lossy(key))
+    String::from_utf8_lossy(key).escape_debug().to_string()
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_key_is_written_as_stored_checkpoints_have_it() {
+        assert_eq!(super::printable(b"/registry/roles/a/it's\n"), r"/registry/roles/a/it\'s\n");
+    }
 }

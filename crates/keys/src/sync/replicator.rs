@@ -169,7 +169,7 @@ impl Replicator {
     /// # Errors
     /// A store cannot be read.
     pub async fn check(&self) -> Result<Differences, Error> {
-        let differences = check(&self.link, &self.given_rules(), Duration::ZERO).await?;
+        let differences = check(&self.link, &self.given_rules(), None, Duration::ZERO).await?;
         self.metrics.checked(&differences, self.link.clock.now().as_second());
         Ok(differences)
     }

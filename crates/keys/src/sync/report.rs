@@ -19,31 +19,12 @@ const RETRY: Duration = Duration::from_millis(500);
 /// The target is compared with the source at the target's checkpoint, so concurrent writes are no difference.
 /// Inherited rules apply as they do in the replicator.
 /// If the replicator recorded other rules, the stores must be consistent under those too.
+/// With `standby`, it also proves that the Standby's API server can read the Secrets in the target.
 ///
 /// # Errors
-/// A store cannot be read, or the source is empty or a Standby.
-pub async fn check(link: &Link, rules: &Rules, wait: Duration) -> Result<Differences, Error> {
-    compare(link, rules, None, wait).await
-}
-
-/// Compares like [`check`], and also proves that the Standby's API server can read the Secrets in the target.
-///
-/// # Errors
-/// As for [`check`], or that server cannot be reached. A role that may not read Secrets is no error.
-pub async fn check_with_standby(
-    link: &Link,
-    rules: &Rules,
-    standby: &Api,
-    wait: Duration,
-) -> Result<Differences, Error> {
-    compare(link, rules, Some(standby), wait).await
-}
-
-/// Compares the sites until they are consistent or `wait` has passed. With `standby`, it also tests that the Standby's
-/// API server can decrypt what it stores.
-///
-/// `rules` say which etcd keys are replicated from the Active (the source) to the Standby (the target).
-async fn compare(
+/// A store or that server cannot be read, or the source is empty or a Standby. A role that may not read Secrets is no
+/// error.
+pub async fn check(
     link: &Link,
     rules: &Rules,
     standby: Option<&Api>,

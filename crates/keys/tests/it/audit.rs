@@ -25,8 +25,7 @@ fn with_plugin(rules: &[(&str, &str)], plugin: &Plugin) -> Transformers {
     }
     let config = parse("test", text.as_bytes(), Reload::Never).expect("a configuration");
     let mut plugins = plugin.clone();
-    Transformers::build_with("test", &config, Arc::new(SeededRandom::new(1)), &mut plugins)
-        .expect("transformers")
+    Transformers::build("test", &config, Arc::new(SeededRandom::new(1)), &mut plugins).expect("transformers")
 }
 
 /// A provider in YAML, with one key that repeats `byte`.

@@ -37,7 +37,7 @@ const CONCURRENT_CHECKS: usize = 8;
 pub(crate) enum GetError {
     /// No registered pod refers to the object.
     #[error("object \"{namespace}\"/\"{name}\" not registered")]
-    NotRegistered {
+    Unregistered {
         /// The object's namespace.
         namespace: String,
         /// The object's name.
@@ -181,7 +181,7 @@ impl ObjectManager {
     pub(crate) fn get(&self, key: &Key) -> Result<Arc<DataObject>, GetError> {
         let state = self.0.state.lock();
         let Some(entry) = state.objects.get(key) else {
-            return Err(GetError::NotRegistered { namespace: key.namespace.clone(), name: key.name.clone() });
+            return Err(GetError::Unregistered { namespace: key.namespace.clone(), name: key.name.clone() });
         };
         match (&entry.value, entry.object.synced) {
             (Some(value), _) => Ok(value.clone()),

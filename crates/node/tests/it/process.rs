@@ -20,9 +20,7 @@ fn a_recreated_immutable_secret_arrives_without_time_passing() {
         };
         create("first", "b25l");
 
-        let mut request = Request::default();
-        request.env_from = vec![Key::secret("ns", "db")];
-        request.watch = true;
+        let request = Request { env_from: vec![Key::secret("ns", "db")], watch: true, ..Request::default() };
         let clock = Arc::new(world.clock.clone());
         let mut subscription =
             Subscription::start(world.api.client(), clock, request).await.expect("started");

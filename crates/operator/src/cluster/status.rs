@@ -22,18 +22,22 @@ impl Status {
     }
 
     pub(super) fn for_external_secrets(self, ready: Condition) -> Json {
-        let mut status = ClusterExternalSecretStatus::default();
-        status.external_secret_name = self.child_name;
-        status.namespaces = self.namespaces;
-        status.conditions = vec![ready];
+        let status = ClusterExternalSecretStatus {
+            external_secret_name: self.child_name,
+            namespaces: self.namespaces,
+            conditions: vec![ready],
+            ..ClusterExternalSecretStatus::default()
+        };
         json!(status)
     }
 
     pub(super) fn for_push_secrets(self, ready: Condition) -> Json {
-        let mut status = ClusterPushSecretStatus::default();
-        status.push_secret_name = self.child_name;
-        status.namespaces = self.namespaces;
-        status.conditions = vec![ready];
+        let status = ClusterPushSecretStatus {
+            push_secret_name: self.child_name,
+            namespaces: self.namespaces,
+            conditions: vec![ready],
+            ..ClusterPushSecretStatus::default()
+        };
         json!(status)
     }
 }

@@ -47,7 +47,7 @@ impl View {
         }
     }
 
-    /// Removes from a store's `spec` the providers that a program embedding the operator has added, because the CRD
+    /// Removes from a store's `spec` the providers that are not built in, such as those of tests, because the CRD
     /// does not know their fields.
     fn without_added_providers(&self, mut spec: Json) -> Json {
         if let Some(Json::Object(providers)) = spec.get_mut("provider") {

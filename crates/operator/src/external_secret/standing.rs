@@ -87,8 +87,7 @@ impl CredentialStatus {
         leased: Option<Timestamp>,
         now: Timestamp,
     ) -> Option<Credentials> {
-        let mut record = Credentials::default();
-        record.entries = run.credentials()?;
+        let mut record = Credentials { entries: run.credentials()?, ..Credentials::default() };
         record.companion.clone_from(&self.companion);
         let leased = leased.filter(|end| now < *end).map(|end| Credential::new(now, Some(Term::until(end))));
         record.entries.extend(leased.map(|credential| (STORES.to_owned(), credential)));
@@ -208,8 +207,7 @@ impl Controller {
         }
 
         // Update the metrics and the Rotation object. A blocked rotation has no record, and is shown as stuck.
-        let mut blocked = Rotation::default();
-        blocked.stuck = true;
+        let blocked = Rotation { stuck: true, ..Rotation::default() };
         let record = record.or(is_blocked.then_some(blocked));
         self.export_rotation(object, credential_status.expires, record.as_ref());
         self.show_rotation(object, &policy, record, has_companion);

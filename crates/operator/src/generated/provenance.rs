@@ -51,14 +51,16 @@ impl Provenance {
         data: &SecretMap,
         now: Timestamp,
     ) -> Self {
-        let mut record = Record::default();
-        record.uid = owner.uid.clone();
-        record.version = owner.current();
-        record.spec = spec.digest.as_deref().unwrap_or_default().to_owned();
-        record.time = generation.map_or(now, |it| it.since).to_string();
-        record.keys = data.keys().cloned().collect();
-        record.hash = hash::data_hash(data);
-        record.rotates = writer::interval(spec).is_some();
+        let mut record = Record {
+            uid: owner.uid.clone(),
+            version: owner.current(),
+            spec: spec.digest.as_deref().unwrap_or_default().to_owned(),
+            time: generation.map_or(now, |it| it.since).to_string(),
+            keys: data.keys().cloned().collect(),
+            hash: hash::data_hash(data),
+            rotates: writer::interval(spec).is_some(),
+            ..Record::default()
+        };
 
         for entry in generation.iter().flat_map(|it| &it.entries) {
             let is_usable = |located: &Generated| {
@@ -254,9 +256,8 @@ fn locate(Entry { source, values, revocable, .. }: &Entry, data: &SecretMap) -> 
         Some((name.clone(), (key.clone(), offset, value.expose().len())))
     });
 
-    let mut entry = Generated::default();
-    entry.generator = identity(source);
-    entry.values = located.collect();
+    let mut entry =
+        Generated { generator: identity(source), values: located.collect(), ..Generated::default() };
     let mut found = values.clone();
     found.retain(|name, _| entry.values.contains_key(name));
     entry.hash = hash::data_hash(&found);

@@ -32,10 +32,7 @@ pub(crate) struct GeneratorName {
 
 impl From<GeneratorName> for GeneratorRef {
     fn from(generator: GeneratorName) -> Self {
-        let mut reference = Self::default();
-        reference.kind = generator.kind;
-        reference.name = generator.name;
-        reference
+        Self { kind: generator.kind, name: generator.name, ..Self::default() }
     }
 }
 

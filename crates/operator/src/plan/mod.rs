@@ -155,24 +155,15 @@ impl Report {
     }
 }
 
-/// Rehearses the ExternalSecrets and PushSecrets in `config.namespace`, or in all namespaces. Unlike in the
-/// operator, a namespace excludes ClusterSecretStores only if their reconciler is turned off too.
-///
-/// # Errors
-/// If ExternalSecrets, stores or Secrets cannot be listed.
-pub fn run(config: OperatorConfig) -> BoxFuture<'static, Result<Report, ApiError>> {
-    run_with_consent(config, Box::new(|_| async { true }.boxed()))
-}
-
 /// Works out what this operator would do to the ExternalSecrets and PushSecrets, and changes nothing. `consent` decides
 /// whether SecretStores may use the caller's identity. If not, the result for those that need it is unknown.
 ///
+/// It covers `config.namespace`, or all namespaces. Unlike in the operator, a namespace excludes ClusterSecretStores
+/// only if their reconciler is turned off too.
+///
 /// # Errors
 /// If ExternalSecrets, stores or Secrets cannot be listed.
-pub fn run_with_consent(
-    mut config: OperatorConfig,
-    consent: Consent,
-) -> BoxFuture<'static, Result<Report, ApiError>> {
+pub fn run(mut config: OperatorConfig, consent: Consent) -> BoxFuture<'static, Result<Report, ApiError>> {
     let namespace = std::mem::take(&mut config.namespace);
     // The stores' conditions are another operator's opinion. The rehearsal validates them itself.
     let validate_stores = std::mem::take(&mut config.enable_flood_gate);

@@ -8,7 +8,9 @@ use coffer_types::random::{Random, RandomError};
 use serde_json::{Value as Json, json};
 
 use crate::push_world::{PUSHES, Pushing, entries as push_entries, push_secret, whole_source};
-use crate::world::{ES, STORES, World, contents, encode, external_secret, ready, remote_key, seconds, with};
+use crate::world::{
+    ES, STORES, World, contents, encode, external_secret, ready, rehearse, remote_key, seconds, with,
+};
 
 /// Returns a template that uses a quarter of the step budget in almost no time, because a range that is left
 /// early is charged for its whole body.
@@ -318,7 +320,7 @@ async fn a_plan_fetches_and_renders_with_one_budget() {
 
     let mut config = world.config("plan");
     config.providers = vec![fake()];
-    let report = coffer_operator::plan::run(config).await.unwrap();
+    let report = rehearse(config).await.unwrap();
 
     let text = json!(report).to_string();
     assert_eq!(report.items[0].verdict.to_string(), "unknown", "{text}");

@@ -1,7 +1,6 @@
 //! A ClusterGenerator that reads its login from one namespace.
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use coffer_operator::plan;
 use coffer_operator::validation::check_names;
 use coffer_types::time::Clock as _;
 use serde_json::{Value as Json, json};
@@ -9,7 +8,7 @@ use serde_json::{Value as Json, json};
 use crate::generators::STATES;
 use crate::service::{Service, answer};
 use crate::target_world::message;
-use crate::world::{ES, SECRETS, World, data, encode, generated, seconds};
+use crate::world::{ES, SECRETS, World, data, encode, generated, rehearse, seconds};
 
 pub(crate) const CLUSTER_GENERATORS: &str = "clustergenerators";
 
@@ -96,7 +95,7 @@ async fn the_admitted_namespaces_get_tokens_of_a_login_that_they_neither_see_nor
     }
     assert_eq!(world.api.all(STATES), [Json::Null; 0]);
 
-    let report = plan::run(world.config("plan")).await.unwrap();
+    let report = rehearse(world.config("plan")).await.unwrap();
     let verdicts = Vec::from_iter(report.items.iter().map(|it| format!("{} {}", it.namespace, it.verdict)));
     assert_eq!(verdicts, ["ns unchanged", "outside unknown", "rival unchanged"]);
 }
@@ -168,7 +167,7 @@ async fn a_namespace_in_a_reference_keeps_its_meaning_and_gets_a_warning() {
     world.api.put(ES, "ns", "es", generated("ClusterGenerator", "ecr", "1h"));
     let _operator = world.start("operator", |_| {}).await;
     assert_eq!((password(&world, "ns").unwrap().as_str(), world.events("ecr").trim()), ("own", warning));
-    let report = plan::run(world.config("plan")).await.unwrap();
+    let report = rehearse(world.config("plan")).await.unwrap();
     assert_eq!(report.warnings[0].message, warning);
 }
 

@@ -5,7 +5,7 @@ use serde_json::{Value as Json, json};
 use crate::target_world::{
     FAILED, SYNCED, adopt, fixture, message, object, owners, password, reading, state,
 };
-use crate::world::{ES, SECRETS, World, contents, external_secret, remote_key, seconds, with};
+use crate::world::{ES, SECRETS, World, contents, external_secret, rehearse, remote_key, seconds, with};
 
 /// Deletes the ExternalSecret `name` with one of the garbage collector's finalizers, `orphan` or
 /// `foregroundDeletion`. The collector handles the Secret `target` before the operator can act.
@@ -120,7 +120,7 @@ async fn a_restored_external_secret_waits_for_the_secret_with_its_password() {
         assert_eq!(world.secret("es").is_none(), waits, "{manager}");
         assert_eq!(state(&world, "es"), if waits { FAILED } else { SYNCED }, "{manager}");
         assert_eq!(message(&world, "es").contains("Restore it"), waits, "{manager}");
-        let plan = coffer_operator::plan::run(world.config("plan")).await.unwrap();
+        let plan = rehearse(world.config("plan")).await.unwrap();
         assert_eq!(plan.items[0].detail.contains("Restore it"), waits, "{manager}");
 
         if restores {

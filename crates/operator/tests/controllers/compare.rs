@@ -1,7 +1,6 @@
 //! The comparison of a Secret with its stores.
 
 use coffer_model::secret::Secret;
-use coffer_operator::plan;
 use coffer_providers::contract::SecretMap;
 use coffer_resolver::fetch::EntryPath;
 use coffer_resolver::spec::ExternalSecret;
@@ -10,7 +9,7 @@ use coffer_runtime::api::Api;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::json;
 
-use crate::world::{ES, SECRETS, World, external_secret, generated, remote_key};
+use crate::world::{ES, SECRETS, World, external_secret, generated, rehearse, remote_key};
 
 #[tokio::test]
 async fn an_absent_entry_does_not_hide_the_failure_of_a_later_one() {
@@ -52,7 +51,7 @@ async fn compare_and_plan(world: &World) -> String {
     config.providers = operator.providers;
     let found = compare::run(config, &owner, (&secret.metadata, &secret.data)).await.unwrap();
 
-    let report = plan::run(world.config("plan")).await.unwrap();
+    let report = rehearse(world.config("plan")).await.unwrap();
     let entry = &report.items[0];
     format!("{:?} {:?}; {} {:?}", found.differing, found.incomparable, entry.verdict, entry.keys)
 }

@@ -6,7 +6,7 @@ use crate::target_world::{
     FAILED, MISSING, SYNCED, fixture, hand_made, message, object, once, password, reading, state,
 };
 use crate::world::{
-    DataEntry, ES, SECRETS, World, contents, encode, external_secret, remote_key, seconds, with,
+    DataEntry, ES, SECRETS, World, contents, encode, external_secret, rehearse, remote_key, seconds, with,
 };
 
 fn refresh_time(world: &World) -> Json {
@@ -197,7 +197,7 @@ async fn neither_a_plan_nor_a_condition_takes_an_absent_target_for_success() {
     world.settle().await;
 
     assert_eq!((state(&world, "moved").as_str(), contents(world.secret("moved")).as_str()), (FAILED, "k=v"));
-    let report = coffer_operator::plan::run(world.config("plan")).await.unwrap();
+    let report = rehearse(world.config("plan")).await.unwrap();
     assert_eq!(report.items[0].verdict.to_string(), "unknown");
     operator.end().await;
 }
@@ -213,7 +213,7 @@ async fn an_orphan_that_lost_a_key_is_not_ready() {
     {
         world.api.edit(SECRETS, "ns", "es", |secret| secret["data"] = data);
         world.settle().await;
-        let report = coffer_operator::plan::run(world.config("plan")).await.unwrap();
+        let report = rehearse(world.config("plan")).await.unwrap();
         assert_eq!(state(&world, "es"), expected);
         assert_eq!(report.items[0].verdict.to_string(), verdict);
     }
@@ -230,7 +230,7 @@ async fn a_plan_says_that_a_merge_target_does_not_exist() {
         world.start("operator", |_| {}).await.end().await;
 
         world.api.edit(ES, "ns", "es", |es| es["spec"]["target"]["name"] = "typo".into());
-        let report = coffer_operator::plan::run(world.config("plan")).await.unwrap();
+        let report = rehearse(world.config("plan")).await.unwrap();
         assert!(report.is_unchanged());
         assert!(report.items[0].detail.starts_with("the target does not exist"), "{report:?}");
     }

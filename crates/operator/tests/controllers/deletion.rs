@@ -2,7 +2,9 @@
 
 use serde_json::{Value as Json, json};
 
-use crate::world::{ES, SECRETS, World, contents, encode, external_secret, ready, remote_key, seconds, with};
+use crate::world::{
+    ES, SECRETS, World, contents, encode, external_secret, ready, rehearse, remote_key, seconds, with,
+};
 
 /// Creates a world that tracks field managers, and whose store `s` has `k=v`.
 fn tracked_world() -> World {
@@ -95,7 +97,7 @@ async fn a_plan_does_not_predict_a_deletion_that_the_operator_would_reject() {
         let object = external_secret("s", "1h", &[remote_key("typo").as_key("password")]);
         world.api.put(ES, "ns", "es", with(object, "target", json!({"deletionPolicy": policy})));
 
-        let report = coffer_operator::plan::run(world.config("plan")).await.unwrap();
+        let report = rehearse(world.config("plan")).await.unwrap();
         assert_eq!(report.items[0].verdict.to_string(), "unknown", "{policy}");
     }
 }
@@ -120,7 +122,7 @@ async fn a_mistyped_find_takes_nothing_out_of_a_retained_secret() {
 
         world.api.edit(ES, "ns", "es", |es| es["spec"]["dataFrom"][0]["find"]["path"] = "typo".into());
         let cause = format!("{lost} would be dropped or shortened");
-        let report = coffer_operator::plan::run(world.config("plan")).await.unwrap();
+        let report = rehearse(world.config("plan")).await.unwrap();
         assert_eq!(report.items[0].verdict.to_string(), "unknown");
         assert!(report.items[0].detail.contains(&cause), "{}", report.items[0].detail);
 
@@ -171,7 +173,7 @@ async fn a_find_without_matches_blocks_no_rotation_after_a_switch_from_eso() {
             let annotations = secret["metadata"]["annotations"].as_object_mut().unwrap();
             annotations.retain(|name, _| !name.starts_with("coffer.dev/"));
         });
-        let report = coffer_operator::plan::run(world.config("plan")).await.unwrap();
+        let report = rehearse(world.config("plan")).await.unwrap();
         assert!(report.is_unchanged(), "{target}");
 
         world.remote.set("k", "v");
@@ -222,7 +224,7 @@ async fn a_find_that_never_matched_does_not_excuse_the_same_one_in_another_store
 async fn a_secret_that_was_never_written_is_not_reported_as_retained() {
     let world = tracked_world();
     world.api.put(ES, "ns", "es", with(finding("d", &json!({})), "data", json!([])));
-    let report = coffer_operator::plan::run(world.config("plan")).await.unwrap();
+    let report = rehearse(world.config("plan")).await.unwrap();
     assert_eq!(report.items[0].verdict.to_string(), "unknown");
 
     let operator = world.start("operator", |_| {}).await;

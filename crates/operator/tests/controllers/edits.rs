@@ -6,7 +6,7 @@ use serde_json::{Value as Json, json};
 use crate::push_world::{PUSHES, Pushing, push_secret, source_key};
 use crate::target_world::{FAILED, SYNCED, adopt, fixture, message, once, password, reading, state};
 use crate::world::{
-    DataEntry, ES, SECRETS, World, contents, external_secret, generated, remote_key, seconds, with,
+    DataEntry, ES, SECRETS, World, contents, external_secret, generated, rehearse, remote_key, seconds, with,
 };
 use crate::writable::{Fault, Verb};
 
@@ -18,7 +18,7 @@ async fn edit(world: &World, object: &Json) {
 
 /// Returns the verdict of a plan about the only ExternalSecret.
 async fn planned(world: &World) -> String {
-    let report = coffer_operator::plan::run(world.config("plan")).await.unwrap();
+    let report = rehearse(world.config("plan")).await.unwrap();
     report.items[0].verdict.to_string()
 }
 

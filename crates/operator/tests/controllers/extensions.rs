@@ -1,13 +1,13 @@
 //! The plan and the hand-back name the objects that work only under Coffer.
 
-use coffer_operator::{hand_back, plan};
+use coffer_operator::hand_back;
 use serde_json::json;
 
 use crate::central_login::{CLUSTER_GENERATORS, ecr_generator};
 use crate::exchange::{WEBHOOKS, exchanging};
 use crate::optional::optional;
 use crate::target_world::{fixture, reading};
-use crate::world::{ES, generated};
+use crate::world::{ES, generated, rehearse};
 
 #[tokio::test]
 async fn the_plan_and_the_hand_back_name_every_user_of_a_feature_that_eso_lacks() {
@@ -43,7 +43,7 @@ async fn the_plan_and_the_hand_back_name_every_user_of_a_feature_that_eso_lacks(
         json!({"spec": {"secretStoreRefs": [{"name": "s"}], "selector": selector}}),
     );
 
-    let report = plan::run(world.config("plan")).await.unwrap();
+    let report = rehearse(world.config("plan")).await.unwrap();
     let named = report.extensions.iter().map(|it| format!("{}/{} {:?}", it.kind, it.name, it.feature));
     let expected = [
         "ExternalSecret/central CentralLogin",

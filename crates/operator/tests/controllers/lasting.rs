@@ -7,7 +7,7 @@ use crate::generators::Tokens;
 use crate::target_world::{
     SYNCED, config_map, delete_orphaning, fixture, message, object, once, password, reading, rotating, state,
 };
-use crate::world::{ES, SECRETS, contents, encode, generated, seconds, with};
+use crate::world::{ES, SECRETS, contents, encode, generated, rehearse, seconds, with};
 
 #[tokio::test]
 async fn a_repair_does_not_replace_a_password_that_upstream_generated() {
@@ -241,7 +241,7 @@ async fn a_restored_status_keeps_a_password_but_no_revoked_token() {
         secret["metadata"]["ownerReferences"] = Json::Null;
         world.api.put(SECRETS, "ns", "es", secret);
         world.api.put(ES, "ns", "es", backup);
-        let report = coffer_operator::plan::run(world.config("plan")).await.unwrap();
+        let report = rehearse(world.config("plan")).await.unwrap();
         assert!(!report.is_unchanged(), "{policy}");
 
         let operator = world.start("operator", |_| {}).await;
@@ -397,7 +397,7 @@ async fn the_plan_shows_a_release_and_a_deletion() {
     world.start("operator", |_| {}).await.end().await;
 
     let plan = async || {
-        let plan = coffer_operator::plan::run(world.config("plan")).await.unwrap();
+        let plan = rehearse(world.config("plan")).await.unwrap();
         json!([plan.items[0].verdict, plan.items[0].keys])
     };
     let policy = |name: &str| {

@@ -12,7 +12,7 @@ use http_body_util::BodyExt as _;
 use serde_json::{Value as Json, json};
 
 use crate::target_world::{SYNCED, fixture, message, object, reading, rotating, state};
-use crate::world::{ES, SECRETS, World, data, seconds};
+use crate::world::{ES, SECRETS, World, data, rehearse, seconds};
 
 const DOMAIN: &str = "coffer.dev/";
 
@@ -191,7 +191,7 @@ async fn the_operator_the_webhook_and_the_plan_say_what_the_validator_says() {
         let said = Vec::from_iter(problems.iter().map(ToString::to_string));
         assert_eq!(webhook_warnings(&manifest_of(&world, "es")).await, said);
 
-        let plan = plan::run(world.config("plan")).await.unwrap();
+        let plan = rehearse(world.config("plan")).await.unwrap();
         world.start("operator", |_| {}).await.end().await;
         if expected == error {
             assert_eq!((plan.items[0].verdict, &plan.items[0].detail), (plan::Verdict::Unknown, &said[0]));

@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use coffer_operator::{OperatorConfig, plan};
+use coffer_operator::OperatorConfig;
 use http::Method;
 use serde_json::json;
 
 use crate::api::{Fault, Interceptor};
-use crate::world::{ES, SECRETS, World, encode, external_secret, generated, remote_key, seconds};
+use crate::world::{ES, SECRETS, World, encode, external_secret, generated, rehearse, remote_key, seconds};
 
 /// Returns the configuration of an operator under a policy that denies each new Secret without the label
 /// `team`.
@@ -33,7 +33,7 @@ fn with_password() -> World {
 
 /// Returns what a plan says would keep the operator from writing its own Secrets.
 async fn obstacles(config: OperatorConfig) -> String {
-    let report = plan::run(config).await.unwrap();
+    let report = rehearse(config).await.unwrap();
     report.own_secrets.into_iter().map(|it| it.detail).collect()
 }
 
@@ -84,7 +84,7 @@ async fn a_plan_that_cannot_try_a_copy_is_no_success() {
             );
         let config =
             OperatorConfig { client: world.api.intercepted_client("plan", fault), ..world.config("plan") };
-        assert_eq!(plan::run(config).await.unwrap().is_unchanged(), can_try);
+        assert_eq!(rehearse(config).await.unwrap().is_unchanged(), can_try);
     }
 }
 

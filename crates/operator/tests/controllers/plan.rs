@@ -7,7 +7,7 @@ use serde_json::json;
 use crate::generators::Tokens;
 use crate::target_world::{fixture, reading};
 use crate::world::{
-    ES, SECRETS, STORES, World, encode, external_secret, generated, remote_key, seconds, with,
+    ES, SECRETS, STORES, World, encode, external_secret, generated, rehearse, remote_key, seconds, with,
 };
 
 #[tokio::test]
@@ -48,7 +48,7 @@ async fn a_plan_names_every_difference_but_writes_nothing_and_shows_no_value() {
     }
 
     world.start("operator", |_| {}).await.end().await;
-    let run = async || plan::run(world.config("plan")).await.unwrap();
+    let run = async || rehearse(world.config("plan")).await.unwrap();
     assert!(run().await.is_unchanged());
 
     world.remote.set("rotated", r#"{"p":"hunter3"}"#);
@@ -108,7 +108,7 @@ async fn a_template_that_mixes_stored_and_generated_values_is_rendered_from_the_
 
     world.start("operator", |_| {}).await.end().await;
     let verdicts = async || {
-        let report = plan::run(world.config("plan")).await.unwrap();
+        let report = rehearse(world.config("plan")).await.unwrap();
         Vec::from_iter(report.items.iter().map(|entry| entry.verdict.to_string()))
     };
     assert_eq!(verdicts().await, ["unchanged"; 3]);
@@ -124,7 +124,7 @@ async fn a_template_that_mixes_stored_and_generated_values_is_rendered_from_the_
 async fn a_plan_fails_if_it_cannot_list() {
     let world = World::new();
     world.api.install(ES, false);
-    let error = plan::run(world.config("plan")).await.unwrap_err();
+    let error = rehearse(world.config("plan")).await.unwrap_err();
     assert!(error.message.starts_with("cannot list externalsecrets: "), "{error}");
 }
 
@@ -136,7 +136,7 @@ async fn a_plan_shows_a_new_owner_and_the_other_values_of_an_immutable_secret() 
     world.start("operator", |_| {}).await.end().await;
 
     world.api.edit(SECRETS, "ns", "unowned", |secret| secret["metadata"]["ownerReferences"] = json!([]));
-    let run = async || plan::run(world.config("plan")).await.unwrap().items;
+    let run = async || rehearse(world.config("plan")).await.unwrap().items;
     let items = run().await;
     assert_eq!(
         (items[0].detail.as_str(), items[1].keys.join(" ").as_str()),
@@ -159,7 +159,7 @@ async fn a_template_with_a_generator_is_unknown_when_its_store_gives_nothing() {
     world.start("operator", |_| {}).await.end().await;
 
     world.remote.remove("k");
-    let report = plan::run(world.config("plan")).await.unwrap();
+    let report = rehearse(world.config("plan")).await.unwrap();
     assert_eq!(report.items[0].verdict, plan::Verdict::Unknown);
 }
 
@@ -169,7 +169,7 @@ async fn an_expired_credential_is_not_unchanged() {
     Tokens::install(&mut world).0.lock().lifetime = Some(seconds(20));
     world.api.put(ES, "ns", "es", generated("Token", "t", "0s"));
     let operator = world.start("operator", |_| {}).await;
-    let run = async || plan::run(world.config("plan")).await.unwrap();
+    let run = async || rehearse(world.config("plan")).await.unwrap();
     assert!(run().await.is_unchanged());
 
     world.pass(seconds(30)).await;
@@ -186,7 +186,7 @@ async fn a_key_that_was_added_beside_generated_ones_would_be_dropped() {
             let target = json!({"creationPolicy": policy, "template": template});
             world.api.put(ES, "ns", "es", with(generated("Password", "p", "1h"), "target", target));
             world.start("operator", |_| {}).await.end().await;
-            let run = async || plan::run(world.config("plan")).await.unwrap();
+            let run = async || rehearse(world.config("plan")).await.unwrap();
             assert!(run().await.is_unchanged());
 
             world.api.edit(SECRETS, "ns", "es", |secret| secret["data"]["added"] = "eA==".into());
@@ -219,6 +219,6 @@ async fn a_constant_of_a_template_is_not_foreign_although_another_manager_has_it
     });
     world.api.edit(ES, "ns", "es", |es| es["spec"]["target"]["template"]["data"]["user"] = "x".into());
 
-    let report = plan::run(world.config("plan")).await.unwrap();
+    let report = rehearse(world.config("plan")).await.unwrap();
     assert_eq!(report.items[0].keys, [""; 0]);
 }

@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use coffer_operator::plan::{self, Action};
+use coffer_operator::plan::Action;
 use serde_json::{Value as Json, json};
 
 use crate::generators::{STATES, Tokens};
 use crate::push_world::{PUSHES, PushEntry, Pushing, entries, legacy, push_secret, source_key, whole_source};
 use crate::world::{
-    ES, SECRETS, contents, encode, external_secret, generated, ready, remote_key, seconds, with,
+    ES, SECRETS, contents, encode, external_secret, generated, ready, rehearse, remote_key, seconds, with,
 };
 use crate::writable::{Fault, Verb};
 
@@ -189,7 +189,7 @@ async fn a_rotation_in_the_store_is_not_undone_by_a_copy_of_the_old_value() {
         test.world.pass(seconds(700)).await;
         assert_eq!(test.backends.contents(), "main/k#a=2", "{reader}");
 
-        let plan = plan::run(test.config("plan")).await.unwrap();
+        let plan = rehearse(test.config("plan")).await.unwrap();
         assert_eq!(plan.push_secrets[0].push[0].action, Action::Skip);
 
         test.world.pass(seconds(HOUR)).await;
@@ -345,7 +345,7 @@ async fn a_value_that_an_external_secret_reads_outlasts_its_source_but_not_the_p
     test.world.pass(seconds(3 * HOUR)).await;
     assert_eq!(test.backends.contents(), "main/k#a=1");
 
-    let plan = plan::run(test.config("plan")).await.unwrap();
+    let plan = rehearse(test.config("plan")).await.unwrap();
     assert_eq!(plan.push_secrets[0].push[0].action, Action::Leave);
     assert_eq!(test.finalize("p").await, "");
 }
@@ -418,7 +418,7 @@ async fn a_value_that_the_source_is_now_read_from_outlasts_its_entry_and_its_pus
             test.world.settle().await;
         }
 
-        let plan = plan::run(test.config("plan")).await.unwrap();
+        let plan = rehearse(test.config("plan")).await.unwrap();
         let planned = plan.push_secrets[0].deletion.iter().find(|it| it.entry == "k/a").unwrap();
         assert!(
             planned.action == Action::Leave && planned.detail.contains("ExternalSecret"),

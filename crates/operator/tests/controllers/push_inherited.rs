@@ -1,11 +1,10 @@
 //! A value that ESO has pushed is as safe as one with a receipt.
 
-use coffer_operator::plan;
 use serde_json::{Value as Json, json};
 
 use crate::generators::Tokens;
 use crate::push_world::{PUSHES, Pushing, entries, legacy, push_secret, source_key};
-use crate::world::{ready, seconds, with};
+use crate::world::{ready, rehearse, seconds, with};
 
 type Edit = fn(&mut Json);
 
@@ -62,7 +61,7 @@ fn force(object: &mut Json) {
 
 /// Returns the first action that a plan predicts for the next push.
 async fn planned(test: &Pushing) -> String {
-    let report = plan::run(test.config("plan")).await.unwrap();
+    let report = rehearse(test.config("plan")).await.unwrap();
     report.push_secrets[0].push[0].action.to_string()
 }
 

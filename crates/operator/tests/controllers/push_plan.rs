@@ -1,13 +1,13 @@
 //! What `coffer operator plan` predicts for PushSecrets.
 
-use coffer_operator::plan::{self, Effect};
+use coffer_operator::plan::Effect;
 use http::Method;
 use kube::client::Body;
 use serde_json::json;
 
 use crate::generators::Tokens;
 use crate::push_world::{PUSHES, Pushing, entries, legacy, push_secret, source_key, whole_source};
-use crate::world::{SECRETS, STORES, encode, seconds, with};
+use crate::world::{SECRETS, STORES, encode, rehearse, seconds, with};
 use crate::writable::{Fault, Verb};
 
 /// Formats effects as `ACTION ENTRY`, separated by commas.
@@ -18,7 +18,7 @@ fn summary(effects: &[Effect]) -> String {
 
 /// Formats the first effect of the next push of the PushSecret `name` as `ACTION: DETAIL`.
 async fn planned(test: &Pushing, name: &str) -> String {
-    let report = plan::run(test.config("plan")).await.unwrap();
+    let report = rehearse(test.config("plan")).await.unwrap();
     let effect = &report.push_secrets.iter().find(|entry| entry.name == name).unwrap().push[0];
     format!("{}: {}", effect.action, effect.detail)
 }
@@ -61,7 +61,7 @@ async fn a_plan_predicts_each_push_and_deletion_without_writing() {
     test.backends.fail(|call| if call.path == "main/denied" { Fault::Rejected } else { Fault::None });
     test.backends.take_verbs();
 
-    let report = plan::run(test.config("plan")).await.unwrap();
+    let report = rehearse(test.config("plan")).await.unwrap();
     let lines = report
         .push_secrets
         .iter()
@@ -97,7 +97,7 @@ async fn a_plan_predicts_each_push_and_deletion_without_writing() {
 async fn a_missing_crd_is_no_error_and_a_forbidden_list_is_unknown() {
     let test = Pushing::new();
     test.world.api.install(PUSHES, false);
-    let report = plan::run(test.config("plan")).await.unwrap();
+    let report = rehearse(test.config("plan")).await.unwrap();
     assert_eq!(json!(report), json!({"items": [], "pushSecrets": []}));
 
     let mut config = test.config("plan");
@@ -117,7 +117,7 @@ async fn a_missing_crd_is_no_error_and_a_forbidden_list_is_unknown() {
     });
 
     config.client = kube::Client::new(forbidding, "default");
-    let report = plan::run(config).await.unwrap();
+    let report = rehearse(config).await.unwrap();
     let unknown = report.push_secrets_unknown.unwrap();
     assert!(unknown.starts_with("cannot list pushsecrets: "), "{unknown}");
 }
@@ -249,7 +249,7 @@ async fn a_plan_predicts_nothing_for_a_store_that_is_down() {
     test.apply("p", push_secret(&[source_key("a").to("k")])).await;
 
     test.backends.fail(|_| Fault::Unavailable);
-    let report = plan::run(test.config("plan")).await.unwrap();
+    let report = rehearse(test.config("plan")).await.unwrap();
     let entry = &report.push_secrets[0];
     assert_eq!([summary(&entry.push), summary(&entry.deletion)], ["unknown k"; 2]);
     assert!(entry.push[0].detail.contains("unavailable"), "{}", entry.push[0].detail);
@@ -272,7 +272,7 @@ async fn a_plan_promises_to_leave_nothing_by_a_record_that_is_older_than_the_val
     let record =
         |status: &serde_json::Value| test.world.api.edit(PUSHES, "ns", "p", |p| p["status"] = status.clone());
     let deletion = || async {
-        let report = plan::run(test.config("plan")).await.unwrap();
+        let report = rehearse(test.config("plan")).await.unwrap();
         summary(&report.push_secrets[0].deletion)
     };
 

@@ -4,7 +4,7 @@ use coffer_operator::plan;
 use serde_json::json;
 
 use crate::push_world::{PUSHES, Pushing, entries, push_secret, source_key};
-use crate::world::{SECRETS, STORES, encode, seconds, with};
+use crate::world::{SECRETS, STORES, encode, rehearse, seconds, with};
 use crate::writable::{Fault, Verb};
 
 /// Replaces the source with one whose `keys` all have `value`, and lets a minute pass.
@@ -156,7 +156,7 @@ async fn no_property_is_removed_from_a_secret_whose_last_one_would_stay() {
         } else {
             pushing.world.api.delete_object(SECRETS, "ns", "source");
         }
-        let plan = plan::run(pushing.config("plan")).await.unwrap();
+        let plan = rehearse(pushing.config("plan")).await.unwrap();
 
         pushing.start().await;
         pushing.world.pass(seconds(8000)).await;

@@ -8,7 +8,7 @@ use serde_json::{Value as Json, json};
 
 use crate::api;
 use crate::push_world::{PushEntry, Pushing, entries, push_secret, redirected, source_key, whole_source};
-use crate::world::{SECRETS, STORES, seconds, with};
+use crate::world::{SECRETS, STORES, rehearse, seconds, with};
 use crate::writable::{Fault, Verb};
 
 /// Builds PushSecrets that each write the properties `x` and `y` of `k` only once.
@@ -220,7 +220,7 @@ async fn a_moved_entry_leaves_a_value_that_its_source_no_longer_has() {
         test.edit("p", "data", entries(&[source_key("a").to("new")])).await;
         assert_eq!(test.backends.contents(), expected);
 
-        let plan = coffer_operator::plan::run(test.config("plan")).await.unwrap();
+        let plan = rehearse(test.config("plan")).await.unwrap();
         assert!(!json!(plan.push_secrets[0].push).to_string().contains(r#""delete""#));
         assert_eq!(test.finalize("p").await, "");
     }
@@ -464,7 +464,7 @@ async fn a_random_value_from_template_from_is_pushed_once() {
         assert_eq!(test.backends.contents() == before, stays, "{text}");
         test.expect_message("p", "synced successfully");
 
-        let plan = coffer_operator::plan::run(test.config("plan")).await.unwrap();
+        let plan = rehearse(test.config("plan")).await.unwrap();
         assert_eq!(plan.push_secrets[0].push[0].action.to_string(), "skip", "{text}");
 
         let force = |object: &mut Json| object["metadata"]["annotations"] = json!({"force-sync": "1"});

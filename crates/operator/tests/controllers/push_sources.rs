@@ -2,12 +2,11 @@
 
 use std::sync::Arc;
 
-use coffer_operator::plan;
 use serde_json::json;
 
 use crate::api::{self, Interceptor};
 use crate::push_world::{PUSHES, Pushing, entries, push_secret, source_key, whole_source};
-use crate::world::{SECRETS, STORES, encode, seconds, with};
+use crate::world::{SECRETS, STORES, encode, rehearse, seconds, with};
 use crate::writable::{Fault, Verb};
 
 #[tokio::test]
@@ -110,7 +109,7 @@ async fn one_mistyped_selector_among_several_deletes_nothing() {
         assert_eq!((test.backends.contents(), before.split(' ').count()), (before.clone(), 2));
         test.expect_message("p", message);
 
-        let report = plan::run(test.config("plan")).await.unwrap();
+        let report = rehearse(test.config("plan")).await.unwrap();
         let last = report.push_secrets[0].push.last().unwrap();
         assert!(last.action.to_string() == "blocked" && last.detail.contains(message), "{}", last.detail);
 

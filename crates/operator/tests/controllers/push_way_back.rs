@@ -3,7 +3,7 @@
 use serde_json::{Value as Json, json};
 
 use crate::push_world::{PUSHES, Pushing, entries, push_secret, source_key, whole_source};
-use crate::world::{SECRETS, encode, ready, seconds, with};
+use crate::world::{SECRETS, encode, ready, rehearse, seconds, with};
 use crate::writable::Verb;
 
 /// Returns the specs of stores that behave like Vault's KV v2, its KV v1, and a password manager.
@@ -76,7 +76,7 @@ async fn an_edit_in_the_store_is_reverted_and_kept() {
                 .await;
         test.backends.set("main/k", "", "by hand");
 
-        let plan = coffer_operator::plan::run(test.config("plan")).await.unwrap();
+        let plan = rehearse(test.config("plan")).await.unwrap();
         assert_eq!(plan.push_secrets[0].push[0].detail.contains("the present value"), interval == "1h");
 
         test.edit("p", "data", entries(&[source_key("a").to("k"), source_key("b").to("l")])).await;

@@ -4,7 +4,7 @@
 use serde_json::{Value as Json, json};
 
 use crate::target_world::{config_map, fixture, state};
-use crate::world::{ES, SECRETS, STORES, World, external_secret, remote_key, seconds, with};
+use crate::world::{ES, SECRETS, STORES, World, external_secret, rehearse, remote_key, seconds, with};
 
 /// Builds an ExternalSecret for each combination of source, deletion policy and kind of target, with the
 /// resource of that target.
@@ -54,7 +54,7 @@ async fn a_store_that_was_edited_deletes_nothing_until_it_has_synced() {
             let operator = world.start("second", |_| {}).await;
             world.pass(seconds(4000)).await;
             assert!(has_value(&world, plural) && state(&world, "es").starts_with("False"), "{case}");
-            let plan = coffer_operator::plan::run(world.config("plan")).await.unwrap();
+            let plan = rehearse(world.config("plan")).await.unwrap();
             assert_eq!(plan.items[0].verdict.to_string(), "unknown", "{case}");
 
             edit_store(&world, json!({"corrected": true}));

@@ -11,7 +11,7 @@ use serde_json::{Value as Json, json};
 
 use crate::push_world::{PUSHES, push_secret, source_key};
 use crate::world::{
-    ES, Operator, SECRETS, STORES, World, contents, encode, external_secret, remote_key, seconds,
+    ES, Operator, SECRETS, STORES, World, contents, encode, external_secret, rehearse, remote_key, seconds,
 };
 
 /// The simulated API server parses the path of the OpenAPI document as the object `v1` of this resource.
@@ -98,7 +98,7 @@ async fn an_unknown_field_holds_a_push_and_is_planned_unless_it_has_its_default(
 
         let mut config = world.config("plan");
         config.providers = coffer_providers::all();
-        let plan = coffer_operator::plan::run(config).await.unwrap();
+        let plan = rehearse(config).await.unwrap();
         assert_eq!(
             (!plan.is_unchanged(), json!(plan.push_secrets).to_string().contains(HOLD)),
             (is_held, is_held),

@@ -5,7 +5,9 @@ use serde_json::{Value as Json, json};
 use crate::target_world::{
     FAILED, SYNCED, adopt, config_map, fixture, hand_made, message, password, reading, rotating, state,
 };
-use crate::world::{ES, SECRETS, World, contents, encode, external_secret, remote_key, seconds, with};
+use crate::world::{
+    ES, SECRETS, World, contents, encode, external_secret, rehearse, remote_key, seconds, with,
+};
 
 #[tokio::test]
 async fn a_blocked_takeover_names_some_keys_and_resumes_when_they_are_gone() {
@@ -97,7 +99,7 @@ async fn a_plan_reports_a_blocked_takeover() {
             adopt(&world).await;
         }
 
-        let report = coffer_operator::plan::run(world.config("plan")).await.unwrap();
+        let report = rehearse(world.config("plan")).await.unwrap();
         let entry = &report.items[0];
         assert_eq!(entry.verdict.to_string(), verdict, "{}", entry.detail);
         assert_eq!(entry.detail.contains("coffer.dev/adopt"), !adopts, "{}", entry.detail);
@@ -286,7 +288,7 @@ async fn a_plan_reports_a_generator_whose_target_has_another_owner() {
     world.start("operator", |_| {}).await.end().await;
 
     world.api.put(ES, "ns", "es", rotating(json!({"name": "t"})));
-    let report = coffer_operator::plan::run(world.config("plan")).await.unwrap();
+    let report = rehearse(world.config("plan")).await.unwrap();
     let entry = report.items.iter().find(|entry| entry.name == "es").unwrap();
     assert_eq!(entry.verdict.to_string(), "unknown");
     assert!(entry.detail.contains("owned by another ExternalSecret: old"), "{}", entry.detail);

@@ -5,7 +5,7 @@ use serde_json::{Value as Json, json};
 use crate::target_world::{
     FAILED, SYNCED, adopt, delete_orphaning, fixture, hand_made, once, password, reading, rotating, state,
 };
-use crate::world::{ES, SECRETS, external_secret, generated, remote_key, seconds, with};
+use crate::world::{ES, SECRETS, external_secret, generated, rehearse, remote_key, seconds, with};
 
 #[tokio::test]
 async fn a_renamed_target_does_not_replace_a_hand_made_password() {
@@ -31,7 +31,7 @@ async fn a_plan_reports_a_rename_that_upstream_ignored() {
     world.api.put(ES, "ns", "es", once(reading(json!({"creationPolicy": "Orphan"}))));
     world.start("operator", |_| {}).await.end().await;
     world.api.edit(ES, "ns", "es", |es| es["spec"]["target"]["name"] = "new".into());
-    let report = coffer_operator::plan::run(world.config("plan")).await.unwrap();
+    let report = rehearse(world.config("plan")).await.unwrap();
     assert_eq!(report.items[0].verdict.to_string(), "would change");
 }
 

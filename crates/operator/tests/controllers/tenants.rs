@@ -192,7 +192,7 @@ async fn the_plan_asks_before_it_lends_its_callers_identity() {
         });
 
         let config = OperatorConfig { providers: coffer_providers::all(), ..world.config("plan") };
-        let report = plan::run_with_consent(config, consent).await.unwrap();
+        let report = plan::run(config, consent).await.unwrap();
         assert_eq!(["own", "cluster", "store"].map(|it| servers.reached(it)), [true, true, consents]);
         assert_eq!(report.items[3].verdict == plan::Verdict::Unknown, !consents);
         assert_eq!(Vec::from_iter(report.relies_on_trust.iter().map(|it| &it.name)), ["store", "generator"]);

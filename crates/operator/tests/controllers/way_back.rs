@@ -10,7 +10,7 @@ use crate::target_world::{
     rotating, state,
 };
 use crate::world::{
-    DataEntry, ES, SECRETS, World, contents, encode, external_secret, remote_key, seconds, with,
+    DataEntry, ES, SECRETS, World, contents, encode, external_secret, rehearse, remote_key, seconds, with,
 };
 
 /// Returns the Ready condition of `es`, the data of the Secret `name`, and the data of its copy.
@@ -32,7 +32,7 @@ async fn a_hand_made_secret_is_taken_over_and_copied_for_seven_days() {
         hand_made(&world, "es", keys);
         world.api.put(ES, "ns", "es", reading(json!({"creationPolicy": creation})));
 
-        let plan = coffer_operator::plan::run(world.config("plan")).await.unwrap();
+        let plan = rehearse(world.config("plan")).await.unwrap();
         assert_eq!(plan.items[0].detail.contains("would be kept in es.replaced"), copy != "-");
 
         let operator = world.start("operator", |_| {}).await;
@@ -134,7 +134,7 @@ async fn a_rival_holds_a_write_until_it_is_gone_or_overridden() {
             let operator = world.start("operator", |_| {}).await;
             apply(&world, "es", &reading(json!({"creationPolicy": creation}))).await;
             assert_eq!(outcome(&world, "es"), [FAILED, "k=theirs", "-"]);
-            let plan = coffer_operator::plan::run(world.config("plan")).await.unwrap();
+            let plan = rehearse(world.config("plan")).await.unwrap();
             assert!(message(&world, "es").contains(rival) && plan.items[0].detail.contains(rival));
 
             match adopts {

@@ -8,7 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base64::Engine as _;
-use coffer_operator::OperatorConfig;
+use coffer_operator::{OperatorConfig, plan};
+use coffer_runtime::api::ApiError;
 use coffer_runtime::lease::Ended;
 use coffer_runtime::random::SystemRandom;
 use coffer_sim::clock::SimClock;
@@ -270,4 +271,9 @@ pub(crate) fn ready(object: &Json) -> String {
 
 pub(crate) fn seconds(seconds: u64) -> Duration {
     Duration::from_secs(seconds)
+}
+
+/// Runs the plan for a caller who lets every store use their identity.
+pub(crate) async fn rehearse(config: OperatorConfig) -> Result<plan::Report, ApiError> {
+    plan::run(config, Box::new(|_| Box::pin(async { true }))).await
 }

@@ -257,8 +257,7 @@ impl HttpClient {
                     "{}: the server redirects to another origin, which gets no credentials; \
                      put the current address into the store",
                     request.describe()
-                ))
-                .into());
+                )));
             }
             if last_start < self.context.clock.monotonic() {
                 return Err(TransportError::timed_out(retry::START_WINDOW.as_secs()));

@@ -16,7 +16,7 @@ use super::{
 /// A kind of external store. Every backend is also a [`Provider`].
 ///
 /// The rules for change notifications, for the tags of pushed secrets and for diagnosing a store are looked up by key
-/// among the built-in providers, so those of another crate's backend have no effect.
+/// in the registry.
 #[async_trait]
 pub trait StoreBackend: Send + Sync + 'static {
     /// The key in `spec.provider`.

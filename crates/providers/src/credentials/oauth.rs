@@ -64,8 +64,7 @@ pub(crate) fn metadata_client(context: &ProviderContext, provider: &'static str)
     if context.variable(METADATA_DISABLED) == Some("true") {
         return Err(ProviderError::auth(METADATA_DISABLED_ERROR.to_owned()).caused_by(Cause::NoIdentity));
     }
-    let mut options = Options::default();
-    options.timeout = METADATA_TIMEOUT;
+    let options = Options { timeout: METADATA_TIMEOUT, ..Options::default() };
     context.http(provider, options)
 }
 

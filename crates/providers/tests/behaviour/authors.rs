@@ -277,8 +277,7 @@ async fn an_exchange_sends_no_token_of_an_account_that_has_not_opted_in() {
     let spec = json!({"url": "https://store.test/", "body": "{{ .identity.token }}", "result": {}});
     for author in [Author::Isolated, Author::Trusted, Author::Administrator] {
         let recorder = Recorder::default();
-        let mut exchange = Exchange::default();
-        exchange.identity = Some(Identity::new("operator", "store"));
+        let exchange = Exchange { identity: Some(Identity::new("operator", "store")), ..Exchange::default() };
         let context = context(world, Arc::new(recorder.clone()), world.clock.clone());
         let context = context.with_author(author).with_exchange(exchange);
 

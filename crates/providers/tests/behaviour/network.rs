@@ -111,7 +111,7 @@ struct TestTransport {
 impl Transport for TestTransport {
     async fn exchange(&self, request: Request) -> Result<Answer, TransportError> {
         let result = match self.network.intercept(&request) {
-            Some(result) => result.map_err(TransportError::from),
+            Some(result) => result,
             None if matches!(request.uri().host(), Some("127.0.0.1" | "localhost")) => {
                 let answer = self.system.exchange(request.clone()).await;
                 answer.map(|Answer { status, headers, body }| Response {

@@ -118,8 +118,7 @@ async fn a_call_ends_within_ten_minutes_whatever_its_timeout() {
     };
     let network = Arc::new(Slow(world.clock.clone(), Duration::ZERO));
     let ambient = Ambient { network, environment: Arc::new(world.environment.clone()) };
-    let mut options = Options::default();
-    options.timeout = Duration::from_secs(86_400);
+    let options = Options { timeout: Duration::from_secs(86_400), ..Options::default() };
     let client = ProviderContext::new(scope(false, NAMESPACE), base, ambient).http("Test", options).unwrap();
     assert!(client.send("Call", Request::get(URL).follow_redirect()).await.is_err());
     assert_eq!(world.clock.monotonic().as_secs(), 600);

@@ -39,11 +39,6 @@ impl Attempt<'_> {
         self.provider.as_ref().is_none_or(|provider| provider.has_server())
     }
 
-    /// Returns the provider's last lookup, request or TLS setup.
-    fn last_action(&self) -> Option<&Event> {
-        self.events.last()
-    }
-
     /// Returns the cause of the provider's error.
     fn cause(&self) -> Option<Cause> {
         match &self.ending {
@@ -135,13 +130,13 @@ fn last_step(attempt: &Attempt<'_>) -> Step {
     // The provider has failed. If it was asking for the machine's cloud identity, that says nothing about the store.
     let message = error.to_string();
     let uses_metadata =
-        matches!(attempt.last_action(), Some(Event::Request { host, .. }) if is_metadata(host));
+        matches!(attempt.events.last(), Some(Event::Request { host, .. }) if is_metadata(host));
     if uses_metadata || attempt.cause() == Some(Cause::NoIdentity) {
         return no_identity(attempt.ambient_credentials, &message);
     }
 
     // Otherwise, its last action shows which step failed.
-    match attempt.last_action() {
+    match attempt.events.last() {
         Some(Event::Request { result: Some(Ok(response)), .. }) => rejected(attempt, &error, *response),
         Some(Event::Request { host, result: Some(Err(failure)), .. }) => {
             unreachable(host, failure.kind(), &failure.to_string())

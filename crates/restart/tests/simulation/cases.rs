@@ -31,11 +31,13 @@ impl Run {
 
     /// One round of `coffer restart secret/NAME`.
     async fn command(&self, name: &str, excluded: Vec<target::Target>) {
-        let mut request = Request::default();
-        request.namespace = "n".to_owned();
-        request.inputs = Some(vec![Input::new(InputKind::Secret, name)]);
-        request.excluded = excluded;
-        request.timeout = Some(std::time::Duration::ZERO);
+        let request = Request {
+            namespace: "n".to_owned(),
+            inputs: Some(vec![Input::new(InputKind::Secret, name)]),
+            excluded,
+            timeout: Some(std::time::Duration::ZERO),
+            ..Request::default()
+        };
 
         roll(&server::client(&self.server), &request, &self.options(), &mut |_| {}).await.unwrap();
     }

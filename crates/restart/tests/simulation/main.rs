@@ -123,11 +123,13 @@ impl Run {
         let client = server::client(&self.server);
         let options = self.options();
         let server = self.server.clone();
-        let mut request = Request::default();
-        request.inputs = None;
-        request.evict = true;
-        request.wait = true;
-        request.probation = self.settings.probation;
+        let request = Request {
+            inputs: None,
+            evict: true,
+            wait: true,
+            probation: self.settings.probation,
+            ..Request::default()
+        };
 
         AbortOnDropHandle::new(match driver {
             Driver::Controller => {

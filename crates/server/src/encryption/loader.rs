@@ -97,7 +97,7 @@ impl Loader {
             allow_v1: *allow_kms_v1,
         })
         .map_err(LoadError::Thread)?;
-        let transformers = Transformers::build_with(file, &config, Arc::clone(random), &mut plugins)?
+        let transformers = Transformers::build(file, &config, Arc::clone(random), &mut plugins)?
             .observed(Arc::clone(clock), self.transform_metrics.clone());
 
         let plugins = tokio::task::spawn_blocking(move || {

@@ -150,12 +150,7 @@ impl ObjectCodec for StorageCodec {
             .map(|((name, path), text)| (*name, or_false(path, text)))
             .collect();
         source_of_event(&mut fields);
-        Ok(Attributes {
-            labels: found.labels,
-            fields,
-            needs_decoding: reencoded.is_some(),
-            ..Attributes::default()
-        })
+        Ok(Attributes { labels: found.labels, fields, needs_decoding: reencoded.is_some() })
     }
 }
 

@@ -130,8 +130,8 @@ impl Fixture {
         })
         .expect("a thread can be started");
         let random = Arc::new(SystemRandom::new());
-        let transformers = Transformers::build_with("test", &config, random, &mut plugins)
-            .map_err(|error| error.to_string())?;
+        let transformers =
+            Transformers::build("test", &config, random, &mut plugins).map_err(|error| error.to_string())?;
         Ok((transformers, Arc::new(plugins)))
     }
 }

@@ -273,8 +273,7 @@ mod tests {
 
     #[test]
     fn a_store_that_was_not_read_leaves_the_secret_unknown() {
-        let mut entry = Entry::default();
-        entry.store = "vault".to_owned();
+        let entry = Entry { store: "vault".to_owned(), ..Entry::default() };
         let source = Source {
             external_secret: "es".to_owned(),
             entries: vec![entry; 2],

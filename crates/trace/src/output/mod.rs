@@ -134,7 +134,7 @@ pub struct ValueCopy {
     pub message: String,
     /// The command that removes or examines it, or "".
     pub fix: String,
-    /// The facts by which a rotation decides.
+    /// The facts by which a rotation decides. Every copy has them here; one with a problem has them in its finding too.
     #[serde(skip)]
     pub traced: finding::TracedCopy,
 }

@@ -201,7 +201,7 @@ impl<'a> Destination<'a> {
             Self::Stdout => {
                 io::copy(&mut file.reopen()?, &mut io::stdout()).and_then(|_| io::stdout().flush())
             }
-            Self::File { path, .. } => files::put_in_place(file, &path),
+            Self::File { path, .. } => files::put_in_place(file, path),
         }
     }
 }

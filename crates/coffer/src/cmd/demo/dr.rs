@@ -141,7 +141,7 @@ async fn replicate_and_rotate(
 
 /// Waits until both sites store the same data, and shows that each decrypts the Secret.
 async fn compare(narrator: &Narrator, sites: [&Site; 2], link: &Link) -> Result<(), Failure> {
-    let differences = sync::check(link, &Rules::builtin(PREFIX), TIMEOUT).await?;
+    let differences = sync::check(link, &Rules::builtin(PREFIX), None, TIMEOUT).await?;
     if !differences.consistent {
         return Err(Failure::problem(differences));
     }

@@ -113,7 +113,7 @@ pub(super) async fn agent(cluster: Cluster<'_>, flags: &flags::Agent) -> Result<
         let keeper = Keeper::new(api.clone(), node.clone(), file.clone(), recipients.clone(), clock.clone());
         tokio::spawn(keeper.run(flags.poll_interval, escrow_gauge(&metrics, &recipients)));
     }
-    stop.run_until_cancelled(agent.run_with_escrow(recipients, &health, &metrics)).await;
+    stop.run_until_cancelled(agent.run(recipients, &health, &metrics)).await;
     signals::ended();
     Ok(Exit::Done)
 }
@@ -278,11 +278,8 @@ impl Embedded {
         };
         let both = async {
             crds_installed(&manager.api, &*manager.clock).await;
-            futures::future::join(
-                manage,
-                agent.run_with_escrow(self.recipients, &Health::default(), &manager.metrics),
-            )
-            .await
+            futures::future::join(manage, agent.run(self.recipients, &Health::default(), &manager.metrics))
+                .await
         };
         stop.run_until_cancelled(Box::pin(both)).await;
         Ok(())

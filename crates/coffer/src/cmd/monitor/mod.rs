@@ -21,11 +21,13 @@ pub(crate) async fn run(global: &Global, flags: &flags::Monitor) -> Result<Exit,
     let configuration = client::configuration(global)?.with_metrics(&process.metrics);
     let server = start::connect(&configuration, &*options.clock).await?;
 
-    let mut settings = Settings::default();
-    settings.namespace = global.namespace.clone().unwrap_or_default();
-    settings.metadata_only = flags.metadata_only;
-    settings.max_secrets = flags.max_secrets;
-    settings.max_namespaces = flags.max_namespaces;
+    let settings = Settings {
+        namespace: global.namespace.clone().unwrap_or_default(),
+        metadata_only: flags.metadata_only,
+        max_secrets: flags.max_secrets,
+        max_namespaces: flags.max_namespaces,
+        ..Settings::default()
+    };
     let scope = match settings.namespace.as_str() {
         "" => "all namespaces".to_owned(),
         namespace => format!("namespace {}", printable(namespace)),

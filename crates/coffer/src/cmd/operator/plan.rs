@@ -57,7 +57,7 @@ pub(crate) async fn run(
     // Compute the plan. It reads the stores, and the `borrowers` among them would log in with the caller's cloud
     // identity, which needs consent.
     let consent: plan::Consent = Box::new(move |borrowers| Box::pin(lends_identity(ambient, borrowers)));
-    let report = plan::run_with_consent(config, consent).await.map_err(|error| {
+    let report = plan::run(config, consent).await.map_err(|error| {
         Failure::unreachable(format!("{}: {error}", server.url)).next(match error.code {
             404 => "check that the cluster serves external-secrets.io/v1: kubectl api-versions",
             401 | 403 => {

@@ -6,7 +6,6 @@ pub(crate) mod output;
 use coffer_inventory::input::InputKind;
 use coffer_inventory::target::{self, Target};
 use coffer_inventory::verdict::Verdict;
-use coffer_restart;
 use coffer_restart::{Change, Request};
 use coffer_runtime::api::Api;
 use coffer_runtime::site::Site;
@@ -34,8 +33,10 @@ pub(crate) async fn run(global: &Global, flags: &Restart) -> Result<Exit, Failur
     }
 
     // Resolve the targets to their inputs. Without targets, `None` stands for every Secret that the workloads use.
-    let mut request = Request::default();
-    request.excluded = flags.exclude.iter().map(|it| parse_exclusion(it)).collect::<Result<_, _>>()?;
+    let mut request = Request {
+        excluded: flags.exclude.iter().map(|it| parse_exclusion(it)).collect::<Result<_, _>>()?,
+        ..Request::default()
+    };
     let server = client::connect(global).await?;
     let client = &server.client;
     let options = trace::options(global, &flags.consumers);

@@ -52,8 +52,7 @@ impl Webhook {
     ) -> Result<Self, Failure> {
         read_url(&url_file)
             .map_err(|why| Failure::usage(why).next("name a file that contains only the URL"))?;
-        let mut options = coffer_http::Options::default();
-        options.timeout = TIMEOUT;
+        let options = coffer_http::Options { timeout: TIMEOUT, ..coffer_http::Options::default() };
         let network = SystemNetwork::new(environment::proxies(), clock.clone());
         Ok(Self { url_file, format, transport: network.transport(options).map_err(Failure::problem)?, clock })
     }

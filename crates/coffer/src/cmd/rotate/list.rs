@@ -3,7 +3,7 @@
 use std::collections::btree_map::{BTreeMap, Entry};
 
 use coffer_model::annotations::rotation::{self, RETIRE, Rotation};
-use coffer_model::rotation_status::{Question, STALLED, Status};
+use coffer_model::rotation_status::{Question, Status};
 use coffer_model::{Object, eso};
 use coffer_operator::rotation_status::{self, ROTATIONS};
 use coffer_resolver::EXTERNAL_SECRETS;
@@ -15,6 +15,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::flags::Rotate;
+use super::item::Item;
 use crate::client::{self, Server};
 use crate::cmd::trace::failed;
 use crate::exit::{Exit, Failure};
@@ -22,48 +23,9 @@ use crate::flags::{Global, Output};
 use crate::notices;
 use crate::print::{document, put};
 
-/// How many seconds a due rotation may take to begin before it counts as overdue.
-const GRACE_SECONDS: i64 = 300;
-
 #[derive(Serialize, Deserialize)]
 pub(crate) struct List<T> {
     pub(crate) items: Vec<T>,
-}
-
-/// One ExternalSecret's row in the list of rotations.
-#[derive(Serialize)]
-pub(crate) struct Item {
-    pub(crate) metadata: Name,
-    pub(crate) status: Status,
-    /// Whether the next rotation is late although the status is Ready, as happens if the operator has stopped.
-    overdue: bool,
-}
-
-#[derive(Serialize)]
-pub(crate) struct Name {
-    pub(crate) namespace: String,
-    pub(crate) name: String,
-}
-
-impl Item {
-    fn new(ObjectKey { namespace, name }: ObjectKey, status: Status, now: Timestamp) -> Self {
-        let is_late = status.next.is_some_and(|next| next.as_second() + GRACE_SECONDS < now.as_second());
-        Self {
-            metadata: Name { namespace, name },
-            overdue: is_late && status.holding("Ready").is_some(),
-            status,
-        }
-    }
-
-    /// Returns why the rotation needs someone's attention, or `None` if it does not.
-    pub(crate) fn trouble(&self) -> Option<&str> {
-        match self.status.holding(STALLED) {
-            Some(stalled) => Some(&stalled.message),
-            None if self.overdue => Some("its rotation is overdue; check that the operator is running"),
-            None if self.status.conditions.is_empty() => Some("the operator has not written its Rotation"),
-            None => None,
-        }
-    }
 }
 
 pub(crate) async fn run(global: &Global, flags: &Rotate) -> Result<Exit, Failure> {

@@ -3,6 +3,7 @@
 mod advice;
 mod consumers;
 pub(crate) mod flags;
+pub(crate) mod item;
 mod leftovers;
 pub(crate) mod list;
 pub(crate) mod output;

@@ -2,10 +2,11 @@
 
 use coffer_model::annotations::rotation::FORCE_SYNC;
 use coffer_model::eso::Condition;
-use coffer_operator::rotation_requests::request::Pending;
+use coffer_operator::rotation_requests::request::{self, Pending};
 use coffer_types::terminal::printable;
 use coffer_types::time::Clock as _;
 
+use super::advice;
 use super::flags::Refresh;
 use super::subject::{POLL_INTERVAL, Subject};
 use crate::exit::{Exit, Failure};
@@ -15,7 +16,7 @@ use crate::print::{put, say};
 /// Requests a refresh of an ExternalSecret, and waits until the operator has synced it.
 pub(crate) async fn run(global: &Global, flags: &Refresh) -> Result<Exit, Failure> {
     let subject = Subject::find(global, &flags.target, "refresh").await?;
-    subject.refreshable()?;
+    request::refreshable(&subject.object).map_err(|refusal| advice::refusal(&subject, &refusal))?;
     subject.require_active().await?;
     subject.request_refresh().await?;
 

@@ -10,9 +10,9 @@ use coffer_model::rotation_status::Emergency;
 use coffer_model::secret::Secret;
 use coffer_model::{Object, eso};
 use coffer_operator::presence;
-use coffer_operator::rotation_requests::request::{self, Companion};
+use coffer_operator::rotation_requests::request::Companion;
 use coffer_resolver::EXTERNAL_SECRETS;
-use coffer_resolver::spec::{ExternalSecret, Spec};
+use coffer_resolver::spec::ExternalSecret;
 use coffer_runtime::api::{Api, ApiError, ObjectKey, Resource, SECRETS};
 use coffer_runtime::clock::SystemClock;
 use coffer_runtime::site::Site;
@@ -21,7 +21,6 @@ use coffer_types::time::{Clock as _, rfc3339_micro};
 use serde::de::IgnoredAny;
 use serde_json::{Value as Json, json};
 
-use super::advice;
 use super::reference::Reference;
 use crate::client::{self, Server};
 use crate::cmd::restart;
@@ -164,11 +163,6 @@ impl Subject {
     /// Reads the companion Secret, in which the operator keeps the record of this ExternalSecret's rotations.
     pub(super) async fn companion(&self) -> Result<Option<Companion>, Failure> {
         Ok(self.secret(&self.companion_key()).await?.as_ref().and_then(Companion::of))
-    }
-
-    /// Returns the spec, or fails if the ExternalSecret would not refresh when an annotation changes.
-    pub(super) fn refreshable(&self) -> Result<&Spec, Failure> {
-        request::refreshable(&self.object).map_err(|refusal| advice::refusal(self, &refusal))
     }
 
     pub(super) fn require_unpaused(&self) -> Result<(), Failure> {

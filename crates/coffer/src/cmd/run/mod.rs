@@ -63,12 +63,13 @@ impl<'a> Runner<'a> {
             namespace: client.default_namespace().to_owned(),
             name: object.name.clone(),
         };
-        let mut request = Request::default();
-        request.env_from = flags.env_from.iter().map(key).collect();
-        request.env =
-            flags.env.iter().map(|it| (it.name.clone(), (key(&it.object), it.key.clone()))).collect();
-        request.mounts = flags.mount.iter().map(key).collect();
-        request.watch = flags.restart_on_change || !flags.mount.is_empty();
+        let request = Request {
+            env_from: flags.env_from.iter().map(key).collect(),
+            env: flags.env.iter().map(|it| (it.name.clone(), (key(&it.object), it.key.clone()))).collect(),
+            mounts: flags.mount.iter().map(key).collect(),
+            watch: flags.restart_on_change || !flags.mount.is_empty(),
+            ..Request::default()
+        };
 
         // Read those objects. The subscription also watches them if `request.watch` is set.
         let clock = Arc::new(SystemClock::new());

@@ -130,10 +130,7 @@ async fn check(global: &Global, flags: &Check) -> Result<Exit, Failure> {
     let left = || deadline.saturating_sub(clock.monotonic());
     let compare = async || {
         let Sites { link, rules, standby } = setup::sites(global, &flags.link).await?;
-        Ok::<_, Failure>(match &standby {
-            Some(standby) => sync::check_with_standby(&link, &rules, standby, left()).await?,
-            None => sync::check(&link, &rules, left()).await?,
-        })
+        Ok::<_, Failure>(sync::check(&link, &rules, standby.as_ref(), left()).await?)
     };
 
     let mut reported = String::new();

@@ -123,7 +123,7 @@ fn transformers(file: &Path) -> Result<Transformers, Failure> {
     let name = file.to_string_lossy();
     let bytes = SecretBytes::new(read_for("--encryption-provider-config", file)?);
     let config = parse(&name, bytes.expose(), Reload::Never).map_err(Failure::usage)?;
-    Transformers::build(&name, &config, Arc::new(SystemRandom::new())).map_err(Failure::usage)
+    Transformers::build_unconnected(&name, &config, Arc::new(SystemRandom::new())).map_err(Failure::usage)
 }
 
 fn root(flags: &RuleFlags) -> Result<String, Failure> {

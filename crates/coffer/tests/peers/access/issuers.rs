@@ -22,7 +22,8 @@ impl Mock for Documents {
         let (name, _) = request.path[1..].split_once('/')?;
         let address = format!("{}/{name}", request.header("host"));
         let url = format!("https://{address}");
-        let documents = discovery::documents(&url, &address, &[key().public().clone()]).ok()?;
+        let documents =
+            discovery::documents(&url, &discovery::jwks_uri(&address), &[key().public().clone()]).ok()?;
         Some(match &request.path[1 + name.len()..] {
             CONFIGURATION_PATH if name != "hidden" => Response::new(200, documents.configuration),
             "/moved" => Response::new(302, "").header("location", &format!("/{name}/elsewhere")),

@@ -75,7 +75,8 @@ fn object(kind: &str, name: &str) -> Value {
 /// The bytes that a server with these keys would store for `object`.
 fn stored(keys: &[(&str, u8)], object: &Value) -> Vec<u8> {
     let config = parse("test", config("secrets", keys).as_bytes(), Reload::Never).expect("valid");
-    let transformers = Transformers::build("test", &config, Arc::new(SeededRandom::new(1))).expect("valid");
+    let transformers =
+        Transformers::build_unconnected("test", &config, Arc::new(SeededRandom::new(1))).expect("valid");
     transformers
         .transformer_for("", "secrets")
         .to_storage(object.to_string().as_bytes(), b"")

@@ -75,19 +75,9 @@ struct Memory {
 }
 
 impl Agent {
-    /// Runs until the future is dropped.
-    pub async fn run(&self, health: &Health, metrics: &Registry) -> Infallible {
-        self.run_with_escrow(Recipients::default(), health, metrics).await
-    }
-
     /// Runs until the future is dropped. It also keeps the node's keys in its report, encrypted to `recipients`, so
     /// that backups of etcd contain them.
-    pub async fn run_with_escrow(
-        &self,
-        recipients: Recipients,
-        health: &Health,
-        metrics: &Registry,
-    ) -> Infallible {
+    pub async fn run(&self, recipients: Recipients, health: &Health, metrics: &Registry) -> Infallible {
         let readiness = Readiness::new(health, "report", metrics, &self.clock);
         let gauge = metrics.gauge(
             "coffer_keys_agent_loaded",

@@ -40,7 +40,7 @@ impl<'a> SecretComparison<'a> {
     /// Compares the stores once. A Secret whose stored bytes differ is read through both API servers, and does not
     /// count if only controllers have changed it. Equal stores are consistent only if the Standby can decrypt them.
     pub(super) async fn check(mut self) -> Result<Differences, Error> {
-        let mut found = crate::sync::check(self.link, self.rules, std::time::Duration::ZERO).await?;
+        let mut found = crate::sync::check(self.link, self.rules, None, std::time::Duration::ZERO).await?;
         for key in std::mem::take(&mut found.different.keys) {
             if self.agree(&key).await? {
                 found.different.count -= 1;

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use coffer_keys::escrow::Recipients;
 use coffer_keys::rotation::agent::Agent;
 use coffer_keys::rotation::layout::KeyId;
 use coffer_keys::rotation::manager::Manager;
@@ -178,7 +179,12 @@ async fn agent_status(fake: &FakeApi) -> Json {
         reload_timeout: Duration::from_secs(60),
         clock: Arc::new(clock.clone()),
     };
-    let mut status = first_status(fake, &clock, agent.run(&Health::default(), &Registry::default())).await;
+    let mut status = first_status(
+        fake,
+        &clock,
+        agent.run(Recipients::default(), &Health::default(), &Registry::default()),
+    )
+    .await;
     status["deployStatus"]["a"].take()
 }
 

@@ -149,10 +149,7 @@ fn two_agents_that_read_one_server_prove_nothing() {
 
 /// A file with this hash and these rules.
 fn layout(hash: &str, rules: Vec<Rule>) -> Layout {
-    let mut layout = Layout::default();
-    layout.hash = hash.into();
-    layout.rules = rules;
-    layout
+    Layout { hash: hash.into(), rules, ..Layout::default() }
 }
 
 /// The report of an agent whose file has `hash`, and whose server returns `metrics`.
@@ -369,8 +366,7 @@ fn a_load_that_preceded_a_file_does_not_prove_it_whatever_the_clock_says() {
 fn no_key_is_removed_while_the_audited_server_does_not_respond() {
     let running = format!("{INFO}{{hash=\"file\"}} 1");
     let layout = layout("file", File::original().rules);
-    let mut orders = Orders::default();
-    orders.stored = report(&running, "file");
+    let mut orders = Orders { stored: report(&running, "file"), ..Orders::default() };
     orders.plan.generation = 1;
     orders.plan.resources = vec!["secrets".into()];
     orders.plan.write = Some(KeyId::managed(1, "new".into()));

@@ -122,10 +122,12 @@ impl Server {
     }
 
     fn layout(&self, mistake: Option<Mistake>) -> Layout {
-        let mut layout = Layout::default();
-        layout.hash = self.file.hash();
-        layout.changed_at = self.changed_at;
-        layout.rules = self.file.rules.clone();
+        let mut layout = Layout {
+            hash: self.file.hash(),
+            changed_at: self.changed_at,
+            rules: self.file.rules.clone(),
+            ..Layout::default()
+        };
         let history = self.history.iter().filter(|_| mistake != Some(Mistake::AgentHidesHistory));
         layout.known = self.file.keys().chain(history).cloned().collect();
         layout
@@ -195,9 +197,11 @@ impl Site {
     }
 
     fn orders(&self, index: usize) -> Orders {
-        let mut orders = Orders::default();
-        orders.plan = self.state.plan.clone();
-        orders.promoted = self.promoted.iter().map(KeyId::to_string).collect();
+        let mut orders = Orders {
+            plan: self.state.plan.clone(),
+            promoted: self.promoted.iter().map(KeyId::to_string).collect(),
+            ..Orders::default()
+        };
         if self.mistake == Some(Mistake::AgentFollowsRestore) {
             orders.promoted.extend(self.servers[index].file.keys().map(KeyId::to_string));
         }

@@ -153,7 +153,7 @@ async fn withdrawing_a_key_stops_a_transaction_in_flight() {
 fn transformers(key_seed: u64, nonce_seed: u64) -> Transformers {
     let file = generate(&["secrets"], &SeededRandom::new(key_seed)).expect("generated");
     let config = parse("test", file.expose(), Reload::Never).expect("valid");
-    Transformers::build("test", &config, Arc::new(SeededRandom::new(nonce_seed))).expect("built")
+    Transformers::build_unconnected("test", &config, Arc::new(SeededRandom::new(nonce_seed))).expect("built")
 }
 
 #[tokio::test]

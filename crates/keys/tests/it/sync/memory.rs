@@ -337,7 +337,7 @@ impl Sites {
     }
 
     pub(super) fn check(&self) -> Differences {
-        self.finish(sync::check(&self.link(), &self.rules, Duration::ZERO).boxed())
+        self.finish(sync::check(&self.link(), &self.rules, None, Duration::ZERO).boxed())
     }
 
     /// Computes the plan, and sets its ID as `--approve` for later starts.

@@ -172,8 +172,9 @@ async fn a_failover_accepts_only_another_ca_in_an_encrypted_token_and_spares_loc
             );
         }
 
-        let found =
-            coffer_keys::sync::check(&pair.link(), &pair.rules, Duration::ZERO).await.expect("compared");
+        let found = coffer_keys::sync::check(&pair.link(), &pair.rules, None, Duration::ZERO)
+            .await
+            .expect("compared");
         assert!(found.to_string().contains("add --encryption-provider-config"), "{found}");
 
         let clock = SystemClock::new();
@@ -327,6 +328,6 @@ async fn a_failover_its_dry_run_and_the_advised_plan_name_an_edited_object() {
     let error = Box::pin(failover().run(run)).await.expect_err("an obstacle").to_string();
     assert!(error.contains(EDITED) && error.contains("restart `coffer sync run`"), "{error}");
     let _restarted = pair.synced().await;
-    let found = coffer_keys::sync::check(&pair.link(), &pair.rules, TIMEOUT).await.expect("compared");
+    let found = coffer_keys::sync::check(&pair.link(), &pair.rules, None, TIMEOUT).await.expect("compared");
     assert!(found.consistent, "{found}");
 }

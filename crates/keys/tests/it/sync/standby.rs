@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use coffer_crypto::kms::wire::EncryptedObject;
 use coffer_keys::pair::{KmsReport, Reason, StandbyReport};
 use coffer_keys::sync::procedure::{Entry, Failover, Run, Stopped};
-use coffer_keys::sync::{Standby, check_with_standby};
+use coffer_keys::sync::{Standby, check};
 use coffer_types::time::{Clock as _, rfc3339};
 use parking_lot::Mutex;
 use prost::Message as _;
@@ -96,7 +96,7 @@ async fn a_check_and_a_planned_failover_need_the_standby_to_read_a_value_under_e
     {
         let (pair, apis) = after_a_kms_rotation().await;
         apis.standby.put(LATE, response);
-        let found = check_with_standby(&pair.link(), &pair.rules, &apis.standby.api(), Duration::ZERO).await;
+        let found = check(&pair.link(), &pair.rules, Some(&apis.standby.api()), Duration::ZERO).await;
         let found = found.expect("compared");
         assert_eq!((found.consistent, found.undecryptable.count), (passes, usize::from(!passes)), "{found}");
         assert!(found.to_string().contains(shown), "{found}");
@@ -120,7 +120,7 @@ async fn a_standby_that_reads_only_with_cached_data_keys_is_promoted_only_withou
         let (pair, apis) = after_a_kms_rotation().await;
         apis.standby.put(LATE, json!({}));
         apis.standby.put(KMS_CHECK, json!(code));
-        let found = check_with_standby(&pair.link(), &pair.rules, &apis.standby.api(), Duration::ZERO).await;
+        let found = check(&pair.link(), &pair.rules, Some(&apis.standby.api()), Duration::ZERO).await;
         let found = found.expect("compared");
         assert!(found.consistent == passes && found.to_string().contains(shown), "{found}");
 

@@ -58,8 +58,7 @@ fn remember(stored: &StoredState<'_>, owner: &ExternalSecret, record: &mut Rotat
         return;
     }
 
-    let mut revocation = Revocation::default();
-    revocation.mark = mark.clone();
+    let mut revocation = Revocation { mark: mark.clone(), ..Revocation::default() };
     revocation.owner.clone_from(&owner.uid);
     revocation.leaked = ledger::is_leaked(stored.shared, stored.key, &stored.record);
     record.revocations.push(revocation);

@@ -47,10 +47,12 @@ impl SurveyedLeftover {
     /// The manifest of a GeneratorState whose deadline has passed. Once it is created, the operator revokes the
     /// leftover and then lets the state go.
     pub fn request(&self) -> Json {
-        let mut spec = StateSpec::default();
-        spec.resource = self.generator.clone();
-        spec.state = self.leftover.state.clone();
-        spec.garbage_collection_deadline = Some(rfc3339(Timestamp::UNIX_EPOCH));
+        let spec = StateSpec {
+            resource: self.generator.clone(),
+            state: self.leftover.state.clone(),
+            garbage_collection_deadline: Some(rfc3339(Timestamp::UNIX_EPOCH)),
+            ..StateSpec::default()
+        };
         json!({
             "apiVersion": GENERATOR_STATES.api_version(),
             "kind": GENERATOR_STATES.kind,

@@ -396,9 +396,7 @@ pub(crate) fn manifest(owner: &Reference, key: &str, note: &Note, resource: &Jso
     let digest = hash::text_hash(&json!([uid, key, note.issued, state]).to_string());
     let name_of_state: String = prefix.chars().take(PREFIX_LENGTH).chain(digest.chars().take(12)).collect();
     let unconfirmed = if note.retirement == Retirement::WhenUnused { SAVING } else { "true" };
-    let mut spec = StateSpec::default();
-    spec.resource = resource.clone();
-    spec.state = state.clone();
+    let spec = StateSpec { resource: resource.clone(), state: state.clone(), ..StateSpec::default() };
 
     json!({
         "apiVersion": GENERATOR_STATES.api_version(),

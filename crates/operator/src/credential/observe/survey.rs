@@ -296,15 +296,16 @@ async fn find(
 }
 
 fn leftover(valid: ValidCredential) -> Leftover {
-    let mut leftover = Leftover::default();
-    leftover.name = valid.name;
-    leftover.owner = valid.owner;
-    leftover.overdue = valid.is_overdue;
-    leftover.has_sessions = valid.has_sessions;
-    leftover.last_use = valid.last_use;
-    leftover.takes_last_slot = valid.takes_last_slot;
-    leftover.state = valid.state;
-    leftover
+    Leftover {
+        name: valid.name,
+        owner: valid.owner,
+        overdue: valid.is_overdue,
+        has_sessions: valid.has_sessions,
+        last_use: valid.last_use,
+        takes_last_slot: valid.takes_last_slot,
+        state: valid.state,
+        ..Leftover::default()
+    }
 }
 
 /// Updates the metric of leftovers, and writes the results into the GeneratorState if they have changed.

@@ -285,9 +285,11 @@ mod tests {
     impl Server {
         /// Shows the same sessions once a second.
         fn show(&mut self, seconds: u64, watched: &[Session], successors: &[Session]) {
-            let mut list = SessionList::default();
-            list.watched = watched.to_vec();
-            list.successors = successors.to_vec();
+            let list = SessionList {
+                watched: watched.to_vec(),
+                successors: successors.to_vec(),
+                ..SessionList::default()
+            };
             for _ in 0..seconds {
                 self.now += Duration::from_secs(1);
                 self.clients.observe(&list, self.now);

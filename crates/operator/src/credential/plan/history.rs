@@ -58,13 +58,15 @@ fn begin(record: &mut Rotation, trigger: Trigger) {
         };
     }
 
-    let mut entry = Entry::default();
-    entry.generation = current.number;
-    entry.delivered = current.delivered;
-    entry.trigger = match current.restores {
-        Some(_) => Trigger::Undo,
-        None if current.number == 1 => Trigger::First,
-        None => trigger,
+    let entry = Entry {
+        generation: current.number,
+        delivered: current.delivered,
+        trigger: match current.restores {
+            Some(_) => Trigger::Undo,
+            None if current.number == 1 => Trigger::First,
+            None => trigger,
+        },
+        ..Entry::default()
     };
     record.history.push(entry);
     record.history.drain(..record.history.len().saturating_sub(MAX_ENTRIES));

@@ -30,11 +30,13 @@ pub fn of(object: &ExternalSecret, record: &Rotation, now: Timestamp) -> Status 
     let is_edited =
         object.spec.as_deref().is_ok_and(follows_edits) && object.status.synced != object.current();
 
-    let mut owner = Owner::default();
-    owner.namespace = &object.key.namespace;
-    owner.name = &object.key.name;
-    owner.target = object.target().name;
-    owner.ready = Condition::ready(&object.status.conditions);
+    let mut owner = Owner {
+        namespace: &object.key.namespace,
+        name: &object.key.name,
+        target: object.target().name,
+        ready: Condition::ready(&object.status.conditions),
+        ..Owner::default()
+    };
     let failed = owner.ready.filter(|it| !it.holds()).and_then(|it| it.last_transition_time.parse().ok());
     owner.has_lasting_failure =
         failed.is_some_and(|since| FAILURE_TIMEOUT <= crate::context::schedule::span(since, now));

@@ -1,6 +1,7 @@
 //! What `coffer operator plan` reports about parents.
 
 use super::*;
+use crate::world::rehearse;
 
 #[tokio::test]
 async fn a_plan_lists_what_parents_have_yet_to_do() {
@@ -13,7 +14,7 @@ async fn a_plan_lists_what_parents_have_yet_to_do() {
         let test = &family.test;
         let api = &family.test.world.api;
         let pending = async || {
-            let report = coffer_operator::plan::run(test.config("plan")).await.unwrap();
+            let report = rehearse(test.config("plan")).await.unwrap();
             let rows = report.children.iter().map(|it| format!("{}/{} {}", it.namespace, it.name, it.change));
             let rows = rows.collect::<Vec<_>>().join(", ");
             assert!(rows.is_empty() || report.is_unchanged() == (kind.children != ES));
@@ -37,7 +38,7 @@ async fn a_plan_lists_what_parents_have_yet_to_do() {
         let limited = async |namespace: &str| {
             let mut config = test.config("plan");
             config.namespace = namespace.to_owned();
-            let report = coffer_operator::plan::run(config).await.unwrap();
+            let report = rehearse(config).await.unwrap();
             (
                 Vec::from_iter(report.children.iter().map(|it| it.change.to_string())),
                 report.children_unknown.is_some(),

@@ -99,9 +99,11 @@ impl SessionWatch for Watch {
         }
 
         outside.clients.lists += 1;
-        let mut list = SessionList::default();
-        list.watched = self.sessions(&outside, &self.watched, now);
-        list.successors = self.successors.iter().flat_map(|it| self.sessions(&outside, it, now)).collect();
+        let list = SessionList {
+            watched: self.sessions(&outside, &self.watched, now),
+            successors: self.successors.iter().flat_map(|it| self.sessions(&outside, it, now)).collect(),
+            ..SessionList::default()
+        };
         Ok(list)
     }
 }

@@ -487,12 +487,11 @@ impl Generator for Services {
         let survey = |outside: &mut Outside, now| {
             let live = (!outside.rejects_administrator).then(|| outside.live(now));
             outside.surveys.push((index(lease) + 1, live.clone()));
-            let others = live?.into_iter().filter(|id| json!(id) != *lease).map(|id| {
-                let mut valid = ValidCredential::default();
-                valid.name = id.to_string();
-                valid.state = json!(id);
-                valid.takes_last_slot = outside.has_two_slots;
-                valid
+            let others = live?.into_iter().filter(|id| json!(id) != *lease).map(|id| ValidCredential {
+                name: id.to_string(),
+                state: json!(id),
+                takes_last_slot: outside.has_two_slots,
+                ..ValidCredential::default()
             });
             Some(others.collect())
         };

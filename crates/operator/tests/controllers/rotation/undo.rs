@@ -8,7 +8,7 @@ use serde_json::{Value as Json, json};
 use super::outside::WRONG;
 use super::site::{COMPANION, NAME, Site, leased, rotated};
 use super::{LONG, READY};
-use crate::world::{ES, SECRETS, encode, external_secret, remote_key};
+use crate::world::{ES, SECRETS, encode, external_secret, rehearse, remote_key};
 
 /// Creates a site that has rotated to a wrong value from a store, and requests an undo. The store still has
 /// that value, and the operator has not seen the request yet.
@@ -68,7 +68,7 @@ async fn the_end_of_a_takeover_says_that_the_hand_made_value_stays_valid() {
 async fn the_plan_reports_the_hold_of_an_undo() {
     let site = undoing().await;
     site.pass(700).await;
-    let report = plan::run(site.world.config("plan")).await.unwrap();
+    let report = rehearse(site.world.config("plan")).await.unwrap();
     assert_eq!(report.items[0].verdict, plan::Verdict::Unknown);
     assert!(report.items[0].detail.contains("the values that were undone"), "{:?}", report.items);
 }

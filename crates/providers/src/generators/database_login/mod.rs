@@ -38,9 +38,10 @@ async fn administer<T, F: Future<Output = Result<T>>>(
     let connected = async {
         let server = database.connect(&administrator, Role::Administrator, context).await;
         let server = server.map_err(|error| match error {
-            ProviderError { kind: FailureKind::Auth, message: why, .. } => ProviderError::auth(format!(
-                "{why}. Check spec.database, and the Secret of spec.adminSecretRef"
-            )),
+            ProviderError { kind: FailureKind::Auth, .. } => ProviderError {
+                message: format!("{error}. Check spec.database, and the Secret of spec.adminSecretRef"),
+                ..error
+            },
             other => other,
         });
         work(server.map_err(|error| error.context("cannot log in as the administrator"))?).await

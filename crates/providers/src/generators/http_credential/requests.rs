@@ -80,9 +80,12 @@ impl<'a> Session<'a> {
 /// denial.
 pub(super) fn failed_step(step: &str, error: ProviderError) -> ProviderError {
     match error.context(step) {
-        ProviderError { kind: FailureKind::Auth, message: why, .. } => ProviderError::auth(format!(
-            "{why}. Check that the credential in spec.secrets is valid, and may send this request"
-        )),
+        error @ ProviderError { kind: FailureKind::Auth, .. } => ProviderError {
+            message: format!(
+                "{error}. Check that the credential in spec.secrets is valid, and may send this request"
+            ),
+            ..error
+        },
         other => other,
     }
 }

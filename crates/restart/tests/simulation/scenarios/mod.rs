@@ -216,8 +216,7 @@ impl Scenario {
     ///
     /// With `--rotation=paced` or `--rotation=urgent`, the request is that of a rotation.
     fn spawn(&self, arguments: &str) -> JoinHandle<Reports> {
-        let mut request = Request::default();
-        request.namespace = "n".to_owned();
+        let mut request = Request { namespace: "n".to_owned(), ..Request::default() };
         let mut options = self.run.options();
         for argument in arguments.split(' ') {
             match argument.split_once('=').unwrap_or((argument, "")) {

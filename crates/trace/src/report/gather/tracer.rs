@@ -18,7 +18,7 @@ use crate::evaluate::facts::{Facts, Trace};
 use crate::evaluate::judge::Judge;
 use crate::evaluate::under_way::{self, UnderWay};
 use crate::output::SecretFacts;
-use crate::search::checks::{self, Context, EvaluateCopy, TracedCopy};
+use crate::search::checks::{self, Context, CopyEvaluation, EvaluateCopy};
 use crate::search::holders::unchecked::Acknowledged;
 use crate::search::mode::Mode;
 use crate::search::options::Options;
@@ -239,10 +239,10 @@ impl EvaluateCopy for Tracer<'_> {
         local: &'a Inventory,
         options: &'a Options,
         acknowledged: &'a Acknowledged,
-    ) -> BoxFuture<'a, TracedCopy> {
+    ) -> BoxFuture<'a, CopyEvaluation> {
         Box::pin(async move {
             let trace = Tracer { options, ..*self }.trace_of_other(copy, local, acknowledged.clone()).await;
-            TracedCopy {
+            CopyEvaluation {
                 verdict: trace.verdict,
                 differing_keys: trace.sources().flat_map(|source| source.differing_keys.clone()).collect(),
                 obstacle: trace.obstacle().map(ToString::to_string),

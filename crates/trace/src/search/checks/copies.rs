@@ -33,11 +33,11 @@ pub(crate) trait EvaluateCopy: Sync {
         local: &'a Inventory,
         options: &'a Options,
         acknowledged: &'a Acknowledged,
-    ) -> BoxFuture<'a, TracedCopy>;
+    ) -> BoxFuture<'a, CopyEvaluation>;
 }
 
 /// What the search needs from the trace of a copy.
-pub(crate) struct TracedCopy {
+pub(crate) struct CopyEvaluation {
     pub(crate) verdict: Verdict,
     /// The keys that differ from one of the copy's sources.
     pub(crate) differing_keys: Vec<String>,

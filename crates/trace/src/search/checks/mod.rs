@@ -22,7 +22,7 @@ use kube::Client;
 
 use self::Modes::{All, Revoke, Waits, WithGivenValue};
 use self::Run::{Pure, Requests};
-pub(crate) use self::copies::{EvaluateCopy, TracedCopy};
+pub(crate) use self::copies::{CopyEvaluation, EvaluateCopy};
 use super::copies::OtherCopy;
 use super::copies::follow::Followed;
 use super::copies::values::Needles;

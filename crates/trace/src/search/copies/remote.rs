@@ -52,8 +52,7 @@ pub(super) fn secrets_of<'a>(inventory: &'a Inventory, store: &ObjectRef) -> Opt
 pub(super) fn after_push<'a>(inventory: &'a Inventory, destination: &Destination) -> Vec<Reader<'a>> {
     let Destination { store, key, property, .. } = destination;
     let remote = if property.is_empty() { key.clone() } else { format!("{key}#{property}") };
-    let mut pushed = Entry::default();
-    pushed.origin = Some(store.clone());
+    let mut pushed = Entry { origin: Some(store.clone()), ..Entry::default() };
     pushed.path.clone_from(key);
     pushed.remote = remote;
     readers(inventory, |entry| shared_value(inventory, &pushed, entry).is_some())

@@ -19,12 +19,13 @@ impl From<&EtcdFlags> for EtcdSettings {
 
 impl From<&StorageFlags> for StorageSettings {
     fn from(flags: &StorageFlags) -> Self {
-        let mut storage = Self::default();
-        storage.writing = Writing { media: flags.storage_media_type, event_ttl: flags.event_ttl };
-        storage.compaction_interval = flags.etcd_compaction_interval;
-        storage.lease_reuse = Duration::from_secs(flags.lease_reuse_duration_seconds);
-        storage.health_timeout = flags.etcd_healthcheck_timeout;
-        storage.ready_timeout = flags.etcd_readycheck_timeout;
-        storage
+        Self {
+            writing: Writing { media: flags.storage_media_type, event_ttl: flags.event_ttl },
+            compaction_interval: flags.etcd_compaction_interval,
+            lease_reuse: Duration::from_secs(flags.lease_reuse_duration_seconds),
+            health_timeout: flags.etcd_healthcheck_timeout,
+            ready_timeout: flags.etcd_readycheck_timeout,
+            ..Self::default()
+        }
     }
 }

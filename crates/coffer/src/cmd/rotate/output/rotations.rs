@@ -6,7 +6,7 @@ use coffer_model::eso::Condition;
 use coffer_types::terminal::{columns, printable};
 use coffer_types::time::{Timestamp, rfc3339};
 
-use crate::cmd::rotate::list::Item;
+use crate::cmd::rotate::item::Item;
 
 /// Formats a table with a row for each rotation, followed by notes on those that need attention.
 pub(crate) fn list(items: &[Item], now: Timestamp) -> String {

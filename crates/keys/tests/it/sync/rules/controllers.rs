@@ -13,7 +13,8 @@ async fn is_consistent(path: &str, source: Option<&[u8]>, target: Option<&[u8]>)
             store.put(path, value).await;
         }
     }
-    let found = coffer_keys::sync::check(&pair.link(), &pair.rules, Duration::ZERO).await.expect("compared");
+    let found =
+        coffer_keys::sync::check(&pair.link(), &pair.rules, None, Duration::ZERO).await.expect("compared");
     // The stores lack the owners, so a generated object is also an orphan.
     let agree = found.findings().iter().all(|(_, finding)| finding.count == 0);
     assert_eq!(found.left_to_controllers, usize::from(agree), "{path}");
@@ -108,7 +109,8 @@ async fn a_volume_is_missed_only_if_its_claim_is_replicated() {
         pair.source.put("persistentvolumes/pv", volume.to_string()).await;
         let lines = "/registry/persistentvolumes/\n/registry/persistentvolumeclaims/";
         let rules = pair.rules.clone().with("test", SYNC, lines).expect("valid");
-        let found = coffer_keys::sync::check(&pair.link(), &rules, Duration::ZERO).await.expect("compared");
+        let found =
+            coffer_keys::sync::check(&pair.link(), &rules, None, Duration::ZERO).await.expect("compared");
         assert_eq!([found.missed.count, found.left_out.len()], [missed, !missed].map(usize::from), "{found}");
     }
 }
@@ -140,7 +142,8 @@ async fn a_token_secret_may_differ_in_its_ca_and_a_job_not_in_its_completion() {
         (condition("Failed", "True"), false),
     ] {
         pair.source.put("jobs/shop/a", json!({"metadata": {}, "status": status}).to_string()).await;
-        let found = coffer_keys::sync::check(&pair.link(), &rules, Duration::ZERO).await.expect("compared");
+        let found =
+            coffer_keys::sync::check(&pair.link(), &rules, None, Duration::ZERO).await.expect("compared");
         assert_eq!(found.consistent, expected, "{status}");
     }
 }

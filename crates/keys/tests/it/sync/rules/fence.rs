@@ -70,7 +70,10 @@ async fn a_check_names_what_is_left_out_and_what_earlier_copies_do() {
     pair.target.put("persistentvolumes/b", object("the Standby's own")).await;
 
     let report = async |rules: &Rules| {
-        coffer_keys::sync::check(&pair.link(), rules, Duration::ZERO).await.expect("compared").to_string()
+        coffer_keys::sync::check(&pair.link(), rules, None, Duration::ZERO)
+            .await
+            .expect("compared")
+            .to_string()
     };
     let text = report(&pair.rules).await;
     for part in
@@ -116,7 +119,8 @@ async fn a_check_names_each_kind_of_a_persons_objects_that_the_first_release_cop
     }
     let generated = json!({"metadata": {"ownerReferences": [{"apiVersion": "v1", "kind": "Pod"}]}});
     pair.source.put("resourceclaims/shop/generated", generated.to_string()).await;
-    let found = coffer_keys::sync::check(&pair.link(), &pair.rules, Duration::ZERO).await.expect("compared");
+    let found =
+        coffer_keys::sync::check(&pair.link(), &pair.rules, None, Duration::ZERO).await.expect("compared");
     let expected = kinds.map(|kind| {
         format!("Keys below {ROOT}{kind} that are not replicated, because no sync prefix names them: 1.")
     });
@@ -131,7 +135,8 @@ async fn a_check_warns_that_ignored_jobs_are_fenced_too() {
     {
         let rules = pair.rules.clone().with("test", IGNORE, &format!("{ROOT}{line}")).expect("valid");
         let rules = load_rules(&api(code, DENIED), rules).await.expect("loaded");
-        let found = coffer_keys::sync::check(&pair.link(), &rules, Duration::ZERO).await.expect("compared");
+        let found =
+            coffer_keys::sync::check(&pair.link(), &rules, None, Duration::ZERO).await.expect("compared");
         assert_eq!(found.to_string().contains("The fence also holds"), warns, "{found}");
     }
 }

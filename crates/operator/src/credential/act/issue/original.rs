@@ -33,7 +33,7 @@ impl Run {
             return Ok(());
         };
         let since = target.metadata.creation_timestamp.map_or(Timestamp::UNIX_EPOCH, |it| it.0);
-        let mut issued = self.describe(resolved, key, (original.into(), since), &recording);
+        let mut issued = self.describe(resolved, key, (original, since), &recording);
         issued.state = issued.state.map(|it| ledger::edited(it, &[Edit::Confirm, Edit::Original]));
         self.record(&mut issued).await?;
         Ok(())

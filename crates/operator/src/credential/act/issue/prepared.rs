@@ -61,7 +61,7 @@ impl Run {
                 }
                 let prepared = self.prepare(resolved, key, &context).await?;
                 let mut issued =
-                    self.describe(resolved, key, (prepared.into(), self.shared.clock.now()), &recording);
+                    self.describe(resolved, key, (prepared, self.shared.clock.now()), &recording);
                 self.store_prepared(&secret_key, secret, &issued).await?;
                 self.record(&mut issued).await?;
                 issued

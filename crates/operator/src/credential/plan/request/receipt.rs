@@ -21,10 +21,7 @@ pub(super) fn id(object: &ExternalSecret) -> Option<String> {
 /// Starts the note on the progress of the rotation request `id`, which has arrived while the generation `replaced` was
 /// current.
 pub(super) fn open(id: String, replaced: u64) -> Receipt {
-    let mut receipt = Receipt::default();
-    receipt.id = id;
-    receipt.replaced = replaced;
-    receipt
+    Receipt { id, replaced, ..Receipt::default() }
 }
 
 /// The note on the progress of the last rotation request, which the operator stores in `record` for `coffer rotate`. A

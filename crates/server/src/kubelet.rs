@@ -6,6 +6,7 @@ use bytes::Bytes;
 use coffer_http::tls::{Trust, client_config};
 use coffer_runtime::reload::Reloading;
 use coffer_types::Value;
+use coffer_types::validation::field::go_quote;
 use http::{HeaderMap, Method, Request};
 use http_body_util::Empty;
 use hyper::body::Incoming;
@@ -95,7 +96,7 @@ impl Kubelets {
         // A node reports its own address. It must not be able to inject a path, and so direct the request at an
         // endpoint of another kubelet.
         if !host.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-_:".contains(&byte)) {
-            return Err(format!("the node's address {} is not a valid host", crate::quote(host)));
+            return Err(format!("the node's address {} is not a valid host", go_quote(host)));
         }
         Ok(if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") })
     }
@@ -112,7 +113,7 @@ impl Kubelets {
         let verb = if method == Method::GET { "Get" } else { "Post" };
         // Errors omit the query, because the command of an exec may hold a secret.
         let failed =
-            |why: &str| format!("{verb} {}: {why}", crate::quote(url.split('?').next().unwrap_or_default()));
+            |why: &str| format!("{verb} {}: {why}", go_quote(url.split('?').next().unwrap_or_default()));
 
         let request = Request::builder().method(method).uri(&url).body(Empty::new());
         let mut request = request.map_err(|_| failed("the address is not valid"))?;

@@ -80,5 +80,3 @@ mod standard_checks;
 mod state;
 mod websocket;
 mod wire;
-
-pub(crate) use coffer_types::validation::field::go_quote as quote;

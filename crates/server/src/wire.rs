@@ -20,6 +20,7 @@ use coffer_types::codec::transcode::{Part, Source};
 use coffer_types::codec::{DecodeError, autoscaling, json, proto, yaml};
 use coffer_types::meta::{self, Meta as _};
 use coffer_types::schema::{self, Kind};
+use coffer_types::validation::field::go_quote;
 use coffer_types::{Status, Value};
 use data_encoding::HEXLOWER;
 
@@ -29,7 +30,6 @@ pub(crate) use self::frames::{bookmark, event_frame};
 pub(crate) use self::list::TranscodedList;
 pub(crate) use self::storage::{StorageCodec, decode_custom};
 use crate::negotiate::{Media, MetaVersion};
-use crate::quote;
 use crate::resources::info::ResourceInfo;
 use crate::resources::strategy::Strategy;
 
@@ -396,7 +396,7 @@ impl BuiltInWire {
                 ),
                 TypeMismatch::Kind(why) => format!(
                     "{named} in version {} cannot be handled as a {}: {why}",
-                    quote(version),
+                    go_quote(version),
                     self.kind.kind
                 ),
             }))
@@ -435,7 +435,7 @@ impl BuiltInWire {
         Status::bad_request(format!(
             "{} in version {} cannot be handled as a {}: {why}",
             kind.kind,
-            quote(kind.version),
+            go_quote(kind.version),
             kind.kind
         ))
     }
@@ -482,8 +482,8 @@ enum TypeMismatch {
 fn not_registered(api_version: &str, kind: &str) -> String {
     format!(
         "no kind {} is registered for version {} in scheme \"pkg/runtime/scheme.go:111\"",
-        quote(kind),
-        quote(api_version)
+        go_quote(kind),
+        go_quote(api_version)
     )
 }
 
@@ -492,7 +492,7 @@ pub(crate) fn undecodable(info: &ResourceInfo, why: &str) -> Status {
     Status::bad_request(format!(
         "{} in version {} cannot be handled as a {}: {why}",
         info.kind,
-        quote(&info.version),
+        go_quote(&info.version),
         info.kind
     ))
 }

@@ -6,11 +6,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use coffer_inventory::object::Object;
-use coffer_inventory::pod::uses;
 use coffer_inventory::target::Target;
 use coffer_inventory::verdict::Verdict;
 use coffer_inventory::{kinds, list};
 use coffer_model::json::{filled, items, string};
+use coffer_resolver::pod_spec::csi_class;
 use coffer_runtime::api::{ApiError, PODS};
 use coffer_types::terminal::count;
 use kube::{Client, Error};
@@ -50,7 +50,7 @@ pub async fn classes(
     for target in targets.iter().filter(|target| !target.is_one_secret() && target.input().is_none()) {
         let specs = target.pod_specs(client, namespace).await?;
         let volumes = specs.iter().flat_map(|spec| items(&spec["volumes"]));
-        classes.extend(volumes.filter_map(uses::csi_class).map(str::to_owned));
+        classes.extend(volumes.filter_map(csi_class).map(str::to_owned));
     }
     Ok(classes)
 }

@@ -7,7 +7,7 @@ use crate::SecretBytes;
 
 /// A file starts with the byte order mark of UTF-16, and continues with something else.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("invalid UTF-16")]
+#[error("invalid or incomplete UTF-16")]
 pub struct InvalidUtf16;
 
 /// Removes a file's byte order mark, and converts the UTF-16 that Windows PowerShell writes to UTF-8. A file without a

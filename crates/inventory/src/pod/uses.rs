@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use coffer_model::ObjectRef;
-pub use coffer_resolver::pod_spec::csi_class;
 use coffer_resolver::pod_spec::{Container, PodSpec, Source, Volume, VolumeMount};
 use coffer_runtime::api::Resource;
 use serde::{Serialize, Serializer};

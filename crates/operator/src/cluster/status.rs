@@ -26,7 +26,6 @@ impl Status {
             external_secret_name: self.child_name,
             namespaces: self.namespaces,
             conditions: vec![ready],
-            ..ClusterExternalSecretStatus::default()
         };
         json!(status)
     }
@@ -36,7 +35,6 @@ impl Status {
             push_secret_name: self.child_name,
             namespaces: self.namespaces,
             conditions: vec![ready],
-            ..ClusterPushSecretStatus::default()
         };
         json!(status)
     }

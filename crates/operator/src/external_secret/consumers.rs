@@ -4,6 +4,7 @@
 //! A consumer that would fail holds only the first delivery into a Secret that exists. Once pods have worked with an
 //! issued credential, the name evidently reaches them, and withholding its successor would do more harm.
 
+use coffer_model::annotations::login::REJECTED;
 use coffer_model::secret::Secret;
 use coffer_resolver::login_keys::{self, Consumer, LoginKeys, PasswordOnly};
 use coffer_resolver::spec::{ExternalSecret, Spec};
@@ -29,7 +30,7 @@ impl Controller {
         next: &NextGeneration,
     ) -> Option<Hold> {
         let target = stored.target.as_ref()?;
-        if self.has_leaked_credential(object) || machine::has_reason(&object.status, machine::REJECTED) {
+        if self.has_leaked_credential(object) || machine::has_reason(&object.status, REJECTED) {
             return None;
         }
 

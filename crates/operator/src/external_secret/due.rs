@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use coffer_model::annotations::login::REJECTED;
 use coffer_model::annotations::{self, rotation};
 use coffer_model::eso::external_secret::Manifest;
 use coffer_model::hash;
@@ -59,7 +60,7 @@ impl Controller {
         let retries_early_refresh = spec.is_periodic()
             && credential_status.expires.is_some_and(|expires| now < expires)
             && object.status.ready() == "False"
-            && !machine::has_reason(&object.status, machine::REJECTED)
+            && !machine::has_reason(&object.status, REJECTED)
             && !machine::says_missing(&object.status);
         let expiring =
             (retries_early_refresh || !credential_status.expiring(now).is_empty()).then_some(Why::Expiring);

@@ -1,6 +1,6 @@
 //! Keeps the Ready condition in line with the state of the target while no refresh is due.
 
-use coffer_model::annotations::login::WAITING;
+use coffer_model::annotations::login::{REJECTED, WAITING};
 use coffer_model::annotations::rotation;
 use coffer_model::eso::SyncWindows;
 use coffer_model::secret::Secret;
@@ -40,7 +40,7 @@ impl Controller {
         // Only a refresh can show that its failure has passed, so the failure stays while refreshes are held back. A
         // rejected login is the exception, because it is tried again without a refresh.
         let awaits_refresh = (awaits_window || rotation::is_paused(&object.annotations))
-            && !machine::has_reason(status, machine::REJECTED);
+            && !machine::has_reason(status, REJECTED);
         // An Orphan target was written once, and the cache no longer has it.
         let seems_deleted = spec.target.creation == CreationPolicy::Orphan
             && spec.target.manifest.is_none()
@@ -81,7 +81,7 @@ impl Controller {
             }
             end
         } else if let Some(end) = Box::pin(self.rejected_login(object, spec, stored)).await? {
-            if machine::has_reason(status, machine::REJECTED) {
+            if machine::has_reason(status, REJECTED) {
                 return Ok(());
             }
             end

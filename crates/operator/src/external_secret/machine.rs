@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use coffer_model::annotations::login::{CONSUMER_WOULD_FAIL, DELAYED, WAITING};
-pub(crate) use coffer_model::annotations::login::{EXPIRED, REJECTED};
+use coffer_model::annotations::login::{EXPIRED, REJECTED};
 use coffer_model::eso::external_secret::Status;
 use coffer_resolver::spec::{CreationPolicy, DeletionPolicy, RefreshPolicy, Spec};
 use coffer_runtime::api::ObjectKey;

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use coffer_model::annotations::login::REJECTED;
 use coffer_model::hash;
 use coffer_model::secret::Secret;
 use coffer_providers::contract::Relation;
@@ -75,7 +76,7 @@ impl Controller {
         let mut checks = match self.with_memory(object, |memory| memory.checks.clone()) {
             Some(checks) if checks.subject == credentials_digest => *checks,
             // After a start, the condition stays until the server has accepted a login.
-            None if machine::has_reason(&object.status, machine::REJECTED) => Checks {
+            None if machine::has_reason(&object.status, REJECTED) => Checks {
                 subject: credentials_digest,
                 next: Some(now),
                 rejections: REJECTIONS,

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use coffer_model::annotations::login::WAITING;
+use coffer_model::annotations::login::{REJECTED, WAITING};
 use coffer_model::eso::external_secret::{DEFAULT_INTERVAL, Status};
 use coffer_providers::budget::Budget;
 use coffer_resolver::spec::ExternalSecret;
@@ -66,7 +66,7 @@ impl Controller {
                 message = format!("{message}: {limit}");
             }
             let (reason, message) = if end.is_rejected {
-                (machine::REJECTED, format!("the server rejects the credential in the secret; {message}"))
+                (REJECTED, format!("the server rejects the credential in the secret; {message}"))
             } else {
                 (reason, message)
             };

@@ -4,6 +4,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use coffer_model::annotations::login::EXPIRED;
 use coffer_model::annotations::rotation::Undone;
 use coffer_model::eso::store::StoreKey;
 use coffer_model::secret::Secret;
@@ -277,7 +278,7 @@ fn is_out_of_date(Observed { object, spec, stored, target, now, .. }: &Observed<
 fn at_rest(Observed { object, spec, target, .. }: &Observed<'_>, next: &NextGeneration) -> Option<Finding> {
     let is_lost = target.secret.as_ref().is_none_or(|it| target::has_lost_keys(object, it));
     let is_mixed = next.is_opaque() && spec.reads_stores() && spec.target.template.is_some();
-    Some(if machine::has_reason(&object.status, machine::EXPIRED) {
+    Some(if machine::has_reason(&object.status, EXPIRED) {
         unknown("a credential in the target has expired, and no refresh has replaced it")
     } else if !spec.is_periodic()
         && is_lost

@@ -6,11 +6,9 @@ use coffer_admission::webhook::ReviewVersion;
 use coffer_crd::go_value::go_type;
 use coffer_types::codec::json;
 use coffer_types::meta::Meta as _;
-use coffer_types::validation::field::{Path, aggregate, go_json};
+use coffer_types::validation::field::{Path, aggregate, go_json, go_quote};
 use coffer_types::validation::meta;
 use coffer_types::{Map, Value};
-
-use crate::quote;
 
 fn api_version_of(version: ReviewVersion) -> &'static str {
     match version {
@@ -76,7 +74,7 @@ pub(crate) fn converted_objects(
     };
     let found = response.str_at(&["uid"]);
     if review_version == ReviewVersion::V1 && found != uid {
-        return Err(format!("expected response.uid={}, got {}", quote(uid), quote(found)));
+        return Err(format!("expected response.uid={}, got {}", go_quote(uid), go_quote(found)));
     }
 
     let status = response.str_at(&["result", "status"]);

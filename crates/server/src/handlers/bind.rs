@@ -4,7 +4,7 @@ use async_trait::async_trait;
 use coffer_auth::ports::Operation;
 use coffer_store::registry::{Current, Preconditions, Updater};
 use coffer_types::meta::Meta as _;
-use coffer_types::validation::field::{FieldError, Path, to_status};
+use coffer_types::validation::field::{FieldError, Path, go_quote, to_status};
 use coffer_types::{Map, Status, Value};
 use http::{Response, StatusCode};
 
@@ -101,7 +101,7 @@ impl Updater for Assign {
             return Err(conflict(format!(
                 "pod {} is already assigned to node {}",
                 self.name,
-                crate::quote(assigned)
+                go_quote(assigned)
             )));
         }
 

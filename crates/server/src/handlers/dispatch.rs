@@ -1,6 +1,7 @@
 //! Routes a request to its resource and to the handler of its verb.
 
 use coffer_types::Status;
+use coffer_types::validation::field::go_quote;
 use futures::future::BoxFuture;
 use http::{Method, Response};
 
@@ -112,7 +113,7 @@ fn check_scope(info: &RequestInfo, resource: &ResourceInfo) -> Result<(), Status
         let group = if is_extension(resource) { format!("/{}", resource.group) } else { String::new() };
         let name = if info.parts.len() > 1 { format!("/{}", info.name) } else { String::new() };
         let key = format!("{group}/{}/{}{name}", resource.plural, info.namespace);
-        return Err(Status::plain(format!("invalid key: {}", crate::quote(&key))));
+        return Err(Status::plain(format!("invalid key: {}", go_quote(&key))));
     }
 
     let is_namespace = resource.group.is_empty() && resource.plural == "namespaces";

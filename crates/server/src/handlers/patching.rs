@@ -5,9 +5,8 @@ use coffer_types::fields::numbers;
 use coffer_types::meta::Meta as _;
 use coffer_types::patch::json::JsonPatchError;
 use coffer_types::patch::strategic::StrategicError;
-use coffer_types::patch::{self as patches};
-use coffer_types::validation::field::{FieldError, Path, Shown, to_status};
-use coffer_types::{Status, Value};
+use coffer_types::validation::field::{FieldError, Path, Shown, go_quote, to_status};
+use coffer_types::{Status, Value, patch as patches};
 
 use super::applying;
 use super::options::FieldValidation;
@@ -277,7 +276,7 @@ fn unknown_members(operations: &mut [Value]) -> Result<Vec<String>, Status> {
                 }
                 _ if unknown.len() == MAX_STRICT_ERRORS => {}
                 _ => unknown
-                    .push(format!("json patch unknown field {}", crate::quote(&format!("[{index}].{name}")))),
+                    .push(format!("json patch unknown field {}", go_quote(&format!("[{index}].{name}")))),
             }
         }
     }

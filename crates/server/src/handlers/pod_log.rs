@@ -1,7 +1,7 @@
 //! GET pods/NAME/log: streams a container's log from its kubelet.
 
 use coffer_types::meta::Meta as _;
-use coffer_types::validation::field::{FieldError, FieldErrors, Path, to_status};
+use coffer_types::validation::field::{FieldError, FieldErrors, Path, go_quote, to_status};
 use coffer_types::{Status, Value};
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderValue, Method, Response};
@@ -63,7 +63,7 @@ fn kubelet_failure(code: u16, name: &str, text: String) -> Status {
             "InternalError",
             format!(
                 "an error on the server ({}) has prevented the request from succeeding ( pods {name})",
-                crate::quote(&text)
+                go_quote(&text)
             ),
         ),
     }
@@ -74,7 +74,7 @@ fn number(query: &Query, name: &str) -> Result<Option<i64>, Status> {
     match query.text(name) {
         "" => Ok(None),
         text => text.parse().map(Some).map_err(|_| {
-            Status::bad_request(format!("strconv.ParseInt: parsing {}: invalid syntax", crate::quote(text)))
+            Status::bad_request(format!("strconv.ParseInt: parsing {}: invalid syntax", go_quote(text)))
         }),
     }
 }

@@ -5,6 +5,7 @@
 
 use coffer_auth::ports::{Attributes, Decision, Operation};
 use coffer_types::meta::Meta as _;
+use coffer_types::validation::field::go_quote;
 use coffer_types::{Status, Value};
 use http::header::SEC_WEBSOCKET_PROTOCOL;
 use http::{HeaderMap, Response, StatusCode};
@@ -18,7 +19,7 @@ use super::write::Scope;
 use crate::body::{self, Body, BoxError};
 use crate::query::{Query, escape};
 use crate::resources::Resource;
-use crate::{quote, respond, websocket};
+use crate::{respond, websocket};
 
 /// The options of `exec` and `attach` that request a stream, each with the kubelet's name for it.
 const STREAMS: [(&str, &str); 4] =
@@ -82,7 +83,7 @@ fn options_of(subresource: &str, query: &Query) -> Result<Value, Status> {
     let mut options = Value::object();
     if subresource == "portforward" {
         let ports = query.all("ports").flat_map(|ports| ports.split(',')).map(|port| {
-            let wrong = |_| Status::bad_request(format!("ports: {} is not a port number", quote(port)));
+            let wrong = |_| Status::bad_request(format!("ports: {} is not a port number", go_quote(port)));
             port.parse::<u16>().map(|port| Value::Int(port.into())).map_err(wrong)
         });
         if query.has("ports") {

@@ -5,6 +5,7 @@ use coffer_auth::ports::Operation;
 use coffer_store::registry::{Current, Preconditions, ReadAt, Updater};
 use coffer_types::fields::ignore_timestamps;
 use coffer_types::meta::Meta as _;
+use coffer_types::validation::field::go_quote;
 use coffer_types::validation::meta;
 use coffer_types::{Status, Value};
 use http::header::CONTENT_TYPE;
@@ -67,7 +68,7 @@ async fn read(call: &Call, resource: &Resource, scale: &Scale) -> Result<Value, 
     let stored = registry.get(&call.storage_namespace(resource), &call.info.name, at).await?;
     let (object, found) = scale.of(&resource.wire.read(&stored)?).map_err(Status::plain)?;
     if !found {
-        let why = format!("the spec replicas field {} does not exist", crate::quote(&scale.paths.spec));
+        let why = format!("the spec replicas field {} does not exist", go_quote(&scale.paths.spec));
         return Err(Status::internal(why));
     }
     Ok(object)
@@ -206,7 +207,7 @@ impl ScaleUpdater<'_, '_> {
         let replicas = new_scale.at(&["spec", "replicas"]).and_then(Value::as_i64).unwrap_or(0);
         scope.reject_invalid(&scope.name, &scale.validate(replicas))?;
         if replicas == ABSENT {
-            let field = crate::quote(&scale.paths.spec);
+            let field = go_quote(&scale.paths.spec);
             return Err(Status::bad_request(format!("the spec replicas field {field} cannot be empty")));
         }
 

@@ -3,6 +3,7 @@
 use coffer_store::registry::{Event, List, Stored};
 use coffer_types::meta::Meta as _;
 use coffer_types::time::Timestamp;
+use coffer_types::validation::field::go_quote;
 use coffer_types::{Status, Value};
 
 use super::call::{Call, Output};
@@ -31,7 +32,7 @@ impl Include {
             "Object" => Ok(Self::Object),
             other => Err(Status::bad_request(format!(
                 "Unable to convert to Table as requested: includeObject: Invalid value: {}: must be 'Metadata', 'Object', 'None', or empty",
-                crate::quote(other)
+                go_quote(other)
             ))),
         }
     }

@@ -14,6 +14,7 @@ use coffer_auth::ports::{
     UserInfo,
 };
 use coffer_types::go::duration;
+use coffer_types::validation::field::go_quote;
 use coffer_types::{Status, random};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
@@ -421,7 +422,7 @@ impl Pipeline {
         let trail = record.trail();
         if let Some(error) = error.filter(|_| !allowed) {
             trail.annotate("authorization.k8s.io/reason", || "internal error".to_owned());
-            let uri = crate::quote(parts.uri.path_and_query().map_or("", |uri| uri.as_str()));
+            let uri = go_quote(parts.uri.path_and_query().map_or("", |uri| uri.as_str()));
             let message = escape_html(&format!("Internal Server Error: {uri}: {error}"));
             return Ok(Some(respond::text(StatusCode::INTERNAL_SERVER_ERROR, &message)));
         }

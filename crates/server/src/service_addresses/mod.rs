@@ -12,7 +12,7 @@ use async_trait::async_trait;
 use coffer_auth::ports::{GroupResource, Interest};
 use coffer_store::registry::{DeleteCheck, ListRequest, Preconditions, ReadAt};
 use coffer_types::meta::Meta as _;
-use coffer_types::validation::field::{FieldError, Path, Shown, to_status};
+use coffer_types::validation::field::{FieldError, Path, Shown, go_quote, to_status};
 use coffer_types::{Status, Value, random};
 
 pub use self::range::Range;
@@ -205,7 +205,7 @@ async fn claim(
     let range = scope.server.service_range;
     let invalid = |why: String| {
         let path = Path::of(&["spec", "clusterIPs"]);
-        let shown = Shown::verbatim(format!("[{}]", crate::quote(wanted)));
+        let shown = Shown::verbatim(format!("[{}]", go_quote(wanted)));
         to_status("", "Service", service.name(), &[FieldError::invalid(&path, shown, why)])
     };
     if let Ok(address) = wanted.parse::<Ipv4Addr>()

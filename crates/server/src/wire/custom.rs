@@ -12,14 +12,13 @@ use coffer_store::registry::{PreparedJson, Stored};
 use coffer_types::codec::{json, transcode, yaml};
 use coffer_types::meta::{Meta as _, split_api_version};
 use coffer_types::schema::{self, Message, Shape, Type};
-use coffer_types::validation::field::{FieldError, FieldErrors, Path, to_status};
+use coffer_types::validation::field::{FieldError, FieldErrors, Path, go_quote, to_status};
 use coffer_types::{SecretBytes, Status, Value};
 
 use super::Decoded;
 use super::schemas::Schemas;
 use crate::conversion::Converter;
 use crate::negotiate::Media;
-use crate::quote;
 
 /// The codec of one version of a custom resource.
 pub(crate) struct CustomWire {
@@ -147,7 +146,7 @@ impl CustomWire {
             Status::bad_request(format!(
                 "{} in version {} cannot be handled as a {}: {why}",
                 self.kind,
-                quote(&self.version),
+                go_quote(&self.version),
                 self.kind
             ))
         })
@@ -225,7 +224,7 @@ impl CustomWire {
         object.set_type(&self.api_version, &self.kind);
         if let Some(schema) = self.schema() {
             let unknown = prune::prune(&mut object, schema);
-            strict.extend(unknown.iter().map(|path| format!("unknown field {}", quote(path))));
+            strict.extend(unknown.iter().map(|path| format!("unknown field {}", go_quote(path))));
             default(&mut object, schema);
         }
         Ok(Decoded { object, strict })

@@ -26,7 +26,6 @@ pub(crate) async fn run(global: &Global, flags: &flags::Monitor) -> Result<Exit,
         metadata_only: flags.metadata_only,
         max_secrets: flags.max_secrets,
         max_namespaces: flags.max_namespaces,
-        ..Settings::default()
     };
     let scope = match settings.namespace.as_str() {
         "" => "all namespaces".to_owned(),

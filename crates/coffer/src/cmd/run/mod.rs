@@ -68,7 +68,6 @@ impl<'a> Runner<'a> {
             env: flags.env.iter().map(|it| (it.name.clone(), (key(&it.object), it.key.clone()))).collect(),
             mounts: flags.mount.iter().map(key).collect(),
             watch: flags.restart_on_change || !flags.mount.is_empty(),
-            ..Request::default()
         };
 
         // Read those objects. The subscription also watches them if `request.watch` is set.

@@ -51,7 +51,6 @@ impl SurveyedLeftover {
             resource: self.generator.clone(),
             state: self.leftover.state.clone(),
             garbage_collection_deadline: Some(rfc3339(Timestamp::UNIX_EPOCH)),
-            ..StateSpec::default()
         };
         json!({
             "apiVersion": GENERATOR_STATES.api_version(),

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use coffer_model::annotations::login::CHECK_INTERVAL;
 use coffer_model::annotations::names::values;
-pub(crate) use coffer_model::annotations::names::values::MAX_CHECK_INTERVAL;
 use coffer_model::annotations::rotation::{
     self, FORCE_SYNC, KEEP_FOR, RETIRE, RETIRE_AFTER, REVOKE, ROTATE, Rotation, WHEN_UNUSED,
 };

@@ -7,6 +7,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
 
 use coffer_model::annotations::credentials::Leftover;
+use coffer_model::annotations::names::values::MAX_CHECK_INTERVAL;
 use coffer_model::hash;
 use coffer_providers::contract::{self, FailureKind, ProviderError, Relation, ValidCredential};
 use coffer_runtime::api::{ApiError, ObjectKey};
@@ -19,7 +20,7 @@ use crate::context::schedule;
 use crate::context::shared::Shared;
 use crate::context::view::View;
 use crate::credential::ledger::Edit;
-use crate::credential::ledger::owner::{MAX_CHECK_INTERVAL, check_interval};
+use crate::credential::ledger::owner::check_interval;
 use crate::credential::ledger::record::{GENERATOR_STATES, Note, Record, Survey, SurveyFailure};
 use crate::credential::ledger::saved::Saved;
 use crate::credential::ledger::stored::StoredState;
@@ -304,7 +305,6 @@ fn leftover(valid: ValidCredential) -> Leftover {
         last_use: valid.last_use,
         takes_last_slot: valid.takes_last_slot,
         state: valid.state,
-        ..Leftover::default()
     }
 }
 

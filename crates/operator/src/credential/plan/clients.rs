@@ -285,11 +285,7 @@ mod tests {
     impl Server {
         /// Shows the same sessions once a second.
         fn show(&mut self, seconds: u64, watched: &[Session], successors: &[Session]) {
-            let list = SessionList {
-                watched: watched.to_vec(),
-                successors: successors.to_vec(),
-                ..SessionList::default()
-            };
+            let list = SessionList { watched: watched.to_vec(), successors: successors.to_vec() };
             for _ in 0..seconds {
                 self.now += Duration::from_secs(1);
                 self.clients.observe(&list, self.now);

@@ -102,7 +102,6 @@ impl SessionWatch for Watch {
         let list = SessionList {
             watched: self.sessions(&outside, &self.watched, now),
             successors: self.successors.iter().flat_map(|it| self.sessions(&outside, it, now)).collect(),
-            ..SessionList::default()
         };
         Ok(list)
     }

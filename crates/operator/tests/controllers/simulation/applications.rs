@@ -51,8 +51,10 @@ struct Run<'a> {
 
 /// Plays the scenario of `seed`. The error describes the first violation, with the steps before it.
 fn run(seed: u64, mistake: Option<Mistake>, counts: &mut Counts) -> Result<(), String> {
+    let runtime = super::runtime();
+    let _entered = runtime.enter();
     let mut run = Run::new(seed, mistake, counts);
-    let result = super::block_on(run.play());
+    let result = runtime.block_on(run.play());
     run.counts.revoked += run.site.outside().leases.iter().filter(|it| it.is_revoked).count() as u64;
     result.map_err(|violation| format!("{violation}\nafter: {}", run.history.join("\n  ")))
 }

@@ -234,6 +234,8 @@ fn run(
     has_further_events: bool,
     counts: &mut Counts,
 ) -> Result<(), String> {
+    let runtime = super::runtime();
+    let _entered = runtime.enter();
     let [here, other] = [0, 1].map(|ordinal| Cluster::new(ordinal, seed, mistake));
     let mut run = Run {
         here,
@@ -248,7 +250,7 @@ fn run(
         history: Vec::new(),
     };
 
-    let result = super::block_on(run.play());
+    let result = runtime.block_on(run.play());
     run.counts.revoked += run.here.revoked().len() as u64;
     result.map_err(|violation| {
         format!("{violation}\nafter: {}\n{}", run.history.join("\n  "), run.here.records())

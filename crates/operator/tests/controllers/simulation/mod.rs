@@ -31,13 +31,13 @@ fn pick<T: Copy>(random: &SeededRandom, choices: &[T]) -> T {
     choices[usize::try_from(random.below(choices.len() as u64)).unwrap()]
 }
 
-/// Runs one scenario on a runtime of its own, whose end also ends the tasks of killed operators.
-fn block_on<T>(run: impl Future<Output = T>) -> T {
-    tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(run)
+/// The runtime of one scenario, whose end also ends the tasks of killed operators.
+fn runtime() -> tokio::runtime::Runtime {
+    tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap()
 }
 
 fn run(seed: u64, mistake: Option<Mistake>) -> Result<scenario::Counts, String> {
-    block_on(scenario::run(seed, mistake))
+    runtime().block_on(scenario::run(seed, mistake))
 }
 
 #[test]

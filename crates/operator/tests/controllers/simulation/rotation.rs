@@ -69,8 +69,10 @@ struct Run<'a> {
 
 /// Plays the scenario of `seed`. The error describes the first violation, with the steps before it.
 fn run(seed: u64, mistake: Option<Mistake>, counts: &mut Counts) -> Result<(), String> {
+    let runtime = super::runtime();
+    let _entered = runtime.enter();
     let mut run = Run::new(seed, mistake, counts);
-    let result = super::block_on(run.play());
+    let result = runtime.block_on(run.play());
 
     let outside = run.site.outside();
     run.counts.issued += outside.leases.len() as u64;

@@ -6,12 +6,13 @@ use coffer_inventory::cluster::Inventory;
 use coffer_inventory::kinds;
 use coffer_inventory::list::{self, Scope, Search};
 use coffer_inventory::object::Object;
-use coffer_inventory::pod::{Pod, uses};
+use coffer_inventory::pod::Pod;
 use coffer_inventory::references::{Destination, Usage};
 use coffer_inventory::secret::{Subject, Timeline};
 use coffer_inventory::words::{self, Confidence};
 use coffer_model::ObjectRef;
 use coffer_model::json::items;
+use coffer_resolver::pod_spec::csi_class;
 use coffer_runtime::api::ObjectKey;
 use kube::Client;
 
@@ -61,7 +62,7 @@ impl Readers {
         if self.paths.is_empty() {
             return;
         }
-        let classes = items(&object.spec["volumes"]).iter().filter_map(uses::csi_class);
+        let classes = items(&object.spec["volumes"]).iter().filter_map(csi_class);
         let mounted = classes.filter_map(|name| self.classes.get(&ObjectKey::new(&pod.namespace, name)));
         let texts = scan::literals(&object.spec, &object.metadata.annotations);
         let named = texts.values().flat_map(|it| self.paths_in(it.expose()));

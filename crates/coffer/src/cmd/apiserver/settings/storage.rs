@@ -25,7 +25,6 @@ impl From<&StorageFlags> for StorageSettings {
             lease_reuse: Duration::from_secs(flags.lease_reuse_duration_seconds),
             health_timeout: flags.etcd_healthcheck_timeout,
             ready_timeout: flags.etcd_readycheck_timeout,
-            ..Self::default()
         }
     }
 }

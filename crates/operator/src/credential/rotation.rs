@@ -17,7 +17,7 @@ use super::act::undo::TargetWriter;
 use super::ledger::companion::{self, Companion, Failure};
 use super::ledger::owner::Owner;
 use super::ledger::{self, Ledger, Records};
-use super::plan::by_age::Reserved;
+use super::plan::previous::Reserved;
 use super::plan::sessions::SessionFacts;
 use super::plan::when_unused::{self, Refreshes, RotationFacts};
 use super::plan::{self, Action, Observed, Occasion, Plan, Returned, history};
@@ -249,7 +249,7 @@ impl Rotator<'_> {
             Box::pin(act::revoke::repeat(owner, credential)).await?;
         }
         for name in named.into_iter().flat_map(Credentials::states) {
-            if records.get(name).is_some_and(|it| it.retirement.is_by_age() && !it.is_copy) {
+            if records.get(name).is_some_and(|it| it.reach.is_pods() && !it.is_copy) {
                 Box::pin(act::upkeep::save_missing_values(owner, name)).await?;
             }
         }

@@ -36,7 +36,7 @@ use crate::credential::ledger::companion;
 use crate::credential::ledger::owner::has_moved;
 use crate::credential::ledger::record::Destination;
 use crate::credential::observe::login::Change;
-use crate::credential::plan::by_age::Reserved;
+use crate::credential::plan::previous::Reserved;
 use crate::generated::{self, Class, Entry, NextGeneration, Stored, Trigger, writer};
 use crate::generator::{self, Resolved};
 use crate::internal;
@@ -245,7 +245,7 @@ impl Refresh<'_> {
         };
         if refusal.is_none()
             && next.issues(spec)
-            && credential_status.retirement.awaits_holders()
+            && credential_status.reach.is_cluster()
             && let Some(hold) = controller.check_consumers(object, spec, stored, next).boxed().await
         {
             return Ok(Some(refused(&object.target().name, &hold.into())));
@@ -292,7 +292,7 @@ impl Refresh<'_> {
         if spec.is_periodic() {
             run.spare(spec.interval, why == Why::Due);
         }
-        run.retirement = credential_status.retirement;
+        run.reach = credential_status.reach;
         // Nothing replaces the pods of a token that was issued once, so a rename and its undoing must not end it.
         let is_moved =
             !spec.is_periodic() && spec.target.manifest.is_none() && object.previous_target().is_some();
@@ -371,9 +371,7 @@ impl Refresh<'_> {
             None => Delivery::NotWanted,
             // Under a rotation, unwanted credentials count as `Rejected`, which keeps them for a retry. Their
             // revocation would wake the rotation, and that would issue the next credential at once.
-            Some(Ok(end))
-                if end.delivery != Delivery::NotWanted || credential_status.retirement.is_by_age() =>
-            {
+            Some(Ok(end)) if end.delivery != Delivery::NotWanted || credential_status.reach.is_pods() => {
                 end.delivery
             }
             Some(_) => Delivery::Rejected,

@@ -19,9 +19,9 @@ use crate::context::schedule;
 use crate::credential::act::issue::Run;
 use crate::credential::ledger::companion;
 use crate::credential::ledger::owner::{Owner, Policy, has_moved, is_annotated};
-use crate::credential::ledger::record::Retirement;
-use crate::credential::plan::by_age::Reserved;
+use crate::credential::ledger::record::Reach;
 use crate::credential::plan::expiry::{self, Share};
+use crate::credential::plan::previous::Reserved;
 use crate::credential::plan::when_unused::Refreshes;
 use crate::credential::rotation::{Rotator, Step};
 use crate::credential::settings;
@@ -40,8 +40,8 @@ pub(super) struct CredentialStatus {
     /// The times at which the rotation needs its next step, such as when it gets stuck or a replaced credential nears
     /// its end.
     deadlines: Vec<Timestamp>,
-    /// How the credentials that a refresh issues are retired later.
-    pub(super) retirement: Retirement,
+    /// How far the holders of the credentials that a refresh issues will be searched for.
+    pub(super) reach: Reach,
     /// The name of the companion Secret, which has the previous values and the rotation's record, or "" without
     /// one.
     companion: String,
@@ -126,7 +126,7 @@ impl Controller {
         let is_emergency = policy.leaked.iter().any(is_unrevoked);
         let invalid = first_mistake(object, spec, is_emergency);
         let mut credential_status =
-            CredentialStatus { retirement: policy.retirement, invalid, ..CredentialStatus::default() };
+            CredentialStatus { reach: policy.reach, invalid, ..CredentialStatus::default() };
 
         // Return if the caches show nothing to track, so that an ordinary ExternalSecret costs no request. The Rotation
         // object is then empty or absent. The memory covers credentials that the cache does not show.

@@ -14,7 +14,7 @@ use coffer_runtime::api::{ApiError, SECRETS};
 use super::issue::Run;
 use crate::credential::ledger::companion::{self, Companion, Delivered, Failure};
 use crate::credential::ledger::owner::Owner;
-use crate::credential::ledger::record::{self, Destination, Note, Retirement};
+use crate::credential::ledger::record::{self, Destination, Note, Reach};
 use crate::credential::ledger::{self, Edit, Records};
 use crate::generated::provenance::{self, Provenance};
 use crate::generator;
@@ -110,7 +110,7 @@ impl Owner<'_> {
     /// the lease has a state now.
     async fn adopt(&self, key: &str, credential: &Credential) -> Result<bool, Failure> {
         let Self { shared, object, .. } = *self;
-        let records_leases = self.policy.retirement.awaits_holders() && shared.settings.generator_state;
+        let records_leases = self.policy.reach.is_cluster() && shared.settings.generator_state;
         let reference = self.spec.generators().find(|(index, _)| index.to_string() == key);
         let Some((_, reference)) = reference.filter(|_| records_leases) else { return Ok(false) };
         let resolved = generator::resolve(shared, &object.key.namespace, reference).await;
@@ -119,7 +119,7 @@ impl Owner<'_> {
 
         let note = Note {
             issued: credential.since.to_string(),
-            retirement: Retirement::WhenUnused,
+            reach: Reach::Cluster,
             ..Note::new(Destination::target_of(object))
         };
         let mut state = record::manifest(&object.reference(), key, &note, &resolved.resource, lease);

@@ -22,7 +22,7 @@ pub(crate) async fn note_copies(shared: &Shared, owner: &ExternalSecret) -> Resu
 
     // Find the owner's GeneratorStates whose revocation will wait for a search for holders.
     let states = shared.caches.generator_states.select(&target.namespace, |key, record| {
-        let awaits_search = record.retirement.awaits_holders() && plan::depends_on_holders(record, now);
+        let awaits_search = record.reach.is_cluster() && plan::depends_on_holders(record, now);
         (awaits_search && record.owner_uid() == owner.uid).then(|| key.clone())
     });
 
@@ -85,7 +85,7 @@ pub(crate) async fn leave(view: &View, object: &PushSecret, receipts: &[&Receipt
                 && may_have(object, receipt, name, &state)
                 && !copies.has_heir(object, receipt, name)
         };
-        if state.retirement.is_by_age() && receipts.iter().any(holds) {
+        if state.reach.is_pods() && receipts.iter().any(holds) {
             let edits = [Edit::Note(Note { destination: Destination::Stores, ..note }), Edit::LeftInStore];
             let version = found.metadata.resource_version.as_deref();
             ledger::write_unchanged(&view.api, &ObjectKey::new(namespace, name), version, &edits).await?;
@@ -120,7 +120,7 @@ pub(crate) async fn note_readers(
             _ => state.owner_uid() == object.meta.uid,
         };
         let places = places_of(view, object, receipts.iter().copied().filter(holds));
-        if places.is_empty() || state.retirement.awaits_holders() || state.deadline.is_some() {
+        if places.is_empty() || state.reach.is_cluster() || state.deadline.is_some() {
             continue;
         }
 

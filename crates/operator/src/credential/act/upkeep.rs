@@ -86,7 +86,7 @@ fn is_wanted(stored: &StoredState<'_>) -> bool {
     !stored.record.is_copy
         && stored
             .issuer()
-            .is_some_and(|it| it.is_ours(stored.shared) && stored.record.retirement.saves_values_of(&it))
+            .is_some_and(|it| it.is_ours(stored.shared) && stored.record.reach.saves_values_of(&it))
 }
 
 /// Updates `login` from the administrator's Secrets and the CA ConfigMaps. The copy of a deleted object is kept.
@@ -154,8 +154,7 @@ async fn from_companion(stored: &StoredState<'_>) -> Result<Option<Saved>, ApiEr
         let issued = Saved { values, ..Saved::default() };
         // Another key may have an issued value in another form, which a search must not miss. A credential that is
         // retired by age only has to be recognized.
-        let is_recognized =
-            stored.record.retirement.is_by_age() && issued.recognized_secrets().next().is_some();
+        let is_recognized = stored.record.reach.is_pods() && issued.recognized_secrets().next().is_some();
         (is_recognized || target.data.keys().all(|it| keys.contains(it))).then_some(issued)
     };
     let saved = issued().unwrap_or(Saved { values: target.data, is_rendered: true, ..Saved::default() });

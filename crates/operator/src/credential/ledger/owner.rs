@@ -17,7 +17,7 @@ use coffer_runtime::events::Severity;
 use coffer_types::time::{Timestamp, rfc3339_micro};
 use serde_json::{Value as Json, json};
 
-use super::record::{Record, Retirement};
+use super::record::{Reach, Record};
 use super::saved::Saved;
 use crate::context::shared::Shared;
 use crate::context::view::View;
@@ -50,9 +50,8 @@ impl Owner<'_> {
 /// What the annotations of an ExternalSecret say about its credentials.
 #[derive(Default)]
 pub(crate) struct Policy {
-    /// When the credentials that the ExternalSecret issues now will end after they are replaced: by age, or once
-    /// unused.
-    pub(crate) retirement: Retirement,
+    /// How far the holders of the credentials that the ExternalSecret issues now will be searched for.
+    pub(crate) reach: Reach,
     /// Whether the owner has `coffer.dev/retire`, with any value. A mistyped value must not drop the earlier values.
     pub(crate) is_annotated: bool,
     /// Whether `coffer.dev/retire` was removed, and a credential that was issued under it has not ended. Rotations
@@ -82,12 +81,12 @@ impl Policy {
 
         let is_leaving = !is_annotated
             && is_rotatable(spec)
-            && owns_any(view, object, |it| it.retirement == Retirement::WhenUnused && it.follows_edits);
+            && owns_any(view, object, |it| it.reach == Reach::Cluster && it.follows_edits);
 
         let rotates = is_requested && is_rotatable(spec);
         let emergency = Emergency::of(&object.annotations).filter(|_| rotates || is_leaving);
         Self {
-            retirement: if rotates { Retirement::WhenUnused } else { Retirement::ByAge },
+            reach: if rotates { Reach::Cluster } else { Reach::Pods },
             is_annotated,
             is_leaving,
             keep_for,
@@ -101,7 +100,7 @@ impl Policy {
 
     /// Whether the operator restarts and searches the holders of its replaced values.
     pub(crate) fn rotates(&self) -> bool {
-        self.retirement == Retirement::WhenUnused || self.is_leaving
+        self.reach == Reach::Cluster || self.is_leaving
     }
 
     /// Whether an emergency rotation names `generation`, or one of its credentials, as leaked.

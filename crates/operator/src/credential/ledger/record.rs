@@ -64,43 +64,42 @@ pub(super) const RETURNED: &str = "coffer.dev/returned";
 /// The longest start of a state's name before its digest. The API server shortens a `generateName` to this length too.
 const PREFIX_LENGTH: usize = 58;
 
-/// The policy under which a credential was issued. It says when the credential ends after it was replaced.
+/// How far the search for the holders of a credential goes. A replaced credential ends when that search finds none.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "bool", into = "bool")]
-pub(crate) enum Retirement {
-    /// Pods are not inspected. A credential ends when its successor has been in use for a refresh interval.
+pub(crate) enum Reach {
+    /// The pods of the target and of its declared readers are searched, and nothing is restarted.
     #[default]
-    ByAge,
-    /// A rotation restarts the holders of a credential, which ends when a search finds none.
-    WhenUnused,
+    Pods,
+    /// A rotation restarts the holders, and searches the whole cluster for copies too.
+    Cluster,
 }
 
-impl Retirement {
-    /// Whether a search for holders, and not the age of a successor, ends a replaced credential.
-    pub(crate) fn awaits_holders(self) -> bool {
-        self == Self::WhenUnused
+impl Reach {
+    pub(crate) fn is_cluster(self) -> bool {
+        self == Self::Cluster
     }
 
-    pub(crate) fn is_by_age(&self) -> bool {
-        *self == Self::ByAge
+    pub(crate) fn is_pods(&self) -> bool {
+        *self == Self::Pods
     }
 
     /// Whether the values that this generator issues are saved in a Secret of their own. Without a rotation, that
     /// holds only for Coffer's own kinds, so that a manifest which ESO could run too gets no further Secret.
     pub(crate) fn saves_values_of(self, resolved: &Resolved) -> bool {
-        self == Self::WhenUnused || group_of(resolved.kind()) == OWN_GROUP
+        self == Self::Cluster || group_of(resolved.kind()) == OWN_GROUP
     }
 }
 
-impl From<bool> for Retirement {
+impl From<bool> for Reach {
     fn from(traced: bool) -> Self {
-        if traced { Self::WhenUnused } else { Self::ByAge }
+        if traced { Self::Cluster } else { Self::Pods }
     }
 }
 
-impl From<Retirement> for bool {
-    fn from(retirement: Retirement) -> Self {
-        retirement == Retirement::WhenUnused
+impl From<Reach> for bool {
+    fn from(reach: Reach) -> Self {
+        reach == Reach::Cluster
     }
 }
 
@@ -149,8 +148,8 @@ pub(crate) struct Note {
     /// The Secrets that the generator logged in with.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) logins: Vec<String>,
-    #[serde(default, rename = "traced", skip_serializing_if = "Retirement::is_by_age")]
-    pub(crate) retirement: Retirement,
+    #[serde(default, rename = "traced", skip_serializing_if = "Reach::is_pods")]
+    pub(crate) reach: Reach,
     /// Whether a new address of the generator replaces the credential, and its rotation outlasts the removal of
     /// `coffer.dev/retire`. Earlier releases have not set this, so an upgrade acts on no edit from before.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -167,7 +166,7 @@ impl Note {
             uid: String::new(),
             issued: String::new(),
             logins: Vec::new(),
-            retirement: Retirement::ByAge,
+            reach: Reach::Pods,
             follows_edits: false,
             generator: None,
         }
@@ -259,7 +258,7 @@ pub(crate) struct Record {
     pub(crate) owner: Option<(String, String)>,
     /// The lifetime of a lease.
     pub(crate) term: Option<Term>,
-    pub(crate) retirement: Retirement,
+    pub(crate) reach: Reach,
     /// Whether the credential is retired when unused, and only a search with its values can rule out copies.
     pub(crate) needs_search: bool,
     /// Whether the GeneratorState was copied or restored from a backup. It then revokes nothing.
@@ -291,7 +290,7 @@ impl Record {
         let annotation = |key: &str| metadata.annotations.as_ref()?.get(key);
         let has_annotation = |key: &str| annotation(key).is_some();
         let noted_issue_time = note.as_ref().and_then(|note| note.issued.parse().ok());
-        let retirement = note.as_ref().map(|note| note.retirement).unwrap_or_default();
+        let reach = note.as_ref().map(|note| note.reach).unwrap_or_default();
         let owner = metadata.owner_references.iter().flatten().next();
 
         Self {
@@ -319,8 +318,8 @@ impl Record {
             withdrawn: annotation(WITHDRAWN).and_then(|time| time.parse().ok()),
 
             // When and how it ends. `term` is the lifetime of a lease, and `failure` is that of a revocation.
-            retirement,
-            needs_search: retirement == Retirement::WhenUnused && !has_annotation(UNCOPIED),
+            reach,
+            needs_search: reach == Reach::Cluster && !has_annotation(UNCOPIED),
             follows_edits: note.as_ref().is_some_and(|note| note.follows_edits),
             term: annotation(TERM).and_then(|text| serde_json::from_str(text).ok()),
             is_leaked: has_annotation(LEAKED),
@@ -338,10 +337,7 @@ impl Record {
 
     /// Whether a rotation has yet to find out if the credential was delivered.
     pub(crate) fn awaits_confirmation(&self) -> bool {
-        self.retirement == Retirement::WhenUnused
-            && !self.confirmed
-            && !self.is_copy
-            && self.deadline.is_none()
+        self.reach == Reach::Cluster && !self.confirmed && !self.is_copy && self.deadline.is_none()
     }
 
     /// Whether the credential's revocation has to wait for a search for its copies, which needs its values.
@@ -395,7 +391,7 @@ pub(crate) fn manifest(owner: &Reference, key: &str, note: &Note, resource: &Jso
     let prefix = format!("gen-{}-{name}-", kind.to_lowercase());
     let digest = hash::text_hash(&json!([uid, key, note.issued, state]).to_string());
     let name_of_state: String = prefix.chars().take(PREFIX_LENGTH).chain(digest.chars().take(12)).collect();
-    let unconfirmed = if note.retirement == Retirement::WhenUnused { SAVING } else { "true" };
+    let unconfirmed = if note.reach == Reach::Cluster { SAVING } else { "true" };
     let spec = StateSpec { resource: resource.clone(), state: state.clone(), ..StateSpec::default() };
 
     json!({

@@ -34,7 +34,7 @@ pub(crate) async fn holders(
     let mut holder = of_destination(stored, destination, saved).await?;
     if let Some(name) = destination.secret()
         && holder.is_none()
-        && stored.record.retirement.awaits_holders()
+        && stored.record.reach.is_cluster()
     {
         holder = match search(stored, name, saved, known).await {
             // The search takes time, in which the Secret can have been restored.
@@ -53,7 +53,7 @@ pub(crate) async fn holders(
 /// This ignores whether the operator rotates in the namespace, which can lose its label while its pods run.
 pub(crate) async fn has_pods(stored: &StoredState<'_>) -> Option<bool> {
     match (&stored.shared.settings.rotations, &stored.destination) {
-        (Some(rotations), Some(Destination::Secret(name))) if stored.record.retirement.awaits_holders() => {
+        (Some(rotations), Some(Destination::Secret(name))) if stored.record.reach.is_cluster() => {
             rotations.holders.is_consumed(&stored.sibling_key(name)).await
         }
         _ => Some(false),
@@ -122,7 +122,7 @@ fn is_unrelated(stored: &StoredState<'_>, secret: &Secret, saved: Option<&Saved>
     // The cache has to know the Secret too, because the search uses the cache to tell whether it exists.
     let key = stored.sibling_key(secret.metadata.name.as_deref().unwrap_or_default());
     let cached = stored.shared.caches.secrets.get(&key);
-    stored.record.retirement.awaits_holders()
+    stored.record.reach.is_cluster()
         && stored.object.metadata.deletion_timestamp <= secret.metadata.creation_timestamp
         && secret.label(MANAGED_LABEL).is_none()
         && cached.is_some_and(|it| !it.managed)

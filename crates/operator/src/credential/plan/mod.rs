@@ -1,11 +1,10 @@
 //! Decides what happens to each credential. Pure.
 //!
 //! [`plan`] gets the records and the facts. It derives each credential's [`State`], and [`action`] has the rules.
-//! The two policies say how long a replaced credential is needed: `by_age` and `when_unused`. A rotation also has a
+//! The two policies say how long a replaced credential is needed: `previous` and `when_unused`. A rotation also has a
 //! least time (`keep`), a latest time (`deadline`), the findings of surveys (`server`), those of `sessions`, and a `status`.
 //! `request` says whether a request of `coffer rotate` may run, and how it has ended.
 
-pub(crate) mod by_age;
 pub(crate) mod clients;
 mod deadline;
 pub(crate) mod expiry;
@@ -16,6 +15,7 @@ pub(crate) mod history;
 mod hold;
 mod keep;
 pub(crate) mod predecessor;
+pub(crate) mod previous;
 #[expect(missing_docs, reason = "the names of its plain fields and variants say what they are")]
 pub mod request;
 pub(crate) mod revocation;
@@ -33,8 +33,8 @@ use std::time::Duration;
 use coffer_types::time::Timestamp;
 use serde_json::Value as Json;
 
-use self::by_age::IssueFacts;
 pub(crate) use self::hold::Hold;
+use self::previous::IssueFacts;
 use self::revocation::NAMESPACE_LIMIT;
 use self::when_unused::{Advance, RotationFacts};
 use super::ledger::record::Record;
@@ -174,9 +174,9 @@ pub(crate) fn plan(ledger: &Ledger, observed: &Observed<'_>, now: Timestamp) -> 
     let mut rotation = Advance::default();
     let needs: Needs<'_> = match observed.occasion {
         Occasion::Rotation(facts) => when_unused::advance(ledger, observed, facts, now, &mut rotation),
-        Occasion::Delivery(issue) => by_age::after_delivery(ledger, issue),
+        Occasion::Delivery(issue) => previous::after_delivery(ledger, issue),
         Occasion::FullServer { issue, has_leftover } => {
-            by_age::first_in_line(ledger, observed, issue, has_leftover)
+            previous::first_in_line(ledger, observed, issue, has_leftover)
         }
         Occasion::Withdrawal | Occasion::Discard { .. } | Occasion::Deletion { .. } => {
             ledger.records.keys().map(|name| (name, None)).collect()

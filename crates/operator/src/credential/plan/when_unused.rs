@@ -17,10 +17,10 @@ use coffer_resolver::login_keys::Acknowledged;
 use coffer_resolver::spec::{ExternalSecret, Spec};
 use coffer_types::time::{Timestamp, rfc3339};
 
-use super::by_age::Reserved;
 use super::failing::{self, Failing};
 use super::findings::Report;
 use super::hold::Hold;
+use super::previous::Reserved;
 use super::request::receipt;
 use super::revocation::REVOCATION_LIMIT;
 use super::sessions::{self, SessionFacts, WatchedLogin};
@@ -30,7 +30,7 @@ use super::{
 use crate::context::schedule;
 use crate::credential::ledger::companion::{fallback, is_listed};
 use crate::credential::ledger::owner::Policy;
-use crate::credential::ledger::record::{Record, Retirement};
+use crate::credential::ledger::record::{Reach, Record};
 use crate::credential::ledger::{self, Ledger};
 
 /// A refresh waits while this many generations have a valid credential.
@@ -568,7 +568,7 @@ fn keep_for_warning(record: &Rotation, facts: &RotationFacts<'_>) -> Option<(&'s
 fn hold_or_report_refresh(facts: &RotationFacts<'_>, now: Timestamp, next: &mut Advance) {
     let record = &mut next.record;
     // Nothing is retired before a delivery, so a refresh that has yet to deliver would wait for ever.
-    let may_wait = facts.policy.retirement == Retirement::WhenUnused
+    let may_wait = facts.policy.reach == Reach::Cluster
         && facts.is_delivered
         && !awaits_successor(facts.policy, facts.named);
     next.hold = (may_wait && is_full(record))
@@ -582,7 +582,7 @@ fn hold_or_report_refresh(facts: &RotationFacts<'_>, now: Timestamp, next: &mut 
 /// The credentials that a refresh must not retire by age: those of an unfinished rotation, and those that were issued
 /// to be retired when unused, unless this operator cannot search for their holders at all.
 fn reserved_for_rotation(ledger: &Ledger, facts: &RotationFacts<'_>, record: &Rotation) -> Reserved {
-    let is_searched = |state: &Record| state.retirement == Retirement::WhenUnused && facts.report.is_ok();
+    let is_searched = |state: &Record| state.reach == Reach::Cluster && facts.report.is_ok();
     let searched = ledger.records.iter().filter(|(_, it)| is_searched(it));
     Reserved::States(searched.map(|(name, _)| name.clone()).chain(unsettled(record)).collect())
 }

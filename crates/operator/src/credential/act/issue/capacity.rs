@@ -77,7 +77,7 @@ impl Run {
     ) -> Result<Option<SecretMap>, Error> {
         let namespace = &self.owner.namespace;
         let owner = self.shared.caches.external_secrets.get(&ObjectKey::new(namespace, &self.owner.name));
-        if self.retirement.is_by_age() || owner.is_none_or(|it| writer::has_synced(&it)) {
+        if self.reach.is_pods() || owner.is_none_or(|it| writer::has_synced(&it)) {
             return Ok(None);
         }
 
@@ -154,7 +154,7 @@ impl Run {
         report::events::revocation_waits(&self.shared, &self.owner, &name, &action);
         match action {
             Action::Order(_) => self.await_revocation(&ObjectKey::new(namespace, &name)).await.map(|()| name),
-            Action::Keep(Hold::Current, _) if self.retirement.awaits_holders() => Err(Error::Shared),
+            Action::Keep(Hold::Current, _) if self.reach.is_cluster() => Err(Error::Shared),
             _ => Err(Error::Held(name)),
         }
     }

@@ -14,7 +14,7 @@ use crate::credential::ledger::{self, Edit, Ledger, Records};
 use crate::credential::observe::pushed::PushedCopies;
 use crate::credential::observe::readers::Readers;
 use crate::credential::observe::target::has_secret;
-use crate::credential::plan::by_age::IssueFacts;
+use crate::credential::plan::previous::IssueFacts;
 use crate::credential::plan::{Action, Hold, Occasion, Presence, Seen};
 use crate::credential::report;
 
@@ -39,7 +39,7 @@ impl Run {
         earlier.retain(|it| !it.undecided.is_empty());
         let own: Vec<_> = self.undelivered.issued.values().filter_map(Issued::state_name).collect();
         let has_no_credentials = own.is_empty() && earlier.is_empty();
-        let copies = if self.retirement.awaits_holders() || has_no_credentials {
+        let copies = if self.reach.is_cluster() || has_no_credentials {
             None
         } else {
             Some(PushedCopies::read(&self.shared, &self.owner.namespace).await)
@@ -183,7 +183,7 @@ impl Run {
             owner_uid: self.owner.uid.clone(),
             owner_key: record::owner_key(&self.owner, key),
             destination: self.destination.clone(),
-            retirement: self.retirement,
+            reach: self.reach,
             interval: self.spared,
             grace_period: self.shared.settings.generator_gc_grace_period,
             reserved: self.reserved.clone(),

@@ -32,12 +32,12 @@ use self::error::Error;
 pub(crate) use self::issuer::Issuer;
 use crate::context::schedule;
 use crate::context::shared::Shared;
-use crate::credential::ledger::record::{self, Destination, Note, Record, Retirement};
+use crate::credential::ledger::record::{self, Destination, Note, Reach, Record};
 use crate::credential::ledger::saved::Saved;
 use crate::credential::ledger::{self, Edit, Ledger, Records};
 use crate::credential::observe::readers::Place;
-use crate::credential::plan::by_age::Reserved;
 use crate::credential::plan::expiry::{self, Share};
+use crate::credential::plan::previous::Reserved;
 use crate::credential::plan::{self, Action, Hold, Observed, Occasion, Presence, Seen};
 use crate::generator::Resolved;
 
@@ -111,9 +111,9 @@ pub(crate) struct Run {
     kept: BTreeMap<String, (Timestamp, SecretMap)>,
     /// What the destination's annotation records about the `kept` values.
     kept_credentials: BTreeMap<String, Credential>,
-    /// When the new credentials end after they are replaced: by age, or once they are unused. Only in the latter case
-    /// does a lease get a GeneratorState.
-    pub(crate) retirement: Retirement,
+    /// How far the holders of the new credentials will be searched for. Only in a rotation does a lease get a
+    /// GeneratorState.
+    pub(crate) reach: Reach,
     /// The earlier credentials that this run must not retire by age, because a rotation retires them.
     pub(crate) reserved: Reserved,
     /// The labels of the internal Secrets that this run writes.
@@ -147,7 +147,7 @@ impl Run {
             undelivered: Undelivered::default(),
             kept: BTreeMap::new(),
             kept_credentials: BTreeMap::new(),
-            retirement: Retirement::ByAge,
+            reach: Reach::Pods,
             reserved: Reserved::default(),
             labels: Labels::new(),
             takes_over: false,
@@ -269,7 +269,7 @@ impl Run {
         };
 
         self.awaits_rotation =
-            self.retirement.awaits_holders() && matches!(result, Err(Error::Held(_) | Error::Revoking(_)));
+            self.reach.is_cluster() && matches!(result, Err(Error::Held(_) | Error::Revoking(_)));
         result.map_err(|error| error.to_string())
     }
 
@@ -326,7 +326,7 @@ impl Run {
 
     /// Makes a complete delivery retire the older credentials of `key`.
     pub(crate) fn supersede(&mut self, key: &str) {
-        if self.retirement.is_by_age() && !self.shared.caches.generator_states.is_empty() {
+        if self.reach.is_pods() && !self.shared.caches.generator_states.is_empty() {
             self.superseded.push(key.to_owned());
         }
     }
@@ -449,7 +449,7 @@ impl Run {
         match result {
             Ok(issued) => {
                 let issued = self.describe(resolved, key, (issued, at), &recording);
-                if self.retirement.awaits_holders() || issued.state.is_some() {
+                if self.reach.is_cluster() || issued.state.is_some() {
                     self.log_issue(resolved, &issued.credential.state);
                 }
                 Ok(issued)
@@ -484,7 +484,7 @@ impl Run {
         let note = Note {
             issued: at.to_string(),
             logins: own_secrets.map(|it| it.name).collect(),
-            retirement: self.retirement,
+            reach: self.reach,
             follows_edits: true,
             generator: resolved.name.clone(),
             ..Note::new(self.destination.clone())
@@ -499,10 +499,10 @@ impl Run {
         let name_of = |state: &Json| state["metadata"]["name"].as_str().unwrap_or_default().to_owned();
         let states_are_enabled = self.shared.settings.generator_state;
 
-        // Decide where a lease is kept. An owner that rotates (`awaits_holders`) gets a GeneratorState for it now. For
+        // Decide where a lease is kept. An owner that rotates (`is_cluster`) gets a GeneratorState for it now. For
         // any other, the annotation entry keeps the lease, and the name that a later GeneratorState would have.
         match lease.zip(lifetime).filter(|_| state.is_none() && states_are_enabled) {
-            Some((lease, lifetime)) if self.retirement.awaits_holders() => {
+            Some((lease, lifetime)) if self.reach.is_cluster() => {
                 let term = *credential.term.insert(Term::new(lifetime.expires, lifetime.limit, None));
                 state = Some(ledger::edited(manifest(&lease), &[Edit::Term(term)]));
             }
@@ -535,7 +535,7 @@ impl Run {
 
         let api = &self.shared.api;
         let key = ObjectKey::new(&self.owner.namespace, &issued.credential.state);
-        let is_saved = self.retirement.saves_values_of(&issued.resolved);
+        let is_saved = self.reach.saves_values_of(&issued.resolved);
         let created = match ledger::create(api, &key, state).await {
             Err(error) if error.is_already_exists() && is_saved => ledger::get(&self.shared, &key).await?,
             Err(error) if error.is_already_exists() => None,

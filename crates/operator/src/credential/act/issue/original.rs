@@ -16,7 +16,7 @@ impl Run {
     /// Call this between the issue of the successor and its delivery. A repeated call writes the same state.
     pub(super) async fn record_original(&mut self, resolved: &Resolved, key: &str) -> Result<(), Error> {
         // Only a rotation searches for the holders of a value.
-        let is_rotated = self.retirement.awaits_holders() && self.revocable.contains(key);
+        let is_rotated = self.reach.is_cluster() && self.revocable.contains(key);
         let Some(name) = self.destination.secret().filter(|_| is_rotated) else { return Ok(()) };
 
         let target = ObjectKey::new(&self.owner.namespace, name);

@@ -170,7 +170,7 @@ impl Run {
         }
 
         // The operator may have been killed between creating the GeneratorState and saving its values.
-        let needs_saving = !state.confirmed && self.retirement.saves_values_of(resolved);
+        let needs_saving = !state.confirmed && self.reach.saves_values_of(resolved);
         if needs_saving && Saved::read(&self.shared.api, &key).await?.is_none() {
             self.save(&key, &state.uid, &secret.data).await?;
         }
@@ -207,7 +207,7 @@ impl Run {
         key: &str,
         context: &ProviderContext,
     ) -> Result<Generated, Error> {
-        if self.retirement.is_by_age() {
+        if self.reach.is_pods() {
             self.keep_to_capacity(resolved, key).await?;
         }
 

@@ -12,7 +12,7 @@ use super::hold::Hold;
 use super::{Needs, Observed, Presence};
 use crate::context::schedule;
 use crate::credential::ledger::Ledger;
-use crate::credential::ledger::record::{Destination, Record, Retirement};
+use crate::credential::ledger::record::{Destination, Reach, Record};
 
 /// The facts about a refresh that issues a credential, from which the plan decides which older ones to retire.
 pub(crate) struct IssueFacts {
@@ -22,7 +22,7 @@ pub(crate) struct IssueFacts {
     /// The label that the credentials of this generator entry share.
     pub(crate) owner_key: String,
     pub(crate) destination: Destination,
-    pub(crate) retirement: Retirement,
+    pub(crate) reach: Reach,
     /// How long a credential stays valid after the issue of its successor. It is zero for an owner without an interval.
     pub(crate) interval: Duration,
     /// The time between the order for a revocation and the call to the server, as in ESO.
@@ -48,7 +48,7 @@ impl IssueFacts {
 
     fn leaves_to_rotation(&self, name: &str) -> bool {
         match &self.reserved {
-            _ if self.retirement == Retirement::WhenUnused => true,
+            _ if self.reach == Reach::Cluster => true,
             Reserved::None => false,
             Reserved::States(names) => names.contains(name),
             Reserved::All => true,
@@ -95,9 +95,9 @@ pub(super) fn first_in_line<'a>(
     let Some((&(name, first), &(last_name, last))) = line.first().zip(line.last()) else { return Vec::new() };
 
     // If a leftover takes the other slot, no successor shows that a delivered credential was replaced long enough ago.
-    let may_be_in_use = match issue.retirement {
-        Retirement::WhenUnused => is_current(name),
-        Retirement::ByAge => first.confirmed && !first.is_past_deadline(issue.time),
+    let may_be_in_use = match issue.reach {
+        Reach::Cluster => is_current(name),
+        Reach::Pods => first.confirmed && !first.is_past_deadline(issue.time),
     };
     if has_leftover && may_be_in_use {
         return Vec::new();

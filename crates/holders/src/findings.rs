@@ -4,7 +4,7 @@ use std::ops::RangeInclusive;
 
 use coffer_operator::holders::StaleCopy;
 use coffer_runtime::api::{ObjectKey, SECRETS};
-use coffer_trace::{Finding, Outlook, Part, Severity, Trace, TracedCopy, Waived, Waiver};
+use coffer_trace::{Finding, FindingKind, Outlook, Part, Severity, Trace, TracedCopy, Waived, Waiver};
 use coffer_types::terminal::printable;
 
 /// The findings that keep a rotation from revoking the earlier values.
@@ -59,7 +59,8 @@ pub(crate) fn stale_reads(trace: &Trace) -> Option<Vec<RangeInclusive<i64>>> {
     let mut reads = trace.stale_reads.clone()?;
     for finding in holds(trace) {
         // A failed list and an unhealthy pod have another outlook.
-        let is_stale_pod = finding.part == Part::Workload && finding.outlook == Outlook::Passing;
+        let is_stale_pod = finding.part == Part::Workload
+            && (finding.outlook == Outlook::Passing || finding.kind == FindingKind::OldValue);
         if !is_stale_pod {
             // The pods of a copy can have any value that it has ever had.
             reads.push(i64::MIN..=finding.copy()?.last_change?);

@@ -1,7 +1,7 @@
 //! The kinds that are searched.
 
 use coffer_runtime::api::PODS;
-use coffer_runtime::api::{EVENTS, NAMESPACES, Resource, SERVICE_ACCOUNTS};
+use coffer_runtime::api::{EVENTS, LEASES, NAMESPACES, Resource, SERVICE_ACCOUNTS};
 
 pub const ESO: &str = "external-secrets.io";
 pub(crate) const GENERATORS: &str = "generators.external-secrets.io";
@@ -30,6 +30,9 @@ pub const CSI_POD_STATUSES: Resource = Resource::namespaced(
     "secretproviderclasspodstatuses",
     "SecretProviderClassPodStatus",
 );
+
+/// The kinds that stand for running programs: pods, and the Leases of `coffer run`.
+pub const RUNNING: &[Resource] = &[PODS, LEASES];
 
 /// Pods and the controllers that can roll them.
 pub const WORKLOADS: &[Resource] = &[PODS, DEPLOYMENTS, STATEFUL_SETS, DAEMON_SETS, ROLLOUTS, REPLICA_SETS];
@@ -95,6 +98,11 @@ pub fn owner_kind(resource: &Resource) -> &'static str {
 }
 
 /// The kinds that a trace of a Secret lists.
+pub fn for_secrets() -> Vec<Resource> {
+    [all(), vec![LEASES]].concat()
+}
+
+/// The kinds of which every object can use or name a Secret, or shows the health of its users.
 pub fn all() -> Vec<Resource> {
     [WORKLOADS, HEALTH, REFERRERS].concat()
 }

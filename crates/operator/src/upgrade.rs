@@ -1,8 +1,33 @@
 //! Reads the forms that earlier releases have stored. A restore can bring one back at any time.
 
+use coffer_model::annotations::names::is_meant_for_coffer;
 use coffer_resolver::bookkeeping::is_bookkeeping;
 use coffer_runtime::api::{NAMESPACES, SERVICE_ACCOUNTS};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
+
+/// Whether release 0.1.2 took a new value of the annotation `name` as a request for new values. The digests that it has
+/// stored include those annotations, so this list never changes.
+pub(crate) fn was_request_in_0_1_2(name: &str) -> bool {
+    // These requested nothing even without their domain, or under that of ESO.
+    const SETTINGS_THEN: [&str; 11] = [
+        "adopt",
+        "check-interval",
+        "check-login",
+        "files-reread",
+        "keep-for",
+        "optional",
+        "password-only-consumers",
+        "paused",
+        "refresh-at",
+        "retire",
+        "retire-after",
+    ];
+    if is_meant_for_coffer(name) {
+        return matches!(name, "coffer.dev/rotate" | "coffer.dev/rejected-at");
+    }
+    !is_bookkeeping(name)
+        && !SETTINGS_THEN.contains(&name.strip_prefix("external-secrets.io/").unwrap_or(name))
+}
 
 /// Whether release 0.1.1 took a new value of the annotation `name` as a request for new values. The digests that it has
 /// stored include those annotations, so this list never changes.

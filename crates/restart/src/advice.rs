@@ -14,7 +14,7 @@ use coffer_inventory::text;
 use coffer_inventory::verdict::{Evidence, State, Verdict};
 use coffer_inventory::workload::{ONLY_POD, Obstacle};
 use coffer_model::ObjectRef;
-use coffer_runtime::api::PODS;
+use coffer_runtime::api::{LEASES, PODS};
 
 use crate::member::Member;
 use crate::options::Options;
@@ -131,6 +131,11 @@ impl Planner<'_> {
                     (Action::Manual, Some("it cannot be read"), fix(&[]))
                 }
                 kind if kind == JOBS.kind => (Action::InProgress, Some("a Job is left to finish"), None),
+                kind if kind == LEASES.kind => (
+                    Action::Manual,
+                    Some("restart this command of coffer run, or delete the Lease if it has ended"),
+                    None,
+                ),
                 kind if kind == PODS.kind => {
                     (Action::Manual, Some("no controller would replace this pod"), None)
                 }

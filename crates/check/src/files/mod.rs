@@ -7,6 +7,7 @@ mod consumers;
 mod documents;
 mod index;
 mod overlays;
+mod passwords;
 mod references;
 mod report;
 mod schemas;
@@ -58,6 +59,7 @@ pub fn check(
         if !manifest.is_patch && problems.iter().all(|problem| problem.severity != Severity::Error) {
             problems.extend(references::check(manifest, &index, engine));
             problems.extend(consumers::check(manifest, &index, engine));
+            problems.extend(passwords::check(manifest, &index, engine));
         }
         // A base of Kustomize may lack what an overlay adds, so such errors become warnings.
         overlays.excuse(manifest, &mut problems);

@@ -5,7 +5,8 @@ pub mod reduced;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use coffer_model::ObjectRef;
-use coffer_runtime::api::{ApiError, EVENTS, ObjectKey, PODS, Resource, percent_encode};
+use coffer_model::annotations::process::HOLDS;
+use coffer_runtime::api::{ApiError, EVENTS, LEASES, ObjectKey, PODS, Resource, percent_encode};
 use coffer_types::time::{Clock, Timestamp};
 use futures::StreamExt as _;
 use kube::Client;
@@ -32,6 +33,7 @@ const CONCURRENT: usize = 6;
 pub struct Inventory {
     /// The API server's time before the lists were read.
     pub now: Timestamp,
+    /// The pods, and the commands of `coffer run` if their Leases are listed.
     pub pods: Vec<Pod>,
     /// The kinds, such as Secret and ConfigMap, whose uses are recorded for pods and for the templates of workloads. If
     /// it is empty, only the uses of Secrets by pods are recorded.
@@ -376,7 +378,11 @@ impl Lister<'_> {
     /// Adds the objects of one list to the inventory. It tries an older API version if the cluster lacks the
     /// present one.
     async fn list(&self, mut resource: Resource, namespace: &str) -> Search {
-        let filter = if resource == EVENTS { "&fieldSelector=reason%3DFailedMount" } else { "" };
+        let filter = match resource {
+            _ if resource == EVENTS => "&fieldSelector=reason%3DFailedMount".to_owned(),
+            _ if resource == LEASES => format!("&labelSelector={HOLDS}"),
+            _ => String::new(),
+        };
         let mut older = kinds::older(&resource);
         loop {
             let path = format!("{}?{}{filter}", resource.path(namespace, "", ""), list::PAGED);

@@ -112,6 +112,7 @@ impl Reduced {
     ) -> Self {
         let role = match resource.kind {
             "Pod" => Role::Pod(Box::new(Pod::new(object, inputs))),
+            "Lease" => Pod::of_process(object, now).map_or(Role::None, |it| Role::Pod(Box::new(it))),
             "Node" => Role::Node { name: object.metadata.name.clone(), silence: silence(object) },
             "Event" => failed_mount(object).unwrap_or(Role::None),
             "ReplicaSet" => {

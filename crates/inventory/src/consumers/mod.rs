@@ -126,7 +126,9 @@ impl<'a, 's> Evaluator<'a, 's> {
         let frozen = pods
             .iter()
             .copied()
-            .filter(|pod| !pod.finished && (predates(pod) || remembered.contains(&pod.node)))
+            .filter(|pod| {
+                !pod.finished && !pod.is_process() && (predates(pod) || remembered.contains(&pod.node))
+            })
             .map(|pod| pod.node.as_str())
             .chain(inventory.frozen_nodes.get(key).into_iter().flatten().map(String::as_str))
             .collect();
@@ -233,7 +235,7 @@ impl<'a, 's> Evaluator<'a, 's> {
         let may_have_read_earlier = usage.kind == UseKind::File
             && self.settings.files_read_once
             && inferred.verdict() != Verdict::Current;
-        if may_have_read_earlier {
+        if may_have_read_earlier || pod.is_process() {
             return None;
         }
 
@@ -393,6 +395,11 @@ impl<'a, 's> Evaluator<'a, 's> {
 
     /// Whether the node's report, and not the container's start, shows which value a use holds.
     fn report_decides(&self, reported: &report::Consumer, pod: &Pod, usage: &Use, secret: &Timeline) -> bool {
+        // A command that does not watch keeps its version after an edit of a label, and the history may have ended.
+        let version = &reported.resource_version;
+        if pod.is_process() && *version != secret.version && !secret.changed_since.contains_key(version) {
+            return false;
+        }
         if usage.kind != UseKind::File || !self.is_fixed(pod, usage) {
             return true;
         }

@@ -1,6 +1,7 @@
 //! The facts about a pod that decide which values it holds. Times are Unix seconds.
 
 pub mod health;
+pub mod process;
 mod status;
 pub mod uses;
 

@@ -7,6 +7,7 @@ pub mod key_changes;
 pub mod login;
 pub mod names;
 pub mod optional;
+pub mod process;
 pub mod receipt;
 pub mod refresh;
 pub mod report;

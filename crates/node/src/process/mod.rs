@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use coffer_model::annotations::process::Held;
 use coffer_runtime::api::ApiError;
 use coffer_types::SecretBytes;
 use coffer_types::time::{Clock, Sleep};
@@ -13,7 +14,7 @@ use tokio::sync::mpsc::UnboundedReceiver;
 
 use crate::data_object::DataObject;
 use crate::env::limits;
-use crate::manager::table::Key;
+use crate::manager::table::{Key, Kind};
 use crate::manager::{Immutable, ObjectManager, Strategy};
 use crate::volume::payload::{FileProjection, Payload};
 pub use directory::Directory;
@@ -44,6 +45,11 @@ pub struct Values {
 }
 
 impl Values {
+    /// Whether `other` has the same environment variables, whatever its files are.
+    pub fn has_variables_of(&self, other: &Self) -> bool {
+        self.variables == other.variables
+    }
+
     /// Returns the environment variables, or an error if the kernel would not start a process with them.
     pub fn variables(&self) -> Result<Vec<(String, SecretBytes)>, String> {
         // The kernel limits arguments and environment to a quarter of the stack limit, but at most 6 MiB.
@@ -141,6 +147,33 @@ impl Subscription {
             values.volumes.insert(object.name.clone(), files.collect());
         }
         values
+    }
+
+    /// The versions and keys of the Secrets behind the last [`Self::values`]. Unless the command `is_restarted` for a
+    /// change, its files follow the Secrets while it runs.
+    pub fn held(&self, is_restarted: bool) -> Vec<Held> {
+        let Request { env_from, env, mounts, .. } = &self.request;
+        let mut held = Vec::new();
+        for (key, object) in self.known.iter().filter(|(key, _)| key.kind == Kind::Secret) {
+            let of = |keys, follows| Held {
+                secret: key.name.clone(),
+                resource_version: object.resource_version.clone(),
+                keys,
+                follows,
+            };
+            let is_mounted = mounts.contains(key);
+            let chosen = env.values().filter(|(from, _)| from == key).map(|(_, name)| name.clone());
+            let chosen = Vec::from_iter(chosen);
+            if env_from.contains(key) || is_mounted && is_restarted {
+                held.push(of(Vec::new(), false));
+            } else if !chosen.is_empty() {
+                held.push(of(chosen, false));
+            }
+            if is_mounted && !is_restarted {
+                held.push(of(Vec::new(), true));
+            }
+        }
+        held
     }
 
     /// Completes when the values may have changed. It is safe to cancel.

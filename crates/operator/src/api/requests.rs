@@ -4,16 +4,9 @@
 
 use std::collections::BTreeMap;
 
-use coffer_model::annotations::names;
 use coffer_model::hash;
-use coffer_resolver::bookkeeping::is_bookkeeping;
 
 use super::object::FORCE_SYNC;
-
-/// Whether a new value of the annotation `name` requests new values.
-pub(crate) fn is_request(name: &str) -> bool {
-    !is_bookkeeping(name) && names::requests_value(name)
-}
 
 /// Summarizes `annotations`, so that [`is_served`] can later tell whether an edit has requested new values. The result
 /// is the `digest` of all but the `force-sync` annotations, followed by a hash of each of those, with spaces between

@@ -92,9 +92,10 @@ impl Stored {
         if let Some(current) = &mut stored.section.current {
             current.set_interval(writer::interval(spec), view.clock.now());
             // The requests count as served if the last sync, perhaps by ESO, saw them, or if the policy never
-            // refreshes.
+            // refreshes. An earlier release has recorded more annotations, which stay so that an upgrade writes nothing.
             if owner.status.synced == owner.current() || writer::never_refreshes(spec) {
-                current.requests = writer::requests(owner, spec);
+                current.requests = triggers::still_annotated(&current.requests, &owner.annotations);
+                current.requests.extend(writer::requests(owner, spec));
             }
             note_issuers(view, (owner, spec), current).await;
         }

@@ -4,12 +4,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use coffer_model::annotations::names::requests_value;
 use coffer_model::hash;
 use coffer_runtime::api::ObjectKey;
 use coffer_types::time::Timestamp;
 
 use super::generation::{Entry, Generation, Source};
-use crate::api::requests::is_request;
 use crate::context::schedule;
 
 /// A digest of each annotation that requests new values. Only an added one counts, because a manifest that replaces an
@@ -17,8 +17,13 @@ use crate::context::schedule;
 pub(crate) type Requests = BTreeSet<String>;
 
 pub(crate) fn requests(annotations: &BTreeMap<String, String>) -> Requests {
-    let asking = annotations.iter().filter(|(name, _)| is_request(name));
+    let asking = annotations.iter().filter(|(name, _)| requests_value(name));
     asking.map(|(name, value)| digest(name, value)).collect()
+}
+
+/// The digests in `served` whose annotations are still among `annotations`, whether or not those request anything.
+pub(super) fn still_annotated(served: &Requests, annotations: &BTreeMap<String, String>) -> Requests {
+    annotations.iter().map(|(name, value)| digest(name, value)).filter(|it| served.contains(it)).collect()
 }
 
 /// The text of an event that names the annotations behind the `new` requests, if there are any.

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use coffer_model::annotations::names::requests_value;
 use coffer_model::eso::push_secret::{DeletionPolicy, Spec, Status, StoreRef, UpdatePolicy, store_id};
 use coffer_model::eso::store::StoreKey;
 use coffer_model::eso::template::Template;
@@ -19,10 +20,9 @@ use super::error::{Error, OtherPushSecret};
 use super::generation::{GenerationStamp, milliseconds};
 use super::ledger::{Ledger, Ownership};
 use crate::api::object::{ADOPT, Meta, is_from_backup};
-use crate::api::requests::is_request;
 use crate::context::schedule::{self, RARE_INTERVAL};
 use crate::generated::{self, Class};
-use crate::upgrade::is_of_tool_unknown_in_0_1_0;
+use crate::upgrade::{is_of_tool_unknown_in_0_1_0, was_request_in_0_1_2};
 
 pub(crate) const PUSH_SECRETS: Resource =
     Resource::namespaced("external-secrets.io", "v1alpha1", "pushsecrets", "PushSecret");
@@ -76,13 +76,17 @@ impl PushSecret {
             digest(json!([annotations, fields]))
         };
         let request = matches!(interval, Ok(Duration::ZERO))
-            .then(|| digest_with_annotations(|name| is_request(name) || name == ADOPT));
+            .then(|| digest_with_annotations(|name| requests_value(name) || name == ADOPT));
 
         let mut ledger = Ledger::decode(&status.synced_push_secrets, legacy_ownership);
         if let Some(request) = &request {
             // Each receipt has the `request` of its push. Convert those that earlier releases computed from other
             // annotations, so that an upgrade causes no push. Up to 0.1.1, each of Coffer's own names counted, even a
             // mistyped one.
+            ledger.rename_request(
+                &digest_with_annotations(|name| was_request_in_0_1_2(name) || name == ADOPT),
+                request,
+            );
             ledger.rename_request(&digest_with_annotations(|name| !is_bookkeeping(name)), request);
             ledger.rename_request(
                 &digest_with_annotations(|name| !is_bookkeeping(name) || is_of_tool_unknown_in_0_1_0(name)),

@@ -378,6 +378,8 @@ impl fmt::Display for Uses<'_> {
         let usage = kind.at(&consumer.place);
         if pod.workload.kind == PODS.kind {
             write!(out, "pod {} ({usage})", consumer.pod)
+        } else if pod.is_process() {
+            write!(out, "{} ({usage})", pod.workload)
         } else {
             write!(out, "{} ({}, {usage})", pod.workload, count(self.pods, "pod"))
         }

@@ -167,7 +167,7 @@ async fn read_inventories(
     let mut inventories = BTreeMap::new();
     for namespace in namespaces {
         let empty = Inventory::within(&options.searched_namespaces);
-        let mut inventory = empty.fill(client, &*options.clock, &namespace, &kinds::all()).await;
+        let mut inventory = empty.fill(client, &*options.clock, &namespace, &kinds::for_secrets()).await;
         for Case { subject, .. } in cases {
             if is_shared || subject.key.namespace == namespace {
                 add_owner(client, subject, &mut inventory).await;

@@ -23,7 +23,7 @@ pub(crate) struct Import {
     #[arg(long)]
     pub(crate) prune: bool,
 
-    /// Replace values that another tool has written, and change a Secret that a controller manages
+    /// Empty values, replace those that another tool has written, and change a Secret that a controller manages
     #[arg(long)]
     pub(crate) overwrite: bool,
 

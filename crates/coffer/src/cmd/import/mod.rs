@@ -83,7 +83,7 @@ fn read(path: &Path) -> Result<SecretMap, Failure> {
     Ok(file.values)
 }
 
-/// Fails if the Secret is immutable, or if the import would overwrite another tool's values without `--overwrite`.
+/// Fails if the Secret is immutable, or if the import would empty a value or overwrite another tool's without `--overwrite`.
 fn check_may_write(secret: &Secret, plan: &Plan, flags: &Import) -> Result<(), Failure> {
     let blocked = |reason: String| {
         Failure::problem(printable(&format!("secret/{} {reason}; nothing was written", flags.name)))
@@ -102,6 +102,7 @@ fn check_may_write(secret: &Secret, plan: &Plan, flags: &Import) -> Result<(), F
 
     let conflicts = Vec::from_iter(plan.iter().filter_map(|(action, names)| match action {
         Action::Overwrite(tool) => Some(format!("{} (from {tool})", names.join(", "))),
+        Action::Empty => Some(format!("{} (empty in the file)", names.join(", "))),
         _ => None,
     }));
     if conflicts.is_empty() {
@@ -178,6 +179,7 @@ fn describe(plan: &Plan) -> String {
         let line = match action {
             Action::Add => format!("added: {list}"),
             Action::Change => format!("changed: {list}"),
+            Action::Empty => format!("emptied: {list}"),
             Action::Overwrite(tool) => format!("overwritten, from {tool}: {list}"),
             Action::Remove => format!("removed: {list}"),
             Action::KeepStale => format!("kept, but no longer in the file (--prune removes them): {list}"),

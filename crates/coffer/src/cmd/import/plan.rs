@@ -4,6 +4,7 @@
 //! |---|---|---|
 //! | yes | no | added |
 //! | yes | with the same value | unchanged |
+//! | empty | with a value, from an import | emptied, which needs `--overwrite` |
 //! | yes | with another value, from an import | changed |
 //! | yes | with another value, from another tool | overwritten, which needs `--overwrite` |
 //! | no | from an import | kept, or removed with `--prune` |
@@ -23,6 +24,8 @@ pub(super) const FIELD_MANAGER: &str = "coffer-import";
 pub(super) enum Action {
     Add,
     Change,
+    /// The file has an empty value for a key that an import has filled, as a template of such a file does.
+    Empty,
     Overwrite(OtherTool),
     Remove,
     /// An import has written the key, and the file no longer has it.
@@ -33,7 +36,7 @@ pub(super) enum Action {
 
 impl Action {
     pub(super) fn writes(&self) -> bool {
-        matches!(self, Self::Add | Self::Change | Self::Overwrite(_) | Self::Remove)
+        matches!(self, Self::Add | Self::Change | Self::Empty | Self::Overwrite(_) | Self::Remove)
     }
 }
 
@@ -57,7 +60,11 @@ pub(super) fn plan(file: &SecretMap, secret: &Secret, prune: bool) -> Plan {
         let action = match secret.data.get(key) {
             None => Action::Add,
             Some(stored) if stored == value => Action::Unchanged,
-            Some(_) => other_writer(secret, key).map_or(Action::Change, Action::Overwrite),
+            Some(_) => match other_writer(secret, key) {
+                Some(tool) => Action::Overwrite(tool),
+                None if value.is_empty() => Action::Empty,
+                None => Action::Change,
+            },
         };
         plan.entry(action).or_default().push(key.clone());
     }

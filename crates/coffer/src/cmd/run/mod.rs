@@ -2,6 +2,7 @@
 
 mod child;
 pub(crate) mod flags;
+mod lease;
 mod local_server;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,6 +15,7 @@ use coffer_inventory::input::{Input, InputKind};
 use coffer_node::manager::table::{Key, Kind};
 use coffer_node::process::{Directory, Request, Subscription, Values};
 use coffer_node::volume::mounter::RealMounter;
+use coffer_runtime::api::Api;
 use coffer_runtime::clock::SystemClock;
 use coffer_runtime::random::SystemRandom;
 use coffer_types::terminal::printable;
@@ -24,6 +26,7 @@ use rustix::io::Errno;
 use rustix::process::Signal;
 
 use self::flags::{Run, Variable};
+use self::lease::{Announcer, Lease};
 use crate::client::{self, Server};
 use crate::exit::{Exit, Failure};
 use crate::flags::Global;
@@ -35,8 +38,10 @@ const DIRECTORY_VARIABLE: &str = "COFFER_SECRETS_DIR";
 /// Runs the command, and exits with its code.
 #[expect(clippy::exit, reason = "the code is the command's, not one of Coffer's")]
 pub(crate) async fn run(global: &Global, flags: &Run) -> Result<Exit, Failure> {
-    let code = Runner::start(global, flags).await?.supervise().await?;
-    std::process::exit(code)
+    let mut runner = Runner::start(global, flags).await?;
+    let code = runner.supervise().await;
+    runner.end().await;
+    std::process::exit(code?)
 }
 
 /// Runs the user's command, and keeps its variables and files up to date.
@@ -49,6 +54,11 @@ struct Runner<'a> {
     problems: Vec<String>,
     directory: Option<Directory>,
     signals: BoxStream<'static, Signal>,
+    /// `None` once the server has forbidden a Lease.
+    announcer: Option<Announcer>,
+    lease: Option<Lease>,
+    /// Whether the running command has other values than it would start with now.
+    is_outdated: bool,
 }
 
 impl<'a> Runner<'a> {
@@ -72,6 +82,12 @@ impl<'a> Runner<'a> {
 
         // Read those objects. The subscription also watches them if `request.watch` is set.
         let clock = Arc::new(SystemClock::new());
+        let announcer = Some(Announcer {
+            api: Api::new(client.clone()),
+            clock: clock.clone(),
+            namespace: client.default_namespace().to_owned(),
+            host: crate::environment::host_name(),
+        });
         let mut subscription =
             Subscription::start(client, clock.clone(), request).await.map_err(|error| {
                 let next = match error.code {
@@ -97,11 +113,44 @@ impl<'a> Runner<'a> {
         if let Some(directory) = &mut directory {
             directory.write(&values, clock.now()).map_err(Failure::problem)?;
         }
-        Ok(Self { flags, clock, subscription, values, problems: missing, directory, signals })
+        Ok(Self {
+            flags,
+            clock,
+            subscription,
+            values,
+            problems: missing,
+            directory,
+            signals,
+            announcer,
+            lease: None,
+            is_outdated: false,
+        })
+    }
+
+    /// Announces the command that is about to start in a new Lease, and releases that of the last one.
+    async fn announce(&mut self) {
+        let held = self.subscription.held(self.flags.restart_on_change);
+        let Some(announcer) = self.announcer.as_ref().filter(|_| !held.is_empty()) else { return };
+        let lease = announcer.acquire(held).await;
+        if lease.is_none() {
+            self.announcer = None;
+        }
+        self.is_outdated = false;
+        if let Some(last) = std::mem::replace(&mut self.lease, lease) {
+            last.release().await;
+        }
+    }
+
+    /// Wipes the files, and releases the Lease.
+    async fn end(self) {
+        drop(self.directory);
+        if let Some(lease) = self.lease {
+            lease.release().await;
+        }
     }
 
     /// Runs the command, and again after each restart for a changed value. Returns its final exit code.
-    async fn supervise(mut self) -> Result<i32, Failure> {
+    async fn supervise(&mut self) -> Result<i32, Failure> {
         let mut announced = BTreeSet::new();
         loop {
             let mut command = tokio::process::Command::new(&self.flags.command[0]);
@@ -120,6 +169,7 @@ impl<'a> Runner<'a> {
             }
             command.envs(self.directory.as_ref().map(|directory| (DIRECTORY_VARIABLE, directory.path())));
 
+            self.announce().await;
             let child = match Child::spawn(command) {
                 Ok(child) => child,
                 Err(error) => {
@@ -178,7 +228,14 @@ impl<'a> Runner<'a> {
     /// Applies the newest values if they are usable, and reports each new problem. Returns whether the values changed.
     fn update(&mut self) -> bool {
         let (values, mut problems) = self.subscription.values();
-        let changed = self.deliver(values).unwrap_or_else(|error| {
+        let is_restarted = self.flags.restart_on_change;
+        self.is_outdated |=
+            if is_restarted { values != self.values } else { !values.has_variables_of(&self.values) };
+        let delivered = self.deliver(values);
+        if let Some(lease) = self.lease.as_ref().filter(|_| delivered.is_ok()) {
+            lease.update(self.subscription.held(is_restarted), !self.is_outdated);
+        }
+        let changed = delivered.unwrap_or_else(|error| {
             problems.push(error);
             false
         });

@@ -141,14 +141,9 @@ pub fn find(name: &str) -> Option<&'static Name> {
     })
 }
 
-/// Whether changing the annotation `name` on an ExternalSecret makes its generators produce new values, unless a
-/// deployment tool has set it.
-///
-/// Annotations of other domains do, as in the External Secrets Operator. A name that is meant for Coffer does only if
-/// its row says so, which makes a typing mistake harmless.
+/// Whether a new value of the annotation `name` makes the generators of an ExternalSecret produce new values. Only
+/// `force-sync`, with or without the domain of the External Secrets Operator, and Coffer's own requests do.
 pub fn requests_value(name: &str) -> bool {
-    if is_meant_for_coffer(name) {
-        return find(name).is_some_and(|row| row.requests_value);
-    }
-    spelling::setting_without_domain(name).is_none()
+    name.strip_prefix("external-secrets.io/").unwrap_or(name) == super::rotation::FORCE_SYNC
+        || find(name).is_some_and(|row| row.requests_value)
 }

@@ -44,7 +44,7 @@ pub(super) const REPORTS: &[Name] = &[
     annotation(
         "coffer.dev/delete-after",
         "A copy of replaced values, or the record of a deleted ExternalSecret",
-        "The time of its deletion. Remove it to keep a copy; for a record, set a later time.",
+        "The time of its deletion, or `when-unneeded`. Remove it to keep a copy; for a record, set a later time.",
     ),
     on_external_secret("coffer.dev/source-versions", "The version of each remote key at the last sync"),
     annotation("coffer.dev/key-changes", "Target Secret", "The time at which each key last changed"),
@@ -73,6 +73,11 @@ pub(super) const REPORTS: &[Name] = &[
 
 pub(super) const SYNCING: &[Name] = &[
     annotation("coffer.dev/target", "A record of generated values", "The name of its target"),
+    annotation(
+        "coffer.dev/replaced",
+        "A copy of replaced values",
+        "Its target, where the values came from, and when the target had them",
+    ),
     annotation(
         "coffer.dev/generator-state",
         "`NAME.prepared-HASH`, `STATE.credential`",
@@ -239,6 +244,12 @@ pub(super) const CREDENTIALS: &[Name] = &[
         "The values that a rotation has replaced",
     ),
     annotation("coffer.dev/rotation", "Companion Secret", "The rotation's generations and progress"),
+    other(
+        "label and annotation",
+        "coffer.dev/holds",
+        "The Lease of `coffer run`",
+        "The versions of the Secrets that its command has",
+    ),
     other(
         "label and annotation",
         "coffer.dev/rotates",

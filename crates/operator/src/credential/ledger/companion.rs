@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 
 use coffer_model::annotations::login::Checked;
+use coffer_model::annotations::names::requests_value;
 use coffer_model::annotations::rotation::{
     self, COMPANION_TYPE, Fate, Generation, RECORD, Rotation, Stage, UNDO, Undone,
 };
@@ -38,21 +39,30 @@ pub(crate) fn key(owner: &ExternalSecret) -> ObjectKey {
 }
 
 /// A digest of the spec's generation and the annotations that request new values. When it changes, undone values may be
-/// delivered again. A label, a setting or a deployment tool's annotation does not change it.
+/// delivered again. A label or any other annotation does not change it.
 fn request_digest(owner: &ExternalSecret) -> String {
-    digest_with(owner, requests::is_request)
+    digest_with(owner, requests_value)
 }
 
 /// Whether `owner` has had no edit since the undo that requests the `undone` values again. An earlier release may have
 /// recorded the undo, so the digest is compared by the rules of each release.
 pub(crate) fn stays_undone(owner: &ExternalSecret, undone: &Undone) -> bool {
-    let rules_of_releases: [fn(&str) -> bool; 3] =
-        [requests::is_request, upgrade::was_request_in_0_1_1, |name| {
+    let rules_of_releases: [fn(&str) -> bool; 4] =
+        [requests_value, upgrade::was_request_in_0_1_2, upgrade::was_request_in_0_1_1, |name| {
             upgrade::was_request_in_0_1_1(name) || upgrade::is_of_tool_unknown_in_0_1_0(name)
         }];
     rules_of_releases
         .into_iter()
         .any(|counts| requests::is_served(&digest_with(owner, counts), &undone.request))
+}
+
+/// Converts the digest of an undo that an earlier release has recorded. It covers annotations that request nothing any
+/// more, and an edit of one would end the undo.
+fn convert_request(owner: &ExternalSecret, undone: &mut Undone) {
+    let present = request_digest(owner);
+    if !requests::is_served(&present, &undone.request) && stays_undone(owner, undone) {
+        undone.request = present;
+    }
 }
 
 fn digest_with(owner: &ExternalSecret, counts: fn(&str) -> bool) -> String {
@@ -247,6 +257,8 @@ impl Companion {
         existing: Option<&Secret>,
         was_blocked: bool,
     ) -> Result<(), Failure> {
+        let undos = self.record.generations.iter_mut().filter_map(|it| it.undone.as_mut());
+        undos.for_each(|undone| convert_request(owner, undone));
         let mut wanted = self.write(owner, existing).map_err(|why| Failure::Permanent(why.to_owned()))?;
         internal::label(&mut wanted, &shared.own_labels_for(owner));
         if self.undo.is_none() {

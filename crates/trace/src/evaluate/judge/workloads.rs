@@ -74,7 +74,9 @@ impl<'a> Judge<'a> {
                 finding
             }
         };
-        if consumer.state == State::Stale || consumer.evidence == Evidence::SyncPeriod {
+        // Coffer restarts no command of `coffer run`, so a rotation has to say that it waits for one.
+        let may_be_restarted = consumer.state == State::Stale && !first.pod.is_process();
+        if may_be_restarted || consumer.evidence == Evidence::SyncPeriod {
             finding.outlook = Outlook::Passing;
         }
     }

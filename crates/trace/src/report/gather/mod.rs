@@ -9,7 +9,7 @@ use coffer_inventory::cluster::Inventory;
 use coffer_inventory::input::{Input, InputKind};
 use coffer_inventory::kinds;
 use coffer_inventory::secret::Subject;
-use coffer_runtime::api::{ObjectKey, PODS};
+use coffer_runtime::api::ObjectKey;
 use coffer_types::time::Clock;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
@@ -44,11 +44,11 @@ pub fn report<'a>(
     })
 }
 
-/// Whether a pod that has not ended uses the Secret, or `None` if the pods cannot be listed.
+/// Whether a pod that has not ended or a command of `coffer run` uses the Secret, or `None` if a list fails.
 pub async fn is_used(client: &Client, key: &ObjectKey, clock: &dyn Clock) -> Option<bool> {
-    let inventory = Inventory::read(client, clock, &key.namespace, &[PODS]).await;
+    let inventory = Inventory::read(client, clock, &key.namespace, kinds::RUNNING).await;
     let is_used = inventory.users_of(InputKind::Secret, key).iter().any(|pod| !pod.finished);
-    inventory.failure(&PODS).is_none().then_some(is_used)
+    kinds::RUNNING.iter().all(|it| inventory.failure(it).is_none()).then_some(is_used)
 }
 
 /// Traces the Secrets and ConfigMaps in `inputs`, which need not exist. The reports on the Secrets come first.

@@ -41,7 +41,7 @@ pub fn listing<'a>(
     Box::pin(async move {
         // List the pods and other objects that use Secrets. `absent` begins with every Secret that they expect, and
         // loses each one that is seen below. `records` has the rotations and restarts under way for each Secret.
-        let inventory = Inventory::read(client, &*options.clock, namespace, &kinds::all()).await;
+        let inventory = Inventory::read(client, &*options.clock, namespace, &kinds::for_secrets()).await;
         let mut absent = inventory.expected();
         let OwnSecrets { mut records, restarts, is_partial } =
             OwnSecrets::read(client, namespace, options).await?;

@@ -90,7 +90,10 @@ async fn read_namespace(context: &Context<'_>, copy: &Subject) -> Inventory {
     }
 
     let resources = if is_secret && copy.is_absent() {
-        kinds::all()
+        kinds::for_secrets()
+    } else if is_secret {
+        [kinds::WORKLOADS, kinds::HEALTH, &[kinds::JOBS, kinds::CRON_JOBS, coffer_runtime::api::LEASES]]
+            .concat()
     } else {
         [kinds::WORKLOADS, kinds::HEALTH, &[kinds::JOBS, kinds::CRON_JOBS]].concat()
     };

@@ -51,8 +51,11 @@ impl Owner<'_> {
             after.stage == Stage::Finished && !matches!(before.stage, Stage::Issuing | Stage::Finished);
         if has_just_finished && 1 < generation {
             tracing::info!(namespace, name, generation, restarts, ?outcome, "rotation finished");
-            let caveat =
-                if after.isolated { "; not checked: hand-made copies in other namespaces" } else { "" };
+            let caveat = if after.isolated {
+                "; not checked: short or embedded copies in other namespaces"
+            } else {
+                ""
+            };
             let mut text = format!("nobody holds a value from before generation {generation}{caveat}");
             if let Some(left) = after.left_valid() {
                 text += &format!("; generation {} stays valid until you end it at its server", left.number);

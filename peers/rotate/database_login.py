@@ -82,6 +82,26 @@ def untraced(api: str, server: Server) -> None:
         team.check_secrecy()
 
 
+def running_pod(api: str, server: Server) -> None:
+    """Without `coffer.dev/retire`, the login of a pod outlasts any number of refreshes, and ends with that pod."""
+    with Team(api, server, "running") as team:
+        team.add_external_secret(is_traced=False)
+        logins = [team.next_login({})]
+        team.send("PATCH", "ExternalSecret", "db", {"spec": {"refreshPolicy": "OnChange"}})
+        container = {"name": "web", "image": "web", "envFrom": [{"secretRef": {"name": "db"}}]}
+        until("the ServiceAccount", lambda: team.send("GET", "ServiceAccount", "default"))
+        team.create("Pod", "web", spec={"nodeName": "none", "terminationGracePeriodSeconds": 0, "containers": [container]})
+        for _ in range(3):
+            team.refresh()
+            logins.append(team.next_login(logins[-1]))
+        until("the hold", lambda: "pod web has started with" in str(team.states()))
+        assert server.accepts(logins[0])
+
+        team.send("DELETE", "Pod", "web")
+        until("the revocation", lambda: not server.accepts(logins[0]))
+        assert server.accepts(logins[-1])
+
+
 def recreated(api: str, server: Server) -> None:
     for is_traced in [True, False]:
         with Team(api, server, f"recreated{is_traced:d}") as team:
@@ -279,7 +299,7 @@ CASES = {it.__name__: it for it in [turns, untraced, recreated, held, sessions, 
 ENGINES = {it.__name__: "postgresql" for it in role_settings.CASES} | {it.__name__: "mysql" for it in replicas.CASES}
 ENGINES |= testimony.ENGINES
 CASES |= {it.__name__: it for it in [*leftovers.CASES, *role_settings.CASES, *replicas.CASES, *takeover.CASES]}
-CASES |= {it.__name__: it for it in testimony.CASES}
+CASES |= {it.__name__: it for it in [running_pod, *testimony.CASES]}
 
 
 def run(name: str, logs: Path, cases: list[str]) -> None:

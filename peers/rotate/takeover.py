@@ -179,4 +179,23 @@ def undo_of_takeover(api: str, server: Server) -> None:
             assert team.next_login(delivered) == values
 
 
-CASES = [hand_made, from_a_store, fixed_name, undo_of_takeover]
+def leaked_hand_made(api: str, server: Server) -> None:
+    """An emergency long after a takeover ends the hand-made password of a PostgreSQL role, and fails for any other."""
+    with Application(api, server, "leaked") as team:
+        team.create("Secret", "db", stringData=team.values())
+        manifests, advice = team.set_up("secret/db", *(["--role"] if server.engine == "mysql" else []))
+        team.create_administrator(advice)
+        team.apply(manifests.replace("keep-for: 24h", "keep-for: 1s"))
+        team.rotate("--status", "--after-generation=1", "--wait")
+        assert "hand-made password, which still works" in team.rotate("--wait")
+        assert team.accepts(team.original)
+
+        may_end = server.engine == "postgresql"
+        plan = team.rotate("--emergency", "--dry-run")
+        assert ("not end the Secret's hand-made password" not in plan) == may_end and "hand-made" in plan, plan
+        team.rotate("--emergency", "--wait", code=0 if may_end else 1)
+        assert team.accepts(team.original) != may_end and team.accepts(team.delivered())
+        team.check_secrecy()
+
+
+CASES = [hand_made, from_a_store, fixed_name, undo_of_takeover, leaked_hand_made]

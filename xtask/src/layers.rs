@@ -32,11 +32,11 @@ const HELD_TYPES: &[&str] = &[
 const OWNED_WORDS: &[(&[&str], &[&str], &str)] = &[
     (&["Edit::Revoke", "Revocable("], &["credential/plan/mod.rs"], "only the plan revokes"),
     (
-        &["= Retirement::", "Retirement::ByAge =>", "Retirement::WhenUnused =>"],
+        &["= Reach::", "Reach::Pods =>", "Reach::Cluster =>"],
         &["credential/plan/", "credential/ledger/"],
         "only the plan and the ledger tell the policies apart by name",
     ),
-    (&[".cleanup("], &["credential/act/revoke.rs"], "a revocation needs the plan's proof"),
+    (&[".cleanup(", ".end_hand_made("], &["credential/act/revoke.rs"], "a revocation needs the plan's proof"),
     (
         &["(&GENERATOR_STATES,", "LEFTOVERS", "STATE_FINALIZER", "credentials::NOTE", "rotation::RECORD"],
         &["credential/ledger/"],

@@ -2,6 +2,7 @@
 
 pub mod credentials;
 pub mod generators;
+pub mod hand_made;
 pub mod history;
 pub mod key_changes;
 pub mod login;

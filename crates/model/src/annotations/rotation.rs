@@ -448,6 +448,9 @@ pub struct Rotation {
     /// Why an emergency rotation could not run now, or `None` if it could.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub emergency_obstacle: Option<EmergencyObstacle>,
+    /// The credential from before Coffer's first one, until its server rejects it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub hand_made: Option<super::hand_made::HandMade>,
     /// Whether the ExternalSecret is paused while its rotation is unfinished.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub paused: bool,

@@ -13,6 +13,8 @@ const MAX_UNREVOCABLE: usize = 20;
 /// The prefix of an annotation's item that names a generation. No GeneratorState has such a name, so earlier operators
 /// ignore the item.
 const GENERATION: &str = "generation/";
+/// The item that names the Secret's hand-made credential.
+const HAND_MADE: &str = "generation/hand-made";
 
 /// A request to replace leaked credentials and revoke them at once. The default value requests an ordinary rotation.
 ///
@@ -23,6 +25,8 @@ pub struct Emergency {
     pub states: Vec<String>,
     /// The leaked generations, if Coffer can revoke none of their values. Their holders are still restarted at once.
     pub generations: Vec<u64>,
+    /// Whether the credential that the Secret had before Coffer's has leaked too.
+    pub has_hand_made: bool,
     /// Descriptions of what the request cannot revoke: holders that may have an unrecorded lease, and credentials that
     /// were restored from a backup.
     pub unrevocable: Vec<String>,
@@ -40,6 +44,8 @@ impl Emergency {
         for item in text.split(',').map(str::trim) {
             if let Some(name) = item.strip_prefix('?') {
                 emergency.unrevocable.push(name.to_owned());
+            } else if item == HAND_MADE {
+                emergency.has_hand_made = true;
             } else if let Some(number) = item.strip_prefix(GENERATION) {
                 emergency.generations.extend(number.parse::<u64>());
             } else {
@@ -55,7 +61,10 @@ impl fmt::Display for Emergency {
         let unrevocable =
             self.unrevocable.iter().take(MAX_UNREVOCABLE).map(|it| format!("?{}", it.replace(',', " ")));
         let generations = self.generations.iter().map(|number| format!("{GENERATION}{number}"));
-        let items = Vec::from_iter(self.states.iter().cloned().chain(generations).chain(unrevocable));
+        let hand_made = self.has_hand_made.then(|| HAND_MADE.to_owned());
+        let items = Vec::from_iter(
+            self.states.iter().cloned().chain(generations).chain(hand_made).chain(unrevocable),
+        );
         formatter.write_str(&items.join(","))
     }
 }

@@ -3,6 +3,7 @@
 use coffer_types::time::rfc3339;
 
 use super::{Owner, STALLED, Shortfall};
+use crate::annotations::hand_made::Validity;
 use crate::annotations::login::{CONSUMER_WOULD_FAIL, DELAYED, EXPIRED, REJECTED, WAITING};
 use crate::annotations::rotation::{Generation, HolderName, KEEP_FOR, REVOKE, Rotation, Stage};
 use crate::annotations::server::EmergencyObstacle;
@@ -89,6 +90,11 @@ impl Reason {
         let status = format!("coffer rotate -n {namespace} es/{name} --status");
 
         match self {
+            Self::Rotated
+                if let Some(it) = record.hand_made.filter(|it| it.validity != Validity::Untested) =>
+            {
+                format!("no rotation is under way; Coffer has not revoked {it}; see: {status}")
+            }
             Self::Rotated => match record.left_valid() {
                 Some(generation) => format!(
                     "no rotation is under way; Coffer has neither issued nor revoked generation {}; see: {status}",

@@ -13,6 +13,7 @@ use coffer_runtime::queue::{Outcome, Urgency, Work, WorkQueue};
 use super::act::lease::{self, Renewal};
 use super::act::upkeep;
 use super::ending;
+use super::held::{self, Pass};
 use super::ledger::record::{GENERATOR_STATES, Note, Record};
 use super::ledger::stored::StoredState;
 use super::ledger::{self, Edit};
@@ -76,6 +77,7 @@ impl Controller {
     pub(crate) fn removed(&self, key: &ObjectKey, state: &Record) {
         self.queue.forget(key);
         self.shared.metrics.rotations.forget_leftovers(key);
+        self.shared.metrics.rotations.set_held(key, false);
         self.surveys.forget(|it| it == key);
 
         // Such a state has revoked a leftover, which the other states of the namespace still list.
@@ -135,14 +137,22 @@ impl Controller {
             return stored.edit(&[Edit::Note(note)]).await.map(|()| Outcome::Done);
         }
 
+        let Pass::Wait(until_search) = Box::pin(held::step(stored)).await? else { return Ok(Outcome::Done) };
+
         // Renew the lease, save what a revocation will need, and look for leftovers. Requeue for whatever is due first.
         let Renewal::Wait(until_renewal) = lease::renew(stored).await? else { return Ok(Outcome::Done) };
         let saved = upkeep::save(stored).await?;
         let until_leftover_check = self.surveys.run(stored, saved.as_ref()).await?;
         let until_next_save = upkeep::next(stored, &note, saved.is_some());
         let until_signing_retry = wrote_signature.err().map(|_| identity::RETRY);
-        let waits =
-            [until_deadline, until_renewal, until_next_save, until_leftover_check, until_signing_retry];
+        let waits = [
+            until_deadline,
+            until_search,
+            until_renewal,
+            until_next_save,
+            until_leftover_check,
+            until_signing_retry,
+        ];
         Ok(waits.into_iter().flatten().min().map_or(Outcome::Done, Outcome::After))
     }
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use coffer_model::annotations::credentials::FailedRevocation;
+use coffer_model::annotations::credentials::{FailedRevocation, IN_USE};
 use coffer_model::eso;
 use coffer_model::eso::generator::StateStatus;
 use coffer_runtime::api::{ApiError, ObjectKey};
@@ -10,7 +10,7 @@ use coffer_runtime::queue::{Outcome, Remark};
 
 use super::act::lease::{self, Renewal};
 use super::act::{revoke, upkeep};
-use super::ledger::record::Progress;
+use super::ledger::record::{Destination, Progress};
 use super::ledger::saved::Saved;
 use super::ledger::stored::StoredState;
 use super::ledger::{self, Edit, Ledger, ended};
@@ -139,11 +139,12 @@ impl Ending<'_> {
         surveys: &Surveys,
     ) -> Result<Outcome, ApiError> {
         let stored = self.stored;
+        stored.shared.metrics.rotations.set_held(stored.key, hold.is_of_processes());
         let message = format!(
             "{hold}. To revoke it anyway, set spec.garbageCollectionDeadline to a past time. \
              To keep it valid, remove the finalizer."
         );
-        if self.report("InUse", &message).await? {
+        if self.report(IN_USE, &message).await? {
             return Ok(Outcome::Done);
         }
         let Renewal::Wait(renewal) = lease::renew(stored).await? else { return Ok(Outcome::Done) };
@@ -191,6 +192,16 @@ impl Ending<'_> {
 
         match conclusion {
             Conclusion::Revoked => {
+                if let Some(saved) = saved.filter(|it| circumstances.is_leaked && !it.is_rendered)
+                    && let Some(target) = stored.destination.as_ref().and_then(Destination::secret)
+                {
+                    revoke::erase_copies(
+                        stored.shared,
+                        &stored.sibling_key(target),
+                        saved.recognized_secrets(),
+                    )
+                    .await;
+                }
                 ended::note_revoked(stored, saved).await?;
                 let outcome = stored.set_finalizer(false).await?;
                 let ObjectKey { namespace, name: state } = stored.key;
@@ -241,7 +252,10 @@ impl Ending<'_> {
         }
 
         self.progress.reported = Some(self.now());
-        self.stored.edit(&[Edit::Progress(self.progress.clone(), conditions)]).await.map(|()| true)
+        self.stored
+            .edit(&[Edit::Progress(self.progress.clone()), Edit::Conditions(conditions)])
+            .await
+            .map(|()| true)
     }
 }
 

@@ -1,5 +1,5 @@
 //! The interface through which the operator finds and restarts the holders of an earlier value. The operator itself
-//! knows nothing about pods.
+//! only lists the pods of a Secret.
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;

@@ -12,7 +12,7 @@
 //! | `act` | Issues, renews, revokes, restarts and undoes. |
 //!
 //! Three drivers read the ledger, observe, call the plan and carry it out: `act::issue` in each refresh, `rotation` in
-//! each reconcile of a rotating ExternalSecret, and `controller` with `ending` for each GeneratorState.
+//! each reconcile of a rotating ExternalSecret, and `controller` with `held` and `ending` for each GeneratorState.
 //! The controllers of other kinds import this module, and it imports none of them.
 //!
 //! These terms are used throughout:
@@ -33,6 +33,7 @@
 pub(crate) mod act;
 pub(crate) mod controller;
 mod ending;
+mod held;
 pub mod holders;
 pub(crate) mod ledger;
 pub(crate) mod observe;

@@ -139,6 +139,12 @@ impl Rotator<'_> {
             return Ok(Step { credentials: credentials.unwrap_or_default(), ..Step::default() });
         }
 
+        let mut hand_made_check = None;
+        if has_target_values && policy.rotates() {
+            let check = owner.follow_hand_made(&self.searches.hand_made_checks, &mut ledger, &stored);
+            hand_made_check = Box::pin(check).await.map_err(Failure::Transient)?;
+        }
+
         // Find which credentials the target has, and get the latest report of the task that restarts and searches.
         let observation =
             owner.observe(&ledger, (target.as_ref(), target_credentials), &self.refreshes.undelivered).await;
@@ -206,7 +212,7 @@ impl Rotator<'_> {
             terms: ledger::terms(&ledger.records),
             record: Some(ledger.companion.record),
             undone,
-            deadlines: next.wake.into_iter().chain(next_check).collect(),
+            deadlines: next.wake.into_iter().chain(next_check).chain(hand_made_check).collect(),
             hold: next.hold,
             is_blocked: false,
             reserved: next.reserved,

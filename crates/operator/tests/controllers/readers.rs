@@ -5,6 +5,7 @@ use std::sync::Arc;
 use serde_json::{Value as Json, json};
 
 use crate::generators::{STATES, Tokens};
+use crate::processes::{PODS, Usage, start_pod};
 use crate::push_world::{Pushing, entries, push_secret, source_key};
 use crate::world::{
     DataEntry, ES, SECRETS, STORES, contents, data, external_secret, generated, ready, remote_key, seconds,
@@ -82,6 +83,23 @@ async fn a_token_stays_valid_while_a_slower_external_secret_serves_it() {
         test.world.pass_collecting(seconds(60)).await;
         test.world.pass(seconds(HOUR)).await;
         assert_eq!(tokens.live(), [9, 10], "{route:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_token_stays_valid_while_a_pod_of_its_reader_runs_with_it() {
+    for route in [Route::Api, Route::Pushed, Route::Generated] {
+        let entry = remote_key("es").property("token").as_key("token");
+        let (test, tokens) = world(route, external_secret("r", "10m", &[entry])).await;
+        start_pod(&test.world, ("app", "hidden-name"), "reader", Usage::Variable);
+        test.world.pass(seconds(6 * HOUR)).await;
+        assert_eq!(tokens.live()[0], 1, "{route:?}");
+        let issuer = if matches!(route, Route::Generated) { "p" } else { "es" };
+        test.expect_event(issuer, "a pod in another namespace has started with");
+
+        test.world.api.delete_object(PODS, "app", "hidden-name");
+        test.world.pass(seconds(301)).await;
+        assert!(!tokens.live().contains(&1), "{route:?}");
     }
 }
 

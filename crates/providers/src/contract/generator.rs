@@ -149,6 +149,24 @@ pub trait GeneratorBackend: Send + Sync + 'static {
         Ok(None)
     }
 
+    /// Whether [`Self::remove_hand_made`] may end `login`, which has the keys of issued values and a hand-made password.
+    async fn may_remove_hand_made(
+        _spec: Self::Spec,
+        _login: &SecretMap,
+        _context: &ProviderContext,
+    ) -> Result<bool> {
+        Ok(false)
+    }
+
+    /// Ends the hand-made password in `login` and its sessions, provided that this very password logs in.
+    async fn remove_hand_made(
+        _spec: Self::Spec,
+        _login: &SecretMap,
+        _context: &ProviderContext,
+    ) -> Result<()> {
+        Err(config("this generator ends no hand-made password"))
+    }
+
     /// Whether `spec`, in a ClusterGenerator, logs in with an administrator's Secret that the namespaces which use it
     /// need not be able to read.
     fn has_shared_administrator(_spec: &Self::Spec) -> bool {
@@ -461,6 +479,26 @@ pub trait Generator: Send + Sync {
         Ok(None)
     }
 
+    /// Whether [`Self::end_hand_made`] may end `login`, which has the keys of issued values and a hand-made password.
+    async fn may_end_hand_made(
+        &self,
+        _spec: &Json,
+        _login: &SecretMap,
+        _context: &ProviderContext,
+    ) -> Result<bool> {
+        Ok(false)
+    }
+
+    /// Ends the hand-made password in `login` and its sessions, provided that this very password logs in.
+    async fn end_hand_made(
+        &self,
+        _spec: &Json,
+        _login: &SecretMap,
+        _context: &ProviderContext,
+    ) -> Result<()> {
+        Err(config("this generator ends no hand-made password"))
+    }
+
     /// Whether `spec`, in a ClusterGenerator, logs in with a Secret that its users need not be able to read.
     /// Such a generator never trusts a state, and changes only what its server has marked for the caller's namespace.
     fn shares_administrator(&self, _spec: &Json) -> bool {
@@ -588,6 +626,19 @@ impl<B: GeneratorBackend> Generator for B {
         context: &ProviderContext,
     ) -> Result<Option<Generated>> {
         B::find_original(parse_spec(spec)?, target, context).await
+    }
+
+    async fn may_end_hand_made(
+        &self,
+        spec: &Json,
+        login: &SecretMap,
+        context: &ProviderContext,
+    ) -> Result<bool> {
+        B::may_remove_hand_made(parse_spec(spec)?, login, context).await
+    }
+
+    async fn end_hand_made(&self, spec: &Json, login: &SecretMap, context: &ProviderContext) -> Result<()> {
+        B::remove_hand_made(parse_spec(spec)?, login, context).await
     }
 
     fn shares_administrator(&self, spec: &Json) -> bool {

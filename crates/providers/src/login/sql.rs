@@ -205,6 +205,11 @@ pub(crate) trait Connection: Send {
 
     async fn end_sessions(&mut self, username: &str) -> Result<()>;
 
+    /// Removes the password of the user that is logged in, and ends that user's other sessions.
+    async fn end_own_password(&mut self) -> Result<()> {
+        Err(config("on this server, a user cannot remove its own password"))
+    }
+
     fn with_two_passwords(self: Box<Self>) -> Option<Box<dyn TwoPasswords>> {
         None
     }

@@ -147,6 +147,20 @@ groups:
             Revoke it at its server once nothing uses it.
             The alert ends after a day, whether or not you have done so.
             For the exceptions, see docs/rotation/runbooks.md#abandoned-credentials.
+      - alert: CofferCredentialHeld
+        expr: >-
+          max by (namespace, name) (label_replace(
+          coffer_credential_held{job="coffer-metrics"},
+          "namespace", "$1", "exported_namespace", "(.+)")) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: The replaced credential of GeneratorState {{ $labels.namespace }}/{{ $labels.name }} stays valid, because a running process may hold it. Run coffer check.
+          description: |-
+            Run `coffer check -n {{ $labels.namespace }}`, which names the pod.
+            Restart that pod, or annotate the ExternalSecret with `coffer.dev/retire: when-unused`, so that Coffer restarts it.
+            To revoke the credential anyway, set `spec.garbageCollectionDeadline` of the GeneratorState to a past time.
+            For the rule, see docs/reference/rotations.md#tokens-without-a-rotation.
       - alert: CofferLeftoverOverdue
         expr: >-
           max by (namespace, name) (label_replace(

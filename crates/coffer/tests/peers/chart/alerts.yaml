@@ -173,17 +173,20 @@ tests:
           - {labels: '{alertname="CofferRotationSlow", namespace="shop"}', value: 1}
           - {labels: '{alertname="CofferRotationStuck", namespace="web"}', value: 1}
 
-  - name: an abandoned credential alerts across a restart of the operator, and a leftover only when it is overdue
+  - name: an abandoned credential alerts across a restart of the operator, a leftover only when it is overdue, and a hold that lasts
     interval: 1m
     input_series:
       - {series: 'coffer_credential_abandoned_timestamp_seconds{job="coffer-metrics"}', values: 0x5 stale}
       - {series: 'coffer_credential_leftovers{job="coffer-metrics", namespace="shop", name="gen", overdue="true"}', values: 1x30}
       - {series: 'coffer_credential_leftovers{job="coffer-metrics", namespace="web", name="gen", overdue="false"}', values: 1x30}
+      - {series: 'coffer_credential_held{job="coffer-metrics", namespace="shop", name="old"}', values: 1x30}
+      - {series: 'coffer_credential_held{job="coffer-metrics", namespace="web", name="old"}', values: 1x5 stale}
     promql_expr_test:
       - expr: count by (alertname, namespace) (ALERTS{alertname=~"Coffer(Credential|Leftover).*", alertstate="firing"})
         eval_time: 20m
         exp_samples:
           - {labels: '{alertname="CofferCredentialAbandoned"}', value: 1}
+          - {labels: '{alertname="CofferCredentialHeld", namespace="shop"}', value: 1}
           - {labels: '{alertname="CofferLeftoverOverdue", namespace="shop"}', value: 1}
 
   - name: a rotation and a login check alert when they are an hour late, and until they have happened

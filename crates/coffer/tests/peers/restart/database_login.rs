@@ -24,6 +24,11 @@ fn the_output_of_setup_takes_a_hand_made_secret_over() {
 }
 
 #[test]
+fn a_pod_keeps_its_login_and_an_emergency_ends_the_hand_made_one() {
+    run("database_login.py", &["postgres", "running_pod", "leaked_hand_made"]);
+}
+
+#[test]
 fn a_new_session_holds_its_login_on_postgresql() {
     run("database_login.py", &["postgres", "saved_login"]);
 }

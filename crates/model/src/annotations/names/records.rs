@@ -183,6 +183,11 @@ pub(super) const CREDENTIALS: &[Name] = &[
         "The time since which no destination has the credential",
     ),
     annotation(
+        "coffer.dev/replacement",
+        "GeneratorState",
+        "The time since which no process can get the credential, and whether only running ones keep it valid",
+    ),
+    annotation(
         "coffer.dev/left-in-store",
         "GeneratorState",
         "A mark that a store may still have the credential",

@@ -110,7 +110,8 @@ impl Owner<'_> {
     /// the lease has a state now.
     async fn adopt(&self, key: &str, credential: &Credential) -> Result<bool, Failure> {
         let Self { shared, object, .. } = *self;
-        let records_leases = self.policy.reach.is_cluster() && shared.settings.generator_state;
+        let is_revocable = self.policy.reach.is_cluster() || self.policy.leaked.contains(&credential.state);
+        let records_leases = is_revocable && shared.settings.generator_state;
         let reference = self.spec.generators().find(|(index, _)| index.to_string() == key);
         let Some((_, reference)) = reference.filter(|_| records_leases) else { return Ok(false) };
         let resolved = generator::resolve(shared, &object.key.namespace, reference).await;

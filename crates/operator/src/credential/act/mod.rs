@@ -2,6 +2,7 @@
 
 pub(crate) mod copies;
 pub(crate) mod follow;
+mod hand_made;
 pub(crate) mod issue;
 pub(crate) mod lease;
 pub(crate) mod notes;

@@ -5,18 +5,22 @@ use coffer_providers::contract::{
     Cause, FailureKind, OpenSessions, ProviderContext, ProviderError, Relation,
 };
 use coffer_providers::login::Outcome;
-use coffer_runtime::api::ApiError;
+use coffer_runtime::api::{ApiError, ObjectKey};
+use coffer_types::SecretBytes;
 use serde_json::Value as Json;
 
+use crate::context::view::View;
 use crate::credential::ledger::owner::Owner;
 use crate::credential::ledger::record::{Destination, Note, Progress};
 use crate::credential::ledger::saved::Saved;
 use crate::credential::ledger::stored::StoredState;
 use crate::credential::ledger::{self, Edit};
 use crate::credential::observe::identity;
+use crate::credential::observe::sessions::IssuedLogin;
 use crate::credential::plan::revocation::{Attempt, Evidence};
 use crate::credential::plan::{Returned, Revocable};
 use crate::generator::Resolved;
+use crate::internal::replaced;
 
 /// Tries once to revoke the credential of `stored`, and collects the evidence of its end. `progress` has what earlier
 /// attempts have learned from the server, and is updated. `saved` has the credential's values and a copy of the
@@ -150,6 +154,28 @@ pub(super) async fn request(
     let context = &resolved.context(context);
     let sessions = if is_urgent { OpenSessions::End } else { OpenSessions::Keep };
     resolved.generator().cleanup(resolved.spec(), state, sessions, context).await
+}
+
+/// Ends the hand-made `login` at the server of the credential that has replaced it.
+pub(super) async fn hand_made(
+    issued: &IssuedLogin,
+    login: &SecretMap,
+    _: &Revocable,
+) -> Result<(), ProviderError> {
+    issued.resolved.generator().end_hand_made(issued.resolved.spec(), login, &issued.context).await
+}
+
+/// Removes leaked `secrets` that their server rejects from the copies of `target`. They let nobody in, so a failure is
+/// only logged.
+pub(crate) async fn erase_copies<'a>(
+    view: &View,
+    target: &ObjectKey,
+    secrets: impl Iterator<Item = &'a SecretBytes>,
+) {
+    let rejected = secrets.enumerate().map(|(index, secret)| (index.to_string(), secret.clone())).collect();
+    if replaced::erase(view, target, &rejected).await.is_err() {
+        tracing::warn!(%target, "cannot remove a revoked value from the copies of a Secret");
+    }
 }
 
 /// Logs in with the revoked `values` to see whether they have stopped working.

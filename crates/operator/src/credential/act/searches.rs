@@ -4,13 +4,14 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
-use coffer_model::annotations::rotation::{self, PAUSED, RETIRE, Rotation};
+use coffer_model::annotations::rotation::{self, PAUSED, RETIRE, REVOKE, Rotation};
 use coffer_runtime::api::{ApiError, ObjectKey};
 use coffer_runtime::queue::{Urgency, WorkQueue};
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 use super::copies::CopyRefresher;
+use super::hand_made;
 use super::predecessor::AllChecks;
 use super::restart::{RestartTask, Restarter};
 use super::sessions::{self, Assignment, Watcher, Watches};
@@ -34,6 +35,8 @@ pub(crate) struct Searches {
     watches: Mutex<HashMap<ObjectKey, Watches>>,
     /// The checks of replaced credentials. They end with the search, because only a credential with holders is checked.
     pub(crate) predecessor_checks: AllChecks,
+    /// The checks of hand-made passwords, which outlast the search.
+    pub(crate) hand_made_checks: hand_made::Checks,
 }
 
 /// The number of the current generation, and what is searched for. A task ends when either changes.
@@ -47,6 +50,7 @@ impl Searches {
             running: Mutex::default(),
             watches: Mutex::default(),
             predecessor_checks: Mutex::default(),
+            hand_made_checks: Mutex::default(),
         }
     }
 
@@ -188,7 +192,14 @@ fn settings(owner: Owner<'_>) -> Result<&Rotations, String> {
         return Err(format!("the annotation {RETIRE} was removed or is invalid"));
     }
 
-    owner.shared.rotations_in(&owner.object.key.namespace).ok_or_else(|| UNCOVERED.to_owned())
+    let only_revokes = !owner.policy.is_annotated && owner.object.annotations.contains_key(REVOKE);
+    owner.shared.rotations_in(&owner.object.key.namespace).ok_or_else(|| match only_revokes {
+        true => format!(
+            "the emergency revokes but restarts nothing, because {UNCOVERED}. Restart the workloads with coffer restart, \
+             and then remove the annotation {REVOKE}"
+        ),
+        false => UNCOVERED.to_owned(),
+    })
 }
 
 /// What a task has to search for in the current generation of `record`. `None` if there is no generation.

@@ -152,8 +152,8 @@ async fn from_companion(stored: &StoredState<'_>) -> Result<Option<Saved>, ApiEr
             generation.credentials()?.entries.into_iter().find(|(_, it)| it.state == stored.key.name)?;
         let (values, keys) = Provenance::of(&target, &owner)?.recover_at(&index, &target)?;
         let issued = Saved { values, ..Saved::default() };
-        // Another key may have an issued value in another form, which a search must not miss. A credential that is
-        // retired by age only has to be recognized.
+        // Another key may have an issued value in another form, which a search must not miss. A credential without
+        // a rotation only has to be recognized.
         let is_recognized = stored.record.reach.is_pods() && issued.recognized_secrets().next().is_some();
         (is_recognized || target.data.keys().all(|it| keys.contains(it))).then_some(issued)
     };

@@ -32,6 +32,8 @@ const MAX_GENERATIONS: usize = 8;
 const MAX_COMPARED: usize = 64;
 /// The prefix of the companion's keys that hold the secrets of revoked credentials.
 pub(super) const REVOKED_PREFIX: &str = "generation-revoked.";
+/// The prefix of the companion's keys that hold the hand-made login.
+const HAND_MADE_PREFIX: &str = "generation-hand-made.";
 
 /// The key of the companion Secret of `owner`.
 pub(crate) fn key(owner: &ExternalSecret) -> ObjectKey {
@@ -130,6 +132,8 @@ pub(crate) struct Companion {
     values: BTreeMap<u64, SecretMap>,
     /// The secrets that were revoked while somebody may have held them, under their keys in the companion.
     pub(crate) revoked: SecretMap,
+    /// The login of [`Rotation::hand_made`], under the generator's keys. It is empty if it is not known.
+    pub(crate) hand_made: SecretMap,
     /// The generation that `coffer rotate --undo` has requested, until the request is carried out or rejected.
     pub(crate) undo: Option<String>,
 }
@@ -148,7 +152,11 @@ impl Companion {
         let values = record.generations.iter().map(|it| (it.number, it.values(&secret.data))).collect();
         let mut revoked = secret.data.clone();
         revoked.retain(|key, _| key.starts_with(REVOKED_PREFIX));
-        Ok(Self { record, values, revoked, undo: undo_request(secret) })
+        let hand_made = secret
+            .data
+            .iter()
+            .filter_map(|(key, value)| Some((key.strip_prefix(HAND_MADE_PREFIX)?.to_owned(), value.clone())));
+        Ok(Self { record, values, revoked, hand_made: hand_made.collect(), undo: undo_request(secret) })
     }
 
     pub(crate) fn values(&self, generation: &Generation) -> Option<&SecretMap> {
@@ -314,6 +322,9 @@ impl Companion {
         for (generation, values) in held {
             data.extend(values.iter().map(|(key, value)| (generation.prefix() + key, value.clone())));
         }
+        data.extend(
+            self.hand_made.iter().map(|(key, value)| (format!("{HAND_MADE_PREFIX}{key}"), value.clone())),
+        );
         // Revoked secrets stay while a search may meet their copies. The target's history can lead the next rotation's
         // search to the same copy.
         if !self.record.is_verified() || !self.record.revoked_copies.is_empty() {

@@ -11,8 +11,8 @@ use serde::de::IgnoredAny;
 use serde_json::{Value as Json, json};
 
 use super::record::{
-    COPIES, GENERATOR_STATES, LEAKED, LEFT, NOTE, Note, ORIGINAL, PROGRESS, Progress, READERS, RETURNED,
-    SIGNATURES, SURVEY, SURVEY_WANTED, Survey, TERM, UNCONFIRMED, WITHDRAWN,
+    COPIES, GENERATOR_STATES, LEAKED, LEFT, NOTE, Note, ORIGINAL, PROGRESS, Progress, READERS, REPLACEMENT,
+    RETURNED, Replacement, SIGNATURES, SURVEY, SURVEY_WANTED, Survey, TERM, UNCONFIRMED, WITHDRAWN,
 };
 use crate::context::shared::FIELD_MANAGER;
 
@@ -34,6 +34,8 @@ pub(crate) enum Edit {
     Readers(BTreeSet<String>),
     /// No destination has had the credential since this time.
     Withdrawn(Timestamp),
+    /// No process can get the credential any more, or with `None`, one can again.
+    Replacement(Option<Replacement>),
     /// The target had these copies when its ExternalSecret was deleted.
     Copies(Vec<String>),
     /// The lease has this lifetime now.
@@ -50,8 +52,9 @@ pub(crate) enum Edit {
     Leaked,
     /// The credential was revoked before, and its server has it again.
     Returned,
-    /// Stores the progress of a deleted state, and its conditions.
-    Progress(Progress, Vec<Condition>),
+    /// Stores the progress of a deleted state.
+    Progress(Progress),
+    Conditions(Vec<Condition>),
     Finalizers(Vec<String>),
 }
 
@@ -63,12 +66,14 @@ impl Edit {
         let (annotation, text) = match self {
             Self::Revoke(time) => return patch["spec"]["garbageCollectionDeadline"] = rfc3339(*time).into(),
             Self::Finalizers(names) => return patch["metadata"]["finalizers"] = json!(names),
+            Self::Conditions(all) => return patch["status"]["conditions"] = json!(all),
             Self::Confirm => (UNCONFIRMED, None),
             Self::Unsaved => (UNCONFIRMED, flag()),
             Self::Original => (ORIGINAL, flag()),
             Self::LeftInStore => (LEFT, flag()),
             Self::Readers(ids) => (READERS, Some(Vec::from_iter(ids.iter().cloned()).join(","))),
             Self::Withdrawn(time) => (WITHDRAWN, Some(rfc3339(*time))),
+            Self::Replacement(replacement) => (REPLACEMENT, replacement.and_then(|it| encoded(json!(it)))),
             Self::Copies(names) => (COPIES, Some(names.join(","))),
             Self::Term(term) => (TERM, encoded(json!(term))),
             Self::Note(note) => (NOTE, encoded(json!(note))),
@@ -78,10 +83,7 @@ impl Edit {
             Self::Leaked => (LEAKED, flag()),
             Self::Returned => (RETURNED, flag()),
             Self::SurveyWanted => (LEFTOVERS, Some(SURVEY_WANTED.to_owned())),
-            Self::Progress(progress, conditions) => {
-                patch["status"]["conditions"] = json!(conditions);
-                (PROGRESS, encoded(json!(progress)))
-            }
+            Self::Progress(progress) => (PROGRESS, encoded(json!(progress))),
         };
         patch["metadata"]["annotations"][annotation] = text.into();
     }

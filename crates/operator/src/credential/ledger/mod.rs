@@ -59,7 +59,7 @@ impl Ledger {
         Ok(Self { records: read_records(owner, BTreeSet::from_iter(names)).await?, companion })
     }
 
-    /// A ledger for credentials without a rotation: their owner is deleted, retires them by age, or has not delivered
+    /// A ledger for credentials without a rotation: their owner is deleted, does not rotate, or has not delivered
     /// them.
     pub(crate) fn of(records: Records) -> Self {
         Self { records, companion: Companion::default() }

@@ -54,8 +54,8 @@ pub(crate) struct Policy {
     pub(crate) reach: Reach,
     /// Whether the owner has `coffer.dev/retire`, with any value. A mistyped value must not drop the earlier values.
     pub(crate) is_annotated: bool,
-    /// Whether `coffer.dev/retire` was removed, and a credential that was issued under it has not ended. Rotations
-    /// continue until it has.
+    /// Whether the owner has a rotation although it lacks `coffer.dev/retire`: a credential that was issued under that
+    /// annotation has not ended, or it has an emergency in a namespace where the operator restarts nothing.
     pub(crate) is_leaving: bool,
     /// `coffer.dev/keep-for`: the least time for which a replaced credential stays valid.
     pub(crate) keep_for: Option<Duration>,
@@ -66,6 +66,8 @@ pub(crate) struct Policy {
     pub(crate) leaked: BTreeSet<String>,
     /// The generations that an emergency rotation names as leaked, because Coffer can revoke none of their values.
     pub(crate) leaked_generations: Vec<u64>,
+    /// Whether an emergency rotation names the hand-made credential that the target had.
+    pub(crate) has_leaked_hand_made: bool,
     /// Whether `coffer.dev/keep-for` is set, and is no duration.
     pub(crate) is_keep_for_invalid: bool,
 }
@@ -79,9 +81,10 @@ impl Policy {
         let keep_for = text(KEEP_FOR).and_then(duration::parse);
         let is_deadline_early = retire_after.is_some() && retire_after < keep_for;
 
+        let only_revokes = text(REVOKE).is_some() && view.rotations_in(&object.key.namespace).is_none();
         let is_leaving = !is_annotated
             && is_rotatable(spec)
-            && owns_any(view, object, |it| it.reach == Reach::Cluster && it.follows_edits);
+            && (only_revokes || owns_any(view, object, |it| it.reach == Reach::Cluster && it.follows_edits));
 
         let rotates = is_requested && is_rotatable(spec);
         let emergency = Emergency::of(&object.annotations).filter(|_| rotates || is_leaving);
@@ -93,6 +96,7 @@ impl Policy {
             retire_after: retire_after.filter(|_| !is_deadline_early),
             is_paused: rotation::is_paused(&object.annotations),
             leaked: leaked(object).filter(|_| rotates || is_leaving).map(str::to_owned).collect(),
+            has_leaked_hand_made: emergency.as_ref().is_some_and(|it| it.has_hand_made),
             leaked_generations: emergency.map(|it| it.generations).unwrap_or_default(),
             is_keep_for_invalid: text(KEEP_FOR).is_some() && keep_for.is_none(),
         }
@@ -133,10 +137,19 @@ impl<'a> Request<'a> {
         owner.annotations.get(ROTATE).map(|revoked| Self { revoked })
     }
 
-    /// The patch of the annotations that turns rotation on, replaces any earlier emergency and causes a refresh.
-    pub(crate) fn accepted(&self, now: Timestamp) -> Json {
-        let revoked = Some(self.revoked).filter(|it| !it.is_empty());
-        json!({ROTATE: null, RETIRE: WHEN_UNUSED, REVOKE: revoked, FORCE_SYNC: rfc3339_micro(now)})
+    pub(crate) fn is_emergency(&self) -> bool {
+        !self.revoked.is_empty()
+    }
+
+    /// The patch of the annotations that replaces any earlier emergency and causes a refresh. It turns rotation on if
+    /// the operator `rotates` in the namespace.
+    pub(crate) fn accepted(&self, rotates: bool, now: Timestamp) -> Json {
+        let revoked = self.is_emergency().then_some(self.revoked);
+        let mut patch = json!({ROTATE: null, REVOKE: revoked, FORCE_SYNC: rfc3339_micro(now)});
+        if rotates {
+            patch[RETIRE] = WHEN_UNUSED.into();
+        }
+        patch
     }
 
     /// The patch of the annotations that only removes the request.

@@ -42,6 +42,8 @@ pub(super) const READERS: &str = "coffer.dev/readers";
 /// The annotation with the time since which no destination has the credential. It is set if other ExternalSecrets may
 /// have read the credential from one.
 pub(super) const WITHDRAWN: &str = "coffer.dev/withdrawn";
+/// The annotation with the credential's [`Replacement`].
+pub(super) const REPLACEMENT: &str = "coffer.dev/replacement";
 /// The annotation with the [`Term`] of a lease, which the operator renews.
 pub(super) const TERM: &str = "coffer.dev/term";
 /// The value of [`credentials::LEFTOVERS`] that makes the operator list the server's credentials again at once.
@@ -177,6 +179,16 @@ impl Note {
     }
 }
 
+/// Since when no process can get a credential any more, because neither its target nor a reader's has it.
+#[derive(Clone, Copy, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Replacement {
+    /// A Unix time. A process that has started later does not hold the credential.
+    pub(crate) since: i64,
+    /// Whether the credential is kept only for the processes that have read it, and ends with the last of them.
+    pub(crate) awaits_processes: bool,
+}
+
 /// What one pass over a deleted GeneratorState stores for the next, also across a restart. The times are Unix times.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
@@ -247,6 +259,7 @@ pub(crate) struct Record {
     pub(crate) readers: BTreeSet<String>,
     /// Since when no destination has the credential, if readers may still have it.
     pub(crate) withdrawn: Option<Timestamp>,
+    pub(crate) replacement: Option<Replacement>,
     /// Whether the GeneratorState is being deleted: with its owner or its namespace, or at its deadline.
     pub(crate) deleting: bool,
     /// Where the credential was delivered. `None` for a state that ESO has written, and for one that only revokes a
@@ -316,6 +329,7 @@ impl Record {
                 .map(str::to_owned)
                 .collect(),
             withdrawn: annotation(WITHDRAWN).and_then(|time| time.parse().ok()),
+            replacement: annotation(REPLACEMENT).and_then(|text| serde_json::from_str(text).ok()),
 
             // When and how it ends. `term` is the lifetime of a lease, and `failure` is that of a revocation.
             reach,
@@ -354,6 +368,11 @@ impl Record {
     /// Whether a deleted ExternalSecret has left the credential in `destination`.
     pub(crate) fn is_left_in(&self, destination: &Destination) -> bool {
         (self.deleting || self.owner.is_none()) && self.destination.as_ref() == Some(destination)
+    }
+
+    /// Whether only the processes that have read the credential keep it valid.
+    pub(crate) fn awaits_processes(&self) -> bool {
+        self.replacement.is_some_and(|it| it.awaits_processes)
     }
 
     pub(crate) fn is_past_deadline(&self, now: Timestamp) -> bool {

@@ -11,6 +11,7 @@ use coffer_runtime::api::{ApiError, SECRETS};
 
 use super::pushed::PushedCopies;
 use super::readers::{self, Lag, Readers};
+use crate::context::processes::Processes;
 use crate::credential::holders::{Inquiry, MAX_HOLDERS, Sighting};
 use crate::credential::ledger;
 use crate::credential::ledger::record::Destination;
@@ -31,6 +32,10 @@ pub(crate) async fn holders(
     // A state without a destination has no owner, so a person has deleted it.
     let Some(destination) = &stored.destination else { return Ok(Seen::default()) };
 
+    if stored.record.awaits_processes() {
+        return of_processes(stored).await;
+    }
+
     let mut holder = of_destination(stored, destination, saved).await?;
     if let Some(name) = destination.secret()
         && holder.is_none()
@@ -48,15 +53,24 @@ pub(crate) async fn holders(
     }
 }
 
-/// Whether the credential is retired when unused, and a pod still uses its Secret. `None` if the pods cannot be listed.
+/// Finds a running process that holds a credential which no Secret or store has any more.
+pub(crate) async fn of_processes(stored: &StoredState<'_>) -> Result<Seen, ApiError> {
+    let StoredState { shared, key, record, .. } = stored;
+    let secret = stored.destination.as_ref().and_then(Destination::secret);
+    let readers = readers_of(stored, secret).await?;
+    let holder = readers.process(shared, &mut Processes::default(), (key, record), secret).await;
+    Ok(Seen { holder, ..Seen::default() })
+}
+
+/// Whether a pod still uses the credential's Secret. `None` if the pods cannot be listed.
 ///
 /// This ignores whether the operator rotates in the namespace, which can lose its label while its pods run.
 pub(crate) async fn has_pods(stored: &StoredState<'_>) -> Option<bool> {
-    match (&stored.shared.settings.rotations, &stored.destination) {
-        (Some(rotations), Some(Destination::Secret(name))) if stored.record.reach.is_cluster() => {
-            rotations.holders.is_consumed(&stored.sibling_key(name)).await
-        }
-        _ => Some(false),
+    let Some(Destination::Secret(name)) = &stored.destination else { return Some(false) };
+    let secret = stored.sibling_key(name);
+    match &stored.shared.settings.rotations {
+        Some(rotations) if stored.record.reach.is_cluster() => rotations.holders.is_consumed(&secret).await,
+        _ => Processes::default().of(stored.shared, &secret).await.ok().map(|all| !all.is_empty()),
     }
 }
 
@@ -89,6 +103,8 @@ async fn of_destination(
                 Some(_) => {
                     return Ok(Some(Hold::Target { kind: SECRETS.kind.to_owned(), name: name.clone() }));
                 }
+                // The caller finds the pods that have started with this credential.
+                None if stored.record.reach.is_pods() => {}
                 None => match has_pods(stored).await {
                     Some(true) => return Ok(Some(Hold::Pod(name.clone()))),
                     None => return Ok(Some(Hold::UnknownPods)),
@@ -225,14 +241,21 @@ async fn search(
     }
 }
 
-/// Looks for the ExternalSecrets that have read the credential, which neither `secret` nor any store has now.
-async fn of_readers(stored: &StoredState<'_>, secret: Option<&str>) -> Result<Seen, ApiError> {
+async fn readers_of(stored: &StoredState<'_>, secret: Option<&str>) -> Result<Readers, ApiError> {
     let StoredState { shared, key, record, .. } = stored;
     let copies = PushedCopies::read(shared, &key.namespace).await?;
-    let readers =
-        Readers::find(shared, &copies, (&key.namespace, record.owner_uid()), secret, &[], &record.readers);
+    Ok(Readers::find(shared, &copies, (&key.namespace, record.owner_uid()), secret, &[], &record.readers))
+}
+
+/// Looks for the ExternalSecrets and the processes that have read the credential, which neither `secret` nor any store
+/// has now.
+async fn of_readers(stored: &StoredState<'_>, secret: Option<&str>) -> Result<Seen, ApiError> {
+    let StoredState { shared, key, record, .. } = stored;
+    let readers = readers_of(stored, secret).await?;
     let holder = match readers.lag(record) {
-        Lag::None => None,
+        // The search of the cluster has covered the processes.
+        Lag::None if record.reach.is_cluster() => None,
+        Lag::None => readers.process(shared, &mut Processes::default(), (key, record), secret).await,
         Lag::Undated => Some(Hold::Readers),
         Lag::Behind(reader) => Some(Hold::Reader {
             target: reader.clone(),

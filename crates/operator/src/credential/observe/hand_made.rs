@@ -26,16 +26,43 @@ impl Owner<'_> {
             return Ok(outcomes);
         };
 
-        for name in companion.record.current().into_iter().flat_map(|it| &it.states) {
-            let Some(saved) = self.saved(name).await?.filter(|it| !it.is_rendered) else { continue };
-            let Some(IssuedLogin { resolved, context, .. }) = self.issued(name).await? else { continue };
-            let keeps_name = resolved.generator().account(resolved.spec()).is_some();
-            let Some(login) = replaced_login(&saved.values, old, new, keeps_name) else { continue };
-
-            let checked = resolved.generator().check(resolved.spec(), &login, &context).await;
-            outcomes.extend(checked.ok().flatten());
+        for (issued, generated) in self.current_logins(companion).await? {
+            if let Some(login) = issued.replaced_login(&generated, old, new) {
+                outcomes.extend(issued.check(&login).await);
+            }
         }
         Ok(outcomes)
+    }
+
+    /// The credentials of the current generation, each with its generator and the values that this has issued.
+    pub(crate) async fn current_logins(
+        &self,
+        companion: &Companion,
+    ) -> Result<Vec<(IssuedLogin, SecretMap)>, ApiError> {
+        let mut logins = Vec::new();
+        for name in companion.record.current().into_iter().flat_map(|it| &it.states) {
+            let Some(saved) = self.saved(name).await?.filter(|it| !it.is_rendered) else { continue };
+            logins.extend(self.issued(name).await?.map(|issued| (issued, saved.values)));
+        }
+        Ok(logins)
+    }
+}
+
+impl IssuedLogin {
+    /// The login in the `old` values that this credential has replaced. It has `generated` the `new` ones.
+    pub(crate) fn replaced_login(
+        &self,
+        generated: &SecretMap,
+        old: &SecretMap,
+        new: &SecretMap,
+    ) -> Option<SecretMap> {
+        let keeps_name = self.resolved.generator().account(self.resolved.spec()).is_some();
+        replaced_login(generated, old, new, keeps_name)
+    }
+
+    /// Tries `login` at this credential's server. `None` if its generator has no check.
+    pub(crate) async fn check(&self, login: &SecretMap) -> Option<Outcome> {
+        self.resolved.generator().check(self.resolved.spec(), login, &self.context).await.ok().flatten()
     }
 }
 

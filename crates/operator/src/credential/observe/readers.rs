@@ -1,10 +1,11 @@
 //! The ExternalSecrets that may still serve a generated credential, because they read its Secret or a pushed copy.
-//! This module sends no request. If two locations cannot be told apart, they count as the same.
+//! Only the search for their processes sends a request. If two locations cannot be told apart, they count as the same.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
 
+use coffer_model::annotations::rotation;
 use coffer_model::eso::template::SourceKind;
 use coffer_providers::contract::{Address, Destination, Provider, PushRef, Read};
 use coffer_resolver::spec::{CreationPolicy, ExternalSecret};
@@ -15,6 +16,7 @@ use serde_json::Value as Json;
 
 use super::pushed::PushedCopies;
 use crate::api::conditions::Received;
+use crate::context::processes::{Process, Processes};
 use crate::context::view::View;
 use crate::credential::ledger::record::Record;
 use crate::credential::plan::Hold;
@@ -244,6 +246,11 @@ impl Reader {
         }
     }
 
+    /// Whether its target is a Secret.
+    fn has_secret(&self) -> bool {
+        !self.id.starts_with([':', '+'])
+    }
+
     /// The reader IDs among those `recorded` in a GeneratorState that stand for this reader, or for an earlier writer
     /// whose values it replaces.
     fn among<'r>(&self, recorded: &'r BTreeSet<String>) -> impl Iterator<Item = &'r String> {
@@ -329,11 +336,11 @@ impl Readers {
     }
 
     /// Who may still have the replaced credential of the GeneratorState `key`, which was delivered to `secret` or to
-    /// stores. Pods are not inspected.
-    pub(crate) fn holder(
+    /// stores: a store, a reader, or else a process.
+    pub(crate) async fn holder(
         &self,
         view: &View,
-        copies: &PushedCopies,
+        (copies, processes): (&PushedCopies, &mut Processes),
         (key, record): (&ObjectKey, &Record),
         secret: Option<&str>,
     ) -> Option<Hold> {
@@ -344,7 +351,7 @@ impl Readers {
             return Some(Hold::Pushed(pusher.to_owned()));
         }
         match self.lag(record) {
-            Lag::None => view.caches.require_current().err().map(Hold::Stale),
+            Lag::None => self.process(view, processes, (key, record), secret).await,
             Lag::Undated => Some(Hold::Readers),
             Lag::Behind(reader) => Some(Hold::Reader {
                 target: reader.clone(),
@@ -354,10 +361,48 @@ impl Readers {
         }
     }
 
+    /// A running process that has started while `secret` or the Secret of a reader had the credential of the
+    /// GeneratorState `key`. Call this once no Secret has it any more.
+    pub(crate) async fn process(
+        &self,
+        view: &View,
+        processes: &mut Processes,
+        (key, record): (&ObjectKey, &Record),
+        secret: Option<&str>,
+    ) -> Option<Hold> {
+        if let Err(stale) = view.caches.require_current() {
+            return Some(Hold::Stale(stale));
+        }
+        let until = record.replacement.map_or(i64::MAX, |it| it.since);
+        let target = secret.map(|name| ObjectKey::new(&key.namespace, name));
+        let copies = self.later(record).filter(|it| it.has_secret()).map(|it| &it.target);
+
+        for secret in Vec::from_iter(target.iter().chain(copies)) {
+            let Ok(running) = processes.of(view, secret).await else { return Some(Hold::UnknownPods) };
+            let rereads_files = rereads_files(view, secret);
+            let holds = |it: &Process| {
+                it.may_have_read(issued(record)..=until) && !(rereads_files && it.is_from_file)
+            };
+            if let Some(holder) = running.into_iter().find(holds) {
+                let is_at_home = secret.namespace == key.namespace;
+                return Some(Hold::Process(if is_at_home {
+                    holder.pod
+                } else {
+                    "a pod in another namespace".to_owned()
+                }));
+            }
+        }
+        None
+    }
+
+    /// The readers of the credential `state` that have refreshed since its issue.
+    fn later<'a>(&'a self, state: &Record) -> impl Iterator<Item = &'a Reader> {
+        self.of_credential(Some(state)).filter(|it| issued(state) <= it.read.saturating_add(READ_DELAY))
+    }
+
     /// Whether a reader that has refreshed since the issue of `state` may still have that credential.
     pub(crate) fn lag(&self, state: &Record) -> Lag<'_> {
-        let mut later =
-            self.of_credential(Some(state)).filter(|it| issued(state) <= it.read.saturating_add(READ_DELAY));
+        let mut later = self.later(state);
         let Some(withdrawn) = state.withdrawn else {
             return if later.next().is_some() { Lag::Undated } else { Lag::None };
         };
@@ -365,6 +410,12 @@ impl Readers {
         let fresh = withdrawn.as_second().saturating_add_unsigned(WINDOW.as_secs());
         later.find(|it| !it.is_current || it.read <= fresh).map_or(Lag::None, |it| Lag::Behind(&it.target))
     }
+}
+
+/// Whether an ExternalSecret of `secret` says that every program reads its mounted files again.
+fn rereads_files(view: &View, secret: &ObjectKey) -> bool {
+    let says_so = |it: &ExternalSecret| rotation::rereads_files(&it.annotations) && it.targets_secret(secret);
+    !view.caches.external_secrets.select(&secret.namespace, |_, it| says_so(it).then_some(())).is_empty()
 }
 
 /// Names `reader` in a message for `namespace`, which must not learn the names of objects in other namespaces.

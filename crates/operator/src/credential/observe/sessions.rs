@@ -17,8 +17,8 @@ use crate::generator::Resolved;
 
 /// An issued credential, with the generator that may query its server.
 pub(crate) struct IssuedLogin {
-    pub(super) resolved: Resolved,
-    pub(super) context: ProviderContext,
+    pub(crate) resolved: Resolved,
+    pub(crate) context: ProviderContext,
     state: Json,
 }
 

@@ -8,7 +8,7 @@ pub(crate) enum Hold {
     #[error("its destination has it, or may have")]
     Current,
 
-    #[error("it was replaced too recently for its pods to have restarted")]
+    #[error("it is the previous credential, or was replaced less than an interval ago")]
     Recent,
     #[error("its rotation has not ruled out every holder")]
     Rotation,
@@ -22,7 +22,10 @@ pub(crate) enum Hold {
     Target { kind: String, name: String },
     #[error("a pod of Secret {0} still holds the credential")]
     Pod(String),
-    #[error("the pods of the namespace cannot be listed")]
+    /// A process that has started with the credential, such as "pod web".
+    #[error("{0} has started with the credential and still runs")]
+    Process(String),
+    #[error("the pods or the Leases of a namespace cannot be listed")]
     UnknownPods,
     #[error("the stores of PushSecret {0} may still hold the credential")]
     Pushed(String),
@@ -41,6 +44,23 @@ pub(crate) enum Hold {
 }
 
 impl Hold {
+    /// Whether no Secret or store has the credential, and it is kept only for the processes that may have read it.
+    pub(crate) fn is_of_processes(&self) -> bool {
+        matches!(self, Self::Process(_) | Self::UnknownPods)
+    }
+
+    /// This hold [of processes](Self::is_of_processes) on the GeneratorState `state`, with what ends it.
+    pub(crate) fn with_remedies(&self, state: &str) -> String {
+        let remedy = match self {
+            Self::UnknownPods => "Let the operator list them",
+            _ => "Restart it, or have Coffer do that with the annotation coffer.dev/retire: when-unused",
+        };
+        format!(
+            "{self}. {remedy}. To revoke the credential anyway, set spec.garbageCollectionDeadline of GeneratorState \
+             {state} to a past time"
+        )
+    }
+
     /// Whether the hold would remain after the namespace's own objects are gone, so that its deletion would wait in
     /// vain.
     pub(super) fn outlasts_namespace(&self) -> bool {
@@ -55,6 +75,7 @@ impl Hold {
             | Self::Successor
             | Self::Target { .. }
             | Self::Pod(_)
+            | Self::Process(_)
             | Self::UnknownPods
             | Self::Pushed(_)
             | Self::Stale(_)

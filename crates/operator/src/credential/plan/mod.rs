@@ -1,8 +1,9 @@
 //! Decides what happens to each credential. Pure.
 //!
 //! [`plan`] gets the records and the facts. It derives each credential's [`State`], and [`action`] has the rules.
-//! The two policies say how long a replaced credential is needed: `previous` and `when_unused`. A rotation also has a
-//! least time (`keep`), a latest time (`deadline`), the findings of surveys (`server`), those of `sessions`, and a `status`.
+//! One rule ends a replaced credential: no running process can have it. Without a rotation, `previous` also keeps the
+//! latest ones. A rotation (`when_unused`) searches further, and has a least time (`keep`), a latest time (`deadline`),
+//! the findings of surveys (`server`), those of `sessions`, and a `status`.
 //! `request` says whether a request of `coffer rotate` may run, and how it has ended.
 
 pub(crate) mod clients;
@@ -30,6 +31,8 @@ pub(crate) mod when_unused;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use coffer_model::annotations::hand_made::Validity;
+use coffer_model::annotations::rotation::Rotation;
 use coffer_types::time::Timestamp;
 use serde_json::Value as Json;
 
@@ -37,7 +40,8 @@ pub(crate) use self::hold::Hold;
 use self::previous::IssueFacts;
 use self::revocation::NAMESPACE_LIMIT;
 use self::when_unused::{Advance, RotationFacts};
-use super::ledger::record::Record;
+use super::ledger::owner::Policy;
+use super::ledger::record::{Record, Replacement};
 use super::ledger::{Edit, Ledger};
 
 /// The state of a credential that has a record. It leaves `Revoking` as revoked or abandoned, and its record then
@@ -82,7 +86,7 @@ pub(crate) enum Occasion<'a> {
     Delivery(&'a IssueFacts),
     /// The server allows no further credential. The decision is about the recorded ones that it has.
     FullServer { issue: &'a IssueFacts, has_leftover: bool },
-    /// A PushSecret has deleted its credentials from all of its stores.
+    /// No destination has the credentials: a PushSecret has deleted them from its stores, or they only await processes.
     Withdrawal,
     /// A refresh has no more use for a credential that it has issued.
     Discard { is_recorded: bool },
@@ -233,10 +237,12 @@ fn action(
     }
 
     // 4. It is revoked when neither the policy nor a holder needs it.
+    let replacement = replacement(record, seen, need.as_ref(), occasion, now);
     let Some(hold) = need.or_else(|| seen.holder.clone()) else { return revoke(seen, occasion, now) };
 
     // 5. A namespace that is being deleted does not wait for ever.
-    let notes = reader_notes(record, seen, &hold, now);
+    let mut notes = reader_notes(record, seen, &hold, now);
+    notes.extend((replacement != record.replacement).then_some(Edit::Replacement(replacement)));
     if let Occasion::Deletion { namespace_wait: Some(wait) } = occasion
         && notes.is_empty()
         && (NAMESPACE_LIMIT <= wait || hold.outlasts_namespace())
@@ -278,6 +284,39 @@ fn revoke(seen: &Seen, occasion: Occasion<'_>, now: Timestamp) -> Action {
         edits.push(Edit::Leaked);
     }
     Action::Order(edits)
+}
+
+/// What a kept credential's record should say about the processes that can hold it. The time is that of the first plan
+/// which finds it in no Secret and no store, so a kill or an upgrade can only make it later.
+fn replacement(
+    record: &Record,
+    seen: &Seen,
+    need: Option<&Hold>,
+    occasion: Occasion<'_>,
+    now: Timestamp,
+) -> Option<Replacement> {
+    let is_undecided = matches!(occasion, Occasion::Rotation(_)) || need == Some(&Hold::Rotation);
+    match &seen.holder {
+        _ if is_undecided => return record.replacement,
+        Some(Hold::Stale(_)) => return record.replacement,
+        Some(hold) if !hold.is_of_processes() => return None,
+        _ => {}
+    }
+
+    // The Secret of a deleted owner can come back, so each of its passes looks for that too.
+    let has_successor = matches!(occasion, Occasion::Delivery(_) | Occasion::FullServer { .. });
+    Some(Replacement {
+        since: record.replacement.map_or(now.as_second(), |it| it.since),
+        awaits_processes: record.awaits_processes() || need.is_none() && has_successor,
+    })
+}
+
+/// Whether an emergency ends the hand-made password of `record` now: it names that password, the generator may end it,
+/// and the target has a successor that has not leaked.
+pub(crate) fn ends_hand_made(policy: &Policy, record: &Rotation) -> Option<Revocable> {
+    let has_successor = record.current().is_some_and(|it| !it.states.is_empty() && !policy.has_leaked(it));
+    let is_endable = record.hand_made.is_some_and(|it| it.validity == Validity::Endable);
+    (policy.has_leaked_hand_made && is_endable && has_successor).then_some(Revocable(()))
 }
 
 /// The edits that record which objects may have read a kept credential, and when its destinations lost it. Such a

@@ -1,7 +1,8 @@
-//! The policy of an owner without a rotation. Pods are not inspected, so the age of a credential decides instead.
+//! Which replaced credentials an owner without a rotation keeps, whether or not a process holds them.
 //!
-//! Of three credentials A, B and C that follow each other at the refresh interval, the delivery of C retires A. B stays,
-//! because pods may still have it. On a server with two slots, A is retired before C is issued.
+//! Of three credentials A, B and C that follow each other at the refresh interval, the delivery of C releases A, which
+//! then ends with the last process that has started with it. B stays, for the holders that no list of pods shows. On a
+//! server with two slots, A is released before C is issued.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -30,7 +31,7 @@ pub(crate) struct IssueFacts {
     pub(crate) reserved: Reserved,
 }
 
-/// The GeneratorStates that a refresh must not retire by age, because a rotation retires them.
+/// The GeneratorStates that a refresh must not retire, because a rotation retires them.
 #[derive(Clone, Default)]
 pub(crate) enum Reserved {
     #[default]
@@ -41,7 +42,7 @@ pub(crate) enum Reserved {
 }
 
 impl IssueFacts {
-    /// Whether a credential that was `issued` at this time has been in use for so long that no pod has its predecessor.
+    /// Whether a credential that was `issued` at this time has been in use for a whole interval.
     fn has_served(&self, issued: Timestamp) -> bool {
         self.interval.saturating_sub(self.grace_period) <= schedule::span(issued, self.time)
     }
@@ -55,13 +56,14 @@ impl IssueFacts {
         }
     }
 
-    /// Whether age can retire this credential at all. Only a rotation retires a lease.
+    /// Whether a delivery decides about this credential at all. Only a rotation retires a lease.
     pub(crate) fn may_retire(&self, name: &str, record: &Record) -> bool {
-        record.deadline.is_none() && !record.left && record.term.is_none() && !self.leaves_to_rotation(name)
+        let is_released = record.deadline.is_some() || record.awaits_processes();
+        !is_released && !record.left && record.term.is_none() && !self.leaves_to_rotation(name)
     }
 }
 
-/// Says which replaced credentials pods may still use: the last delivered one that has served its interval, and any
+/// Says which replaced credentials are kept in any case: the last delivered one that has served its interval, and any
 /// later one. The ledger has the credentials that the delivery has replaced and [may retire](IssueFacts::may_retire).
 pub(super) fn after_delivery<'a>(ledger: &'a Ledger, issue: &IssueFacts) -> Needs<'a> {
     let delivered = ledger.records.values().filter(|record| {
@@ -87,10 +89,13 @@ pub(super) fn first_in_line<'a>(
 ) -> Needs<'a> {
     let is_current =
         |name: &String| observed.credentials.get(name).is_none_or(|it| it.presence != Presence::Absent);
-    // The order prefers credentials that are replaced, past their deadline, unconfirmed, and then old.
+    let is_running = |name: &String| {
+        observed.credentials.get(name).and_then(|it| it.holder.as_ref()).is_some_and(Hold::is_of_processes)
+    };
+    // The order prefers credentials that are replaced, past their deadline, in no process, unconfirmed, and then old.
     let mut line = Vec::from_iter(&ledger.records);
     line.sort_by_key(|(name, it)| {
-        (is_current(name), !it.is_past_deadline(issue.time), it.confirmed, it.issued)
+        (is_current(name), !it.is_past_deadline(issue.time), is_running(name), it.confirmed, it.issued)
     });
     let Some((&(name, first), &(last_name, last))) = line.first().zip(line.last()) else { return Vec::new() };
 

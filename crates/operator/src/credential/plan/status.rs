@@ -102,8 +102,8 @@ fn shortfall(object: &ExternalSecret, record: &Rotation) -> Option<Shortfall> {
     if !generations.is_empty() && spec.reads_stores() && !generated.entries.contains_key(STORES) {
         sources.push("the stores".to_owned());
     }
-    sources
-        .extend(record.left_valid().map(|it| format!("generation {}, which it has not issued", it.number)));
+    let unissued = record.left_valid().map(|it| format!("generation {}, which it has not issued", it.number));
+    sources.extend(record.hand_made.map(|it| it.to_string()).or(unissued));
     // The spec may have lost the source of the leaked values.
     if sources.is_empty() {
         sources.extend(generations.iter().map(|number| format!("generation {number}")));

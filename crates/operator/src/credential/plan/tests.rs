@@ -7,7 +7,6 @@ use super::findings::{NoHolderProof, Report};
 use super::sessions::{Coverage, Finding, SessionFacts};
 use super::when_unused::Refreshes;
 use super::*;
-use crate::credential::ledger::owner::Policy;
 
 const NOW: Timestamp = Timestamp::UNIX_EPOCH;
 

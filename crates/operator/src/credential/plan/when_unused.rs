@@ -122,7 +122,7 @@ pub(crate) struct Advance {
     pub(crate) watched: Vec<WatchedLogin>,
     /// Why the next refresh has to wait.
     pub(crate) hold: Option<String>,
-    /// The credentials that a refresh must not retire by age, even if `coffer.dev/retire` is gone.
+    /// The credentials that a refresh must not retire, even if `coffer.dev/retire` is gone.
     pub(crate) reserved: Reserved,
     /// The reasons and messages of warning events.
     pub(crate) warnings: Vec<(&'static str, String)>,
@@ -579,7 +579,7 @@ fn hold_or_report_refresh(facts: &RotationFacts<'_>, now: Timestamp, next: &mut 
     next.wake.extend(failing::note(facts.object, (facts.stored, record), refresh, now));
 }
 
-/// The credentials that a refresh must not retire by age: those of an unfinished rotation, and those that were issued
+/// The credentials that a refresh must not retire: those of an unfinished rotation, and those that were issued
 /// to be retired when unused, unless this operator cannot search for their holders at all.
 fn reserved_for_rotation(ledger: &Ledger, facts: &RotationFacts<'_>, record: &Rotation) -> Reserved {
     let is_searched = |state: &Record| state.reach == Reach::Cluster && facts.report.is_ok();

@@ -80,6 +80,20 @@ pub(crate) fn revocation_waits(shared: &Shared, owner: &Reference, state: &str, 
     shared.recorder.record(owner, Severity::Normal, "RevocationWaits", &message);
 }
 
+/// Warns the owner that a replaced credential stays valid for a process. `message` names that, and the remedies.
+pub(crate) fn held(stored: &StoredState<'_>, message: &str) {
+    for owner in stored.object.metadata.owner_references.iter().flatten() {
+        let about = Reference {
+            api_version: owner.api_version.clone(),
+            kind: owner.kind.clone(),
+            name: owner.name.clone(),
+            ..object::reference(&GENERATOR_STATES, stored.key, &owner.uid)
+        };
+        let message = format!("a replaced credential stays valid, because {message}");
+        stored.shared.recorder.record(&about, Severity::Warning, "RevocationWaits", &message);
+    }
+}
+
 /// Reports that a record is about to go while its credential may be valid.
 ///
 /// Nothing else will name that credential, so the event does not wait in the recorder's queue, which a kill would lose.

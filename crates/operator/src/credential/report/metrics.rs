@@ -22,6 +22,7 @@ pub(crate) struct Gauges {
     next: Arc<Family>,
     last_check: Arc<Family>,
     leftovers: Arc<Family>,
+    held: Arc<Family>,
     abandoned: Arc<Family>,
 }
 
@@ -58,6 +59,10 @@ impl Gauges {
                 "The logins on the server of a GeneratorState that are enabled for its namespace and have no record there.",
                 &["name", "namespace", "overdue"],
             ),
+            held: gauge(
+                "coffer_credential_held",
+                "1 while the replaced credential of a GeneratorState stays valid only because a running process may hold it.",
+            ),
             abandoned: registry.gauge(
                 "coffer_credential_abandoned_timestamp_seconds",
                 "When the operator last gave up the record of a credential that may still be valid.",
@@ -75,6 +80,12 @@ impl Gauges {
 
     pub(crate) fn forget_leftovers(&self, state: &ObjectKey) {
         self.leftovers.remove_starting_with(&[&state.name, &state.namespace]);
+    }
+
+    /// Sets whether only processes keep the credential of a GeneratorState valid. If not, it has no series.
+    pub(crate) fn set_held(&self, state: &ObjectKey, is_held: bool) {
+        let labels = [state.name.as_str(), &state.namespace];
+        if is_held { self.held.set(&labels, 1.0) } else { self.held.remove_starting_with(&labels) }
     }
 
     pub(crate) fn abandoned(&self, now: Timestamp) {

@@ -28,6 +28,8 @@ pub(crate) enum Mistake {
     ForgetsRequests,
     /// A GeneratorState names the wrong Secret as the holder of its credential.
     ForgetsHolder,
+    /// A credential seems to have been replaced before any process started.
+    BackdatesReplacement,
     /// Every destination seems to be empty before a push.
     SkipsInspection,
     /// The status of a PushSecret loses its receipts.
@@ -111,6 +113,11 @@ impl Link {
             {
                 body["metadata"]["annotations"]["coffer.dev/credential"] =
                     json!({"holder": {"secret": "none"}}).to_string().into();
+            }
+            Some(Mistake::BackdatesReplacement) => {
+                if let Some(replacement) = body.pointer_mut("/metadata/annotations/coffer.dev~1replacement") {
+                    *replacement = json!({"since": 0, "awaitsProcesses": false}).to_string().into();
+                }
             }
             Some(Mistake::LosesReceipts) if body["status"]["syncedPushSecrets"].is_object() => {
                 body["status"]["syncedPushSecrets"] = Json::Null

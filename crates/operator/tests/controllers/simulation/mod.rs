@@ -3,6 +3,7 @@
 //! - `scenario` covers ExternalSecrets and PushSecrets, and has its tests here. It mixes foreign objects,
 //!   edits, renames, restores, periods under ESO, rejected writes, outages and kills. It checks the six
 //!   invariants of `docs/syncing/operator.md`, and that every valid manifest is Ready in the end.
+//! - `defaults` covers generated values that have no annotation, and the pods that hold them.
 //! - `rotation`, `life_cycle` and `applications` cover the rotation of credentials.
 //!
 //! `COFFER_SEEDS` sets the number of runs, and `COFFER_SEED` the first seed. A seed fixes the scenario,
@@ -10,6 +11,7 @@
 //! order or number of random draws invalidates them.
 
 mod applications;
+mod defaults;
 pub(crate) mod faults;
 mod life_cycle;
 mod manifests;

@@ -1,5 +1,6 @@
 //! A database login that replaces itself: two passwords of a `user`, or the logins of a `role`.
 
+mod hand_made;
 mod logins;
 mod passwords;
 mod role;
@@ -83,6 +84,10 @@ fn text<'a>(values: &'a SecretMap, key: &str) -> Result<&'a str> {
     text.ok_or_else(|| config(format!("the generated values have no {key}")))
 }
 
+fn credential(values: &SecretMap) -> Result<Credential> {
+    Ok(Credential::new(text(values, "username")?, text(values, "password")?.to_owned().into()))
+}
+
 #[async_trait]
 impl GeneratorBackend for DatabaseLogin {
     const KIND: &'static str = "DatabaseLogin";
@@ -141,8 +146,7 @@ impl GeneratorBackend for DatabaseLogin {
     }
 
     async fn try_login(spec: Spec, values: &SecretMap, context: &ProviderContext) -> Result<Option<Outcome>> {
-        let credential =
-            Credential::new(text(values, "username")?, text(values, "password")?.to_owned().into());
+        let credential = credential(values)?;
         let database = spec.database(context).await?;
 
         // After an edit of the generator, the present login can belong to another role.
@@ -268,6 +272,14 @@ impl GeneratorBackend for DatabaseLogin {
         context: &ProviderContext,
     ) -> Result<Option<Generated>> {
         user::find_original(&spec, target, context).await
+    }
+
+    async fn may_remove_hand_made(spec: Spec, login: &SecretMap, context: &ProviderContext) -> Result<bool> {
+        hand_made::may_end(&spec, &credential(login)?, context).await
+    }
+
+    async fn remove_hand_made(spec: Spec, login: &SecretMap, context: &ProviderContext) -> Result<()> {
+        hand_made::end(&spec, &credential(login)?, context).await
     }
 
     fn has_shared_administrator(spec: &Spec) -> bool {

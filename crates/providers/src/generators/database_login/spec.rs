@@ -15,7 +15,7 @@ use crate::references::{NAME_PATTERN, SecretKeySelector};
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Spec {
     /// The kind of server. `mysql` includes MariaDB.
-    engine: Engine,
+    pub(super) engine: Engine,
     /// DNS name or IP address of the primary server.
     #[schemars(length(min = 1, max = 253))]
     host: String,

@@ -442,6 +442,13 @@ impl Connection for Postgresql {
             format!("SELECT count(pg_terminate_backend(pid)) FROM pg_stat_activity WHERE usename = {name}");
         self.run(&query).await.map(drop)
     }
+
+    async fn end_own_password(&mut self) -> Result<()> {
+        self.run("SET LOCAL ROLE NONE; ALTER ROLE SESSION_USER PASSWORD NULL").await?;
+        let query = "SET LOCAL ROLE NONE; SELECT count(pg_terminate_backend(pid)) FROM pg_stat_activity \
+                     WHERE usename = session_user AND pid <> pg_backend_pid()";
+        self.run(query).await.map(drop)
+    }
 }
 
 /// A reader that limits what the server sends, and fails on a request for a plaintext password, which the client

@@ -10,6 +10,7 @@ use serde_json::Value as Json;
 
 use super::Run;
 use super::error::Error;
+use crate::context::processes::Processes;
 use crate::credential::ledger::record::{self, GENERATOR_STATES, Record};
 use crate::credential::ledger::saved::Saved;
 use crate::credential::ledger::{self, Edit, Ledger};
@@ -102,7 +103,7 @@ impl Run {
     }
 
     /// Has the oldest credential revoked before another is issued, if an ExternalSecret or PushSecret without a
-    /// rotation has as many as its generator allows at a time.
+    /// rotation has as many as its generator allows at a time. Those that a process holds do not count.
     pub(super) async fn keep_to_capacity(&self, resolved: &Resolved, key: &str) -> Result<(), Error> {
         let owner_key = record::owner_key(&self.owner, key);
         let mut objects = self.list(record::list_path(&self.owner, key)).await?;
@@ -121,6 +122,7 @@ impl Run {
         let valid = Vec::from_iter(objects.iter().map(|it| it.spec["state"].clone()));
         let own = objects.iter().filter(|it| Record::of(it).owner_uid() == self.owner.uid).count();
         match self.free_slot(key, &valid).await {
+            Err(Error::InUse(_)) => Ok(()),
             // Credentials that a predecessor has left must not block a delivery.
             Err(Error::Held(_)) if own < capacity => Ok(()),
             result => result.map(drop),
@@ -140,13 +142,18 @@ impl Run {
         let ledger = Ledger::of(ledger::records(recorded));
 
         let copies = PushedCopies::read(&self.shared, namespace).await?;
+        let mut processes = Processes::default();
         let mut credentials = BTreeMap::new();
         for (name, record) in &ledger.records {
             if has_leftover && record.leftovers.is_empty() {
                 self.edit(name, &[Edit::SurveyWanted]).await?;
             }
-            credentials.insert(name.clone(), self.observe_slot(&copies, name, record).await?);
+            credentials
+                .insert(name.clone(), self.observe_slot((&copies, &mut processes), name, record).await?);
         }
+        let holders = BTreeMap::from_iter(credentials.iter().filter_map(|(name, seen): (&String, &Seen)| {
+            Some((name.clone(), seen.holder.clone().filter(Hold::is_of_processes)?))
+        }));
 
         let occasion = Occasion::FullServer { issue: &self.facts(key), has_leftover };
         let (name, action) = self.plan(&ledger, occasion, credentials).pop_first().ok_or(Error::Foreign)?;
@@ -155,12 +162,23 @@ impl Run {
         match action {
             Action::Order(_) => self.await_revocation(&ObjectKey::new(namespace, &name)).await.map(|()| name),
             Action::Keep(Hold::Current, _) if self.reach.is_cluster() => Err(Error::Shared),
+            Action::Keep(hold, _)
+                if let Some(holder) =
+                    holders.get(&name).filter(|_| !matches!(hold, Hold::Current | Hold::Rotation)) =>
+            {
+                Err(Error::InUse(holder.with_remedies(&name)))
+            }
             _ => Err(Error::Held(name)),
         }
     }
 
     /// Finds whether the destination still has the credential of the GeneratorState `name`, and who else may hold it.
-    async fn observe_slot(&self, copies: &PushedCopies, name: &str, record: &Record) -> Result<Seen, Error> {
+    async fn observe_slot(
+        &self,
+        (copies, processes): (&PushedCopies, &mut Processes),
+        name: &str,
+        record: &Record,
+    ) -> Result<Seen, Error> {
         let namespace = &self.owner.namespace;
         let state = ObjectKey::new(namespace, name);
         let secret = record.destination.as_ref().unwrap_or(&self.destination).secret();
@@ -172,7 +190,11 @@ impl Run {
 
         let is_leaked = ledger::is_leaked(&self.shared, &state, record);
         let readers = self.readers(copies, secret, &record.readers);
-        let holder = readers.holder(&self.shared, copies, (&state, record), secret);
+        // A rotation has its own search.
+        let holder = match self.reach.is_pods() && !is_delivered {
+            true => readers.holder(&self.shared, (copies, processes), (&state, record), secret).await,
+            false => None,
+        };
         Ok(Seen { presence: Presence::delivered_if(is_delivered), is_leaked, holder, ..Seen::default() })
     }
 

@@ -8,6 +8,7 @@ use coffer_runtime::events::Reference;
 use coffer_runtime::lease::within_term;
 
 use super::{Issued, Run};
+use crate::context::processes::Processes;
 use crate::context::schedule;
 use crate::credential::ledger::record::{self, Destination};
 use crate::credential::ledger::{self, Edit, Ledger, Records};
@@ -74,6 +75,7 @@ impl Run {
         let recorded_reader_ids = recorded_readers(&earlier);
         let stale_cache_hold = self.shared.caches.require_current().err().map(Hold::Stale);
         let mut readers_by_secret = BTreeMap::new();
+        let mut processes = Processes::default();
         for ReplacedCredentials { issue, ledger, undecided, has_successor } in &mut earlier {
             // For each credential of this generator entry, find its holder and whether the target still has it.
             let mut observations = BTreeMap::new();
@@ -85,7 +87,8 @@ impl Run {
                     .entry(secret.map(str::to_owned))
                     .or_insert_with(|| self.readers(copies, secret, &recorded_reader_ids));
                 let holder =
-                    readers.holder(&self.shared, copies, (&key, record), secret).or(stale_cache_hold.clone());
+                    readers.holder(&self.shared, (copies, &mut processes), (&key, record), secret).await;
+                let holder = holder.or(stale_cache_hold.clone());
 
                 // If the entry no longer has a generator, a store can deliver any of its credentials to the target.
                 let is_delivered = match secret.filter(|_| !*has_successor) {

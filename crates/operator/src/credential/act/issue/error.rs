@@ -28,6 +28,8 @@ pub(super) enum Error {
          spec.garbageCollectionDeadline to a past time"
     )]
     Held(String),
+    #[error("no credential is free, because {0}")]
+    InUse(String),
     #[error("no credential is free while GeneratorState {0} is being revoked")]
     Revoking(String),
     #[error("no credential is free, because GeneratorState {0} cannot be revoked: {1}")]

@@ -3,7 +3,7 @@
 //!
 //! | delivery | the new credential | older ones |
 //! |---|---|---|
-//! | complete | confirmed | retired, except the last confirmed one, any after it, those replaced within an interval, and those that a PushSecret or another ExternalSecret has copied |
+//! | complete | confirmed | retired, except the last confirmed one, any after it, those replaced within an interval, and those that a process, a PushSecret or another ExternalSecret holds |
 //! | rejected or uncertain | kept for the next attempt | stay |
 //! | not wanted | revoked, unless an earlier attempt may have delivered it | stay |
 
@@ -114,7 +114,7 @@ pub(crate) struct Run {
     /// How far the holders of the new credentials will be searched for. Only in a rotation does a lease get a
     /// GeneratorState.
     pub(crate) reach: Reach,
-    /// The earlier credentials that this run must not retire by age, because a rotation retires them.
+    /// The earlier credentials that this run must not retire, because a rotation retires them.
     pub(crate) reserved: Reserved,
     /// The labels of the internal Secrets that this run writes.
     pub(crate) labels: Labels,

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use coffer_model::annotations::credentials::Credentials;
+use coffer_model::annotations::hand_made::HandMade;
 use coffer_model::annotations::refresh::Record;
 use coffer_model::annotations::rotation::{Generation, RETIRE, Rotation, WHEN_UNUSED};
 use coffer_model::eso::Condition;
@@ -48,6 +49,9 @@ pub struct Coverage {
     #[serde(skip)]
     pub has_other_spec: bool,
     pub emergency: bool,
+    /// In an emergency, the hand-made credential that the Secret has had.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub hand_made: Option<HandMade>,
     /// In an emergency that can revoke nothing, the generations that holders may have.
     #[serde(skip)]
     leaked_generations: Vec<u64>,
@@ -127,6 +131,7 @@ impl Coverage {
             not_revoked: unrevocable_sources(spec, &credentials),
             values: target.data.clone(),
             emergency: emergency.is_some(),
+            hand_made: record.and_then(|it| it.hand_made).filter(|_| emergency.is_some()),
             leaked_generations,
             ..Self::default()
         })
@@ -175,6 +180,7 @@ impl Coverage {
         if self.emergency {
             request.states.extend(self.revokes.iter().cloned());
             request.generations.clone_from(&self.leaked_generations);
+            request.has_hand_made = self.hand_made.is_some();
             request.unrevocable.clone_from(&self.unrevocable);
         }
         request

@@ -1,7 +1,7 @@
 //! The command's process and its signals.
 //!
 //! With a controlling terminal it shares Coffer's process group, so that input and job control work. Otherwise
-//! it leads its own group, so that the signals which end it also reach its children.
+//! it leads its own group, so that the signals which end it also reach its children. A restart ends them in either case.
 
 use std::fs::File;
 use std::io;
@@ -15,6 +15,8 @@ use rustix::process::{
     Pid, Signal, WaitOptions, getpgrp, kill_process, kill_process_group, test_kill_process_group, waitpgid,
 };
 use tokio::signal::unix::{SignalKind, signal};
+
+use super::descendants::{self, Descendant};
 
 /// The signals that request the end of the command. They go to its whole process group, if it leads one.
 pub(super) const ENDING: [Signal; 3] = [Signal::TERM, Signal::INT, Signal::QUIT];
@@ -45,20 +47,30 @@ pub(super) struct Child {
     terminal: Option<File>,
     /// The process group, if the command leads one.
     group: Option<Pid>,
+    /// Without such a group, the processes of the command that a restart has signalled.
+    stopped: Vec<Descendant>,
 }
 
 impl Child {
-    pub(super) fn spawn(mut command: tokio::process::Command) -> io::Result<Self> {
-        let terminal = File::open("/dev/tty").ok();
+    pub(super) fn spawn(command: tokio::process::Command) -> io::Result<Self> {
+        Self::spawn_in(File::open("/dev/tty").ok(), command)
+    }
+
+    fn spawn_in(terminal: Option<File>, mut command: tokio::process::Command) -> io::Result<Self> {
         if terminal.is_none() {
             command.process_group(0);
         }
         let process = command.spawn()?;
-        Ok(Self { group: pid(&process).filter(|_| terminal.is_none()), process, terminal })
+        Ok(Self {
+            group: pid(&process).filter(|_| terminal.is_none()),
+            process,
+            terminal,
+            stopped: Vec::new(),
+        })
     }
 
     /// Waits for the exit code, which is 128 plus the signal's number if a signal ended the command. With
-    /// `whole_group`, it also waits for the rest of the command's process group. It is safe to cancel.
+    /// `whole_group`, it also waits for the command's other processes. It is safe to cancel.
     pub(super) async fn wait(&mut self, whole_group: bool, clock: &dyn Clock) -> io::Result<i32> {
         let status = self.process.wait().await?;
         while let Some(group) =
@@ -66,6 +78,9 @@ impl Child {
         {
             // As a container's first process, Coffer inherits the orphans and must reap them.
             let _ = waitpgid(group, WaitOptions::NOHANG);
+            clock.sleep(POLL_INTERVAL).await;
+        }
+        while whole_group && self.stopped.iter().any(Descendant::is_running) {
             clock.sleep(POLL_INTERVAL).await;
         }
         Ok(status.code().unwrap_or_else(|| 128 + status.signal().unwrap_or(0)))
@@ -82,7 +97,23 @@ impl Child {
         }
     }
 
-    pub(super) fn send(&self, signal: Signal) {
+    /// Sends `signal` to the command and to the processes that it has started, which have its old values too.
+    pub(super) fn stop(&mut self, signal: Signal) {
+        if self.group.is_none() {
+            self.stopped.retain(Descendant::is_running);
+            let roots = self.stopped.iter().map(|it| it.pid).chain(pid(&self.process)).collect();
+            let mut found = descendants::of(roots);
+            found.retain(|it| !self.stopped.contains(it));
+            self.stopped.extend(found);
+        }
+        self.send(signal);
+        for process in &self.stopped {
+            // It may have ended since.
+            let _ = kill_process(process.pid, signal);
+        }
+    }
+
+    fn send(&self, signal: Signal) {
         let sent = match self.group.filter(|_| !NOTIFYING.contains(&signal)) {
             Some(group) => kill_process_group(group, signal),
             None => pid(&self.process).map_or(Ok(()), |pid| kill_process(pid, signal)),
@@ -96,4 +127,28 @@ impl Child {
 /// Returns the ID of `process`, or `None` once it has been reaped.
 fn pid(process: &tokio::process::Child) -> Option<Pid> {
     Pid::from_raw(process.id()?.cast_signed())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::process::Stdio;
+
+    use coffer_runtime::clock::SystemClock;
+    use tokio::io::AsyncReadExt as _;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_restart_in_a_terminal_ends_the_program_behind_a_wrapper() {
+        let mut wrapper = tokio::process::Command::new("/bin/sh");
+        wrapper.args(["-c", "/bin/sh -c 'printf s; exec sleep 600'; true"]).stdout(Stdio::piped());
+        let mut child = Child::spawn_in(File::open("/dev/null").ok(), wrapper).unwrap();
+        let mut output = child.process.stdout.take().unwrap();
+        assert_eq!(output.read_u8().await.unwrap(), b's');
+
+        child.stop(Signal::TERM);
+        assert_eq!(child.stopped.len(), 1);
+        assert_eq!(child.wait(true, &SystemClock::new()).await.unwrap(), 143);
+        assert_eq!(output.read(&mut [0]).await.unwrap(), 0, "no process has the pipe any more");
+    }
 }

@@ -1,6 +1,7 @@
 //! `coffer run`: Secrets for a plain process.
 
 mod child;
+mod descendants;
 pub(crate) mod flags;
 mod lease;
 mod local_server;
@@ -210,13 +211,13 @@ impl<'a> Runner<'a> {
                 () = &mut kill_timer => {
                     kill_timer = never();
                     killed = true;
-                    child.send(Signal::KILL);
+                    child.stop(Signal::KILL);
                 }
                 () = self.subscription.changed() => {
                     let needs_restart = self.update() && self.flags.restart_on_change;
                     if needs_restart && !restarting && !terminating {
                         say("coffer: a value changed; restarting the command");
-                        child.send(Signal::TERM);
+                        child.stop(Signal::TERM);
                         kill_timer = self.clock.sleep(self.flags.grace_period);
                         restarting = true;
                     }

@@ -121,6 +121,8 @@ impl Rotator<'_> {
             next_check = Box::pin(check).await.map_err(Failure::Transient)?;
         }
 
+        Box::pin(owner.erase_rejected_leak(&companion, &stored)).await;
+
         // Read the GeneratorStates, and mark those whose credentials the target has or may have had as delivered.
         let undone = target.as_ref().and_then(|it| companion.undone(it)).cloned();
         let credentials = target.as_ref().and_then(|it| Credentials::of(&it.metadata, &object.key.name));
@@ -282,7 +284,9 @@ impl Rotator<'_> {
             let stored = companion.record.current().map(|it| it.number);
             owner.follow(companion, target).await?;
             // The values that an undo replaces have to be stored first.
-            let is_stored = companion.record.current().map(|it| it.number) == stored;
+            // So do the keys that it adds to the restored ones.
+            let is_stored = companion.record.current().map(|it| it.number) == stored
+                && !Box::pin(owner.add_keys_for_undo(companion)).await?;
             if let Some(request) = companion.undo.take_if(|_| is_stored && is_delivered)
                 && let Some(restored) = owner.undo(self.writer, (companion, &request), target).await?
             {

@@ -1,5 +1,6 @@
 //! Changes things outside the operator: issues, renews and revokes credentials, restarts their holders, and undoes.
 
+mod added_keys;
 pub(crate) mod copies;
 pub(crate) mod follow;
 mod hand_made;

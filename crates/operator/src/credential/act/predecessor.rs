@@ -4,16 +4,19 @@
 use std::collections::HashMap;
 
 use coffer_model::annotations::login::Checked;
-use coffer_model::annotations::rotation::Generation;
+use coffer_model::annotations::rotation::{Generation, Rotation};
 use coffer_model::secret::Secret;
+use coffer_providers::login::Outcome;
 use coffer_resolver::managed;
 use coffer_runtime::api::{ApiError, ObjectKey, SECRETS};
 use coffer_runtime::events::Severity;
 use coffer_types::time::Timestamp;
 use parking_lot::Mutex;
 
+use super::revoke;
 use crate::credential::ledger::companion::Companion;
 use crate::credential::ledger::owner::{Owner, check_interval};
+use crate::credential::observe::login::{LoginContext, Setting};
 use crate::credential::plan::predecessor::{CheckResult, Checks, are_accepted, relied_on};
 
 /// For each ExternalSecret with an unfinished rotation, when to check next that the replaced credential still logs in.
@@ -57,6 +60,26 @@ impl Owner<'_> {
         let text = format!("the server rejects generation {number}, so all its holders restart at once");
         self.event(Severity::Warning, "PredecessorRejected", text);
         Ok(None)
+    }
+
+    /// Erases from the target's copies the leaked passwords of `coffer.dev/check-login` that the server rejects, when a
+    /// cut-over shows that it has begun to. `stored` is the record before this step.
+    pub(crate) async fn erase_rejected_leak(&self, companion: &Companion, stored: &Rotation) {
+        let cut_over = |record: &Rotation| record.current().filter(|it| it.cut_over).map(|it| it.number);
+        let record = &companion.record;
+        let is_new = cut_over(record).is_some() && cut_over(record) != cut_over(stored);
+        let Some(setting) = Setting::of(self.object).ok().flatten().filter(|_| is_new) else { return };
+
+        for generation in record.previous().iter().filter(|it| self.policy.has_leaked(it)) {
+            if let Some(values) = companion.values(generation)
+                && let Ok(login) = setting.login(values)
+                && let outcome = setting.try_login(&login, &LoginContext::new(self.shared, self.object)).await
+                && matches!(outcome, Outcome::Rejected(_))
+            {
+                let password = std::iter::once(&login.credential.password);
+                revoke::erase_copies(self.shared, &self.object.target(), password).await;
+            }
+        }
     }
 
     /// Logs in with the current generation and then with the earlier one. A missing database or a server's rule rejects

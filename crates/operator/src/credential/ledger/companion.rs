@@ -163,6 +163,11 @@ impl Companion {
         self.values.get(&generation.number)
     }
 
+    /// Adds keys to the values of the generation `number`.
+    pub(crate) fn extend(&mut self, number: u64, added: SecretMap) {
+        self.values.entry(number).or_default().extend(added);
+    }
+
     pub(crate) fn current_values(&self) -> Option<&SecretMap> {
         self.values(self.record.current()?)
     }

@@ -8,7 +8,7 @@ use serde_json::{Value as Json, json};
 use super::outside::WRONG;
 use super::site::{COMPANION, NAME, Site, leased, rotated};
 use super::{LONG, READY};
-use crate::world::{ES, SECRETS, encode, external_secret, rehearse, remote_key};
+use crate::world::{ES, SECRETS, encode, external_secret, generated, rehearse, remote_key};
 
 /// Creates a site that has rotated to a wrong value from a store, and requests an undo. The store still has
 /// that value, and the operator has not seen the request yet.
@@ -45,6 +45,27 @@ async fn taking_over_a_hand_made_secret_is_a_rotation_that_can_be_undone() {
     site.undo(1);
     site.pass(200).await;
     assert_eq!((site.services.delivered().as_deref(), site.live()), (Some("by hand"), vec![]));
+}
+
+#[tokio::test]
+async fn the_undo_of_a_takeover_leaves_the_key_that_it_has_added_with_the_earlier_user() {
+    let mut site = Site::new(rotated(generated("DatabaseLogin", "db", "24h")), LONG, 0, None);
+    site.world.api.put("databaselogins", "ns", "db", json!({"spec": {"role": "shop"}}));
+    site.world.api.put(SECRETS, "ns", NAME, json!({"data": {"token": encode("by hand")}}));
+    site.outside().kind = Some("DatabaseLogin");
+    site.outside().other_values = [("username", "shop_a"), ("host", "db")]
+        .map(|(key, it)| (key.to_owned(), it.to_owned().into()))
+        .into();
+    site.deploy(2);
+    site.outside().copy = Some("by hand".to_owned());
+    site.start().await;
+    site.pass(100).await;
+    assert_eq!(site.world.secret(NAME).unwrap()["username"], "shop_a");
+
+    site.undo(1);
+    site.pass(200).await;
+    assert_eq!(crate::world::contents(site.world.secret(NAME)), "host=db token=by hand username=shop");
+    assert_eq!((site.record().current().unwrap().restores, site.live()), (Some(1), vec![]));
 }
 
 #[tokio::test]
@@ -139,6 +160,30 @@ async fn an_undo_outlasts_a_mistyped_annotation_also_if_0_1_1_has_recorded_that(
     });
 
     site.start().await;
+    site.pass(700).await;
+    assert_eq!(site.services.delivered().as_deref(), Some("old"));
+}
+
+#[tokio::test]
+async fn an_undo_that_0_1_2_has_recorded_outlasts_an_edit_of_another_annotation() {
+    const OWNER: &str = "example.com/owner";
+    let mut site = undoing().await;
+    site.pass(1).await;
+    site.annotate(OWNER, "shop".into());
+    site.pass(700).await;
+
+    let generation = site.world.api.get(ES, "ns", NAME).unwrap()["metadata"]["generation"].as_i64().unwrap();
+    let digest = |annotations: Labels| hash::synced_version(generation, &Labels::new(), &annotations);
+    let earlier = digest([(OWNER.to_owned(), "shop".to_owned())].into());
+    site.world.api.edit(SECRETS, "ns", COMPANION, |companion| {
+        let record = &mut companion["metadata"]["annotations"][RECORD];
+        *record = record.as_str().unwrap().replace(&digest(Labels::new()), &earlier).into();
+        assert!(record.as_str().unwrap().contains(&earlier));
+    });
+
+    site.start().await;
+    site.pass(700).await;
+    site.annotate(OWNER, "billing".into());
     site.pass(700).await;
     assert_eq!(site.services.delivered().as_deref(), Some("old"));
 }

@@ -34,7 +34,7 @@ use crate::external_secret::target;
 use crate::generated::provenance::{self, Provenance};
 use crate::generated::writer;
 use crate::generator::CLUSTER_GENERATORS;
-use crate::internal::{self, GENERATED, Lifetime, REPLACED, replaced};
+use crate::internal::{self, GENERATED, Lifetime, replaced};
 use crate::push_record::object::PUSH_SECRETS;
 use crate::{OperatorConfig, config};
 
@@ -208,8 +208,8 @@ async fn attach_own_secrets(view: &View, object: &ExternalSecret) -> Result<(), 
             "name": object.key.name, "uid": object.uid,
         }),
     };
-    let mut keys = replaced::earlier_keys(&subject);
-    keys.extend([GENERATED, REPLACED].map(|suffix| internal::key(&subject, suffix)));
+    let mut keys = replaced::keys(view, &subject);
+    keys.push(internal::key(&subject, GENERATED));
     for key in keys {
         if let Some(own) = secrets.get(&key).filter(|it| it.lifetime.is_some()) {
             let patch = json!({"metadata": {"uid": own.uid, "ownerReferences": [owner]}});

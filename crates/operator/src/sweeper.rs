@@ -11,14 +11,18 @@ use coffer_types::time::Timestamp;
 use serde::de::IgnoredAny;
 
 use crate::api::object;
+use crate::context::processes::{Processes, Unlisted};
 use crate::context::schedule;
 use crate::context::shared::Shared;
 use crate::credential::ledger::{self, saved};
 use crate::generated::{Record, writer};
+use crate::internal::retention::Note;
 use crate::internal::{self, Lifetime, replaced};
 
 /// How often a Secret is checked again while no watch would show that it is no longer needed.
 const POLL_INTERVAL: Duration = Duration::from_secs(600);
+/// How often a copy is checked again while it is needed.
+const COPY_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 /// How long a new record of generated values is kept without its target, because a restore from a backup may create
 /// that later.
 const RESTORE_TIMEOUT: Duration = Duration::from_secs(3600);
@@ -47,6 +51,15 @@ async fn sweep(shared: &Shared, work: &Work<ObjectKey>) -> Result<Outcome, ApiEr
             return Ok(Outcome::After(schedule::span(now, *end)));
         }
         Some(Lifetime::Until(_)) => {}
+        Some(Lifetime::OfCopy(note, end)) => match sweep_copy(shared, (key, &version), note, *end).await {
+            Ok(Some(wait)) => return Ok(Outcome::After(wait)),
+            Ok(None) => {}
+            // The watch brings the version that somebody else has written.
+            Err(error) if error.is_conflict() || error.is_not_found() => {
+                return Ok(Outcome::After(POLL_INTERVAL));
+            }
+            Err(error) => return Err(error),
+        },
         // The Secret lives as long as a GeneratorState. The API server has to confirm that it is gone.
         Some(Lifetime::OfState(name)) => {
             let state = ObjectKey::new(&key.namespace, name);
@@ -89,6 +102,47 @@ async fn sweep(shared: &Shared, work: &Work<ObjectKey>) -> Result<Outcome, ApiEr
     internal::delete(&shared.api, key, &version).await.map(|()| Outcome::Done)
 }
 
+/// Gives a copy its `end` when the last reason to keep it has gone, and takes that back if one returns. Returns when to
+/// check again, or `None` if the copy has to go now.
+async fn sweep_copy(
+    shared: &Shared,
+    copy: (&ObjectKey, &str),
+    note: &Note,
+    end: Option<Timestamp>,
+) -> Result<Option<Duration>, ApiError> {
+    let now = shared.clock.now();
+    let target = ObjectKey::new(&copy.0.namespace, &note.subject);
+    let all = Vec::from_iter(replaced::notes(shared, &target).into_iter().map(|(_, it)| it));
+    let is_reserved = note.is_reserved(&all);
+    let gets_grace = is_reserved || note.was_held;
+
+    let mut is_kept = is_reserved && is_cached(shared, &target);
+    let mut was_held = note.was_held;
+    if !is_kept {
+        if let Some(end) = end.filter(|end| gets_grace && now < *end) {
+            return Ok(Some(schedule::span(now, end)));
+        }
+        match Processes::default().of(shared, &target).await {
+            Ok(running) => {
+                is_kept = running.iter().any(|it| it.may_have_read(note.times()));
+                was_held |= is_kept;
+            }
+            Err(Unlisted) => is_kept = note.is_presumed_held(&all) && is_cached(shared, &target),
+        }
+        is_kept = is_kept || is_reserved && end.is_some() && is_needed(shared, &target).await?;
+    }
+
+    let wanted = match end {
+        _ if is_kept => None,
+        None if gets_grace => Some(replaced::end_after(now)),
+        _ => return Ok(None),
+    };
+    if (wanted, was_held) != (end, note.was_held) {
+        replaced::amend(shared, copy, &Note { was_held, ..note.clone() }, wanted).await?;
+    }
+    Ok(Some(COPY_INTERVAL))
+}
+
 /// Keeps the record of generated values of the deleted `target` for seven more days, or deletes it if it has no
 /// password.
 async fn keep_passwords(
@@ -102,26 +156,35 @@ async fn keep_passwords(
         return Ok(Outcome::After(POLL_INTERVAL));
     }
     let living = shared.caches.external_secrets.select(&target.namespace, |_, it| Some(it.uid.clone()));
-    let end = shared.clock.now().checked_add(replaced::LIFETIME).unwrap_or(Timestamp::MAX);
+    let end = replaced::end_after(shared.clock.now());
     record.keep_until(&shared.api, end, |uid| living.iter().any(|it| it == uid)).await?;
     Ok(Outcome::Done)
+}
+
+/// Whether `object` writes or has written `target`.
+fn names(object: &ExternalSecret, target: &ObjectKey) -> bool {
+    // An invalid spec does not show the kind of its target.
+    writer::subject(object) == *target
+        || object.status.binding == target.name
+        || object.spec.is_err() && target.name.starts_with(&object.target().name)
+}
+
+/// Whether the caches show that `target` exists, or that an ExternalSecret names it.
+fn is_cached(shared: &Shared, target: &ObjectKey) -> bool {
+    let writers =
+        || shared.caches.external_secrets.select(&target.namespace, |_, it| names(it, target).then_some(()));
+    shared.caches.secrets.get(target).is_some() || !writers().is_empty()
 }
 
 /// Whether `target` exists, or an ExternalSecret names it. A no has to come from the API server, because the caches
 /// may lack a successor.
 async fn is_needed(shared: &Shared, target: &ObjectKey) -> Result<bool, ApiError> {
-    // An invalid spec does not show the kind of its target.
-    let names = |object: &ExternalSecret| {
-        writer::subject(object) == *target
-            || object.status.binding == target.name
-            || object.spec.is_err() && target.name.starts_with(&object.target().name)
-    };
-    if !shared.caches.external_secrets.select(&target.namespace, |_, it| names(it).then_some(())).is_empty() {
+    if is_cached(shared, target) {
         return Ok(true);
     }
 
     let listed = shared.list(EXTERNAL_SECRETS.path(&target.namespace, "", "")).await?;
     let is_named =
-        listed.into_iter().filter_map(|it| ExternalSecret::new(it, None, None)).any(|it| names(&it));
+        listed.into_iter().filter_map(|it| ExternalSecret::new(it, None, None)).any(|it| names(&it, target));
     Ok(is_named || shared.api.get::<IgnoredAny>(&SECRETS, target).await?.is_some())
 }

@@ -320,3 +320,26 @@ fn every_manifest_of_the_manual_passes() {
     let report: Value = serde_json::from_str(&output).expect(&output);
     assert!(code == 0 && Some(50) < report["checked"].as_u64(), "{output}");
 }
+
+#[test]
+fn a_generated_password_without_an_interval_gets_a_warning() {
+    let from = |kind| json!([{"sourceRef": {"generatorRef": {"kind": kind, "name": "p"}}}]);
+    let random = json!({"template": {"data": {"salt": "{{ randAlphaNum 20 }}"}}});
+    for (spec, has_warning) in [
+        (json!({"dataFrom": from("Password")}), true),
+        (json!({"dataFrom": from("ClusterGenerator")}), true),
+        (json!({"dataFrom": from("GithubAccessToken"), "target": random}), true),
+        (json!({"dataFrom": from("GithubAccessToken")}), false),
+        (json!({"dataFrom": from("Password"), "refreshInterval": "1h"}), false),
+        (json!({"dataFrom": from("Password"), "refreshPolicy": "CreatedOnce"}), false),
+        (json!({"dataFrom": from("Password"), "target": {"immutable": true}}), false),
+    ] {
+        let object = json!({"apiVersion": "external-secrets.io/v1", "kind": "ExternalSecret", "metadata": {"name": "db"}, "spec": spec});
+        let generator = json!({
+            "apiVersion": "generators.external-secrets.io/v1alpha1", "kind": "ClusterGenerator", "metadata": {"name": "p"},
+            "spec": {"kind": "UUID", "generator": {"uuidSpec": {}}},
+        });
+        let (code, output) = check_text("", &format!("{object}\n---\n{generator}\n"));
+        assert_eq!((code, output.contains("is replaced every hour")), (0, has_warning), "{spec}: {output}");
+    }
+}

@@ -157,3 +157,21 @@ fn a_failed_import_says_why_and_writes_nothing() {
         assert_eq!(cluster.stored(name), ["A=hidden-helm"]);
     }
 }
+
+#[test]
+fn a_value_is_emptied_only_with_overwrite() {
+    let cluster = Cluster::start();
+    assert_eq!(cluster.import("P=hidden\nEMPTY=\n", "secret/app").code, 0);
+
+    let template = "P=\nEMPTY=\nNEW=\n";
+    assert_fails(
+        &cluster.import(template, "secret/app"),
+        1,
+        "differs from the file in P (empty in the file)",
+    );
+    assert_eq!(cluster.stored("app"), ["EMPTY=", "P=hidden"]);
+
+    let lines =
+        ["secret/app updated in namespace default", "  added: NEW", "  emptied: P", "  unchanged: 1 key"];
+    assert_prints(&cluster.import(template, "secret/app --overwrite"), &lines);
+}

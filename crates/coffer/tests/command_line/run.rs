@@ -163,3 +163,87 @@ fn an_object_keeps_all_its_values_while_a_chosen_key_is_missing() {
     service.wait();
     up.terminate();
 }
+
+#[test]
+fn a_command_is_a_holder_until_it_ends_or_is_restarted() {
+    let fixture = Fixture::new();
+    let mut up = Process::start(
+        "up",
+        coffer(fixture.path()).args(["up", "--data-dir=data", "--listen=127.0.0.1:0"]),
+        fixture.path(),
+    );
+    wait_for(&up, "is up");
+
+    let runtime = tokio::runtime::Runtime::new().expect("a runtime");
+    let client = runtime.block_on(super::running::client(&fixture, false));
+    let secrets: Api<Secret> = Api::default_namespaced(client.clone());
+    let set = |data: serde_json::Value| {
+        let secret =
+            json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "db"}, "stringData": data});
+        runtime
+            .block_on(secrets.patch("db", &PatchParams::apply("test"), &Patch::Apply(secret)))
+            .expect("applied");
+    };
+    // Returns the exit code, and the sorted verdicts on the commands.
+    let trace = || {
+        let output = run(coffer(fixture.path()).args([
+            "trace",
+            "--kubeconfig=data/kubeconfig",
+            "secret/db",
+            "-ojson",
+        ]));
+        let report: serde_json::Value = serde_json::from_str(&output.stdout).expect("a report");
+        let consumers = report["items"][0]["consumers"].as_array().expect("consumers").iter();
+        let mut verdicts = Vec::from_iter(consumers.map(|it| {
+            assert!(it["workload"].as_str().is_some_and(|it| it.starts_with("Lease/coffer-run-")), "{it}");
+            it["verdict"].as_str().expect("a verdict").to_owned()
+        }));
+        verdicts.sort();
+        (output.code, verdicts.join(" "))
+    };
+
+    set(json!({"K": "one", "OTHER": "one"}));
+    let start = |name, flags| Process::start(name, &mut command(&fixture, flags, SERVICE), fixture.path());
+    let mut fixed = start("fixed", "--env secret/db/K");
+    let mut restarted = start("restarted", "--env-from db --restart-on-change");
+    wait_for(&fixed, "started one");
+    wait_for(&restarted, "started one");
+    assert_eq!(trace(), (0, "current current".to_owned()));
+
+    set(json!({"K": "one", "OTHER": "two"}));
+    until("the restart", || (restarted.log().matches("started one").count() == 2).then_some(()));
+    assert_eq!(trace(), (0, "current current".to_owned()));
+
+    set(json!({"K": "two", "OTHER": "two"}));
+    wait_for(&restarted, "started two");
+    assert_eq!(trace(), (1, "current stale".to_owned()));
+
+    for (process, left) in [(&mut fixed, "current"), (&mut restarted, "")] {
+        process.signal(Signal::TERM);
+        assert_eq!((process.wait(), trace()), (7, (0, left.to_owned())));
+    }
+
+    // A user who may only read the Secret is warned, and still gets its values.
+    let rules = json!([{"apiGroups": [""], "resources": ["secrets"], "verbs": ["get"]}]);
+    let role_ref = json!({"apiGroup": "rbac.authorization.k8s.io", "kind": "Role", "name": "reader"});
+    for (plural, mut object) in [
+        ("roles", json!({"rules": rules})),
+        ("rolebindings", json!({"roleRef": role_ref, "subjects": [{"kind": "User", "name": "reader"}]})),
+    ] {
+        object["metadata"] = json!({"name": "reader"});
+        let request =
+            http::Request::post(format!("/apis/rbac.authorization.k8s.io/v1/namespaces/default/{plural}"))
+                .header("content-type", "application/json")
+                .body(object.to_string().into_bytes());
+        runtime.block_on(client.request_text(request.expect("a request"))).expect("created");
+    }
+    let output = until("the role", || {
+        Some(run(&mut command(&fixture, "--env-from db --as reader", "echo $K"))).filter(|it| it.code == 0)
+    });
+    assert!(
+        output.stdout == "two\n" && output.stderr.contains("create, patch and delete on Leases"),
+        "{}",
+        output.stderr
+    );
+    up.terminate();
+}

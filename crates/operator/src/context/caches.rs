@@ -156,7 +156,7 @@ pub(crate) fn keep_secret(mut object: Object) -> Option<Kept<SecretMeta>> {
         uid: object.metadata.uid.take().unwrap_or_default(),
         managed: object.label(MANAGED_LABEL) == "true",
         created_by: object.label(OWNER_LABEL).to_owned(),
-        lifetime: Lifetime::of(&object).map(Box::new),
+        lifetime: Lifetime::of(&object.metadata).map(Box::new),
         has_credentials: Credentials::all(&object.metadata).any(|record| record.expires().is_some()),
         controller: owners
             .into_iter()

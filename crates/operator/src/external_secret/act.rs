@@ -9,7 +9,7 @@ use coffer_runtime::events::Severity;
 use serde_json::Value as Json;
 
 use super::controller::Controller;
-use super::decide::{Action, Controlled, Decision};
+use super::decide::{Action, Cause, Controlled, Decision};
 use super::end::{End, delivery_after, failed};
 use super::generic;
 use super::machine::Ending;
@@ -21,7 +21,9 @@ use crate::context::shared::FIELD_MANAGER;
 use crate::credential::act::issue::Delivery;
 use crate::credential::ledger::owner::is_annotated;
 use crate::generated::{Generation, Location, Stored};
-use crate::internal::{self, replaced};
+use crate::internal;
+use crate::internal::replaced::{self, Displaced};
+use crate::internal::retention::{Note, Origin};
 
 impl Controller {
     /// Performs the actions that a refresh has decided on, in order, and stops at the first one that fails. Returns how
@@ -48,17 +50,30 @@ impl Controller {
         for action in actions {
             let result = match action {
                 // Back up the values that are about to be lost, and name their keys in an event.
-                Action::Copy { subject, keys, data, vanished } => {
-                    let mut what = format!("a sync drops or replaces {} in {}", named(&keys), subject.name);
-                    let (severity, reason) = if vanished.is_empty() {
-                        (copy_severity, "ValuesReplaced")
-                    } else {
-                        what =
-                            format!("the store does not have the optional {}, and {what}", named(&vanished));
-                        (Severity::Warning, "OptionalEntryMissing")
+                Action::Copy { subject, keys, data, origin, cause } => {
+                    let (keys, name) = (named(&keys), &subject.name);
+                    let loss = format!("a sync drops or replaces {keys} in {name}");
+                    let (severity, reason, what) = match cause {
+                        Cause::Displaced => (copy_severity, "ValuesReplaced", loss),
+                        Cause::Renewed => (Severity::Normal, "ValuesReplaced", loss),
+                        Cause::Vanished(entries) => {
+                            let what = format!(
+                                "the store does not have the optional {}, and {loss}",
+                                named(&entries)
+                            );
+                            (Severity::Warning, "OptionalEntryMissing", what)
+                        }
+                        Cause::Adopted => {
+                            let what = format!(
+                                "secret {name}, with {keys}, will be deleted with this ExternalSecret"
+                            );
+                            (Severity::Normal, "ValuesCopied", what)
+                        }
                     };
-                    let kept = self.keep_copy(object, &subject, &data, (severity, reason, &what)).await;
-                    kept.map_err(End::from)
+                    let note = note(object, origin);
+                    self.keep_copy(object, (&subject, &data, note), (severity, reason, &what))
+                        .await
+                        .map_err(End::from)
                 }
                 // Record new generated values as pending before the write, so that a crash loses none.
                 Action::Store(generation) => {
@@ -126,13 +141,13 @@ impl Controller {
     pub(super) async fn keep_copy(
         &self,
         object: &ExternalSecret,
-        subject: &ObjectKey,
-        data: &SecretMap,
+        (subject, data, note): (&ObjectKey, &SecretMap, Note),
         (severity, reason, what): (Severity, &str, &str),
     ) -> Result<(), internal::Error> {
+        let labels = &self.shared.own_labels_for(object);
         let text =
-            match replaced::keep(&self.shared, subject, data, &self.shared.own_labels_for(object)).await? {
-                Some(copy) => format!("{what}. Secret {copy} has the earlier values for seven days"),
+            match replaced::keep(&self.shared, Displaced { subject, data, labels, note, end: None }).await? {
+                Some(copy) => format!("{what}. Secret {copy} has the earlier values"),
                 None => format!("{what}. There is no copy, because the API server has denied it"),
             };
         self.event(object, severity, reason, text);
@@ -282,6 +297,11 @@ impl Controller {
         }
         Ok(())
     }
+}
+
+/// Begins the note on a copy of values of this `origin`, which `writer` displaces.
+pub(super) fn note(writer: &ExternalSecret, origin: Origin) -> Note {
+    Note { origin, writer: writer.key.name.clone(), writer_uid: writer.uid.clone(), ..Note::default() }
 }
 
 /// Whether the `actions` are the first delivery of a rotation's generator, and drop no key.

@@ -16,17 +16,18 @@ use super::produce::{Content, Product};
 use super::refusal::{Hold, Refusal};
 use super::target::{self, Wanted};
 use crate::generated::provenance::{self, Provenance};
-use crate::generated::{Generation, writer};
+use crate::generated::{Generation, Trigger, writer};
+use crate::internal::retention::Origin;
 
 /// One step of a [`Decision`]. Each starts only after the one before it has succeeded.
 pub(crate) enum Action {
-    /// Backs up `data` in a separate Secret, because these `keys` of `subject` are about to be dropped or replaced.
+    /// Backs up `data` in a separate Secret, because these `keys` of `subject` could be lost.
     Copy {
         subject: ObjectKey,
         keys: Vec<String>,
         data: SecretMap,
-        /// The optional entries of the spec that the store no longer has, and whose absence causes the loss.
-        vanished: Vec<String>,
+        origin: Origin,
+        cause: Cause,
     },
     /// Saves these new generated values in the record before the target is written, so that a crash loses none.
     Store(Box<Generation>),
@@ -41,6 +42,18 @@ pub(crate) enum Action {
     DeleteTarget(Controlled),
     /// Deletes a Secret that was the target before `target.name` was changed.
     DeleteEarlier(Controlled),
+}
+
+/// Why values are copied.
+pub(crate) enum Cause {
+    /// The write drops or replaces them.
+    Displaced,
+    /// They are passwords with an interval, and are due or were requested.
+    Renewed,
+    /// The store no longer has these optional entries of the spec.
+    Vanished(Vec<String>),
+    /// They stay, but will be deleted with the ExternalSecret.
+    Adopted,
 }
 
 /// The actions of a refresh, and how it ends if all of them succeed.
@@ -112,7 +125,7 @@ fn delete(observed: &Observed<'_>, product: &Product) -> Result<Vec<Action>, Hol
         if loss.is_untried() && !writer::is_adopted(object) {
             return Err(Hold::UntriedDeletion);
         }
-        actions.extend(copy(observed, secret, &loss));
+        actions.extend(copy(observed, product, secret, &loss));
         actions.push(Action::DeleteTarget(proof));
     }
     Ok(actions)
@@ -174,13 +187,13 @@ fn write(observed: &Observed<'_>, product: &Product, sweeps: bool) -> Result<Dec
     if let Some(existing) = existing {
         let loss = Loss::new(observed, product, existing, &new_data);
         loss.check(&dropped)?;
-        actions.extend(copy(observed, existing, &loss));
+        actions.extend(copy(observed, product, existing, &loss));
     }
     for earlier in observed.earlier.iter().filter(|_| sweeps) {
         let Some(proof) = Controlled::check(object, earlier) else { continue };
         let loss = Loss::new(observed, product, earlier, &new_data);
         loss.check_sources()?;
-        actions.extend(copy(observed, earlier, &loss));
+        actions.extend(copy(observed, product, earlier, &loss));
         deletions.push(Action::DeleteEarlier(proof));
     }
 
@@ -205,27 +218,36 @@ fn write(observed: &Observed<'_>, product: &Product, sweeps: bool) -> Result<Dec
 }
 
 /// The action that backs up `secret`, if `loss` takes a value from it that needs a backup.
-fn copy(observed: &Observed<'_>, secret: &Secret, loss: &Loss<'_>) -> Option<Action> {
-    let keys = loss.displaced();
-    let vanished = loss.vanished();
-    (!keys.is_empty()).then(|| match observed.target.object() {
-        Some(generic) => {
-            let data = [("manifest.json".to_owned(), generic.to_string().into())].into();
-            Action::Copy { subject: writer::subject(observed.object), keys, data, vanished }
-        }
-        None => Action::Copy {
-            subject: key_of(observed.object, secret),
-            keys,
-            data: secret.data.clone(),
-            vanished,
-        },
+fn copy(observed: &Observed<'_>, product: &Product, secret: &Secret, loss: &Loss<'_>) -> Option<Action> {
+    let (displaced, origin) = loss.displaced();
+    let (adopted, vanished) = (loss.adopted(), loss.vanished());
+    let origin = if adopted.is_empty() { origin } else { origin.with(Origin::ADOPTED) };
+    let is_renewed = matches!(product.trigger, Some(Trigger::Due | Trigger::Requested))
+        && product.generation.as_ref().is_some_and(|it| it.interval.is_some());
+
+    let (keys, cause) = match displaced {
+        keys if keys.is_empty() => (adopted, Cause::Adopted),
+        keys if !vanished.is_empty() => (keys, Cause::Vanished(vanished)),
+        keys if is_renewed && origin == Origin::GENERATED => (keys, Cause::Renewed),
+        keys => (keys, Cause::Displaced),
+    };
+    (!keys.is_empty()).then(|| {
+        let (subject, data) = match observed.target.object() {
+            Some(generic) => (
+                writer::subject(observed.object),
+                [("manifest.json".to_owned(), generic.to_string().into())].into(),
+            ),
+            None => (key_of(observed.object, secret), secret.data.clone()),
+        };
+        Action::Copy { subject, keys, data, origin, cause }
     })
 }
 
 /// Adds to the backups the recorded `passwords` that none has yet, because the target is gone or has them only in
 /// an encoded form.
 fn keep_discarded(object: &ExternalSecret, mut passwords: SecretMap, actions: &mut Vec<Action>) {
-    if let Some(Action::Copy { data, .. }) = actions.last_mut() {
+    if let Some(Action::Copy { data, origin, .. }) = actions.last_mut() {
+        origin.is_generated |= !passwords.is_empty();
         passwords.retain(|_, value| data.values().all(|it| *it != *value));
         data.extend(passwords.into_iter().map(|(name, value)| (format!("generated.{name}"), value)));
     } else if !passwords.is_empty() {
@@ -233,7 +255,8 @@ fn keep_discarded(object: &ExternalSecret, mut passwords: SecretMap, actions: &m
             subject: writer::subject(object),
             keys: passwords.keys().cloned().collect(),
             data: passwords,
-            vanished: Vec::new(),
+            origin: Origin::GENERATED,
+            cause: Cause::Displaced,
         });
     }
 }

@@ -1,13 +1,13 @@
 //! The values that a write or a deletion takes out of a target: whether their loss holds the refresh, and whether
 //! they need a backup. Pure.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashSet};
 
 use coffer_model::eso::external_secret::Rewrite;
 use coffer_model::secret::{Secret, SecretMap};
 use coffer_resolver::fetch::{NewlySkipped, ReadStores};
 use coffer_resolver::managed::Owned;
-use coffer_resolver::spec::{ExternalSecret, Source};
+use coffer_resolver::spec::{CreationPolicy, ExternalSecret, Source};
 
 use super::observe::Observed;
 use super::produce::Product;
@@ -15,6 +15,7 @@ use super::refusal::{Hold, Rival};
 use super::target;
 use crate::generated::provenance::Provenance;
 use crate::generated::{Generation, writer};
+use crate::internal::retention::Origin;
 
 const HELM_RELEASE: &str = "meta.helm.sh/release-name";
 
@@ -187,53 +188,83 @@ impl<'a> Loss<'a> {
         causes.map(|entry| entry.optional_item(spec)).collect()
     }
 
-    /// The lost keys that need a backup. A value that its own source has replaced needs none.
-    pub(super) fn displaced(&self) -> Vec<String> {
+    /// The lost keys that need a backup, and where their values are from. A value that its store has replaced needs
+    /// none, and neither does a token, which can be issued again.
+    pub(super) fn displaced(&self) -> (Vec<String>, Origin) {
         let Observed { object, spec, stored, .. } = self.observed;
         let Product { fetched, generation, .. } = self.product;
 
-        let may_be_generated =
-            generation.is_some() || Provenance::of(self.old, object).is_some_and(|it| it.is_generated());
+        let was_generated = Provenance::of(self.old, object).is_some_and(|it| it.is_generated());
         // If the target has generated values of its own, the record does not describe the Secret of an earlier name.
         let is_earlier = self.old.metadata.name != Some(object.target().name);
         let is_recorded = stored.current().is_some() && !(is_earlier && stored.delivered().is_some());
-        let is_only_copy = !is_recorded && (may_be_generated || writer::never_refreshes(spec));
+        let is_only_copy =
+            !is_recorded && (was_generated || generation.is_some() || writer::never_refreshes(spec));
 
         let lacks_source = fetched.unmatched.first_new(object, self.old).is_some()
             || (self.product.is_empty || !self.newly_skipped.required.is_empty()) && self.is_untried();
 
-        let passwords = stored.current().filter(|_| !is_rotation(self.product));
-        let passwords = BTreeSet::from_iter(passwords.into_iter().flat_map(Generation::password_keys));
+        let generated = BTreeSet::from_iter(stored.current().into_iter().flat_map(Generation::keys));
+        let passwords = BTreeSet::from_iter(stored.current().into_iter().flat_map(Generation::password_keys));
         let discards = !discarded(self.observed, self.product, self.new).is_empty();
-        let gets_password = |key: &String| {
-            generation.iter().flat_map(Generation::password_keys).any(|it| it == key)
-                && stored.current().into_iter().flat_map(Generation::keys).all(|it| it != key)
-        };
-
-        select(&self.lost, |key| {
-            is_only_copy
-                || gets_password(key)
-                || self.foreign.contains(key)
-                || lacks_source && self.is_diminished(key)
-                || self.newly_skipped.optional.iter().any(|entry| entry.may_fill(spec, key))
+        let loses_password = |key: &String| {
+            is_only_copy && was_generated
                 || passwords.contains(key)
                     && (discards || !self.new.contains_key(key) || spec.target.immutable)
-        })
-    }
-}
+        };
+        let gets_password = |key: &String| {
+            generation.iter().flat_map(Generation::password_keys).any(|it| it == key)
+                && !generated.contains(key)
+        };
+        let is_adopted =
+            |key: &String| is_only_copy && !was_generated || gets_password(key) || self.foreign.contains(key);
 
-/// Whether this refresh replaces generated values that an interval would have replaced anyway. They then need no
-/// backup.
-fn is_rotation(product: &Product) -> bool {
-    product.trigger.is_some() && product.generation.as_ref().is_some_and(|it| it.interval.is_some())
+        // A value that moves to another key is not removed.
+        let remaining: HashSet<&[u8]> = self.new.values().map(|it| it.expose()).collect();
+        let is_removed = |key: &String| {
+            self.new.get(key).is_none_or(|it| it.is_empty())
+                && !generated.contains(key)
+                && !remaining.contains(self.old.data[key].expose())
+        };
+
+        let keys = select(&self.lost, |key| {
+            loses_password(key)
+                || is_adopted(key)
+                || is_removed(key)
+                || lacks_source && self.is_diminished(key)
+                || self.newly_skipped.optional.iter().any(|entry| entry.may_fill(spec, key))
+        });
+        let origin =
+            Origin { is_adopted: keys.iter().any(is_adopted), is_generated: keys.iter().any(loses_password) };
+        (keys, origin)
+    }
+
+    /// The keys of a Secret that no operator has written, if the write makes it go with its ExternalSecret. They are
+    /// copied now, because a foreground deletion takes the Secret before the operator can see it.
+    pub(super) fn adopted(&self) -> Vec<String> {
+        let Observed { object, spec, .. } = self.observed;
+        let is_adoption = spec.target.creation == CreationPolicy::Owner
+            && spec.target.manifest.is_none()
+            && !target::is_controlled_by(self.old, object)
+            && !writer::is_labelled(object, self.old)
+            && !writer::has_valid_hash(self.old);
+        select(self.old.data.keys(), |key| is_adoption && !self.old.data[key].is_empty())
+    }
 }
 
 /// The passwords that this refresh takes out of the record, and that the `new` values lack.
 pub(super) fn discarded(observed: &Observed<'_>, product: &Product, new: &SecretMap) -> SecretMap {
-    let current = observed.stored.current().filter(|_| !is_rotation(product));
+    let current = observed.stored.current();
     let mut discarded = current.map(|it| it.discarded(product.generation.as_ref())).unwrap_or_default();
     discarded.retain(|_, value| new.values().all(|it| *it != *value));
     discarded
+}
+
+/// The keys of `secret` that no ExternalSecret has written, as far as `managedFields` shows that.
+pub(super) fn foreign_keys(secret: &Secret) -> Vec<String> {
+    let is_tracked = secret.metadata.managed_fields.as_ref().is_some_and(|all| !all.is_empty());
+    let written = Owned::of_any(secret).data;
+    select(secret.data.keys(), |key| is_tracked && !written.contains(key) && !secret.data[key].is_empty())
 }
 
 /// The keys of `secret` that the ExternalSecret `other` has written.

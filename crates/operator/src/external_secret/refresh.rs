@@ -27,7 +27,7 @@ use super::observe::{self, Observed, Target};
 use super::produce::{self, Product};
 use super::refusal::{Hold, named};
 use super::standing::CredentialStatus;
-use super::{generic, restored, target};
+use super::{act, generic, restored, target};
 use crate::api::conditions::LACKS_ENTRIES;
 use crate::api::denial::is_denial;
 use crate::credential::act::issue::{Delivery, Issuer, Run};
@@ -40,6 +40,7 @@ use crate::credential::plan::previous::Reserved;
 use crate::generated::{self, Class, Entry, NextGeneration, Stored, Trigger, writer};
 use crate::generator::{self, Resolved};
 use crate::internal;
+use crate::internal::retention::{Note, Origin};
 
 /// A refresh that is due.
 #[derive(Clone, Copy)]
@@ -165,13 +166,15 @@ impl Controller {
             let names = named(&Vec::from_iter(stored.overwritten.keys().cloned()));
             let what = format!("the generated {names} was edited by hand, and stays so until it is due");
             let event = (Severity::Warning, "GeneratedValueEdited", what.as_str());
-            self.keep_copy(object, &writer::subject(object), &stored.overwritten, event).await?;
+            let note = act::note(object, Origin::GENERATED);
+            self.keep_copy(object, (&writer::subject(object), &stored.overwritten, note), event).await?;
         }
         if !stored.left_behind.is_empty() {
             let names = named(&Vec::from_iter(stored.left_behind.keys().cloned()));
             let what = format!("the generated {names} of a deleted ExternalSecret is not used again");
             let event = (Severity::Warning, "Regenerated", what.as_str());
-            self.keep_copy(object, &writer::subject(object), &stored.left_behind, event).await?;
+            let note = Note { writer_uid: String::new(), ..act::note(object, Origin::GENERATED) };
+            self.keep_copy(object, (&writer::subject(object), &stored.left_behind, note), event).await?;
         }
 
         if stored.delivered().is_some() || !stored.left_behind.is_empty() {

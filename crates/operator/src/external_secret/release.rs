@@ -16,12 +16,15 @@ use serde::de::IgnoredAny;
 use super::controller::Controller;
 use super::decide::Controlled;
 use super::observe::Target;
-use super::target;
+use super::refusal::named;
+use super::{act, loss, target};
 use crate::api::cascade::Propagation;
 use crate::api::object::controller_reference;
 use crate::context::schedule;
 use crate::context::shared::FIELD_MANAGER;
 use crate::generated::{Stored, writer};
+use crate::internal::Error;
+use crate::internal::retention::Origin;
 use crate::upgrade::is_anchor;
 
 /// How long a new ExternalSecret waits for the Secret of a deleted one before it reports a conflict.
@@ -87,6 +90,9 @@ impl Controller {
         let would_be_collected =
             is_owner && !keeps_target && Propagation::shown(&object.finalizers) != Some(Propagation::Orphan);
         let successor = self.successor(object, key, secret).filter(|_| would_be_collected);
+        if would_be_collected && successor.is_none() {
+            Box::pin(self.keep_adopted(object, key, secret)).await?;
+        }
         if is_owner && keeps_target || successor.is_some() {
             references.retain(|it| it.uid != object.uid);
             labels.remove(OWNER_LABEL);
@@ -116,6 +122,32 @@ impl Controller {
             self.event(&successor, Severity::Normal, "HandedOver", text);
         }
         Ok(())
+    }
+
+    /// Copies a Secret that is about to be deleted with `object`, if it has values that somebody else has written.
+    async fn keep_adopted(
+        &self,
+        object: &ExternalSecret,
+        key: &ObjectKey,
+        secret: &Secret,
+    ) -> Result<(), ApiError> {
+        let keys = loss::foreign_keys(secret);
+        if keys.is_empty() {
+            return Ok(());
+        }
+        let what = format!("secret {}, with {}, is deleted with this ExternalSecret", key.name, named(&keys));
+        let copy = (key, &secret.data, act::note(object, Origin::ADOPTED));
+        match self.keep_copy(object, copy, (Severity::Warning, "ValuesCopied", &what)).await {
+            Ok(()) => Ok(()),
+            // The copy would go with the namespace too. Only the message shows that to an operator of one namespace.
+            Err(Error::Api(_, error))
+                if error.code == 403 && error.message.contains("is being terminated") =>
+            {
+                Ok(())
+            }
+            Err(Error::Api(_, error)) => Err(error),
+            Err(error) => Err(ApiError::unreachable(error.to_string())),
+        }
     }
 
     /// Another ExternalSecret that has `secret` as its target, and can take it over without recreating it.

@@ -20,7 +20,7 @@ use crate::credential::ledger::owner::is_annotated;
 use crate::credential::ledger::record::{Destination, Record};
 use crate::credential::ledger::saved;
 use crate::generated::writer;
-use crate::internal::{self, GENERATED, Lifetime};
+use crate::internal::{self, GENERATED, Lifetime, REPLACED, replaced};
 
 impl Controller {
     /// Updates the indexes and queues an ExternalSecret that has changed, unless only its status has.
@@ -95,11 +95,31 @@ impl Controller {
         });
     }
 
-    /// Has the record of generated values for the target `subject` checked for deletion, if there is such a record.
+    /// Has the record of generated values and the copies of the target `subject` checked for deletion, if it has any.
     pub(super) fn review_record(&self, subject: &ObjectKey) {
+        // The daily check finds the earlier copies of a target that lacks the latest.
+        if self.shared.caches.secrets.get(&internal::key(subject, REPLACED)).is_some() {
+            for (key, _) in replaced::notes(&self.shared, subject) {
+                self.sweeps.add(key, (), Urgency::Periodic);
+            }
+        }
         let key = internal::key(subject, GENERATED);
         if self.shared.caches.secrets.get(&key).is_some() {
             self.sweeps.add(key, (), Urgency::Fresh);
+        }
+    }
+
+    /// Has the copies checked for deletion that the new one in `change` pushes out.
+    fn review_earlier_copies(&self, change: &Change<'_, SecretMeta>) {
+        let Some(Lifetime::OfCopy(new, _)) = change.new.as_ref().and_then(|it| it.lifetime.as_deref()) else {
+            return;
+        };
+        let copies = replaced::notes(&self.shared, &ObjectKey::new(&change.key.namespace, &new.subject));
+        let all = Vec::from_iter(copies.iter().map(|(_, note)| note.clone()).chain([new.clone()]));
+        for (key, note) in copies {
+            if !note.was_held && !note.is_reserved(&all) {
+                self.sweeps.add(key, (), Urgency::Periodic);
+            }
         }
     }
 
@@ -121,6 +141,9 @@ impl Controller {
             }
             Some(_) => {}
             None => self.review_record(change.key),
+        }
+        if change.old.is_some() && change.key.name.ends_with(REPLACED) {
+            self.review_earlier_copies(change);
         }
         if let (Some(old), None) = (&change.old, &change.new)
             && let Some(Lifetime::OfTarget(name, ..)) = old.lifetime.as_deref()

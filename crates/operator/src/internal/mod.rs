@@ -1,14 +1,17 @@
 //! The Secrets that the operator keeps for itself: records of generated values, and copies of replaced ones.
 
 pub(crate) mod replaced;
+pub(crate) mod retention;
 
 use coffer_model::annotations::INTERNAL_LABEL;
 use coffer_model::secret::Secret;
-use coffer_model::{Labels, Object, hash};
+use coffer_model::{Labels, hash};
 use coffer_resolver::spec::ExternalSecret;
 use coffer_runtime::api::{Api, ApiError, ObjectKey, Preconditions, SECRETS};
 use coffer_types::time::Timestamp;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
+use self::retention::Note;
 use crate::context::view::View;
 
 /// The name suffix and the label value of a record of generated values.
@@ -23,14 +26,20 @@ pub(crate) const STATE: &str = "coffer.dev/generator-state";
 pub(crate) const SUBJECT: &str = "coffer.dev/target";
 /// The annotation with the time of deletion, on a copy and on a record that has neither a target nor a writer.
 pub(crate) const DELETE_AFTER: &str = "coffer.dev/delete-after";
+/// The value of [`DELETE_AFTER`] on a copy that is still needed.
+const WHEN_UNNEEDED: &str = "when-unneeded";
+/// The annotation on a copy with its [`Note`] as JSON.
+const NOTE: &str = "coffer.dev/replaced";
 pub(crate) const FIELD_MANAGER: &str = "coffer";
 const MAX_NAME: usize = 253;
 
 /// How long one of the operator's own Secrets is kept.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Lifetime {
-    /// The Secret is kept until this time.
+    /// The Secret is a copy without a note, as from an earlier release, and is kept until this time.
     Until(Timestamp),
+    /// The Secret is a copy, and is kept by the rules of [`retention`]. It has a time once it is no longer needed.
+    OfCopy(Note, Option<Timestamp>),
     /// The Secret is kept while the target of this name exists, or an ExternalSecret names it. The first time is
     /// that of its own creation. The second is that until which it keeps the passwords of deleted ExternalSecrets.
     OfTarget(String, Timestamp, Option<Timestamp>),
@@ -39,18 +48,23 @@ pub(crate) enum Lifetime {
 }
 
 impl Lifetime {
-    /// The lifetime of `object`. Returns `None` unless it is one of the operator's own Secrets, and also if a
-    /// person has copied one to another name.
-    pub(crate) fn of(object: &Object) -> Option<Self> {
-        let name = object.metadata.name.as_ref()?;
-        let annotations = object.metadata.annotations.as_ref()?;
-        match object.label(INTERNAL_LABEL) {
+    /// The lifetime of a Secret. Returns `None` unless it is one of the operator's own, and also if a person has copied
+    /// one to another name.
+    pub(crate) fn of(metadata: &ObjectMeta) -> Option<Self> {
+        let name = metadata.name.as_ref()?;
+        let annotations = metadata.annotations.as_ref()?;
+        match metadata.labels.as_ref()?.get(INTERNAL_LABEL)?.as_str() {
             REPLACED if name.rsplit('.').take(2).any(|it| it == REPLACED) => {
-                annotations.get(DELETE_AFTER)?.parse().ok().map(Self::Until)
+                let end = match annotations.get(DELETE_AFTER)?.as_str() {
+                    WHEN_UNNEEDED => None,
+                    time => Some(time.parse().ok()?),
+                };
+                let note = annotations.get(NOTE).and_then(|it| serde_json::from_str(it).ok());
+                note.map(|it| Self::OfCopy(it, end)).or(end.map(Self::Until))
             }
             GENERATED if name.ends_with(GENERATED) => {
                 let end = annotations.get(DELETE_AFTER).and_then(|it| it.parse().ok());
-                let created = object.metadata.creation_timestamp.as_ref().map(|it| it.0).unwrap_or_default();
+                let created = metadata.creation_timestamp.as_ref().map(|it| it.0).unwrap_or_default();
                 Some(Self::OfTarget(annotations.get(SUBJECT)?.clone(), created, end))
             }
             CREDENTIAL if name.ends_with(CREDENTIAL) => annotations.get(STATE).cloned().map(Self::OfState),

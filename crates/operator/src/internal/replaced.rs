@@ -1,78 +1,192 @@
-//! Backups of displaced values: `NAME.replaced` is a copy of a Secret from before a write that displaced one of
-//! them.
+//! Copies of displaced values. `NAME.replaced` has a Secret's data from before the last write that displaced one, and
+//! `NAME.replaced.1` and so on are earlier copies. `retention` says which of them stay.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use coffer_model::Labels;
 use coffer_model::secret::{Secret, SecretMap};
-use coffer_runtime::api::{Api, ObjectKey};
+use coffer_runtime::api::{ApiError, ObjectKey, SECRETS};
+use coffer_types::SecretBytes;
 use coffer_types::time::{Timestamp, rfc3339};
+use serde::de::IgnoredAny;
+use serde_json::json;
 
-use super::{DELETE_AFTER, Error, REPLACED};
+use super::retention::Note;
+use super::{DELETE_AFTER, Error, FIELD_MANAGER, Lifetime, NOTE, REPLACED, WHEN_UNNEEDED};
 use crate::api::denial::is_denial;
 use crate::context::view::View;
 use crate::internal;
 
-pub(crate) const LIFETIME: Duration = Duration::from_secs(7 * 24 * 3600);
-/// How many earlier copies are kept, as `NAME.replaced.1` and so on. Once these are taken, the latest copy is
-/// overwritten, so that a tool that keeps writing the Secret can neither fill the namespace nor push out the
-/// original.
-const EARLIER_COPIES: usize = 4;
+/// How long a copy or a record lasts after the last reason to keep it has gone.
+const GRACE: Duration = Duration::from_secs(7 * 24 * 3600);
 
-/// Stores `data` as the copy of `subject`, and returns the copy's name. Returns `None` if the API server has denied
-/// the copy and `--optional-copies` allows that.
-pub(crate) async fn keep(
-    view: &View,
-    subject: &ObjectKey,
-    data: &SecretMap,
-    labels: &Labels,
-) -> Result<Option<String>, Error> {
-    match write(&view.api, subject, data, labels, view.clock.now()).await {
+/// When a copy or a record ends that is needed until `now`.
+pub(crate) fn end_after(now: Timestamp) -> Timestamp {
+    now.checked_add(GRACE).unwrap_or(Timestamp::MAX)
+}
+
+/// Values that a write is about to displace.
+pub(crate) struct Displaced<'a> {
+    pub(crate) subject: &'a ObjectKey,
+    pub(crate) data: &'a SecretMap,
+    pub(crate) labels: &'a Labels,
+    /// The origin and the writer of the values. The other fields are filled in.
+    pub(crate) note: Note,
+    /// When the copy ends, if it has no target that keeps it.
+    pub(crate) end: Option<Timestamp>,
+}
+
+/// Stores the copy, and returns its name. Returns `None` if the API server has denied it and `--optional-copies` allows
+/// that.
+pub(crate) async fn keep(view: &View, displaced: Displaced<'_>) -> Result<Option<String>, Error> {
+    match write(view, displaced).await {
         Err(Error::Api(_, error)) if view.settings.optional_copies && is_denial(&error) => Ok(None),
         result => result.map(Some),
     }
 }
 
 async fn write(
-    api: &Api,
-    subject: &ObjectKey,
-    data: &SecretMap,
-    labels: &Labels,
-    now: Timestamp,
+    view: &View,
+    Displaced { subject, data, labels, note, end }: Displaced<'_>,
 ) -> Result<String, Error> {
     let key = internal::key(subject, REPLACED);
-    let existing = internal::read(api, &key, REPLACED).await?;
-    if let Some(earlier) = existing.as_ref().filter(|it| it.data != *data) {
-        set_aside(api, subject, earlier, labels).await?;
+    let existing = internal::read(&view.api, &key, REPLACED).await?;
+    let latest = existing.as_ref().and_then(|it| serde_json::from_str::<Note>(it.annotation(NOTE)?).ok());
+    let is_same = existing.as_ref().is_some_and(|it| it.data == *data);
+    if let Some(earlier) = existing.as_ref().filter(|_| !is_same) {
+        set_aside(view, subject, earlier, labels).await?;
     }
+
+    let until = view.clock.now().as_second();
+    let note = match latest {
+        Some(same) if is_same => Note { origin: same.origin.with(note.origin), until, ..same },
+        latest => {
+            let previous =
+                notes(view, subject).into_iter().map(|(_, it)| it).chain(latest).max_by_key(|it| it.number);
+            let number = previous.as_ref().map_or(1, |it| it.number.saturating_add(1));
+            Note { subject: subject.name.clone(), number, since: previous.map(|it| it.until), until, ..note }
+        }
+    };
 
     let mut copy = existing.unwrap_or_else(|| internal::new(&key, REPLACED));
     copy.data = data.clone();
     copy.metadata.owner_references = None;
-    let end = rfc3339(now.checked_add(LIFETIME).unwrap_or(Timestamp::MAX));
-    copy.metadata.annotations.get_or_insert_default().insert(DELETE_AFTER.to_owned(), end);
+    copy.metadata.annotations.get_or_insert_default().extend(annotations(&note, end));
     internal::label(&mut copy, labels);
-    internal::write(api, &key, &copy).await?;
+    internal::write(&view.api, &key, &copy).await?;
     Ok(key.name)
 }
 
-/// Where the earlier copies of `subject` may be.
-pub(crate) fn earlier_keys(subject: &ObjectKey) -> Vec<ObjectKey> {
-    (1..=EARLIER_COPIES).map(|number| internal::key(subject, &format!("{REPLACED}.{number}"))).collect()
+fn annotations(note: &Note, end: Option<Timestamp>) -> Labels {
+    let end = end.map_or_else(|| WHEN_UNNEEDED.to_owned(), rfc3339);
+    [(NOTE.to_owned(), json!(note).to_string()), (DELETE_AFTER.to_owned(), end)].into()
 }
 
-/// Saves the `earlier` copy under the first numbered name that is free or has the same data. If there is none, it
-/// saves nothing.
-async fn set_aside(api: &Api, subject: &ObjectKey, earlier: &Secret, labels: &Labels) -> Result<(), Error> {
-    for key in earlier_keys(subject) {
-        let mut copy = match internal::read(api, &key, REPLACED).await? {
-            Some(taken) if taken.data != earlier.data => continue,
-            found => found.unwrap_or_else(|| internal::new(&key, REPLACED)),
-        };
+/// Saves the `earlier` copy under the first numbered name that is free, unless an interrupted attempt has done so.
+async fn set_aside(view: &View, subject: &ObjectKey, earlier: &Secret, labels: &Labels) -> Result<(), Error> {
+    let lifetime = Lifetime::of(&earlier.metadata);
+    for key in (1..).map(|number| numbered(subject, number)) {
+        if view.caches.secrets.get(&key).is_some_and(|it| it.lifetime.as_deref() != lifetime.as_ref()) {
+            continue;
+        }
+        let mut copy = internal::new(&key, REPLACED);
         copy.data = earlier.data.clone();
         copy.metadata.annotations = earlier.metadata.annotations.clone();
         internal::label(&mut copy, labels);
-        return internal::write(api, &key, &copy).await.map(drop);
+
+        // The cache may lag, so only the API server can say what has the name.
+        match view.api.get::<Secret>(&SECRETS, &key).await.map_err(|it| Error::Api(key.name.clone(), it))? {
+            None => return internal::write(&view.api, &key, &copy).await.map(drop),
+            Some(taken) if taken.data == copy.data && Lifetime::of(&taken.metadata) == lifetime => break,
+            Some(_) => {}
+        }
     }
     Ok(())
+}
+
+fn numbered(subject: &ObjectKey, number: u64) -> ObjectKey {
+    internal::key(subject, &format!("{REPLACED}.{number}"))
+}
+
+/// Whether the Secret `key` has the name of a copy of `subject`.
+fn is_copy_of(subject: &ObjectKey, key: &ObjectKey) -> bool {
+    match key.name.rsplit_once('.') {
+        Some((_, REPLACED)) => *key == internal::key(subject, REPLACED),
+        Some((rest, number)) if rest.ends_with(REPLACED) => {
+            number.parse().is_ok_and(|it| *key == numbered(subject, it))
+        }
+        _ => false,
+    }
+}
+
+/// The cached Secrets that are named like copies of `subject`.
+pub(crate) fn keys(view: &View, subject: &ObjectKey) -> Vec<ObjectKey> {
+    view.caches.secrets.select(&subject.namespace, |key, _| is_copy_of(subject, key).then(|| key.clone()))
+}
+
+/// The cached copies of `subject` with their notes. One that a person keeps, or that an earlier release has written,
+/// has none.
+pub(crate) fn notes(view: &View, subject: &ObjectKey) -> Vec<(ObjectKey, Note)> {
+    view.caches.secrets.select(&subject.namespace, |key, secret| match secret.lifetime.as_deref()? {
+        Lifetime::OfCopy(note, _) if note.subject == subject.name => Some((key.clone(), note.clone())),
+        _ => None,
+    })
+}
+
+/// Changes the `note` and the `end` of the copy `key`, unless that has changed since its `version`.
+pub(crate) async fn amend(
+    view: &View,
+    (key, version): (&ObjectKey, &str),
+    note: &Note,
+    end: Option<Timestamp>,
+) -> Result<(), ApiError> {
+    let patch = json!({"metadata": {"resourceVersion": version, "annotations": annotations(note, end)}});
+    view.api.merge_patch::<IgnoredAny>(&SECRETS, key, "", &patch, FIELD_MANAGER).await.map(drop)
+}
+
+/// Reads the copies of `subject`.
+async fn read(view: &View, subject: &ObjectKey) -> Result<Vec<(ObjectKey, Secret)>, Error> {
+    // The cache may lack a copy that has just been written.
+    let mut keys = BTreeSet::from_iter(keys(view, subject));
+    keys.insert(internal::key(subject, REPLACED));
+
+    let mut copies = Vec::new();
+    for key in keys {
+        match internal::read(&view.api, &key, REPLACED).await {
+            Err(Error::Foreign(_)) => {}
+            copy => copies.extend(copy?.map(|copy| (key, copy))),
+        }
+    }
+    Ok(copies)
+}
+
+/// The data of each copy of `subject`.
+pub(crate) async fn read_all(view: &View, subject: &ObjectKey) -> Result<Vec<SecretMap>, Error> {
+    Ok(read(view, subject).await?.into_iter().map(|(_, copy)| copy.data).collect())
+}
+
+/// Removes from the copies of `subject` each key that has one of the `rejected` secrets, and deletes a copy that has no
+/// other. The caller has to know that their server rejects them.
+pub(crate) async fn erase(view: &View, subject: &ObjectKey, rejected: &SecretMap) -> Result<(), Error> {
+    for (key, mut copy) in read(view, subject).await? {
+        if copy.data.extract_if(.., |_, value| rejected.values().any(|it| has_only(value, it))).count() == 0 {
+            continue;
+        }
+        if copy.data.is_empty() {
+            let deleted = internal::delete(&view.api, &key, copy.resource_version()).await;
+            deleted.map_err(|error| Error::Api(key.name, error))?;
+        } else {
+            internal::write(&view.api, &key, &copy).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Whether `value` is `secret`, or one line with it, such as a URL. A longer text may have other secrets too.
+fn has_only(value: &SecretBytes, secret: &SecretBytes) -> bool {
+    const MIN_PART: usize = 8;
+    let (line, secret) = (value.expose().trim_ascii_end(), secret.expose());
+    let is_part = MIN_PART <= secret.len() && memchr::memmem::find(line, secret).is_some();
+    value.expose() == secret || line == secret || is_part && !line.iter().any(|it| b"\n{".contains(it))
 }

@@ -18,6 +18,8 @@ use crate::api::object::ADOPT;
 use crate::credential::act::issue::Run;
 use crate::credential::act::notes;
 use crate::credential::observe::pushed;
+use crate::internal::replaced::{self, Displaced};
+use crate::internal::retention::{Note, Origin};
 use crate::push_record::address::grouped;
 use crate::push_record::error::{Error, Refusal};
 use crate::push_record::generation::GenerationStamp;
@@ -227,8 +229,15 @@ impl Actor<'_, '_> {
         if !backup.is_empty() {
             let view = self.stores.view;
             let labels = view.own_labels(&self.stores.object.meta.labels);
-            match crate::internal::replaced::keep(view, &subject(&self.stores.object), &backup, &labels).await
-            {
+            let meta = &self.stores.object.meta;
+            let displaced = Displaced {
+                subject: &subject(&self.stores.object),
+                data: &backup,
+                labels: &labels,
+                note: Note { origin: Origin::ADOPTED, writer_uid: meta.uid.clone(), ..Note::default() },
+                end: Some(replaced::end_after(view.clock.now())),
+            };
+            match replaced::keep(view, displaced).await {
                 Ok(name) => {
                     for (target, key) in backup_keys {
                         let way_back = match &name {

@@ -214,7 +214,7 @@ async fn a_config_map_loses_only_the_tracking_id_of_an_external_secret() {
 }
 
 #[tokio::test]
-async fn no_domain_of_a_tool_requests_a_password() {
+async fn only_force_sync_requests_a_password() {
     let world = fixture();
     world.api.put(ES, "ns", "es", yearly(Json::Null));
     let _operator = world.start("operator", |_| {}).await;
@@ -225,8 +225,11 @@ async fn no_domain_of_a_tool_requests_a_password() {
         ("helm.toolkit.fluxcd.io/driftDetection", false),
         ("fleet.cattle.io/commit", false),
         ("backup.velero.io/note", false),
-        ("overwhelm.sh/a", true),
-        ("helm.sh", true),
+        ("reloader.stakater.com/match", false),
+        ("example.com/owner", false),
+        ("example.com/force-sync", false),
+        ("force-sync", true),
+        ("external-secrets.io/force-sync", true),
     ] {
         let before = world.secret("t");
         world.api.edit(ES, "ns", "es", |it| it["metadata"]["annotations"][name] = "1".into());

@@ -73,6 +73,7 @@ mod recreation;
 mod refresh;
 mod remote;
 mod resolver;
+mod retention;
 mod role;
 mod rotation;
 mod service;

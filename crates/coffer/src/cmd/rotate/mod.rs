@@ -2,6 +2,7 @@
 
 mod advice;
 mod consumers;
+mod copies;
 pub(crate) mod flags;
 pub(crate) mod item;
 mod leftovers;
@@ -287,6 +288,9 @@ async fn report(
         say(&format!("coffer: warning: {}", printable(&warning.message)));
     }
     leftovers::mention(subject).await;
+    if flags.emergency {
+        copies::mention(subject).await;
+    }
     Ok(())
 }
 

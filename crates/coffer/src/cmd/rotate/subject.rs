@@ -57,7 +57,7 @@ pub(super) struct Subject {
     /// The ExternalSecret as it was when the command began.
     pub(super) object: ExternalSecret,
     /// The flags that make a suggested command select the same cluster and namespace.
-    scope: String,
+    pub(super) scope: String,
     /// Whether the API server only checks the requests, and stores none.
     pub(super) is_dry_run: bool,
 }

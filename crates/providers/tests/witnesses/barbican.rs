@@ -6,7 +6,7 @@ use std::process::Command;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use coffer_http::Options;
 use coffer_providers::client::Request;
-use coffer_providers::contract::{ProviderError, RemoteRef};
+use coffer_providers::contract::{FailureKind, ProviderError, RemoteRef};
 use coffer_sim::peers::{Process, free_port, program, request};
 use parking_lot::Mutex;
 use serde_json::{Value as Json, json};
@@ -47,7 +47,10 @@ async fn passes_the_suite_against_barbican_and_keystone() {
     assert!(error.to_string().starts_with("no secret found"), "{error}");
 
     world.secret("keystone", "password", "wrong");
-    assert!(matches!(world.open("barbican", &cloud.spec()).await, Err(ProviderError::auth(_))));
+    assert!(matches!(
+        world.open("barbican", &cloud.spec()).await,
+        Err(ProviderError { kind: FailureKind::Auth, .. })
+    ));
 }
 
 async fn token(world: &World, keystone: &str) -> String {

@@ -6,7 +6,7 @@ use aws_lc_rs::digest::{SHA256, digest};
 use aws_lc_rs::rand::SystemRandom;
 use aws_lc_rs::signature::{RSA_PKCS1_SHA256, RsaKeyPair};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use coffer_providers::contract::{ProviderError, RemoteRef};
+use coffer_providers::contract::{FailureKind, ProviderError, RemoteRef};
 use coffer_sim::mocks::SigningKey;
 use coffer_sim::peers::{Process, free_port, program, request};
 use serde_json::{Value as Json, json};
@@ -36,7 +36,7 @@ async fn passes_the_suite_against_goiardi() {
     assert_eq!(bag["empty"], r#"{"id":"empty","value":""}"#);
     world.secret("chef", "key", &SigningKey::shared().private_pem);
     let reader = world.open("chef", &server.spec()).await.unwrap().reader;
-    assert!(matches!(reader.validate().await, Err(ProviderError::auth(_))));
+    assert!(matches!(reader.validate().await, Err(ProviderError { kind: FailureKind::Auth, .. })));
 }
 
 struct Goiardi {

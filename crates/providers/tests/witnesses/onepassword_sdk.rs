@@ -6,7 +6,7 @@ use std::sync::{Arc, LazyLock};
 use async_trait::async_trait;
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine as _};
 use coffer_http::{ErrorKind, TransportError};
-use coffer_providers::contract::{Clients, Find, ProviderError, PushRef, RemoteRef};
+use coffer_providers::contract::{Clients, FailureKind, Find, ProviderError, PushRef, RemoteRef};
 use coffer_providers::stores::onepassword_sdk::{Core, OnePasswordSdk, Reply, WasmCore};
 use coffer_sim::mocks::onepassword_account::Account;
 use coffer_sim::mocks::onepassword_sdk::MockCore;
@@ -163,7 +163,10 @@ async fn a_login_leaves_the_runtime_free_and_outlasts_an_outage() {
     });
     let clients = service.open().await;
     service.world.network.inject(0..1, Err(TransportError::timed_out(30)));
-    assert!(matches!(read(&clients, "db/password", "").await, Err(ProviderError::retryable(_))));
+    assert!(matches!(
+        read(&clients, "db/password", "").await,
+        Err(ProviderError { kind: FailureKind::Retryable, .. })
+    ));
     assert_eq!(read(&clients, "db/password", "").await.unwrap(), "hunter2");
     assert_eq!(service.server.mock().logins, 1);
 }
@@ -223,7 +226,7 @@ async fn a_foreign_host_gets_no_request_and_an_outage_is_retryable() {
     assert!(world.network.reset().is_empty());
     world.network.inject(0..usize::MAX, Err(TransportError::new(ErrorKind::Connection, "outage")));
     assert!(
-        matches!(login_error(&world, &Account::token(HOST)).await, ProviderError::retryable(text) if text.contains("outage"))
+        matches!(login_error(&world, &Account::token(HOST)).await, ProviderError { kind: FailureKind::Retryable, message: text, .. } if text.contains("outage"))
     );
 }
 

@@ -10,7 +10,7 @@ from table import Action, Commit, Create, HelmRelease, Installation, Operation, 
 
 SECRETS = [*BASE, api_token(), session_key()]
 APPLICATION = [*SECRETS, database_login(), web()]
-WITH_A_NEW_LOGIN = [*SECRETS, database_login(annotations=ROTATES | {"example.com/rotation": "2"}), web()]
+WITH_A_NEW_LOGIN = [*SECRETS, database_login(annotations=ROTATES | {"external-secrets.io/force-sync": "2"}), web()]
 WITHOUT_THE_LOGIN = [*SECRETS, web(login=[])]
 WITH_RELOADER = [
     *BASE,

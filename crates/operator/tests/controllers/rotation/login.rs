@@ -7,7 +7,7 @@ use serde_json::{Value as Json, json};
 use super::outside::{LOGIN, SERVER, value};
 use super::site::{NAME, Site, leased, rotated};
 use super::{LONG, READY};
-use crate::world::{ES, SECRETS};
+use crate::world::{ES, SECRETS, contents, encode};
 
 impl Site {
     /// Creates a running site whose generator has a login check, which has passed for the first credential.
@@ -273,4 +273,22 @@ async fn a_mistake_in_the_annotation_is_named_and_delivers_nothing() {
         );
         assert_eq!(site.state().0, 1);
     }
+}
+
+#[tokio::test]
+async fn an_emergency_erases_a_leaked_value_from_the_copies_once_it_has_ended() {
+    let mut site = Site::checking(rotated(leased("24h"))).await;
+    let copy = format!("{NAME}.replaced");
+    let data = json!({"url": encode(&format!("https://app:{}@db", value(1))), "other": encode("precious")});
+    let metadata = json!({"labels": {"coffer.dev/internal": "replaced"}});
+    site.world.api.put(SECRETS, "ns", &copy, json!({"metadata": metadata, "data": data}));
+
+    site.faults().outage = Some(SERVER);
+    site.emergency();
+    site.pass(100).await;
+    assert_eq!(site.world.secret(&copy).unwrap().len(), 2, "the leaked value still works");
+
+    site.faults().outage = None;
+    site.pass(1000).await;
+    assert!(!site.live().contains(&1) && contents(site.world.secret(&copy)) == "other=precious");
 }

@@ -2,6 +2,7 @@
 
 use std::ops::RangeInclusive;
 
+use coffer_model::ObjectRef;
 use coffer_operator::holders::StaleCopy;
 use coffer_runtime::api::{ObjectKey, SECRETS};
 use coffer_trace::{Finding, FindingKind, Outlook, Part, Severity, Trace, TracedCopy, Waived, Waiver};
@@ -10,6 +11,11 @@ use coffer_types::terminal::printable;
 /// The findings that keep a rotation from revoking the earlier values.
 fn holds(trace: &Trace) -> impl DoubleEndedIterator<Item = &Finding> {
     trace.findings.iter().filter(|it| it.holds_revocation())
+}
+
+/// Whether a finding about `copy` holds the rotation.
+pub(crate) fn is_held_by(trace: &Trace, copy: &ObjectRef) -> bool {
+    holds(trace).filter_map(Finding::copy).any(|it| it.object == *copy)
 }
 
 /// The message of the finding that blocks a revocation and is least likely to end by itself, with that prospect.

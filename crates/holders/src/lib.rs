@@ -5,6 +5,7 @@
 
 mod addresses;
 mod findings;
+mod hidden;
 mod names;
 mod restarts;
 mod search;
@@ -30,7 +31,8 @@ use coffer_types::time::Clock;
 use kube::Client;
 
 pub use self::findings::failed_lists;
-pub use self::names::holders;
+use self::hidden::Hidden;
+pub use self::names::{hidden_holders, holders};
 use self::restarts::Restarts;
 use self::search::Search;
 pub use self::values::SearchRules;
@@ -42,6 +44,7 @@ pub struct Tracer {
     client: Client,
     clock: Arc<dyn Clock>,
     passes: Passes,
+    hidden: Hidden,
     /// The kubelets' `syncFrequency`.
     pub kubelet_sync_period: Duration,
     /// The holders that an administrator has acknowledged, so that no rotation waits for them.
@@ -61,6 +64,7 @@ impl Tracer {
     pub fn new(client: Client, clock: Arc<dyn Clock>) -> Self {
         Self {
             passes: Passes::start(client.clone(), clock.clone()),
+            hidden: Hidden::default(),
             kubelet_sync_period: Options::new(clock.clone()).kubelet_sync_period,
             acknowledged: Vec::new(),
             reference_table: ReferenceTable::built_in(),
@@ -72,8 +76,8 @@ impl Tracer {
         }
     }
 
-    /// The options for tracing a Secret of `namespace`. Unless that namespace is trusted, the search for its values is
-    /// confined to it.
+    /// The options for tracing a Secret of `namespace`. Unless that namespace is trusted, only whole, long values are
+    /// compared with those of others.
     fn options_in(&self, namespace: &str) -> Options {
         let mut options = self.options();
         options.isolation = (!self.trusted_namespaces.contains(namespace)).then(|| Isolation::new(namespace));
@@ -118,6 +122,7 @@ impl Holders for Tracer {
     async fn copies(&self, secret: &ObjectKey) -> Result<Vec<String>, ApiError> {
         let options = searching(self.options_in(&secret.namespace), &secret.name, false);
         let trace = self.passes.trace(secret.clone(), options).await?;
+        self.hidden.note(&trace);
         Ok(names::copies(&trace, |_| true).map(|it| names::name(it, &secret.namespace)).collect())
     }
 

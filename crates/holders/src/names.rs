@@ -20,6 +20,11 @@ pub fn holders(trace: &Trace, counts: fn(Verdict) -> bool) -> Vec<String> {
     Vec::from_iter(BTreeSet::from_iter(all))
 }
 
+/// The names of the copies that an isolated `trace` hides. They are only for a caller who could list them.
+pub fn hidden_holders(trace: &Trace) -> impl Iterator<Item = String> {
+    trace.hidden_copies.keys().map(|it| name(it, &trace.namespace))
+}
+
 /// The Secrets and ConfigMaps that `trace` has found to be copies, and whose verdict `counts` accepts.
 pub(crate) fn copies(trace: &Trace, counts: fn(Verdict) -> bool) -> impl Iterator<Item = &ObjectRef> {
     let chosen = trace.copies.iter().filter(move |it| counts(it.verdict));

@@ -9,12 +9,15 @@ use coffer_model::ObjectRef;
 use coffer_model::annotations::rotation::Rotation;
 use coffer_operator::holders::{Inquiry, Sighting, StaleCopy};
 use coffer_runtime::api::{ApiError, ObjectKey, SECRETS};
-use coffer_trace::{Acknowledgement, Finding, Options, Outlook, Part, Severity, Trace, ValueSearch, gather};
+use coffer_trace::{
+    Acknowledgement, CopiedValue, Finding, HiddenCopies, Options, Outlook, Part, Severity, Trace,
+    ValueSearch, gather,
+};
 use coffer_types::terminal::printable;
 use coffer_types::time::{SignedDuration, Timestamp};
 
 use crate::trouble::Trouble;
-use crate::{Tracer, findings, names, searching};
+use crate::{Tracer, findings, hidden, names, searching};
 
 /// How long a deployment tool may take to write a new value into the objects that it generates, before the rotation
 /// counts as stuck.
@@ -83,6 +86,7 @@ impl Search {
         // The trace evaluates the copies that it lists, and knows their acknowledgements.
         self.known.retain(|known| trace.copies.iter().all(|it| it.traced.object != *known));
         self.stale_copies = findings::stale_copies(&trace);
+        let hidden = self.tracer.hidden.note(&trace);
 
         // The deployment tool's time counts from the start of the rotation, so a further generation does not extend
         // it.
@@ -90,12 +94,12 @@ impl Search {
         let may_render = trace.is_rendered && self.tracer.clock.now().duration_since(start) < RENDERING;
         if let Some((obstacle, outlook)) = findings::obstacle(&trace, may_render) {
             let reads = findings::stale_reads(&trace);
-            if reads.is_some() && self.former_copy().await.is_none() {
+            if reads.is_some() && self.unlisted_copy(&hidden).await.is_none() {
                 self.stale_reads = reads;
             }
             return self.held(obstacle, outlook, &trace);
         }
-        if let Some(obstacle) = self.former_copy().await {
+        if let Some(obstacle) = self.unlisted_copy(&hidden).await {
             return self.held(obstacle, Outlook::Open, &Trace::default());
         }
 
@@ -118,6 +122,23 @@ impl Search {
             true => Sighting::Stuck { obstacle, names },
             false => Sighting::Holders { obstacle, names },
         }
+    }
+
+    /// Describes a copy that holds the rotation although the trace does not list it: a former one, or a `hidden` one.
+    async fn unlisted_copy(&mut self, hidden: &HiddenCopies) -> Option<String> {
+        if let Some(obstacle) = self.former_copy().await {
+            return Some(obstacle);
+        }
+        if hidden.values().any(|it| *it == CopiedValue::Old) {
+            return Some(hidden::obstacle(&self.secret, CopiedValue::Old));
+        }
+        for copy in hidden.keys() {
+            if self.stale_pod(copy).await.is_some() {
+                return Some(hidden::obstacle(&self.secret, CopiedValue::Current));
+            }
+            self.tracer.hidden.forget(&self.secret, copy);
+        }
+        None
     }
 
     /// Describes a `known` copy with a pod that may still have its earlier values, and forgets those without one.

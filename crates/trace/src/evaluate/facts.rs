@@ -26,6 +26,7 @@ use crate::output::standing::Standing;
 use crate::output::summary::Summary;
 use crate::output::{AtRest, SecretFacts, ValueCopy, Workload};
 use crate::search::copies::OtherCopy;
+use crate::search::copies::isolation::HiddenCopies;
 use crate::search::copies::values::ValueSearch;
 use crate::search::holders::Match;
 use crate::search::holders::unchecked::{Acknowledged, UncheckedHolder};
@@ -67,6 +68,7 @@ pub(crate) struct Facts<'a> {
     /// The objects that have an old value only where normally nothing reads it, such as in their status.
     pub(crate) records: Vec<Match>,
     pub(crate) copies: Vec<OtherCopy>,
+    pub(crate) hidden_copies: HiddenCopies,
     /// If this Secret is copied from another one that is not known to be current, the verdict on that and its reason.
     pub(crate) origin: Option<(Verdict, String)>,
     /// The list requests of the searches for references and copies.
@@ -182,6 +184,9 @@ pub struct Trace {
     /// rotation sets it.
     #[serde(skip)]
     pub is_rendered: bool,
+    /// For an isolated namespace, the objects elsewhere that have a whole value. They do not count towards `verdict`.
+    #[serde(skip)]
+    pub hidden_copies: HiddenCopies,
     #[serde(skip)]
     pub(crate) verify: bool,
     /// Whether the Secret has a source whose value was not compared with it.
@@ -242,6 +247,7 @@ impl Trace {
             under_way: facts.under_way,
             stale_reads,
             is_rendered: facts.is_rendered,
+            hidden_copies: facts.hidden_copies,
             is_untried,
             is_in_use,
             credential_expires: lifetimes

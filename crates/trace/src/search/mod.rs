@@ -47,7 +47,7 @@
 //! external store, and ignore no copy. They assume that a program reads a mounted file only when it starts, unless the
 //! ExternalSecret has `coffer.dev/files-reread`. Their acknowledgements come from the Secret's annotation
 //! `coffer.dev/acknowledged-holders` and from the operator's flag. In an isolated namespace, an object elsewhere counts
-//! as a copy only if it is a declared one (see `copies::isolation`).
+//! as a copy only if it is a declared one, or has a whole, long value (see `copies::isolation`).
 
 pub(crate) mod checks;
 pub(crate) mod comparison;

@@ -46,7 +46,8 @@ pub struct Options {
     pub value_search: Option<Arc<ValueSearch>>,
     /// The only namespaces that are searched for holders and copies, or none for all. They have to include the Secret's.
     pub searched_namespaces: Vec<String>,
-    /// Keeps the result independent of the values in other namespaces, unless they name the Secret as their source.
+    /// Keeps the result independent of the values in other namespaces, unless they name the Secret as their source. Only
+    /// [`crate::Trace::hidden_copies`] depends on them.
     pub isolation: Option<Isolation>,
     /// Whether a Secret in another namespace counts as a copy only with more evidence than its own annotation or spec.
     /// Set it for a search that knows the earlier values, and so finds a true copy by them.

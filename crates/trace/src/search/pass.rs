@@ -12,7 +12,7 @@ use futures::FutureExt as _;
 use kube::{Client, Error};
 
 use super::copies::follow::{Followed, Follower};
-use super::copies::isolation;
+use super::copies::isolation::{self, HiddenCopies};
 use super::copies::readers::Readers;
 use super::copies::scan::Scan;
 use super::copies::values::Needles;
@@ -31,6 +31,7 @@ pub(crate) struct Case<'a> {
     pub(crate) options: &'a Options,
     /// The copies of the Secret, once the pass has found them.
     pub(crate) copies: Vec<Followed>,
+    pub(crate) hidden_copies: HiddenCopies,
     /// The failed requests for earlier versions of the Secret or of its copies.
     pub(crate) unread: Vec<Search>,
 }
@@ -48,7 +49,7 @@ impl<'a> Case<'a> {
             unread.extend(options.copies.predecessors.fill(client, &mut subject).boxed().await);
         }
         options.copies.date_all([&mut subject]);
-        Ok(Self { subject, options, copies: Vec::new(), unread })
+        Ok(Self { subject, options, copies: Vec::new(), hidden_copies: HiddenCopies::new(), unread })
     }
 }
 
@@ -113,9 +114,11 @@ impl<'a> Pass<'a> {
     }
 
     async fn follow_copies(&mut self, client: &Client, mode: Mode) {
-        for (index, Case { subject, options, copies, unread }) in self.cases.iter_mut().enumerate() {
+        for (index, Case { subject, options, copies, hidden_copies, unread }) in
+            self.cases.iter_mut().enumerate()
+        {
             let inventory = inventory_of(&self.inventories, subject);
-            isolation::restrict(&mut self.scan, index, &subject.key, inventory, options);
+            *hidden_copies = isolation::restrict(&mut self.scan, index, &subject.key, inventory, options);
 
             let follower = Follower { client, options, inventory, scan: &self.scan };
             *copies = follower.copies(subject, index).boxed().await;

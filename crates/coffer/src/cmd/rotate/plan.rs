@@ -140,7 +140,8 @@ impl Plan {
         let names = std::slice::from_ref(&self.coverage.target);
         let traces = gather::report(&subject.server.client, namespace, names, &options).await;
         let traces = traces.map_err(|error| trace::failed(&subject.server, &error))?.items;
-        let seen = BTreeSet::from_iter(traces.iter().flat_map(|it| coffer_holders::holders(it, |_| true)));
+        let named = traces.iter().flat_map(|it| coffer_holders::holders(it, |_| true));
+        let seen = BTreeSet::from_iter(named.chain(traces.iter().flat_map(coffer_holders::hidden_holders)));
         self.not_awaited = self.holders.iter().filter(|it| !seen.contains(*it)).cloned().collect();
         Ok(())
     }

@@ -11,6 +11,7 @@ use serde_json::{Value as Json, json};
 use super::*;
 use crate::search::copies::isolation::Isolation;
 use crate::search::copies::values::ValueSearch;
+use crate::search::copies::values::whole::CopiedValue;
 
 const OLD: &str = "old-value-001";
 const NEW: &str = "new-value-002";
@@ -81,7 +82,14 @@ async fn trace_with(objects: Vec<Stored>, options: &Options) -> Trace {
 }
 
 async fn trace(objects: Vec<Stored>, isolation: Option<Isolation>) -> Trace {
-    let issued = vec![[("token".to_owned(), OLD.to_owned().into())].into()];
+    trace_after(&[OLD], objects, isolation).await
+}
+
+/// Traces a rotation that has replaced a credential with the `old` values, of which the first was in the key `token`.
+async fn trace_after(old: &[&str], objects: Vec<Stored>, isolation: Option<Isolation>) -> Trace {
+    let key = |index| if index == 0 { "token".to_owned() } else { format!("token-{index}") };
+    let issued =
+        vec![old.iter().enumerate().map(|(index, it)| (key(index), (*it).to_owned().into())).collect()];
     let options = Options {
         follow_copies: true,
         doubts_claims: true,
@@ -155,6 +163,84 @@ async fn an_isolated_search_has_the_same_result_whatever_another_namespace_store
             result(&trace(objects(OLD, 1), None).await),
             result(&trace(objects(OTHER, 1), None).await)
         );
+    }
+}
+
+const LONG: &str = "Zq7madeUp4Lx9-b81f02c6d5e34a77";
+
+/// The report on an isolated rotation that has replaced the `guesses`, while the namespace `far` has `stored`.
+async fn guess(guesses: &[&str], stored: &str) -> Trace {
+    let objects = vec![secret("ns", NEW, CHANGE, json!({})), secret("far", stored, 1, json!({}))];
+    trace_after(guesses, objects, Some(Isolation::new("ns"))).await
+}
+
+#[tokio::test]
+async fn an_isolated_search_finds_a_whole_long_value_and_names_it_nowhere() {
+    let url = format!("postgres://app:{LONG}@db/shop");
+    let symbols = "q7Rw:0-b81f02c6d5e34a77c19e@Ok2I";
+    for (old, stored) in [
+        (LONG, LONG),
+        (&LONG[..20], &LONG[..20]),
+        (LONG, &format!("{LONG}\n")),
+        (LONG, &url),
+        (&url, LONG),
+        (&url, &format!("jdbc:postgresql://pool/shop?user=app&password={LONG}")),
+        (LONG, &format!("Server=db;Pwd={LONG};")),
+        (symbols, symbols),
+        (symbols, &format!("mysql://app:{}@db", symbols.replace('@', "%40"))),
+    ] {
+        let mut found = guess(&[old], stored).await;
+        let copies = std::mem::take(&mut found.hidden_copies);
+        assert_eq!(Vec::from_iter(copies.into_values()), [CopiedValue::Old], "{old} in {stored}");
+        assert!(!format!("{found:?}").contains("far"), "{old} in {stored}");
+    }
+
+    let objects = ["ns", "far"].map(|namespace| secret(namespace, LONG, CHANGE, json!({})));
+    let updated = trace(objects.into(), Some(Isolation::new("ns"))).await;
+    assert_eq!(Vec::from_iter(updated.hidden_copies.into_values()), [CopiedValue::Current]);
+}
+
+#[tokio::test]
+async fn a_prefix_a_part_or_a_short_value_looks_like_a_wrong_guess() {
+    let url = format!("postgres://app:{LONG}@db/shop");
+    let weak = "postgres://app:hunter-22@db/shop";
+    let fillers = ["1", "2", "3", "4"].map(|it| it.repeat(20));
+    let among_many = Vec::from_iter(fillers.iter().map(String::as_str).chain([LONG]));
+    let cases: [(&[&str], &str); 10] = [
+        (&[&LONG[..LONG.len() - 1]], LONG),
+        (&[&LONG[1..]], LONG),
+        (&[&LONG[..19]], &LONG[..19]),
+        (&[&url[..url.len() - 9]], &url),
+        (&[&LONG[2..26]], &url),
+        (&[&url.replace(LONG, &LONG[..24])], &url),
+        (&[&format!("{LONG} and other guesses")], LONG),
+        (&["hunter-22"], weak),
+        (&[weak], weak),
+        (&among_many, LONG),
+    ];
+    for (guesses, stored) in cases {
+        let wrong = guess(guesses, "Another-value-0c19b7d2e6f4").await;
+        assert_eq!(guess(guesses, stored).await, wrong, "{guesses:?} against {stored}");
+    }
+}
+
+#[tokio::test]
+async fn a_reader_with_values_from_elsewhere_is_not_searched() {
+    let mut mixed = reader("far", 2);
+    let own = json!({"extract": {"key": "own"}, "sourceRef": {"storeRef": {"name": "other"}}});
+    mixed.1["spec"]["dataFrom"].as_array_mut().unwrap().push(own);
+    let mut merging = reader("far", 2);
+    merging.1["spec"]["target"] = json!({"creationPolicy": "Merge"});
+
+    for (reader, is_searched) in [(reader("far", 2), true), (mixed, false), (merging, false)] {
+        let result = async |stored: &str| {
+            let secrets = [secret("ns", NEW, CHANGE, json!({})), secret("far", stored, 1, json!({}))];
+            let objects = [secrets, [store("far", "ns"), reader.clone()]].concat();
+            trace(objects, Some(Isolation::new("ns"))).await
+        };
+        let hit = result(&format!("{OLD}-and-more")).await;
+        assert!(is_held(&hit));
+        assert_eq!(hit != result(OTHER).await, is_searched, "{}", reader.1["spec"]);
     }
 }
 

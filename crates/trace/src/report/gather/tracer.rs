@@ -86,6 +86,7 @@ impl<'a> Tracer<'a> {
         facts.records = outcome.records;
         facts.is_rendered = outcome.is_rendered;
         facts.copies = outcome.copies;
+        facts.hidden_copies.clone_from(&case.hidden_copies);
         facts.searched.extend(outcome.lists);
         facts.searched_widely = outcome.wide_lists;
         facts.not_checked.extend(outcome.gaps);

@@ -1,8 +1,9 @@
 //! The objects whose values a search may compare on behalf of an isolated namespace. Pure.
 //!
 //! The namespace chooses the values that are searched for, so each comparison tests a guess. It can also make any Secret
-//! look like its copy, with a PushSecret, a store or a record. So an object elsewhere is compared only if that object
-//! itself names its source. Any other copy is evaluated by the times of its changes.
+//! look like its copy, with a PushSecret, a store or a record. So an object elsewhere is searched only if it names its
+//! source itself, and has no other. Any other declared copy is evaluated by the times of its changes. Of the remaining
+//! objects, only whole values are compared (see `values::whole`), and those that have one are [`HiddenCopies`].
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,10 +16,11 @@ use coffer_runtime::api::{ObjectKey, SECRETS};
 
 use super::remote;
 use super::scan::Scan;
+use super::values::whole::CopiedValue;
 use crate::search::options::Options;
 
 /// Limits a search for copies on behalf of an isolated namespace. That namespace chooses the searched values, so it
-/// must not learn whether other namespaces have them.
+/// must learn no more than whether another namespace has a whole, long one.
 #[derive(Debug, Clone)]
 pub struct Isolation {
     pub(crate) namespace: String,
@@ -32,6 +34,10 @@ impl Isolation {
         Self { namespace: namespace.to_owned(), known: Vec::new() }
     }
 }
+
+/// The objects of other namespaces that have a whole value of an isolated Secret. They are in no other part of a report,
+/// because that namespace must not learn their names.
+pub type HiddenCopies = BTreeMap<ObjectRef, CopiedValue>;
 
 /// What shows that a copy has received a change, if its values may not be compared. Times are Unix seconds.
 #[derive(Clone)]
@@ -104,15 +110,18 @@ pub(super) fn secret(key: &ObjectKey) -> ObjectRef {
 }
 
 /// For an isolated namespace, removes from `scan` the matches in other namespaces, except in Secrets that name `root`
-/// or a copy as their source. `index` selects the results for `root` in the scan.
+/// or a copy as their source. Returns the removed ones that are whole values. `index` selects the results for `root` in
+/// the scan.
 pub(crate) fn restrict(
     scan: &mut Scan,
     index: usize,
     root: &ObjectKey,
     inventory: &Inventory,
     options: &Options,
-) {
-    let Some(found) = scan.contained.get(index).filter(|_| options.isolation.is_some()) else { return };
+) -> HiddenCopies {
+    let Some(found) = scan.contained.get(index).filter(|_| options.isolation.is_some()) else {
+        return HiddenCopies::new();
+    };
     let own =
         found.keys().filter(|it| it.kind == SECRETS.kind && it.namespace.as_ref() == Some(&root.namespace));
     let mut pending = Vec::from_iter(own.map(|it| ObjectKey::new(&root.namespace, &it.name)));
@@ -122,8 +131,13 @@ pub(crate) fn restrict(
     while let Some(source) = pending.pop() {
         let mirrors = scan.mirrors.get(&source).into_iter().flatten().map(|(target, _)| target);
         let readers = remote::through_api(inventory, &source).into_iter().map(|it| it.target);
+        let readers = readers.filter(|it| remote::reads_only(inventory, it, &source, &root.namespace));
         pending.extend(mirrors.chain(readers).filter(|it| subscribers.insert(secret(it))).cloned());
     }
     options.copies.subscribers.lock().extend(subscribers);
     scan.retain(index, |object| options.may_compare(object));
+
+    let hidden =
+        scan.whole.iter().filter(|((item, object), _)| *item == index && !options.may_compare(object));
+    hidden.map(|((_, object), value)| (object.clone(), *value)).collect()
 }

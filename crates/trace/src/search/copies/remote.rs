@@ -9,6 +9,7 @@ use coffer_inventory::references::Destination;
 use coffer_inventory::secret::Timeline;
 use coffer_lang::regex::Pattern;
 use coffer_model::ObjectRef;
+use coffer_resolver::spec::CreationPolicy;
 use coffer_runtime::api::ObjectKey;
 
 /// An ExternalSecret that reads a value of the traced Secret.
@@ -41,6 +42,21 @@ pub(super) fn through_api<'a>(inventory: &'a Inventory, secret: &ObjectKey) -> V
         entry.origin.as_ref().and_then(|store| secrets_of(inventory, store)) == Some(&secret.namespace)
             && reads(entry, &secret.name)
     })
+}
+
+/// Whether `target` gets all its values through the `kubernetes` provider, from `source` or other Secrets of `namespace`.
+pub(super) fn reads_only(
+    inventory: &Inventory,
+    target: &ObjectKey,
+    source: &ObjectKey,
+    namespace: &str,
+) -> bool {
+    let is_known = |entry: &Entry| {
+        let read = entry.origin.as_ref().and_then(|store| secrets_of(inventory, store));
+        read.is_some_and(|it| it == namespace || *it == source.namespace && entry.path == source.name)
+    };
+    let merges = |writer: &External| writer.checked.creation() == Some(CreationPolicy::Merge);
+    entries(inventory, target).all(is_known) && !inventory.writers(target).iter().any(merges)
 }
 
 /// Returns the namespace whose Secrets `store` reads, if it has the `kubernetes` provider.

@@ -27,6 +27,7 @@ use super::containers::LastWrite;
 use super::manifests::unpack_release;
 use super::readers::Readers;
 use super::values::sieve::Sieve;
+use super::values::whole::CopiedValue;
 use super::values::{Contained, Needles};
 use super::views::{self, Views};
 use crate::search::holders::literals::{self, Parts};
@@ -203,6 +204,8 @@ pub(super) fn literals(pod_spec: &Json, annotations: &Json) -> SecretMap {
 pub(crate) struct Scan {
     /// For each traced Secret, the objects that contain one of its values.
     pub(crate) contained: Vec<BTreeMap<ObjectRef, Contained>>,
+    /// Those of them in which a value is a whole one, each with the index of the traced Secret.
+    pub(super) whole: BTreeMap<(usize, ObjectRef), CopiedValue>,
     /// The objects with an old value in their status or last-applied annotation, each with the index of the traced
     /// Secret.
     records: BTreeSet<(usize, Match)>,
@@ -310,6 +313,10 @@ impl Scan {
 
                 // Keep the result. A workload is visited for each of its pods too, and a match of an old value stays.
                 if !(found.current.is_empty() && found.old.is_empty()) {
+                    if let Some(value) = needles.whole.find_in(&object.data) {
+                        let known = scan.whole.entry((index, reference())).or_insert(value);
+                        *known = value.max(*known);
+                    }
                     let known = scan.contained[index].entry(reference()).or_default();
                     if known.old.is_empty() {
                         *known = found;

@@ -1,6 +1,8 @@
 //! The values that are searched for, and how they are recognized inside other values. Pure.
 
+mod moves;
 pub(crate) mod sieve;
+pub(crate) mod whole;
 
 use std::cell::LazyCell;
 use std::cmp::Reverse;
@@ -24,6 +26,8 @@ use coffer_types::encoding::to_utf8;
 use memchr::memmem;
 use parking_lot::Mutex;
 
+use self::moves::Moves;
+use self::whole::WholeValues;
 use super::views::{Views, unindented};
 use super::{fields, manifests};
 use crate::search::holders::table::ReferenceTable;
@@ -440,6 +444,7 @@ struct Seen {
     all: Vec<(String, Needle)>,
     /// The values of the Secret's last version.
     last: Vec<(String, Needle)>,
+    moves: Moves,
 }
 
 /// An old value from a file.
@@ -576,7 +581,7 @@ impl ValueSearch {
         // this name (`former`), and issued values that it no longer has. `seen` keeps all, and `last` those of `age` 0.
         let applied = subject.secret.as_ref().map(manifests::applied_values).unwrap_or_default();
         let mut seen = self.seen.lock();
-        let Seen { all: seen, last } = seen.entry(subject.key.clone()).or_default();
+        let Seen { all: seen, last, moves } = seen.entry(subject.key.clone()).or_default();
         let versions = subject.secret.iter().chain(&subject.earlier).map(|it| &it.data).chain([&applied]);
         let former =
             subject.secret.iter().flat_map(|it| it.lifetimes.retained.iter().chain(&it.predecessors));
@@ -590,6 +595,7 @@ impl ValueSearch {
             if age == 0 && !data.is_empty() {
                 last.clear();
             }
+            let mut values = Vec::new();
             for (key, bytes) in data.iter().filter(|(_, bytes)| !bytes.is_empty()) {
                 // A value that is public, short or a plain word would match by chance, so it is not searched for.
                 if table.is_public(key) {
@@ -620,10 +626,12 @@ impl ValueSearch {
                         last.push(pair.clone());
                     }
                     if seen.len() < MAX_REMEMBERED && !seen.contains(&pair) {
-                        seen.push(pair);
+                        seen.push(pair.clone());
                     }
+                    values.push(pair);
                 }
             }
+            moves.note(&needles, data, &values);
         }
 
         // A value is old if it was seen and is no longer current or ignored, or if a person gave it.
@@ -636,6 +644,11 @@ impl ValueSearch {
         let given = self.given.iter().flat_map(|it| it.value.0.clone()).chain(fields);
         needles.old = old.chain(given.map(|form| (None, form))).collect();
         needles.last.clone_from(last);
+        needles.moves.clone_from(moves);
+
+        let retained = subject.secret.iter().flat_map(|it| it.lifetimes.retained.iter().rev());
+        let present = subject.secret.as_ref().map(|it| &it.data);
+        needles.whole = WholeValues::new(&needles, present, replaced.iter().chain(retained));
 
         // Record the names of the Secret's own keys that contain a value, so that reports hide them.
         let former = subject.secret.iter().flat_map(|it| &it.predecessors);
@@ -644,6 +657,11 @@ impl ValueSearch {
         }
         needles
     }
+}
+
+/// The key that `name` stands for, or that has the credential of this name inside it.
+fn key_of(name: &str) -> &str {
+    name.split_once(PART).map_or(name, |(key, _)| key)
 }
 
 /// The name of a key, or of a credential inside it without the number.
@@ -661,6 +679,9 @@ pub(crate) struct Needles {
     last: Vec<(String, Needle)>,
     /// The old values, each with its key unless a person gave it.
     old: Vec<(Option<String>, Needle)>,
+    moves: Moves,
+    /// The values that an isolated namespace may have compared with those of others.
+    pub(crate) whole: WholeValues,
     given: Arc<[Given]>,
     /// The names of keys that contain a value, shared with the [`ValueSearch`].
     names: Arc<Mutex<BTreeSet<String>>>,
@@ -689,7 +710,7 @@ impl Needles {
     /// to the end, and all its `successors` with the same key have them too. A value that a person gave stays old.
     pub(crate) fn inherited_by(&self, successors: &[(&SecretMap, &Self)]) -> Self {
         let is_kept = |name: &str, value: &Needle| {
-            let key = name.split(PART).next().unwrap_or(name);
+            let key = key_of(name);
             let mut heirs = successors.iter().filter(|(data, _)| data.contains_key(key)).peekable();
             self.last.iter().any(|(_, it)| it == value)
                 && heirs.peek().is_some()
@@ -794,15 +815,9 @@ impl Needles {
                 // copy, which also has the successor. It does not belong under the key that it has left.
                 let has_new =
                     |new: &Needle| if key.as_deref() == Some(*name) { new.is_in(views) } else { has(new) };
-                // A key with `PART` names a credential inside a value, such as the password in a URL. A whole value
-                // that is left inside another one has not moved there.
-                let is_part = key.as_ref().is_some_and(|key| key.contains(PART));
                 let has_moved = || {
                     successor.is_some_and(|it| it.is_none_or(has_new))
-                        && self
-                            .current
-                            .iter()
-                            .any(|(other, it)| it == value && (is_part || !other.contains(PART)))
+                        && key.as_ref().is_some_and(|key| self.has_moved(key, value))
                 };
                 // A new password can be the old one with a few more bytes, so a match within the new one does not
                 // count.

@@ -398,3 +398,31 @@ fn an_unchanged_user_does_not_make_a_url_unchanged() {
     let url = |signature: &str| format!("abfss://prod-data-container1@h/?sig={signature}").into();
     assert!(!has_same_credentials(&url("1"), &url("2")));
 }
+
+#[test]
+fn a_credential_that_a_second_key_has_kept_is_an_old_value_there() {
+    type Data<'a> = &'a [(&'a str, &'a str)];
+    const OLD: &str = "pg://app:value-001@db";
+    const NEW: &str = "pg://app:value-002@db";
+    let cases: [(Data<'_>, Data<'_>, &[&str]); 8] = [
+        (&[("url", OLD), ("cache", OLD)], &[("url", NEW), ("cache", OLD)], &["cache"]),
+        // The record of an ExternalSecret that merges has only its own keys.
+        (&[("url", OLD)], &[("url", NEW), ("cache", OLD)], &["cache"]),
+        (&[("url", OLD)], &[("url", NEW), ("report", "jdbc:pg://db?password=value-001")], &["report"]),
+        (&[("password", "value-001")], &[("password", "value-002"), ("PGPASS", "value-001")], &["PGPASS"]),
+        (&[("url", OLD)], &[("url", NEW), ("previous-url", OLD)], &[]),
+        (&[("url", OLD)], &[("renamed", OLD)], &[]),
+        (&[("url", OLD), ("spare", NEW)], &[("url", NEW), ("spare", OLD)], &[]),
+        (&[("owner", "shop_001")], &[("owner", "shop_002"), ("schema", "shop_001")], &[]),
+    ];
+    let data = |entries: Data<'_>| -> SecretMap {
+        entries.iter().map(|(key, text)| ((*key).to_owned(), (*text).to_owned().into())).collect()
+    };
+    for (before, after, expected) in cases {
+        let mut secret = Secret { data: data(after), ..Secret::default() };
+        secret.lifetimes.retained.push(data(before));
+        let subject = Subject { secret: Some(secret), ..absent_secret() };
+        let needles = ValueSearch::default().needles(&subject, &ReferenceTable::built_in());
+        assert_eq!(needles.search(&Views::of(&data(after))).old, expected, "{after:?}");
+    }
+}

@@ -1,0 +1,110 @@
+//! The comparison of whole values, which is the only one between an isolated namespace and the others. Pure.
+//!
+//! The namespace chooses its values, so each comparison tests a guess. A search for parts would let it guess a secret
+//! byte by byte, and one for short values from a dictionary.
+
+use coffer_inventory::credentials::{self, Clue};
+use coffer_inventory::words::names_credential;
+use coffer_providers::contract::SecretMap;
+use coffer_types::SecretBytes;
+use memchr::memmem;
+
+use super::{Needle, Needles, key_of};
+
+/// The length of the shortest value that is compared.
+const MIN_BYTES: usize = 20;
+/// The most values of one credential that are compared.
+const MAX_VALUES: usize = 4;
+/// The most earlier credentials of one Secret that are compared.
+const MAX_CREDENTIALS: usize = 8;
+/// One of these marks a text with `USER:PASSWORD@` as a connection string. A random password can have that form too.
+const ADDRESS_MARKS: [&str; 3] = ["://", "@tcp(", "@unix("];
+
+/// Which value of a Secret another object has.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum CopiedValue {
+    /// It has a current value, and no old one. Its pods may have started with an old one.
+    Current,
+    /// It has a value that the Secret no longer has.
+    Old,
+}
+
+/// The values of a Secret that may be compared with those of any namespace.
+#[derive(Default, Clone)]
+pub(crate) struct WholeValues {
+    current: Vec<Needle>,
+    old: Vec<Needle>,
+}
+
+impl WholeValues {
+    /// Chooses among the `needles` of a Secret with the `present` data. `earlier` has its replaced credentials, the
+    /// newest first.
+    pub(super) fn new<'a>(
+        needles: &Needles,
+        present: Option<&SecretMap>,
+        earlier: impl Iterator<Item = &'a SecretMap>,
+    ) -> Self {
+        let is_current = |value: &Needle| needles.current.values().any(|it| it == value);
+        let is_old = |value: &Needle| needles.old.iter().any(|(_, it)| it == value) && !is_current(value);
+        let credentials = earlier.map(|data| choose(data.iter(), is_old)).filter(|it| !it.is_empty());
+
+        // A copy of a key that has not changed says nothing about a rotation.
+        let replaced = Vec::from_iter(needles.old.iter().filter_map(|(name, _)| name.as_deref().map(key_of)));
+        let entries = present.into_iter().flatten();
+        let (changed, others): (Vec<_>, Vec<_>) =
+            entries.partition(|(key, _)| replaced.contains(&key.as_str()));
+        let entries = if changed.is_empty() { others } else { changed };
+
+        Self {
+            current: choose(entries.into_iter(), is_current),
+            old: credentials.take(MAX_CREDENTIALS).flatten().collect(),
+        }
+    }
+
+    /// Which of these values is a whole value of `data`, if any.
+    pub(crate) fn find_in(&self, data: &SecretMap) -> Option<CopiedValue> {
+        let copied = data.values().flat_map(whole_values).filter_map(|value| match value {
+            _ if self.old.contains(&value) => Some(CopiedValue::Old),
+            _ => self.current.contains(&value).then_some(CopiedValue::Current),
+        });
+        copied.max()
+    }
+}
+
+/// The `wanted` values of one credential that are compared. The keys that name a credential come first, and a password
+/// before the longer texts that contain it.
+fn choose<'a>(
+    entries: impl Iterator<Item = (&'a String, &'a SecretBytes)>,
+    wanted: impl Fn(&Needle) -> bool,
+) -> Vec<Needle> {
+    let values = entries.flat_map(|(key, bytes)| whole_values(bytes).into_iter().map(move |it| (key, it)));
+    let mut values = Vec::from_iter(values);
+    values.sort_by_cached_key(|(key, value)| (!names_credential(key), value.0.len()));
+
+    let mut chosen = Vec::new();
+    for (_, value) in values {
+        if chosen.len() < MAX_VALUES && !chosen.contains(&value) && wanted(&value) {
+            chosen.push(value);
+        }
+    }
+    chosen
+}
+
+/// The entire content of a key, and the passwords of the connection strings in it. A text with a short password
+/// does not count itself, because the rest of it is usually known.
+fn whole_values(bytes: &SecretBytes) -> Vec<Needle> {
+    let text = bytes.expose();
+    let has_address = ADDRESS_MARKS.iter().any(|mark| memmem::find(text, mark.as_bytes()).is_some());
+    let is_password = |clue: &Clue| match clue {
+        Clue::Login | Clue::User => has_address,
+        Clue::Name(name) => ["password", "pwd"].iter().any(|it| name.to_lowercase().ends_with(it)),
+        Clue::Directive(_) | Clue::Quotes => false,
+    };
+    let long = |bytes: &[u8]| Needle::new(bytes).ok().filter(|it| MIN_BYTES <= it.0.len());
+
+    let passwords =
+        credentials::within(text).into_iter().filter(|(clue, it)| is_password(clue) && !it.is_empty());
+    let passwords = Vec::from_iter(passwords.map(|(_, it)| long(it.expose())));
+    let entire = long(text).filter(|_| passwords.iter().all(Option::is_some));
+    passwords.into_iter().flatten().chain(entire).collect()
+}

@@ -235,10 +235,28 @@ rules:
   - apiGroups:
     - ""
     resources:
+    - pods
+    verbs:
+    - list
+  - apiGroups:
+    - coordination.k8s.io
+    resources:
+    - leases
+    verbs:
+    - list
+  - apiGroups:
+    - ""
+    resources:
     - namespaces
     verbs:
     - list
     - watch
+  - apiGroups:
+    - ""
+    resources:
+    - services
+    verbs:
+    - get
   - apiGroups:
     - ""
     resources:
@@ -716,6 +734,7 @@ spec:
         - --log-format=json
         - --loglevel=info
         - --metrics-addr=:8080
+        - --trusted-namespaces=coffer
         image: coffer:0.1.2
         imagePullPolicy: IfNotPresent
         livenessProbe:

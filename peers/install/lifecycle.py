@@ -317,6 +317,8 @@ def a_release_of_eso_is_upgraded_in_place() -> None:
 
     kubectl("scale deployment/external-secrets -n eso --replicas=0")
     line = f"upgrade external-secrets {CHART} -n eso --set=nameOverride=external-secrets"
+    assert "coffer operator plan" in refusal("helm", *line.split())
+    line += " --set-json=trustedNamespaces=[]"
     assert "would delete the CRD" in refusal("helm", *line.split(), "--set=installCRDs=false")
     assert "kubectl annotate crd" in refusal("helm", *line.split())
     kubectl("annotate crd --all --overwrite helm.sh/resource-policy=keep")

@@ -96,6 +96,9 @@ class Cluster:
 
     def operator(self) -> contextlib.AbstractContextManager[None]:
         flags = ["--metrics-addr=0", "--live-addr=0", "--rotation-namespaces=*", "--rotation-settling-time=2s"]
+        # The servers are on loopback. A release without isolation lacks the flag.
+        if "--trusted-namespaces" in str(self.recorder.retry(*self.recorder.coffer, "operator", "--help")):
+            flags.append("--trusted-namespaces=*")
         return self.running(*self.recorder.coffer, "operator", KUBECONFIG, *flags)
 
     def bao(self, path: str, method: str = "POST", **body: Any) -> Any:

@@ -17,7 +17,8 @@ from processes import until
 
 # The last release without isolation.
 EARLIER = "coffer-12a8b946"
-ISOLATED = {"trustedNamespaces": [], "loginCheckHosts": ["listed.test"]}
+TRUSTED = {"trustedNamespaces": ["*"]}
+ISOLATED = {"loginCheckHosts": ["listed.test"]}
 POD_LOGIN = {"kubernetes": {"mountPath": "kubernetes", "role": "app"}}
 AWS_LOGIN = {"iam": {"vaultRole": "app"}}
 RETIRE = {"coffer.dev/retire": "when-unused"}
@@ -82,8 +83,8 @@ def share(site: Site, team: Client, kind: str, spec: Any) -> dict[str, str]:
 
 
 def upgrade(site: Site, team: Client) -> None:
-    """Without the setting, what relies on trust keeps syncing, and no Secret is written."""
-    site.start_operator({}, EARLIER)
+    """With `*`, what relies on trust keeps syncing, and no Secret is written."""
+    site.start_operator(TRUSTED, EARLIER)
     stores = {"pod": vault(team.host, POD_LOGIN), "aws": vault(team.host, AWS_LOGIN)}
     stores["sidecar"] = vault(f"localhost:{PROXY_PORT}", POD_LOGIN)
     for name, provider in stores.items():
@@ -99,7 +100,7 @@ def upgrade(site: Site, team: Client) -> None:
     site.operator.close()
     before = team.send("GET", "Secret")["items"]
     earlier = refreshes()
-    site.start_operator({})
+    site.start_operator(TRUSTED)
     until("a refresh of each", lambda: not refreshes() & earlier)
     assert team.send("GET", "Secret")["items"] == before
     for name in stores:
@@ -112,15 +113,16 @@ def upgrade(site: Site, team: Client) -> None:
 def plan(_: Site, team: Client) -> None:
     sync(team, vault(team.host, AWS_LOGIN))
     team.delivered()
-    assert "RELIES ON TRUST" in team.coffer("operator", "plan", "--ambient-credentials=cluster-stores", code=1)
+    flag = f"--trusted-namespaces={team.name}"
+    assert flag in team.coffer("operator", "plan", "--ambient-credentials=cluster-stores", code=1)
     rehearsal = team.coffer("operator", "--trusted-namespaces=typo", "plan", code=1)
     assert REFUSAL in rehearsal and '"typo" does not exist' in rehearsal
     keyboard, terminal = os.openpty()
     os.write(keyboard, b"\n")
-    assert "1 unknown" in team.coffer("operator", "plan", code=1, stdin=terminal)
+    assert "1 unknown" in team.coffer("operator", flag, "plan", code=1, stdin=terminal)
     assert not received(team.host, "LAPTOPKEY")
 
-    assert f"{team.name}/app: http://{team.host}" in team.coffer("operator", "plan")
+    assert f"{team.name}/app: http://{team.host}" in team.coffer("operator", flag, "plan")
     assert received(team.host, "LAPTOPKEY")
 
 
@@ -257,13 +259,17 @@ def allowed_mirror(site: Site, team: Client) -> None:
     user = site.tenant(f"{team.name}-user")
     user.create("Secret", "app", {REFLECTOR + "reflects": f"{team.name}/app"}, stringData=first)
     user.create("Secret", "by-hand", stringData=first)
-    assert f"is isolated: {user.name}:Secret/by-hand\n" in team.coffer("rotate", "es/app", "--dry-run")
+    user.create("Secret", "embedded", stringData={"header": "Bearer " + first["token"]})
+    assert f"is isolated: {user.name}:Secret/embedded\n" in team.coffer("rotate", "es/app", "--dry-run")
     team.coffer("rotate", "es/app")
     until("the hold", lambda: f"{user.name}:Secret/app" in str(team.send("GET", "Secret", "app.previous")))
     assert len(TOKENS[team.host]) == 2
 
     second = team.values()
     user.send("PATCH", "Secret", "app", {"stringData": second})
+    until("the hidden hold", lambda: "a copy in another namespace" in str(team.send("GET", "Secret", "app.previous")))
+    assert len(TOKENS[team.host]) == 2 and "by-hand" not in str(team.send("GET", "Secret", "app.previous"))
+    user.send("PATCH", "Secret", "by-hand", {"stringData": second})
     until("the revocation", lambda: list(TOKENS[team.host].values()) == [second["token"]])
 
 

@@ -18,7 +18,7 @@ class Tenants(ExitStack):
         self.api = start_api(self, logs / "api.log")
         self.server = PostgreSQL(self, "postgres", logs)
         self.log = logs / "operator.log"
-        self.flags = ["--rotation-namespaces=*", "--metrics-addr=0", "--live-addr=0", *flags]
+        self.flags = ["--rotation-namespaces=*", "--trusted-namespaces=*", "--metrics-addr=0", "--live-addr=0", *flags]
         self.operator = self.start_operator()
         printed(self.operator, self.log, "until Ctrl-C")
 

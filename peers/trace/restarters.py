@@ -60,7 +60,7 @@ def coffer(*flags: str, namespace: str = "") -> Iterator[Restarter]:
     }
     kubeconfig = roles.install("operator", "default", values | (roles.one_namespace(namespace) if namespace else {}))
     command = [os.environ["COFFER_BINARY"], "operator", "-v", "--live-addr=0", "--metrics-addr=0"]
-    command += [f"--namespace={namespace}"] if namespace else []
+    command.append(f"--namespace={namespace}" if namespace else "--trusted-namespaces=*")
     pace = ["--restart-delay=1s", "--restart-interval=0s", "--restart-cooldown=0s", "--restart-probation=0s"]
     with running(kubeconfig, *command, "--enable-restarts", "--restart-config-maps", *pace, *flags) as it:
         it.printed("until Ctrl-C")

@@ -72,7 +72,7 @@ def measure(operator: subprocess.Popen[str], pki: str, port: int) -> tuple[float
 def main(coffer: str, port: str, pki: str) -> None:
     roles.install_crds()
     kubeconfig = roles.install("operator", "default", {"rotations": {"namespaces": ["*"]}, "leaderElect": False})
-    flags = ["--live-addr=0", "--metrics-addr=0", "--rotation-namespaces=*"]
+    flags = ["--live-addr=0", "--metrics-addr=0", "--rotation-namespaces=*", "--trusted-namespaces=*"]
     command = [coffer, "operator", f"--kubeconfig={kubeconfig}", *flags]
     with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as operator:
         try:

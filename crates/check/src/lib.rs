@@ -10,6 +10,7 @@ mod list;
 pub mod manifests;
 mod observe;
 mod operator;
+mod permissions;
 mod report;
 mod rotations;
 mod stores;
@@ -27,7 +28,9 @@ use kube::Client;
 pub use self::crds::INSTALL;
 pub use self::observe::Error;
 use self::observe::Observed;
-use self::operator::Operators;
+pub use self::operator::Operators;
+pub use self::permissions::GRANT_LISTS;
+use self::permissions::Review;
 pub use self::report::{CHECK_PERMISSIONS, CHECK_SERVER, Outcome, Report};
 use self::report::{Commands, Finding};
 
@@ -74,6 +77,7 @@ fn evaluate(observed: &Observed) -> Report {
     let operators = operator::evaluate(&observed.operators, &observed.commands);
     let is_operator_stopped = operators.is_stopped;
     findings.extend(operators.findings);
+    findings.extend(observed.reviews.iter().filter_map(Review::finding));
     if !observed.crds.has_required() {
         return Report::new(findings, Vec::new());
     }

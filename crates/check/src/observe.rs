@@ -14,6 +14,7 @@ use kube::Client;
 use crate::crds::Crds;
 use crate::list::list;
 use crate::operator::Operators;
+use crate::permissions::Review;
 use crate::report::Commands;
 use crate::webhook::Webhook;
 
@@ -39,6 +40,7 @@ pub(super) struct Observed {
     pub(super) commands: Commands,
     pub(super) crds: Crds,
     pub(super) operators: Operators,
+    pub(super) reviews: Vec<Review>,
     /// The result of testing the webhook, or `None` if it was not tested.
     pub(super) webhook: Option<Webhook>,
     /// The labels of each namespace.
@@ -85,6 +87,7 @@ impl Observed {
             is_one_namespace: !namespace.is_empty(),
             commands: Commands { connection_flags },
             crds,
+            reviews: operators.reviews(client).await,
             operators,
             webhook: None,
             namespaces,

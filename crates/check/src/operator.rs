@@ -16,7 +16,7 @@ const DEPLOYMENTS: Resource = Resource::namespaced("apps", "v1", "deployments", 
 const OWN_VERSION: &str = env!("CARGO_PKG_VERSION");
 
 /// The Leases and Deployments that show whether an operator runs in a cluster.
-pub(super) struct Operators {
+pub struct Operators {
     pub(super) leases: Result<Vec<OperatorLease>, ApiError>,
     pub(super) deployments: Result<Vec<OperatorDeployment>, ApiError>,
 }
@@ -25,6 +25,11 @@ pub(super) struct Operators {
 pub(super) struct OperatorDeployment {
     key: ObjectKey,
     image: String,
+    /// Whether it runs Coffer, and not ESO.
+    pub(super) is_coffer: bool,
+    pub(super) account: ObjectKey,
+    /// The only namespace that it serves, or "".
+    pub(super) only_namespace: String,
     /// The Lease that its pods compete for, if its flags name one.
     election: Option<ObjectKey>,
     wanted_pods: i32,
@@ -39,9 +44,25 @@ pub(super) struct Evaluation {
 }
 
 impl Operators {
-    pub(super) async fn read(client: &Client, clock: &dyn Clock) -> Self {
+    /// Lists both kinds in all namespaces. A list that fails is an observation too.
+    pub async fn read(client: &Client, clock: &dyn Clock) -> Self {
         let leases = presence::leases(&Api::new(client.clone()), clock).await;
         Self { leases, deployments: deployments(client).await }
+    }
+
+    /// Whether the Deployments show that no operator is installed outside `namespace`.
+    pub fn are_only_in(&self, namespace: &str) -> bool {
+        self.deployments.as_ref().is_ok_and(|all| all.iter().all(|it| it.key.namespace == namespace))
+    }
+
+    /// The Deployments that want a pod.
+    pub(super) fn running(&self) -> impl Iterator<Item = &OperatorDeployment> {
+        self.deployments.iter().flatten().filter(|it| 0 < it.wanted_pods)
+    }
+
+    /// The Lease that a pod of `deployment` holds.
+    pub(super) fn lease_of(&self, deployment: &OperatorDeployment) -> Option<&OperatorLease> {
+        self.leases.iter().flatten().find(|lease| lease.is_held && deployment.owns(lease))
     }
 
     /// Returns what each running operator has announced in its Lease, such as the namespaces in which it rotates.
@@ -58,17 +79,29 @@ impl OperatorDeployment {
     pub(super) fn of(deployment: Deployment) -> Option<Self> {
         let key = ObjectKey::new(deployment.metadata.namespace?, deployment.metadata.name?);
         let spec = deployment.spec;
-        let container = spec.template.spec?.containers.into_iter().find(is_operator)?;
-        let mut arguments = container.args.iter().flatten();
-        let election = arguments.find_map(|argument| argument.strip_prefix("--leader-election-id="));
+        let pod = spec.template.spec?;
+        let container = pod.containers.into_iter().find(is_operator)?;
+        let flag =
+            |prefix| container.args.iter().flatten().find_map(|argument| argument.strip_prefix(prefix));
 
         Some(Self {
-            election: election.map(|name| ObjectKey::new(&key.namespace, name)),
+            election: flag("--leader-election-id=").map(|name| ObjectKey::new(&key.namespace, name)),
+            is_coffer: repository(&container) == Some("coffer")
+                || words(&container).any(|word| word == "operator"),
+            account: ObjectKey::new(&key.namespace, pod.service_account_name.as_deref().unwrap_or("default")),
+            only_namespace: flag("--namespace=").unwrap_or_default().to_owned(),
             key,
             image: container.image.unwrap_or_default(),
             wanted_pods: spec.replicas.unwrap_or(1),
             ready_pods: deployment.status.and_then(|status| status.ready_replicas).unwrap_or(0),
         })
+    }
+
+    fn owns(&self, lease: &OperatorLease) -> bool {
+        match &self.election {
+            Some(election) => lease.key == *election,
+            None => lease.is_held && lease.key.namespace == self.key.namespace,
+        }
     }
 
     /// Reports whether this Deployment runs. Returns `None` if it has a ready pod and its Lease is held, because that
@@ -90,11 +123,7 @@ impl OperatorDeployment {
             return Some(error(format!("Deployment {key} has no ready pod")).remedy(remedy));
         }
 
-        let is_own = |lease: &&OperatorLease| match &self.election {
-            Some(election) => lease.key == *election,
-            None => lease.is_held && lease.key.namespace == key.namespace,
-        };
-        match leases.iter().find(is_own) {
+        match leases.iter().find(|lease| self.owns(lease)) {
             Some(lease) if lease.is_held => None,
             Some(lease) => {
                 let problem =
@@ -112,14 +141,21 @@ impl OperatorDeployment {
 /// Whether `container` runs Coffer's operator or ESO's controller. Both charts give it the same name, and other
 /// manifests are recognized by the image and its command.
 fn is_operator(container: &Container) -> bool {
-    let image = container.image.as_deref().unwrap_or_default();
-    let repository = image.rsplit('/').next().and_then(|name| name.split([':', '@']).next());
-    let mut words = container.command.iter().chain(&container.args).flatten();
-
+    let repository = repository(container);
+    let mut words = words(container);
     if container.name == "external-secrets" || repository == Some("external-secrets") {
         return !words.any(|word| word == "webhook" || word == "certcontroller");
     }
     repository == Some("coffer") && words.any(|word| word == "operator")
+}
+
+/// The last part of the repository of the container's image.
+fn repository(container: &Container) -> Option<&str> {
+    container.image.as_deref()?.rsplit('/').next()?.split([':', '@']).next()
+}
+
+fn words(container: &Container) -> impl Iterator<Item = &String> {
+    container.command.iter().chain(&container.args).flatten()
 }
 
 pub(super) fn evaluate(operators: &Operators, commands: &Commands) -> Evaluation {

@@ -111,6 +111,7 @@ impl Cluster {
                 leases: Ok(Vec::from_iter(present(self.lease).map(|it| OperatorLease::of(&it, now)))),
                 deployments: Ok(Vec::from_iter(deployment)),
             },
+            reviews: Vec::new(),
             webhook: Some(Webhook {
                 client: Ok(from_value(self.webhook_client).unwrap()),
                 dry_run: self.dry_run,

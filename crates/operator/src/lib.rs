@@ -13,6 +13,7 @@
 //! assert_eq!(error, "either data or dataFrom should be specified");
 //! ```
 
+pub mod access;
 mod api;
 pub mod certs;
 mod cluster;

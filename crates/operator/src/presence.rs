@@ -8,7 +8,7 @@ use std::time::Duration;
 use coffer_lang::label_selector::LabelSelector;
 use coffer_model::hash::text_hash;
 use coffer_model::{Labels, Object};
-use coffer_runtime::api::{Api, ApiError, LEASES, NAMESPACES, ObjectKey, Preconditions, Resource};
+use coffer_runtime::api::{Api, ApiError, LEASES, NAMESPACES, ObjectKey, Preconditions};
 use coffer_types::time::{Clock, Timestamp, rfc3339_micro};
 use futures::FutureExt as _;
 use futures::future::{OptionFuture, join};
@@ -18,14 +18,15 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 use tokio_util::sync::CancellationToken;
 
+use crate::access::{self, User};
 use crate::{LeaderTask, OperatorConfig};
 
 /// The name of both the label by which an operator's Lease is found, and the annotation that holds its [`Scope`].
 const ROTATES: &str = "coffer.dev/rotates";
-const REVIEWS: Resource =
-    Resource::cluster("authorization.k8s.io", "v1", "selfsubjectaccessreviews", "SelfSubjectAccessReview");
 const MANAGER: &str = "coffer";
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(10);
+/// The number of renewals after which permissions that were granted are queried again.
+const RENEWALS_PER_REVIEW: u64 = 6;
 const DURATION_SECONDS: i64 = 15;
 /// How long a Lease still counts after its end, because the reader has another clock.
 const SKEW_SECONDS: i64 = 30;
@@ -33,7 +34,7 @@ const SKEW_SECONDS: i64 = 30;
 const DELETION_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// What an operator announces about itself in an annotation of its Lease, so that commands can tell where it rotates.
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 pub struct Scope {
     /// The identity of the operator that wrote this. A later leader inherits the annotation, but may have other flags.
     holder: String,
@@ -51,6 +52,9 @@ pub struct Scope {
     /// The value of `--namespace`, if the operator serves only that namespace.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub only_namespace: Option<String>,
+    /// The operator's [`access::denied_lists`], or `None` if they are unknown. An older one does not announce them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub denied_lists: Option<Vec<String>>,
 }
 
 impl Scope {
@@ -186,7 +190,7 @@ pub fn announce(
         lease,
         owns_lease: config.leader_election.is_none(),
         is_optional: rotations.is_none(),
-        scope: Scope { holder, namespaces, selector, trusted, version, only_namespace },
+        scope: Scope { holder, namespaces, selector, trusted, version, only_namespace, denied_lists: None },
     });
 
     // `config` has room for only one task that runs while this replica leads, so the new one runs both the announcer
@@ -232,28 +236,22 @@ impl Announcer {
         }
     }
 
-    /// Whether the operator may write the Lease. This queries the authorizer, because a denied write would look like
-    /// an attack in the cluster's audit log.
+    /// Whether the operator may write the Lease.
     async fn may_write(&self) -> bool {
         let verbs: &[&str] = if self.owns_lease { &["create", "patch", "delete"] } else { &["patch"] };
         for verb in verbs {
             // A role cannot limit `create` to a name.
             let name = if *verb == "create" { "" } else { &self.lease.name };
-            let review = json!({"apiVersion": REVIEWS.api_version(), "kind": REVIEWS.kind, "spec": {
-                "resourceAttributes": {
-                    "verb": verb, "group": LEASES.group, "resource": LEASES.plural,
-                    "namespace": self.lease.namespace, "name": name,
-                },
-            }});
+            let lease = ObjectKey::new(&self.lease.namespace, name);
             let result = loop {
-                match self.api.create::<Json>(&REVIEWS, &ObjectKey::new("", ""), "", &review, MANAGER).await {
+                match access::is_allowed(&self.api, User::Caller, verb, &LEASES, &lease).await {
                     Err(error) if matches!(error.code, 0 | 429 | 500..) => {
                         self.clock.sleep(RENEWAL_INTERVAL).await
                     }
                     result => break result,
                 }
             };
-            if !result.is_ok_and(|review| review["status"]["allowed"] == true) {
+            if !result.unwrap_or(false) {
                 return false;
             }
         }
@@ -262,8 +260,17 @@ impl Announcer {
 
     async fn renew(&self) {
         let mut has_failed = false;
-        loop {
-            let result = self.write().await;
+        let mut scope = self.scope.clone();
+        for renewal in 0_u64.. {
+            if renewal % RENEWALS_PER_REVIEW == 0
+                || scope.denied_lists.as_ref().is_none_or(|it| !it.is_empty())
+            {
+                let namespace = self.scope.only_namespace.as_deref().unwrap_or_default();
+                let denied = access::denied_lists(&self.api, User::Caller, namespace).await;
+                scope.denied_lists = denied.ok().or(scope.denied_lists);
+            }
+
+            let result = self.write(&scope).await;
             if let (Err(error), false) = (&result, has_failed) {
                 tracing::warn!(lease = %self.lease, %error, "cannot write the Lease, so coffer check and coffer rotate will not see this operator");
             }
@@ -272,15 +279,15 @@ impl Announcer {
         }
     }
 
-    async fn write(&self) -> Result<IgnoredAny, ApiError> {
+    async fn write(&self, scope: &Scope) -> Result<IgnoredAny, ApiError> {
         let mut lease = json!({"apiVersion": LEASES.api_version(), "kind": LEASES.kind, "metadata": {
             "name": self.lease.name,
-            "labels": {ROTATES: self.scope.rotates().to_string()},
-            "annotations": {ROTATES: json!(self.scope).to_string()},
+            "labels": {ROTATES: scope.rotates().to_string()},
+            "annotations": {ROTATES: json!(scope).to_string()},
         }});
         if self.owns_lease {
             lease["spec"] = json!({
-                "holderIdentity": self.scope.holder,
+                "holderIdentity": scope.holder,
                 "leaseDurationSeconds": DURATION_SECONDS,
                 "renewTime": rfc3339_micro(self.clock.now()),
             });

@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 
 /// The namespaces of `--trusted-namespaces`, which may use the operator's own identity, and whose values are searched
-/// for in other namespaces. Every other namespace is isolated. `*` stands for all, which is the default.
+/// for in other namespaces. Every other namespace is isolated. `*` stands for all, as does [`Self::default`], which is
+/// for a process that serves one person.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TrustedNamespaces(BTreeSet<String>);
 

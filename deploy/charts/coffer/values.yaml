@@ -72,7 +72,8 @@ storeRequeueInterval: ""
 # Records remote versions and the time of each key's change in annotations, for `coffer trace`.
 recordSourceVersions: true
 
-# The namespaces that may use the operator's identity. The others are isolated. [] trusts none, and null all.
+# The namespaces that may use the operator's identity. The others are isolated. [] trusts none, and ['*'] all.
+# null trusts the operator's own namespace and scopedNamespace. `coffer operator plan` prints the value that you need.
 trustedNamespaces: null
 # The hosts, as HOST or *.DOMAIN, that coffer.dev/check-login may name in an isolated namespace, besides its Services.
 loginCheckHosts: []

@@ -83,7 +83,7 @@ def run_sequences(cluster: Cluster, tracking: str) -> list[bool]:
 def start_operator(stack: ExitStack, cluster: Cluster) -> None:
     token = cluster.token("operator", "default", {"rotations": {"namespaces": ["*"]}, "leaderElect": False})
     flags = ["--rotation-namespaces=*", "--rotation-settling-time=1s", f"--kubeconfig={cluster.kubeconfig(token)}"]
-    operator = Controller(stack, "operator", "operator", *flags)
+    operator = Controller(stack, "operator", "operator", "--trusted-namespaces=*", *flags)
     operator.wait_until("the operator is ready", operator.passes)
 
 

@@ -167,8 +167,7 @@ impl Publication {
 
     fn install_command(&self) -> String {
         format!(
-            "helm install coffer oci://{} --version {VERSION} --namespace coffer --create-namespace --wait \
-             --set-json 'trustedNamespaces=[]'{}",
+            "helm install coffer oci://{} --version {VERSION} --namespace coffer --create-namespace --wait{}",
             self.repository.chart(),
             if self.plain_http { " --plain-http" } else { "" }
         )

@@ -42,7 +42,7 @@ pub(crate) async fn measure(count: usize) {
     let release = Release::of(Controller::Operator).set("leaderElectionID=external-secrets-controller");
     let kubeconfig = server.install(&release).kubeconfig;
     let mut command = servers::coffer();
-    command.args(["operator", "--live-addr=0", "--enable-leader-election"]);
+    command.args(["operator", "--live-addr=0", "--enable-leader-election", "--trusted-namespaces=*"]);
 
     println!(
         "{:<48}{:>9}{:>12}{:>15}{:>11}",

@@ -140,7 +140,8 @@ struct Table {
 impl Table {
     /// Measures Coffer and then ESO, and prints the heading.
     async fn measure(title: &str, eso: Option<&Command>, size: u32) -> Self {
-        let ours = measure(COFFER, servers::coffer().args(["operator", "--live-addr=0"]), size).await;
+        let arguments = ["operator", "--live-addr=0", "--trusted-namespaces=*"];
+        let ours = measure(COFFER, servers::coffer().args(arguments), size).await;
         assert_eq!(ours.events, size as usize, "Coffer did not write an event for every created Secret");
 
         let mut theirs = None;

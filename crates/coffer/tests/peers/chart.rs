@@ -1,5 +1,6 @@
 //! The Helm chart and the systemd unit. `cargo xtask conformance install` runs the chart with containers.
 
+mod isolation;
 mod keys_agent;
 mod monitor;
 mod monitoring;

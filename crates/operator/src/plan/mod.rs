@@ -3,6 +3,7 @@
 //!
 //! It reads the cluster and the stores. It changes no object, runs no generator and reports no value.
 
+mod credentials;
 mod difference;
 mod fields;
 mod own_secrets;
@@ -107,6 +108,9 @@ pub struct Report {
     /// The objects that work only in a trusted namespace, sorted by namespace.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub relies_on_trust: Vec<ReliantObject>,
+    /// Whether there is a credential that the operator would have to revoke some day.
+    #[serde(skip)]
+    pub has_credentials: bool,
     /// The labels and annotations that are meant for Coffer and would have no effect, sorted by kind and name.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<Warning>,
@@ -206,6 +210,7 @@ pub fn run(mut config: OperatorConfig, consent: Consent) -> BoxFuture<'static, R
         objects.iter().for_each(|object| demands.add_external_secret(&view, object));
         let pushes =
             push::run(&view, &namespace, config.concurrent.max(1), &mut demands, &mut extensions).await;
+        let has_credentials = credentials::note(&view, &namespace).await;
         view.resolver.connections.close().await;
         let push_secrets_unknown = pushes.as_ref().err().map(|error| error.message.clone());
 
@@ -226,6 +231,7 @@ pub fn run(mut config: OperatorConfig, consent: Consent) -> BoxFuture<'static, R
             own_secrets,
             own_secrets_not_checked,
             relies_on_trust: view.reliant_objects.all(),
+            has_credentials,
             warnings: warnings(&view),
             extensions,
         })

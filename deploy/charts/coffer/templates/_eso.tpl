@@ -56,6 +56,13 @@
 {{- if and $v.scopedRBAC (not $v.scopedNamespace) (not (contains `"--namespace=` (toJson $container.args))) -}}
 {{- fail "the running operator serves all namespaces, and scopedRBAC would limit it to the release's: turn scopedRBAC off, or set scopedNamespace" -}}
 {{- end -}}
+{{- /* ESO and Coffer 0.1.2 trust all namespaces without the flag. An operator for one namespace trusts that by default. */ -}}
+{{- $trusted := list "*" -}}
+{{- range $container.args }}{{ if hasPrefix "--trusted-namespaces=" . }}{{ $trusted = trimPrefix "--trusted-namespaces=" . | splitList "," }}{{ end }}{{ end -}}
+{{- $isChosen := or (kindIs "slice" $v.trustedNamespaces) (hasKey ($v.extraArgs | default dict) "trusted-namespaces") -}}
+{{- if and (without $trusted $namespace "") (not (or $isChosen $v.scopedRBAC $v.scopedNamespace)) -}}
+{{- fail "this upgrade would isolate namespaces that the running operator trusts, and their stores and leases may need that. Set trustedNamespaces to the value that this prints: coffer operator plan --ambient-credentials=cluster-stores" -}}
+{{- end -}}
 {{- end -}}
 {{- end -}}
 {{- end -}}

@@ -180,13 +180,13 @@ metrics-key-name: {{ quote $listen.secure.keyFile }}
 {{- $_ := set . "restarts" true -}}
 {{- end -}}
 
+{{/* Takes a component whose `flags` have its `namespace`. The flag is always set, because an earlier image trusts all without it. */}}
 {{- define "coffer.addTrustedNamespaces" -}}
-{{- if include "coffer.isolates" .root -}}
 {{- $names := .root.Values.trustedNamespaces -}}
-{{- $_ := set .flags "trusted-namespaces" (join "," $names) -}}
-{{- /* A flag with an empty value is left out, which would trust all namespaces. */ -}}
-{{- if not (compact $names) }}{{ $_ := set .flags "trusted-namespaces=" true }}{{ end -}}
-{{- end -}}
+{{- if not (kindIs "slice" $names) }}{{ $names = list (include "coffer.namespace" .) .flags.namespace | compact | uniq }}{{ end -}}
+{{- $_ := set .flags "trusted-namespaces" (compact $names | join ",") -}}
+{{- /* A flag with an empty value is left out. */ -}}
+{{- if not (or (compact $names) (hasKey (.values.extraArgs | default dict) "trusted-namespaces")) }}{{ $_ := set .flags "trusted-namespaces=" true }}{{ end -}}
 {{- end -}}
 
 {{/* Gives the operator 1Password's core. A sidecar downloads it, so that no other store waits for it. */}}

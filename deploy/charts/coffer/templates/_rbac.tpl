@@ -102,7 +102,7 @@ subjects:
 
 {{/* Not empty if some namespace is isolated. */}}
 {{- define "coffer.isolates" -}}
-{{- if and (kindIs "slice" .Values.trustedNamespaces) (not (has "*" .Values.trustedNamespaces)) }}true{{ end -}}
+{{- if not (has "*" (.Values.trustedNamespaces | default list)) }}true{{ end -}}
 {{- end -}}
 
 {{/* Not empty if the operator carries out rotations. */}}
@@ -155,6 +155,8 @@ subjects:
 - {apiGroups: [""], resources: [configmaps], verbs: [get, list, watch]}
 - {apiGroups: [""], resources: [serviceaccounts], verbs: [get]}
 - {apiGroups: [""], resources: [events], verbs: [create, patch]}
+- {apiGroups: [""], resources: [pods], verbs: [list]}
+- {apiGroups: [coordination.k8s.io], resources: [leases], verbs: [list]}
 {{- if $wide }}
 - {apiGroups: [""], resources: [namespaces], verbs: [list, watch]}
 {{- end }}

@@ -27,9 +27,9 @@ pub(crate) struct Operator {
     #[arg(long, value_name = "CLASS", default_value = "default")]
     pub(crate) controller_class: String,
 
-    /// Namespaces that may use the operator's identity; the others are isolated. An empty value trusts none
-    #[arg(long, value_name = "NAME", value_delimiter = ',', default_value = "*", value_parser = trusted_namespace)]
-    pub(crate) trusted_namespaces: Vec<String>,
+    /// Namespaces that may use the operator's identity; the others are isolated. '*' trusts all, and an empty value none; defaults to its own and that of --namespace
+    #[arg(long, value_name = "NAME", value_delimiter = ',', value_parser = trusted_namespace)]
+    pub(crate) trusted_namespaces: Option<Vec<String>>,
 
     /// Hosts that coffer.dev/check-login may name in an isolated namespace, as HOST or *.DOMAIN
     #[arg(long, value_name = "HOST", value_delimiter = ',', value_parser = host_pattern)]

@@ -59,7 +59,9 @@ pub(crate) async fn run(global: &Global, flags: &Operator) -> Result<Exit, Failu
     let Server { client, url } = start::connect(&configuration, &SystemClock::new()).await?;
 
     // Turn the flags into the operator's settings, including those of restarts and rotations.
+    let trusted = trusted_namespaces(flags, [Some(&configuration.namespace), global.namespace.as_ref()]);
     let mut config = settings(global, flags, client.clone());
+    config.trusted_namespaces = trusted.iter().cloned().collect();
     config.leader_election = election;
     config.metrics = process.metrics.clone();
     // Automatic restarts run only in the replica that leads.
@@ -82,7 +84,7 @@ pub(crate) async fn run(global: &Global, flags: &Operator) -> Result<Exit, Failu
         client.clone(),
         &configuration.namespace,
         &environment::host_name(),
-        Some(flags.trusted_namespaces.clone()),
+        Some(trusted),
     );
 
     // Serve the probes, the metrics and, if enabled, the stores' notifications of changes. The operator is ready once
@@ -122,7 +124,13 @@ pub(crate) async fn run(global: &Global, flags: &Operator) -> Result<Exit, Failu
     process.run(work).await
 }
 
-/// The operator's settings from its flags and the environment, without leader election.
+/// The value of `--trusted-namespaces`, or else the `defaults`: the operator's own namespace, and the only one that it
+/// serves.
+fn trusted_namespaces(flags: &Operator, defaults: [Option<&String>; 2]) -> Vec<String> {
+    flags.trusted_namespaces.clone().unwrap_or_else(|| defaults.into_iter().flatten().cloned().collect())
+}
+
+/// The operator's settings from its flags and the environment, without leader election and trust.
 fn settings(global: &Global, flags: &Operator, client: Client) -> OperatorConfig {
     let mut config = default_config(client, Arc::new(SystemClock::new()), Arc::new(SystemRandom::new()));
     config.concurrent = usize::from(flags.concurrent);
@@ -142,7 +150,6 @@ fn settings(global: &Global, flags: &Operator, client: Client) -> OperatorConfig
     config.cluster_external_secrets = flags.enable_cluster_external_secret_reconciler;
     config.generic_targets = flags.unsafe_allow_generic_targets;
     config.internal_secret_labels.clone_from(&flags.internal_secret_labels);
-    config.trusted_namespaces = flags.trusted_namespaces.iter().cloned().collect();
     config.login_check_hosts.clone_from(&flags.login_check_hosts);
     config.optional_copies = flags.optional_copies;
     config.generator_state = flags.enable_generator_state;

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, IsTerminal as _};
 
+use coffer_check::Operators;
 use coffer_operator::crd;
 use coffer_operator::plan::{self, Borrower, Entry, Report, Verdict};
 use coffer_runtime::api::{Api, ApiError, NAMESPACES, ObjectKey};
@@ -28,6 +29,11 @@ struct Plan {
     /// The error that kept `unsupported_kinds` from being determined.
     #[serde(skip_serializing_if = "Option::is_none")]
     kinds_unknown: Option<String>,
+    /// The least value of `--trusted-namespaces` with which isolation stops none of the planned objects.
+    trusted_namespaces: BTreeSet<String>,
+    /// What the operator may not list, and needs in order to revoke a credential.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    missing_permissions: Vec<String>,
 }
 
 /// Whether `--namespace` stands before `plan`, where it is a flag of the planned operator and not a filter of the plan.
@@ -54,6 +60,14 @@ pub(crate) async fn run(
     config.enable_cluster_store_reconciler &= !is_operator_limited();
     let namespace = ObjectKey::new("", &config.namespace);
 
+    // The caller's namespace stands for the operator's, unless an operator may be installed in another.
+    let operators = Operators::read(api.client(), &*config.clock).await;
+    let served = global.namespace.clone().filter(|_| is_operator_limited());
+    let own = client::configuration(&Global { namespace: served.clone(), ..global.clone() })?.namespace;
+    let own = Some(&own).filter(|it| operators.are_only_in(it));
+    config.trusted_namespaces =
+        super::trusted_namespaces(flags, [own, served.as_ref()]).into_iter().collect();
+
     // Compute the plan. It reads the stores, and the `borrowers` among them would log in with the caller's cloud
     // identity, which needs consent.
     let consent: plan::Consent = Box::new(move |borrowers| Box::pin(lends_identity(ambient, borrowers)));
@@ -75,7 +89,7 @@ pub(crate) async fn run(
     {
         say(&format!("Warning: the namespace {:?} does not exist.", namespace.name));
     }
-    for name in flags.trusted_namespaces.iter().filter(|it| !matches!(it.as_str(), "" | "*")) {
+    for name in flags.trusted_namespaces.iter().flatten().filter(|it| !matches!(it.as_str(), "" | "*")) {
         if matches!(api.get::<IgnoredAny>(&NAMESPACES, &ObjectKey::new("", name)).await, Ok(None)) {
             say(&format!("Warning: the trusted namespace {name:?} does not exist."));
         }
@@ -86,8 +100,19 @@ pub(crate) async fn run(
         Ok(kinds) => (kinds, None),
         Err(why) => (Vec::new(), Some(why)),
     };
-    let is_safe = report.is_unchanged() && unsupported_kinds.is_empty() && kinds_unknown.is_none();
-    let plan = Plan { report, unsupported_kinds, kinds_unknown };
+    let missing_permissions =
+        operators.missing_permissions(api.client(), &namespace.name, report.has_credentials).await;
+    let is_safe = report.is_unchanged()
+        && unsupported_kinds.is_empty()
+        && kinds_unknown.is_none()
+        && missing_permissions.is_empty();
+
+    let trusted_namespaces =
+        BTreeSet::from_iter(report.relies_on_trust.iter().map(|it| it.namespace.clone()));
+    if trusted_namespaces.is_empty() && namespace.name.is_empty() && global.output == Output::Table {
+        say("No object relies on trust, so the chart can have trustedNamespaces: []");
+    }
+    let plan = Plan { report, unsupported_kinds, kinds_unknown, trusted_namespaces, missing_permissions };
 
     let report = &plan.report;
     put(&match global.output {
@@ -98,7 +123,8 @@ pub(crate) async fn run(
             field_table(report),
             warning_table(report),
             own_secrets(report),
-            trust_table(report),
+            permissions(&plan),
+            trust_table(&plan, &namespace.name),
             extension_table(report),
             kind_list(&plan),
         ]
@@ -262,8 +288,19 @@ fn child_table(report: &Report) -> String {
     format!("\n{}\nThe effects of these changes are not in the plan above.\n", columns(&rows, ""))
 }
 
-/// Formats the objects that work only in a trusted namespace, or returns "" if there are none.
-fn trust_table(report: &Report) -> String {
+fn permissions(plan: &Plan) -> String {
+    let line = |it: &String| format!("  {}\n", coffer_types::terminal::printable(it));
+    let lines = String::from_iter(plan.missing_permissions.iter().map(line));
+    if lines.is_empty() {
+        lines
+    } else {
+        format!("\nMissing permissions:\n{lines}  fix: {}\n", coffer_check::GRANT_LISTS)
+    }
+}
+
+/// Formats the objects that work only in a trusted namespace and the setting that trusts theirs, or returns "" if there
+/// are none. `namespace` is the only one that was planned, or "".
+fn trust_table(Plan { report, trusted_namespaces, .. }: &Plan, namespace: &str) -> String {
     if report.relies_on_trust.is_empty() {
         return String::new();
     }
@@ -277,7 +314,14 @@ fn trust_table(report: &Report) -> String {
             it.detail.replace(char::is_control, " "),
         ]
     }));
-    format!("\n{}\nThese objects work only in the namespaces of --trusted-namespaces.\n", columns(&rows, ""))
+    let scope = if namespace.is_empty() { "" } else { ", with the namespaces that this plan leaves out" };
+    format!(
+        "\n{}\nThese objects work only in a trusted namespace. To keep them working, set one of these{scope}:\n  \
+         in the chart:     trustedNamespaces: {}\n  on the operator:  --trusted-namespaces={}\n",
+        columns(&rows, ""),
+        serde_json::json!(trusted_namespaces),
+        Vec::from_iter(trusted_namespaces.iter().map(String::as_str)).join(",")
+    )
 }
 
 /// Formats the objects that use a feature that ESO lacks, or returns "" if there are none.

@@ -18,8 +18,8 @@ pub(crate) struct Restarter {
     #[command(flatten)]
     pub(crate) restarts: RestartFlags,
 
-    /// Namespaces whose values are compared with each other's. An empty value trusts none
-    #[arg(long, value_name = "NAME", value_delimiter = ',', default_value = "*", value_parser = trusted_namespace)]
+    /// Namespaces whose values are compared with each other's. '*' trusts all; by default, none are compared
+    #[arg(long, value_name = "NAME", value_delimiter = ',', value_parser = trusted_namespace)]
     pub(crate) trusted_namespaces: Vec<String>,
 
     /// Address of /healthz and /readyz; 0 disables them

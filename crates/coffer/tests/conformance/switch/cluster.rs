@@ -10,6 +10,8 @@ use coffer_sim::peers::{
 use coffer_types::codec::{json as json_codec, yaml};
 use serde_json::{Value as Json, json};
 
+/// The stores are on loopback, and some use the identity of the process.
+const TRUST: &str = "--trusted-namespaces=*";
 const ACCOUNT: &str = "system:serviceaccount:default:external-secrets";
 /// The refresh interval of objects that must refresh in every turn.
 const INTERVAL: &str = "30s";
@@ -72,6 +74,10 @@ impl Cluster {
         let rendered = run(helm.arg(program("external-secrets-chart")));
         assert_eq!(rendered.code, 0, "{}", rendered.stderr);
         self.kubectl.apply(&rendered.stdout);
+        // The migration guide asks for this in addition to ESO's roles.
+        self.kubectl.ok(&["create", "clusterrole", "holders", "--verb=list", "--resource=pods,leases"]);
+        let user = format!("--user={ACCOUNT}");
+        self.kubectl.ok(&["create", "clusterrolebinding", "holders", "--clusterrole=holders", &user]);
 
         let deployments = self.list("/apis/apps/v1/deployments");
         let arguments = items(&deployments[0]["spec"]["template"]["spec"]["containers"][0]["args"]);
@@ -192,14 +198,14 @@ impl Cluster {
         }
         command.args(&self.arguments);
         if operator == Operator::Coffer {
-            command.arg("--live-addr=127.0.0.1:0");
+            command.args(["--live-addr=127.0.0.1:0", TRUST]);
         }
         Process::start(log, &mut command, self.directory.path())
     }
 
     /// Runs `coffer operator COMMAND` with JSON output.
     pub(super) fn report(&self, command: &str) -> Output {
-        run(self.command(env!("CARGO_BIN_EXE_coffer")).args(["operator", command, "-o", "json"]))
+        run(self.command(env!("CARGO_BIN_EXE_coffer")).args(["operator", TRUST, command, "-o", "json"]))
     }
 
     /// Runs the script of the migration guide.

@@ -18,16 +18,27 @@ fn is_allowed(cluster: &Cluster, user: &str, request: &str) -> bool {
     cluster.server.kubectl().run(&Vec::from_iter(line.split(' '))).code == 0
 }
 
+/// Like [`start`], for an operator that trusts every namespace.
+fn install(cluster: &Cluster, namespaces: &str, is_limited: bool, home: &TempDir) -> Process {
+    start(
+        cluster,
+        Release::of(Controller::Operator).set("trustedNamespaces={*}"),
+        namespaces,
+        is_limited,
+        home,
+    )
+}
+
 /// Installs the chart's roles for rotations in the comma-separated `namespaces`, and starts an operator with the flags
 /// that the chart renders. `is_limited` is the chart's value `rotations.limitSearch`.
-fn install(cluster: &Cluster, namespaces: &str, is_limited: bool, home: &TempDir) -> Process {
-    let release = Release::of(Controller::Operator)
+fn start(cluster: &Cluster, release: Release, namespaces: &str, is_limited: bool, home: &TempDir) -> Process {
+    let release = release
         .set(QUICK)
         .set(&format!("rotations.namespaces={{{namespaces}}},rotations.limitSearch={is_limited}"))
         .set("rotations.acknowledgedHolders={Ingress}");
     let account = cluster.server.install(&release);
 
-    assert_eq!(is_allowed(cluster, &account.user, "list pods -n tenant"), !is_limited);
+    assert_eq!(is_allowed(cluster, &account.user, "list deployments -n tenant"), !is_limited);
     assert!(!is_allowed(cluster, &account.user, "patch deployments -n tenant"));
     if is_limited {
         // A limited search tries the cluster-scoped kinds, but needs no permission for them.
@@ -40,7 +51,7 @@ fn install(cluster: &Cluster, namespaces: &str, is_limited: bool, home: &TempDir
     let flags = account
         .manifests
         .split([' ', '\n', '"', '\''])
-        .filter(|it| it.starts_with("--rotation-") || it.starts_with("--restart-"));
+        .filter(|it| ["--rotation-", "--restart-", "--trusted-"].iter().any(|start| it.starts_with(start)));
     let mut command = crate::quiet();
     command.args(["operator", "--live-addr=0", "--metrics-addr=0"]).args(flags);
     Process::start("operator", command.env("KUBECONFIG", &account.kubeconfig), home.path())
@@ -228,5 +239,45 @@ fn a_synced_copy_follows_and_only_a_namespace_of_rotations_is_restarted() {
     assert!(tenant.get("secrets/db")["data"] == shop.get("secrets/db")["data"]);
 
     tenant.remove("web");
+    shop.wait_for_rotation(|it| it["verified"] == 2);
+}
+
+#[test]
+fn an_isolated_rotation_waits_for_a_hand_made_copy_and_its_pods_without_naming_them() {
+    let cluster = Cluster::start();
+    let home = tempfile::tempdir().expect("a directory");
+    let [shop, reports] = ["shop-with-a-long-name", "reports"].map(|it| Namespace::create(&cluster, it));
+    let isolating = || start(&cluster, Release::of(Controller::Operator), shop.name, false, &home);
+    let wait_for_obstacle = |start: &str| {
+        let record =
+            shop.wait_for_rotation(|it| it["verified"] == 2 || text(&it["obstacle"]).starts_with(start));
+        assert_eq!(record["verified"], 1, "{record}");
+        let visible = format!("{record} {}", shop.get("events"));
+        assert!(!visible.contains(reports.name), "{visible}");
+    };
+
+    let mut operator = isolating();
+    shop.create_credential();
+    reports.add("secrets/db", json!({"data": shop.get("secrets/db")["data"]}));
+    next_second();
+    reports.workload("deployments/web", DB, json!({}));
+    reports.settle();
+    next_second();
+
+    shop.replace_credential();
+    wait_for_obstacle("a copy in another namespace has an earlier value");
+    let mut trace = crate::quiet();
+    trace.env("KUBECONFIG", cluster.server.kubeconfig()).args(["trace", "-n", shop.name, "secret/db"]);
+    let traced = run(&mut trace);
+    assert!(traced.code == 1 && traced.stdout.contains(reports.name), "{traced:?}");
+
+    // The next operator has no record of the copy, and finds it by the new value.
+    operator.terminate();
+    reports.patch("secrets/db", &json!({"data": shop.get("secrets/db")["data"]}));
+    let _operator = isolating();
+    wait_for_obstacle("the pods of a copy in another namespace");
+    assert_eq!(reports.restarted(), [""; 0]);
+
+    reports.remove("web");
     shop.wait_for_rotation(|it| it["verified"] == 2);
 }

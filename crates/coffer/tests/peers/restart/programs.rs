@@ -129,6 +129,7 @@ impl Namespace<'_> {
         let port = free_port();
         command.args(["operator", "-v", "--live-addr=0", &format!("--metrics-addr=127.0.0.1:{port}")]);
         command.args(["--enable-restarts", "--restart-interval=0s", "--restart-cooldown=0s"]);
+        command.arg("--trusted-namespaces=*");
         if !flags.contains("--restart-probation") {
             command.arg("--restart-probation=0s");
         }

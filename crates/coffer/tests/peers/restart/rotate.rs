@@ -125,6 +125,8 @@ fn operator_for(cluster: &Cluster, namespaces: &str, home: &TempDir) -> Process 
     let mut command = crate::quiet();
     command.args(["operator", "-vv", "--live-addr=0", "--metrics-addr=0", "--restart-probation=0s"]);
     command.arg(format!("--rotation-namespaces={namespaces}")).arg("--rotation-settling-time=1s");
+    // The servers are on loopback.
+    command.arg("--trusted-namespaces=*");
     Process::start("operator", command.env("KUBECONFIG", account.kubeconfig), home.path())
 }
 

@@ -84,7 +84,9 @@ async fn a_secret_keeps_the_unhashed_field_manager_of_eso_0_16() {
         .api
         .take_requests()
         .into_iter()
-        .find(|request| request.writes() && request.location.plural == SECRETS)
+        .find(|request| {
+            request.writes() && request.location.plural == SECRETS && request.location.name == name
+        })
         .unwrap();
     assert!(write.query.ends_with(&name), "{}", write.query);
 }

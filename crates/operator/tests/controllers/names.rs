@@ -132,10 +132,14 @@ async fn the_event_names_the_annotation_that_has_requested_a_value() {
     annotate(&world, "es", json!({"team": "a"})).await;
     let password = world.secret("es");
 
-    annotate(&world, "es", json!({"team": "a", "owner": "b", "coffer.dev/keepfor": "1h"})).await;
+    annotate(&world, "es", json!({"team": "a", "owner": "b", "force-sync": "1", "coffer.dev/keepfor": "1h"}))
+        .await;
     assert_ne!(world.secret("es"), password);
     let events = world.events("es");
-    assert!(events.contains("new values were generated, because the annotation owner is new"), "{events}");
+    assert!(
+        events.contains("new values were generated, because the annotation force-sync is new"),
+        "{events}"
+    );
 }
 
 #[tokio::test]

@@ -72,7 +72,7 @@ async fn a_layer_is_skipped_then_delivered_and_copied_when_it_vanishes() {
         assert_eq!(contents(world.secret("es")), "host=base user=next", "{policy}");
         assert_eq!(contents(world.secret("es.replaced")), "host=eu user=app zone=a", "{policy}");
         let expected = "the store does not have the optional eu, and a sync drops or replaces host, zone in es. \
-            Secret es.replaced has the earlier values for seven days";
+            Secret es.replaced has the earlier values";
         assert_eq!(warnings(&world, "OptionalEntryMissing"), [expected]);
     }
 }

@@ -32,12 +32,12 @@ async fn a_mistyped_annotation_replaces_nothing_and_a_request_is_named() {
     let test = fixture();
     test.start().await;
     test.apply("p", once(&[source_key("token").to("t")])).await;
-    annotate(&test, json!({"coffer.dev/adpot": "true"})).await;
+    annotate(&test, json!({"coffer.dev/adpot": "true", "owner": "team-a"})).await;
     test.expect_event("p", "did you mean coffer.dev/adopt?");
     assert_eq!(test.backends.contents(), "main/t=1");
 
-    annotate(&test, json!({"owner": "team-a"})).await;
-    test.expect_event("p", "because the annotation owner is new");
+    annotate(&test, json!({"force-sync": "1"})).await;
+    test.expect_event("p", "because the annotation force-sync is new");
     assert_eq!(test.backends.contents(), "main/t=2");
 }
 

@@ -233,9 +233,9 @@ async fn a_value_that_is_pushed_once_outlasts_its_source() {
     test.apply("p", with(push_secret(&[source_key("a").to("k")]), "refreshInterval", json!("0s"))).await;
 
     test.world.api.delete_object("secrets", "ns", "source");
-    test.world
-        .api
-        .edit("pushsecrets", "ns", "p", |object| object["metadata"]["annotations"] = json!({"a": "b"}));
+    test.world.api.edit("pushsecrets", "ns", "p", |object| {
+        object["metadata"]["annotations"] = json!({"force-sync": "1"})
+    });
     test.world.pass(seconds(60)).await;
     assert_eq!(test.backends.contents(), "main/k=1");
     test.expect_message("p", "nothing is deleted");

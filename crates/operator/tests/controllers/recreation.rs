@@ -153,7 +153,7 @@ async fn a_hook_can_request_a_password_and_never_gets_a_replaced_one() {
     let mut passwords = Vec::new();
 
     for request in ["1", "2", "2"] {
-        apply(&world, "es", &annotated(hook(yearly(Json::Null)), "example.com/rotation", request)).await;
+        apply(&world, "es", &annotated(hook(yearly(Json::Null)), "force-sync", request)).await;
         passwords.push(world.secret("t").unwrap());
         world.api.delete_object(ES, "ns", "es");
         world.pass_collecting(seconds(5)).await;

@@ -56,7 +56,7 @@ async fn a_request_or_the_deletion_of_the_target_replaces_a_value() {
             (json!({"force-sync": "1"}), true),
             (json!({}), false),
             (json!({"coffer.dev/adopt": "true"}), false),
-            (json!({"rotated": "today"}), true),
+            (json!({"rotated": "today"}), false),
             (Json::Null, true),
         ] {
             let before = value(&world, "t");
@@ -69,7 +69,7 @@ async fn a_request_or_the_deletion_of_the_target_replaces_a_value() {
             world.pass(seconds(5)).await;
             assert_eq!(value(&world, "t") != before, replaces, "{annotations} {object}");
             let is_copied = world.secret("t.replaced").is_some_and(|it| it.values().any(|it| *it == before));
-            assert_eq!(is_copied, replaces && object["spec"]["refreshPolicy"] == "OnChange");
+            assert_eq!(is_copied, replaces);
         }
         operator.end().await;
     }

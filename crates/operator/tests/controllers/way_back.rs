@@ -19,7 +19,7 @@ fn outcome(world: &World, name: &str) -> [String; 3] {
 }
 
 #[tokio::test]
-async fn a_hand_made_secret_is_taken_over_and_copied_for_seven_days() {
+async fn a_hand_made_secret_is_taken_over_and_its_copy_outlasts_it_by_seven_days() {
     for (creation, keys, data, copy) in [
         ("Owner", &["k"][..], "k=v", "k=by hand"),
         ("Owner", &["unused"], "k=v", "unused=by hand"),
@@ -49,7 +49,7 @@ async fn a_hand_made_secret_is_taken_over_and_copied_for_seven_days() {
         assert_eq!(contents(world.secret("es.replaced")), copy);
 
         world.pass(seconds(60)).await;
-        assert!(world.secret("es.replaced").is_none());
+        assert_eq!(contents(world.secret("es.replaced")), if creation == "Owner" { "-" } else { copy });
         operator.end().await;
     }
 }
@@ -162,7 +162,7 @@ async fn a_generator_merges_into_the_secret_of_a_database_operator() {
         (world.secret("es").unwrap()["password"].len(), owners(&world, "es")),
         (24, vec!["db".to_owned()])
     );
-    assert_eq!(contents(world.secret("es.replaced")), "password=first user=app");
+    assert_eq!(contents(world.secret("es.replaced.1")), "password=first user=app");
     operator.end().await;
 }
 

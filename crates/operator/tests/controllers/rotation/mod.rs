@@ -662,7 +662,9 @@ async fn values_appear_only_in_the_target_and_the_companion() {
             let objects = ["events", ES, STATES, SECRETS].into_iter().flat_map(|it| site.world.api.all(it));
             for mut object in objects {
                 if [NAME, COMPANION].iter().any(|name| object["metadata"]["name"] == *name)
-                    || object["metadata"]["labels"]["coffer.dev/internal"] == "credential"
+                    || ["credential", "replaced"]
+                        .iter()
+                        .any(|it| object["metadata"]["labels"]["coffer.dev/internal"] == *it)
                 {
                     object["data"].take();
                 }

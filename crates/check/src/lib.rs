@@ -5,6 +5,7 @@
 mod crds;
 mod external_secrets;
 pub mod files;
+mod held;
 mod list;
 #[expect(missing_docs, reason = "the names of its plain fields and variants say what they are")]
 pub mod manifests;
@@ -86,6 +87,7 @@ fn evaluate(observed: &Observed) -> Report {
     if !is_operator_stopped {
         findings.extend(rotations::evaluate(observed));
     }
+    findings.extend(held::evaluate(&observed.held));
     findings.extend(stores::evaluate(observed));
     findings.extend(external_secrets::evaluate(observed));
     Report::new(findings, stores::rows(observed))

@@ -12,10 +12,11 @@ use coffer_types::time::{Clock, Timestamp};
 use kube::Client;
 
 use crate::crds::Crds;
+use crate::held;
 use crate::list::list;
 use crate::operator::Operators;
 use crate::permissions::Review;
-use crate::report::Commands;
+use crate::report::{Affected, Commands};
 use crate::webhook::Webhook;
 
 /// Why there is no report.
@@ -49,6 +50,8 @@ pub(super) struct Observed {
     pub(super) cluster_stores: Result<Stores, ApiError>,
     /// The ExternalSecrets, except those that are being deleted.
     pub(super) external_secrets: Result<Vec<ExternalSecret>, ApiError>,
+    /// The replaced credentials that are held. A hold is only a warning, so a failed list leaves this empty.
+    pub(super) held: Vec<Affected>,
 }
 
 pub(super) type Stores = BTreeMap<StoreKey, ObservedStore>;
@@ -94,6 +97,7 @@ impl Observed {
             secret_stores: secret_stores.map(Stores::from_iter),
             cluster_stores: cluster_stores.map(Stores::from_iter),
             external_secrets,
+            held: list(client, &held::STATES, namespace, held::of).await.unwrap_or_default(),
         })
     }
 

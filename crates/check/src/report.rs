@@ -72,7 +72,7 @@ pub(super) enum Severity {
 }
 
 /// An ExternalSecret that a finding is about.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Clone, Serialize)]
 pub(super) struct Affected {
     pub(super) namespace: String,
     pub(super) name: String,

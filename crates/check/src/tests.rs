@@ -120,6 +120,7 @@ impl Cluster {
             secret_stores: stores(self.store, false),
             cluster_stores: stores(self.cluster_store, true),
             external_secrets: Ok(objects.filter_map(observe::external_secret).collect()),
+            held: Vec::new(),
         }
     }
 }
@@ -163,6 +164,22 @@ All checks passed.
 "
     );
     assert_eq!(table(&observed), expected);
+    assert_eq!(evaluate(&observed).outcome(), Outcome::Passed);
+}
+
+#[test]
+fn a_held_credential_is_a_warning_that_names_its_holder() {
+    let state = |reason| {
+        let metadata = json!({"namespace": "shop", "name": "gen-1",
+            "ownerReferences": [{"apiVersion": "v1", "kind": "ExternalSecret", "name": "db", "uid": "1"}]});
+        from_value(json!({"metadata": metadata, "status": ready("False", reason, "pod web still runs")}))
+            .unwrap()
+    };
+    let mut observed = Cluster::working().observed();
+    observed.held.extend(["InUse", "Error"].map(state).into_iter().filter_map(held::of));
+
+    let table = table(&observed);
+    assert!(table.contains("1 replaced credential held") && table.contains("pod web still runs"), "{table}");
     assert_eq!(evaluate(&observed).outcome(), Outcome::Passed);
 }
 

@@ -1,4 +1,4 @@
-//! Finds and restarts the holders of a credential. The operator knows nothing of pods, and trace revokes nothing.
+//! Finds and restarts the holders of a credential. The operator restarts nothing itself, and trace revokes nothing.
 //!
 //! `findings` says what a trace means for a rotation, `search` repeats the traces, and `restarts` restarts the
 //! consumers of the Secret and of its copies.

@@ -49,6 +49,7 @@ mod parents;
 mod placeholders;
 mod plan;
 mod probes;
+mod processes;
 mod push_claims;
 mod push_copies;
 mod push_credentials;

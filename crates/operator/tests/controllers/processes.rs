@@ -209,6 +209,7 @@ async fn an_emergency_revokes_where_the_operator_does_not_rotate() {
     let Fixture { world, tokens, operator, .. } =
         fixture(with(hourly(), "refreshInterval", json!("24h"))).await;
     start_pod(&world, ("ns", "web"), "es", Usage::Variable);
+    world.pass(seconds(60)).await;
     let leaked = world.api.all(STATES)[0]["metadata"]["name"].clone();
     world.api.edit(ES, "ns", "es", |it| it["metadata"]["annotations"]["coffer.dev/rotate"] = leaked);
     world.pass(seconds(10)).await;

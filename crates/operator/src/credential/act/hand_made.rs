@@ -70,8 +70,8 @@ impl Owner<'_> {
 
         let companion = &mut ledger.companion;
         let Some(hand_made) = &mut companion.record.hand_made else { return Ok(None) };
-        let is_acknowledged = hand_made.is_reported && !self.policy.has_leaked_hand_made;
-        hand_made.is_reported = self.policy.has_leaked_hand_made;
+        let is_acknowledged = hand_made.is_reported && !is_emergency;
+        hand_made.is_reported = is_emergency;
         if companion.hand_made.is_empty() {
             if is_acknowledged {
                 forget(companion);

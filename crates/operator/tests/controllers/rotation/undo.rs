@@ -86,6 +86,26 @@ async fn the_end_of_a_takeover_says_that_the_hand_made_value_stays_valid() {
 }
 
 #[tokio::test]
+async fn an_emergency_reports_a_hand_made_value_that_it_cannot_test_once() {
+    let mut site = Site::new(rotated(leased("24h")), LONG, 0, None);
+    site.world.api.put(SECRETS, "ns", NAME, json!({"data": {"token": encode("by hand")}}));
+    site.start().await;
+    site.pass(100).await;
+    site.rotate_and_pass(100).await;
+
+    site.emergency();
+    site.pass(100).await;
+    assert_eq!(site.condition(), "Stalled EmergencyIncomplete");
+
+    // Removing the request says that a person has revoked the rest.
+    site.annotate("coffer.dev/revoke", serde_json::Value::Null);
+    site.pass(10).await;
+    site.emergency();
+    site.pass(100).await;
+    assert_eq!(site.condition(), "Ready Rotated");
+}
+
+#[tokio::test]
 async fn the_plan_reports_the_hold_of_an_undo() {
     let site = undoing().await;
     site.pass(700).await;

@@ -148,8 +148,7 @@ impl<'a> Run<'a> {
                 self.set_fixed_name(has_issued);
             }
             "emergency" if has_issued && let Ok(scope) = self.site.emergency_scope() => {
-                let is_hand_made = |it: &Generation| it.number == 1 && !it.fate.has_ended();
-                self.has_leaked_hand_made |= self.site.record().previous().iter().any(is_hand_made);
+                self.has_leaked_hand_made |= self.site.record().hand_made.is_some();
 
                 let live = self.site.live();
                 self.site.outside().leaked.extend(live.into_iter().map(value));

@@ -3,6 +3,7 @@
 pub(crate) mod rotations;
 
 use coffer_inventory::text::span;
+use coffer_model::annotations::hand_made::Validity;
 use coffer_model::annotations::login::CHECK;
 use coffer_model::annotations::rotation::{
     Fate, Generation, RETIRE, RETIRE_AFTER, Rotation, Stage, WHEN_UNUSED,
@@ -50,6 +51,10 @@ fn delivery_steps(plan: &Plan) -> Vec<String> {
         let revoked = count(coverage.revokes.len(), "credential");
         steps.push(format!("revoke {revoked} at once, which breaks the holders"));
     }
+    steps.extend(coverage.hand_made.map(|it| match it.validity {
+        Validity::Endable => format!("end {it}, and its sessions"),
+        Validity::Works | Validity::Untested => format!("not end {it}, so the emergency stays incomplete"),
+    }));
     steps
 }
 
@@ -137,6 +142,9 @@ pub(crate) fn notices(plan: &Plan) -> Vec<String> {
     } else if coverage.emergency {
         notices
             .push(format!("Coffer can revoke none of these values; holders to restart: {}", holders(plan)));
+    }
+    if let Some(hand_made) = coverage.hand_made.filter(|it| it.validity == Validity::Endable) {
+        notices.push(format!("the emergency also ends {hand_made}"));
     }
     if plan.untested.is_some() && revokes {
         notices.push(format!(
@@ -341,6 +349,8 @@ pub(crate) fn report(rotation: &Rotation, position: &Position, notes: &Notes<'_>
         position.stage == Stage::Finished && remainder.is_some_and(|it| !it.has_foreign_credential);
     if let Some(generation) = rotation.left_valid().filter(|_| has_result) {
         text += &left_valid(generation, notes);
+    } else if let Some(hand_made) = rotation.hand_made.filter(|_| has_result) {
+        text += &format!("\nCoffer has not revoked {hand_made}. Once nothing uses it, end it at its server.");
     }
     if !rotation.revoked_copies.is_empty() {
         text += &format!(

@@ -1,0 +1,23 @@
+//! Reports the replaced credentials that stay valid because something still holds them.
+
+use coffer_model::Object;
+use coffer_model::annotations::credentials;
+use coffer_model::eso::generator::{GROUP, VERSION};
+use coffer_runtime::api::Resource;
+use coffer_types::terminal::count;
+
+use crate::report::{Affected, Finding, Part, Severity};
+
+pub(super) const STATES: Resource = Resource::namespaced(GROUP, VERSION, "generatorstates", "GeneratorState");
+
+/// The owner of a GeneratorState whose credential is held, with the holder and the remedies.
+pub(super) fn of(state: Object) -> Option<Affected> {
+    let message = credentials::hold(&state)?;
+    let owner = state.metadata.owner_references.into_iter().flatten().next().map(|it| it.name);
+    Some(Affected { namespace: state.metadata.namespace?, name: owner.or(state.metadata.name)?, message })
+}
+
+pub(super) fn evaluate(held: &[Affected]) -> Option<Finding> {
+    let message = format!("{} held, and still valid", count(held.len(), "replaced credential"));
+    (!held.is_empty()).then(|| Finding::new(Part::Rotations, Severity::Warning, message).about(held.to_vec()))
+}

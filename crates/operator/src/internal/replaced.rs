@@ -141,8 +141,11 @@ pub(crate) async fn amend(
     note: &Note,
     end: Option<Timestamp>,
 ) -> Result<(), ApiError> {
-    let patch = json!({"metadata": {"resourceVersion": version, "annotations": annotations(note, end)}});
-    view.api.merge_patch::<IgnoredAny>(&SECRETS, key, "", &patch, FIELD_MANAGER).await.map(drop)
+    // The operator's role may update Secrets, but not patch them.
+    let found = view.api.get::<Secret>(&SECRETS, key).await?;
+    let Some(mut copy) = found.filter(|it| it.resource_version() == version) else { return Ok(()) };
+    copy.metadata.annotations.get_or_insert_default().extend(annotations(note, end));
+    view.api.update::<IgnoredAny>(&SECRETS, key, &copy, FIELD_MANAGER).await.map(drop)
 }
 
 /// Reads the copies of `subject`.

@@ -260,7 +260,7 @@ async fn an_edit_writes_over_a_rotated_value_and_keeps_it() {
 
 #[tokio::test]
 async fn an_upgrade_pushes_nothing_for_an_annotation_that_used_to_be_a_request() {
-    for name in ["link.argocd.argoproj.io/runbook", "coffer.dev/pause"] {
+    for name in ["link.argocd.argoproj.io/runbook", "coffer.dev/pause", "example.com/owner"] {
         upgrade_with_former_request(name).await;
     }
 }

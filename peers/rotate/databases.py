@@ -129,7 +129,7 @@ class MySQL(Server):
             flags += [f"--basedir={files}", "--innodb-log-file-size=8M"]
             initialize = [f"{files}/bin/mariadb-install-db", *flags, "--skip-test-db", "--force"]
         else:
-            flags += ["--performance-schema=0", "--skip-log-bin", "--loose-mysqlx=0"]
+            flags += ["--skip-log-bin", "--loose-mysqlx=0"]
             initialize = ["mysqld", *flags, "--initialize-insecure"]
         variables = os.environ | {"MYSQLD_BOOTSTRAP": str(PEERS / "mariadbd")}
         with self.log.open("a") as log:
@@ -139,7 +139,7 @@ class MySQL(Server):
         )
         flags += [f"--bind-address={self.host}", f"--port={self.port}", f"--socket={home}/socket"]
         flags += [f"--ssl-cert={home}/server.crt", f"--ssl-key={home}/server.key", f"--init-file={home}/init.sql"]
-        flags += [f"--general-log-file={self.log}", "--skip-name-resolve", "--innodb-flush-log-at-trx-commit=0"]
+        flags += [f"--general-log-file={self.log}", "--innodb-flush-log-at-trx-commit=0"]
         process = start(stack, self.log, "mariadbd" if is_mariadb else "mysqld", *flags, *self.flags)
         printed(process, self.log, "ready for connections")
         password = MANAGER["password"].replace("'", "''")

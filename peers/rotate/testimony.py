@@ -9,10 +9,10 @@ import subprocess
 import threading
 import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from typing import Any
 
-from databases import Server
+from databases import MySQL, Server
 from hosted_servers import start_pgbouncer
 from processes import until
 from team import GENERATOR, Team, open_session
@@ -288,6 +288,21 @@ def without_process(api: str, server: Server) -> None:
         team.settle()
 
 
+def process_lists(api: str, server: Server) -> None:
+    """A watch reads MySQL's lock-free list, and the other one if that is missing or empty."""
+    with ExitStack() as stack:
+        plain = MySQL(stack, server.name, server.log.parent, "127.0.0.9", ["--performance-schema=0"])
+        usual = "performance_schema" if server.name == "mysql" else "information_schema"
+        for name, watched, expected in [("usual", server, usual), ("plain", plain, "information_schema")]:
+            with Team(api, watched, f"lists-{name}") as team:
+                team.add_external_secret()
+                stall(team, team.settle())
+                log = watched.log.read_text(errors="replace")
+                assert set(re.findall(r"SELECT ID, USER, HOST, .* FROM (\w+)\.", log)) == {expected}
+                team.rotate("--emergency")
+                team.settle()
+
+
 def disabled_predecessor(api: str, server: Server) -> None:
     """A login that is disabled while it has a holder makes the rotation a cut-over."""
     with Team(api, server, "disabled", flags=["--login-check-interval=2s"]) as team:
@@ -373,6 +388,7 @@ def parsec(api: str, server: Server) -> None:
 
 CASES = [
     *(saved_login, brief_sessions, hand_made_in_use, bystanders, behind_pgbouncer, without_process),
-    *(saved_pool, disabled_predecessor, crowd, parsec),
+    *(saved_pool, process_lists, disabled_predecessor, crowd, parsec),
 ]
-ENGINES = {"behind_pgbouncer": "postgresql", "crowd": "postgresql", "without_process": "mysql", "parsec": "mysql"}
+ENGINES = {"behind_pgbouncer": "postgresql", "crowd": "postgresql"}
+ENGINES |= dict.fromkeys(["without_process", "process_lists", "parsec"], "mysql")

@@ -11,6 +11,7 @@
 //! # Ok::<(), coffer_providers::contract::ProviderError>(())
 //! ```
 
+mod host_names;
 #[cfg(feature = "mysql")]
 mod mysql;
 #[cfg(feature = "postgresql")]

@@ -14,14 +14,17 @@ use parking_lot::Mutex;
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::Credential;
+use super::host_names::HostNames;
 use super::slots::{self, Purpose};
 use super::sql::{Connection, Database, Identity, Role, failure};
 use crate::contract::{ProviderContext, Result};
 
 /// How often a database's sessions are listed while they are watched. Many programs connect only for one request.
 const INTERVAL: Duration = Duration::from_millis(100);
-/// How many characters of a database client's address or application name are kept.
-const MAX_TEXT: usize = 64;
+/// How many characters of a database client's address are kept. It may be a host name.
+const MAX_ADDRESS: usize = 253;
+/// How many characters of a database client's application name are kept.
+const MAX_APPLICATION: usize = 64;
 
 /// An open session on a server.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -30,7 +33,8 @@ pub struct Session {
     pub id: u64,
     /// Who has opened it.
     pub origin: Origin,
-    /// The client's address without a port, or "" if the server does not show it.
+    /// The client's address without a port, or "" if the server does not show it. If the server shows a host name that
+    /// has no address, it is that name.
     pub address: String,
     /// The name that the client has given, or "".
     pub application: String,
@@ -39,8 +43,9 @@ pub struct Session {
 impl Session {
     /// Creates a session. The client chooses `address` and `application`, so they are cut to one short line.
     pub fn new(id: u64, origin: Origin, address: &str, application: &str) -> Self {
-        let printable = |text: &str| text.chars().filter(|it| !it.is_control()).take(MAX_TEXT).collect();
-        Self { id, origin, address: printable(address), application: printable(application) }
+        let printable = |text: &str, limit| text.chars().filter(|it| !it.is_control()).take(limit).collect();
+        let address = printable(address, MAX_ADDRESS);
+        Self { id, origin, address, application: printable(application, MAX_APPLICATION) }
     }
 }
 
@@ -119,7 +124,14 @@ impl Feed {
         context: ProviderContext,
     ) -> Arc<Self> {
         let users = Users::default();
-        let lister = Lister { database, connection, context, users: users.clone(), due: Duration::ZERO };
+        let lister = Lister {
+            database,
+            connection,
+            context,
+            users: users.clone(),
+            host_names: HostNames::default(),
+            due: Duration::ZERO,
+        };
         let samples = futures::stream::unfold(lister, |mut lister| async move {
             let sample = lister.next().await;
             Some((sample, lister))
@@ -154,6 +166,7 @@ struct Lister {
     connection: Box<dyn Connection>,
     context: ProviderContext,
     users: Users,
+    host_names: HostNames,
     /// The monotonic time of the next list.
     due: Duration,
 }
@@ -166,7 +179,8 @@ impl Lister {
 
         let users = BTreeSet::from_iter(self.users.lock().keys().cloned());
         let list = self.connection.list_sessions(&users);
-        let sessions = self.database.without_slot(&self.context, list).await?;
+        let mut sessions = self.database.without_slot(&self.context, list).await?;
+        self.host_names.resolve(&mut sessions, &*self.context.network(), &**clock).await;
         Ok(Sample { users, sessions })
     }
 }

@@ -54,6 +54,8 @@ struct Mysql {
     /// `None` only while it is dropped.
     client: Option<Conn>,
     database: String,
+    /// The clause that names the process list which a watch reads.
+    watched_list: &'static str,
 }
 
 /// The delay before the next address of a MySQL server is tried. The client opens its own socket, so this covers a
@@ -68,7 +70,11 @@ pub(super) async fn connect(
     clock: &dyn Clock,
 ) -> Result<Box<dyn Connection>> {
     let log_in_to = |name| log_in(database, name, addresses, credential, clock);
-    let connection = |client| Mysql { client: Some(client), database: database.name.clone() };
+    let connection = |client| Mysql {
+        client: Some(client),
+        database: database.name.clone(),
+        watched_list: sessions::LIST,
+    };
 
     if role == Role::Application {
         match log_in_to(sessions::MARK).await? {
@@ -316,6 +322,7 @@ impl Connection for Mysql {
         if role == Role::Administrator {
             self.require_all_sessions().await?;
         }
+        self.choose_watched_list().await?;
         self.identity().await
     }
 

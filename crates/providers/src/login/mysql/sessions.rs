@@ -1,10 +1,10 @@
-//! The queries of `information_schema.PROCESSLIST`.
+//! The queries of the server's process list.
 
 use std::collections::BTreeSet;
 
 use mysql_async::prelude::Queryable as _;
 
-use super::{Mysql, literal};
+use super::{Mysql, code, literal};
 use crate::contract::Result;
 use crate::login::sql::{Identity, failure};
 use crate::login::{Origin, Session};
@@ -14,7 +14,10 @@ use crate::login::{Origin, Session};
 /// the start of the session.
 pub(super) const MARK: &str = "information_schema";
 
-const LIST: &str = "FROM information_schema.PROCESSLIST";
+/// The process list that every server has. MySQL deprecates it, and holds a global mutex while it is read.
+pub(super) const LIST: &str = "FROM information_schema.PROCESSLIST";
+/// The process list of MySQL 8.0.22 and later, which needs no lock.
+const LOCK_FREE_LIST: &str = "FROM performance_schema.processlist";
 /// The SQL condition that leaves out what the list shows under a user's name although nobody has logged in with it.
 /// A scheduled event and an unfinished login have the command `Connect`, and a session inside a routine has the
 /// account of its definer.
@@ -25,6 +28,20 @@ impl Mysql {
     /// users' sessions.
     pub(super) async fn require_all_sessions(&mut self) -> Result<()> {
         self.run("SHOW ENGINE INNODB MUTEX").await
+    }
+
+    /// Makes a watch read [`LOCK_FREE_LIST`] if that shows every session. It is empty if the Performance Schema is off,
+    /// and omits sessions beyond a limit on its threads.
+    pub(super) async fn choose_watched_list(&mut self) -> Result<()> {
+        let query = format!(
+            "SELECT ID {LOCK_FREE_LIST} WHERE ID = CONNECTION_ID() AND @@performance_schema_max_thread_instances < 0"
+        );
+        match self.client()?.query_first::<u64, _>(query).await {
+            Ok(Some(_)) => self.watched_list = LOCK_FREE_LIST,
+            Err(error) if code(&error).is_none() => return Err(failure(&error)),
+            Ok(None) | Err(_) => {}
+        }
+        Ok(())
     }
 
     /// The clauses that select the other sessions of `username`, or of the user that is logged in.
@@ -54,15 +71,20 @@ impl Mysql {
 
     pub(super) async fn sessions_of(&mut self, users: &BTreeSet<String>) -> Result<Vec<(String, Session)>> {
         let users = Vec::from_iter(users.iter().map(|user| literal(user))).join(", ");
+        let list = self.watched_list;
         let query = format!(
-            "SELECT ID, USER, HOST, DB <=> '{MARK}' {LIST} \
+            "SELECT ID, USER, HOST, DB <=> '{MARK}' {list} \
              WHERE CAST(USER AS BINARY) IN ({users}) AND ID <> CONNECTION_ID() AND {HAS_LOGGED_IN}"
         );
 
         let session = |(id, user, host, is_marked): (u64, String, String, bool)| {
             let origin = if is_marked { Origin::Coffer } else { Origin::Client };
-            // The port follows even an IPv6 address without brackets. A Unix socket has none.
-            let address = host.rsplit_once(':').map_or(host.as_str(), |(address, _)| address);
+            // The port follows even an IPv6 address without brackets. A Unix socket has none, and is no pod's address.
+            let address = match host.rsplit_once(':') {
+                Some((address, _)) => address,
+                None if host == "localhost" => "",
+                None => &host,
+            };
             (user, Session::new(id, origin, address, ""))
         };
         self.client()?.query_map(query, session).await.map_err(|error| failure(&error))

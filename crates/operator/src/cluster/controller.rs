@@ -14,11 +14,13 @@ use coffer_runtime::informer::{Change, Informer};
 use coffer_runtime::metrics::Registry;
 use coffer_runtime::queue::{Outcome, Urgency, WorkQueue};
 use coffer_types::names::is_qualified_name;
+use parking_lot::Mutex;
 use serde::de::IgnoredAny;
 use serde_json::{Value as Json, json};
 use tokio_util::sync::CancellationToken;
 
 use super::child::{self, Child, Readiness};
+use super::pace::Pace;
 use super::removal::{self, Existing, Goal, Removal, SELECTORS};
 use super::report::{NAMESPACES_FAILED, Report};
 use super::spec::Spec;
@@ -73,6 +75,7 @@ pub(crate) struct Controller {
     pub(super) kind: &'static Kind,
     pub(super) shared: Arc<Shared>,
     queue: Arc<WorkQueue<String, ()>>,
+    pace: Mutex<Pace>,
     metrics: KindMetrics,
     parents: Informer<Parent>,
     pub(super) children: Informer<Option<Box<Child>>>,
@@ -85,6 +88,7 @@ impl Controller {
             kind,
             queue: shared.queue(kind.name, |_| 0),
             shared,
+            pace: Mutex::default(),
             metrics: KindMetrics::new(registry, kind.metrics.0, kind.metrics.1),
             parents: Informer::default(),
             children: Informer::default(),
@@ -126,8 +130,15 @@ impl Controller {
         tokio::join!(parents, dependents);
     }
 
+    /// Queues the parent `name` for a change of another object.
     fn enqueue(&self, name: &str) {
-        self.queue.add(name.to_owned(), (), Urgency::Fresh);
+        let namespaces = self.namespaces.len();
+        let wait = self.pace.lock().wait(name, namespaces, self.shared.clock.monotonic());
+        if wait.is_zero() {
+            self.queue.add(name.to_owned(), (), Urgency::Fresh);
+        } else {
+            self.queue.add_after(name.to_owned(), (), wait);
+        }
     }
 
     fn enqueue_where(&self, affected: impl Fn(&Parent) -> bool) {
@@ -147,7 +158,7 @@ impl Controller {
                 None => names.remove(parent),
             };
         }
-        self.enqueue(parent);
+        self.queue.add(parent.clone(), (), Urgency::Fresh);
     }
 
     fn child_changed(&self, change: &Change<'_, Option<Box<Child>>>) {
@@ -192,12 +203,14 @@ impl Controller {
         self.children.wait_synced().await;
         self.namespaces.wait_synced().await;
         let Some(parent) = self.parents.get(&ObjectKey::new("", name)) else {
+            self.pace.lock().forget(name);
             self.metrics.forget(name, "");
             self.shared.probes.forget(self.kind.parent.kind, &ObjectKey::new("", name));
             return Outcome::Done;
         };
 
         let started = self.shared.clock.monotonic();
+        self.pace.lock().start(name, started);
         let result = match &parent.spec {
             _ if parent.meta.is_deleting() => self.finalize(&parent).await,
             Ok((spec, refresh)) => self.provision(&parent, spec, *refresh).await,

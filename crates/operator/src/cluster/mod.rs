@@ -3,6 +3,7 @@
 mod child;
 mod controller;
 pub(crate) mod only_copy;
+mod pace;
 pub(crate) mod pending;
 pub(crate) mod planned;
 mod promotion;

@@ -3,6 +3,7 @@
 //! A *parent* is an object of one of those kinds. Its *children* are the ExternalSecrets or PushSecrets that it
 //! creates in the namespaces that it selects.
 
+mod cost;
 mod plan;
 mod succession;
 

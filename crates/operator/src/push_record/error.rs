@@ -139,8 +139,8 @@ pub(crate) enum Error {
     #[error("PushSecret {0} has the same remote key, and has not reached its store yet")]
     SuccessorPending(String),
     #[error(
-        "a PushSecret in another namespace may be taking over, and its store is unavailable; the deletion waits for \
-         at most five minutes"
+        "a PushSecret in another namespace may be taking over; the deletion waits for its push, for at most five \
+         minutes"
     )]
     ClaimPending,
     #[error("{0}: {1}")]

@@ -1,14 +1,16 @@
 //! The receipts of a PushSecret, and their form in `status.syncedPushSecrets`. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
-use coffer_model::eso::push_secret::{Entry, Pushed, RECORDS, SHELF};
+use coffer_model::eso::push_secret::{Entry, RECORDS, SHELF};
 use coffer_types::time::Timestamp;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 
 use super::address::Location;
 use super::generation::GenerationStamp;
+use super::listing::Listing;
 
 /// The most bytes that receipts may take in the status: half of etcd's 1.5 MiB for an object. The spec and
 /// `managedFields`, which repeats every key, need the rest.
@@ -235,26 +237,25 @@ struct Left {
     receipt: Receipt,
 }
 
-/// All receipts of one PushSecret.
+/// All receipts of one PushSecret. A reconcile has several versions of it, so clones share their receipts.
 #[derive(Clone, Default, PartialEq)]
 pub(crate) struct Ledger {
-    receipts: BTreeMap<Key, Receipt>,
+    receipts: BTreeMap<Arc<Key>, Arc<Receipt>>,
     left: Vec<Left>,
 }
 
 impl Ledger {
     /// Reads the receipts from `status.syncedPushSecrets`. An entry without any, as ESO writes it, gets one with
     /// the ownership `legacy`.
-    pub(crate) fn decode(pushed: &Pushed, legacy: Ownership) -> Self {
+    pub(crate) fn decode(listing: &Listing, legacy: Ownership) -> Self {
         let mut ledger = Self::default();
-        for (store, entry) in pushed.iter().flat_map(|(store, all)| all.values().map(move |one| (store, one)))
-        {
+        for (store, entry) in listing.entries() {
             let Some(metadata) = entry.metadata.as_ref().filter(|it| it.get(RECORDS).is_some()) else {
-                ledger.put(Receipt::new(store, entry, None, legacy));
+                ledger.put(Receipt::new(store, &entry, None, legacy));
                 continue;
             };
 
-            let holder = without_receipts(entry);
+            let holder = without_receipts(&entry);
             let stored = metadata[RECORDS].as_array().into_iter().flatten();
             let receipts = Vec::from_iter(stored.filter_map(|it| Receipt::decode(it, store, &holder)));
             if receipts.is_empty() {
@@ -268,47 +269,52 @@ impl Ledger {
     }
 
     /// The value of `status.syncedPushSecrets`. The receipts that were given up are included only if they fit.
-    pub(crate) fn encode(&self) -> Pushed {
-        let mut pushed = self.encode_unless(|_| false);
-        let Some(free_bytes) = SIZE_LIMIT.checked_sub(json!(pushed).to_string().len()) else {
+    pub(crate) fn encode(&self) -> Listing {
+        let mut listing = self.encode_unless(|_| false);
+        let Some(free_bytes) = SIZE_LIMIT.checked_sub(listing.size()) else {
             // A status from ESO may be too large to take a receipt for each entry.
             return self.encode_unless(|it| matches!(it.ownership, Ownership::Legacy | Ownership::Inherited));
         };
 
-        let left = Json::from_iter(self.left.iter().map(|Left { time, receipt }| {
+        if self.left.is_empty() {
+            return listing;
+        }
+
+        let encode = |Left { time, receipt }: &Left| {
             let mut encoded = receipt.encode(&receipt.entry);
             encoded["entry"] = json!(receipt.entry);
             json!({"time": time, "receipt": encoded})
-        }));
-        let mut all =
-            pushed.values_mut().flat_map(|store| store.values_mut()).filter_map(|it| it.metadata.as_mut());
-        if !self.left.is_empty()
-            && left.to_string().len() <= free_bytes
-            && let Some(metadata) = all.find(|it| it.get(RECORDS).is_some())
-        {
-            metadata[SHELF] = left;
+        };
+        let size = 1 + self.left.iter().map(|it| encode(it).to_string().len() + 1).sum::<usize>();
+        let has_receipts =
+            |entry: &Entry| entry.metadata.as_ref().is_some_and(|it| it.get(RECORDS).is_some());
+        let holder =
+            listing.entries().find(|(_, it)| has_receipts(it)).map(|(store, it)| (store.to_owned(), it));
+        if let Some((store, mut entry)) = holder.filter(|_| size <= free_bytes) {
+            entry.metadata.get_or_insert_default()[SHELF] = self.left.iter().map(encode).collect();
+            listing.put(&store, entry);
         }
-        pushed
+        listing
     }
 
     /// Encodes the receipts in the metadata of their status entries. A single current receipt that `stays_bare` becomes
     /// a plain entry instead, as ESO writes it.
-    fn encode_unless(&self, stays_bare: impl Fn(&Receipt) -> bool) -> Pushed {
+    fn encode_unless(&self, stays_bare: impl Fn(&Receipt) -> bool) -> Listing {
         let mut groups = BTreeMap::<(&str, String), Vec<&Receipt>>::new();
         for receipt in self.receipts() {
             groups.entry((&receipt.store, self.holder(receipt).entry.id())).or_default().push(receipt);
         }
-        let mut pushed = Pushed::new();
-        for ((store, id), mut receipts) in groups {
+        let mut listing = Listing::default();
+        for ((store, _), mut receipts) in groups {
             receipts.sort_by_key(|receipt| receipt.stale);
             let is_bare = |it: &Receipt| *it == Receipt::new(store, &it.entry, None, Ownership::Legacy);
             let entry = match receipts[..] {
                 [only] if is_bare(only) || !only.stale && stays_bare(only) => only.entry.clone(),
                 _ => encode_entry(&receipts),
             };
-            pushed.entry(store.to_owned()).or_default().insert(id, entry);
+            listing.put(store, entry);
         }
-        pushed
+        listing
     }
 
     /// The receipt under whose status entry `receipt` is stored. ESO deletes every listed key that it does not want, so
@@ -328,7 +334,7 @@ impl Ledger {
     }
 
     pub(crate) fn receipts(&self) -> impl Iterator<Item = &Receipt> {
-        self.receipts.values()
+        self.receipts.values().map(Arc::as_ref)
     }
 
     /// The receipts of the addresses that the last complete push wanted, or a later one.
@@ -337,7 +343,7 @@ impl Ledger {
     }
 
     pub(crate) fn get(&self, key: &Key) -> Option<&Receipt> {
-        self.receipts.get(key)
+        self.receipts.get(key).map(Arc::as_ref)
     }
 
     /// The newest set of generated values that the PushSecret has pushed to an address that it still wants.
@@ -356,8 +362,8 @@ impl Ledger {
     /// The receipts whose remote object has the name of that at `location`, in any backend.
     pub(crate) fn near(&self, location: &Location) -> impl Iterator<Item = &Receipt> + use<'_> {
         let object = location.address.object.clone();
-        let from = self.receipts.range(Key { object: object.clone(), ..Key::default() }..);
-        from.take_while(move |(key, _)| key.object == object).map(|(_, receipt)| receipt)
+        let from = self.receipts.range::<Key, _>(Key { object: object.clone(), ..Key::default() }..);
+        from.take_while(move |(key, _)| key.object == object).map(|(_, receipt)| &**receipt)
     }
 
     /// The receipt with the strongest ownership of `location`, preferably through `store`. One for a whole secret
@@ -376,14 +382,17 @@ impl Ledger {
     /// so that an upgrade causes no push under an interval of 0.
     pub(super) fn rename_request(&mut self, earlier: &str, present: &str) {
         for receipt in self.receipts.values_mut().filter(|it| it.request.as_deref() == Some(earlier)) {
-            receipt.request = Some(present.to_owned());
+            Arc::make_mut(receipt).request = Some(present.to_owned());
         }
     }
 
     /// Adds or replaces a receipt.
     pub(crate) fn put(&mut self, receipt: Receipt) {
         self.left.retain(|it| it.receipt.location != receipt.location);
-        self.receipts.insert(receipt.key(), receipt);
+        let key = receipt.key();
+        if self.get(&key) != Some(&receipt) {
+            self.receipts.insert(Arc::new(key), Arc::new(receipt));
+        }
     }
 
     /// Gives `receipt` another address, unless a receipt there has a claim that is as strong.
@@ -428,9 +437,9 @@ impl Ledger {
     pub(crate) fn merge(&mut self, base: &Self, new: &Self) {
         for key in BTreeSet::from_iter(base.receipts.keys().chain(new.receipts.keys())) {
             let [theirs, before, ours] = [&*self, base, new].map(|it| it.get(key).map(|it| it.ownership));
-            match new.get(key) {
-                receipt if receipt == base.get(key) || theirs != before && ours < theirs => {}
-                Some(receipt) => self.put(receipt.clone()),
+            match new.receipts.get(key) {
+                receipt if receipt == base.receipts.get(key) || theirs != before && ours < theirs => {}
+                Some(receipt) => drop(self.receipts.insert(key.clone(), receipt.clone())),
                 None => drop(self.receipts.remove(key)),
             }
         }
@@ -451,4 +460,27 @@ fn without_receipts(entry: &Entry) -> Entry {
     let mut members = entry.metadata.as_ref().and_then(Json::as_object).cloned().unwrap_or_default();
     members.retain(|name, _| name != RECORDS && name != SHELF);
     entry.with_metadata((!members.is_empty()).then_some(Json::Object(members)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_versions_of_a_ledger_hold_each_receipt_once() {
+        let receipt = |index: usize| {
+            let entry = json!({"match": {"remoteRef": {"remoteKey": index.to_string()}}});
+            Receipt::new("SecretStore/s", &Entry::deserialize(entry).unwrap(), None, Ownership::Created)
+        };
+        let mut base = Ledger::default();
+        (0..1000).for_each(|index| base.put(receipt(index)));
+        let mut new = base.clone();
+        (0..1500).for_each(|index| new.put(receipt(index)));
+        let mut merged = base.clone();
+        merged.merge(&base, &new);
+
+        assert!(merged == new);
+        let held = [&base, &new, &merged].into_iter().flat_map(Ledger::receipts).map(std::ptr::from_ref);
+        assert_eq!(BTreeSet::from_iter(held).len(), 1500);
+    }
 }

@@ -8,4 +8,5 @@ pub(crate) mod error;
 pub(crate) mod generation;
 pub(crate) mod guards;
 pub(crate) mod ledger;
+pub(crate) mod listing;
 pub(crate) mod object;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coffer_model::annotations::names::requests_value;
-use coffer_model::eso::push_secret::{DeletionPolicy, Spec, Status, StoreRef, UpdatePolicy, store_id};
+use coffer_model::eso::push_secret::{DeletionPolicy, Spec, StoreRef, UpdatePolicy, store_id};
 use coffer_model::eso::store::StoreKey;
 use coffer_model::eso::template::Template;
 use coffer_model::{duration, hash};
@@ -19,6 +19,7 @@ use serde_json::{Value as Json, json};
 use super::error::{Error, OtherPushSecret};
 use super::generation::{GenerationStamp, milliseconds};
 use super::ledger::{Ledger, Ownership};
+use super::listing::Status;
 use crate::api::object::{ADOPT, Meta, is_from_backup};
 use crate::context::schedule::{self, RARE_INTERVAL};
 use crate::generated::{self, Class};
@@ -235,12 +236,12 @@ impl PushSecret {
         (store.key.cluster || store.key.namespace == self.meta.namespace)
             && (references.any(|reference| {
                 reference.matches_name(&store.key) || reference.matches_labels(&store.key, &store.labels)
-            }) || self.status.synced_push_secrets.contains_key(&store_id(&store.key)))
+            }) || self.status.synced_push_secrets.stores().any(|it| it == store_id(&store.key)))
     }
 
     pub(crate) fn uses_cluster_stores(&self) -> bool {
         self.spec.iter().flat_map(|spec| &spec.secret_store_refs).any(StoreRef::is_cluster)
-            || self.status.synced_push_secrets.keys().any(|store| store.starts_with("ClusterSecretStore/"))
+            || self.status.synced_push_secrets.stores().any(|store| store.starts_with("ClusterSecretStore/"))
     }
 
     /// Whether `other` is another PushSecret, and is not being deleted.

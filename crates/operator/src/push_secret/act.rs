@@ -14,7 +14,6 @@ use super::remote::Remote;
 use super::status::StatusWriter;
 use super::stores::Stores;
 use super::values::{GENERATOR_STATE_KEY, subject};
-use crate::api::object::ADOPT;
 use crate::credential::act::issue::Run;
 use crate::credential::act::notes;
 use crate::credential::observe::pushed;
@@ -27,7 +26,6 @@ use crate::push_record::ledger::{Ownership, Receipt, Tokens};
 
 /// The reason of the event for a value that is not deleted from its store.
 const LEFT_IN_STORE: &str = "LeftInStore";
-const NO_RECEIPT: &str = "that one gets no receipt, so it will delete the value only with the annotation";
 /// The reason of the event for a remote value that a write displaces.
 const VALUE_REPLACED: &str = "ValueReplaced";
 
@@ -395,20 +393,14 @@ impl Actor<'_, '_> {
     /// an event. The credentials in the value are marked to stay valid.
     async fn hand_over(&mut self, receipt: &Receipt, want: &Want, reason: &Reason) -> Result<(), Error> {
         self.keep_generated_tokens(&[receipt]).await?;
-        let has_passed = self
-            .status
+        self.status
             .hand_over(receipt, want)
             .await
             .map_err(Error::api("pass a receipt to another PushSecret"))?;
         self.keep_copied_tokens(&[receipt]).await?;
         self.status.ledger.remove(receipt);
         let message = format!("did not delete {}: {reason}", receipt.describe());
-        if has_passed {
-            let meta = &self.stores.object.meta;
-            self.status.all.event(meta, Severity::Normal, "HandedOver", &message);
-        } else {
-            self.warn(LEFT_IN_STORE, &format!("{message}; {NO_RECEIPT} {ADOPT}: \"true\""));
-        }
+        self.status.all.event(&self.stores.object.meta, Severity::Normal, "HandedOver", &message);
         Ok(())
     }
 

@@ -122,11 +122,11 @@ pub(super) fn decide<'a>(
     if wanted.iter().any(|(at, _)| takes_over(at)) {
         return keep_for(User::Entry);
     }
-    if let Some(want) = unwanted.wants.iter().find(|it| it.receipt.location.as_ref().is_some_and(takes_over))
-    {
-        // The other PushSecret gets the receipt, unless our source is only missing and a store still leads to the
-        // address.
-        return if unwanted.lacks_source && !matches!(unwanted.stored, Ok(None)) {
+    // While our source is only missing and a store still leads to the address, no other PushSecret gets it.
+    let may_return = unwanted.lacks_source && !matches!(unwanted.stored, Ok(None));
+    let wants = || unwanted.wants.iter().filter(|it| may_return || !it.only_waits_elsewhere(object));
+    if let Some(want) = wants().find(|it| it.receipt.location.as_ref().is_some_and(takes_over)) {
+        return if may_return {
             keep_for(wanted_by(want))
         } else {
             Ok(Removal::HandOver(want, Reason::StillNeeded(wanted_by(want))))
@@ -135,7 +135,7 @@ pub(super) fn decide<'a>(
     if wanted.iter().any(|(at, ownership)| may_be_same(at, *ownership)) {
         return leave(Reason::StillNeeded(User::Entry));
     }
-    for want @ Want { owner, receipt: theirs } in &unwanted.wants {
+    for want @ Want { owner, receipt: theirs } in wants() {
         if theirs.location.as_ref().is_some_and(|at| may_be_same(at, theirs.ownership)) {
             return leave(Reason::StillNeeded(wanted_by(want)));
         }

@@ -6,7 +6,7 @@ use coffer_providers::contract::SourceSecret;
 
 use crate::push_record::address::Location;
 use crate::push_record::error::{Error, OtherPushSecret, Refusal};
-use crate::push_record::ledger::Receipt;
+use crate::push_record::ledger::{Ownership, Receipt};
 use crate::push_record::object::PushSecret;
 
 /// A PushSecret, with what its stores and the cluster have at each address that it wants or has wanted.
@@ -149,6 +149,16 @@ pub(super) struct Unwanted {
 pub(super) struct Want {
     pub(super) owner: Arc<PushSecret>,
     pub(super) receipt: Receipt,
+}
+
+impl Want {
+    /// Whether its owner is in another namespace than `object`, and only waits to replace the value. Read access is
+    /// enough for that receipt, and its owner loses nothing by a deletion.
+    pub(super) fn only_waits_elsewhere(&self, object: &PushSecret) -> bool {
+        self.owner.meta.namespace != object.meta.namespace
+            && self.receipt.ownership == Ownership::Skipped
+            && !self.owner.seeds()
+    }
 }
 
 /// Who still needs a value.

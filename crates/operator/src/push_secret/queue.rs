@@ -70,7 +70,7 @@ impl PushSecrets {
             self.wake_rivals(old, new);
         }
         let same_stores = old.zip(new).is_some_and(|(old, new)| {
-            old.status.synced_push_secrets.keys().eq(new.status.synced_push_secrets.keys())
+            old.status.synced_push_secrets.stores().eq(new.status.synced_push_secrets.stores())
         });
         if edited || !same_stores {
             let deleting = old.into_iter().chain(new).filter(|object| object.deletes());
@@ -162,9 +162,11 @@ impl PushSecrets {
 
     /// Caches a response of the API server. With an outdated status, the next reconcile would run a generator again.
     pub(super) fn write_through(&self, old: &PushSecret, response: &Json) -> Option<Arc<PushSecret>> {
-        self.cache.write_through(kept(response, PushSecret::parse)?);
+        let kept = kept(response, PushSecret::parse)?;
+        let object = Arc::new(kept.object.clone());
+        self.cache.write_through(kept);
         // The watch now skips all events up to this version, including edits by others.
         self.changed(Some(old), self.cache.get(&old.meta.key()).as_deref());
-        kept(response, PushSecret::parse).map(|kept| Arc::new(kept.object))
+        Some(object)
     }
 }

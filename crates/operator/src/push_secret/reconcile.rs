@@ -208,7 +208,7 @@ impl<'a> Reconcile<'a> {
         }
 
         let ledger = self.status.ledger.clone();
-        for id in object.status.synced_push_secrets.keys() {
+        for id in object.status.synced_push_secrets.stores() {
             let is_lost = match self.observer.stores.get(id) {
                 None => !object.store_key(id).cluster,
                 Some(store) => {

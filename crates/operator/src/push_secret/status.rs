@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use coffer_model::Object;
 use coffer_runtime::api::ApiError;
+use serde::Serialize;
 use serde_json::{Value as Json, json};
 
 use super::observed::Want;
 use super::queue::PushSecrets;
-use crate::api::object::merge_diff;
 use crate::context::shared::FIELD_MANAGER;
 use crate::credential::observe::pushed;
 use crate::push_record::generation::GenerationStamp;
@@ -17,6 +17,22 @@ use crate::push_record::object::{FINALIZER, PUSH_SECRETS, PushSecret};
 
 /// How often a write of the status is repeated after a conflict, before the whole reconcile is retried instead.
 const MAX_CONFLICTS: usize = 5;
+
+/// A merge patch of a PushSecret's status.
+#[derive(Serialize)]
+struct Patch<L> {
+    metadata: Json,
+    status: StatusPatch<L>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct StatusPatch<L> {
+    #[serde(flatten)]
+    fields: Json,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    synced_push_secrets: Option<L>,
+}
 
 pub(super) struct StatusWriter<'a> {
     pub(super) all: &'a PushSecrets,
@@ -81,11 +97,10 @@ impl<'a> StatusWriter<'a> {
     }
 
     /// Passes `receipt` on to the PushSecret that still wants its address, so that the last one deletes the value.
-    /// Returns `false` if that one is in another namespace and is not entitled to the receipt.
     ///
     /// That PushSecret is the heir. `want` names it, and has its own receipt for the address, which may only overlap
     /// this one.
-    pub(super) async fn hand_over(&self, receipt: &Receipt, want: &Want) -> Result<bool, ApiError> {
+    pub(super) async fn hand_over(&self, receipt: &Receipt, want: &Want) -> Result<(), ApiError> {
         let heir = self.all.cache.get(&want.owner.meta.key());
         let heir = heir
             .filter(|it| it.meta.uid == want.owner.meta.uid && !it.meta.is_deleting())
@@ -97,13 +112,15 @@ impl<'a> StatusWriter<'a> {
         // Add it to the heir's receipts, unless the heir has written the address itself or has a claim that is as
         // strong.
         let mut ledger = heir.ledger.clone();
-        let mut is_entitled = true;
         match ledger.get(&passed.key()) {
             Some(known) if known.ownership.is_written() || passed.ownership <= known.ownership => {}
-            // Another tenant that has only skipped the address gets no receipt, so that it backs the value up when it
-            // overwrites it. One that `seeds` never overwrites.
+            // Since the decision, another tenant has begun to wait for the address, which entitles it to nothing.
             Some(known) if !is_local && known.ownership == Ownership::Skipped && !heir.seeds() => {
-                is_entitled = false;
+                return Err(ApiError {
+                    code: 409,
+                    reason: "Conflict".to_owned(),
+                    message: "it has changed".to_owned(),
+                });
             }
             known => {
                 passed.request = known.and_then(|it| it.request.clone());
@@ -121,7 +138,7 @@ impl<'a> StatusWriter<'a> {
         // A conflict is not retried here, because the heir may no longer want the address.
         writer.write(&ledger, json!({})).await?;
         self.all.push_again(&heir);
-        Ok(is_entitled)
+        Ok(())
     }
 
     /// Adapts `receipt` to the store and entry with which `heir` wants its address. What it says about the source holds
@@ -151,20 +168,20 @@ impl<'a> StatusWriter<'a> {
         passed
     }
 
-    /// Sends one patch with the fields in `status` and the difference to `ledger`, unless it would be empty.
-    async fn write(&mut self, ledger: &Ledger, mut status: Json) -> Result<(), ApiError> {
-        let meta = &self.current.meta;
-        let old = &self.current.status.synced_push_secrets;
+    /// Sends one patch with the status's `fields` and the difference to `ledger`, unless it would be empty.
+    async fn write(&mut self, ledger: &Ledger, fields: Json) -> Result<(), ApiError> {
+        let current = self.current.clone();
+        let meta = &current.meta;
+        let old = &current.status.synced_push_secrets;
         let new = ledger.encode();
-        if *old != new {
-            status["syncedPushSecrets"] =
-                if new.is_empty() { Json::Null } else { merge_diff(&json!(old), &json!(new)) };
-        }
-        if status == json!({}) {
+        if *old == new && fields == json!({}) {
             return Ok(());
         }
 
-        let patch = json!({"metadata": {"uid": meta.uid, "resourceVersion": meta.resource_version}, "status": status});
+        let patch = Patch {
+            metadata: json!({"uid": meta.uid, "resourceVersion": meta.resource_version}),
+            status: StatusPatch { fields, synced_push_secrets: (*old != new).then(|| old.patch_to(&new)) },
+        };
         let api = &self.all.shared.api;
         let written: Object =
             api.merge_patch(&PUSH_SECRETS, &meta.key(), "status", &patch, FIELD_MANAGER).await?;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use coffer_model::eso::push_secret::{DataTo, store_id};
 use coffer_providers::budget::Budget;
-use coffer_providers::contract::{FailureKind, Find, ProviderError};
+use coffer_providers::contract::Find;
 use coffer_providers::pattern::NamePattern;
 use coffer_resolver::spec::{ExternalSecret, Source};
 use coffer_runtime::api::ObjectKey;
@@ -14,7 +14,7 @@ use coffer_runtime::informer::Informer;
 use coffer_template::Limit;
 use futures::future::join_all;
 
-use super::observed::{Content, Target, User, Want};
+use super::observed::{Target, User, Want};
 use super::source;
 use super::stores::Stores;
 use crate::api::conditions::DELETED;
@@ -22,12 +22,11 @@ use crate::push_record::error::{Error, OtherPushSecret};
 use crate::push_record::ledger::{Ownership, Receipt};
 use crate::push_record::object::PushSecret;
 
-/// How long a deletion waits for a PushSecret of another namespace to prove that it can reach the same address. Its
-/// stores may have been made to hang.
-const PROOF_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long after its deletion a PushSecret tries again, while the stores of another namespace that may want its
-/// addresses are unavailable.
-const PROOF_PERIOD: Duration = Duration::from_secs(300);
+/// How long a deletion waits for the stores of another namespace to resolve addresses. They may have been made to hang.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long after its deletion a PushSecret tries again, while one of another namespace may be about to get a receipt
+/// for its addresses.
+const CLAIM_PERIOD: Duration = Duration::from_secs(300);
 
 /// Another PushSecret that has written to the address of `target`, preferably one of the same namespace.
 pub(super) fn rival(
@@ -53,7 +52,7 @@ pub(super) fn rival(
 /// One that has not pushed its spec yet, as during a rename, has no receipts to show that, so its entries are resolved
 /// here.
 ///
-/// For a PushSecret of another namespace, that is only a claim, which counts once it is proven.
+/// Anybody can name an address, so a PushSecret of another namespace counts only with a receipt.
 pub(super) async fn wants(
     stores: &Stores<'_>,
     cache: &Informer<PushSecret>,
@@ -87,7 +86,7 @@ pub(super) async fn wants(
                 return Err(Limit::Wait.into());
             }
         } else if !has_complete_receipts && (names_unwanted_key || !receipts.is_empty()) {
-            claims.push(proven_claims(stores, owner.clone(), unwanted));
+            claims.push(claims_of(stores, owner.clone(), unwanted));
         }
         wants.extend(receipts.into_iter().map(|receipt| Want { owner: owner.clone(), receipt }));
     }
@@ -97,59 +96,48 @@ pub(super) async fn wants(
     if stores.stop.is_cancelled() {
         return Err(Error::Stopping);
     }
-    // An undecided claim holds up a deleted PushSecret for `PROOF_PERIOD`. That counts from its own deletion, so no
+    // An undecided claim holds up a deleted PushSecret for `CLAIM_PERIOD`. That counts from its own deletion, so no
     // claimant can extend it.
-    let claims_deadline = object.meta.deleted_at().and_then(|it| it.checked_add(PROOF_PERIOD).ok());
+    let claims_deadline = object.meta.deleted_at().and_then(|it| it.checked_add(CLAIM_PERIOD).ok());
     if claims.iter().any(|it| it.is_undecided)
         && claims_deadline.is_some_and(|end| stores.view.clock.now() < end)
     {
         return Err(Error::ClaimPending);
     }
-    wants.extend(claims.into_iter().flat_map(|it| it.proven));
+    wants.extend(claims.into_iter().flat_map(|it| it.listed));
     Ok(wants)
 }
 
-/// The addresses that a PushSecret of another namespace has proven to want.
-#[derive(Default)]
+/// What a PushSecret of another namespace wants besides the addresses in its receipts.
 struct Claims {
-    proven: Vec<Want>,
-    /// Whether its store was too slow, or failed in a way that may pass.
+    /// The entries that ESO has listed, with their addresses.
+    listed: Vec<Want>,
+    /// Whether its first push has no result yet, or its store was too slow.
     is_undecided: bool,
 }
 
-/// The addresses of `unwanted` that a PushSecret of another namespace wants and can reach. Anybody can name an address,
-/// so a claim counts only if the claimant's own store shows the value, or if ESO has listed the entry.
-async fn proven_claims(stores: &Stores<'_>, owner: Arc<PushSecret>, unwanted: &[Receipt]) -> Claims {
-    let mut claims = Claims::default();
-    let prove = async {
+/// Resolves those entries of `owner`, a PushSecret of another namespace, that ESO has listed and that lead to an
+/// address of `unwanted`.
+async fn claims_of(stores: &Stores<'_>, owner: Arc<PushSecret>, unwanted: &[Receipt]) -> Claims {
+    let mut listed = Vec::new();
+    let locate = async {
         let mut theirs = Stores::select(stores.view, owner.clone(), stores.stop);
-        for receipt in intentions(&mut theirs, unwanted).await {
-            let Some(at) = &receipt.location else { continue };
-            if !unwanted.iter().any(|own| own.overlaps(at)) {
-                continue;
+        for receipt in owner.ledger.current().filter(|it| it.location.is_none()) {
+            let location = theirs.locate(&receipt.store, &receipt.entry).await.ok();
+            if location.as_ref().is_some_and(|at| unwanted.iter().any(|own| own.overlaps(at))) {
+                listed.push(Want { owner: owner.clone(), receipt: Receipt { location, ..receipt.clone() } });
             }
-            let Ok(remote) = theirs.open(&receipt.store).await else { continue };
-            // Only the entries that ESO has listed are more than intentions here.
-            if receipt.ownership == Ownership::Intended {
-                let stored = remote.inspect(&receipt.entry, at, None).await;
-                claims.is_undecided |=
-                    matches!(stored, Err(Error::Inspect(ProviderError { kind: FailureKind::Retryable, .. })));
-                if !stored.is_ok_and(|it| it.content == Content::Different) {
-                    continue;
-                }
-            }
-            claims.proven.push(Want { owner: owner.clone(), receipt });
         }
     };
 
     let budget = stores.view.resolver.pool.budget(&owner.meta.namespace);
     let has_timed_out = tokio::select! {
         biased;
-        () = budget.scope(Box::pin(prove)) => false,
-        () = stores.view.clock.sleep(PROOF_TIMEOUT) => true,
+        () = budget.scope(Box::pin(locate)) => false,
+        () = stores.view.clock.sleep(LOOKUP_TIMEOUT) => true,
     };
-    claims.is_undecided |= has_timed_out;
-    claims
+    let is_new = owner.ledger.is_empty() && owner.status.conditions.is_empty();
+    Claims { listed, is_undecided: has_timed_out || is_new }
 }
 
 /// Whether `want` may be for the value of `receipt`. Equal names in other backends are ordinary between namespaces.

@@ -2,9 +2,9 @@
 
 use serde_json::{Value as Json, json};
 
-use crate::push_world::{PUSHES, Pushing, push_secret, source_key};
+use crate::push_world::{PUSHES, Pushing, legacy, push_secret, source_key};
 use crate::world::{SECRETS, STORES, encode, seconds};
-use crate::writable::Fault;
+use crate::writable::{Fault, Verb};
 
 /// Adds a PushSecret in another namespace that also wants the remote key `k`. Its store `theirs` has this
 /// `provider`.
@@ -22,12 +22,40 @@ async fn claim(test: &Pushing, provider: Json, has_source: bool) {
 }
 
 #[tokio::test]
-async fn a_claim_from_another_namespace_counts_only_if_its_store_reaches_the_address() {
+async fn read_access_lets_no_other_namespace_block_a_deletion() {
+    for has_source in [true, false] {
+        let test = Pushing::new();
+        test.backends.fail(|call| match (&*call.store, call.verb) {
+            ("theirs", Verb::Write | Verb::Delete) => Fault::Rejected,
+            _ => Fault::None,
+        });
+        let _operator = test.start().await;
+        test.apply("p", push_secret(&[source_key("a").to("k")])).await;
+        claim(&test, json!({"memory": {}}), has_source).await;
+        assert_eq!(test.finalize("p").await, "", "{has_source}");
+    }
+}
+
+#[tokio::test]
+async fn an_entry_that_eso_has_listed_in_another_namespace_keeps_the_value() {
+    let test = Pushing::new();
+    test.world.namespace("other", json!({}));
+    test.world.api.put(STORES, "other", "s", json!({"spec": {"provider": {"memory": {}}}}));
+    let _operator = test.start().await;
+    test.apply("p", push_secret(&[source_key("a").to("k")])).await;
+
+    // Without a source, no push gives the entry an address.
+    test.world.api.put(PUSHES, "other", "listed", legacy(push_secret(&[source_key("a").to("k")])));
+    test.world.settle().await;
+    assert_eq!(test.finalize("p").await, "main/k=1");
+}
+
+#[tokio::test]
+async fn a_deletion_waits_only_for_the_first_push_of_another_namespace() {
     let hangs = Fault::Slow(seconds(100_000));
-    // Without a source, the claimant has no receipt and calls its store only for the owner's deletion.
     let cases = [
-        (json!({}), Fault::None, true, "main/k=1"),
-        (json!({}), Fault::None, false, "main/k=1"),
+        (json!({}), Fault::None, true, "main/k=other"),
+        (json!({}), Fault::None, false, ""),
         (json!({}), Fault::Rejected, true, ""),
         (json!({"writeOnly": true}), Fault::Rejected, true, ""),
         (json!({}), Fault::Unavailable, true, ""),
@@ -44,7 +72,7 @@ async fn a_claim_from_another_namespace_counts_only_if_its_store_reaches_the_add
         claim(&test, json!({"memory": store}), has_source).await;
 
         test.delete("p").await;
-        if fault == hangs || fault == Fault::Unavailable {
+        if fault == hangs && has_source {
             test.world.pass(seconds(200)).await;
             assert_eq!(test.backends.contents(), "main/k=1", "{store} {fault:?}");
             test.world.pass(seconds(600)).await;

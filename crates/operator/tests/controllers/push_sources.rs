@@ -606,40 +606,28 @@ async fn a_blocked_push_secret_of_another_namespace_does_not_get_the_address() {
 
     test.source("rotated");
     test.world.pass(seconds(60)).await;
-    assert_eq!(test.finalize("p").await, "main/k=rotated");
-    test.world.pass(seconds(3700)).await;
     assert_eq!(test.backends.contents(), "main/k=rotated");
 }
 
 #[tokio::test]
-async fn another_namespace_that_takes_over_with_another_value_deletes_it_only_if_it_adopts() {
-    for (adopts, expected) in [(false, "main/k=moved"), (true, "")] {
-        let test = Pushing::new();
-        let api = &test.world.api;
-        test.world.namespace("other", json!({}));
-        let store = json!({"marker": true, "versions": "all"});
-        test.store("s", store.clone());
-        test.start().await;
-        test.apply("p", push_secret(&[source_key("a").to("k")])).await;
+async fn another_namespace_that_waits_with_another_value_gets_the_address_after_the_deletion() {
+    let test = Pushing::new();
+    let api = &test.world.api;
+    test.world.namespace("other", json!({}));
+    let store = json!({"marker": true, "versions": "all"});
+    test.store("s", store.clone());
+    test.start().await;
+    test.apply("p", push_secret(&[source_key("a").to("k")])).await;
 
-        api.put(STORES, "other", "s", json!({"spec": {"provider": {"memory": store}}}));
-        api.put(SECRETS, "other", "source", json!({"data": {"a": encode("moved")}}));
-        api.put(PUSHES, "other", "heir", push_secret(&[source_key("a").to("k")]));
-        test.world.settle().await;
+    api.put(STORES, "other", "s", json!({"spec": {"provider": {"memory": store}}}));
+    api.put(SECRETS, "other", "source", json!({"data": {"a": encode("moved")}}));
+    api.put(PUSHES, "other", "heir", push_secret(&[source_key("a").to("k")]));
+    test.world.settle().await;
+    assert_eq!(test.backends.contents(), "main/k=1");
 
-        test.delete("p").await;
-        test.world.pass(seconds(60)).await;
-        assert_eq!(test.backends.contents(), "main/k=moved");
-        test.expect_event("p", "that one gets no receipt");
-
-        api.edit(PUSHES, "other", "heir", |object| {
-            object["metadata"]["annotations"]["coffer.dev/adopt"] = adopts.to_string().into();
-        });
-        test.world.settle().await;
-        test.remove("/apis/external-secrets.io/v1alpha1/namespaces/other/pushsecrets/heir").await;
-        test.world.pass(seconds(60)).await;
-        assert_eq!(test.backends.contents(), expected);
-    }
+    assert_eq!(test.finalize("p").await, "main/k=moved");
+    test.remove("/apis/external-secrets.io/v1alpha1/namespaces/other/pushsecrets/heir").await;
+    assert_eq!(test.backends.contents(), "");
 }
 
 #[tokio::test]

@@ -26,6 +26,7 @@ pub mod catalog;
 pub mod client;
 pub mod contract;
 pub mod credentials;
+pub mod denial;
 pub mod duration;
 pub mod generators;
 mod go_json;

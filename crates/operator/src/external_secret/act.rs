@@ -16,7 +16,6 @@ use super::machine::Ending;
 use super::observe::Target;
 use super::refusal::named;
 use super::target::{self, Wanted};
-use crate::api::denial::without_rendered_text;
 use crate::context::shared::FIELD_MANAGER;
 use crate::credential::act::issue::Delivery;
 use crate::credential::ledger::owner::is_annotated;
@@ -203,7 +202,7 @@ impl Controller {
                     .unwrap_or_default();
                 return Err(failed(
                     Ending::WriteFailed,
-                    context + &without_rendered_text(&error.message) + &remedy,
+                    context + &super::end::rejection(&error, object, &secret) + &remedy,
                 )
                 .with_delivery(delivery_after(&error)));
             }

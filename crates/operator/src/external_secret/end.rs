@@ -5,12 +5,13 @@ use coffer_resolver::ErrorKind;
 use coffer_resolver::fetch::{FetchError, Fetched};
 use coffer_resolver::spec::{ExternalSecret, Spec};
 use coffer_runtime::api::ApiError;
+use coffer_types::names::is_config_map_key;
 use coffer_types::time::{Timestamp, rfc3339};
 
 use super::machine::{self, Ending, Next};
 use super::refusal::{Refusal, named};
 use crate::api::conditions::appended_cause;
-use crate::api::denial::without_rendered_text;
+use crate::api::denial::{INVALID_KEY, without_rendered_text};
 use crate::credential::act::issue::Delivery;
 use crate::internal;
 
@@ -140,6 +141,25 @@ pub(super) fn changed_type(
     };
     format!(
         "; the type of a Secret cannot change from {old} to {new}. Undo the edit of target.template.type{deletion}"
+    )
+}
+
+/// The message for the API server's rejection of the Secret `wanted`, without secret bytes. It names invalid keys,
+/// unless `templateFrom` may have rendered them from a value.
+pub(super) fn rejection(error: &ApiError, owner: &ExternalSecret, wanted: &Secret) -> String {
+    let message = without_rendered_text(&error.message);
+    if !message.ends_with(INVALID_KEY) {
+        return message;
+    }
+    let mut templates = owner.spec.iter().flat_map(|spec| &spec.target.template);
+    let keys = if templates.any(|it| !it.template_from.is_empty()) {
+        "(not shown, because templateFrom may have rendered it from a value)".to_owned()
+    } else {
+        let invalid = wanted.data.keys().filter(|key| !is_config_map_key(key).is_empty());
+        named(&Vec::from_iter(invalid.map(|key| format!("{:?}", String::from_iter(key.chars().take(253))))))
+    };
+    format!(
+        "{message} {keys}; a key has 1 to 253 ASCII letters, digits, '-', '_' or '.', so rename it, as with a rewrite"
     )
 }
 

@@ -244,8 +244,23 @@ async fn what_is_refused() {
     world.start(|config| config.namespace.clear());
     world.fake("store", &[("k", "v")]).await;
 
-    // One template has an invalid label, which the API server would quote, and the other would create a token.
+    // The API server would quote a rendered key, a label or a value's first character. The last would create a token.
     for (name, template, text) in [
+        (
+            "key",
+            json!({"data": {"пароль": "{{ .k }}"}}),
+            "Secret \"key\" is invalid: data: Invalid key \"пароль\"; a key has 1 to 253 ASCII letters, digits, '-', '_' or '.', so rename it, as with a rewrite",
+        ),
+        (
+            "rendered",
+            json!({"templateFrom": [{"literal": "{{ .k }}!: a"}]}),
+            "Secret \"rendered\" is invalid: data: Invalid key (not shown, because templateFrom may have rendered it from a value); a key has 1 to 253 ASCII letters, digits, '-', '_' or '.', so rename it, as with a rewrite",
+        ),
+        (
+            "registry",
+            json!({"type": "kubernetes.io/dockerconfigjson", "data": {".dockerconfigjson": "{{ .k }}"}}),
+            "Secret \"registry\" is invalid: data[.dockerconfigjson]: Invalid value: not a JSON object",
+        ),
         (
             "label",
             json!({"metadata": {"labels": {"a": "{{ .k }}!"}}}),

@@ -14,6 +14,7 @@ use crate::budget::Listing;
 use crate::client::{HttpClient, Method, PAGE_LIMIT, Request, Response};
 use crate::contract::{ProviderContext, ProviderError, Result, config};
 use crate::credentials::TokenCache;
+use crate::denial::without_quoted_value;
 use crate::https::segment;
 use crate::references::{SecretKeySelector, ServiceAccountSelector};
 
@@ -164,7 +165,10 @@ impl Api {
             404 if header.reason == "NotFound" && header.details.kind == self.resource => {
                 Err(ProviderError::not_found())
             }
-            status => Err(ProviderError::from_status(status, response.redact(&header.message))),
+            status => Err(ProviderError::from_status(
+                status,
+                response.redact(&without_quoted_value(&header.message)),
+            )),
         }
     }
 

@@ -50,6 +50,7 @@ apiVersion: external-secrets.io/v1
 kind: ExternalSecret
 metadata: {name: cookie, namespace: shop}
 spec:
+  refreshPolicy: CreatedOnce
   target: {name: cookie, template: {data: {session-key: "{{ .key }}"}}}
   dataFrom:
     - sourceRef:

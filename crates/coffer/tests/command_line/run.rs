@@ -193,7 +193,7 @@ fn a_command_is_a_holder_until_it_ends_or_is_restarted() {
             "-ojson",
         ]));
         let report: serde_json::Value = serde_json::from_str(&output.stdout).expect("a report");
-        let consumers = report["items"][0]["consumers"].as_array().expect("consumers").iter();
+        let consumers = report["consumers"].as_array().expect("consumers").iter();
         let mut verdicts = Vec::from_iter(consumers.map(|it| {
             assert!(it["workload"].as_str().is_some_and(|it| it.starts_with("Lease/coffer-run-")), "{it}");
             it["verdict"].as_str().expect("a verdict").to_owned()

@@ -152,7 +152,7 @@ async fn keys_of_others_are_named_or_guarded() {
     world
         .until("the event", || async {
             let events = world.events("taken").await;
-            let expected = "ValuesReplaced a sync drops or replaces a, b in taken. Secret taken.replaced has the earlier values for seven days";
+            let expected = "ValuesReplaced a sync drops or replaces a, b in taken. Secret taken.replaced has the earlier values";
             events.iter().any(|event| event == expected).then_some(())
         })
         .await;

@@ -128,6 +128,7 @@ impl Inventory {
         }
 
         inventory.link_pods(false);
+        inventory.link_borrowers();
         Ok(inventory)
     }
 
@@ -154,6 +155,7 @@ impl Inventory {
             .any(|it| it.resource == kinds::NODES.plural && it.result == SearchResult::Searched);
         let mut inventory = Self { searched, ..lister.inventory.into_inner() };
         inventory.link_pods(has_nodes);
+        inventory.link_borrowers();
         inventory
     }
 
@@ -239,6 +241,19 @@ impl Inventory {
             if has_nodes && !pod.node.is_empty() {
                 let absent = || Some(format!("node {} does not exist", pod.node));
                 pod.silence = self.nodes.get(&pod.node).cloned().unwrap_or_else(absent);
+            }
+        }
+    }
+
+    /// Gives each Argo Rollout the annotations about restarts of the workload from which it takes its template.
+    fn link_borrowers(&mut self) {
+        for (lender, borrowers) in &self.borrowers {
+            let Some(lender) = self.controllers.get(lender).cloned() else { continue };
+            for borrower in borrowers {
+                if let Some(borrower) = self.controllers.get_mut(borrower) {
+                    borrower.policy.inherit(Some(&lender.policy));
+                    borrower.schedule.inherit(&lender.schedule);
+                }
             }
         }
     }

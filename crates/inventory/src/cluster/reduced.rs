@@ -14,7 +14,7 @@ use crate::kinds;
 use crate::object::{Object, second};
 use crate::pod::Pod;
 use crate::references::{self, Mention};
-use crate::workload::unverified;
+use crate::workload::{lender, unverified};
 
 /// An object of any kind but Secret, reduced to the facts that verdicts depend on.
 pub struct Reduced {
@@ -34,10 +34,10 @@ pub(crate) struct Loan {
 
 impl Loan {
     fn of(resource: &Resource, object: &Object) -> Option<Self> {
-        let reference = &object.spec["workloadRef"];
-        let name = filled(&reference["name"]).filter(|_| *resource == kinds::ROLLOUTS)?;
-        let lender = ObjectRef::new(string(&reference["kind"]), &object.metadata.namespace, name);
-        Some(Self { lender, borrower: object.reference(kinds::owner_kind(resource)) })
+        Some(Self {
+            lender: lender(resource, object)?,
+            borrower: object.reference(kinds::owner_kind(resource)),
+        })
     }
 }
 

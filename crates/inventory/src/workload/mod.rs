@@ -11,7 +11,7 @@ pub mod unverified;
 use std::collections::{BTreeMap, BTreeSet};
 
 use coffer_model::ObjectRef;
-use coffer_model::json::{items, string};
+use coffer_model::json::{filled, items, string};
 use coffer_resolver::pod_spec::{PodSpec, Volume};
 use coffer_runtime::api::{ObjectKey, Resource};
 use coffer_runtime::events;
@@ -66,6 +66,7 @@ impl Obstacle {
 }
 
 /// A workload that can be restarted, reduced to what a rollout needs.
+#[derive(Clone)]
 pub struct Controller {
     pub resource: Resource,
     /// The workload, spelled as in the owner references of its pods.
@@ -78,6 +79,8 @@ pub struct Controller {
     /// The uses of Secrets and ConfigMaps in its pod template. It is `None` for an Argo Rollout that takes its template
     /// from another workload.
     pub uses: Option<Vec<Use>>,
+    /// That other workload.
+    pub lender: Option<ObjectRef>,
     /// The PersistentVolumeClaims that its template names.
     pub claims: Vec<String>,
     pub skips_pod_checks: bool,
@@ -165,6 +168,7 @@ impl Controller {
             labels: strings_with(&metadata.labels, ""),
             selector: Vec::from_iter(labels).join(","),
             uses: template.is_object().then(|| uses::of_template(&template["spec"], inputs)),
+            lender: lender(&resource, object),
             method,
             restarted_at,
             obstacle,
@@ -252,6 +256,13 @@ pub fn claims(spec: &Json, templates: &Json) -> Vec<String> {
         |volume: &Volume<'_>| items(templates).iter().all(|it| it["metadata"]["name"] != volume.name);
     let volumes = PodSpec::of(spec).volumes.into_iter().filter(is_kept);
     volumes.filter_map(|volume| volume.claim).map(str::to_owned).collect()
+}
+
+/// The workload in the `workloadRef` of `object`, if that is an Argo Rollout which takes its template from there.
+pub(crate) fn lender(resource: &Resource, object: &Object) -> Option<ObjectRef> {
+    let reference = &object.spec["workloadRef"];
+    let name = filled(&reference["name"]).filter(|_| *resource == ROLLOUTS)?;
+    Some(ObjectRef::new(string(&reference["kind"]), &object.metadata.namespace, name))
 }
 
 fn restart_annotation(workload: &Object) -> &str {

@@ -6,6 +6,7 @@ use super::manifest::{WorkloadSpec, WorkloadStatus};
 use crate::object::Object;
 
 /// The partition of a StatefulSet's rolling update, which keeps the pods with lower ordinals from a release.
+#[derive(Clone)]
 pub struct Partition {
     /// The first ordinal that gets the release.
     end: i64,

@@ -18,6 +18,8 @@ const STRATEGY: &str = "reloader.stakater.com/rollout-strategy";
 const PAUSE: &str = "deployment.reloader.stakater.com/pause-period";
 const MATCH: &str = "reloader.stakater.com/match";
 const IGNORE: &str = "reloader.stakater.com/ignore";
+/// The layers of a [`Policy`] that are not inherited.
+const OWN_LAYERS: usize = 2;
 /// The number of name patterns in one annotation that count.
 const MAX_PATTERNS: usize = 256;
 /// The compiled size above which a name pattern is ignored.
@@ -78,31 +80,36 @@ impl Marks {
 }
 
 /// The Reloader annotations of a workload and of its pod template.
+#[derive(Clone)]
 pub struct Policy {
-    own: BTreeMap<String, String>,
-    template: BTreeMap<String, String>,
+    /// The annotations in their order of precedence: the workload's own, its template's, and the inherited ones.
+    layers: Vec<BTreeMap<String, String>>,
     /// The compiled patterns of the annotation `reload`, for Secrets, ConfigMaps and SecretProviderClasses.
     patterns: [OnceLock<Vec<Pattern>>; 3],
 }
 
 impl Policy {
     pub fn new(workload: &Json, template: &Json) -> Self {
-        Self {
-            own: strings_with(workload, DOMAIN),
-            template: strings_with(template, DOMAIN),
-            patterns: Default::default(),
-        }
+        let layers = vec![strings_with(workload, DOMAIN), strings_with(template, DOMAIN)];
+        Self { layers, patterns: Default::default() }
+    }
+
+    /// Replaces the inherited annotations with those of `lender`, the workload from which this one takes its template.
+    pub fn inherit(&mut self, lender: Option<&Self>) {
+        self.layers.truncate(OWN_LAYERS);
+        self.layers.extend(lender.into_iter().flat_map(|it| it.layers.iter().take(OWN_LAYERS)).cloned());
+        self.patterns = Default::default();
     }
 
     /// Whether the workload or its template has any Reloader annotation.
     pub fn is_stated(&self) -> bool {
-        !(self.own.is_empty() && self.template.is_empty())
+        self.layers.iter().any(|it| !it.is_empty())
     }
 
     /// Whether a `reload` annotation may name objects that the pod spec does not use. Few workloads have one, so
     /// this saves a search of all objects.
     pub fn has_names(&self) -> bool {
-        self.own.keys().chain(self.template.keys()).any(|it| it.ends_with("/reload"))
+        self.layers.iter().flat_map(BTreeMap::keys).any(|it| it.ends_with("/reload"))
     }
 
     pub fn names(&self, input: &Input) -> bool {
@@ -110,7 +117,7 @@ impl Policy {
     }
 
     pub fn is_same(&self, other: &Self) -> bool {
-        (&self.own, &self.template) == (&other.own, &other.template)
+        self.layers == other.layers
     }
 
     /// Whether the annotations ask for a restart when this Secret or ConfigMap changes. `object` has its own Reloader
@@ -121,11 +128,11 @@ impl Policy {
             InputKind::ConfigMap => (CONFIG_MAPS, &self.patterns[1]),
             InputKind::ProviderClass => (CLASSES, &self.patterns[2]),
         };
-        // The pod template's annotations count only if the workload itself selects nothing of this kind.
-        let selects = [AUTO, names.auto, names.reload, SEARCH].iter().any(|it| self.own.contains_key(*it));
-        let get = |name: &str| {
-            self.own.get(name).or(self.template.get(name).filter(|_| !selects)).map_or("", String::as_str)
-        };
+        // A layer counts only if those before it select nothing of this kind.
+        let selectors = [AUTO, names.auto, names.reload, SEARCH];
+        let last = self.layers.iter().position(|layer| selectors.iter().any(|it| layer.contains_key(*it)));
+        let layers = last.map_or(&self.layers[..], |last| &self.layers[..=last]);
+        let get = |name: &str| layers.iter().find_map(|it| it.get(name)).map_or("", String::as_str);
 
         let is_excluded = object.is_some_and(|it| it.is_ignored)
             || get(names.exclude).split(',').any(|excluded| excluded.trim() == name);
@@ -150,12 +157,12 @@ impl Policy {
 
     /// Whether an Argo Rollout asks for a new revision instead of a restart.
     pub(crate) fn rolls_template(&self) -> bool {
-        self.own.get(STRATEGY).is_some_and(|it| it == "rollout")
+        self.layers[0].get(STRATEGY).is_some_and(|it| it == "rollout")
     }
 
     /// The workload's own minimum time between restarts.
     pub fn pause(&self) -> Option<Duration> {
-        coffer_providers::duration::parse(self.own.get(PAUSE).or(self.template.get(PAUSE))?).ok()
+        coffer_providers::duration::parse(self.layers.iter().find_map(|it| it.get(PAUSE))?).ok()
     }
 }
 

@@ -18,16 +18,30 @@ pub enum Invalid {
 }
 
 /// When a workload may be restarted, according to its annotations.
+#[derive(Clone)]
 pub struct Schedule {
     /// The workload's wave, which defaults to 0. Lower waves are restarted first.
     pub wave: Result<i32, Invalid>,
+    states_wave: bool,
     window: Option<String>,
 }
 
 impl Schedule {
     pub(crate) fn new(annotations: &Json) -> Self {
         let wave = annotations[WAVE].as_str().map_or(Some(0), values::restart_wave);
-        Self { wave: wave.ok_or(Invalid::Wave), window: annotations[WINDOW].as_str().map(str::to_owned) }
+        Self {
+            wave: wave.ok_or(Invalid::Wave),
+            states_wave: annotations[WAVE].is_string(),
+            window: annotations[WINDOW].as_str().map(str::to_owned),
+        }
+    }
+
+    /// Takes what its own annotations leave open from `lender`.
+    pub(crate) fn inherit(&mut self, lender: &Self) {
+        if !self.states_wave {
+            self.wave = lender.wave;
+        }
+        self.window = self.window.take().or_else(|| lender.window.clone());
     }
 
     /// The start of the next window, or `None` if a restart can start at `now`.

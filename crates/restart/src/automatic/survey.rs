@@ -253,7 +253,7 @@ fn note_rotation(record: &mut Record, class: &Input, [old, new]: [&Content; 2], 
 
 /// The workloads whose pods have to be read: those that use an object with an `unfinished` change or have an attempt,
 /// and those that share any object with them. Each can fail on a value that a restart would deliver, or show that it
-/// works.
+/// works. An Argo Rollout brings the workload whose annotations it inherits.
 fn concerned<'a>(
     workloads: &'a [Arc<Controller>],
     record: &Record,
@@ -267,5 +267,8 @@ fn concerned<'a>(
     let all = || workloads.iter().map(|it| &**it);
     let uses = all().filter(is_involved).flat_map(|it| it.uses.iter().flatten());
     let delivered = BTreeSet::from_iter(uses.filter(|it| it.is_read_by_container()).map(|it| it.input()));
-    all().filter(|it| is_involved(it) || delivered.iter().any(|input| it.may_read(input))).collect()
+    let is_concerned = |it: &&Controller| is_involved(it) || delivered.iter().any(|input| it.may_read(input));
+    let lenders =
+        Vec::from_iter(all().filter(|it| it.lender.is_some() && is_concerned(it)).flat_map(|it| &it.lender));
+    all().filter(|it| is_concerned(it) || lenders.contains(&&it.object)).collect()
 }

@@ -44,6 +44,23 @@ pub(super) struct Cache {
     pub(super) has_had_round: bool,
 }
 
+impl Cache {
+    /// Renews the inherited Reloader annotations after a change of the workload `name`: its own if it is an Argo Rollout
+    /// that takes its template from another workload, and those of the Rollouts that take it from this one.
+    fn link(&mut self, name: &str) {
+        let linked = self.workloads.iter().filter_map(|(key, workload)| {
+            let lender = workload.lender.as_ref().map(|it| format!("{}/{}", it.kind, it.name))?;
+            (key == name || lender == name).then(|| {
+                let mut borrower = Controller::clone(workload);
+                borrower.policy.inherit(self.workloads.get(&lender).map(|it| &it.policy));
+                (key.clone(), Arc::new(borrower))
+            })
+        });
+        let linked = Vec::from_iter(linked);
+        self.workloads.extend(linked);
+    }
+}
+
 /// The versions that the CSI driver has mounted in one pod.
 struct Mount {
     class: Input,
@@ -138,23 +155,26 @@ impl Restarter {
             move |it: DynamicObject| Controller::new(resource, &Object::from(it), &InputKind::WITH_CLASSES);
         let changed = move |Change { key, old, new }: Change<'_, Controller>| {
             let inputs = |it: &Controller| Vec::from_iter(it.uses.iter().flatten().map(|it| it.input()));
-            let is_same = old
-                .as_ref()
-                .zip(new.as_ref())
-                .is_some_and(|(old, new)| old.policy.is_same(&new.policy) && inputs(old) == inputs(new));
+            let is_same = old.as_ref().zip(new.as_ref()).is_some_and(|(old, new)| {
+                old.policy.is_same(&new.policy) && old.lender == new.lender && inputs(old) == inputs(new)
+            });
             let is_restarting = new.as_ref().is_some_and(|it| Annotation::of(it).names_inputs());
-            let may_ask = old.iter().chain(&new).any(|it| self.settings.unannotated || it.policy.is_stated());
+            let may_ask = old
+                .iter()
+                .chain(&new)
+                .any(|it| self.settings.unannotated || it.policy.is_stated() || it.lender.is_some());
             let is_news =
                 is_restarting || (may_ask && !is_same) || self.due.lock().contains_key(&key.namespace);
 
             let name = format!("{}/{}", kinds::owner_kind(&resource), key.name);
             self.cache(&key.namespace, |cache| {
                 if let Some(new) = new {
-                    cache.workloads.insert(name, new);
+                    cache.workloads.insert(name.clone(), new);
                 } else {
                     cache.workloads.remove(&name);
                     self.notices.forget_workload(&key.namespace, &name);
                 }
+                cache.link(&name);
                 if is_news {
                     self.schedule(&key.namespace, WAKE);
                 }

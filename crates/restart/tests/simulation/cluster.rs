@@ -80,6 +80,8 @@ pub(super) struct Workload {
     pub(super) is_pulling: bool,
     /// Replaces the default pod spec, which imports each Secret as a whole.
     pub(super) pod_spec: Option<Json>,
+    /// Makes it an Argo Rollout that takes its template from this Deployment.
+    pub(super) lender: Option<&'static str>,
     /// A patch that is merged into the workload's API object.
     pub(super) patch: Option<Json>,
 }
@@ -134,7 +136,16 @@ impl Workload {
     }
 
     pub(super) fn kind(&self) -> &'static str {
-        if self.strategy == Strategy::OnDelete { "StatefulSet" } else { "Deployment" }
+        match self.strategy {
+            _ if self.lender.is_some() => "Rollout",
+            Strategy::OnDelete => "StatefulSet",
+            _ => "Deployment",
+        }
+    }
+
+    /// Its kind as owner references and records spell it.
+    pub(super) fn owner_kind(&self) -> &'static str {
+        if self.lender.is_some() { "Rollout.argoproj.io" } else { self.kind() }
     }
 
     fn template(&self) -> Template {
@@ -190,10 +201,15 @@ impl Workload {
         if !self.is_unannotated {
             annotations["reloader.stakater.com/auto"] = "true".into();
         }
-        let object = json!({"metadata": {"name": self.name, "namespace": self.namespace, "uid": self.name, "annotations": annotations},
+        let mut object = json!({"metadata": {"name": self.name, "namespace": self.namespace, "uid": self.name, "annotations": annotations},
             "spec": {"replicas": self.replicas, "strategy": strategy, "updateStrategy": strategy, "progressDeadlineSeconds": 180,
                 "template": {"metadata": {"annotations": {RESTARTED_AT: self.restarted_at}}, "spec": self.spec(self.pod_spec.as_ref())}},
             "status": {"observedGeneration": 0, "replicas": self.pods.len(), "updatedReplicas": updated, "availableReplicas": self.ready()}});
+        if let Some(lender) = self.lender {
+            let reference = json!({"kind": "Deployment", "name": lender});
+            object["spec"] =
+                json!({"replicas": self.replicas, "workloadRef": reference, "restartAt": self.restarted_at});
+        }
         merged(object, self.patch.as_ref())
     }
 
@@ -212,7 +228,7 @@ impl Workload {
             "lastTransitionTime": time(pod.readiness_changed)});
         let object = json!({"metadata": {"name": pod.name, "namespace": self.namespace, "uid": pod.name,
                 "creationTimestamp": time(pod.created), "annotations": {RESTARTED_AT: pod.template.restarted_at},
-                "ownerReferences": [{"kind": self.kind(), "name": self.name, "controller": true}]},
+                "ownerReferences": [{"kind": self.owner_kind(), "name": self.name, "controller": true}]},
             "spec": self.spec(pod.template.spec.as_ref()), "status": {"conditions": [ready], "containerStatuses": [container]}});
         merged(object, pod.patch.as_ref())
     }

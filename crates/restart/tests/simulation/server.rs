@@ -302,7 +302,10 @@ impl Server {
             .annotations
             .extend(members(&body["metadata"]["annotations"]).map(|(key, it)| (key.clone(), it.clone())));
         workload.annotations.retain(|_, it| !it.is_null());
-        if let Some(time) = body["spec"]["template"]["metadata"]["annotations"].get(RESTARTED_AT) {
+        let spec = &body["spec"];
+        if let Some(time) =
+            spec["template"]["metadata"]["annotations"].get(RESTARTED_AT).or(spec.get("restartAt"))
+        {
             workload.restarted_at = time.clone();
         }
         let object = workload.object();
@@ -321,8 +324,8 @@ impl Server {
         let is_close = |at: i64| writes.clone().any(|time| (time..=time + START_MARGIN).contains(&at));
         let has_cause = own.pods.iter().any(|pod| pod.values != values || pod.started.is_some_and(is_close));
         let is_recorded = items(&record["attempts"]).iter().any(|attempt| {
-            let is_own =
-                attempt["workload"] == format!("{}/{name}", own.kind()) && attempt["namespace"].is_null();
+            let is_own = attempt["workload"] == format!("{}/{name}", own.owner_kind())
+                && attempt["namespace"].is_null();
             is_own && attempt["started"] == time(self.now)
         });
         let mut broken = vec![

@@ -7,6 +7,7 @@
 //! object `app` is a ConfigMap, and all others are Secrets. A command's result, such as `"a Failed, b Blocked"`,
 //! has each workload with its action.
 
+mod argo;
 mod halts;
 mod order;
 mod reports;

@@ -2,18 +2,21 @@
 //!
 //! They have the dialect of the crate `regex`, in which `\w` includes all of Unicode.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
-use coffer_template::{Limit, Meter, Regexp};
-use regex::{Regex, RegexBuilder};
+use coffer_template::{Meter, Regexp};
+use regex::bytes::{Regex, RegexBuilder};
 
 use crate::budget::{Budget, INLINE_MEMORY, INLINE_STEPS};
 use crate::contract::{Find, ProviderError, Result, SecretMap};
 
 /// The size limits under which a search's regular expression is compiled in turn, each with the steps that the attempt
-/// costs of the reconcile's limit on computation. A small pattern thus pays little.
-const SIZES: [(usize, usize); 4] =
-    [(32 << 10, 500), (1 << 20, 10_000), (4 << 20, 100_000), (10 << 20, 400_000)];
+/// costs of the reconcile's limit on computation. A small pattern thus pays little, and a whole budget of large ones
+/// takes about a second.
+const SIZES: [(usize, usize); 5] =
+    [(32 << 10, 500), (256 << 10, 8000), (1 << 20, 30_000), (4 << 20, 200_000), (10 << 20, 1_200_000)];
+/// The steps for a pattern that Go's dialect rejects, as it may after compiling a megabyte.
+const REJECTION_STEPS: usize = 32_000;
 /// Converts the size of a compiled regular expression to the cost of a match. At worst, each byte of a name costs one
 /// step of computation for every this many bytes.
 const SIZE_PER_STEP: usize = 16 << 10;
@@ -51,11 +54,15 @@ impl NamePattern {
     pub async fn matches(&self, name: &str) -> Result<bool> {
         let Some(compiled) = self.compiled.clone() else { return Ok(true) };
         self.budget.spend(compiled.worst_case(name).div_ceil(DISCOUNT))?;
+        if !name.is_ascii() {
+            let compiled = compiled.clone();
+            self.budget.run(move |meter| compiled.unicode(meter).map(drop)).await??;
+        }
 
         // The full price decides when the task yields, and whether the match needs another thread.
         let name = name.to_owned();
         let matched = self.budget.for_rehearsal().run(move |meter| compiled.is_match(meter, &name)).await;
-        Ok(matched.flatten().map_err(|limit| self.budget.exceed(limit))?)
+        matched.map_err(|limit| self.budget.exceed(limit))?
     }
 
     /// The `names` that match.
@@ -93,7 +100,11 @@ pub(crate) fn may_match(source: &str, names: &[&str]) -> bool {
 
 /// A compiled regular expression with the cost of its matches, so that they can count against a limit on computation.
 pub(crate) struct Compiled {
-    regex: Regex,
+    source: String,
+    /// The pattern for ASCII names, if it has such a form. There, `\w` takes a hundredth of the work to compile.
+    ascii: Option<Regex>,
+    /// The pattern for all names, once one has needed it.
+    unicode: OnceLock<Regex>,
     steps_per_byte: usize,
 }
 
@@ -101,32 +112,65 @@ impl Compiled {
     pub(crate) fn new(meter: &Meter, source: &str) -> Result<Self> {
         // This pays for parsing. A Unicode class makes a pattern large without making a match slow, so the size in
         // Go's dialect, whose classes are ASCII, is also the better measure of a match.
-        let ascii_size = Regexp::new(meter, source).map(|it| it.size());
+        let go_size = Regexp::new(meter, source).map(|it| it.size());
         meter.exceeded().map_or(Ok(()), Err)?;
-
-        let mut failure = regex::Error::CompiledTooBig(0);
-        for (size, steps) in SIZES {
-            meter.spend(steps)?;
-            failure = match RegexBuilder::new(source).size_limit(size).build() {
-                Ok(regex) => {
-                    let steps_per_byte = ascii_size.unwrap_or(size).div_ceil(SIZE_PER_STEP);
-                    return Ok(Self { regex, steps_per_byte });
-                }
-                Err(error @ regex::Error::CompiledTooBig(_)) => error,
-                Err(error) => return Err(invalid(source, &error)),
-            };
+        if go_size.is_err() {
+            meter.spend(REJECTION_STEPS)?;
         }
-        Err(invalid(source, &failure))
+
+        let ascii = source.is_ascii().then(|| build(meter, source, Alphabet::Ascii).ok()).flatten();
+        let (ascii, unicode, size) = match ascii {
+            Some((regex, size)) => (Some(regex), OnceLock::new(), size),
+            None => {
+                build(meter, source, Alphabet::Unicode).map(|(regex, size)| (None, regex.into(), size))?
+            }
+        };
+        let steps_per_byte = go_size.unwrap_or(size).div_ceil(SIZE_PER_STEP);
+        Ok(Self { source: source.to_owned(), ascii, unicode, steps_per_byte })
     }
 
-    pub(crate) fn is_match(&self, meter: &Meter, name: &str) -> Result<bool, Limit> {
+    pub(crate) fn is_match(&self, meter: &Meter, name: &str) -> Result<bool> {
         meter.spend(self.worst_case(name))?;
-        Ok(self.regex.is_match(name))
+        let regex = match &self.ascii {
+            Some(regex) if name.is_ascii() => regex,
+            _ => self.unicode(meter)?,
+        };
+        Ok(regex.is_match(name.as_bytes()))
+    }
+
+    fn unicode(&self, meter: &Meter) -> Result<&Regex> {
+        if let Some(regex) = self.unicode.get() {
+            return Ok(regex);
+        }
+        let (regex, _) = build(meter, &self.source, Alphabet::Unicode)?;
+        Ok(self.unicode.get_or_init(|| regex))
     }
 
     fn worst_case(&self, name: &str) -> usize {
         1 + self.steps_per_byte * name.len()
     }
+}
+
+/// The characters of which a pattern's classes consist.
+#[derive(Clone, Copy, PartialEq)]
+enum Alphabet {
+    Ascii,
+    Unicode,
+}
+
+/// Compiles `source` under each of [`SIZES`] in turn, and also returns the size that has sufficed.
+fn build(meter: &Meter, source: &str, alphabet: Alphabet) -> Result<(Regex, usize)> {
+    let mut failure = regex::Error::CompiledTooBig(0);
+    for (size, steps) in SIZES {
+        meter.spend(steps)?;
+        failure =
+            match RegexBuilder::new(source).unicode(alphabet == Alphabet::Unicode).size_limit(size).build() {
+                Ok(regex) => return Ok((regex, size)),
+                Err(error @ regex::Error::CompiledTooBig(_)) => error,
+                Err(error) => return Err(invalid(source, &error)),
+            };
+    }
+    Err(invalid(source, &failure))
 }
 
 pub(crate) fn invalid(source: &str, error: &regex::Error) -> ProviderError {
@@ -135,7 +179,10 @@ pub(crate) fn invalid(source: &str, error: &regex::Error) -> ProviderError {
 
 #[cfg(test)]
 mod tests {
+    use coffer_template::Limit;
+
     use super::*;
+    use crate::budget::Pool;
 
     #[tokio::test]
     async fn ordinary_patterns_search_a_large_store() {
@@ -156,10 +203,34 @@ mod tests {
         assert_eq!(pattern.matches(&"a".repeat(8 << 20)).await, Err(Limit::Steps.into()));
     }
 
+    #[tokio::test]
+    async fn a_budget_compiles_few_large_patterns_and_many_ordinary_ones() {
+        for (source, name, expected) in [
+            (r"\pL{60}", "key", 10..20),
+            (r"^[\w-]{1,63}$", "clé", 10..25),
+            (r"\w{200}", "clé", 1..4),
+            (r"^[\w-]{1,63}$", "key", 500..5000),
+        ] {
+            let count = async {
+                let mut count = 0;
+                while let Ok(pattern) = NamePattern::new(source).await
+                    && pattern.matches(name).await.is_ok()
+                {
+                    count += 1;
+                }
+                count
+            };
+            let budget = Arc::<Pool>::default().budget("ns");
+            let count = budget.clone().scope(count).await;
+            assert!(expected.contains(&count), "{count} times {source} for {name}");
+            assert_eq!(budget.exceeded(), Some(Limit::Steps));
+        }
+    }
+
     #[test]
     fn a_caller_that_cannot_wait_takes_an_expensive_pattern_for_a_match() {
         for (source, expected) in
-            [("^a", true), ("^b", false), (r"^\w+b", false), ("(", false), (r"b\w{150}", true)]
+            [("^a", true), ("^b", false), (r"^\w+b", false), ("(", false), (r"b\pL{150}", true)]
         {
             assert_eq!(may_match(source, &["a"]), expected, "{source}");
         }

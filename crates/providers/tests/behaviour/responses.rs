@@ -6,7 +6,6 @@ use coffer_http::Options;
 use coffer_providers::budget::{Budget, Pool};
 use coffer_providers::client::{HttpClient, Request};
 use coffer_providers::contract::{FailureKind, ProviderError};
-use coffer_providers::pattern::NamePattern;
 use coffer_sim::mocks::{self, Mock, MockServer, Response};
 
 use crate::world::World;
@@ -103,13 +102,5 @@ async fn a_reconcile_stays_large_after_its_reads_only_for_data_that_it_keeps() {
 
         holder.end_reads();
         assert_eq!(pool.budget("busy").try_hold(LARGE), !stays_large);
-    }
-}
-
-#[tokio::test]
-async fn a_reconcile_can_compile_many_ordinary_patterns_for_names() {
-    let budget = Arc::<Pool>::default().budget("ns");
-    for _ in 0..15 {
-        budget.clone().scope(NamePattern::new(r"^[\w-]{1,63}$")).await.unwrap();
     }
 }

@@ -137,7 +137,7 @@ fn many_entries_from(_: &str) -> Case {
 }
 
 fn large_patterns(_: &str) -> Case {
-    let from = many(5000, |index| json!({"find": {"name": {"regexp": format!(r"\w{{60}}{index}")}}}));
+    let from = many(5000, |index| json!({"find": {"name": {"regexp": format!(r"\pL{{60}}{index}")}}}));
     case("`dataFrom[].find.name.regexp`", [fake([])], external_secret(json!({"dataFrom": from})), STEPS)
 }
 

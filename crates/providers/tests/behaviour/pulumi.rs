@@ -1,13 +1,13 @@
 //! The Pulumi provider against a mock API.
 
-use coffer_providers::contract::{FailureKind, ProviderError};
+use coffer_providers::contract::{FailureKind, Found, ProviderError};
 use coffer_sim::mocks::pulumi::Pulumi;
 use coffer_sim::mocks::{MockServer, Response};
 use serde_json::{Value as Json, json};
 
 use crate::subject::{Feature, Subject};
 use crate::suite;
-use crate::world::{World, push, push_ref, read, remote_ref, shown};
+use crate::world::{Entry, World, push, push_ref, read, remote_ref, shown};
 
 const DEFINITION: &str = "imports:\n  - base\nvalues:\n  flag: yes\n  code: 007\n  db:\n    user: ada\n    \
     password:\n      fn::secret: hunter2\n  login: ${db.user}\n";
@@ -83,11 +83,13 @@ async fn a_push_keeps_the_rest_of_the_definition_and_is_never_evaluated() {
     for _ in 0..2 {
         push(&clients, &push_ref("app.token", ""), b"${db.password}").await.unwrap();
     }
+    let updates = api.server.requests().into_iter().filter(|exchange| exchange.request.method == "PATCH");
+    let pushed =
+        "  \"app\":\n    \"token\":\n      fn::fromBase64:\n        fn::secret: \"JHtkYi5wYXNzd29yZH0=\"\n";
     assert_eq!(
-        api.server.mock().definition,
-        format!("{DEFINITION}  \"app\":\n    \"token\": \"$${{db.password}}\"\n")
+        Vec::from_iter(updates.map(|it| String::from_utf8(it.request.body).unwrap())),
+        [format!("{DEFINITION}{pushed}")]
     );
-    assert_eq!(api.server.requests().iter().filter(|exchange| exchange.request.method == "PATCH").count(), 1);
     assert_eq!(read(&clients, "app.token", "").await.unwrap(), "${db.password}");
     for key in ["db.user.name", "db.password.x", "app.fn::secret", "${db}", "a..b"] {
         assert!(
@@ -125,5 +127,26 @@ async fn only_an_error_among_the_diagnostics_fails_a_push() {
     ] {
         api.world.network.inject(1..2, Ok(Response::json(200, &json!({"diagnostics": diagnostics}))));
         assert_eq!(push(&clients, &push_ref("a", ""), b"v").await.is_ok(), succeeds, "{diagnostics}");
+    }
+}
+
+#[tokio::test]
+async fn a_push_stores_a_secret_also_in_place_of_the_same_plain_text() {
+    let ciphertext = |text: &str| json!({"fn::secret": {"ciphertext": text}});
+    for (plain, value, expected) in [
+        ("word", "word", ciphertext("word")),
+        ("a$$$$b", "a$$b", json!({"fn::fromBase64": ciphertext("YSQkYg==")})),
+    ] {
+        let api = with_token();
+        api.seed("token", plain.as_bytes());
+        let clients = api.world.open("pulumi", &api.spec()).await.unwrap();
+        let entry = Entry::new(&clients, "token", "");
+        assert_eq!(entry.inspect(value.as_bytes()).await, Ok(Found::Equal));
+
+        entry.deliver(value.as_bytes()).await.unwrap();
+        assert_eq!(api.server.mock().parsed()["values"]["token"], expected);
+        assert_eq!(read(&clients, "token", "").await.unwrap(), value);
+        assert_eq!(entry.inspect(value.as_bytes()).await, Ok(Found::Equal));
+        assert_eq!(entry.inspect(b"other").await, Ok(Found::Foreign));
     }
 }

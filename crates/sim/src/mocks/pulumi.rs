@@ -1,11 +1,14 @@
 //! The Pulumi ESC API.
 
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use coffer_types::codec::{json as codec, yaml};
 use serde_json::{Value, json};
 
 use super::{Mock, Request, Response, stable_id};
 
-/// The environment `acme/shop/prod`. It evaluates `fn::secret`, `$$` and a whole-string `${reference}`.
+/// The environment `acme/shop/prod`. It evaluates `fn::secret`, `fn::fromBase64`, `$$` and a whole-string `${reference}`.
+///
+/// As in Pulumi's source, an update encrypts each secret as it is written, and rejects one with a reference.
 #[derive(Default)]
 pub struct Pulumi {
     /// The definition, as YAML.
@@ -76,10 +79,24 @@ impl Mock for Pulumi {
                 ("POST", "/open") => Response::json(200, &json!({"id": "4711"})),
                 ("GET", "/open/4711" | "/open//4711") => self.read(request.parameter("property")),
                 ("GET", "") => Response::new(200, self.definition.clone()).header("etag", &tag),
+                ("GET", "/decrypt") => {
+                    let decrypted = with_secrets(&self.parsed(), &|secret| decrypt(secret).clone());
+                    Response::new(200, encode(&decrypted)).header("etag", &tag)
+                }
                 ("PATCH", "") if !["", &tag].contains(&request.header("etag")) => error(409, "Conflict"),
                 ("PATCH", "") if !parse(&request.body).is_object() => error(400, "Bad Request"),
                 ("PATCH", "") => {
-                    self.definition = String::from_utf8(request.body.clone()).ok()?;
+                    let definition = parse(&request.body);
+                    let has_reference = |secret: &Value| {
+                        secret.as_str().is_some_and(|text| text.replace("$$", "").contains("${"))
+                    };
+                    let valid =
+                        |secret: &Value| if has_reference(secret) { Value::Null } else { secret.clone() };
+                    if with_secrets(&definition, &valid) != definition {
+                        return Some(error(400, "secret values must be string literals"));
+                    }
+                    let encrypt = |secret: &Value| json!({"ciphertext": decrypt(secret)});
+                    self.definition = encode(&with_secrets(&definition, &encrypt));
                     Response::json(200, &json!({}))
                 }
                 _ => return None,
@@ -105,8 +122,28 @@ fn parse(document: &[u8]) -> Value {
     serde_json::from_slice(&compact).unwrap_or_default()
 }
 
+/// JSON that is also YAML, which forbids or folds the control characters that JSON leaves unescaped.
+fn encode(document: &Value) -> String {
+    let escape =
+        |it: char| if it.is_control() { format!("\\u{:04x}", u32::from(it)) } else { it.to_string() };
+    document.to_string().chars().map(escape).collect()
+}
+
 fn at<'a>(values: &'a Value, path: &str) -> &'a Value {
     path.split('.').fold(values, |value, name| &value[name])
+}
+
+/// The text in the argument of `fn::secret`. The mock's ciphertext is the text itself.
+fn decrypt(secret: &Value) -> &Value {
+    secret.get("ciphertext").unwrap_or(secret)
+}
+
+/// `value` with the argument of each `fn::secret` converted.
+fn with_secrets(value: &Value, convert: &dyn Fn(&Value) -> Value) -> Value {
+    let Value::Object(members) = value else { return value.clone() };
+    let member =
+        |name: &str, it: &Value| if name == "fn::secret" { convert(it) } else { with_secrets(it, convert) };
+    members.iter().map(|(name, it)| (name, member(name, it))).collect()
 }
 
 fn evaluate(value: &Value, root: &Value) -> Value {
@@ -115,7 +152,12 @@ fn evaluate(value: &Value, root: &Value) -> Value {
             Some(path) => evaluate(at(root, path), &Value::Null),
             None => text.replace("$$", "$").into(),
         },
-        Value::Object(members) if members.contains_key("fn::secret") => value["fn::secret"].clone(),
+        Value::Object(members) if members.contains_key("fn::secret") => decrypt(&value["fn::secret"]).clone(),
+        Value::Object(members) if members.contains_key("fn::fromBase64") => {
+            let encoded = evaluate(&value["fn::fromBase64"], root);
+            let decoded = BASE64_STANDARD.decode(encoded.as_str().unwrap_or_default()).unwrap_or_default();
+            String::from_utf8_lossy(&decoded).into()
+        }
         Value::Object(members) => {
             members.iter().map(|(name, member)| (name, evaluate(member, root))).collect()
         }

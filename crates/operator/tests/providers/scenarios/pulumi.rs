@@ -30,7 +30,7 @@ pub(crate) fn scenarios() -> Vec<Scenario> {
     scenario.push("fails-whole", "", json!({"remoteKey": "whole"}))["deletionPolicy"] = json!("None");
 
     scenario.differs(
-        r"^eso: request GET \S+/open/4711$|^coffer: request GET \S+/prod$",
+        r"^eso: request GET \S+/open/4711$|^coffer: request GET \S+/prod(/decrypt)?$",
         "Coffer edits the definition; upstream replaces it with the evaluated values",
     );
     vec![scenario]

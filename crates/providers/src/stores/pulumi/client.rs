@@ -7,7 +7,7 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 use serde_json::{Value as Json, json};
 
-use super::definition;
+use super::definition::{self, Stored};
 use super::spec::{Login, Spec};
 use crate::client::{HttpClient, Method, Request, Response};
 use crate::contract::{
@@ -91,6 +91,21 @@ impl Client {
         Ok((current.body, tag))
     }
 
+    /// What the environment's `definition` has at `key`. A secret there takes a further request.
+    async fn stored(&self, definition: &SecretBytes, key: &str) -> Result<Stored> {
+        let stored = definition::stored(utf8(definition)?, key)?;
+        if !matches!(stored, Stored::Encrypted) {
+            return Ok(stored);
+        }
+        let request = Request::get(format!("{}/decrypt", self.url)).header("accept", "application/x-yaml");
+        // The error omits Pulumi's message, which can quote the definition.
+        let decrypted = self.send("DecryptEnvironment", request).await?.success()?;
+        if decrypted.header("etag").is_none() || is_html(&decrypted) {
+            return Err(decrypted.malformed());
+        }
+        definition::stored(utf8(&decrypted.body)?, key)
+    }
+
     async fn login(&self) -> Result<Grant> {
         let oidc = match self.spec.login()? {
             Login::Token(secret) => return Ok((self.context.secret_text(secret).await?, None)),
@@ -168,9 +183,11 @@ impl SecretWriter for Client {
 
         let _turn = self.pushing.lock().await;
         let (current, tag) = self.definition().await?;
-        let Some(yaml) = definition::with_value(utf8(&current)?, &push.remote.key, utf8(&value)?)? else {
+        let stored = self.stored(&current, &push.remote.key).await?;
+        if matches!(stored, Stored::Secret(text) if text.as_bytes() == value.expose()) {
             return Ok(());
-        };
+        }
+        let yaml = definition::with_secret(utf8(&current)?, &push.remote.key, utf8(&value)?)?;
         // With this header, Pulumi rejects the update if the definition has changed since.
         let request = Request::new(Method::PATCH, &self.url).header("etag", tag);
         let request = request.header("content-type", "application/x-yaml").body(yaml);
@@ -202,10 +219,12 @@ impl SecretWriter for Client {
     }
 
     async fn inspect(&self, push: &Push<'_>) -> Result<Found> {
-        Ok(match definition::slot(utf8(&self.definition().await?.0)?, &push.remote.key)? {
-            Slot::Vacant => Found::Absent,
-            Slot::String(stored) => Found::by_value(push, Some(stored.as_bytes())),
-            Slot::Other => Found::Foreign,
+        Ok(match self.stored(&self.definition().await?.0, &push.remote.key).await? {
+            Stored::Open(Slot::Vacant) => Found::Absent,
+            Stored::Open(Slot::String(text)) | Stored::Secret(text) => {
+                Found::by_value(push, Some(text.as_bytes()))
+            }
+            Stored::Open(Slot::Other) | Stored::Encrypted => Found::Foreign,
         })
     }
 }

@@ -4,12 +4,15 @@
 
 use std::fmt::Write as _;
 
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use granit_parser::{Event, Parser, ScalarStyle};
 
 use crate::contract::{Result, config};
 use crate::sjson::Slot;
 
 const MAX_DEPTH: usize = 64;
+const SECRET: &str = "fn::secret";
+const FROM_BASE64: &str = "fn::fromBase64";
 
 enum Node {
     Scalar { text: String, plain: bool },
@@ -17,27 +20,44 @@ enum Node {
     Map(Vec<(Node, Node)>),
 }
 
-/// The definition with `value` at the dotted `key`, or `None` if it already has it.
-pub(super) fn with_value(definition: &str, key: &str, value: &str) -> Result<Option<String>> {
+/// What a definition has at one key.
+pub(super) enum Stored {
+    /// Nothing, or a value that is no secret.
+    Open(Slot),
+    Secret(String),
+    /// A secret whose value only the decrypted definition shows.
+    Encrypted,
+}
+
+/// The definition with `value` as a secret at the dotted `key`.
+pub(super) fn with_secret(definition: &str, key: &str, value: &str) -> Result<String> {
     let mut root = root(definition)?;
-    let node = locate(&mut root, key)?;
-    // Pulumi would evaluate `${...}` in the value.
-    let value = value.replace('$', "$$");
-    if matches!(node, Node::Scalar { text, plain: false } if *text == value) {
-        return Ok(None);
-    }
-    *node = Node::Scalar { text: value, plain: false };
+    let secret = |text| Node::call(SECRET, Node::Scalar { text, plain: false });
+    // Pulumi rejects `${...}` in a secret, and would encrypt an escaped `$` as two.
+    *locate(&mut root, key)? = match value.contains('$') {
+        true => Node::call(FROM_BASE64, secret(BASE64_STANDARD.encode(value))),
+        false => secret(value.to_owned()),
+    };
     let mut yaml = String::new();
     root.write(0, &mut yaml);
-    Ok(Some(format!("{}\n", yaml.trim_start())))
+    Ok(format!("{}\n", yaml.trim_start()))
 }
 
 /// Returns what a Pulumi environment's YAML `definition` has at the dotted `key`, which a push would replace.
-pub(super) fn slot(definition: &str, key: &str) -> Result<Slot> {
-    Ok(match locate(&mut root(definition)?, key)? {
-        Node::Map(members) if members.is_empty() => Slot::Vacant,
-        Node::Scalar { text, .. } => Slot::String(text.replace("$$", "$")),
-        _ => Slot::Other,
+pub(super) fn stored(definition: &str, key: &str) -> Result<Stored> {
+    let mut root = root(definition)?;
+    let node = &*locate(&mut root, key)?;
+    let encoded = node.argument(FROM_BASE64);
+    Ok(match (encoded.unwrap_or(node).argument(SECRET), node) {
+        (Some(Node::Scalar { text, .. }), _) if encoded.is_some() => {
+            let decoded = BASE64_STANDARD.decode(text).ok().and_then(|bytes| String::from_utf8(bytes).ok());
+            decoded.map_or(Stored::Open(Slot::Other), Stored::Secret)
+        }
+        (Some(Node::Scalar { text, .. }), _) => Stored::Secret(text.clone()),
+        (Some(_), _) => Stored::Encrypted,
+        (None, Node::Map(members)) if members.is_empty() => Stored::Open(Slot::Vacant),
+        (None, Node::Scalar { text, .. }) => Stored::Open(Slot::String(text.replace("$$", "$"))),
+        (None, _) => Stored::Open(Slot::Other),
     })
 }
 
@@ -103,6 +123,19 @@ fn parse(definition: &str) -> Option<Node> {
 }
 
 impl Node {
+    fn call(function: &str, argument: Self) -> Self {
+        Self::Map(vec![(Self::Scalar { text: function.to_owned(), plain: true }, argument)])
+    }
+
+    /// The argument, if this is a call of `function`.
+    fn argument(&self, function: &str) -> Option<&Self> {
+        let Self::Map(members) = self else { return None };
+        match &members[..] {
+            [(name, argument)] if name.text() == Some(function) => Some(argument),
+            _ => None,
+        }
+    }
+
     fn text(&self) -> Option<&str> {
         if let Self::Scalar { text, .. } = self { Some(text) } else { None }
     }

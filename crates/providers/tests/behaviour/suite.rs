@@ -7,6 +7,8 @@ mod absence;
 mod binary;
 #[path = "ownership.rs"]
 mod ownership;
+#[path = "selection.rs"]
+mod selection;
 
 use std::cell::Cell;
 use std::fmt::Debug;
@@ -74,6 +76,7 @@ pub(crate) async fn run(world: &World, subject: &dyn Subject) {
     if listed.operations.contains(&Operation::Push) {
         suite.only_what_was_delivered_is_retracted().await;
         suite.pushed_bytes_are_never_altered().await;
+        suite.a_push_of_one_key_sends_no_other().await;
     }
     if suite.has(Feature::Login) {
         suite.an_expired_token_is_replaced().await;
@@ -112,6 +115,7 @@ pub(crate) async fn ownership(world: &World, subject: &dyn Subject, clients: Cli
     let suite = Suite { shared: Some(clients), ..Suite::new(world, subject) };
     suite.only_what_was_delivered_is_retracted().await;
     suite.pushed_bytes_are_never_altered().await;
+    suite.a_push_of_one_key_sends_no_other().await;
 }
 
 struct Suite<'a> {

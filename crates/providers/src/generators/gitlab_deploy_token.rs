@@ -2,11 +2,11 @@
 
 use async_trait::async_trait;
 use coffer_http::Options;
-use jiff::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 
+use super::expiry;
 use crate::client::{Method, Request, Response};
 use crate::contract::{
     Generated, GeneratorBackend, OpenSessions, ProviderContext, ProviderError, Result, SecretMap, config,
@@ -104,13 +104,13 @@ impl GeneratorBackend for GitlabDeployToken {
     type Spec = Spec;
 
     async fn create(spec: Spec, context: &ProviderContext) -> Result<Generated> {
-        let end = spec.expires_at.as_ref().and_then(|time| time.parse().ok());
+        let end = spec.expires_at.as_deref().and_then(expiry::from_text);
         let mut body = json!({"name": spec.name, "scopes": spec.scopes});
         if !spec.username.is_empty() {
             body["username"] = spec.username.into();
         }
         if let Some(time) = spec.expires_at {
-            let time: Timestamp = time.parse().map_err(|_| config("expiresAt is not an RFC 3339 time"))?;
+            let time = expiry::from_text(&time).ok_or_else(|| config("expiresAt is not an RFC 3339 time"))?;
             body["expires_at"] = format!("{time:.0}").into();
         }
         let state = State { url: spec.url, project: spec.project, group: spec.group, token: 0 };

@@ -14,7 +14,7 @@ pub(crate) mod database_login;
 pub mod ecr;
 #[cfg(feature = "webhook")]
 mod exchange;
-#[cfg(feature = "webhook")]
+#[cfg(any(feature = "gitlab-deploy-token", feature = "webhook"))]
 mod expiry;
 #[cfg(feature = "fake")]
 pub mod fake;

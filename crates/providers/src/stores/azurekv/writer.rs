@@ -6,6 +6,7 @@ use async_trait::async_trait;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use coffer_types::SecretBytes;
+use coffer_types::codec::times;
 use jiff::Timestamp;
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
@@ -166,12 +167,12 @@ fn secret_change(
 ) -> Result<Option<Json>> {
     let mut body = json!({"value": cloud::utf8(value)?, "attributes": {"enabled": true}});
     if !metadata.expiration_date.is_empty() {
-        let expiry: Timestamp = metadata.expiration_date.parse().map_err(|_| {
+        let expiry = times::parse_seconds(&metadata.expiration_date).map_err(|_| {
             config(
                 "error parsing expiration date in metadata. Expected format: YYYY-MM-DDTHH:MM:SSZ (RFC3339)",
             )
         })?;
-        body["attributes"]["exp"] = json!(expiry.as_second());
+        body["attributes"]["exp"] = json!(expiry.seconds);
     } else if let Some(expiry) = current["attributes"]["exp"].as_i64()
         // A new value must not start out expired.
         && (now.as_second() < expiry || current["value"] == body["value"])

@@ -1,5 +1,6 @@
 //! Vault features that need OpenBao's namespaces, or that no available server has.
 
+use coffer_http::{ErrorKind, TransportError};
 use coffer_providers::registry;
 use coffer_sim::mocks::{Response, SigningKey, verify_rs256};
 use serde_json::{Value as Json, json};
@@ -121,4 +122,20 @@ async fn open_bao_logs_in_with_a_service_account_but_never_as_the_operator() {
         assert_eq!(serde_json::from_slice::<Json>(login.body()).unwrap(), json!({"role": "r", "jwt": "jwt"}));
     }
     assert!(open(json!({"role": "r"})).await.err().unwrap().to_string().contains("exactly one"));
+}
+
+#[tokio::test]
+async fn only_a_rejection_blames_the_credentials() {
+    let world = World::default();
+    let auth = json!({"tokenSecretRef": world.secret("vault", "token", "made-up")});
+    let spec = server(&world, json!({"auth": auth}));
+    let refused = TransportError::new(ErrorKind::ConnectionRefused, "connection refused");
+    let denied = Response::json(403, &json!({"errors": ["permission denied"]}));
+    for (fault, is_rejected) in [(Err(refused), false), (Ok(denied), true)] {
+        world.network.reset();
+        let clients = world.open("vault", &spec).await.unwrap();
+        world.network.inject(0..usize::MAX, fault);
+        let message = clients.reader.validate().await.map(drop).unwrap_err().message;
+        assert_eq!(message.contains("invalid vault credentials"), is_rejected, "{message}");
+    }
 }

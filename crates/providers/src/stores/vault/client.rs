@@ -20,6 +20,7 @@ const MAX_NAMES: usize = 100_000;
 /// The deepest folder that a search enters.
 const MAX_DEPTH: usize = 64;
 const READ_FAILED: &str = "cannot read secret data from Vault";
+const NO_METADATA: &str = "secret not found";
 
 /// A client that reads and writes the secrets of one KV engine in Vault.
 pub(crate) struct Client {
@@ -42,7 +43,13 @@ impl SecretsClient for Client {
         if !self.mount.versioned {
             return Err(config("cannot perform metadata fetch operations with kv version v1"));
         }
-        let metadata = self.metadata(&remote.key).await?;
+        let path = self.mount.metadata(&remote.key)?;
+        let Some(body) = self.read(&path, "").await? else {
+            // As in ESO, missing metadata does not trigger the deletion policy.
+            let error = self.absence(&path).await;
+            return Err(if error.is_not_found() { config(NO_METADATA).absent() } else { error });
+        };
+        let metadata = kv::metadata(&body)?;
         Ok(Document::new(kv::canonical(&json!(metadata).to_string())?.into()))
     }
 
@@ -119,7 +126,10 @@ impl SecretsClient for Client {
     }
 
     async fn validate(&self) -> Result<Validation> {
-        self.api.validate().await.map_err(|error| error.context("invalid vault credentials"))
+        self.api.validate().await.map_err(|error| match error.kind {
+            FailureKind::Auth => error.context("invalid vault credentials"),
+            _ => error,
+        })
     }
 
     async fn close(&self) {
@@ -160,7 +170,7 @@ impl Client {
 
     pub(super) async fn metadata(&self, key: &str) -> Result<kv::Metadata> {
         let body = self.read(&self.mount.metadata(key)?, "").await?;
-        kv::metadata(&body.ok_or_else(|| config("secret not found"))?)
+        kv::metadata(&body.ok_or_else(|| config(NO_METADATA))?)
     }
 
     /// The names of all secrets below `root`.

@@ -146,3 +146,25 @@ async fn a_description_that_may_not_be_updated_fails_no_push() {
         push_with_policy("SecretsManager", "secretsmanager", outputs, json!({"description": "new"})).await;
     assert_eq!(input["SecretString"], r#"{"k":"new"}"#);
 }
+
+#[tokio::test]
+async fn a_deleted_secret_and_a_missing_version_are_absent_without_triggering_the_deletion_policy() {
+    let (secrets, parameters) = (("SecretsManager", "secretsmanager"), ("ParameterStore", "ssm"));
+    let deleted = "You can't perform this operation on the secret because it was marked for deletion.";
+    for ((service, host), code, message, is_absent) in [
+        (secrets, "InvalidRequestException", deleted, true),
+        (secrets, "InvalidRequestException", "The secret is managed by another service.", false),
+        (parameters, "ParameterVersionNotFound", "", true),
+        (parameters, "InvalidResourceId", "", true),
+        (parameters, "InvalidKeyId", "", false),
+    ] {
+        let (world, clients) = responding(service, host, json!({})).await;
+        world.network.inject(0..1, Ok(Response::json(400, &json!({"__type": code, "message": message}))));
+        let error = match code {
+            "InvalidResourceId" => read_metadata(&clients, "a", "").await.unwrap_err(),
+            _ => read_version(&clients, "a", "7").await.unwrap_err(),
+        };
+        assert!(!error.is_not_found(), "{code}");
+        assert_eq!(error.for_optional_read().is_not_found(), is_absent, "{code}: {message}");
+    }
+}

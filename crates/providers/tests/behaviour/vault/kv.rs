@@ -230,3 +230,17 @@ async fn a_mount_of_the_other_version_has_no_absent_secrets() {
         assert_eq!(read(&clients, "db", "k").await == Err(ProviderError::not_found()), is_absent, "{status}");
     }
 }
+
+#[tokio::test]
+async fn the_metadata_of_a_missing_key_is_absent_unless_the_mount_has_another_version() {
+    let (world, server) = (World::default(), Server::shared());
+    for (mount, version) in [("tagged", 2), ("untagged", 1)] {
+        server.mount(mount, version);
+        let clients = world.open("vault", &server.spec(&world, mount, 2)).await.unwrap();
+        let mut reference = remote_ref("missing", "");
+        reference.remote.metadata = true;
+        let error = clients.reader.get_secret(&reference).await.map(drop).unwrap_err();
+        assert!(!error.is_not_found());
+        assert_eq!(error.for_optional_read().is_not_found(), version == 2);
+    }
+}

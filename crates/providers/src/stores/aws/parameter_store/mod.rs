@@ -9,6 +9,7 @@ use serde_json::{Value as Json, json};
 
 use super::names::Names;
 use super::{extract, listed, tags};
+use crate::absence::absent_if;
 use crate::budget;
 use crate::contract::{
     Criteria, Document, Find, PropertyRoot, ProviderError, RemoteKey, RemoteRef, Result, SecretMap,
@@ -32,11 +33,14 @@ impl ParameterStore {
 
     async fn get_parameter(&self, name: &str, decrypt: bool) -> Result<Option<serde_json::Value>> {
         let input = json!({"Name": name, "WithDecryption": decrypt});
-        Ok(self.api.look_up("GetParameter", &input).await?.map(|mut output| output["Parameter"].take()))
+        let output =
+            self.api.look_up("GetParameter", &input).await.map_err(absent_for("ParameterVersionNotFound"))?;
+        Ok(output.map(|mut output| output["Parameter"].take()))
     }
 
     async fn tags(&self, name: &str) -> Result<Tags> {
-        let output = self.api.call("ListTagsForResource", &resource(name)).await?;
+        let output = self.api.call("ListTagsForResource", &resource(name)).await;
+        let output = output.map_err(absent_for("InvalidResourceId"))?;
         list(&output, "TagList")?;
         Ok(tags::decode(&output["TagList"]))
     }
@@ -119,6 +123,11 @@ impl SecretsClient for ParameterStore {
         let names = listed(&self.api, "DescribeParameters", input, "Parameters", "Name").await?;
         cloud::read_all(pattern.select(names).await?, |name| self.read(name, true)).await
     }
+}
+
+/// Converts a failure that shows an absence if it has `code`. As in ESO, it does not trigger the deletion policy.
+fn absent_for(code: &str) -> impl Fn(Failure) -> ProviderError {
+    move |failure| absent_if(failure.code == code, failure.error)
 }
 
 fn resource(name: &str) -> Json {

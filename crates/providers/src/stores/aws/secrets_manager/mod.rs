@@ -60,6 +60,15 @@ impl SecretsManager {
             {
                 Ok(None)
             }
+            // As in ESO, a secret in its recovery window does not trigger the deletion policy.
+            Err(Failure { code, error })
+                if code == "InvalidRequestException"
+                    && ["marked for deletion", "marked deleted"]
+                        .iter()
+                        .any(|it| error.message.contains(it)) =>
+            {
+                Err(error.absent())
+            }
             Err(failure) => Err(failure.into()),
         }
     }
